@@ -1,8 +1,8 @@
 //! Authorization: checks block rules, client id binding and policies, in this order.
 
 use crate::{Admission, ClientIdBinding, accounts::cluster_role};
-use rollcall_cluster::{Action, CompiledPolicies, Request};
-use rollcall_contracts::{Account, AccountOrigin, Asked};
+use rollcall_cluster::{AccessRequest, Action, CompiledPolicies};
+use rollcall_contracts::{Account, AccountOrigin, PermissionRequest};
 
 /// The decision source that is reported when a block rule denies a client.
 pub(crate) const BLOCK_RULE: &str = "block_rule";
@@ -10,10 +10,10 @@ pub(crate) const BLOCK_RULE: &str = "block_rule";
 impl Admission {
     /// Authorizes an action and passes the result, its source and the rule name to a callback. The name is only
     /// borrowed, because the rules may be replaced afterwards.
-    pub(crate) fn judged<R>(
+    pub(crate) fn authorize_with<R>(
         &self,
         account: &Account,
-        asked: &Asked<'_>,
+        asked: &PermissionRequest<'_>,
         with_verdict: impl FnOnce(bool, &'static str, Option<&str>) -> R,
     ) -> R {
         if self.config.conformance {
@@ -26,16 +26,16 @@ impl Admission {
             let blocks = self.users.blocks();
             if !blocks.is_empty() {
                 let source = asked.source.to_canonical();
-                let blocking = blocks.blocking(asked.client_id, &account.username, source, self.users.now());
+                let blocking = blocks.find_blocking_rule(asked.client_id, &account.username, source, self.users.now());
                 if let Some(rule) = blocking {
                     return with_verdict(false, BLOCK_RULE, Some(rule));
                 }
             }
-            if !self.is_bound(account, asked.client_id) {
+            if !self.satisfies_binding(account, asked.client_id) {
                 return with_verdict(false, "client_id_binding", None);
             }
         }
-        let request = Request {
+        let request = AccessRequest {
             action: asked.action,
             resource: asked.resource,
             client_id: asked.client_id,
@@ -45,7 +45,7 @@ impl Admission {
             qos: asked.qos,
             retain: asked.retain,
             superuser: account.superuser,
-            own_rules: account.own_rules.as_deref(),
+            credential_rules: account.own_rules.as_deref(),
             certificate: account.certificate.as_deref(),
         };
         let policies = self.users.policies();
@@ -56,7 +56,7 @@ impl Admission {
     fn decide<'p>(
         &self,
         policies: &'p CompiledPolicies,
-        request: Request<'p>,
+        request: AccessRequest<'p>,
         account: &Account,
     ) -> rollcall_cluster::Decision<'p> {
         // The role matters only for subscriptions to `$` topics. Look it up again, because it may have changed since
@@ -66,14 +66,14 @@ impl Admission {
             (true, AccountOrigin::StoredUser) => self.users.user(&account.username).map(|user| user.role),
             _ => None,
         };
-        policies.decide(&Request { role: role.unwrap_or(request.role), ..request })
+        policies.decide(&AccessRequest { role: role.unwrap_or(request.role), ..request })
     }
 
     /// Returns true if the client id satisfies the configured binding, or if the request has no client id.
-    fn is_bound(&self, account: &Account, client_id: Option<&str>) -> bool {
+    fn satisfies_binding(&self, account: &Account, client_id: Option<&str>) -> bool {
         let Some(client_id) = client_id else { return true };
         match self.config.bind_client_id {
-            ClientIdBinding::Free => true,
+            ClientIdBinding::Unrestricted => true,
             ClientIdBinding::Username => client_id == account.username,
             ClientIdBinding::CommonName => {
                 let certificate = account.certificate.as_ref();

@@ -1,6 +1,6 @@
 //! The interface through which admission reads users and policies.
 
-use rollcall_cluster::{ApiToken, CompiledBlocks, CompiledPolicies, Role, ScramKeys, User};
+use rollcall_cluster::{ApiToken, CompiledBlockRules, CompiledPolicies, Role, ScramKeys, User};
 use rollcall_types::ClusterTime;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub trait UserSource: Send + Sync + 'static {
     fn policies(&self) -> Arc<CompiledPolicies>;
 
     /// Returns the block rules. It is called for every connect, so it must be cheap.
-    fn blocks(&self) -> Arc<CompiledBlocks>;
+    fn blocks(&self) -> Arc<CompiledBlockRules>;
 
     /// Returns the user's SCRAM-SHA-256 keys, if any are stored.
     fn scram_keys(&self, username: &str) -> Option<ScramKeys>;
@@ -30,7 +30,7 @@ pub trait UserSource: Send + Sync + 'static {
     fn cluster_id(&self) -> String;
 
     /// Returns true if the registered certificate with this fingerprint is currently accepted.
-    fn certificate_counts(&self, fingerprint: &[u8]) -> bool;
+    fn is_certificate_valid(&self, fingerprint: &[u8]) -> bool;
 
     /// Returns the API token with this id, even if it has expired.
     fn token(&self, id: &str) -> Option<ApiToken>;

@@ -4,90 +4,105 @@
 //! The stored users are one authenticator in the chain. Credentials that no authenticator recognizes are rejected. A
 //! client without credentials may be accepted as anonymous, but only after every authenticator has been tried.
 
-use crate::{Admission, metrics::LinkMetrics};
-use rollcall_contracts::{Account, AuthError, Authenticator, Presented, Verdict, name_tried};
+use crate::{Admission, metrics::AuthenticatorMetrics};
+use rollcall_contracts::{
+    Account, AuthError, AuthenticationResult, Authenticator, PresentedCredentials, attempted_name,
+};
 use std::sync::Arc;
 
 /// The metric label of the authenticator for stored users.
 const USERS: &str = "users";
 
 /// One authenticator in the chain, with its metrics.
-pub struct Link {
-    asked: Asked,
-    metrics: LinkMetrics,
+pub struct ChainEntry {
+    backend: Backend,
+    metrics: AuthenticatorMetrics,
 }
 
-enum Asked {
-    Users,
-    Other(Arc<dyn Authenticator>),
+enum Backend {
+    StoredUsers,
+    External(Arc<dyn Authenticator>),
 }
 
-impl Link {
+impl ChainEntry {
     /// Creates the entry for the users stored in the cluster. The metrics recorder must already be installed.
     #[must_use]
     pub fn users() -> Self {
-        Link { asked: Asked::Users, metrics: LinkMetrics::of(USERS) }
+        ChainEntry { backend: Backend::StoredUsers, metrics: AuthenticatorMetrics::new(USERS) }
     }
 
     /// Creates an entry for an external authenticator. The metrics recorder must already be installed.
     #[must_use]
-    pub fn other(authenticator: Arc<dyn Authenticator>) -> Self {
-        Link { metrics: LinkMetrics::of(authenticator.name()), asked: Asked::Other(authenticator) }
+    pub fn external(authenticator: Arc<dyn Authenticator>) -> Self {
+        ChainEntry {
+            metrics: AuthenticatorMetrics::new(authenticator.name()),
+            backend: Backend::External(authenticator),
+        }
     }
 }
 
 impl Admission {
     /// Sets the authenticator chain for MQTT clients. The default chain contains only the stored users.
     #[must_use]
-    pub fn with_chain(mut self, chain: Vec<Link>) -> Self {
+    pub fn with_chain(mut self, chain: Vec<ChainEntry>) -> Self {
         self.chain = chain;
         self
     }
 
-    pub(crate) async fn ask_in_order(&self, presented: &Presented<'_>) -> Result<Arc<Account>, AuthError> {
-        let name = name_tried(presented.username, presented.client_id);
+    pub(crate) async fn run_chain(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
+        let name = attempted_name(presented.username, presented.client_id);
         for link in &self.chain {
-            let verdict = self.ask(link, presented).await;
+            let verdict = self.run_authenticator(link, presented).await;
             match &verdict {
-                Ok(Verdict::Accepted(_)) => link.metrics.accepted.increment(1),
-                Ok(Verdict::Refused | Verdict::Expired) => link.metrics.refused.increment(1),
-                Ok(Verdict::NotMine) => link.metrics.ignored.increment(1),
+                Ok(AuthenticationResult::Accepted(_)) => link.metrics.accepted.increment(1),
+                Ok(AuthenticationResult::Refused | AuthenticationResult::Expired) => link.metrics.refused.increment(1),
+                Ok(AuthenticationResult::NotApplicable) => link.metrics.ignored.increment(1),
                 Err(AuthError::Unavailable) => link.metrics.unavailable.increment(1),
                 Err(AuthError::Rejected | AuthError::Expired | AuthError::TooManyFailures { .. }) => {}
             }
             match verdict? {
-                Verdict::Accepted(account) => return Ok(account.with_certificate(presented.certificate)),
-                Verdict::Refused => return Err(self.rejected(presented.source, name)),
-                Verdict::Expired => return Err(self.expired()),
-                Verdict::NotMine => {}
+                AuthenticationResult::Accepted(account) => return Ok(account.with_certificate(presented.certificate)),
+                AuthenticationResult::Refused => return Err(self.record_rejection(presented.source, name)),
+                AuthenticationResult::Expired => return Err(self.record_expiry()),
+                AuthenticationResult::NotApplicable => {}
             }
         }
         match presented.username.is_none() && presented.password.is_none() {
-            true => Ok(self.without_credentials()?.with_certificate(presented.certificate)),
-            false => Err(self.rejected(presented.source, name)),
+            true => Ok(self.authenticate_anonymous()?.with_certificate(presented.certificate)),
+            false => Err(self.record_rejection(presented.source, name)),
         }
     }
 
-    async fn ask(&self, link: &Link, presented: &Presented<'_>) -> Result<Verdict, AuthError> {
-        match &link.asked {
-            Asked::Users if presented.username.is_none() && presented.password.is_none() => Ok(Verdict::NotMine),
-            Asked::Users => {
+    async fn run_authenticator(
+        &self,
+        link: &ChainEntry,
+        presented: &PresentedCredentials<'_>,
+    ) -> Result<AuthenticationResult, AuthError> {
+        match &link.backend {
+            Backend::StoredUsers if presented.username.is_none() && presented.password.is_none() => {
+                Ok(AuthenticationResult::NotApplicable)
+            }
+            Backend::StoredUsers => {
                 let (username, password) =
                     (presented.username.unwrap_or_default(), presented.password.unwrap_or_default());
                 if username.is_empty() {
                     // Without a user name, failures are counted by client id.
-                    self.not_blocked(presented.source, presented.client_id)?;
+                    self.check_failure_limit(presented.source, presented.client_id)?;
                 }
                 let key = self.cache.credentials_key(username, password);
                 self.verify(key, username, password, presented.source).await
             }
-            Asked::Other(authenticator) => {
-                let name = name_tried(presented.username, presented.client_id);
-                self.not_blocked(presented.source, name)?;
+            Backend::External(authenticator) => {
+                let name = attempted_name(presented.username, presented.client_id);
+                self.check_failure_limit(presented.source, name)?;
                 let said = authenticator.authenticate(presented).await;
                 match &said {
-                    Ok(Verdict::Accepted(_)) => self.accepted(presented.source, name),
-                    Ok(Verdict::Refused | Verdict::Expired | Verdict::NotMine) => {}
+                    Ok(AuthenticationResult::Accepted(_)) => self.record_success(presented.source, name),
+                    Ok(
+                        AuthenticationResult::Refused
+                        | AuthenticationResult::Expired
+                        | AuthenticationResult::NotApplicable,
+                    ) => {}
                     Err(_) => self.metrics.auth_unavailable.increment(1),
                 }
                 said.map_err(|_| AuthError::Unavailable)

@@ -1,6 +1,6 @@
 //! The admission configuration.
 
-use rollcall_contracts::Rated;
+use rollcall_contracts::RateLimitedPacket;
 
 /// Admission settings and limits. The default denies anonymous access. The default policy effect is part of the
 /// compiled policies.
@@ -34,7 +34,7 @@ pub struct AdmissionConfig {
 pub enum ClientIdBinding {
     /// Any client id is allowed.
     #[default]
-    Free,
+    Unrestricted,
     /// The user name.
     Username,
     /// The common name of the client's certificate.
@@ -42,12 +42,12 @@ pub enum ClientIdBinding {
 }
 
 impl AdmissionConfig {
-    pub(crate) fn packets_per_second(&self, packet: Rated) -> u32 {
+    pub(crate) fn packets_per_second(&self, packet: RateLimitedPacket) -> u32 {
         match packet {
-            Rated::Connects => self.connects_per_second,
-            Rated::WillConnects => self.will_connects_per_second,
-            Rated::Subscribes => self.subscribes_per_second,
-            Rated::Unsubscribes => self.unsubscribes_per_second,
+            RateLimitedPacket::Connects => self.connects_per_second,
+            RateLimitedPacket::WillConnects => self.will_connects_per_second,
+            RateLimitedPacket::Subscribes => self.subscribes_per_second,
+            RateLimitedPacket::Unsubscribes => self.unsubscribes_per_second,
         }
     }
 }
@@ -65,7 +65,7 @@ impl Default for AdmissionConfig {
             unsubscribes_per_second: 0,
             auth_failures_per_minute: 60,
             bind_account: true,
-            bind_client_id: ClientIdBinding::Free,
+            bind_client_id: ClientIdBinding::Unrestricted,
         }
     }
 }

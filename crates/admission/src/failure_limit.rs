@@ -29,21 +29,21 @@ const SOURCES_MAX: usize = 65_536;
 const FAILURES_BETWEEN_SWEEPS: u32 = 1024;
 /// The number of buckets for a source with two known users. It is large enough that few users share a bucket with an
 /// attacker.
-const PARTS_OF_TWO: u32 = 16;
+const SHARED_BUCKETS_MIN: u32 = 16;
 /// The maximum number of buckets per source address.
-const PARTS_MAX: u32 = 128;
+const BUCKETS_MAX: u32 = 128;
 
 /// A source address and a bucket number.
-type Part = (IpAddr, u32);
-type Limiter = RateLimiter<Part, DefaultKeyedStateStore<Part>, DefaultClock, StateInformationMiddleware>;
+type BucketKey = (IpAddr, u32);
+type Limiter = RateLimiter<BucketKey, DefaultKeyedStateStore<BucketKey>, DefaultClock, StateInformationMiddleware>;
 
 pub(crate) struct FailureLimit {
     limiter: Option<Limiter>,
-    blocked: Mutex<HashMap<Part, Instant>>,
+    blocked: Mutex<HashMap<BucketKey, Instant>>,
     /// For each source, a bitmap of the users that have authenticated from it. Two users may hash to the same bit.
     accounts: Mutex<HashMap<IpAddr, u128>>,
     /// Hashes user names with a random key, so that an attacker cannot choose a name in another user's bucket.
-    names: RandomState,
+    name_hasher: RandomState,
     since_sweep: AtomicU32,
     clock: DefaultClock,
 }
@@ -57,33 +57,33 @@ impl FailureLimit {
             limiter,
             blocked: Mutex::default(),
             accounts: Mutex::default(),
-            names: RandomState::new(),
+            name_hasher: RandomState::new(),
             since_sweep: AtomicU32::new(0),
             clock: DefaultClock::default(),
         }
     }
 
     /// Returns the seconds until this user name may be tried again from this source, or `None` if it is not blocked.
-    pub(crate) fn wait_s(&self, source: IpAddr, username: &str) -> Option<u32> {
+    pub(crate) fn retry_after_s(&self, source: IpAddr, username: &str) -> Option<u32> {
         self.limiter.as_ref()?;
         if self.blocked.lock().is_empty() {
             return None;
         }
-        let part = self.part(source, username);
+        let part = self.bucket_key(source, username);
         let now = Instant::now();
         let until = *self.blocked.lock().get(&part)?;
         (until > now).then(|| whole_seconds(until - now))
     }
 
-    /// Records a failure. Once the per-minute limit is reached, [`FailureLimit::wait_s`] reports a delay until one more
+    /// Records a failure. Once the per-minute limit is reached, [`FailureLimit::retry_after_s`] reports a delay until one more
     /// attempt is allowed.
-    pub(crate) fn failed(&self, source: IpAddr, username: &str) {
+    pub(crate) fn record_failure(&self, source: IpAddr, username: &str) {
         let Some(limiter) = &self.limiter else { return };
-        self.sweep_sometimes(limiter);
+        self.sweep_if_due(limiter);
         if limiter.len() >= SOURCES_MAX {
             return;
         }
-        let part = self.part(source, username);
+        let part = self.bucket_key(source, username);
         let wait = match limiter.check_key(&part) {
             Ok(state) if state.remaining_burst_capacity() > 0 => return,
             Ok(state) => state.quota().replenish_interval(),
@@ -93,7 +93,7 @@ impl FailureLimit {
     }
 
     /// Records that a user authenticated successfully from this source.
-    pub(crate) fn succeeded(&self, source: IpAddr, username: &str) {
+    pub(crate) fn record_success(&self, source: IpAddr, username: &str) {
         if self.limiter.is_none() {
             return;
         }
@@ -106,26 +106,26 @@ impl FailureLimit {
                 return;
             }
         }
-        *accounts.entry(source).or_default() |= 1 << (self.names.hash_one(username) % u64::from(u128::BITS));
+        *accounts.entry(source).or_default() |= 1 << (self.name_hasher.hash_one(username) % u64::from(u128::BITS));
     }
 
-    fn part(&self, source: IpAddr, username: &str) -> Part {
+    fn bucket_key(&self, source: IpAddr, username: &str) -> BucketKey {
         let source = network(source);
         let accounts = self.accounts.lock().get(&source).map_or(0, |seen| seen.count_ones());
         // The bucket count grows in a few power-of-two steps, so user names rarely move to another bucket.
-        let parts = if accounts < 2 { 1 } else { PARTS_MAX.min(PARTS_OF_TWO << (accounts.ilog2() - 1)) };
-        let part = self.names.hash_one(username) % u64::from(parts);
+        let parts = if accounts < 2 { 1 } else { BUCKETS_MAX.min(SHARED_BUCKETS_MIN << (accounts.ilog2() - 1)) };
+        let part = self.name_hasher.hash_one(username) % u64::from(parts);
         (source, u32::try_from(part).unwrap_or(0))
     }
 
-    fn block(&self, part: Part, wait: Duration) {
+    fn block(&self, part: BucketKey, wait: Duration) {
         let mut blocked = self.blocked.lock();
         if blocked.len() < SOURCES_MAX || blocked.contains_key(&part) {
             blocked.insert(part, Instant::now() + wait);
         }
     }
 
-    fn sweep_sometimes(&self, limiter: &Limiter) {
+    fn sweep_if_due(&self, limiter: &Limiter) {
         if self.since_sweep.fetch_add(1, Ordering::Relaxed) % FAILURES_BETWEEN_SWEEPS != FAILURES_BETWEEN_SWEEPS - 1 {
             return;
         }

@@ -7,44 +7,47 @@ use std::{
 };
 
 /// The number of time slots per second.
-const PARTS: u64 = 20;
-const PART: Duration = Duration::from_millis(1_000 / PARTS);
+const SLOTS_PER_SECOND: u64 = 20;
+const SLOT_DURATION: Duration = Duration::from_millis(1_000 / SLOTS_PER_SECOND);
 /// One extra slot is needed, because the window starts and ends in the middle of a slot.
-const KEPT: usize = PARTS as usize + 1;
+const SLOT_COUNT: usize = SLOTS_PER_SECOND as usize + 1;
 
-pub(crate) struct LastSecond {
-    began: Instant,
+pub(crate) struct SlidingWindow {
+    started_at: Instant,
     /// Each value holds the slot number in the upper 32 bits and the units used in the lower 32 bits.
-    parts: [AtomicU64; KEPT],
+    slots: [AtomicU64; SLOT_COUNT],
 }
 
-impl LastSecond {
+impl SlidingWindow {
     pub(crate) fn new() -> Self {
-        LastSecond { began: Instant::now(), parts: [const { AtomicU64::new(0) }; KEPT] }
+        SlidingWindow { started_at: Instant::now(), slots: [const { AtomicU64::new(0) }; SLOT_COUNT] }
     }
 
     pub(crate) fn add(&self, units: u32) {
-        let now = self.part();
+        let now = self.current_slot();
         let spent = |part: u64| {
             let so_far = if part >> 32 == now { part & u64::from(u32::MAX) } else { 0 };
             let so_far = u32::try_from(so_far).unwrap_or(u32::MAX);
             Some(now << 32 | u64::from(so_far.saturating_add(units)))
         };
-        let place = usize::try_from(now).unwrap_or_default() % KEPT;
-        let _before = self.parts[place].fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent);
+        let place = usize::try_from(now).unwrap_or_default() % SLOT_COUNT;
+        let _before = self.slots[place].fetch_update(Ordering::Relaxed, Ordering::Relaxed, spent);
     }
 
     pub(crate) fn spent(&self) -> u64 {
-        let now = self.part();
-        let parts = self.parts.iter().map(|part| part.load(Ordering::Relaxed));
-        parts.filter(|part| now - (part >> 32).min(now) < KEPT as u64).map(|part| part & u64::from(u32::MAX)).sum()
+        let now = self.current_slot();
+        let parts = self.slots.iter().map(|part| part.load(Ordering::Relaxed));
+        parts
+            .filter(|part| now - (part >> 32).min(now) < SLOT_COUNT as u64)
+            .map(|part| part & u64::from(u32::MAX))
+            .sum()
     }
 
-    /// Returns the current slot number. Numbering starts at `KEPT`, so that unused slots (number 0) are outside the
+    /// Returns the current slot number. Numbering starts at `SLOT_COUNT`, so that unused slots (number 0) are outside the
     /// window.
-    fn part(&self) -> u64 {
-        let parts = self.began.elapsed().as_millis() / PART.as_millis();
+    fn current_slot(&self) -> u64 {
+        let parts = self.started_at.elapsed().as_millis() / SLOT_DURATION.as_millis();
         // The slot number wraps around after more than six years.
-        KEPT as u64 + u64::try_from(parts).unwrap_or_default() % u64::from(u32::MAX - KEPT as u32)
+        SLOT_COUNT as u64 + u64::try_from(parts).unwrap_or_default() % u64::from(u32::MAX - SLOT_COUNT as u32)
     }
 }

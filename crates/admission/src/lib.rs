@@ -21,7 +21,7 @@ mod rate;
 mod scram;
 
 pub use accounts::UserSource;
-pub use chain::Link;
+pub use chain::ChainEntry;
 pub use config::{AdmissionConfig, ClientIdBinding};
 pub use credentials::api_token::{TOKEN_PREFIX, issue_token};
 pub use credentials::password::{HASH_LANES, HASH_MEMORY_KIB, HASH_PASSES, HashError, hash_password};

@@ -1,9 +1,9 @@
 //! The admission metrics. The metrics recorder must be installed before they are created.
 
 use metrics::{Counter, counter, describe_counter};
-use rollcall_contracts::Rated;
+use rollcall_contracts::RateLimitedPacket;
 
-/// Refused because a limit was reached, by kind of limit (`messages`, those of [`Rated`], `auth_failures`).
+/// Refused because a limit was reached, by kind of limit (`messages`, those of [`RateLimitedPacket`], `auth_failures`).
 pub(crate) const QUOTA_LIMITED_TOTAL: &str = "rollcall_quota_limited_total";
 /// Credentials checked, by result (`ok`, `rejected`, `unavailable`); those the cache knew are not counted.
 pub(crate) const AUTHENTICATIONS_TOTAL: &str = "rollcall_authentications_total";
@@ -14,7 +14,7 @@ pub(crate) const PASSWORD_HASHES_TOTAL: &str = "rollcall_password_hashes_total";
 
 pub(crate) struct AdmissionMetrics {
     pub(crate) limited_messages: Counter,
-    /// In the order of [`Rated::ALL`].
+    /// In the order of [`RateLimitedPacket::ALL`].
     pub(crate) limited_packets: [Counter; 4],
     pub(crate) limited_auth_failures: Counter,
     pub(crate) auth_ok: Counter,
@@ -31,7 +31,8 @@ impl AdmissionMetrics {
         describe_counter!(PASSWORD_HASHES_TOTAL, "password hashes computed");
         AdmissionMetrics {
             limited_messages: counter!(QUOTA_LIMITED_TOTAL, "kind" => "messages"),
-            limited_packets: Rated::ALL.map(|packet| counter!(QUOTA_LIMITED_TOTAL, "kind" => packet.name())),
+            limited_packets: RateLimitedPacket::ALL
+                .map(|packet| counter!(QUOTA_LIMITED_TOTAL, "kind" => packet.name())),
             limited_auth_failures: counter!(QUOTA_LIMITED_TOTAL, "kind" => "auth_failures"),
             auth_ok: counter!(AUTHENTICATIONS_TOTAL, "result" => "ok"),
             auth_rejected: counter!(AUTHENTICATIONS_TOTAL, "result" => "rejected"),
@@ -42,17 +43,17 @@ impl AdmissionMetrics {
 }
 
 /// Counts the decisions of one authenticator.
-pub(crate) struct LinkMetrics {
+pub(crate) struct AuthenticatorMetrics {
     pub(crate) accepted: Counter,
     pub(crate) refused: Counter,
     pub(crate) ignored: Counter,
     pub(crate) unavailable: Counter,
 }
 
-impl LinkMetrics {
-    pub(crate) fn of(authenticator: &'static str) -> Self {
+impl AuthenticatorMetrics {
+    pub(crate) fn new(authenticator: &'static str) -> Self {
         let of = |result: &'static str| counter!(AUTHENTICATOR_RESULTS_TOTAL, "authenticator" => authenticator, "result" => result);
-        LinkMetrics {
+        AuthenticatorMetrics {
             accepted: of("accepted"),
             refused: of("refused"),
             ignored: of("ignored"),

@@ -1,7 +1,7 @@
 //! A rate limiter for this node's share of an instance-wide rate. A `governor` limiter has a fixed rate, so it is
 //! replaced whenever the share changes.
 
-use crate::last_second::LastSecond;
+use crate::last_second::SlidingWindow;
 use arc_swap::ArcSwap;
 use governor::{
     Quota, RateLimiter,
@@ -9,7 +9,7 @@ use governor::{
     middleware::StateInformationMiddleware,
     state::{InMemoryState, NotKeyed},
 };
-use rollcall_contracts::QueryRefusal;
+use rollcall_contracts::QuotaRefusal;
 use std::{
     num::NonZeroU32,
     sync::atomic::{AtomicU64, Ordering},
@@ -17,7 +17,7 @@ use std::{
 };
 
 /// The retry delay for a large charge that does not fit into the one-second window.
-const A_SECOND: Duration = Duration::from_secs(1);
+const WINDOW_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// This node's share of an instance-wide rate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,24 +31,24 @@ pub enum Share {
 impl Share {
     /// Converts a configured limit to a share, where 0 means no limit.
     #[must_use]
-    pub fn of_limit(per_second: u32) -> Share {
+    pub fn from_limit(per_second: u32) -> Share {
         NonZeroU32::new(per_second).map_or(Share::Unlimited, Share::PerSecond)
     }
 }
 
-pub(crate) struct Rate {
+pub(crate) struct ShareLimiter {
     burst_percent: u32,
     state: ArcSwap<State>,
     clock: MonotonicClock,
-    began: Instant,
-    asked: AtomicU64,
-    spent: LastSecond,
+    started_at: Instant,
+    requested: AtomicU64,
+    spent: SlidingWindow,
 }
 
 enum State {
-    Open,
+    Unlimited,
     Limited(Bucket),
-    Closed,
+    NoGrant,
 }
 
 /// A limiter that reports its remaining capacity. governor's default clock is calibrated once and drifts from the system's, which
@@ -59,21 +59,21 @@ struct Bucket {
     limiter: Limiter,
     per_second: NonZeroU32,
     burst: NonZeroU32,
-    /// The time at which the debt is repaid, in nanoseconds since the [`Rate`] was created, or 0 if there is no debt.
+    /// The time at which the debt is repaid, in nanoseconds since the [`ShareLimiter`] was created, or 0 if there is no debt.
     /// Nothing is admitted before that time.
-    owed_until: AtomicU64,
+    debt_until: AtomicU64,
 }
 
-impl Rate {
+impl ShareLimiter {
     pub(crate) fn new(share: Share, burst_percent: u32) -> Self {
         let state = ArcSwap::from_pointee(State::new(share, burst_percent));
-        Rate {
+        ShareLimiter {
             burst_percent,
             state,
             clock: MonotonicClock,
-            began: Instant::now(),
-            asked: AtomicU64::new(0),
-            spent: LastSecond::new(),
+            started_at: Instant::now(),
+            requested: AtomicU64::new(0),
+            spent: SlidingWindow::new(),
         }
     }
 
@@ -84,15 +84,15 @@ impl Rate {
         if let State::Limited(bucket) = &state {
             let now = self.now();
             let (saved, owed, rate) = match &**self.state.load() {
-                State::Limited(old) => (old.saved(), old.owed(now), old.per_second.get()),
-                State::Open | State::Closed => (0, 0.0, 0),
+                State::Limited(old) => (old.available_tokens(), old.debt(now), old.per_second.get()),
+                State::Unlimited | State::NoGrant => (0, 0.0, 0),
             };
             // Count an increase as already used, because another node may have used it within the current second.
             self.spent.add(bucket.per_second.get().saturating_sub(rate));
             // A new limiter starts with a full burst, so remove the tokens that were not carried over.
-            bucket.spend(bucket.burst.get().saturating_sub(saved));
+            bucket.discard_tokens(bucket.burst.get().saturating_sub(saved));
             if owed > 0.0 {
-                bucket.owe(owed, now);
+                bucket.add_debt(owed, now);
             }
         }
         self.state.store(state.into());
@@ -100,42 +100,42 @@ impl Rate {
 
     /// Charges `n` units unconditionally and records them as debt if there are not enough tokens. Does nothing without
     /// a limited share.
-    pub(crate) fn owe(&self, n: u32) {
+    pub(crate) fn force_charge(&self, n: u32) {
         let state = self.state.load();
         let (State::Limited(bucket), Some(n)) = (&**state, NonZeroU32::new(n)) else { return };
-        self.asked.fetch_add(u64::from(n.get()), Ordering::Relaxed);
+        self.requested.fetch_add(u64::from(n.get()), Ordering::Relaxed);
         self.spent.add(n.get());
         let now = self.now();
-        if bucket.settle(now).is_err() || n > bucket.burst || bucket.take(n, &self.clock).is_err() {
-            bucket.owe(f64::from(n.get()), now);
+        if bucket.settle_debt(now).is_err() || n > bucket.burst || bucket.take(n, &self.clock).is_err() {
+            bucket.add_debt(f64::from(n.get()), now);
         }
     }
 
     /// Returns the units charged beyond the rate that are not repaid yet.
-    pub(crate) fn owed(&self) -> f64 {
+    pub(crate) fn debt(&self) -> f64 {
         match &**self.state.load() {
-            State::Limited(bucket) => bucket.owed(self.now()),
-            State::Open | State::Closed => 0.0,
+            State::Limited(bucket) => bucket.debt(self.now()),
+            State::Unlimited | State::NoGrant => 0.0,
         }
     }
 
     /// Returns the largest charge that can be admitted: the per-second rate plus the burst.
-    pub(crate) fn at_once_max(&self) -> u32 {
+    pub(crate) fn max_charge(&self) -> u32 {
         match &**self.state.load() {
-            State::Limited(bucket) => bucket.at_once_max(),
-            State::Open => u32::MAX,
-            State::Closed => 0,
+            State::Limited(bucket) => bucket.max_charge(),
+            State::Unlimited => u32::MAX,
+            State::NoGrant => 0,
         }
     }
 
     /// Returns the nanoseconds since this limiter was created.
     fn now(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
+        u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// Returns the units requested while a limit applied, including rejected ones.
-    pub(crate) fn asked(&self) -> u64 {
-        self.asked.load(Ordering::Relaxed)
+    pub(crate) fn requested(&self) -> u64 {
+        self.requested.load(Ordering::Relaxed)
     }
 
     /// Returns true if a limit applies and this node has a share of it.
@@ -144,24 +144,24 @@ impl Rate {
     }
 
     /// Charges all `n` units or none. Never waits.
-    pub(crate) fn charge(&self, n: u32) -> Result<(), QueryRefusal> {
+    pub(crate) fn charge(&self, n: u32) -> Result<(), QuotaRefusal> {
         let Some(n) = NonZeroU32::new(n) else { return Ok(()) };
         let state = self.state.load();
-        if !matches!(&**state, State::Open) {
-            self.asked.fetch_add(u64::from(n.get()), Ordering::Relaxed);
+        if !matches!(&**state, State::Unlimited) {
+            self.requested.fetch_add(u64::from(n.get()), Ordering::Relaxed);
         }
         match &**state {
-            State::Open => Ok(()),
+            State::Unlimited => Ok(()),
             State::Limited(bucket) => self
-                .charge_at(bucket, n)
-                .map_err(|wait| QueryRefusal::OverQuota { retry_after_ms: whole_milliseconds(wait) }),
-            State::Closed => Err(QueryRefusal::NoGrant),
+                .charge_bucket(bucket, n)
+                .map_err(|wait| QuotaRefusal::OverQuota { retry_after_ms: whole_milliseconds(wait) }),
+            State::NoGrant => Err(QuotaRefusal::NoGrant),
         }
     }
 
-    fn charge_at(&self, bucket: &Bucket, n: NonZeroU32) -> Result<(), Duration> {
-        if bucket.owes() {
-            bucket.settle(self.now())?;
+    fn charge_bucket(&self, bucket: &Bucket, n: NonZeroU32) -> Result<(), Duration> {
+        if bucket.has_debt() {
+            bucket.settle_debt(self.now())?;
         }
         if n <= bucket.burst {
             bucket.take(n, &self.clock)?;
@@ -169,11 +169,11 @@ impl Rate {
             // The charge exceeds the burst size. Admit it only if it fits into one second together with recent usage,
             // and record the excess as debt to delay later charges. Two such charges cannot pass at once, because each
             // takes the whole burst.
-            if self.spent.spent() + u64::from(n.get()) > u64::from(bucket.at_once_max()) {
-                return Err(A_SECOND);
+            if self.spent.spent() + u64::from(n.get()) > u64::from(bucket.max_charge()) {
+                return Err(WINDOW_RETRY_DELAY);
             }
             bucket.take(bucket.burst, &self.clock)?;
-            bucket.owe(f64::from(n.get() - bucket.burst.get()), self.now());
+            bucket.add_debt(f64::from(n.get() - bucket.burst.get()), self.now());
         }
         self.spent.add(n.get());
         Ok(())
@@ -183,68 +183,68 @@ impl Rate {
 impl State {
     fn new(share: Share, burst_percent: u32) -> State {
         let per_second = match share {
-            Share::Unlimited => return State::Open,
-            Share::NoGrant => return State::Closed,
+            Share::Unlimited => return State::Unlimited,
+            Share::NoGrant => return State::NoGrant,
             Share::PerSecond(per_second) => per_second,
         };
-        let burst = burst_of(per_second, burst_percent);
+        let burst = burst_size(per_second, burst_percent);
         State::Limited(Bucket {
             limiter: RateLimiter::direct_with_clock(Quota::per_second(per_second).allow_burst(burst), MonotonicClock)
                 .with_middleware(),
             per_second,
             burst,
-            owed_until: AtomicU64::new(0),
+            debt_until: AtomicU64::new(0),
         })
     }
 }
 
 impl Bucket {
     /// Returns the per-second rate plus the burst.
-    fn at_once_max(&self) -> u32 {
+    fn max_charge(&self) -> u32 {
         self.per_second.get().saturating_add(self.burst.get())
     }
 
     /// Adds `units` to the debt, which is repaid over time at the configured rate.
-    fn owe(&self, units: f64, now: u64) {
+    fn add_debt(&self, units: f64, now: u64) {
         let time = (units / f64::from(self.per_second.get()) * 1e9) as u64;
         let longer = |until: u64| Some(until.max(now).saturating_add(time));
-        let _before = self.owed_until.fetch_update(Ordering::Relaxed, Ordering::Relaxed, longer);
+        let _before = self.debt_until.fetch_update(Ordering::Relaxed, Ordering::Relaxed, longer);
     }
 
-    fn owed(&self, now: u64) -> f64 {
-        let time = self.owed_until.load(Ordering::Relaxed).saturating_sub(now);
+    fn debt(&self, now: u64) -> f64 {
+        let time = self.debt_until.load(Ordering::Relaxed).saturating_sub(now);
         time as f64 / 1e9 * f64::from(self.per_second.get())
     }
 
-    /// Returns true if a debt was recorded and `settle` has not cleared it yet.
-    fn owes(&self) -> bool {
-        self.owed_until.load(Ordering::Relaxed) > 0
+    /// Returns true if a debt was recorded and `settle_debt` has not cleared it yet.
+    fn has_debt(&self) -> bool {
+        self.debt_until.load(Ordering::Relaxed) > 0
     }
 
     /// Clears a repaid debt, or returns the time until it is repaid. Tokens that accrued during repayment are
     /// discarded.
-    fn settle(&self, now: u64) -> Result<(), Duration> {
-        let until = self.owed_until.load(Ordering::Relaxed);
+    fn settle_debt(&self, now: u64) -> Result<(), Duration> {
+        let until = self.debt_until.load(Ordering::Relaxed);
         if until > now {
             return Err(Duration::from_nanos(until - now));
         }
         // Only the thread that wins the exchange discards the tokens.
-        if until > 0 && self.owed_until.compare_exchange(until, 0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+        if until > 0 && self.debt_until.compare_exchange(until, 0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             let since = (now - until) as f64 / 1e9 * f64::from(self.per_second.get());
-            self.spend(self.saved().saturating_sub(since as u32));
+            self.discard_tokens(self.available_tokens().saturating_sub(since as u32));
         }
         Ok(())
     }
 
     /// Removes tokens without admitting anything.
-    fn spend(&self, units: u32) {
+    fn discard_tokens(&self, units: u32) {
         if let Some(units) = NonZeroU32::new(units) {
             let _taken = self.limiter.check_n(units);
         }
     }
 
     /// Returns the number of available tokens. The check itself consumes one token, which is not included.
-    fn saved(&self) -> u32 {
+    fn available_tokens(&self) -> u32 {
         self.limiter.check().map_or(0, |left| left.remaining_burst_capacity())
     }
 
@@ -259,7 +259,7 @@ impl Bucket {
 }
 
 /// Returns the burst size: the given percentage of the rate, and at least 1.
-fn burst_of(per_second: NonZeroU32, burst_percent: u32) -> NonZeroU32 {
+fn burst_size(per_second: NonZeroU32, burst_percent: u32) -> NonZeroU32 {
     let burst = u64::from(per_second.get()) * u64::from(burst_percent) / 100;
     NonZeroU32::new(u32::try_from(burst).unwrap_or(u32::MAX)).unwrap_or(NonZeroU32::MIN)
 }

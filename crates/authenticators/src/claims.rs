@@ -2,15 +2,15 @@
 //! supplies the current time.
 
 use crate::{SetupError, Template};
-use rollcall_cluster::{AclClaim, OwnRules};
-use rollcall_contracts::{Account, Presented, Role};
+use rollcall_cluster::{AclClaim, CredentialRules};
+use rollcall_contracts::{Account, PresentedCredentials, Role};
 use serde_json::{Map, Value};
 use std::{collections::BTreeMap, sync::Arc};
 
 const ACL_ENTRIES_MAX: usize = 64;
 
 /// The minimum tolerance for an `iat` claim in the future, in seconds.
-const ISSUED_AHEAD_S: u64 = 60;
+const IAT_LEEWAY_MIN_S: u64 = 60;
 
 /// The rejection reason for an expired token.
 pub(crate) const EXPIRED: &str = "the token has expired";
@@ -60,7 +60,7 @@ impl ClaimRules {
                 "a token sent as the user name must identify the user: set username_claim, for example to \"sub\"",
             ));
         }
-        if field == TokenField::Username && required.iter().any(|(_, value)| value.says_username()) {
+        if field == TokenField::Username && required.iter().any(|(_, value)| value.uses_username()) {
             return Err(SetupError::new("claims cannot use ${Username} when the token is sent as the user name"));
         }
         let (username_claim, acl_claim) = (username_claim.to_owned(), acl_claim.to_owned());
@@ -68,20 +68,21 @@ impl ClaimRules {
     }
 
     /// Validates the claims and returns the user, or the reason for rejection. The signature must already be verified.
-    pub(crate) fn account(
+    pub(crate) fn validate(
         &self,
         claims: &Map<String, Value>,
-        presented: &Presented<'_>,
+        presented: &PresentedCredentials<'_>,
         now_s: u64,
     ) -> Result<Account, &'static str> {
-        let expires_at = time(claims, "exp")?.map(|at| at.saturating_add(self.leeway_s));
+        let expires_at = numeric_date(claims, "exp")?.map(|at| at.saturating_add(self.leeway_s));
         if expires_at.is_some_and(|at| now_s >= at) {
             return Err(EXPIRED);
         }
-        if time(claims, "nbf")?.is_some_and(|at| now_s.saturating_add(self.leeway_s) < at) {
+        if numeric_date(claims, "nbf")?.is_some_and(|at| now_s.saturating_add(self.leeway_s) < at) {
             return Err("the token is not valid yet");
         }
-        if time(claims, "iat")?.is_some_and(|at| now_s.saturating_add(self.leeway_s.max(ISSUED_AHEAD_S)) < at) {
+        if numeric_date(claims, "iat")?.is_some_and(|at| now_s.saturating_add(self.leeway_s.max(IAT_LEEWAY_MIN_S)) < at)
+        {
             return Err("the token was issued in the future");
         }
         // A token with an audience must be rejected unless the recipient identifies itself with it (RFC 7519, 4.1.3).
@@ -90,23 +91,27 @@ impl ClaimRules {
         }
         for (name, value) in &self.required {
             let wanted =
-                value.filled_in(presented).ok_or("a required claim refers to a value that the client did not send")?;
-            if !claims.get(name).is_some_and(|claim| says(claim, &wanted)) {
+                value.render(presented).ok_or("a required claim refers to a value that the client did not send")?;
+            if !claims.get(name).is_some_and(|claim| claim_matches(claim, &wanted)) {
                 return Err("a required claim is missing or has the wrong value");
             }
         }
-        let name = self.name(claims, presented)?;
-        let own_rules = self.own_rules(claims)?;
+        let name = self.resolve_username(claims, presented)?;
+        let own_rules = self.acl_rules(claims)?;
         let expires_at_ms = expires_at.map(|at| at.saturating_mul(1000));
         Ok(Account { own_rules, expires_at_ms, ..Account::new(name, Role::Client) })
     }
 
     /// Returns the user name. The name from CONNECT is used only if a required claim confirms it or `username_claim` is
     /// empty. Otherwise a client could impersonate any user.
-    fn name(&self, claims: &Map<String, Value>, presented: &Presented<'_>) -> Result<String, &'static str> {
+    fn resolve_username(
+        &self,
+        claims: &Map<String, Value>,
+        presented: &PresentedCredentials<'_>,
+    ) -> Result<String, &'static str> {
         let claimed = claims.get(&self.username_claim).and_then(Value::as_str).filter(|name| !name.is_empty());
         let is_proved =
-            || self.username_claim.is_empty() || self.required.iter().any(|(_, value)| value.says_username());
+            || self.username_claim.is_empty() || self.required.iter().any(|(_, value)| value.uses_username());
         match claimed {
             Some(name) => Ok(name.to_owned()),
             None if self.field == TokenField::Password && is_proved() => {
@@ -117,20 +122,20 @@ impl ClaimRules {
         }
     }
 
-    fn own_rules(&self, claims: &Map<String, Value>) -> Result<Option<Arc<OwnRules>>, &'static str> {
+    fn acl_rules(&self, claims: &Map<String, Value>) -> Result<Option<Arc<CredentialRules>>, &'static str> {
         let Some(acl) = claims.get(&self.acl_claim).filter(|acl| !acl.is_null()) else { return Ok(None) };
         if acl.as_array().is_some_and(|entries| entries.len() > ACL_ENTRIES_MAX) {
             return Err("the token's ACL has too many entries");
         }
         let entries: Vec<AclClaim> =
             serde_json::from_value(acl.clone()).map_err(|_| "the token's ACL has an unknown format")?;
-        let rules = OwnRules::of_claims(&entries).map_err(|_| "the token's ACL contains an invalid rule")?;
+        let rules = CredentialRules::from_claims(&entries).map_err(|_| "the token's ACL contains an invalid rule")?;
         Ok(Some(Arc::new(rules)))
     }
 }
 
 /// Reads a NumericDate claim (RFC 7519, 2) in whole seconds. A value that is not a number makes the token invalid.
-fn time(claims: &Map<String, Value>, name: &str) -> Result<Option<u64>, &'static str> {
+fn numeric_date(claims: &Map<String, Value>, name: &str) -> Result<Option<u64>, &'static str> {
     match claims.get(name) {
         None => Ok(None),
         Some(Value::Number(number)) => {
@@ -142,7 +147,7 @@ fn time(claims: &Map<String, Value>, name: &str) -> Result<Option<u64>, &'static
 }
 
 /// Returns true if the claim equals the expected value or is an array that contains it, as `aud` may be.
-fn says(claim: &Value, wanted: &str) -> bool {
+fn claim_matches(claim: &Value, wanted: &str) -> bool {
     match claim {
         Value::String(text) => text == wanted,
         Value::Array(values) => values.iter().any(|value| value.as_str() == Some(wanted)),
@@ -166,9 +171,9 @@ mod tests {
         ClaimRules::new(TokenField::Password, &required, username_claim, "acl", 10).unwrap()
     }
 
-    fn client() -> Presented<'static> {
+    fn client() -> PresentedCredentials<'static> {
         let source = IpAddr::from([127, 0, 0, 1]);
-        Presented {
+        PresentedCredentials {
             client_id: "c-1",
             username: Some("ada"),
             password: None,
@@ -179,7 +184,7 @@ mod tests {
     }
 
     fn account(rules: &ClaimRules, claims: Value) -> Result<Account, &'static str> {
-        rules.account(claims.as_object().unwrap(), &client(), NOW)
+        rules.validate(claims.as_object().unwrap(), &client(), NOW)
     }
 
     #[test]

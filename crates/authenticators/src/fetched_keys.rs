@@ -3,7 +3,7 @@
 
 use crate::{
     OutboundTls, SetupError, VerifyingKeys,
-    outbound::{self, Within},
+    outbound::{self, RequestTimeouts},
 };
 use arc_swap::ArcSwapOption;
 use metrics::{Counter, counter, describe_counter};
@@ -17,44 +17,45 @@ use tokio::{
 
 /// The maximum size of a key set.
 const SET_BYTES_MAX: usize = 256 * 1024;
-const FETCH_WITHIN: Within = Within { connect: Duration::from_secs(3), whole: Duration::from_secs(5) };
+const FETCH_TIMEOUTS: RequestTimeouts =
+    RequestTimeouts { connect: Duration::from_secs(3), total: Duration::from_secs(5) };
 /// How long a client waits for a refresh that its token triggered.
-const WAIT_MAX: Duration = Duration::from_secs(6);
+const REFRESH_WAIT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Fetches of key sets, by result (`ok`, `failed`).
 const FETCHES_TOTAL: &str = "rollcall_jwks_fetches_total";
 
 /// The settings for fetching a JSON Web Key Set.
 #[derive(Clone)]
-pub struct KeyFetch {
+pub struct JwksSettings {
     pub url: String,
-    pub every: Duration,
+    pub refresh_interval: Duration,
     /// The minimum time between fetches. It is the retry delay after a failure, and it limits the refreshes that tokens
     /// with unknown keys trigger.
-    pub at_least_apart: Duration,
+    pub min_interval: Duration,
     pub tls: OutboundTls,
 }
 
-impl fmt::Debug for KeyFetch {
+impl fmt::Debug for JwksSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The URL may hold a secret.
-        f.debug_struct("JwksSettings").field("refresh_interval", &self.every).finish_non_exhaustive()
+        f.debug_struct("JwksSettings").field("refresh_interval", &self.refresh_interval).finish_non_exhaustive()
     }
 }
 
 /// A key set that is refreshed in the background.
 pub struct FetchedKeys {
     url: Url,
-    every: Duration,
-    at_least_apart: Duration,
+    refresh_interval: Duration,
+    min_interval: Duration,
     client: Client,
     current: ArcSwapOption<VerifyingKeys>,
     /// The time of the last successful fetch.
     fetched_at: ArcSwapOption<Instant>,
     /// The error and time of the last fetch, if it failed.
-    fault: ArcSwapOption<(String, Instant)>,
-    wanted: Notify,
+    last_error: ArcSwapOption<(String, Instant)>,
+    refresh_requested: Notify,
     /// The number of completed fetches and the time of the last one.
-    ended: watch::Sender<(u64, Option<Instant>)>,
+    completed: watch::Sender<(u64, Option<Instant>)>,
     succeeded: Counter,
     failed: Counter,
 }
@@ -66,38 +67,38 @@ impl fmt::Debug for FetchedKeys {
 }
 
 impl FetchedKeys {
-    /// Creates an empty key set, which [`FetchedKeys::keep`] fills. The metrics recorder must already be installed.
+    /// Creates an empty key set, which [`FetchedKeys::run_refresh_loop`] fills. The metrics recorder must already be installed.
     ///
     /// # Errors
     /// Fails if the URL or the CA certificates are invalid.
-    pub fn new(fetch: &KeyFetch) -> Result<Self, SetupError> {
+    pub fn new(fetch: &JwksSettings) -> Result<Self, SetupError> {
         describe_counter!(FETCHES_TOTAL, "fetches of key sets, by result");
         Ok(FetchedKeys {
             url: outbound::url(&fetch.url)?,
-            every: fetch.every,
-            at_least_apart: fetch.at_least_apart,
-            client: outbound::client(&fetch.tls, FETCH_WITHIN)?,
+            refresh_interval: fetch.refresh_interval,
+            min_interval: fetch.min_interval,
+            client: outbound::client(&fetch.tls, FETCH_TIMEOUTS)?,
             current: ArcSwapOption::empty(),
             fetched_at: ArcSwapOption::empty(),
-            fault: ArcSwapOption::empty(),
-            wanted: Notify::new(),
-            ended: watch::Sender::new((0, None)),
+            last_error: ArcSwapOption::empty(),
+            refresh_requested: Notify::new(),
+            completed: watch::Sender::new((0, None)),
             succeeded: counter!(FETCHES_TOTAL, "result" => "ok"),
             failed: counter!(FETCHES_TOTAL, "result" => "failed"),
         })
     }
 
     /// Fetches the key set periodically and never returns. Only one task may call it.
-    pub async fn keep(&self) {
+    pub async fn run_refresh_loop(&self) {
         loop {
             let good = self.fetch().await;
-            self.ended.send_modify(|(number, at)| (*number, *at) = (*number + 1, Some(Instant::now())));
-            sleep(self.at_least_apart).await;
+            self.completed.send_modify(|(number, at)| (*number, *at) = (*number + 1, Some(Instant::now())));
+            sleep(self.min_interval).await;
             if good {
-                let rest = self.every.saturating_sub(self.at_least_apart);
+                let rest = self.refresh_interval.saturating_sub(self.min_interval);
                 tokio::select! {
                     () = sleep(rest) => {}
-                    () = self.wanted.notified() => {}
+                    () = self.refresh_requested.notified() => {}
                 }
             }
         }
@@ -109,24 +110,24 @@ impl FetchedKeys {
     }
 
     pub(crate) fn health(&self) -> AuthenticatorHealth {
-        let fault = self.fault.load();
+        let fault = self.last_error.load();
         AuthenticatorHealth {
-            waits: self.current.load().is_none(),
+            waiting_for_keys: self.current.load().is_none(),
             keys_age: self.fetched_at.load().as_ref().map(|at| at.elapsed()),
-            fault: fault.as_ref().map(|fault| (fault.0.clone(), fault.1.elapsed())),
+            last_error: fault.as_ref().map(|fault| (fault.0.clone(), fault.1.elapsed())),
         }
     }
 
     /// Requests an early refresh and waits for it. Returns immediately if the last fetch ended less than the minimum
     /// interval ago.
-    pub(crate) async fn fetched_anew(&self) {
-        let mut ended = self.ended.subscribe();
+    pub(crate) async fn refresh_now(&self) {
+        let mut ended = self.completed.subscribe();
         let last = ended.borrow_and_update().1;
-        self.wanted.notify_one();
-        if last.is_some_and(|at| at.elapsed() < self.at_least_apart) {
+        self.refresh_requested.notify_one();
+        if last.is_some_and(|at| at.elapsed() < self.min_interval) {
             return;
         }
-        let _outcome = timeout(WAIT_MAX, ended.changed()).await;
+        let _outcome = timeout(REFRESH_WAIT_TIMEOUT, ended.changed()).await;
     }
 
     /// Fetches the key set once and returns true on success.
@@ -136,13 +137,13 @@ impl FetchedKeys {
                 self.succeeded.increment(1);
                 self.current.store(Some(Arc::new(keys)));
                 self.fetched_at.store(Some(Arc::new(Instant::now())));
-                self.fault.store(None);
+                self.last_error.store(None);
                 true
             }
             Err(error) => {
                 self.failed.increment(1);
                 let has_keys = self.current.load().is_some();
-                self.fault.store(Some(Arc::new((error.to_string(), Instant::now()))));
+                self.last_error.store(Some(Arc::new((error.to_string(), Instant::now()))));
                 tracing::warn!(%error, has_keys, "cannot fetch the key set; the last valid one stays in use");
                 false
             }
@@ -155,9 +156,9 @@ impl FetchedKeys {
         if response.status() != StatusCode::OK {
             return Err(SetupError::new(format!("the server answered {}", response.status().as_u16())));
         }
-        let body = outbound::body(response, SET_BYTES_MAX).await;
+        let body = outbound::read_body(response, SET_BYTES_MAX).await;
         let body = body
             .ok_or_else(|| SetupError::new(format!("the key set is truncated or larger than {SET_BYTES_MAX} bytes")))?;
-        VerifyingKeys::set(&body)
+        VerifyingKeys::from_jwks(&body)
     }
 }

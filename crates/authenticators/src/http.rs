@@ -7,7 +7,7 @@
 
 use crate::{
     OutboundTls, SetupError, Template,
-    outbound::{self, Within},
+    outbound::{self, RequestTimeouts},
 };
 use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
@@ -16,7 +16,10 @@ use reqwest::{
     Client, Method, Response, StatusCode, Url,
     header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue},
 };
-use rollcall_contracts::{Account, Authenticator, AuthenticatorHealth, CannotSay, Presented, Role, Verdict};
+use rollcall_contracts::{
+    Account, AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, PresentedCredentials,
+    Role,
+};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::{fmt, sync::Arc, time::Duration};
@@ -25,7 +28,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
+const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 /// The maximum number of clients that wait for a free request slot.
 const WAITING_MAX: usize = 4096;
 /// The prefix of headers created from MQTT user properties. It keeps clients from setting any other header.
@@ -55,7 +58,7 @@ pub enum BodyFormat {
 
 /// The behaviour while the HTTP service is unavailable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WhenDown {
+pub enum OutagePolicy {
     /// Rejects clients with a retryable error.
     Refuse,
     /// Continues with the next authenticator.
@@ -75,12 +78,12 @@ pub struct HttpSettings {
     pub format: BodyFormat,
     /// Sends the user properties of CONNECT as headers.
     pub user_properties: bool,
-    pub connect_within: Duration,
+    pub connect_timeout: Duration,
     /// The time allowed for the response, in addition to the connect timeout.
-    pub answer_within: Duration,
+    pub response_timeout: Duration,
     /// The maximum number of requests in flight.
     pub requests_max: usize,
-    pub when_down: WhenDown,
+    pub outage_policy: OutagePolicy,
     pub tls: OutboundTls,
 }
 
@@ -101,34 +104,34 @@ pub struct HttpAuthenticator {
     body: Vec<(String, Template)>,
     format: BodyFormat,
     user_properties: bool,
-    within: Duration,
-    when_down: WhenDown,
+    total_timeout: Duration,
+    outage_policy: OutagePolicy,
     client: Client,
-    turns: Semaphore,
-    waiting: Semaphore,
-    seconds: Histogram,
+    request_permits: Semaphore,
+    queue_permits: Semaphore,
+    request_duration: Histogram,
     /// The error and time of the last request, if it failed.
-    fault: ArcSwapOption<(Fault, Instant)>,
+    last_error: ArcSwapOption<(ServiceError, Instant)>,
 }
 
 /// The JSON body of a 200 response.
 #[derive(Deserialize)]
-struct Answer {
-    result: Answered,
+struct ResponseBody {
+    result: ServiceDecision,
     #[serde(default)]
     is_superuser: bool,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Answered {
+enum ServiceDecision {
     Allow,
     Deny,
     Ignore,
 }
 
 /// The reason why the service is unavailable.
-type Fault = &'static str;
+type ServiceError = &'static str;
 
 impl fmt::Debug for HttpAuthenticator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -153,7 +156,7 @@ impl HttpAuthenticator {
         let body =
             settings.body.iter().map(|(name, value)| Ok((name.clone(), template(format!("body {name}"), value)?)));
         let body = body.collect::<Result<_, SetupError>>()?;
-        let within = settings.connect_within + settings.answer_within;
+        let total_timeout = settings.connect_timeout + settings.response_timeout;
         Ok(HttpAuthenticator {
             method: settings.method,
             url,
@@ -162,40 +165,43 @@ impl HttpAuthenticator {
             body,
             format: settings.format,
             user_properties: settings.user_properties,
-            within,
-            when_down: settings.when_down,
-            client: outbound::client(&settings.tls, Within { connect: settings.connect_within, whole: within })?,
-            turns: Semaphore::new(settings.requests_max.max(1)),
-            waiting: Semaphore::new(WAITING_MAX),
-            seconds: histogram!(REQUEST_SECONDS),
-            fault: ArcSwapOption::empty(),
+            total_timeout,
+            outage_policy: settings.outage_policy,
+            client: outbound::client(
+                &settings.tls,
+                RequestTimeouts { connect: settings.connect_timeout, total: total_timeout },
+            )?,
+            request_permits: Semaphore::new(settings.requests_max.max(1)),
+            queue_permits: Semaphore::new(WAITING_MAX),
+            request_duration: histogram!(REQUEST_SECONDS),
+            last_error: ArcSwapOption::empty(),
         })
     }
 
-    async fn turn(&self) -> Result<SemaphorePermit<'_>, Fault> {
-        let _waiting = self.waiting.try_acquire().map_err(|_| "too many clients are waiting for the service")?;
-        let turn = timeout(self.within, self.turns.acquire()).await;
+    async fn acquire_permit(&self) -> Result<SemaphorePermit<'_>, ServiceError> {
+        let _waiting = self.queue_permits.try_acquire().map_err(|_| "too many clients are waiting for the service")?;
+        let turn = timeout(self.total_timeout, self.request_permits.acquire()).await;
         turn.map_err(|_| "too many requests are in flight")?.map_err(|_| "the request queue is closed")
     }
 
-    async fn ask(&self, presented: &Presented<'_>) -> Result<Verdict, Fault> {
+    async fn call_service(&self, presented: &PresentedCredentials<'_>) -> Result<AuthenticationResult, ServiceError> {
         // Reject a client whose values cannot be encoded in a request.
-        let Some(request) = self.request(presented) else { return Ok(Verdict::Refused) };
-        let _turn = self.turn().await?;
+        let Some(request) = self.build_request(presented) else { return Ok(AuthenticationResult::Refused) };
+        let _turn = self.acquire_permit().await?;
         let response = self.client.execute(request).await.map_err(|error| match error {
             error if error.is_timeout() => "the request timed out",
             error if error.is_connect() => "cannot connect to the service",
             _ => "the connection was interrupted",
         })?;
-        answered(response, presented).await
+        parse_response(response, presented).await
     }
 
-    fn request(&self, presented: &Presented<'_>) -> Option<reqwest::Request> {
-        let mut url = Url::parse(&self.url.filled_in_with(presented, percent_encoded)?).ok()?;
+    fn build_request(&self, presented: &PresentedCredentials<'_>) -> Option<reqwest::Request> {
+        let mut url = Url::parse(&self.url.render_with(presented, percent_encoded)?).ok()?;
         if url.origin().ascii_serialization() != self.origin {
             return None;
         }
-        let fields = self.body.iter().filter_map(|(name, value)| Some((name.as_str(), value.filled_in(presented)?)));
+        let fields = self.body.iter().filter_map(|(name, value)| Some((name.as_str(), value.render(presented)?)));
         let fields: Vec<(&str, String)> = fields.collect();
         let mut body = None;
         match (self.method, self.format) {
@@ -224,7 +230,7 @@ impl HttpAuthenticator {
         }
         let mut request = request.build().ok()?;
         for (name, value) in &self.headers {
-            if let Some(value) = value.filled_in(presented) {
+            if let Some(value) = value.render(presented) {
                 // Reject values with line breaks, which would allow header injection.
                 let mut value = HeaderValue::try_from(value).ok()?;
                 value.set_sensitive(true);
@@ -259,69 +265,76 @@ impl Authenticator for HttpAuthenticator {
         "http"
     }
 
-    async fn authenticate(&self, presented: &Presented<'_>) -> Result<Verdict, CannotSay> {
+    async fn authenticate(
+        &self,
+        presented: &PresentedCredentials<'_>,
+    ) -> Result<AuthenticationResult, AuthenticatorUnavailable> {
         let began = Instant::now();
-        let answer = self.ask(presented).await;
-        self.seconds.record(began.elapsed());
+        let answer = self.call_service(presented).await;
+        self.request_duration.record(began.elapsed());
         match &answer {
-            Ok(_) if self.fault.load().is_none() => {}
-            Ok(_) => self.fault.store(None),
-            Err(fault) => self.fault.store(Some(Arc::new((*fault, Instant::now())))),
+            Ok(_) if self.last_error.load().is_none() => {}
+            Ok(_) => self.last_error.store(None),
+            Err(fault) => self.last_error.store(Some(Arc::new((*fault, Instant::now())))),
         }
         answer.or_else(|fault| {
             tracing::warn!(fault, "the HTTP authenticator is unavailable");
-            match self.when_down {
-                WhenDown::Refuse => Err(CannotSay),
-                WhenDown::Ignore => Ok(Verdict::NotMine),
+            match self.outage_policy {
+                OutagePolicy::Refuse => Err(AuthenticatorUnavailable),
+                OutagePolicy::Ignore => Ok(AuthenticationResult::NotApplicable),
             }
         })
     }
 
     fn health(&self) -> AuthenticatorHealth {
-        let fault = self.fault.load();
-        let fault = fault.as_ref().map(|fault| (fault.0.to_owned(), fault.1.elapsed()));
-        AuthenticatorHealth { fault, ..AuthenticatorHealth::default() }
+        let last_error = self.last_error.load();
+        let last_error = last_error.as_ref().map(|last_error| (last_error.0.to_owned(), last_error.1.elapsed()));
+        AuthenticatorHealth { last_error, ..AuthenticatorHealth::default() }
     }
 }
 
-async fn answered(response: Response, presented: &Presented<'_>) -> Result<Verdict, Fault> {
+async fn parse_response(
+    response: Response,
+    presented: &PresentedCredentials<'_>,
+) -> Result<AuthenticationResult, ServiceError> {
     let status = response.status();
     if status == StatusCode::NO_CONTENT {
-        return Ok(accepted(presented, false));
+        return Ok(accept_client(presented, false));
     }
     if status.is_server_error() {
         return Err("the service returned a 5xx status");
     }
     if status != StatusCode::OK {
-        return Ok(Verdict::NotMine);
+        return Ok(AuthenticationResult::NotApplicable);
     }
     let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let kind = kind.split(';').next().unwrap_or_default().trim();
     if !kind.eq_ignore_ascii_case("application/json") {
         return Err("the response's content type is not application/json");
     }
-    let body = outbound::body(response, ANSWER_BYTES_MAX).await.ok_or("the response is too large or truncated")?;
-    let answer: Answer = serde_json::from_slice(&body)
+    let body =
+        outbound::read_body(response, RESPONSE_BYTES_MAX).await.ok_or("the response is too large or truncated")?;
+    let answer: ResponseBody = serde_json::from_slice(&body)
         .map_err(|_| "the response is not a valid JSON object with a result of allow, deny or ignore")?;
     Ok(match answer.result {
-        Answered::Allow => accepted(presented, answer.is_superuser),
-        Answered::Deny => Verdict::Refused,
-        Answered::Ignore => Verdict::NotMine,
+        ServiceDecision::Allow => accept_client(presented, answer.is_superuser),
+        ServiceDecision::Deny => AuthenticationResult::Refused,
+        ServiceDecision::Ignore => AuthenticationResult::NotApplicable,
     })
 }
 
 /// Accepts the client under the user name from CONNECT, which the service is trusted to have checked.
-fn accepted(presented: &Presented<'_>, superuser: bool) -> Verdict {
+fn accept_client(presented: &PresentedCredentials<'_>, superuser: bool) -> AuthenticationResult {
     let account = Account::new(presented.username.unwrap_or_default(), Role::Client);
-    Verdict::Accepted(Arc::new(Account { superuser, ..account }))
+    AuthenticationResult::Accepted(Arc::new(Account { superuser, ..account }))
 }
 
 /// Returns the scheme, host and port of the URL, which must all precede the first placeholder.
 fn origin(url: &Template) -> Result<String, SetupError> {
-    let beginning = url.beginning();
+    let beginning = url.literal_prefix();
     let parsed = outbound::url(beginning)?;
     let has_path = beginning.split_once("://").is_some_and(|(_, rest)| rest.contains(['/', '?', '#']));
-    if !url.is_plain() && !has_path {
+    if !url.is_literal() && !has_path {
         return Err(SetupError::new("placeholders in url must come after the host, as in http://host/${ClientId}"));
     }
     Ok(parsed.origin().ascii_serialization())

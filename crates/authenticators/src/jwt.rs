@@ -7,7 +7,9 @@ use crate::{ClaimRules, FetchedKeys, TokenField, VerifyingKeys, claims::EXPIRED}
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::{Header, decode_header};
-use rollcall_contracts::{Authenticator, AuthenticatorHealth, CannotSay, Presented, Verdict};
+use rollcall_contracts::{
+    AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, PresentedCredentials,
+};
 use serde_json::{Map, Value};
 use std::{
     fmt,
@@ -19,7 +21,7 @@ const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
 /// The source of the keys that verify token signatures.
 #[derive(Debug)]
-pub enum Keys {
+pub enum KeySource {
     Fixed(Arc<VerifyingKeys>),
     /// The keys are fetched periodically from a JWKS URL.
     Fetched(Arc<FetchedKeys>),
@@ -28,7 +30,7 @@ pub enum Keys {
 /// The authenticator for JSON Web Tokens.
 pub struct Jwt {
     name: &'static str,
-    keys: Keys,
+    keys: KeySource,
     rules: ClaimRules,
 }
 
@@ -41,24 +43,24 @@ impl fmt::Debug for Jwt {
 impl Jwt {
     /// Creates the authenticator. `name` identifies it in metrics and logs.
     #[must_use]
-    pub fn new(name: &'static str, keys: Keys, rules: ClaimRules) -> Self {
+    pub fn new(name: &'static str, keys: KeySource, rules: ClaimRules) -> Self {
         Jwt { name, keys, rules }
     }
 
     /// Returns the keys for a token with this header, or `None` if no key matches its key id and algorithm.
-    async fn keys_for(&self, header: &Header) -> Result<Option<Arc<VerifyingKeys>>, CannotSay> {
+    async fn keys_for(&self, header: &Header) -> Result<Option<Arc<VerifyingKeys>>, AuthenticatorUnavailable> {
         let key_id = header.kid.as_deref();
         let fetched = match &self.keys {
-            Keys::Fixed(keys) => return Ok(keys.has_key_for(key_id, header.alg).then(|| Arc::clone(keys))),
-            Keys::Fetched(fetched) => fetched,
+            KeySource::Fixed(keys) => return Ok(keys.has_key_for(key_id, header.alg).then(|| Arc::clone(keys))),
+            KeySource::Fetched(fetched) => fetched,
         };
         let present = fetched.current();
         if let Some(keys) = present.filter(|keys| keys.has_key_for(key_id, header.alg)) {
             return Ok(Some(keys));
         }
         // The token may be signed with a new key, so refresh the key set early.
-        fetched.fetched_anew().await;
-        let keys = fetched.current().ok_or(CannotSay)?;
+        fetched.refresh_now().await;
+        let keys = fetched.current().ok_or(AuthenticatorUnavailable)?;
         Ok(keys.has_key_for(key_id, header.alg).then_some(keys))
     }
 }
@@ -69,54 +71,59 @@ impl Authenticator for Jwt {
         self.name
     }
 
-    async fn authenticate(&self, presented: &Presented<'_>) -> Result<Verdict, CannotSay> {
+    async fn authenticate(
+        &self,
+        presented: &PresentedCredentials<'_>,
+    ) -> Result<AuthenticationResult, AuthenticatorUnavailable> {
         let text = match self.rules.field {
             TokenField::Username => presented.username,
             TokenField::Password => presented.password.and_then(|password| std::str::from_utf8(password).ok()),
         };
-        let Some(token) = text.filter(|text| is_token(text)) else { return Ok(Verdict::NotMine) };
+        let Some(token) = text.filter(|text| looks_like_jwt(text)) else {
+            return Ok(AuthenticationResult::NotApplicable);
+        };
         if token.len() > TOKEN_BYTES_MAX {
-            return Ok(Verdict::Refused);
+            return Ok(AuthenticationResult::Refused);
         }
-        let Ok(header) = decode_header(token) else { return Ok(Verdict::Refused) };
-        if demands_more(token) {
-            return Ok(Verdict::Refused);
+        let Ok(header) = decode_header(token) else { return Ok(AuthenticationResult::Refused) };
+        if has_critical_extensions(token) {
+            return Ok(AuthenticationResult::Refused);
         }
-        let Some(keys) = self.keys_for(&header).await? else { return Ok(Verdict::NotMine) };
-        let Some(claims) = keys.verified(token, header.kid.as_deref(), header.alg) else {
-            return Ok(Verdict::NotMine);
+        let Some(keys) = self.keys_for(&header).await? else { return Ok(AuthenticationResult::NotApplicable) };
+        let Some(claims) = keys.verify(token, header.kid.as_deref(), header.alg) else {
+            return Ok(AuthenticationResult::NotApplicable);
         };
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        match self.rules.account(&claims, presented, now_s) {
-            Ok(account) => Ok(Verdict::Accepted(Arc::new(account))),
+        match self.rules.validate(&claims, presented, now_s) {
+            Ok(account) => Ok(AuthenticationResult::Accepted(Arc::new(account))),
             Err(reason) => {
                 tracing::debug!(
                     authenticator = self.name,
                     reason,
                     "rejected a correctly signed token because of its claims"
                 );
-                Ok(if reason == EXPIRED { Verdict::Expired } else { Verdict::Refused })
+                Ok(if reason == EXPIRED { AuthenticationResult::Expired } else { AuthenticationResult::Refused })
             }
         }
     }
 
     fn health(&self) -> AuthenticatorHealth {
         match &self.keys {
-            Keys::Fixed(_) => AuthenticatorHealth::default(),
-            Keys::Fetched(fetched) => fetched.health(),
+            KeySource::Fixed(_) => AuthenticatorHealth::default(),
+            KeySource::Fetched(fetched) => fetched.health(),
         }
     }
 }
 
 /// Returns true if the header is invalid or lists critical extensions (RFC 7515, 4.1.11). No extensions are supported.
-fn demands_more(token: &str) -> bool {
+fn has_critical_extensions(token: &str) -> bool {
     let header = token.split('.').next().unwrap_or_default();
     let header = URL_SAFE_NO_PAD.decode(header).unwrap_or_default();
     serde_json::from_slice::<Map<String, Value>>(&header).map_or(true, |header| header.contains_key("crit"))
 }
 
 /// Returns true if the text has three base64url parts and the first starts like a JSON object.
-fn is_token(text: &str) -> bool {
+fn looks_like_jwt(text: &str) -> bool {
     let of_base64 = |part: &str| part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_');
     let mut parts = text.split('.');
     let three = (parts.next(), parts.next(), parts.next(), parts.next());

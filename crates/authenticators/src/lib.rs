@@ -20,10 +20,10 @@ mod x509;
 
 pub use claims::{ClaimRules, TokenField};
 pub use error::SetupError;
-pub use fetched_keys::{FetchedKeys, KeyFetch};
-pub use http::{BodyFormat, HttpAuthenticator, HttpMethod, HttpSettings, WhenDown};
-pub use jwt::{Jwt, Keys};
+pub use fetched_keys::{FetchedKeys, JwksSettings};
+pub use http::{BodyFormat, HttpAuthenticator, HttpMethod, HttpSettings, OutagePolicy};
+pub use jwt::{Jwt, KeySource};
 pub use outbound::OutboundTls;
 pub use template::{Template, TemplateError};
-pub use verifying_keys::{HmacSecret, VerifyingKeys};
-pub use x509::{Devices, IdentityFrom, X509};
+pub use verifying_keys::{HmacSecretEncoding, VerifyingKeys};
+pub use x509::{DevicePolicy, IdentitySource, X509};

@@ -7,8 +7,8 @@ use rollcall_text_files::Pem;
 use std::time::Duration;
 
 /// The maximum number of idle connections per server.
-const IDLE_MAX: usize = 16;
-const IDLE_FOR: Duration = Duration::from_secs(60);
+const IDLE_CONNECTIONS_MAX: usize = 16;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The settings for verifying a server's TLS certificate.
 #[derive(Clone, Debug, Default)]
@@ -18,24 +18,24 @@ pub struct OutboundTls {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Within {
+pub(crate) struct RequestTimeouts {
     pub(crate) connect: Duration,
-    pub(crate) whole: Duration,
+    pub(crate) total: Duration,
 }
 
 /// Builds the HTTP client. It does not follow redirects, so only the configured server can respond.
-pub(crate) fn client(tls: &OutboundTls, within: Within) -> Result<Client, SetupError> {
+pub(crate) fn client(tls: &OutboundTls, within: RequestTimeouts) -> Result<Client, SetupError> {
     let mut builder = Client::builder()
         .redirect(Policy::none())
         .no_proxy()
         .connect_timeout(within.connect)
-        .timeout(within.whole)
-        .pool_max_idle_per_host(IDLE_MAX)
-        .pool_idle_timeout(IDLE_FOR)
+        .timeout(within.total)
+        .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
+        .pool_idle_timeout(IDLE_TIMEOUT)
         .user_agent("rollcall");
     if let Some(pem) = &tls.authorities {
         let of_file = |problem: &dyn std::fmt::Display| SetupError::new(format!("ca_file: {problem}"));
-        let authorities = Pem::read(pem).and_then(|pem| pem.certificates()).map_err(|error| of_file(&error))?;
+        let authorities = Pem::parse(pem).and_then(|pem| pem.certificates()).map_err(|error| of_file(&error))?;
         let authorities: Vec<Certificate> = authorities
             .iter()
             .map(|der| Certificate::from_der(der).map_err(|error| of_file(&error)))
@@ -57,7 +57,7 @@ pub(crate) fn url(text: &str) -> Result<Url, SetupError> {
 }
 
 /// Reads a response body. Returns `None` if it exceeds `bytes_max` or is truncated.
-pub(crate) async fn body(mut response: Response, bytes_max: usize) -> Option<Vec<u8>> {
+pub(crate) async fn read_body(mut response: Response, bytes_max: usize) -> Option<Vec<u8>> {
     if response.content_length().is_some_and(|len| len > bytes_max as u64) {
         return None;
     }

@@ -1,6 +1,6 @@
 //! String templates whose `${…}` placeholders are replaced with values from the connecting client.
 
-use rollcall_contracts::Presented;
+use rollcall_contracts::PresentedCredentials;
 use std::borrow::Cow;
 
 /// A syntax error in a template.
@@ -8,7 +8,7 @@ use std::borrow::Cow;
 pub enum TemplateError {
     /// A `${` has no closing `}`. The message omits the template, because it may contain a secret.
     #[error("a ${{ is not closed")]
-    Open,
+    Unclosed,
     /// The placeholder name is unknown.
     #[error(
         "${{{0}}} is not a valid placeholder; use one of ${{ClientId}}, ${{Username}}, ${{Password}}, \
@@ -48,7 +48,7 @@ impl Template {
         let mut parts = Vec::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once("${") {
-            let (name, behind) = after.split_once('}').ok_or(TemplateError::Open)?;
+            let (name, behind) = after.split_once('}').ok_or(TemplateError::Unclosed)?;
             if !before.is_empty() {
                 parts.push(Part::Text(before.to_owned()));
             }
@@ -62,12 +62,12 @@ impl Template {
     }
 
     /// Returns true if the template contains `${Username}`.
-    pub(crate) fn says_username(&self) -> bool {
+    pub(crate) fn uses_username(&self) -> bool {
         self.parts.contains(&Part::Field(Field::Username))
     }
 
     /// Returns the text before the first placeholder.
-    pub(crate) fn beginning(&self) -> &str {
+    pub(crate) fn literal_prefix(&self) -> &str {
         match self.parts.first() {
             Some(Part::Text(text)) => text,
             _ => "",
@@ -75,18 +75,22 @@ impl Template {
     }
 
     /// Returns true if the template has no placeholders.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn is_literal(&self) -> bool {
         self.parts.iter().all(|part| matches!(part, Part::Text(_)))
     }
 
     /// Renders the template for a client. Returns `None` if a needed value is missing or is a password that is not
     /// UTF-8.
-    pub(crate) fn filled_in(&self, presented: &Presented<'_>) -> Option<String> {
-        self.filled_in_with(presented, str::to_owned)
+    pub(crate) fn render(&self, presented: &PresentedCredentials<'_>) -> Option<String> {
+        self.render_with(presented, str::to_owned)
     }
 
     /// Renders the template and applies an encoding function to each substituted value.
-    pub(crate) fn filled_in_with(&self, presented: &Presented<'_>, written: impl Fn(&str) -> String) -> Option<String> {
+    pub(crate) fn render_with(
+        &self,
+        presented: &PresentedCredentials<'_>,
+        written: impl Fn(&str) -> String,
+    ) -> Option<String> {
         let mut filled = String::new();
         for part in &self.parts {
             match part {
@@ -110,7 +114,7 @@ fn field(name: &str) -> Option<Field> {
     })
 }
 
-fn value<'p>(field: Field, presented: &'p Presented<'_>) -> Option<Cow<'p, str>> {
+fn value<'p>(field: Field, presented: &'p PresentedCredentials<'_>) -> Option<Cow<'p, str>> {
     let certificate = presented.certificate;
     match field {
         Field::ClientId => Some(presented.client_id.into()),
@@ -130,7 +134,7 @@ mod tests {
 
     #[test]
     fn placeholders_are_filled_in_and_everything_else_stands_for_itself() {
-        let presented = Presented {
+        let presented = PresentedCredentials {
             client_id: "c-1",
             username: Some("ada"),
             password: Some(b"s3cret"),
@@ -146,17 +150,17 @@ mod tests {
             ("${Password}@${PeerHost}", Some("s3cret@192.0.2.1")),
             ("${Certificate.CommonName}", None),
         ] {
-            assert_eq!(Template::parse(text).unwrap().filled_in(&presented).as_deref(), expected, "{text}");
+            assert_eq!(Template::parse(text).unwrap().render(&presented).as_deref(), expected, "{text}");
         }
-        let nameless = Presented { username: None, password: Some(b"\xff"), ..presented };
+        let nameless = PresentedCredentials { username: None, password: Some(b"\xff"), ..presented };
         for text in ["${Username}", "x${Password}"] {
-            assert_eq!(Template::parse(text).unwrap().filled_in(&nameless), None, "{text}");
+            assert_eq!(Template::parse(text).unwrap().render(&nameless), None, "{text}");
         }
     }
 
     #[test]
     fn what_is_no_placeholder_is_refused_with_those_there_are() {
-        assert_eq!(Template::parse("a${ClientId"), Err(TemplateError::Open));
+        assert_eq!(Template::parse("a${ClientId"), Err(TemplateError::Unclosed));
         let error = Template::parse("${user}").unwrap_err();
         assert!(error.to_string().contains("${user} is not a valid placeholder; use one of ${ClientId}"), "{error}");
     }

@@ -28,7 +28,7 @@ const ED: &[Algorithm] = &[Algorithm::EdDSA];
 
 /// The encoding of a configured HMAC secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum HmacSecret {
+pub enum HmacSecretEncoding {
     /// The UTF-8 bytes of the text are the secret.
     Plain,
     /// Standard or URL-safe Base64, with or without padding.
@@ -57,10 +57,10 @@ impl VerifyingKeys {
     ///
     /// # Errors
     /// Fails if the secret is too short or is not in the given encoding.
-    pub fn hmac(secret: &str, written: HmacSecret) -> Result<Self, SetupError> {
+    pub fn hmac(secret: &str, written: HmacSecretEncoding) -> Result<Self, SetupError> {
         let secret = match written {
-            HmacSecret::Plain => secret.as_bytes().to_vec(),
-            HmacSecret::Base64 => base64_of(secret).ok_or_else(|| {
+            HmacSecretEncoding::Plain => secret.as_bytes().to_vec(),
+            HmacSecretEncoding::Base64 => decode_base64(secret).ok_or_else(|| {
                 SetupError::new("the secret is not Base64; set secret_base64 = false if it is plain text")
             })?,
         };
@@ -70,13 +70,13 @@ impl VerifyingKeys {
                 secret.len()
             )));
         }
-        Ok(VerifyingKeys::one(DecodingKey::from_secret(&secret), HMAC))
+        Ok(VerifyingKeys::single(DecodingKey::from_secret(&secret), HMAC))
     }
 
     /// Parses a PEM public key: RSA for RS256 to PS512, P-256 or P-384 for ES256 or ES384, or Ed25519 for EdDSA.
     pub fn public_key(pem: &[u8]) -> Result<Self, SetupError> {
         let pem =
-            Pem::read(pem).and_then(|pem| pem.public_key()).map_err(|error| SetupError::new(error.to_string()))?;
+            Pem::parse(pem).and_then(|pem| pem.public_key()).map_err(|error| SetupError::new(error.to_string()))?;
         let pem = pem.as_bytes();
         let read = DecodingKey::from_rsa_pem(pem).map(|key| (key, RSA));
         let read = read.or_else(|_| DecodingKey::from_ec_pem(pem).map(|key| (key, EC)));
@@ -86,53 +86,48 @@ impl VerifyingKeys {
                 "expected an RSA, P-256, P-384 or Ed25519 public key in PEM format (-----BEGIN PUBLIC KEY-----)",
             )
         })?;
-        Ok(VerifyingKeys::one(key, algorithms))
+        Ok(VerifyingKeys::single(key, algorithms))
     }
 
     /// Parses a JSON Web Key Set. Skips keys that are not for signatures or have an unsupported type.
     ///
     /// # Errors
     /// Fails if the JSON is not a key set or contains no usable key.
-    pub fn set(json: &[u8]) -> Result<Self, SetupError> {
+    pub fn from_jwks(json: &[u8]) -> Result<Self, SetupError> {
         let set: Map<String, Value> =
             serde_json::from_slice(json).map_err(|_| SetupError::new("the key set is not a JSON object"))?;
         let Some(Value::Array(keys)) = set.get("keys") else {
             return Err(SetupError::new("the key set has no `keys` array"));
         };
-        let keys: Vec<_> = keys.iter().take(SET_KEYS_MAX).filter_map(of_jwk).collect();
+        let keys: Vec<_> = keys.iter().take(SET_KEYS_MAX).filter_map(parse_jwk).collect();
         if keys.is_empty() {
             return Err(SetupError::new("the key set contains no key that can verify token signatures"));
         }
         Ok(VerifyingKeys { keys })
     }
 
-    fn one(key: DecodingKey, algorithms: &[Algorithm]) -> Self {
+    fn single(key: DecodingKey, algorithms: &[Algorithm]) -> Self {
         VerifyingKeys { keys: vec![VerifyingKey { id: None, key, algorithms: algorithms.to_vec() }] }
     }
 
     /// Returns true if a key matches the token's key id and algorithm.
     pub(crate) fn has_key_for(&self, key_id: Option<&str>, algorithm: Algorithm) -> bool {
-        self.keys.iter().any(|key| key.fits(key_id, algorithm))
+        self.keys.iter().any(|key| key.matches(key_id, algorithm))
     }
 
     /// Returns the token's claims if one of the keys verifies its signature.
-    pub(crate) fn verified(
-        &self,
-        token: &str,
-        key_id: Option<&str>,
-        algorithm: Algorithm,
-    ) -> Option<Map<String, Value>> {
+    pub(crate) fn verify(&self, token: &str, key_id: Option<&str>, algorithm: Algorithm) -> Option<Map<String, Value>> {
         // Verify only the signature. The `claims` module validates times and names.
         let mut signature = Validation::new(algorithm);
         signature.required_spec_claims.clear();
         (signature.validate_exp, signature.validate_nbf, signature.validate_aud) = (false, false, false);
-        let fitting = self.keys.iter().filter(|key| key.fits(key_id, algorithm));
+        let fitting = self.keys.iter().filter(|key| key.matches(key_id, algorithm));
         fitting.filter_map(|key| decode(token, &key.key, &signature).ok()).map(|token| token.claims).next()
     }
 }
 
 impl VerifyingKey {
-    fn fits(&self, key_id: Option<&str>, algorithm: Algorithm) -> bool {
+    fn matches(&self, key_id: Option<&str>, algorithm: Algorithm) -> bool {
         let named = match (&self.id, key_id) {
             (Some(own), Some(wanted)) => own == wanted,
             _ => true,
@@ -141,7 +136,7 @@ impl VerifyingKey {
     }
 }
 
-fn of_jwk(json: &Value) -> Option<VerifyingKey> {
+fn parse_jwk(json: &Value) -> Option<VerifyingKey> {
     let jwk: Jwk = serde_json::from_value(json.clone()).ok()?;
     if jwk.common.public_key_use.as_ref().is_some_and(|purpose| *purpose != PublicKeyUse::Signature) {
         return None;
@@ -182,7 +177,7 @@ fn algorithm(of_key: KeyAlgorithm) -> Algorithm {
     }
 }
 
-fn base64_of(text: &str) -> Option<Vec<u8>> {
+fn decode_base64(text: &str) -> Option<Vec<u8>> {
     let config = GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
     let text = text.trim();
     let standard = GeneralPurpose::new(&STANDARD, config).decode(text);
@@ -197,13 +192,13 @@ mod tests {
     #[test]
     fn a_secret_is_long_enough_or_refused() {
         let secret = "0123456789abcdef0123456789abcdef";
-        assert!(VerifyingKeys::hmac(secret, HmacSecret::Plain).is_ok());
-        let error = VerifyingKeys::hmac(&secret[1..], HmacSecret::Plain).unwrap_err();
+        assert!(VerifyingKeys::hmac(secret, HmacSecretEncoding::Plain).is_ok());
+        let error = VerifyingKeys::hmac(&secret[1..], HmacSecretEncoding::Plain).unwrap_err();
         assert!(error.to_string().contains("31 bytes"), "{error}");
         assert!(!error.to_string().contains("123456"), "{error}");
         let encoded = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY";
-        assert!(VerifyingKeys::hmac(encoded, HmacSecret::Base64).is_ok());
-        assert!(VerifyingKeys::hmac("*", HmacSecret::Base64).unwrap_err().to_string().contains("not Base64"));
+        assert!(VerifyingKeys::hmac(encoded, HmacSecretEncoding::Base64).is_ok());
+        assert!(VerifyingKeys::hmac("*", HmacSecretEncoding::Base64).unwrap_err().to_string().contains("not Base64"));
     }
 
     #[test]
@@ -211,13 +206,14 @@ mod tests {
         let usable = r#"{"kty":"oct","kid":"a","alg":"HS256","k":"MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY"}"#;
         let unknown = r#"{"kty":"EC","crv":"secp256k1","x":"AA","y":"AA"},{"kty":"what"},7"#;
         let encrypting = r#"{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"}"#;
-        let set = VerifyingKeys::set(format!(r#"{{"keys":[{unknown},{encrypting},{usable}]}}"#).as_bytes()).unwrap();
+        let set =
+            VerifyingKeys::from_jwks(format!(r#"{{"keys":[{unknown},{encrypting},{usable}]}}"#).as_bytes()).unwrap();
         assert!(set.has_key_for(Some("a"), Algorithm::HS256) && set.has_key_for(None, Algorithm::HS256));
         assert!(!set.has_key_for(Some("a"), Algorithm::HS384), "the key says which algorithm it is for");
         assert!(!set.has_key_for(Some("b"), Algorithm::HS256));
         assert!(!set.has_key_for(None, Algorithm::RS256));
         for wrong in ["", "[]", "{}", r#"{"keys":{}}"#, r#"{"keys":[]}"#, &format!(r#"{{"keys":[{unknown}]}}"#)] {
-            assert!(VerifyingKeys::set(wrong.as_bytes()).is_err(), "{wrong}");
+            assert!(VerifyingKeys::from_jwks(wrong.as_bytes()).is_err(), "{wrong}");
         }
     }
 }

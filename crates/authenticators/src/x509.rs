@@ -7,13 +7,14 @@
 use async_trait::async_trait;
 use rollcall_cluster::{CertificateState, DeviceCertificate};
 use rollcall_contracts::{
-    Account, Authenticator, CannotSay, CertificateOutcome, ClientCertificate, DeviceRegistry, Presented, Role, Verdict,
+    Account, AuthenticationResult, Authenticator, AuthenticatorUnavailable, CertificateOutcome, ClientCertificate,
+    DeviceRegistry, PresentedCredentials, Role,
 };
 use std::{fmt, sync::Arc};
 
 /// The certificate field that provides the user name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum IdentityFrom {
+pub enum IdentitySource {
     /// The common name of the subject.
     CommonName,
     /// The whole subject in RFC 4514 format.
@@ -24,7 +25,7 @@ pub enum IdentityFrom {
 
 /// Selects which client certificates are accepted.
 #[derive(Clone)]
-pub enum Devices {
+pub enum DevicePolicy {
     /// Accepts any certificate signed by a trusted CA.
     Any,
     /// Accepts only certificates that are registered and active.
@@ -38,8 +39,8 @@ pub enum Devices {
 
 /// The authenticator for TLS client certificates.
 pub struct X509 {
-    identity: IdentityFrom,
-    devices: Devices,
+    identity: IdentitySource,
+    devices: DevicePolicy,
 }
 
 impl fmt::Debug for X509 {
@@ -50,15 +51,15 @@ impl fmt::Debug for X509 {
 
 impl X509 {
     #[must_use]
-    pub fn new(identity: IdentityFrom, devices: Devices) -> Self {
+    pub fn new(identity: IdentitySource, devices: DevicePolicy) -> Self {
         X509 { identity, devices }
     }
 
-    fn name(&self, certificate: &ClientCertificate) -> Option<String> {
+    fn username(&self, certificate: &ClientCertificate) -> Option<String> {
         let name = match self.identity {
-            IdentityFrom::CommonName => certificate.fields.common_name.as_deref(),
-            IdentityFrom::DistinguishedName => Some(certificate.distinguished_name.as_str()),
-            IdentityFrom::AlternativeName => certificate.alternative_names.first().map(String::as_str),
+            IdentitySource::CommonName => certificate.fields.common_name.as_deref(),
+            IdentitySource::DistinguishedName => Some(certificate.distinguished_name.as_str()),
+            IdentitySource::AlternativeName => certificate.alternative_names.first().map(String::as_str),
         };
         name.filter(|name| !name.is_empty()).map(str::to_owned)
     }
@@ -70,22 +71,25 @@ impl Authenticator for X509 {
         "x509"
     }
 
-    async fn authenticate(&self, presented: &Presented<'_>) -> Result<Verdict, CannotSay> {
-        let Some(certificate) = presented.certificate else { return Ok(Verdict::NotMine) };
-        let Some(name) = self.name(certificate) else {
+    async fn authenticate(
+        &self,
+        presented: &PresentedCredentials<'_>,
+    ) -> Result<AuthenticationResult, AuthenticatorUnavailable> {
+        let Some(certificate) = presented.certificate else { return Ok(AuthenticationResult::NotApplicable) };
+        let Some(name) = self.username(certificate) else {
             tracing::debug!("the certificate lacks the field selected by auth.x509.username_from");
-            return Ok(Verdict::Refused);
+            return Ok(AuthenticationResult::Refused);
         };
         let registered_certificate = match &self.devices {
-            Devices::Any => None,
-            Devices::Registered { registry, just_in_time } => {
+            DevicePolicy::Any => None,
+            DevicePolicy::Registered { registry, just_in_time } => {
                 if !may_connect(&**registry, *just_in_time, certificate, presented.client_id).await? {
-                    return Ok(Verdict::Refused);
+                    return Ok(AuthenticationResult::Refused);
                 }
                 Some(certificate.fingerprint)
             }
         };
-        Ok(Verdict::Accepted(Arc::new(Account {
+        Ok(AuthenticationResult::Accepted(Arc::new(Account {
             certificate: Some(Arc::clone(&certificate.fields)),
             registered_certificate,
             expires_at_ms: Some(certificate.not_after_s.saturating_mul(1000)),
@@ -99,13 +103,13 @@ async fn may_connect(
     just_in_time: Option<CertificateState>,
     certificate: &ClientCertificate,
     client_id: &str,
-) -> Result<bool, CannotSay> {
+) -> Result<bool, AuthenticatorUnavailable> {
     let device = match registry.device(&certificate.fingerprint)? {
         Some(device) => device,
         None => {
             // Just-in-time registration requires that a registered CA signed the certificate.
             let (Some(state), Some(authority)) = (just_in_time, certificate.authority) else { return Ok(false) };
-            let device = first_seen(certificate, &authority, state);
+            let device = new_device_record(certificate, &authority, state);
             if registry.register(&certificate.fingerprint, device.clone()).await? {
                 registry.publish_event(CertificateOutcome::Registered, client_id, &certificate.fingerprint, &device);
             }
@@ -113,14 +117,15 @@ async fn may_connect(
         }
     };
     let its_own = device.client_id.as_deref().is_none_or(|own| own == client_id);
-    let counts = device.state == CertificateState::Active && registry.counts(&certificate.fingerprint)?;
+    let counts =
+        device.state == CertificateState::Active && registry.is_certificate_active(&certificate.fingerprint)?;
     if !counts {
         registry.publish_event(CertificateOutcome::Rejected, client_id, &certificate.fingerprint, &device);
     }
     Ok(counts && its_own)
 }
 
-fn first_seen(certificate: &ClientCertificate, authority: &[u8], state: CertificateState) -> DeviceCertificate {
+fn new_device_record(certificate: &ClientCertificate, authority: &[u8], state: CertificateState) -> DeviceCertificate {
     DeviceCertificate {
         serial: certificate.serial.clone(),
         common_name: certificate.fields.common_name.as_deref().unwrap_or_default().to_owned(),

@@ -6,27 +6,27 @@ use xxhash_rust::xxh3::Xxh3;
 pub(crate) const FRAME_BYTES: usize = 9;
 pub(crate) const CHECKSUM_BYTES: usize = 16;
 /// The size of the group id and log index that precede the state in a group block.
-pub(crate) const GROUP_HEAD_BYTES: usize = 12;
+pub(crate) const GROUP_HEADER_BYTES: usize = 12;
 
 /// The block kinds.
-pub(crate) const HEAD: u8 = 1;
+pub(crate) const HEADER: u8 = 1;
 pub(crate) const GROUP: u8 = 2;
 pub(crate) const END: u8 = 3;
 pub(crate) const SESSIONS: u8 = 4;
 
 /// The checksum of the previous block, which also covers all earlier blocks.
 #[derive(Clone, Copy)]
-pub(crate) struct Chain(u128);
+pub(crate) struct ChecksumChain(u128);
 
-impl Chain {
-    pub(crate) fn beginning(has_sessions: bool) -> Self {
+impl ChecksumChain {
+    pub(crate) fn new(has_sessions: bool) -> Self {
         let mut hash = Xxh3::new();
-        hash.update(&crate::head::preamble(has_sessions));
-        Chain(hash.digest128())
+        hash.update(&crate::header::preamble(has_sessions));
+        ChecksumChain(hash.digest128())
     }
 
     /// Adds a block whose body is `head` followed by `rest`, and returns the block's checksum.
-    pub(crate) fn follow(&mut self, frame: [u8; FRAME_BYTES], head: &[u8], rest: &[u8]) -> [u8; CHECKSUM_BYTES] {
+    pub(crate) fn add_block(&mut self, frame: [u8; FRAME_BYTES], head: &[u8], rest: &[u8]) -> [u8; CHECKSUM_BYTES] {
         let mut hash = Xxh3::new();
         hash.update(&self.0.to_le_bytes());
         hash.update(&frame);

@@ -6,15 +6,15 @@ use crate::FORMAT_VERSION;
 pub enum BackupFileError {
     /// The file does not start with the magic bytes.
     #[error("the file is not a Rollcall backup")]
-    NoBackup,
+    NotABackup,
     /// A newer release wrote the backup.
     #[error(
         "the backup has format version {found}, but this release supports only up to {FORMAT_VERSION}; use \
          the release that created the backup, or a newer one"
     )]
-    Newer { found: u8 },
+    UnsupportedVersion { found: u8 },
     #[error("the backup is truncated; download it again, or create a new one")]
-    Cut,
+    Truncated,
     /// A checksum does not match, or a block has invalid content.
     #[error("the backup is damaged at {place}; download it again, or create a new one")]
     Damaged {
@@ -25,5 +25,5 @@ pub enum BackupFileError {
     #[error("the backup is out of order: expected {wanted}, found {found}; download it again, or create a new one")]
     OutOfOrder { found: String, wanted: String },
     #[error("the backup has extra data after its end marker; download it again, or create a new one")]
-    GoesOn,
+    TrailingData,
 }

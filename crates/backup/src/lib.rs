@@ -20,13 +20,13 @@
 
 mod block;
 mod error;
-mod head;
+mod header;
 mod reader;
 mod writer;
 
 pub use error::BackupFileError;
-pub use head::BackupHead;
-pub use reader::{BackupReader, Part};
+pub use header::BackupHeader;
+pub use reader::{BackupPart, BackupReader};
 pub use writer::BackupWriter;
 
 /// The first bytes of every backup file.

@@ -1,26 +1,26 @@
 //! Encodes the parts of a backup as blocks.
 
 use crate::{
-    BackupHead,
-    block::{Chain, END, GROUP, GROUP_HEAD_BYTES, HEAD, SESSIONS, frame},
-    head::preamble,
+    BackupHeader,
+    block::{ChecksumChain, END, GROUP, GROUP_HEADER_BYTES, HEADER, SESSIONS, frame},
+    header::preamble,
 };
 use rollcall_types::{GroupId, InboxGroup, LogIndex};
 
 /// Encodes the blocks of one backup. To avoid copying a group's state, it returns only the bytes that go before and
 /// after the state.
 pub struct BackupWriter {
-    chain: Chain,
+    chain: ChecksumChain,
     groups: u32,
 }
 
 impl BackupWriter {
     /// Returns a writer and the first bytes of the backup: the preamble and the header block.
     #[must_use]
-    pub fn begin(head: &BackupHead) -> (Self, Vec<u8>) {
-        let mut writer = BackupWriter { chain: Chain::beginning(head.has_sessions), groups: 0 };
+    pub fn begin(head: &BackupHeader) -> (Self, Vec<u8>) {
+        let mut writer = BackupWriter { chain: ChecksumChain::new(head.has_sessions), groups: 0 };
         let mut bytes = preamble(head.has_sessions).to_vec();
-        bytes.extend(writer.block(HEAD, &head.encode()));
+        bytes.extend(writer.block(HEADER, &head.encode()));
         (writer, bytes)
     }
 
@@ -30,8 +30,8 @@ impl BackupWriter {
         self.groups += 1;
         let mut head = group.0.to_le_bytes().to_vec();
         head.extend_from_slice(&index.0.to_le_bytes());
-        let frame = frame(GROUP, (GROUP_HEAD_BYTES + state.len()) as u64);
-        let checksum = self.chain.follow(frame, &head, state);
+        let frame = frame(GROUP, (GROUP_HEADER_BYTES + state.len()) as u64);
+        let checksum = self.chain.add_block(frame, &head, state);
         ([&frame[..], &head].concat(), checksum.to_vec())
     }
 
@@ -49,7 +49,7 @@ impl BackupWriter {
 
     fn block(&mut self, kind: u8, body: &[u8]) -> Vec<u8> {
         let frame = frame(kind, body.len() as u64);
-        let checksum = self.chain.follow(frame, body, &[]);
+        let checksum = self.chain.add_block(frame, body, &[]);
         [&frame[..], body, &checksum].concat()
     }
 }

@@ -131,7 +131,7 @@ pub(crate) struct BenchStatusArguments {
     #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
     pub(crate) timeout_ms: u64,
     #[command(flatten)]
-    pub(crate) measured: MeasuredArguments,
+    pub(crate) measured: MeasurementArguments,
 }
 
 #[derive(Args, Debug)]
@@ -159,7 +159,7 @@ pub(crate) struct BenchConnectArguments {
     #[command(flatten)]
     pub(crate) device: DeviceArguments,
     #[command(flatten)]
-    pub(crate) measured: MeasuredArguments,
+    pub(crate) measured: MeasurementArguments,
 }
 
 #[derive(Args, Debug)]
@@ -207,7 +207,7 @@ pub(crate) struct BenchPublishArguments {
     #[arg(long, value_name = "PASSWORD", env = "ROLLCALL_PASSWORD", hide_env_values = true)]
     pub(crate) password: Option<String>,
     #[command(flatten)]
-    pub(crate) measured: MeasuredArguments,
+    pub(crate) measured: MeasurementArguments,
 }
 
 #[derive(Args, Debug)]
@@ -252,7 +252,7 @@ pub(crate) struct BenchStormArguments {
     #[command(flatten)]
     pub(crate) device: DeviceArguments,
     #[command(flatten)]
-    pub(crate) measured: MeasuredArguments,
+    pub(crate) measured: MeasurementArguments,
 }
 
 #[derive(Args, Debug)]
@@ -287,7 +287,7 @@ pub(crate) struct BenchSessionsArguments {
     #[command(flatten)]
     pub(crate) ids: IdArguments,
     #[command(flatten)]
-    pub(crate) measured: MeasuredArguments,
+    pub(crate) measured: MeasurementArguments,
 }
 
 /// Options for MQTT clients that only connect and stay idle.
@@ -327,7 +327,7 @@ pub(crate) struct IdArguments {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct MeasuredArguments {
+pub(crate) struct MeasurementArguments {
     /// Process ids of local servers whose CPU time and memory are also reported.
     #[arg(long, value_name = "PID", num_args = 1.., value_delimiter = ',')]
     pub(crate) server_pid: Vec<u32>,

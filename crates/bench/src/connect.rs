@@ -8,7 +8,7 @@ use super::{
     latency::{Latencies, LatencySummary, round},
     pace::{PreciseTimer, Schedule},
     progress,
-    report::{self, counts},
+    report::{self, format_counts},
     runtime,
 };
 use crate::process_usage::Usage;
@@ -57,9 +57,9 @@ pub(crate) struct Report {
 
 pub(crate) fn run(arguments: &BenchConnectArguments) -> Result<(), Failure> {
     let report = runtime::run(arguments.measured.threads, measure(arguments))?;
-    report::show(&report, arguments.measured.json, Report::text)?;
+    report::print_report(&report, arguments.measured.json, Report::to_text)?;
     match report.connected {
-        0 => Err(Failure::new(format!("no client connected: {}", counts(&report.failures)))),
+        0 => Err(Failure::new(format!("no client connected: {}", format_counts(&report.failures)))),
         _ => Ok(()),
     }
 }
@@ -74,7 +74,7 @@ struct Tally {
     connected: u64,
     failures: BTreeMap<String, u64>,
     lost: u64,
-    last_outcome: Instant,
+    last_completed_at: Instant,
 }
 
 impl Shared {
@@ -95,19 +95,19 @@ pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report,
             connected: 0,
             failures: BTreeMap::new(),
             lost: 0,
-            last_outcome: begin,
+            last_completed_at: begin,
         }),
     });
     let pids = &arguments.measured.server_pid;
-    let (own_before, servers_before) = (Usage::own_cpu_us(), Usage::of(pids)?);
+    let (own_before, servers_before) = (Usage::own_cpu_us(), Usage::of_processes(pids)?);
     let (leave, left) = watch::channel(false);
     let mut tasks = JoinSet::new();
     let bar = progress::bar(count, "connects");
     open_all(arguments, &shared, &left, &mut tasks, &bar).await?;
     bar.finish_and_clear();
-    let (own, ramp) = (Usage::own_cpu_us() - own_before, Usage::of(pids)? - servers_before);
-    hold(arguments.hold_s, &shared).await;
-    let held = Usage::of(pids)? - servers_before;
+    let (own, ramp) = (Usage::own_cpu_us() - own_before, Usage::of_processes(pids)? - servers_before);
+    wait_for_hold_period(arguments.hold_s, &shared).await;
+    let held = Usage::of_processes(pids)? - servers_before;
     let lost_while_held = shared.tally().lost;
     // The send cannot fail: `left` is a live receiver.
     let _ = leave.send(true);
@@ -115,7 +115,7 @@ pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report,
         ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))?;
     }
     let tally = shared.tally();
-    let ramp_s = (tally.last_outcome - begin).as_secs_f64();
+    let ramp_s = (tally.last_completed_at - begin).as_secs_f64();
     let each = |amount: f64| if tally.connected == 0 { 0.0 } else { round(amount / tally.connected as f64) };
     let with_servers = !pids.is_empty();
     Ok(Report {
@@ -128,7 +128,7 @@ pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report,
             (None, false) => "closed_loop",
         },
         rate_per_s: arguments.rate.map(u32::from),
-        inflight: inflight(arguments),
+        inflight: max_in_flight(arguments),
         count,
         persistent: arguments.device.persistent,
         keep_alive_s: arguments.device.keep_alive,
@@ -148,7 +148,7 @@ pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report,
     })
 }
 
-fn inflight(arguments: &BenchConnectArguments) -> u32 {
+fn max_in_flight(arguments: &BenchConnectArguments) -> u32 {
     if arguments.serial { 1 } else { arguments.inflight }
 }
 
@@ -160,7 +160,7 @@ async fn open_all(
     tasks: &mut JoinSet<()>,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
-    let inflight = inflight(arguments);
+    let inflight = max_in_flight(arguments);
     let permits = Arc::new(Semaphore::new(inflight as usize));
     let closed = |_| Failure::new("the semaphore that limits connects in flight was closed");
     let schedule = arguments.rate.map(|rate| Schedule::new(Instant::now(), rate));
@@ -169,7 +169,7 @@ async fn open_all(
         // The wait for a permit counts towards the latency only at a fixed rate.
         let due = match &schedule {
             Some(schedule) => {
-                let due = schedule.take();
+                let due = schedule.take_slot();
                 timer.sleep_until(due).await?;
                 Some(due)
             }
@@ -177,7 +177,7 @@ async fn open_all(
         };
         let permit = Arc::clone(&permits).acquire_owned().await.map_err(closed)?;
         let due = due.unwrap_or_else(Instant::now);
-        tasks.spawn(device(Arc::clone(shared), number, due, permit, left.clone()));
+        tasks.spawn(run_device(Arc::clone(shared), number, due, permit, left.clone()));
         bar.set_position(number);
     }
     // All permits are free again once no connect is waiting for its CONNACK.
@@ -185,7 +185,7 @@ async fn open_all(
 }
 
 /// Connects one client, records the result, and holds the connection until the benchmark ends.
-async fn device(
+async fn run_device(
     shared: Arc<Shared>,
     number: u64,
     due: Instant,
@@ -196,7 +196,7 @@ async fn device(
     let now = Instant::now();
     let connection = {
         let mut tally = shared.tally();
-        tally.last_outcome = tally.last_outcome.max(now);
+        tally.last_completed_at = tally.last_completed_at.max(now);
         match opened {
             Ok(connection) => {
                 tally.connack.record(now - due);
@@ -221,11 +221,11 @@ async fn device(
     }
 }
 
-async fn hold(hold_s: u32, shared: &Shared) {
+async fn wait_for_hold_period(hold_s: u32, shared: &Shared) {
     let begin = Instant::now();
     let end = begin + Duration::from_secs(hold_s.into());
     let bar = progress::bar(hold_s.into(), "s held");
-    let mut ticks = interval(progress::EVERY);
+    let mut ticks = interval(progress::REFRESH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::select! {
@@ -240,7 +240,7 @@ async fn hold(hold_s: u32, shared: &Shared) {
 }
 
 impl Report {
-    fn text(&self) -> String {
+    fn to_text(&self) -> String {
         let mut text = format!(
             "{} of {} connected in {:.2} s: {:.0}/s ({})\nCONNACK  {}\n",
             self.connected,
@@ -248,10 +248,10 @@ impl Report {
             self.ramp_s,
             self.connects_per_s,
             self.mode.replace('_', " "),
-            self.connack.line()
+            self.connack.to_line()
         );
         if self.failed > 0 {
-            text.push_str(&format!("failed   {}\n", counts(&self.failures)));
+            text.push_str(&format!("failed   {}\n", format_counts(&self.failures)));
         }
         if self.hold_s > 0 || self.lost_while_held > 0 {
             text.push_str(&format!("held     {} s, {} lost\n", self.hold_s, self.lost_while_held));

@@ -1,6 +1,6 @@
 //! Simulated devices that connect and stay idle: their client ids, brokers and credentials.
 
-use super::{arguments::DeviceArguments, ids::IdSpace, source_address::source_of, target::resolve};
+use super::{arguments::DeviceArguments, ids::IdSpace, source_address::loopback_source, target::resolve};
 use rollcall_client::mqtt::{Connect, ConnectError, MqttConnection, Version};
 use rollcall_terminal::{failure::Failure, open_files};
 use std::{
@@ -9,7 +9,7 @@ use std::{
 };
 
 /// File descriptors that the process needs in addition to its connections.
-const OTHER_FILES: u64 = 64;
+const RESERVED_FILES: u64 = 64;
 
 /// The simulated devices of a benchmark, numbered from 0.
 pub(crate) struct Devices {
@@ -33,7 +33,7 @@ impl Devices {
         more: u64,
     ) -> Result<Devices, Failure> {
         let connections = ids.count() + more;
-        if let Some(limit) = open_files::raise_limit().filter(|limit| *limit < connections + OTHER_FILES) {
+        if let Some(limit) = open_files::raise_limit().filter(|limit| *limit < connections + RESERVED_FILES) {
             return Err(Failure::new(format!(
                 "{connections} connections need more than the limit of {limit} open files; raise it with \
                  ulimit -n"
@@ -66,8 +66,8 @@ impl Devices {
         let connect = Connect::new(self.version, &client_id)
             .keep_alive(self.keep_alive_s)
             .account(self.username.as_deref(), self.password.as_deref());
-        let connect = if self.persistent { connect.lasting(false) } else { connect };
+        let connect = if self.persistent { connect.persistent(false) } else { connect };
         let deadline = Instant::now() + self.timeout;
-        MqttConnection::open(target, source_of(number, target.ip()), &connect, deadline.into()).await
+        MqttConnection::open(target, loopback_source(number, target.ip()), &connect, deadline.into()).await
     }
 }

@@ -8,8 +8,8 @@ use rollcall_client::http::encode_segment;
 #[derive(Clone, Debug)]
 pub(crate) struct IdSpace {
     prefix: String,
-    prefix_in_path: String,
-    prefix_in_json: String,
+    url_encoded_prefix: String,
+    json_escaped_prefix: String,
     digits: usize,
     start: u64,
     count: u64,
@@ -20,8 +20,8 @@ impl IdSpace {
         let in_json = serde_json::Value::String(arguments.id_prefix.clone()).to_string();
         IdSpace {
             prefix: arguments.id_prefix.clone(),
-            prefix_in_path: encode_segment(&arguments.id_prefix),
-            prefix_in_json: in_json.trim_start_matches('"').strip_suffix('"').unwrap_or_default().to_owned(),
+            url_encoded_prefix: encode_segment(&arguments.id_prefix),
+            json_escaped_prefix: in_json.trim_start_matches('"').strip_suffix('"').unwrap_or_default().to_owned(),
             digits: usize::from(arguments.id_digits),
             start: arguments.id_start,
             count,
@@ -40,14 +40,14 @@ impl IdSpace {
     }
 
     /// Appends the URL-encoded id.
-    pub(crate) fn push_in_path(&self, place: u64, into: &mut Vec<u8>) {
-        into.extend_from_slice(self.prefix_in_path.as_bytes());
+    pub(crate) fn push_url_encoded(&self, place: u64, into: &mut Vec<u8>) {
+        into.extend_from_slice(self.url_encoded_prefix.as_bytes());
         self.push_number(place, into);
     }
 
     /// Appends the JSON-escaped id, without quotes.
-    pub(crate) fn push_in_json(&self, place: u64, into: &mut Vec<u8>) {
-        into.extend_from_slice(self.prefix_in_json.as_bytes());
+    pub(crate) fn push_json_escaped(&self, place: u64, into: &mut Vec<u8>) {
+        into.extend_from_slice(self.json_escaped_prefix.as_bytes());
         self.push_number(place, into);
     }
 
@@ -104,10 +104,10 @@ mod tests {
     fn each_form_fits_the_place_it_goes_to() {
         let space = space("a/\"", 0, 7);
         let mut path = Vec::new();
-        space.push_in_path(0, &mut path);
+        space.push_url_encoded(0, &mut path);
         assert_eq!(path, b"a%2F%227");
         let mut json = Vec::new();
-        space.push_in_json(0, &mut json);
+        space.push_json_escaped(0, &mut json);
         assert_eq!(json, b"a/\\\"7");
         let mut base64 = Vec::new();
         space.push_base64(0, &mut base64);

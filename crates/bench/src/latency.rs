@@ -6,7 +6,7 @@ use serde::Serialize;
 use std::time::Duration;
 
 /// Longer latencies are clamped to this value.
-const LONGEST: Duration = Duration::from_secs(3_600);
+const MAX_LATENCY: Duration = Duration::from_secs(3_600);
 
 /// A latency histogram in nanoseconds, with three significant digits.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct LatencySummary {
 
 impl Latencies {
     pub(crate) fn new() -> Result<Latencies, Failure> {
-        Histogram::new_with_bounds(1, LONGEST.as_nanos() as u64, 3)
+        Histogram::new_with_bounds(1, MAX_LATENCY.as_nanos() as u64, 3)
             .map(Latencies)
             .map_err(|error| Failure::new(format!("cannot create a histogram: {error}")))
     }
@@ -38,7 +38,7 @@ impl Latencies {
     }
 
     /// Adds the samples of another histogram, which has the same bounds.
-    pub(crate) fn add(&mut self, other: &Latencies) {
+    pub(crate) fn merge(&mut self, other: &Latencies) {
         for value in other.0.iter_recorded() {
             self.0.saturating_record_n(value.value_iterated_to(), value.count_at_value());
         }
@@ -62,7 +62,7 @@ impl Latencies {
 
 impl LatencySummary {
     /// Formats the percentiles as one human-readable line, in milliseconds.
-    pub(crate) fn line(&self) -> String {
+    pub(crate) fn to_line(&self) -> String {
         let ms = |us: f64| format!("{:.3}", us / 1_000.0);
         format!(
             "p50 {}  p90 {}  p99 {}  p99.9 {}  max {} ms",

@@ -22,33 +22,33 @@ pub(crate) struct Schedule {
     begin: Instant,
     per_second: NonZeroU32,
     /// Number of schedules that divide the rate equally, including this one.
-    sharers: u32,
+    rate_divisor: u32,
     next: AtomicU64,
 }
 
 impl Schedule {
     pub(crate) fn new(begin: Instant, per_second: NonZeroU32) -> Schedule {
-        Schedule::shared(begin, per_second, 1)
+        Schedule::with_divided_rate(begin, per_second, 1)
     }
 
     /// Creates a schedule that runs at `per_second / sharers` operations per second.
-    pub(crate) fn shared(begin: Instant, per_second: NonZeroU32, sharers: u32) -> Schedule {
-        Schedule { begin, per_second, sharers, next: AtomicU64::new(0) }
+    pub(crate) fn with_divided_rate(begin: Instant, per_second: NonZeroU32, rate_divisor: u32) -> Schedule {
+        Schedule { begin, per_second, rate_divisor, next: AtomicU64::new(0) }
     }
 
     /// Takes the next slot and returns its scheduled time. Each slot goes to exactly one caller.
-    pub(crate) fn take(&self) -> Instant {
-        self.due(self.next.fetch_add(1, Ordering::Relaxed))
+    pub(crate) fn take_slot(&self) -> Instant {
+        self.slot_time(self.next.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Returns the scheduled times before `end` that no caller has taken.
-    pub(crate) fn untaken(&self, end: Instant) -> impl Iterator<Item = Instant> {
-        (self.next.load(Ordering::Relaxed)..).map(|number| self.due(number)).take_while(move |due| *due < end)
+    pub(crate) fn remaining_slots(&self, end: Instant) -> impl Iterator<Item = Instant> {
+        (self.next.load(Ordering::Relaxed)..).map(|number| self.slot_time(number)).take_while(move |due| *due < end)
     }
 
-    fn due(&self, number: u64) -> Instant {
+    fn slot_time(&self, number: u64) -> Instant {
         let nanoseconds =
-            u128::from(number) * 1_000_000_000 * u128::from(self.sharers) / u128::from(self.per_second.get());
+            u128::from(number) * 1_000_000_000 * u128::from(self.rate_divisor) / u128::from(self.per_second.get());
         self.begin + Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX))
     }
 }
@@ -102,11 +102,11 @@ mod tests {
     fn each_operation_is_due_at_its_own_moment_and_the_rate_does_not_drift() {
         let begin = Instant::now();
         let schedule = Schedule::new(begin, NonZeroU32::new(3).unwrap());
-        let taken: Vec<Duration> = (0..4).map(|_| schedule.take() - begin).collect();
+        let taken: Vec<Duration> = (0..4).map(|_| schedule.take_slot() - begin).collect();
         assert_eq!(taken[0], Duration::ZERO);
         assert_eq!(taken[3], Duration::from_secs(1));
-        assert_eq!(schedule.untaken(begin + Duration::from_secs(2)).count(), 2);
-        assert_eq!(schedule.due(3_000_000) - begin, Duration::from_secs(1_000_000));
+        assert_eq!(schedule.remaining_slots(begin + Duration::from_secs(2)).count(), 2);
+        assert_eq!(schedule.slot_time(3_000_000) - begin, Duration::from_secs(1_000_000));
     }
 
     #[tokio::test]

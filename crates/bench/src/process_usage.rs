@@ -15,7 +15,7 @@ pub(crate) struct Usage {
 
 impl Usage {
     /// Returns the total usage of the given processes.
-    pub(crate) fn of(pids: &[u32]) -> Result<Usage, Failure> {
+    pub(crate) fn of_processes(pids: &[u32]) -> Result<Usage, Failure> {
         let mut sum = Usage::default();
         for pid in pids {
             let read = |name: &str| {
@@ -23,16 +23,16 @@ impl Usage {
                 fs::read_to_string(&path).map_err(|error| Failure::io(format!("cannot read {path}"), &error))
             };
             let malformed = |name: &str| Failure::new(format!("/proc/{pid}/{name} has an unexpected format"));
-            let ticks = ticks(&read("stat")?).ok_or_else(|| malformed("stat"))?;
+            let ticks = parse_cpu_ticks(&read("stat")?).ok_or_else(|| malformed("stat"))?;
             sum.cpu_us += ticks.saturating_mul(1_000_000) / rustix::param::clock_ticks_per_second().max(1);
-            sum.rss_bytes += rss_bytes(&read("smaps_rollup")?).ok_or_else(|| malformed("smaps_rollup"))?;
+            sum.rss_bytes += parse_rss_bytes(&read("smaps_rollup")?).ok_or_else(|| malformed("smaps_rollup"))?;
         }
         Ok(sum)
     }
 
     /// Returns the CPU time of this process in microseconds, or 0 if it cannot be read.
     pub(crate) fn own_cpu_us() -> u64 {
-        Usage::of(&[std::process::id()]).map_or(0, |usage| usage.cpu_us)
+        Usage::of_processes(&[std::process::id()]).map_or(0, |usage| usage.cpu_us)
     }
 }
 
@@ -46,14 +46,14 @@ impl Sub for Usage {
 
 /// Returns user plus system time in clock ticks: fields 14 and 15 in proc_pid_stat(5). Fields are counted from the end
 /// of the process name, which may contain spaces and parentheses.
-fn ticks(stat: &str) -> Option<u64> {
+fn parse_cpu_ticks(stat: &str) -> Option<u64> {
     let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_ascii_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
     let system: u64 = fields.next()?.parse().ok()?;
     Some(user + system)
 }
 
-fn rss_bytes(rollup: &str) -> Option<i64> {
+fn parse_rss_bytes(rollup: &str) -> Option<i64> {
     let line = rollup.lines().find_map(|line| line.strip_prefix("Rss:"))?;
     let kib: i64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kib * 1_024)
@@ -61,29 +61,29 @@ fn rss_bytes(rollup: &str) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Usage, rss_bytes, ticks};
+    use super::{Usage, parse_cpu_ticks, parse_rss_bytes};
 
     #[test]
     fn a_process_name_with_parentheses_does_not_shift_the_fields() {
         let stat = "42 (a) b (c) S 1 42 42 0 -1 4194560 900 0 0 0 17 5 0 0 20 0 8 0 100 1 2 3";
-        assert_eq!(ticks(stat), Some(22));
-        assert_eq!(ticks("42 (a"), None);
+        assert_eq!(parse_cpu_ticks(stat), Some(22));
+        assert_eq!(parse_cpu_ticks("42 (a"), None);
     }
 
     #[test]
     fn resident_memory_is_in_bytes() {
         assert_eq!(
-            rss_bytes("55d0-7ffe ---p 0 00:00 0 [rollup]\nRss:               1234 kB\nPss: 1 kB\n"),
+            parse_rss_bytes("55d0-7ffe ---p 0 00:00 0 [rollup]\nRss:               1234 kB\nPss: 1 kB\n"),
             Some(1_263_616)
         );
-        assert_eq!(rss_bytes("Pss: 1 kB\n"), None);
+        assert_eq!(parse_rss_bytes("Pss: 1 kB\n"), None);
     }
 
     #[test]
     fn this_process_uses_memory_and_a_process_that_is_not_there_is_named() {
-        let usage = Usage::of(&[std::process::id()]).unwrap_or_default();
+        let usage = Usage::of_processes(&[std::process::id()]).unwrap_or_default();
         assert!(usage.rss_bytes > 100_000, "{usage:?}");
-        let gone = Usage::of(&[u32::MAX]).map(|_| ()).map_err(|failure| failure.sentences().join(""));
+        let gone = Usage::of_processes(&[u32::MAX]).map(|_| ()).map_err(|failure| failure.messages().join(""));
         assert!(gone.is_err_and(|sentence| sentence.contains("/proc/4294967295/stat")));
     }
 }

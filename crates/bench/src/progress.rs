@@ -4,7 +4,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::time::Duration;
 
 /// Time between updates of the progress bar; long enough that drawing does not affect the measurement.
-pub(crate) const EVERY: Duration = Duration::from_millis(200);
+pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Creates a progress bar for `total` units on standard error.
 pub(crate) fn bar(total: u64, unit: &str) -> ProgressBar {

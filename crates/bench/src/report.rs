@@ -4,7 +4,11 @@ use rollcall_terminal::{failure::Failure, output};
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt::Display};
 
-pub(crate) fn show<R: Serialize>(report: &R, json: bool, text: impl FnOnce(&R) -> String) -> Result<(), Failure> {
+pub(crate) fn print_report<R: Serialize>(
+    report: &R,
+    json: bool,
+    text: impl FnOnce(&R) -> String,
+) -> Result<(), Failure> {
     if !json {
         return output::print(text(report));
     }
@@ -14,6 +18,6 @@ pub(crate) fn show<R: Serialize>(report: &R, json: bool, text: impl FnOnce(&R) -
 }
 
 /// Formats the map as `name: count` pairs on one line.
-pub(crate) fn counts<K: Display>(counts: &BTreeMap<K, u64>) -> String {
+pub(crate) fn format_counts<K: Display>(counts: &BTreeMap<K, u64>) -> String {
     counts.iter().map(|(key, count)| format!("{key}: {count}")).collect::<Vec<_>>().join("  ")
 }

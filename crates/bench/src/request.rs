@@ -8,12 +8,12 @@ use super::{
 use rollcall_client::http::PlainUrl;
 use rollcall_terminal::failure::Failure;
 
-const ID: &str = "{id}";
-const ID_BASE64: &str = "{id_base64}";
+const ID_PLACEHOLDER: &str = "{id}";
+const ID_BASE64_PLACEHOLDER: &str = "{id_base64}";
 
 /// The inputs of a request template. `path` and `body` may contain id placeholders.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct RequestSpec<'a> {
     pub(crate) method: Method,
     pub(crate) path: &'a str,
     pub(crate) body: Option<&'a str>,
@@ -23,7 +23,7 @@ pub(crate) struct Wanted<'a> {
 /// A pre-encoded HTTP request for one server, with placeholders for the client id.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestTemplate {
-    before_length: Vec<Part>,
+    head: Vec<Part>,
     /// For a request with a body: the header bytes after the `Content-Length` value, and the body's parts.
     body: Option<(Vec<u8>, Vec<Part>)>,
 }
@@ -35,7 +35,7 @@ enum Part {
     IdInJson,
     IdBase64,
     /// This many consecutive ids as comma-separated JSON strings.
-    ManyInJson(u16),
+    IdListInJson(u16),
 }
 
 const BATCH_PATH: &str = "/client-ids/status";
@@ -43,15 +43,16 @@ const BATCH_PATH: &str = "/client-ids/status";
 impl RequestTemplate {
     /// Creates a template for a batch status query with `ids` client ids.
     pub(crate) fn batch(url: &PlainUrl, ids: u16, authorization: Option<&str>) -> Result<RequestTemplate, Failure> {
-        let wanted = Wanted { method: Method::Post, path: BATCH_PATH, body: Some("{\"client_ids\":["), authorization };
+        let wanted =
+            RequestSpec { method: Method::Post, path: BATCH_PATH, body: Some("{\"client_ids\":["), authorization };
         let mut template = RequestTemplate::new(url, wanted)?;
         if let Some((_, body)) = &mut template.body {
-            body.extend([Part::ManyInJson(ids), Part::Fixed(b"]}".to_vec())]);
+            body.extend([Part::IdListInJson(ids), Part::Fixed(b"]}".to_vec())]);
         }
         Ok(template)
     }
 
-    pub(crate) fn new(url: &PlainUrl, wanted: Wanted<'_>) -> Result<RequestTemplate, Failure> {
+    pub(crate) fn new(url: &PlainUrl, wanted: RequestSpec<'_>) -> Result<RequestTemplate, Failure> {
         let path = wanted.path;
         if !path.starts_with('/') || path.contains(|c: char| c.is_ascii_whitespace() || c.is_control()) {
             return Err(Failure::new(format!(
@@ -62,27 +63,27 @@ impl RequestTemplate {
             Method::Get => "GET",
             Method::Post => "POST",
         };
-        let mut before_length = vec![Part::Fixed(format!("{method} {}", url.base).into_bytes())];
-        before_length.extend(split(path, &Part::IdInPath));
+        let mut head = vec![Part::Fixed(format!("{method} {}", url.base).into_bytes())];
+        head.extend(parse_template(path, &Part::IdInPath));
         let mut lines = format!(" HTTP/1.1\r\nHost: {}\r\n", url.authority);
         if let Some(authorization) = wanted.authorization {
             lines.push_str(&format!("Authorization: {authorization}\r\n"));
         }
         let sends_body = wanted.body.is_some() || wanted.method == Method::Post;
         lines.push_str(if sends_body { "Content-Length: " } else { "\r\n" });
-        before_length.push(Part::Fixed(lines.into_bytes()));
+        head.push(Part::Fixed(lines.into_bytes()));
         let body = sends_body.then(|| {
             let kind = if wanted.body.is_some() { "\r\nContent-Type: application/json\r\n\r\n" } else { "\r\n\r\n" };
-            (kind.as_bytes().to_vec(), split(wanted.body.unwrap_or_default(), &Part::IdInJson))
+            (kind.as_bytes().to_vec(), parse_template(wanted.body.unwrap_or_default(), &Part::IdInJson))
         });
-        Ok(RequestTemplate { before_length, body })
+        Ok(RequestTemplate { head, body })
     }
 
     /// Replaces the contents of `request` with the request for the id at index `place`. `scratch` is a reusable buffer
     /// for the body.
-    pub(crate) fn write(&self, ids: &IdSpace, place: u64, request: &mut Vec<u8>, scratch: &mut Vec<u8>) {
+    pub(crate) fn render(&self, ids: &IdSpace, place: u64, request: &mut Vec<u8>, scratch: &mut Vec<u8>) {
         request.clear();
-        push_parts(&self.before_length, ids, place, request);
+        push_parts(&self.head, ids, place, request);
         if let Some((behind_length, body)) = &self.body {
             scratch.clear();
             push_parts(body, ids, place, scratch);
@@ -94,10 +95,10 @@ impl RequestTemplate {
 }
 
 /// Splits a template into fixed text and id placeholders. `plain` is the part that replaces `{id}`.
-fn split(template: &str, plain: &Part) -> Vec<Part> {
+fn parse_template(template: &str, plain: &Part) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut rest = template;
-    while let Some((at, mark, part)) = [(ID, plain), (ID_BASE64, &Part::IdBase64)]
+    while let Some((at, mark, part)) = [(ID_PLACEHOLDER, plain), (ID_BASE64_PLACEHOLDER, &Part::IdBase64)]
         .into_iter()
         .filter_map(|(mark, part)| rest.find(mark).map(|at| (at, mark, part)))
         .min_by_key(|(at, ..)| *at)
@@ -114,13 +115,13 @@ fn push_parts(parts: &[Part], ids: &IdSpace, place: u64, into: &mut Vec<u8>) {
     for part in parts {
         match part {
             Part::Fixed(bytes) => into.extend_from_slice(bytes),
-            Part::IdInPath => ids.push_in_path(place, into),
-            Part::IdInJson => ids.push_in_json(place, into),
+            Part::IdInPath => ids.push_url_encoded(place, into),
+            Part::IdInJson => ids.push_json_escaped(place, into),
             Part::IdBase64 => ids.push_base64(place, into),
-            Part::ManyInJson(many) => {
+            Part::IdListInJson(many) => {
                 for further in 0..u64::from(*many) {
                     into.extend_from_slice(if further == 0 { b"\"" } else { b",\"" });
-                    ids.push_in_json((place + further) % ids.count(), into);
+                    ids.push_json_escaped((place + further) % ids.count(), into);
                     into.push(b'"');
                 }
             }
@@ -130,39 +131,39 @@ fn push_parts(parts: &[Part], ids: &IdSpace, place: u64, into: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{RequestTemplate, Wanted};
+    use super::{RequestSpec, RequestTemplate};
     use crate::{
         arguments::{IdArguments, Method},
         ids::IdSpace,
     };
     use rollcall_client::http::PlainUrl;
 
-    fn written(url: &str, wanted: Wanted<'_>) -> String {
+    fn written(url: &str, wanted: RequestSpec<'_>) -> String {
         let ids = IdSpace::new(&IdArguments { id_prefix: "a/".to_owned(), id_digits: 3, id_start: 1 }, 10);
         let template = RequestTemplate::new(&PlainUrl::parse(url).unwrap(), wanted).unwrap();
         let (mut request, mut scratch) = (b"old".to_vec(), b"old".to_vec());
-        template.write(&ids, 4, &mut request, &mut scratch);
+        template.render(&ids, 4, &mut request, &mut scratch);
         String::from_utf8(request).unwrap()
     }
 
-    const STATUS: Wanted<'_> =
-        Wanted { method: Method::Get, path: "/client-id/{id}/status", body: None, authorization: None };
+    const STATUS: RequestSpec<'_> =
+        RequestSpec { method: Method::Get, path: "/client-id/{id}/status", body: None, authorization: None };
 
     #[test]
     fn the_default_is_the_status_query_with_the_id_encoded() {
         assert_eq!(
-            written("http://127.0.0.1:8181", Wanted { authorization: Some("Basic eDp5"), ..STATUS }),
+            written("http://127.0.0.1:8181", RequestSpec { authorization: Some("Basic eDp5"), ..STATUS }),
             "GET /client-id/a%2F005/status HTTP/1.1\r\nHost: 127.0.0.1:8181\r\nAuthorization: Basic eDp5\r\n\r\n"
         );
         assert_eq!(
-            written("http://h/base/", Wanted { method: Method::Post, ..STATUS }),
+            written("http://h/base/", RequestSpec { method: Method::Post, ..STATUS }),
             "POST /base/client-id/a%2F005/status HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n"
         );
     }
 
     #[test]
     fn a_range_of_etcd_can_be_asked_for() {
-        let wanted = Wanted {
+        let wanted = RequestSpec {
             method: Method::Post,
             path: "/v3/kv/range",
             body: Some("{\"key\":\"{id_base64}\",\"x\":\"{id}\"}"),
@@ -181,7 +182,7 @@ mod tests {
         let url = PlainUrl::parse("http://h").unwrap();
         let template = RequestTemplate::batch(&url, 3, Some("Basic eDp5")).unwrap();
         let (mut request, mut scratch) = (Vec::new(), Vec::new());
-        template.write(&ids, 8, &mut request, &mut scratch);
+        template.render(&ids, 8, &mut request, &mut scratch);
         assert_eq!(
             String::from_utf8(request).unwrap(),
             "POST /client-ids/status HTTP/1.1\r\nHost: h\r\nAuthorization: Basic eDp5\r\nContent-Length: 43\r\n\
@@ -193,7 +194,7 @@ mod tests {
     fn a_path_that_is_none_is_refused() {
         let url = PlainUrl::parse("http://h").unwrap();
         for path in ["x", "/a b", "/a\r\nX: y"] {
-            assert!(RequestTemplate::new(&url, Wanted { path, ..STATUS }).is_err(), "{path}");
+            assert!(RequestTemplate::new(&url, RequestSpec { path, ..STATUS }).is_err(), "{path}");
         }
     }
 }

@@ -6,10 +6,10 @@ use super::{
     latency::{LatencySummary, round},
     pace::{PreciseTimer, Schedule},
     progress,
-    report::{self, counts},
-    request::{RequestTemplate, Wanted},
+    report::{self, format_counts},
+    request::{RequestSpec, RequestTemplate},
     runtime,
-    tally::{Said, Tally},
+    tally::{BodyStatus, Tally},
 };
 use crate::process_usage::Usage;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -28,9 +28,9 @@ use tokio::{
 };
 
 /// Delay after a failed connect, so that an unreachable server does not cause a busy loop.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(10);
+const RECONNECT_DELAY: Duration = Duration::from_millis(10);
 /// File descriptors that the process needs in addition to its connections.
-const OTHER_FILES: u64 = 64;
+const RESERVED_FILES: u64 = 64;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
@@ -63,7 +63,7 @@ pub(crate) struct Report {
 
 pub(crate) fn run(arguments: &BenchStatusArguments) -> Result<(), Failure> {
     let report = runtime::run(arguments.measured.threads, measure(arguments))?;
-    report::show(&report, arguments.measured.json, Report::text)?;
+    report::print_report(&report, arguments.measured.json, Report::to_text)?;
     match report.answers {
         0 => Err(Failure::new(format!("no response was received; errors: {:?}", report.errors))),
         _ => Ok(()),
@@ -79,10 +79,10 @@ struct Shared {
     targets: Vec<Target>,
     ids: IdSpace,
     schedule: Option<Schedule>,
-    measured_from: Instant,
+    warm_up_end: Instant,
     end: Instant,
     timeout: Duration,
-    in_batches: bool,
+    is_batched: bool,
     tally: Mutex<Tally>,
 }
 
@@ -95,13 +95,13 @@ impl Shared {
 
 pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, Failure> {
     let connections = arguments.connections;
-    if open_files::raise_limit().is_some_and(|limit| limit < u64::from(connections) * 2 + OTHER_FILES) {
+    if open_files::raise_limit().is_some_and(|limit| limit < u64::from(connections) * 2 + RESERVED_FILES) {
         return Err(Failure::new(format!(
             "{connections} connections need more open files than the limit allows; raise it with ulimit -n"
         )));
     }
     let authorization = if arguments.no_auth { None } else { arguments.account.authorization()? };
-    let wanted = Wanted {
+    let wanted = RequestSpec {
         method: arguments.method,
         path: &arguments.path_template,
         body: arguments.body_template.as_deref(),
@@ -117,27 +117,27 @@ pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
         targets.push(Target { address: url.resolve().await?, template });
     }
     let begin = Instant::now();
-    let measured_from = begin + Duration::from_millis(arguments.warm_up_ms.into());
-    let end = measured_from + Duration::from_secs(arguments.duration_s.into());
+    let warm_up_end = begin + Duration::from_millis(arguments.warm_up_ms.into());
+    let end = warm_up_end + Duration::from_secs(arguments.duration_s.into());
     let shared = Arc::new(Shared {
         targets,
         ids: IdSpace::new(&arguments.ids, arguments.count.get().into()),
         schedule: arguments.rate.map(|rate| Schedule::new(begin, rate)),
-        measured_from,
+        warm_up_end,
         end,
         timeout: Duration::from_millis(arguments.timeout_ms),
-        in_batches: arguments.batch.is_some(),
+        is_batched: arguments.batch.is_some(),
         tally: Mutex::new(Tally::new()?),
     });
     let mut tasks = JoinSet::new();
     for number in 0..connections {
-        tasks.spawn(drive(Arc::clone(&shared), number, arguments.seed.wrapping_add(number.into())));
+        tasks.spawn(run_connection(Arc::clone(&shared), number, arguments.seed.wrapping_add(number.into())));
     }
     let pids = &arguments.measured.server_pid;
-    sleep_until(measured_from.into()).await;
-    let (own_before, servers_before) = (Usage::own_cpu_us(), Usage::of(pids)?);
+    sleep_until(warm_up_end.into()).await;
+    let (own_before, servers_before) = (Usage::own_cpu_us(), Usage::of_processes(pids)?);
     show_progress(&shared, arguments.duration_s).await;
-    let (own, servers) = (Usage::own_cpu_us() - own_before, Usage::of(pids)? - servers_before);
+    let (own, servers) = (Usage::own_cpu_us() - own_before, Usage::of_processes(pids)? - servers_before);
     while let Some(ended) = tasks.join_next().await {
         ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??;
     }
@@ -145,13 +145,13 @@ pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
     // A scheduled query that was never sent waited at least until the end. Omitting it would hide the worst part of a
     // stall.
     let mut not_started = 0;
-    for due in shared.schedule.iter().flat_map(|schedule| schedule.untaken(end)) {
-        if due >= measured_from {
+    for due in shared.schedule.iter().flat_map(|schedule| schedule.remaining_slots(end)) {
+        if due >= warm_up_end {
             tally.latencies.record(end - due);
             not_started += 1;
         }
     }
-    let answers = tally.answers();
+    let answers = tally.response_count();
     let each = |us: u64| if answers == 0 { 0.0 } else { round(us as f64 / answers as f64) };
     Ok(Report {
         bench: "status",
@@ -181,14 +181,14 @@ pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
 
 async fn show_progress(shared: &Shared, duration_s: u32) {
     let bar = progress::bar(duration_s.into(), "s");
-    let mut ticks = interval(progress::EVERY);
+    let mut ticks = interval(progress::REFRESH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::select! {
             () = sleep_until(shared.end.into()) => break,
             _ = ticks.tick(), if !bar.is_hidden() => {
-                let passed = shared.measured_from.elapsed();
-                let answers = shared.tally().answers();
+                let passed = shared.warm_up_end.elapsed();
+                let answers = shared.tally().response_count();
                 bar.set_position(passed.as_secs());
                 bar.set_message(format!("{:.0} responses/s", answers as f64 / passed.as_secs_f64().max(0.001)));
             }
@@ -198,7 +198,7 @@ async fn show_progress(shared: &Shared, duration_s: u32) {
 }
 
 /// Sends queries on one connection, one at a time, until the measurement ends.
-async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failure> {
+async fn run_connection(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failure> {
     let target = &shared.targets[number as usize % shared.targets.len()];
     let timer = shared.schedule.as_ref().map(|_| PreciseTimer::new()).transpose()?;
     let mut random = SmallRng::seed_from_u64(seed);
@@ -209,7 +209,7 @@ async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failur
     loop {
         let mut due = now;
         if let (Some(schedule), Some(timer)) = (&shared.schedule, &timer) {
-            due = schedule.take();
+            due = schedule.take_slot();
             if due >= shared.end {
                 return Ok(());
             }
@@ -217,7 +217,7 @@ async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failur
             now = Instant::now();
         }
         if now >= shared.end {
-            if due < shared.end && due >= shared.measured_from {
+            if due < shared.end && due >= shared.warm_up_end {
                 let mut tally = shared.tally();
                 tally.latencies.record(shared.end - due);
                 tally.not_started += 1;
@@ -225,7 +225,7 @@ async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failur
             return Ok(());
         }
         let place = random.random_range(0..shared.ids.count());
-        target.template.write(&shared.ids, place, &mut request, &mut scratch);
+        target.template.render(&shared.ids, place, &mut request, &mut scratch);
         if shared.schedule.is_none() {
             // Restart the clock: building a request with up to 1000 ids must not count as latency.
             now = Instant::now();
@@ -246,9 +246,9 @@ async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failur
             let response = link.exchange(&request, deadline).await?;
             // Take the time before parsing, so that parsing does not count as latency.
             let arrived = Instant::now();
-            let said = match shared.in_batches {
-                true => Said::counts_in_batch(response.body),
-                false => Said::by(response.body).counts(),
+            let said = match shared.is_batched {
+                true => BodyStatus::counts_in_batch(response.body),
+                false => BodyStatus::from_body(response.body).counts(),
             };
             Ok::<_, ExchangeError>((response.status, said, arrived))
         }
@@ -256,16 +256,16 @@ async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failur
         now = Instant::now();
         // A closed loop ignores responses after the end. At a fixed rate every scheduled query counts, however late its
         // response.
-        let counts = due >= shared.measured_from && (now <= shared.end || shared.schedule.is_some());
+        let counts = due >= shared.warm_up_end && (now <= shared.end || shared.schedule.is_some());
         match outcome {
-            Ok((status, said, arrived)) if counts => shared.tally().answered(status, said, arrived - due),
+            Ok((status, said, arrived)) if counts => shared.tally().record_response(status, said, arrived - due),
             Ok(_) => {}
             Err(error) => {
                 if counts {
-                    shared.tally().failed(&error);
+                    shared.tally().record_error(&error);
                 }
                 if matches!(error, ExchangeError::Connect(_)) {
-                    sleep(RECONNECT_PAUSE).await;
+                    sleep(RECONNECT_DELAY).await;
                     now = Instant::now();
                 }
             }
@@ -274,7 +274,7 @@ async fn drive(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(), Failur
 }
 
 impl Report {
-    fn text(&self) -> String {
+    fn to_text(&self) -> String {
         let mut text = format!(
             "{} responses in {} s: {:.0}/s over {} connections ({})\nlatency  {}\n",
             self.answers,
@@ -282,15 +282,15 @@ impl Report {
             self.answers_per_s,
             self.connections,
             self.mode.replace('_', " "),
-            self.latency.line()
+            self.latency.to_line()
         );
         if self.batch > 1 {
             text.push_str(&format!("ids      {:.0}/s in batches of {}\n", self.ids_per_s, self.batch));
         }
-        text.push_str(&format!("codes    {}\n", counts(&self.codes)));
-        text.push_str(&format!("bodies   {}\n", counts(&self.bodies)));
+        text.push_str(&format!("codes    {}\n", format_counts(&self.codes)));
+        text.push_str(&format!("bodies   {}\n", format_counts(&self.bodies)));
         if !self.errors.is_empty() {
-            text.push_str(&format!("errors   {}\n", counts(&self.errors)));
+            text.push_str(&format!("errors   {}\n", format_counts(&self.errors)));
         }
         if self.not_started > 0 {
             text.push_str(&format!("late     {} scheduled queries were never sent\n", self.not_started));

@@ -6,28 +6,28 @@ use rollcall_terminal::failure::Failure;
 use std::{collections::BTreeMap, time::Duration};
 
 /// Longer response bodies are not searched for `true` or `false`.
-const ANSWER_BYTES_MAX: usize = 256;
+const MAX_BODY_BYTES: usize = 256;
 
 /// The online status found in a response body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Said {
+pub(crate) enum BodyStatus {
     True,
     False,
     Other,
 }
 
-impl Said {
+impl BodyStatus {
     /// Searches the body for `true` or `false`, so that both `true` and `{"online":true}` are recognized.
-    pub(crate) fn by(body: &[u8]) -> Said {
+    pub(crate) fn from_body(body: &[u8]) -> BodyStatus {
         let holds = |word: &[u8]| body.windows(word.len()).any(|window| window == word);
-        if body.len() > ANSWER_BYTES_MAX {
-            Said::Other
+        if body.len() > MAX_BODY_BYTES {
+            BodyStatus::Other
         } else if holds(b"true") {
-            Said::True
+            BodyStatus::True
         } else if holds(b"false") {
-            Said::False
+            BodyStatus::False
         } else {
-            Said::Other
+            BodyStatus::Other
         }
     }
 
@@ -42,16 +42,16 @@ impl Said {
     pub(crate) fn counts_in_batch(body: &[u8]) -> [u64; 3] {
         let count = |wanted: &[u8]| body.windows(wanted.len()).filter(|window| *window == wanted).count() as u64;
         match [count(b"\"online\":true"), count(b"\"online\":false"), 0] {
-            [0, 0, _] => Said::Other.counts(),
+            [0, 0, _] => BodyStatus::Other.counts(),
             counts => counts,
         }
     }
 
     fn name(self) -> &'static str {
         match self {
-            Said::True => "true",
-            Said::False => "false",
-            Said::Other => "other",
+            BodyStatus::True => "true",
+            BodyStatus::False => "false",
+            BodyStatus::Other => "other",
         }
     }
 }
@@ -61,7 +61,7 @@ impl Said {
 pub(crate) struct Tally {
     pub(crate) latencies: Latencies,
     pub(crate) codes: BTreeMap<u16, u64>,
-    said: [u64; 3],
+    body_counts: [u64; 3],
     pub(crate) errors: BTreeMap<&'static str, u64>,
     /// Number of times that a connection had to be reopened.
     pub(crate) reconnects: u64,
@@ -74,7 +74,7 @@ impl Tally {
         Ok(Tally {
             latencies: Latencies::new()?,
             codes: BTreeMap::new(),
-            said: [0; 3],
+            body_counts: [0; 3],
             errors: BTreeMap::new(),
             reconnects: 0,
             not_started: 0,
@@ -82,53 +82,56 @@ impl Tally {
     }
 
     /// Records one response. `said` holds its `[true, false, other]` counts.
-    pub(crate) fn answered(&mut self, status: u16, said: [u64; 3], latency: Duration) {
+    pub(crate) fn record_response(&mut self, status: u16, said: [u64; 3], latency: Duration) {
         self.latencies.record(latency);
         *self.codes.entry(status).or_default() += 1;
         if status == 200 {
-            self.said.iter_mut().zip(said).for_each(|(sum, more)| *sum += more);
+            self.body_counts.iter_mut().zip(said).for_each(|(sum, more)| *sum += more);
         }
     }
 
-    pub(crate) fn failed(&mut self, error: &ExchangeError) {
+    pub(crate) fn record_error(&mut self, error: &ExchangeError) {
         *self.errors.entry(error.name()).or_default() += 1;
     }
 
     /// Returns the number of complete responses, with any HTTP status.
-    pub(crate) fn answers(&self) -> u64 {
+    pub(crate) fn response_count(&self) -> u64 {
         self.codes.values().sum()
     }
 
     /// Returns how many ids were reported as `true`, `false` or `other` in HTTP 200 responses.
     pub(crate) fn bodies(&self) -> BTreeMap<&'static str, u64> {
-        [Said::True, Said::False, Said::Other].into_iter().map(|said| (said.name(), self.said[said as usize])).collect()
+        [BodyStatus::True, BodyStatus::False, BodyStatus::Other]
+            .into_iter()
+            .map(|said| (said.name(), self.body_counts[said as usize]))
+            .collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Said;
+    use super::BodyStatus;
 
     #[test]
     fn answers_of_rollcall_and_its_peers_are_told_apart() {
         for (body, said) in [
-            (&b"{\"online\":true}"[..], Said::True),
-            (b"{\"online\":false}", Said::False),
-            (b"true", Said::True),
-            (b"false\n", Said::False),
-            (b"{\"kvs\":[]}", Said::Other),
-            (b"", Said::Other),
+            (&b"{\"online\":true}"[..], BodyStatus::True),
+            (b"{\"online\":false}", BodyStatus::False),
+            (b"true", BodyStatus::True),
+            (b"false\n", BodyStatus::False),
+            (b"{\"kvs\":[]}", BodyStatus::Other),
+            (b"", BodyStatus::Other),
         ] {
-            assert_eq!(Said::by(body), said, "{body:?}");
+            assert_eq!(BodyStatus::from_body(body), said, "{body:?}");
         }
-        assert_eq!(Said::by(&b"true".repeat(100)), Said::Other);
+        assert_eq!(BodyStatus::from_body(&b"true".repeat(100)), BodyStatus::Other);
     }
 
     #[test]
     fn each_id_of_a_batch_is_counted() {
         let body = br#"{"results":[{"client_id":"true","online":true},{"online":false},{"online":false}]}"#;
-        assert_eq!(Said::counts_in_batch(body), [1, 2, 0]);
-        assert_eq!(Said::counts_in_batch(b"{}"), [0, 0, 1]);
-        assert_eq!(Said::False.counts(), [0, 1, 0]);
+        assert_eq!(BodyStatus::counts_in_batch(body), [1, 2, 0]);
+        assert_eq!(BodyStatus::counts_in_batch(b"{}"), [0, 0, 1]);
+        assert_eq!(BodyStatus::False.counts(), [0, 1, 0]);
     }
 }

@@ -194,9 +194,9 @@ impl Broker {
 
     /// Runs the inbox readers of this node's connections and the maintenance of the inbox groups that this node leads,
     /// until the future is dropped.
-    pub async fn serve_inboxes(self: Arc<Self>) {
-        let _readers = self.inbox_reader.spawn_readers();
-        self.inbox_maintenance.keep_up_inboxes().await;
+    pub async fn run_inbox_tasks(self: Arc<Self>) {
+        let _readers = self.inbox_reader.spawn_tasks();
+        self.inbox_maintenance.run().await;
     }
 }
 

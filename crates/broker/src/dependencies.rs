@@ -1,14 +1,14 @@
 //! The external services that a broker is constructed from.
 
 use crate::{
-    connection::registry::{Ended, Registry},
+    connection::registry::{EndedClaimLookup, Registry},
     sessions::store::SessionStore,
 };
 use rollcall_contracts::{
-    Admission, ConnectionEnding, EndingKind, EnhancedAuthenticator, EventProgress, InboxLog, LeaseGate, OwnerLinks,
-    PeerPublisher, PresenceStore, RetainedStore, RouteBoard, SessionLinks,
+    Admission, ClaimEndListener, ClaimEndReason, EnhancedAuthenticator, EventProgress, InboxLog, LeaseGate, OwnerLinks,
+    PeerPublisher, PresenceStore, RetainedStore, RouteAnnouncer, SessionLinks,
 };
-use rollcall_session::Order;
+use rollcall_session::CloseReason;
 use rollcall_types::{ClientId, Epoch};
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub struct Dependencies {
 #[derive(Default)]
 pub struct Extensions {
     /// Announces subscriptions to the other nodes.
-    pub routes: Option<Arc<dyn RouteBoard>>,
+    pub routes: Option<Arc<dyn RouteAnnouncer>>,
     /// Stores persistent sessions.
     pub inboxes: Option<Arc<dyn InboxLog>>,
     pub retained: Option<Arc<dyn RetainedStore>>,
@@ -57,15 +57,15 @@ impl Default for Connections {
     }
 }
 
-impl ConnectionEnding for Connections {
-    fn claim_ended(&self, client_id: &ClientId, epoch: Epoch, kind: EndingKind) {
-        let Ended::Here(connection) = self.0.claim_ended(client_id, epoch) else { return };
-        connection.claim_is_over();
-        connection.order(match kind {
-            EndingKind::Kicked if connection.epoch == epoch => Order::Kick,
+impl ClaimEndListener for Connections {
+    fn claim_ended(&self, client_id: &ClientId, epoch: Epoch, kind: ClaimEndReason) {
+        let EndedClaimLookup::Found(connection) = self.0.record_claim_end(client_id, epoch) else { return };
+        connection.mark_claim_ended();
+        connection.request_close(match kind {
+            ClaimEndReason::Kicked if connection.epoch == epoch => CloseReason::Kick,
             // A connection with an earlier epoch was taken over by the claim that just ended.
-            EndingKind::Takeover | EndingKind::Kicked => Order::Takeover,
-            EndingKind::NodeLost => Order::NodeLost,
+            ClaimEndReason::Takeover | ClaimEndReason::Kicked => CloseReason::Takeover,
+            ClaimEndReason::NodeLost => CloseReason::NodeLost,
         });
     }
 }

@@ -5,7 +5,7 @@ use crate::{
     connection::registry::Registry, inboxes::Inboxes, metrics::Metrics, resources::Resources,
     subscriptions::Subscriptions,
 };
-use rollcall_contracts::{CapacityLimit, OfCapacities};
+use rollcall_contracts::{CapacityLimit, PerCapacity};
 use std::sync::{
     Arc,
     atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -18,9 +18,9 @@ pub struct InstanceLimits {
     registry: Arc<Registry>,
     subscriptions: Arc<Subscriptions>,
     inboxes: Arc<Inboxes>,
-    most: OfCapacities<AtomicUsize>,
+    shares: PerCapacity<AtomicUsize>,
     /// Running total of requested connections and subscriptions, including rejected ones.
-    asked: OfCapacities<AtomicU64>,
+    demand: PerCapacity<AtomicU64>,
     /// Cached, because the gauge is updated too often to scan every inbox group each time.
     offline_subscriptions: AtomicUsize,
 }
@@ -32,38 +32,38 @@ impl InstanceLimits {
             registry: resources.registry.clone(),
             subscriptions: resources.subscriptions.clone(),
             inboxes: inboxes.clone(),
-            most: [const { AtomicUsize::new(usize::MAX) }; 2],
-            asked: OfCapacities::default(),
+            shares: [const { AtomicUsize::new(usize::MAX) }; 2],
+            demand: PerCapacity::default(),
             offline_subscriptions: AtomicUsize::default(),
         })
     }
 
     /// Sets this node's share; `usize::MAX` means no limit.
     pub fn set_shares(&self, connections: usize, subscriptions: usize) {
-        for (most, now) in self.most.iter().zip([connections, subscriptions]) {
-            most.store(now, Ordering::Relaxed);
+        for (max, now) in self.shares.iter().zip([connections, subscriptions]) {
+            max.store(now, Ordering::Relaxed);
         }
     }
 
     /// Counts requested connections or subscriptions, whether or not they are granted.
-    pub(crate) fn ask(&self, level: CapacityLimit, more: usize) {
-        self.asked[level as usize].fetch_add(more as u64, Ordering::Relaxed);
+    pub(crate) fn record_demand(&self, level: CapacityLimit, more: usize) {
+        self.demand[level as usize].fetch_add(more as u64, Ordering::Relaxed);
     }
 
-    fn asked(&self, level: CapacityLimit) -> u64 {
-        self.asked[level as usize].load(Ordering::Relaxed)
+    fn total_demand(&self, level: CapacityLimit) -> u64 {
+        self.demand[level as usize].load(Ordering::Relaxed)
     }
 
     /// Returns the maximum number of connections that may hold a claim on this node.
     pub(crate) fn connections_max(&self) -> usize {
-        self.most[CapacityLimit::Connections as usize].load(Ordering::Relaxed)
+        self.shares[CapacityLimit::Connections as usize].load(Ordering::Relaxed)
     }
 
     fn subscriptions_max(&self) -> usize {
-        self.most[CapacityLimit::Subscriptions as usize].load(Ordering::Relaxed)
+        self.shares[CapacityLimit::Subscriptions as usize].load(Ordering::Relaxed)
     }
 
-    pub(crate) fn count_subscriptions(&self) {
+    pub(crate) fn update_subscription_gauge(&self) {
         #[allow(clippy::cast_precision_loss)] // far below 2^52
         self.metrics
             .subscriptions
@@ -72,31 +72,31 @@ impl InstanceLimits {
 
     /// Counts the subscriptions of local sessions plus those of offline sessions in the inbox groups that this node
     /// leads.
-    pub(crate) fn subscriptions_held(&self) -> usize {
-        self.subscriptions.count() + self.inboxes.subscriptions_away()
+    pub(crate) fn subscription_count(&self) -> usize {
+        self.subscriptions.count() + self.inboxes.offline_subscription_count()
     }
 
     /// Returns the subscription limit for local sessions: this node's share minus the offline subscriptions in the
     /// inbox groups that it leads.
-    pub(crate) fn subscriptions_here_max(&self) -> usize {
+    pub(crate) fn local_subscriptions_max(&self) -> usize {
         match self.subscriptions_max() {
             usize::MAX => usize::MAX,
-            most => most.saturating_sub(self.inboxes.subscriptions_away()),
+            max => max.saturating_sub(self.inboxes.offline_subscription_count()),
         }
     }
 
-    pub(crate) fn count_away(&self) {
-        self.offline_subscriptions.store(self.inboxes.subscriptions_away(), Ordering::Relaxed);
-        self.count_subscriptions();
+    pub(crate) fn refresh_offline_subscriptions(&self) {
+        self.offline_subscriptions.store(self.inboxes.offline_subscription_count(), Ordering::Relaxed);
+        self.update_subscription_gauge();
     }
 
     /// Returns this node's current number of connections or subscriptions, and the total requested so far.
     #[must_use]
-    pub fn instance_use(&self, level: CapacityLimit) -> (usize, u64) {
+    pub fn usage_and_demand(&self, level: CapacityLimit) -> (usize, u64) {
         let held = match level {
-            CapacityLimit::Connections => self.registry.online(),
-            CapacityLimit::Subscriptions => self.subscriptions_held(),
+            CapacityLimit::Connections => self.registry.online_count(),
+            CapacityLimit::Subscriptions => self.subscription_count(),
         };
-        (held, self.asked(level))
+        (held, self.total_demand(level))
     }
 }

@@ -56,7 +56,7 @@ pub use admin::{
     data_plane::HttpDataPlane,
     interests::InterestQueries,
     peer_server::PeerServer,
-    refusals::{RefusalLog, Refused},
+    refusals::{RefusalLog, RefusedConnection},
 };
 pub use broker::Broker;
 pub use config::BrokerConfig;
@@ -64,39 +64,39 @@ pub use connect::{
     Connector,
     authorize::{
         ConnectAuthorizer,
-        enhanced::{Authenticated, Exchange, Proved},
+        enhanced::{AuthExchange, AuthExchangeOutcome, VerifiedAccount},
     },
     held_claim::HeldClaim,
 };
 pub use connection::{
-    Connection, ToConnection,
+    Connection, ConnectionCommand,
     peer::Peer,
     sockets::{ClosingSignal, OpenSocket, Sockets},
 };
 pub use delivery::{
     LocalDelivery,
+    outcome::{PreDispatchFuture, PublishOutcomeFuture, PublishProgress},
     shared::SharedDispatcher,
-    verdict::{BeforeDelivery, LaterVerdict, Published},
 };
 pub use dependencies::{Connections, Dependencies, Extensions};
 pub use drain::{DrainReport, Drainer};
-pub use events::{Events, SubscribersEased};
+pub use events::{EventBackpressure, Events};
 pub use inbox_tasks::shared_lag::SharedLag;
 pub use instance_limits::InstanceLimits;
 pub use metrics::describe_metrics;
 pub use publish::{Publisher, point_to_point::PointToPoint};
-pub use reconcile::{Reconciled, Reconciler};
+pub use reconcile::{ReconcileReport, Reconciler};
 pub use retained::Retained;
 pub use session_events::SessionEvents;
 pub use sessions::{
     Sessions,
     claim_updates::ClaimTracker,
     in_memory::MemorySessions,
-    store::{DetachedSession, NotKept, SessionStore, SessionsUnavailable},
+    store::{DetachedSession, SessionNotStored, SessionStore, SessionsUnavailable},
 };
 pub use subscribe::{
-    OverRate, SubscribeHandler,
-    announce::{LaterAnswers, Subscribed},
+    SubscribeHandler, UnsubscribeRateLimited,
+    announce::{PendingSubscribeResults, SubscribeProgress},
 };
 pub use system_topics::SystemTopics;
 pub use wills::Wills;

@@ -12,15 +12,15 @@ const CONNECTIONS_PENDING: &str = "rollcall_connections_pending";
 const SESSIONS_ONLINE: &str = "rollcall_sessions_online";
 const CONNECTS: &str = "rollcall_connects_total";
 const DISCONNECTS: &str = "rollcall_disconnects_total";
-const RECEIVED: &str = "rollcall_messages_received_total";
-const SENT: &str = "rollcall_messages_sent_total";
-const DROPPED: &str = "rollcall_messages_dropped_total";
+const MESSAGES_RECEIVED: &str = "rollcall_messages_received_total";
+const MESSAGES_SENT: &str = "rollcall_messages_sent_total";
+const MESSAGES_DROPPED: &str = "rollcall_messages_dropped_total";
 const ACKNOWLEDGEMENTS_DELAYED: &str = "rollcall_acknowledgements_delayed_total";
 const SESSIONS_STUCK: &str = "rollcall_sessions_stuck_total";
 const SUBSCRIPTIONS: &str = "rollcall_subscriptions";
 /// Counts hits of per-client limits, labelled with the limit's key. The `admission` crate counts instance limits.
-const LIMITED: &str = "rollcall_quota_limited_total";
-const MISMATCH: &str = "rollcall_presence_mismatch";
+const QUOTA_LIMITED: &str = "rollcall_quota_limited_total";
+const PRESENCE_MISMATCH: &str = "rollcall_presence_mismatch";
 
 /// Registers the descriptions of the broker's metrics with the installed recorder.
 pub fn describe_metrics() {
@@ -29,9 +29,9 @@ pub fn describe_metrics() {
     describe_gauge!(SESSIONS_ONLINE, Unit::Count, "claims held by a connection of this node");
     describe_counter!(CONNECTS, Unit::Count, "CONNECTs by result");
     describe_counter!(DISCONNECTS, Unit::Count, "connections that held a claim and ended, by reason");
-    describe_counter!(RECEIVED, Unit::Count, "messages received from clients, by QoS");
-    describe_counter!(SENT, Unit::Count, "messages queued to be sent to clients, by QoS");
-    describe_counter!(DROPPED, Unit::Count, "messages dropped, by reason");
+    describe_counter!(MESSAGES_RECEIVED, Unit::Count, "messages received from clients, by QoS");
+    describe_counter!(MESSAGES_SENT, Unit::Count, "messages queued to be sent to clients, by QoS");
+    describe_counter!(MESSAGES_DROPPED, Unit::Count, "messages dropped, by reason");
     describe_counter!(
         ACKNOWLEDGEMENTS_DELAYED,
         Unit::Count,
@@ -42,7 +42,7 @@ pub fn describe_metrics() {
         Unit::Count,
         "times that backpressure was lifted because a slow consumer made no progress"
     );
-    describe_counter!(LIMITED, Unit::Count, "requests rejected or capped by a limit, by kind of limit");
+    describe_counter!(QUOTA_LIMITED, Unit::Count, "requests rejected or capped by a limit, by kind of limit");
     describe_gauge!(
         SUBSCRIPTIONS,
         Unit::Count,
@@ -58,14 +58,18 @@ pub fn describe_metrics() {
         Unit::Count,
         "the same as rollcall_shared_lag by group, for the first hundred groups since the start"
     );
-    describe_gauge!(MISMATCH, Unit::Count, "sockets without a record plus records without a socket on this node");
+    describe_gauge!(
+        PRESENCE_MISMATCH,
+        Unit::Count,
+        "sockets without a record plus records without a socket on this node"
+    );
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DropReason {
     QueueFull,
     /// The message has QoS 0 and the client is offline.
-    ClientAway,
+    ClientOffline,
     /// The message expired before it could be sent.
     Expired,
     /// The instance quota is exceeded, or this node has no quota grant.
@@ -83,7 +87,7 @@ pub(crate) enum DropReason {
     /// No member of the shared subscription could accept the message.
     NoMember,
     /// The queue of session events is full.
-    EventsFull,
+    EventQueueFull,
 }
 
 /// Cached handles of the frequently updated metrics.
@@ -93,14 +97,14 @@ pub(crate) struct Metrics {
     pub(crate) sessions_online: Gauge,
     pub(crate) subscriptions: Gauge,
     pub(crate) mismatch: Gauge,
-    pub(crate) connected: Counter,
+    pub(crate) connects_accepted: Counter,
     pub(crate) acknowledgements_delayed: Counter,
     pub(crate) sessions_stuck: Counter,
     sent: [Counter; 3],
     received: [Counter; 3],
-    inflight: Counter,
+    inflight_limited: Counter,
     queue_full: Counter,
-    client_away: Counter,
+    client_offline: Counter,
     expired: Counter,
     over_quota: Counter,
     not_authorized: Counter,
@@ -109,14 +113,14 @@ pub(crate) struct Metrics {
     retained_unavailable: Counter,
     retained_limit: Counter,
     no_member: Counter,
-    events_full: Counter,
+    event_queue_full: Counter,
     /// Totals for `$SYS`, since metric handles cannot be read.
-    pub(crate) totals: Totals,
+    pub(crate) totals: MessageTotals,
 }
 
 /// Message counts since the broker started.
 #[derive(Default)]
-pub(crate) struct Totals {
+pub(crate) struct MessageTotals {
     pub(crate) received: AtomicU64,
     pub(crate) sent: AtomicU64,
     pub(crate) dropped: AtomicU64,
@@ -129,65 +133,65 @@ impl Metrics {
             connections_pending: gauge!(CONNECTIONS_PENDING),
             sessions_online: gauge!(SESSIONS_ONLINE),
             subscriptions: gauge!(SUBSCRIPTIONS),
-            mismatch: gauge!(MISMATCH),
-            connected: counter!(CONNECTS, "result" => "accepted"),
+            mismatch: gauge!(PRESENCE_MISMATCH),
+            connects_accepted: counter!(CONNECTS, "result" => "accepted"),
             acknowledgements_delayed: counter!(ACKNOWLEDGEMENTS_DELAYED),
             sessions_stuck: counter!(SESSIONS_STUCK),
-            sent: ["0", "1", "2"].map(|qos| counter!(SENT, "qos" => qos)),
-            received: ["0", "1", "2"].map(|qos| counter!(RECEIVED, "qos" => qos)),
-            inflight: counter!(LIMITED, "kind" => "client_inflight"),
-            client_away: counter!(DROPPED, "reason" => "client_away"),
-            expired: counter!(DROPPED, "reason" => "expired"),
-            queue_full: counter!(DROPPED, "reason" => "queue_full"),
-            over_quota: counter!(DROPPED, "reason" => "over_quota"),
-            not_authorized: counter!(DROPPED, "reason" => "not_authorized"),
-            too_large: counter!(DROPPED, "reason" => "packet_too_large"),
-            no_receiver: counter!(DROPPED, "reason" => "no_receiver"),
-            retained_unavailable: counter!(DROPPED, "reason" => "retained_unavailable"),
-            retained_limit: counter!(DROPPED, "reason" => "retained_limit"),
-            no_member: counter!(DROPPED, "reason" => "no_member"),
-            events_full: counter!(DROPPED, "reason" => "events_full"),
-            totals: Totals::default(),
+            sent: ["0", "1", "2"].map(|qos| counter!(MESSAGES_SENT, "qos" => qos)),
+            received: ["0", "1", "2"].map(|qos| counter!(MESSAGES_RECEIVED, "qos" => qos)),
+            inflight_limited: counter!(QUOTA_LIMITED, "kind" => "client_inflight"),
+            client_offline: counter!(MESSAGES_DROPPED, "reason" => "client_away"),
+            expired: counter!(MESSAGES_DROPPED, "reason" => "expired"),
+            queue_full: counter!(MESSAGES_DROPPED, "reason" => "queue_full"),
+            over_quota: counter!(MESSAGES_DROPPED, "reason" => "over_quota"),
+            not_authorized: counter!(MESSAGES_DROPPED, "reason" => "not_authorized"),
+            too_large: counter!(MESSAGES_DROPPED, "reason" => "packet_too_large"),
+            no_receiver: counter!(MESSAGES_DROPPED, "reason" => "no_receiver"),
+            retained_unavailable: counter!(MESSAGES_DROPPED, "reason" => "retained_unavailable"),
+            retained_limit: counter!(MESSAGES_DROPPED, "reason" => "retained_limit"),
+            no_member: counter!(MESSAGES_DROPPED, "reason" => "no_member"),
+            event_queue_full: counter!(MESSAGES_DROPPED, "reason" => "events_full"),
+            totals: MessageTotals::default(),
         }
     }
 
-    pub(crate) fn refused(result: &'static str) {
+    pub(crate) fn record_refused_connect(result: &'static str) {
         counter!(CONNECTS, "result" => result).increment(1);
     }
 
-    pub(crate) fn disconnected(reason: DisconnectReason) {
+    pub(crate) fn record_disconnect(reason: DisconnectReason) {
         counter!(DISCONNECTS, "reason" => reason.name()).increment(1);
     }
 
     /// Counts one hit of the limit named `kind`.
     #[allow(clippy::unused_self)] // callers need not know that rarely used handles are not cached
-    pub(crate) fn limited(&self, kind: &'static str) {
-        counter!(LIMITED, "kind" => kind).increment(1);
+    pub(crate) fn record_limit_hit(&self, kind: &'static str) {
+        counter!(QUOTA_LIMITED, "kind" => kind).increment(1);
     }
 
     /// Counts how often delivery stalled because a client's in-flight window was full.
-    pub(crate) fn inflight_limited(&self, times: usize) {
-        self.inflight.increment(u64::try_from(times).unwrap_or(0));
+    pub(crate) fn record_inflight_stalls(&self, times: usize) {
+        self.inflight_limited.increment(u64::try_from(times).unwrap_or(0));
     }
 
-    pub(crate) fn received(&self, qos: QoS) {
-        self.received[place(qos)].increment(1);
+    pub(crate) fn record_received(&self, qos: QoS) {
+        self.received[qos_index(qos)].increment(1);
         self.totals.received.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn sent(&self, qos: QoS) {
-        self.sent[place(qos)].increment(1);
+    pub(crate) fn record_sent(&self, qos: QoS) {
+        self.sent[qos_index(qos)].increment(1);
         self.totals.sent.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn expired(&self, messages: usize) {
-        (0..messages).for_each(|_| self.dropped(DropReason::Expired));
+    pub(crate) fn record_expired(&self, messages: usize) {
+        (0..messages).for_each(|_| self.record_dropped(DropReason::Expired));
     }
 
-    pub(crate) fn dropped(&self, reason: DropReason) {
+    pub(crate) fn record_dropped(&self, reason: DropReason) {
         self.totals.dropped.fetch_add(1, Ordering::Relaxed);
         match reason {
-            DropReason::ClientAway => self.client_away.increment(1),
+            DropReason::ClientOffline => self.client_offline.increment(1),
             DropReason::Expired => self.expired.increment(1),
             DropReason::QueueFull => self.queue_full.increment(1),
             DropReason::OverQuota => self.over_quota.increment(1),
@@ -196,13 +200,13 @@ impl Metrics {
             DropReason::NoReceiver => self.no_receiver.increment(1),
             DropReason::RetainedUnavailable => self.retained_unavailable.increment(1),
             DropReason::RetainedLimit => self.retained_limit.increment(1),
-            DropReason::EventsFull => self.events_full.increment(1),
+            DropReason::EventQueueFull => self.event_queue_full.increment(1),
             DropReason::NoMember => self.no_member.increment(1),
         }
     }
 }
 
-fn place(qos: QoS) -> usize {
+fn qos_index(qos: QoS) -> usize {
     match qos {
         QoS::AtMostOnce => 0,
         QoS::AtLeastOnce => 1,

@@ -1,7 +1,7 @@
 //! Publish and subscribe permission checks, built on the `Admission` trait.
 
 use crate::client_session::SessionIdentity;
-use rollcall_contracts::{Account, Admission, Asked};
+use rollcall_contracts::{Account, Admission, PermissionRequest};
 use rollcall_inbox::SessionView;
 use rollcall_routing::split_shared;
 use rollcall_types::{ClientId, Message, QoS};
@@ -9,27 +9,35 @@ use std::net::IpAddr;
 
 /// Topic roots that clients may not publish to: the broker's own topics, and `$share`, which no subscription can match
 /// (MQTT 5.0, 4.8.2).
-const RESERVED: [&str; 3] = ["$events", "$SYS", "$share"];
+const RESERVED_ROOTS: [&str; 3] = ["$events", "$SYS", "$share"];
 
 /// Returns true if the topic is a reserved root or lies below one.
 pub(crate) fn is_reserved(topic: &str) -> bool {
-    RESERVED.iter().any(|root| topic.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
+    RESERVED_ROOTS
+        .iter()
+        .any(|root| topic.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
 }
 
 pub(crate) trait Permissions: Admission {
     fn may_publish(&self, account: &Account, client_id: &str, message: &Message, source: IpAddr) -> bool {
-        let asked =
-            Asked { qos: message.qos, retain: message.retain, ..Asked::publish(client_id, &message.topic, source) };
-        !is_reserved(&message.topic) && self.may(account, &asked)
+        let asked = PermissionRequest {
+            qos: message.qos,
+            retain: message.retain,
+            ..PermissionRequest::publish(client_id, &message.topic, source)
+        };
+        !is_reserved(&message.topic) && self.is_action_allowed(account, &asked)
     }
 
     /// Checks the filter without its `$share` prefix, because the group name does not affect permissions.
-    fn may_read(&self, account: &Account, client_id: &ClientId, filter: &str, qos: QoS, source: IpAddr) -> bool {
+    fn may_subscribe(&self, account: &Account, client_id: &ClientId, filter: &str, qos: QoS, source: IpAddr) -> bool {
         let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
-        self.may(account, &Asked { qos, ..Asked::subscribe(client_id.as_str(), filter, source) })
+        self.is_action_allowed(
+            account,
+            &PermissionRequest { qos, ..PermissionRequest::subscribe(client_id.as_str(), filter, source) },
+        )
     }
 
-    fn is_of_deleted_user(&self, session: &SessionView) -> bool {
+    fn belongs_to_deleted_user(&self, session: &SessionView) -> bool {
         let identity = SessionIdentity::from_bytes(&session.username, &session.identity);
         identity.is_some_and(|identity| self.is_deleted(&identity.account))
     }

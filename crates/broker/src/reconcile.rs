@@ -11,7 +11,7 @@ use crate::{
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{LeaseGate, PresenceStore};
-use rollcall_session::Order;
+use rollcall_session::CloseReason;
 use rollcall_types::{BootTime, ClientId, DisconnectReason, Epoch};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,14 +19,14 @@ use std::{
 };
 
 #[derive(Debug, Default)]
-struct Seen {
+struct MismatchTimes {
     claims: BTreeMap<(ClientId, Epoch), BootTime>,
     sockets: BTreeMap<(ClientId, Epoch), BootTime>,
 }
 
 /// The result of one reconciliation pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Reconciled {
+pub struct ReconcileReport {
     /// Number of claims without a socket plus sockets without a claim, including those still in the grace period.
     pub mismatched: usize,
     /// Number of claims released.
@@ -45,7 +45,7 @@ pub struct Reconciler {
     sessions: Arc<Sessions>,
     events: Arc<Events>,
     /// The time at which each mismatch was first seen. Only mismatches that outlast the grace period are corrected.
-    seen: Mutex<Seen>,
+    first_seen: Mutex<MismatchTimes>,
 }
 
 impl Reconciler {
@@ -58,26 +58,26 @@ impl Reconciler {
             registry: resources.registry.clone(),
             sessions: sessions.clone(),
             events: events.clone(),
-            seen: Mutex::default(),
+            first_seen: Mutex::default(),
         })
     }
 
     /// Returns the client id and epoch of every connection on this node.
     #[must_use]
-    pub fn held(&self) -> Vec<(ClientId, Epoch)> {
+    pub fn connected_claims(&self) -> Vec<(ClientId, Epoch)> {
         self.registry.connections().into_iter().map(|c| (c.client_id.clone(), c.epoch)).collect()
     }
 
     /// Compares the sockets with `claims`, the claims of the serving incarnation as read from local replicas or their
     /// leaders. Also ends expired sessions and notifies subscribers that missed events. Call it about once per second.
-    pub fn reconcile(&self, claims: impl IntoIterator<Item = (ClientId, Epoch)>) -> Reconciled {
-        self.sessions.sweep_sessions();
+    pub fn reconcile(&self, claims: impl IntoIterator<Item = (ClientId, Epoch)>) -> ReconcileReport {
+        self.sessions.end_expired();
         self.events.notify_missed();
         let now = self.lease.now();
         let mut claimed = BTreeSet::new();
         let mut lone_claims = Vec::new();
         for (client_id, epoch) in claims {
-            let (present, connecting) = self.registry.look_up(&client_id);
+            let (present, connecting) = self.registry.slot_status(&client_id);
             if present != Some(epoch) && !connecting {
                 lone_claims.push((client_id.clone(), epoch));
             }
@@ -92,7 +92,7 @@ impl Reconciler {
         let mismatched = lone_claims.len() + lone_sockets.len();
         #[allow(clippy::cast_precision_loss)] // far below 2^52
         self.metrics.mismatch.set(mismatched as f64);
-        let (overdue_claims, overdue_sockets) = self.overdue(&lone_claims, &lone_sockets, now);
+        let (overdue_claims, overdue_sockets) = self.overdue_mismatches(&lone_claims, &lone_sockets, now);
         let (released, closed) = (overdue_claims.len(), overdue_sockets.len());
         if released + closed > 0 {
             tracing::warn!(
@@ -105,20 +105,20 @@ impl Reconciler {
             drop(self.store.release(client_id, epoch, DisconnectReason::ConnectionLost));
         }
         for connection in overdue_sockets {
-            connection.order(Order::Takeover);
+            connection.request_close(CloseReason::Takeover);
         }
-        Reconciled { mismatched, released, closed }
+        ReconcileReport { mismatched, released, closed }
     }
 
-    fn overdue(
+    fn overdue_mismatches(
         &self,
         lone_claims: &[(ClientId, Epoch)],
         lone_sockets: &[Arc<Connection>],
         now: BootTime,
     ) -> (Vec<(ClientId, Epoch)>, Vec<Arc<Connection>>) {
         let grace_ms = self.config.reconcile_grace_ms;
-        let mut seen = self.seen.lock();
-        let Seen { claims, sockets } = &mut *seen;
+        let mut seen = self.first_seen.lock();
+        let MismatchTimes { claims, sockets } = &mut *seen;
         let claims_now: BTreeMap<_, _> =
             lone_claims.iter().map(|lone| (lone.clone(), claims.get(lone).copied().unwrap_or(now))).collect();
         let key = |connection: &Connection| (connection.client_id.clone(), connection.epoch);
@@ -129,7 +129,7 @@ impl Reconciler {
         let overdue_claims = overdue_claims.collect();
         let overdue_sockets =
             lone_sockets.iter().filter(|lone| sockets_now.get(&key(lone)).is_some_and(is_over)).cloned().collect();
-        *seen = Seen { claims: claims_now, sockets: sockets_now };
+        *seen = MismatchTimes { claims: claims_now, sockets: sockets_now };
         (overdue_claims, overdue_sockets)
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     config::BrokerConfig,
-    connection::{expiry::Expiries, registry::Registry, sockets::Sockets},
+    connection::{expiry::CredentialExpiries, registry::Registry, sockets::Sockets},
     metrics::Metrics,
     peers::PeerClient,
     subscriptions::Subscriptions,
@@ -22,7 +22,7 @@ pub(crate) struct Resources {
     pub(crate) peer_client: PeerClient,
     pub(crate) registry: Arc<Registry>,
     pub(crate) sockets: Arc<Sockets>,
-    pub(crate) expiries: Arc<Expiries>,
+    pub(crate) expiries: Arc<CredentialExpiries>,
     pub(crate) subscriptions: Arc<Subscriptions>,
     /// Session work that must finish even if its CONNECT or SUBSCRIBE is cancelled.
     pub(crate) session_tasks: TaskTracker,

@@ -7,7 +7,7 @@ use crate::{
     connection::Connection,
     metrics::{DropReason, Metrics},
     resources::Resources,
-    subscriptions::{Granted, Subscriptions},
+    subscriptions::{GrantedSubscription, Subscriptions},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{
@@ -23,10 +23,10 @@ use std::{
 use tokio::sync::mpsc;
 
 /// Maximum session events waiting to be published. Further events are dropped and counted.
-const WAITING_MAX: usize = 4096;
+const EVENT_QUEUE_CAPACITY: usize = 4096;
 
 pub(crate) struct QueuedEvent {
-    pub(crate) about: ClientId,
+    pub(crate) client_id: ClientId,
     pub(crate) message: Arc<Message>,
 }
 
@@ -35,7 +35,7 @@ const WARNINGS_PER_WINDOW_MAX: u32 = 20;
 
 /// Rate-limits the log warnings about full queues, because a large fleet can cause millions of them.
 #[derive(Default)]
-pub(crate) struct OverflowWarnings(Mutex<(BootTime, u32)>);
+pub(crate) struct OverflowWarningLimiter(Mutex<(BootTime, u32)>);
 
 /// Queues this node's session events in order, for publishing.
 pub struct SessionEvents {
@@ -46,13 +46,13 @@ pub struct SessionEvents {
     peers: Arc<dyn PeerPublisher>,
     subscriptions: Arc<Subscriptions>,
     queue: mpsc::Sender<QueuedEvent>,
-    pub(crate) waiting: Mutex<Option<mpsc::Receiver<QueuedEvent>>>,
-    overflow_warnings: OverflowWarnings,
+    pub(crate) receiver: Mutex<Option<mpsc::Receiver<QueuedEvent>>>,
+    overflow_warnings: OverflowWarningLimiter,
 }
 
 impl SessionEvents {
     pub(crate) fn new(resources: &Resources) -> Arc<Self> {
-        let (queue, waiting) = mpsc::channel(WAITING_MAX);
+        let (queue, waiting) = mpsc::channel(EVENT_QUEUE_CAPACITY);
         Arc::new(SessionEvents {
             config: resources.config.clone(),
             metrics: resources.metrics.clone(),
@@ -61,19 +61,19 @@ impl SessionEvents {
             peers: resources.peers.clone(),
             subscriptions: resources.subscriptions.clone(),
             queue,
-            waiting: Mutex::new(Some(waiting)),
-            overflow_warnings: OverflowWarnings::default(),
+            receiver: Mutex::new(Some(waiting)),
+            overflow_warnings: OverflowWarningLimiter::default(),
         })
     }
 
     /// Queues a subscribe or unsubscribe event. Never blocks.
-    pub(crate) fn subscription_changed(
+    pub(crate) fn report_subscription_change(
         &self,
         connection: &Connection,
         change: SubscriptionChange,
         filter: &str,
-        granted: Granted,
-        user: &[(String, String)],
+        granted: GrantedSubscription,
+        user_properties: &[(String, String)],
     ) {
         self.queue_event(change.topic(), &connection.client_id, |at_ms| {
             SessionEvent {
@@ -85,9 +85,9 @@ impl SessionEvents {
                 filter,
                 qos: granted.qos,
                 subscription_id: granted.subscription_id,
-                user,
+                user_properties,
                 epoch: connection.epoch,
-                claim: self.store.claim_known(&connection.client_id, connection.epoch),
+                claim: self.store.local_claim_info(&connection.client_id, connection.epoch),
                 at_ms,
             }
             .to_json()
@@ -95,21 +95,21 @@ impl SessionEvents {
     }
 
     /// Queues a session-ended event if the session had subscriptions. Never blocks.
-    pub(crate) fn subscriptions_ended(&self, session: &ClientSession, subscriptions: usize) {
+    pub(crate) fn report_session_end(&self, session: &ClientSession, subscriptions: usize) {
         let (client_id, username) = (&session.client_id, &session.username);
         if subscriptions > 0 {
-            self.session_ended(client_id, username, session.epoch(), subscriptions);
+            self.queue_session_ended(client_id, username, session.epoch(), subscriptions);
         }
     }
 
     /// Queues a session-ended event for each session with subscriptions that an inbox group has ended.
-    pub fn sessions_ended(&self, sessions: Vec<EndedSession>) {
+    pub fn report_ended_inboxes(&self, sessions: Vec<EndedSession>) {
         for ended in sessions.iter().filter(|ended| ended.subscriptions > 0) {
-            self.session_ended(&ended.client_id, &ended.username, ended.epoch, ended.subscriptions as usize);
+            self.queue_session_ended(&ended.client_id, &ended.username, ended.epoch, ended.subscriptions as usize);
         }
     }
 
-    fn session_ended(&self, client_id: &ClientId, username: &str, epoch: Epoch, subscriptions: usize) {
+    fn queue_session_ended(&self, client_id: &ClientId, username: &str, epoch: Epoch, subscriptions: usize) {
         self.queue_event(SessionEnded::TOPIC, client_id, |at_ms| {
             SessionEnded { client_id, username, node: &self.config.node_name, subscriptions, epoch, at_ms }.to_json()
         });
@@ -123,22 +123,22 @@ impl SessionEvents {
 
     /// Queues an event if it has a subscriber on any node. Otherwise the payload is not even built.
     fn queue_event(&self, topic: &str, about: &ClientId, json: impl FnOnce(u64) -> String) {
-        let spread = self.peers.spread_about(topic, about);
+        let spread = self.peers.plan_event_fan_out(topic, about);
         if spread.peers.is_empty() && spread.inboxes.is_empty() && !self.subscriptions.has_match(topic) {
             return;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let at_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-        let queued = QueuedEvent { about: about.clone(), message: Arc::new(event(topic, json(at_ms))) };
+        let queued = QueuedEvent { client_id: about.clone(), message: Arc::new(event_message(topic, json(at_ms))) };
         if self.queue.try_send(queued).is_err() {
-            self.metrics.dropped(DropReason::EventsFull);
+            self.metrics.record_dropped(DropReason::EventQueueFull);
         }
     }
 
     /// Logs one rate-limited warning and queues an event for each session.
     pub(crate) fn report_overflows(&self, overflows: &[Overflow]) {
         let Some(first) = overflows.first() else { return };
-        if self.overflow_warnings.is_due(self.lease.now()) {
+        if self.overflow_warnings.should_warn(self.lease.now()) {
             tracing::warn!(
                 client_id = ?first.client_id.as_str(),
                 other_sessions = overflows.len() - 1,
@@ -156,7 +156,7 @@ impl SessionEvents {
 }
 
 /// Builds an event message. It has QoS 2, so each subscriber receives it at the QoS of its subscription.
-pub(crate) fn event(topic: &str, json: String) -> Message {
+pub(crate) fn event_message(topic: &str, json: String) -> Message {
     Message {
         topic: topic.to_owned(),
         payload: json.into_bytes(),
@@ -170,8 +170,8 @@ pub(crate) fn event(topic: &str, json: String) -> Message {
     }
 }
 
-impl OverflowWarnings {
-    fn is_due(&self, now: BootTime) -> bool {
+impl OverflowWarningLimiter {
+    fn should_warn(&self, now: BootTime) -> bool {
         let (since, count) = &mut *self.0.lock();
         if now.since(*since) >= WARNING_WINDOW_MS {
             (*since, *count) = (now, 0);

@@ -1,10 +1,10 @@
 //! Publishes a few cheap node statistics under the conventional `$SYS/broker/…` topic names.
 //!
 //! The values are not stored. They are computed for each new subscription and sent like retained messages, and computed
-//! again for the local subscribers on each call of [`SystemTopics::publish_system_topics`].
+//! again for the local subscribers on each call of [`SystemTopics::publish`].
 
 use crate::{
-    client_session::backpressure::Slow, connection::Connection, delivery::LocalDelivery,
+    client_session::backpressure::Backpressure, connection::Connection, delivery::LocalDelivery,
     instance_limits::InstanceLimits, metrics::Metrics, resources::Resources, sessions::Sessions,
 };
 use rollcall_contracts::{LeaseGate, NodeDelivery};
@@ -17,7 +17,7 @@ use std::{
     time::Instant,
 };
 
-const ROOT: &str = "$SYS/broker/";
+const TOPIC_PREFIX: &str = "$SYS/broker/";
 
 /// Publishes the `$SYS/broker/` values.
 pub struct SystemTopics {
@@ -47,14 +47,19 @@ impl SystemTopics {
     }
 
     /// Publishes the current values to the subscribers on this node. Call it periodically.
-    pub fn publish_system_topics(&self) {
-        for (name, value) in self.system_values() {
-            self.delivery.deliver(&Arc::new(message(name, value)), None, &NodeDelivery::whole(), &mut Slow::default());
+    pub fn publish(&self) {
+        for (name, value) in self.current_values() {
+            self.delivery.deliver(
+                &Arc::new(system_message(name, value)),
+                None,
+                &NodeDelivery::all_subscribers(),
+                &mut Backpressure::default(),
+            );
         }
     }
 
     /// Sends a new subscription the current values that match its filter.
-    pub(crate) fn send_system_topics(
+    pub(crate) fn send_matching(
         &self,
         connection: &Arc<Connection>,
         filter: &str,
@@ -63,8 +68,8 @@ impl SystemTopics {
         if !filter.starts_with("$SYS/") {
             return;
         }
-        for (name, value) in self.system_values() {
-            let message = message(name, value);
+        for (name, value) in self.current_values() {
+            let message = system_message(name, value);
             if filter_matches(filter, &message.topic) {
                 let now = self.lease.now();
                 let delivery = Delivery {
@@ -72,21 +77,21 @@ impl SystemTopics {
                     subscription_ids: subscription_id.into_iter().collect(),
                     ..Delivery::new(Arc::new(message), QoS::AtMostOnce, now)
                 };
-                self.delivery.queue(&connection.session, delivery, now, &mut Slow::default());
+                self.delivery.charge_and_enqueue(&connection.session, delivery, now, &mut Backpressure::default());
             }
         }
     }
 
-    fn system_values(&self) -> [(&'static str, String); 9] {
+    fn current_values(&self) -> [(&'static str, String); 9] {
         let totals = &self.metrics.totals;
-        let (online, away) = (self.sessions.sessions_online(), self.sessions.sessions_kept());
+        let (online, away) = (self.sessions.online_count(), self.sessions.offline_count());
         [
             ("version", format!("rollcall {}", env!("CARGO_PKG_VERSION"))),
             ("uptime", format!("{} seconds", self.started.elapsed().as_secs())),
             ("clients/connected", online.to_string()),
             ("clients/disconnected", away.to_string()),
             ("clients/total", (online + away).to_string()),
-            ("subscriptions/count", self.limits.subscriptions_held().to_string()),
+            ("subscriptions/count", self.limits.subscription_count().to_string()),
             ("messages/received", totals.received.load(Ordering::Relaxed).to_string()),
             ("messages/sent", totals.sent.load(Ordering::Relaxed).to_string()),
             ("publish/messages/dropped", totals.dropped.load(Ordering::Relaxed).to_string()),
@@ -94,9 +99,9 @@ impl SystemTopics {
     }
 }
 
-fn message(name: &str, value: String) -> Message {
+fn system_message(name: &str, value: String) -> Message {
     Message {
-        topic: format!("{ROOT}{name}"),
+        topic: format!("{TOPIC_PREFIX}{name}"),
         payload: value.into_bytes(),
         qos: QoS::AtMostOnce,
         retain: true,

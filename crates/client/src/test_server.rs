@@ -10,12 +10,12 @@ use tokio::{
 };
 
 /// A running test server. Dropping it closes the listener and all connections.
-pub struct InTestServer {
+pub struct LoopbackServer {
     pub address: SocketAddr,
     tasks: JoinSet<()>,
 }
 
-impl InTestServer {
+impl LoopbackServer {
     /// Stops listening and drops all connections.
     pub async fn end(mut self) {
         self.tasks.shutdown().await;
@@ -23,7 +23,7 @@ impl InTestServer {
 }
 
 /// Starts a server on a free port and runs `handle` for each connection.
-pub async fn serve<F, Connection>(handle: F) -> InTestServer
+pub async fn serve<F, Connection>(handle: F) -> LoopbackServer
 where
     F: Fn(TcpStream) -> Connection + Send + 'static,
     Connection: Future<Output = ()> + Send + 'static,
@@ -38,11 +38,11 @@ where
             connections.spawn(handle(stream));
         }
     });
-    InTestServer { address, tasks }
+    LoopbackServer { address, tasks }
 }
 
 /// Starts an HTTP server. For each request, `answer` receives the request line and returns the complete response.
-pub async fn http_server<F, Answer>(answer: F) -> InTestServer
+pub async fn http_server<F, Answer>(answer: F) -> LoopbackServer
 where
     F: Fn(String) -> Answer + Clone + Send + Sync + 'static,
     Answer: Future<Output = String> + Send,

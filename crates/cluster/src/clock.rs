@@ -20,10 +20,10 @@ const ROUNDING_MS: u64 = 1;
 pub struct ClusterClock {
     era: u64,
     is_synchronized: bool,
-    known: Option<Anchor>,
+    anchor: Option<Anchor>,
     estimate: Option<Anchor>,
     last_applied: ClusterTime,
-    hint: Anchor,
+    wall_clock_hint: Anchor,
 }
 
 /// A replica's view of its group's time at one instant. Replicas send it to peers and store it on disk.
@@ -54,17 +54,18 @@ impl Anchor {
 
 impl ClusterClock {
     /// Creates the clock of a group whose last applied entry has the time `last_applied` (zero if there is none). The
-    /// wall-clock `hint` is used only until the first entry is applied.
+    /// wall-clock `wall_clock_hint` is used only until the first entry is applied.
     #[must_use]
-    pub fn new(last_applied: ClusterTime, now: BootTime, hint: ClusterTime) -> Self {
-        let hint = Anchor { time: hint, boot: now };
-        let mut clock = Self { era: 0, is_synchronized: false, known: None, estimate: None, last_applied, hint };
+    pub fn new(last_applied: ClusterTime, now: BootTime, wall_clock_hint: ClusterTime) -> Self {
+        let wall_clock_hint = Anchor { time: wall_clock_hint, boot: now };
+        let mut clock =
+            Self { era: 0, is_synchronized: false, anchor: None, estimate: None, last_applied, wall_clock_hint };
         clock.advance(last_applied, now);
         clock
     }
 
     /// Advances the clock to the time of an applied entry.
-    pub fn applied(&mut self, time: ClusterTime, now: BootTime) {
+    pub fn record_applied(&mut self, time: ClusterTime, now: BootTime) {
         self.last_applied = self.last_applied.max(time);
         self.advance(time, now);
     }
@@ -72,7 +73,7 @@ impl ClusterClock {
     /// Merges a reading from a peer, or one that this replica saved before a restart.
     pub fn merge(&mut self, reading: ClockReading, now: BootTime) {
         if reading.era > self.era {
-            (self.era, self.is_synchronized, self.known) = (reading.era, false, None);
+            (self.era, self.is_synchronized, self.anchor) = (reading.era, false, None);
             self.advance(self.last_applied, now);
         }
         if reading.era == self.era {
@@ -86,8 +87,8 @@ impl ClusterClock {
 
     /// Records that this replica leads in `term`. Begins a new era unless the clock is synchronized or the log is
     /// empty.
-    pub fn lead(&mut self, term: u64, now: BootTime) {
-        if self.is_synchronized || self.known.is_none() || term <= self.era {
+    pub fn became_leader(&mut self, term: u64, now: BootTime) {
+        if self.is_synchronized || self.anchor.is_none() || term <= self.era {
             return;
         }
         if let Some(estimate) = self.estimate.take() {
@@ -107,7 +108,7 @@ impl ClusterClock {
         ClockReading {
             era: self.era,
             is_synchronized: self.is_synchronized,
-            time: self.known.map_or(ClusterTime(0), |known| known.at(now)),
+            time: self.anchor.map_or(ClusterTime(0), |known| known.at(now)),
             estimate: self.estimate.map(|estimate| estimate.at(now)),
         }
     }
@@ -116,14 +117,14 @@ impl ClusterClock {
     /// within an era.
     #[must_use]
     pub fn at(&self, now: BootTime) -> ClusterTime {
-        self.known.unwrap_or(self.hint).at(now)
+        self.anchor.unwrap_or(self.wall_clock_hint).at(now)
     }
 
     /// Moves the clock forward to `time`. An earlier time is ignored: entries and readings arrive late, so the highest
     /// time is the most accurate.
     fn advance(&mut self, time: ClusterTime, now: BootTime) {
-        if time > self.known.map_or(ClusterTime(0), |known| known.at(now)) {
-            self.known = Some(Anchor { time, boot: now });
+        if time > self.anchor.map_or(ClusterTime(0), |known| known.at(now)) {
+            self.anchor = Some(Anchor { time, boot: now });
         }
     }
 }

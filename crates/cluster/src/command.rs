@@ -2,7 +2,8 @@
 //! with a new format version.
 
 use crate::{
-    DeviceCertificate, DirectoryId, FoundingPlan, LivenessChange, Managed, NodeAddresses, Policy, RestoreStep, User,
+    BootstrapPlan, DeviceCertificate, DirectoryId, LivenessChange, ManagedRequest, NodeAddresses, Policy, RestoreStep,
+    User,
 };
 use rollcall_types::{ClusterTime, InboxGroup, Incarnation, NodeId, NodeName, PartitionId};
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,7 @@ pub struct ClusterCommand {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ClusterChange {
     /// Bootstraps the cluster. Every bootstrap node may propose it; only the first takes effect.
-    Form(Box<Founding>),
+    Form(Box<ClusterBootstrap>),
     /// Requests the node's next incarnation.
     ///
     /// This immediately retires all earlier incarnations of the same directory. Therefore only a process that serves no
@@ -89,7 +90,7 @@ pub enum ClusterChange {
         replicas: Vec<NodeId>,
     },
     /// A conditional, audited change from the management API. Added in format version 2.
-    Manage(Box<Managed>),
+    Manage(Box<ManagedRequest>),
     /// Registers a device certificate when the device first connects. This is not audited, because a large fleet would
     /// push all other records out of the audit log.
     RegisterCertificate {
@@ -142,7 +143,7 @@ impl ClusterChange {
 
 /// The initial state of a new cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Founding {
+pub struct ClusterBootstrap {
     /// 32 hexadecimal digits. All bootstrap nodes compute the same id.
     pub cluster_id: String,
     pub name: String,
@@ -152,7 +153,7 @@ pub struct Founding {
     pub replicas: u8,
     /// The initial lease duration of all nodes.
     pub lease_ms: u32,
-    pub members: Vec<FoundingMember>,
+    pub members: Vec<BootstrapMember>,
     /// The replicas of each partition. The command carries them, so that a changed planner cannot alter a log replay.
     pub placement: BTreeMap<PartitionId, Vec<NodeId>>,
     pub users: Vec<User>,
@@ -163,7 +164,7 @@ pub struct Founding {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct FoundingMember {
+pub struct BootstrapMember {
     /// Ids run from 1 to n in the order of the sorted node names.
     pub id: NodeId,
     pub name: NodeName,
@@ -172,7 +173,7 @@ pub struct FoundingMember {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
-pub enum FoundingError {
+pub enum BootstrapError {
     #[error("a cluster must be bootstrapped by 1 to 255 nodes")]
     MemberCount,
     #[error("a cluster needs at least one partition and one replica")]
@@ -187,11 +188,11 @@ pub enum FoundingError {
     Access,
 }
 
-impl Founding {
+impl ClusterBootstrap {
     /// Combines the plan that all bootstrap nodes share with settings from the proposer's configuration.
     #[must_use]
-    pub fn new(plan: FoundingPlan, users: Vec<User>, policies: Vec<Policy>, offline_record_keep_s: u32) -> Self {
-        Founding {
+    pub fn new(plan: BootstrapPlan, users: Vec<User>, policies: Vec<Policy>, offline_record_keep_s: u32) -> Self {
+        ClusterBootstrap {
             cluster_id: plan.cluster_id,
             name: plan.name,
             partitions: plan.partitions,
@@ -206,12 +207,12 @@ impl Founding {
     }
 
     /// Checks the invariants that the cluster state relies on.
-    pub fn check(&self) -> Result<(), FoundingError> {
+    pub fn validate(&self) -> Result<(), BootstrapError> {
         if self.members.is_empty() || self.members.len() > crate::MEMBERS_MAX {
-            return Err(FoundingError::MemberCount);
+            return Err(BootstrapError::MemberCount);
         }
         if self.partitions == 0 || self.replicas == 0 {
-            return Err(FoundingError::Empty);
+            return Err(BootstrapError::Empty);
         }
         let ids: BTreeSet<NodeId> = self.members.iter().map(|m| m.id).collect();
         let names: BTreeSet<&NodeName> = self.members.iter().map(|m| &m.name).collect();
@@ -219,24 +220,24 @@ impl Founding {
         let count = self.members.len();
         let distinct = ids.len() == count && names.len() == count && directories.len() == count;
         if !distinct || ids.contains(&NodeId(0)) {
-            return Err(FoundingError::MembersNotDistinct);
+            return Err(BootstrapError::MembersNotDistinct);
         }
         for partition in (0..self.partitions).map(PartitionId) {
             let replicas = self.placement.get(&partition).map_or(&[][..], Vec::as_slice);
             let set: BTreeSet<NodeId> = replicas.iter().copied().collect();
             if set.is_empty() || set.len() != replicas.len() || !set.is_subset(&ids) {
-                return Err(FoundingError::Placement(partition));
+                return Err(BootstrapError::Placement(partition));
             }
         }
         if let Some(extra) = self.placement.keys().find(|p| p.0 >= self.partitions) {
-            return Err(FoundingError::Placement(*extra));
+            return Err(BootstrapError::Placement(*extra));
         }
         let users: BTreeSet<&str> = self.users.iter().map(|u| u.username.as_str()).collect();
         let policies: BTreeSet<&str> = self.policies.iter().map(|p| p.name.as_str()).collect();
         let unique = users.len() == self.users.len() && policies.len() == self.policies.len();
-        let listed = self.policies.iter().filter(|policy| !policy.ends_list()).count();
+        let listed = self.policies.iter().filter(|policy| !policy.is_end_marker()).count();
         if !unique || users.len() > crate::USERS_MAX || listed > crate::POLICIES_MAX {
-            return Err(FoundingError::Access);
+            return Err(BootstrapError::Access);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ pub const FIRST_ADOPTED_FORMAT: u8 = 7;
 
 /// A part of the state that was added in format 7 or later. This type is stored: add variants only at the end.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Section {
+pub enum SnapshotSection {
     Format(u8),
     DeletedUsers(DeletedUsers),
 }
@@ -28,21 +28,21 @@ impl ClusterState {
 
     /// Returns the sections that a snapshot stores after the format 6 data. It is empty until a format is adopted.
     #[must_use]
-    pub fn sections(&self) -> Vec<Section> {
-        let mut sections: Vec<_> = self.adopted_format.map(Section::Format).into_iter().collect();
+    pub fn sections(&self) -> Vec<SnapshotSection> {
+        let mut sections: Vec<_> = self.adopted_format.map(SnapshotSection::Format).into_iter().collect();
         if !self.deleted_users.is_empty() {
-            sections.push(Section::DeletedUsers(self.deleted_users.clone()));
+            sections.push(SnapshotSection::DeletedUsers(self.deleted_users.clone()));
         }
         sections
     }
 
     /// Attaches the sections that were loaded from a snapshot.
     #[must_use]
-    pub fn with_sections(mut self, sections: Vec<Section>) -> Self {
+    pub fn with_sections(mut self, sections: Vec<SnapshotSection>) -> Self {
         for section in sections {
             match section {
-                Section::Format(version) => self.adopted_format = Some(version),
-                Section::DeletedUsers(deleted) => self.deleted_users = deleted,
+                SnapshotSection::Format(version) => self.adopted_format = Some(version),
+                SnapshotSection::DeletedUsers(deleted) => self.deleted_users = deleted,
             }
         }
         self

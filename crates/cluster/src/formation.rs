@@ -4,7 +4,7 @@
 //! same plan without further negotiation, because node ids, cluster id and placement derive from the sorted names and
 //! data directories. A node that already has data skips this step.
 
-use crate::{DirectoryId, FoundingMember, NodeAddresses, planner};
+use crate::{BootstrapMember, DirectoryId, NodeAddresses, planner};
 use rollcall_types::{NodeId, NodeName, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ pub struct Hello {
     pub formed: Option<FormedCluster>,
 }
 
-/// An existing cluster, as its members describe it to new nodes ([`crate::ClusterState::formed`]).
+/// An existing cluster, as its members describe it to new nodes ([`crate::ClusterState::formed_cluster`]).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FormedCluster {
     /// 32 hexadecimal digits.
@@ -47,7 +47,7 @@ pub struct KnownMember {
 
 /// The result of contacting one configured seed. A node that is a seed itself also receives its own `Hello`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SeedAnswer {
+pub struct SeedResponse {
     pub seed: String,
     /// `None` if the seed has not responded yet.
     pub hello: Option<Hello>,
@@ -55,7 +55,7 @@ pub struct SeedAnswer {
 
 /// The initial cluster layout, which every bootstrap node computes identically.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FoundingPlan {
+pub struct BootstrapPlan {
     /// 32 hexadecimal digits.
     pub cluster_id: String,
     pub name: String,
@@ -64,11 +64,11 @@ pub struct FoundingPlan {
     pub replicas: u8,
     pub lease_ms: u32,
     /// The bootstrap nodes, with ids 1 to n in the order of their sorted names.
-    pub members: Vec<FoundingMember>,
+    pub members: Vec<BootstrapMember>,
     pub placement: BTreeMap<PartitionId, Vec<NodeId>>,
 }
 
-impl FoundingPlan {
+impl BootstrapPlan {
     /// Returns the node id that the plan assigns to this data directory.
     #[must_use]
     pub fn id_of(&self, directory: DirectoryId) -> Option<NodeId> {
@@ -78,10 +78,10 @@ impl FoundingPlan {
 
 /// The next step for a node without data.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Formation {
+pub enum BootstrapDecision {
     /// Query all seeds again after a delay. The text says what is missing.
     Wait(String),
-    Found(FoundingPlan),
+    Bootstrap(BootstrapPlan),
     JoinExisting {
         cluster_id: String,
         /// This node's id if its name and directory match a member, or `None` if it must be added first. If only the
@@ -95,15 +95,15 @@ pub enum Formation {
 /// Decides the next step for a node without data. `mine` is its own `Hello`; `answers` has one entry per configured
 /// seed.
 #[must_use]
-pub fn decide(mine: &Hello, answers: &[SeedAnswer]) -> Formation {
-    match follow(mine, answers).and_then(|()| found(mine, answers)) {
-        Ok(plan) => Formation::Found(plan),
+pub fn decide(mine: &Hello, answers: &[SeedResponse]) -> BootstrapDecision {
+    match check_existing_cluster(mine, answers).and_then(|()| try_bootstrap(mine, answers)) {
+        Ok(plan) => BootstrapDecision::Bootstrap(plan),
         Err(decision) => decision,
     }
 }
 
 /// Returns a decision as `Err` if any node reports an existing cluster, even if other seeds have not responded.
-fn follow(mine: &Hello, answers: &[SeedAnswer]) -> Result<(), Formation> {
+fn check_existing_cluster(mine: &Hello, answers: &[SeedResponse]) -> Result<(), BootstrapDecision> {
     let hellos = answers.iter().filter_map(|answer| answer.hello.as_ref());
     let formed: Vec<(&NodeName, &FormedCluster)> =
         std::iter::once(mine).chain(hellos).filter_map(|h| Some((&h.name, h.formed.as_ref()?))).collect();
@@ -124,7 +124,7 @@ fn follow(mine: &Hello, answers: &[SeedAnswer]) -> Result<(), Formation> {
     let known = || formed.iter().flat_map(|(_, cluster)| &cluster.members);
     let me = known().find(|member| member.name == mine.name && member.directory == mine.directory);
     if let Some(me) = me {
-        return Err(Formation::JoinExisting { cluster_id: cluster.cluster_id.clone(), node: Some(me.id) });
+        return Err(BootstrapDecision::JoinExisting { cluster_id: cluster.cluster_id.clone(), node: Some(me.id) });
     }
     if let Some(member) = known().find(|member| member.directory == mine.directory) {
         return conflict(format!(
@@ -132,11 +132,11 @@ fn follow(mine: &Hello, answers: &[SeedAnswer]) -> Result<(), Formation> {
             member.name, mine.name
         ));
     }
-    Err(Formation::JoinExisting { cluster_id: cluster.cluster_id.clone(), node: None })
+    Err(BootstrapDecision::JoinExisting { cluster_id: cluster.cluster_id.clone(), node: None })
 }
 
 /// Returns the bootstrap plan if all seeds have responded and their settings agree. No seed has reported a cluster.
-fn found(mine: &Hello, answers: &[SeedAnswer]) -> Result<FoundingPlan, Formation> {
+fn try_bootstrap(mine: &Hello, answers: &[SeedResponse]) -> Result<BootstrapPlan, BootstrapDecision> {
     if mine.partitions == 0 || mine.replicas == 0 || mine.expect_nodes == 0 {
         return conflict("partitions, replicas and expect_nodes must be at least 1".to_owned());
     }
@@ -148,7 +148,7 @@ fn found(mine: &Hello, answers: &[SeedAnswer]) -> Result<FoundingPlan, Formation
         founders.insert(mine.directory, mine);
     }
     for hello in answers.iter().filter_map(|answer| answer.hello.as_ref()) {
-        agree(mine, hello)?;
+        check_same_settings(mine, hello)?;
         if founders.insert(hello.directory, hello).is_some_and(|other| other.name != hello.name) {
             return conflict(format!("{} and another node report the same data directory", hello.name));
         }
@@ -161,27 +161,29 @@ fn found(mine: &Hello, answers: &[SeedAnswer]) -> Result<FoundingPlan, Formation
     }
     let silent: Vec<&str> = answers.iter().filter(|a| a.hello.is_none()).map(|a| a.seed.as_str()).collect();
     if !silent.is_empty() {
-        return Err(Formation::Wait(format!("no response yet from {}", silent.join(", "))));
+        return Err(BootstrapDecision::Wait(format!("no response yet from {}", silent.join(", "))));
     }
     if !founders.contains_key(&mine.directory) {
-        return Err(Formation::Wait("this node is not a seed; the seeds must bootstrap the cluster first".to_owned()));
+        return Err(BootstrapDecision::Wait(
+            "this node is not a seed; the seeds must bootstrap the cluster first".to_owned(),
+        ));
     }
     let expected = usize::from(mine.expect_nodes);
     if founders.len() < expected {
-        return Err(Formation::Wait(format!("{} of {expected} expected nodes have responded", founders.len())));
+        return Err(BootstrapDecision::Wait(format!("{} of {expected} expected nodes have responded", founders.len())));
     }
     if founders.len() > expected.min(crate::MEMBERS_MAX) {
         return conflict(format!("{} empty nodes responded, but expect_nodes is {expected}", founders.len()));
     }
-    Ok(plan(mine, founders.into_values().collect()))
+    Ok(build_plan(mine, founders.into_values().collect()))
 }
 
-fn conflict<T>(sentence: String) -> Result<T, Formation> {
-    Err(Formation::Conflict(sentence))
+fn conflict<T>(sentence: String) -> Result<T, BootstrapDecision> {
+    Err(BootstrapDecision::Conflict(sentence))
 }
 
 /// Checks the settings that must be equal on all bootstrap nodes.
-fn agree(mine: &Hello, other: &Hello) -> Result<(), Formation> {
+fn check_same_settings(mine: &Hello, other: &Hello) -> Result<(), BootstrapDecision> {
     let differs = |what: &str, theirs: &dyn std::fmt::Display, ours: &dyn std::fmt::Display| {
         conflict(format!("{} is configured with {what} {theirs}, this node with {ours}", other.name))
     };
@@ -206,11 +208,11 @@ fn agree(mine: &Hello, other: &Hello) -> Result<(), Formation> {
     Ok(())
 }
 
-fn plan(mine: &Hello, mut founders: Vec<&Hello>) -> FoundingPlan {
+fn build_plan(mine: &Hello, mut founders: Vec<&Hello>) -> BootstrapPlan {
     founders.sort_by(|a, b| a.name.cmp(&b.name));
-    let members: Vec<FoundingMember> = (1..)
+    let members: Vec<BootstrapMember> = (1..)
         .zip(&founders)
-        .map(|(id, hello)| FoundingMember {
+        .map(|(id, hello)| BootstrapMember {
             id: NodeId(id),
             name: hello.name.clone(),
             directory: hello.directory,
@@ -218,7 +220,7 @@ fn plan(mine: &Hello, mut founders: Vec<&Hello>) -> FoundingPlan {
         })
         .collect();
     let ids: Vec<NodeId> = members.iter().map(|member| member.id).collect();
-    FoundingPlan {
+    BootstrapPlan {
         cluster_id: cluster_id(founders.iter().map(|hello| (hello.name.0.as_str(), hello.directory))),
         name: mine.cluster_name.clone(),
         partitions: mine.partitions,

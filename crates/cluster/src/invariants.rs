@@ -18,7 +18,7 @@ fn violation(invariant: &'static str, detail: String) -> Violation {
     Violation { invariant, detail }
 }
 
-/// The names of all invariants that [`Watch`] checks.
+/// The names of all invariants that [`InvariantChecker`] checks.
 pub const ALL: [&str; 9] = [
     "members_are_distinct",
     "retired_was_handed_out",
@@ -33,27 +33,27 @@ pub const ALL: [&str; 9] = [
 
 /// Checks the invariants in the running server. It runs only after a change and does not copy users or policies.
 #[derive(Clone, Debug, Default)]
-pub struct Watch {
-    /// The fields of the previous state that [`of_step`] needs, or `None` before the first check.
-    before: Option<ClusterState>,
+pub struct InvariantChecker {
+    /// The fields of the previous state that [`check_transition`] needs, or `None` before the first check.
+    previous: Option<ClusterState>,
     access_revision: Option<u64>,
 }
 
-impl Watch {
+impl InvariantChecker {
     /// Returns the violations in `state` and in the transition from the previously checked state. Returns immediately
     /// if no command was applied in between.
-    pub fn look(&mut self, state: &ClusterState) -> Vec<Violation> {
-        if self.before.as_ref().is_some_and(|before| before.applied == state.applied) {
+    pub fn check(&mut self, state: &ClusterState) -> Vec<Violation> {
+        if self.previous.as_ref().is_some_and(|before| before.applied == state.applied) {
             return Vec::new();
         }
-        let mut all = of_members(state);
+        let mut all = check_members(state);
         if self.access_revision.replace(state.access_revision) != Some(state.access_revision) {
             all.extend(access_names_are_unique(state));
         }
-        if let Some(before) = &self.before {
-            all.extend(of_step(before, state));
+        if let Some(before) = &self.previous {
+            all.extend(check_transition(before, state));
         }
-        self.before = Some(ClusterState {
+        self.previous = Some(ClusterState {
             applied: state.applied,
             time: state.time,
             facts: state.facts.clone(),
@@ -66,13 +66,13 @@ impl Watch {
 }
 
 #[must_use]
-pub fn of_state(state: &ClusterState) -> Vec<Violation> {
-    let mut all = of_members(state);
+pub fn check_state(state: &ClusterState) -> Vec<Violation> {
+    let mut all = check_members(state);
     all.extend(access_names_are_unique(state));
     all
 }
 
-fn of_members(state: &ClusterState) -> Vec<Violation> {
+fn check_members(state: &ClusterState) -> Vec<Violation> {
     let mut all = members_are_distinct(state);
     all.extend(retired_was_handed_out(state));
     all.extend(placement_names_members(state));
@@ -81,7 +81,7 @@ fn of_members(state: &ClusterState) -> Vec<Violation> {
 
 /// Checks all invariants that relate a state to any later state.
 #[must_use]
-pub fn of_step(before: &ClusterState, after: &ClusterState) -> Vec<Violation> {
+pub fn check_transition(before: &ClusterState, after: &ClusterState) -> Vec<Violation> {
     let mut all = incarnations_only_grow(before, after);
     all.extend(retired_never_revives(before, after));
     all.extend(positions_only_grow(before, after));

@@ -19,7 +19,6 @@ mod command;
 mod format;
 pub mod formation;
 mod inbox_groups;
-mod introduction;
 pub mod invariants;
 mod lease;
 mod liveness;
@@ -30,39 +29,43 @@ pub mod planner;
 mod policy;
 pub mod rebalance;
 mod redundancy;
+mod rejoin;
 mod restore;
 mod saved_clocks;
 mod state;
 
-pub use access::account::{Role, USERNAME_BYTES_MAX, User, UserError};
 pub use access::api_token::{ApiToken, TOKEN_HASH_BYTES, TOKEN_REMARK_BYTES_MAX};
 pub use access::audit::{AUDIT_RECORDS_MAX, Actor, AuditRecord};
 pub use access::certificates::{
     AUTHORITIES_MAX, Authority, CertificateState, DEVICE_CERTIFICATES_MAX, DeviceCertificate,
 };
 pub use access::deleted_users::DeletedUsers;
-pub use access::managed::{CONDITION_TAGS_MAX, Condition, Deed, Managed, ManagedChange, NOTE_BYTES_MAX, PasswordHash};
+pub use access::managed::{
+    AuditAction, CONDITION_TAGS_MAX, Condition, ManagedChange, ManagedRequest, NOTE_BYTES_MAX, PasswordHash,
+};
 pub use access::scram_keys::{SCRAM_KEY_BYTES, ScramKeys};
+pub use access::user::{Role, USERNAME_BYTES_MAX, User, UserError};
 pub use access::{AccessState, BLOCK_RULES_MAX, TOKENS_MAX};
 pub use clock::{ClockReading, ClusterClock};
-pub use command::{ClusterChange, ClusterCommand, Founding, FoundingError, FoundingMember};
-pub use format::{FIRST_ADOPTED_FORMAT, Section};
-pub use formation::{Formation, FormedCluster, FoundingPlan, Hello, KnownMember, SeedAnswer};
+pub use command::{BootstrapError, BootstrapMember, ClusterBootstrap, ClusterChange, ClusterCommand};
+pub use format::{FIRST_ADOPTED_FORMAT, SnapshotSection};
+pub use formation::{BootstrapDecision, BootstrapPlan, FormedCluster, Hello, KnownMember, SeedResponse};
 pub use inbox_groups::InboxGroups;
-pub use introduction::{Introduction, Objection};
 pub use lease::{
-    CLOCK_GRANULARITY_MS, CLOCK_RATE_ERROR_PER_MILLE, LEASE_MS_MAX, LEASE_MS_MIN, LeaseTable, LeaseTerms,
-    LeaseTermsError, MARGIN_MS_MAX, NodeLease, Received, Reception, SignsOfLife, Silent, UNHEARD_MS_MAX,
+    ActiveSilence, CLOCK_GRANULARITY_MS, CLOCK_RATE_ERROR_PER_MILLE, LEASE_MS_MAX, LEASE_MS_MIN, LeaseDecision,
+    LeaseTable, LeaseTerms, LeaseTermsError, MARGIN_MS_MAX, NodeLease, PeerLiveness, ReceivedHeartbeat,
+    UNRESPONSIVE_GRACE_MS,
 };
-pub use liveness::{Liveness, LivenessChange, Process, Registration, Silence};
+pub use liveness::{Liveness, LivenessChange, ProcessIdentity, Registration, Silence};
 pub use member::{DirectoryId, Member, NodeAddresses};
 pub use outcome::{ClusterOutcome, ClusterRefusal};
 pub use policy::{
-    AclClaim, Action, BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CertificateFields, CompiledBlocks, CompiledPolicies,
-    DEFAULT_POLICY, DecidedBy, Decision, Effect, MOSQUITTO_VARIABLE_HINT, Network, OwnRules, Policy, PolicyError,
-    RESERVED_TOPICS, Request, RetainCondition, has_mosquitto_variable,
+    AccessRequest, AclClaim, Action, BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CertificateFields, CompiledBlockRules,
+    CompiledPolicies, CredentialRules, DEFAULT_POLICY, DecidedBy, Decision, Effect, MOSQUITTO_VARIABLE_HINT, Network,
+    Policy, PolicyError, RESERVED_TOPICS, RetainCondition, has_mosquitto_variable,
 };
 pub use redundancy::MissingRedundancy;
-pub use restore::{Restore, RestoreStep, RestoredItem};
+pub use rejoin::{RejoinRejection, RejoinRequest};
+pub use restore::{RestoreProgress, RestoreStep, RestoredItem};
 pub use saved_clocks::{DOWNTIME_MS_MAX, Downtime, MachineTime, SavedClocks};
-pub use state::{ClusterFacts, ClusterState, MEMBERS_MAX, POLICIES_MAX, USERS_MAX};
+pub use state::{ClusterSettings, ClusterState, MEMBERS_MAX, POLICIES_MAX, USERS_MAX};

@@ -36,7 +36,7 @@ pub enum LivenessChange {
     /// process.
     Register(Registration),
     /// Records the process of an incarnation that was registered without one.
-    Identify { owner: Owner, process: Process },
+    Identify { owner: Owner, process: ProcessIdentity },
     /// Records that this cluster is restored from another cluster's backup, so that returning nodes of the old cluster
     /// can be notified.
     Succeed {
@@ -53,12 +53,12 @@ pub struct Registration {
     pub addresses: NodeAddresses,
     /// The node's last incarnation known to the proposer, or zero if there is none.
     pub after: Incarnation,
-    pub process: Process,
+    pub process: ProcessIdentity,
 }
 
 /// Identifies one run of the server in one data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Process {
+pub struct ProcessIdentity {
     /// A random number chosen at startup.
     pub number: u64,
     /// A hash of the machine, the boot and the lock file. A process that holds the same lock knows that the previous
@@ -77,13 +77,13 @@ pub struct Silence {
     pub noted_ms: Option<u32>,
 }
 
-impl Process {
+impl ProcessIdentity {
     /// Creates an identity from a random number, a text that identifies the machine, boot and lock file, and the start
     /// count.
     #[must_use]
     pub fn new(number: u64, place: &str, starts: u64) -> Self {
         // 0 is reserved for "not reported".
-        Process { number: number.max(1), place: xxhash_rust::xxh3::xxh3_64(place.as_bytes()), starts }
+        ProcessIdentity { number: number.max(1), place: xxhash_rust::xxh3::xxh3_64(place.as_bytes()), starts }
     }
 }
 
@@ -102,7 +102,7 @@ pub struct Liveness {
     lease: Option<ChangedLease>,
     silences: BTreeMap<NodeId, (Incarnation, Silence)>,
     /// The process of each node's last incarnation, if the node reported it.
-    processes: BTreeMap<NodeId, Process>,
+    processes: BTreeMap<NodeId, ProcessIdentity>,
     /// The id of the cluster from whose backup this one was restored.
     predecessor: Option<String>,
 }
@@ -123,7 +123,7 @@ impl Liveness {
     }
 
     /// Removes the state of a node's earlier incarnations when the node registers again or is removed.
-    pub(crate) fn forget(&mut self, node: NodeId) {
+    pub(crate) fn clear_node(&mut self, node: NodeId) {
         self.silences.remove(&node);
         self.processes.remove(&node);
     }
@@ -156,7 +156,7 @@ impl ClusterState {
 
     /// Returns the log index of the last lease change, as long as some node may still hold a longer lease.
     #[must_use]
-    pub fn unsettled_lease(&self) -> Option<LogIndex> {
+    pub fn pending_lease_change(&self) -> Option<LogIndex> {
         self.liveness.lease.filter(|lease| lease.longest_ms > lease.granted_ms).map(|lease| lease.changed_at)
     }
 
@@ -169,7 +169,7 @@ impl ClusterState {
 
     /// Returns the process of the node's last incarnation, alive or retired, if the node reported it.
     #[must_use]
-    pub fn last_process(&self, node: NodeId) -> Option<Process> {
+    pub fn last_process(&self, node: NodeId) -> Option<ProcessIdentity> {
         self.liveness.processes.get(&node).copied()
     }
 
@@ -180,7 +180,7 @@ impl ClusterState {
 
     /// Returns the process of the incarnation, if the incarnation is alive and has reported it.
     #[must_use]
-    pub fn process_of(&self, owner: Owner) -> Option<Process> {
+    pub fn process_of(&self, owner: Owner) -> Option<ProcessIdentity> {
         self.liveness.processes.get(&owner.node).copied().filter(|_| self.is_alive(owner))
     }
 
@@ -188,7 +188,7 @@ impl ClusterState {
         match change {
             LivenessChange::SetLease { lease_ms } => Ok(self.set_lease(lease_ms)),
             LivenessChange::SettleLease { changed_at } => {
-                let unsettled = self.unsettled_lease() == Some(changed_at);
+                let unsettled = self.pending_lease_change() == Some(changed_at);
                 let Some(lease) = self.liveness.lease.as_mut().filter(|_| unsettled) else {
                     return Ok(ClusterOutcome::Unchanged);
                 };
@@ -240,8 +240,8 @@ impl ClusterState {
     fn register_process(&mut self, registration: Registration) -> Result<ClusterOutcome, ClusterRefusal> {
         let Registration { node, directory, addresses, after, process } = registration;
         let before = self.liveness.processes.get(&node);
-        let may_live = |before: &Process| before.number != process.number && before.place != process.place;
-        if let Some(incarnation) = self.members.get(&node).and_then(crate::Member::alive)
+        let may_live = |before: &ProcessIdentity| before.number != process.number && before.place != process.place;
+        if let Some(incarnation) = self.members.get(&node).and_then(crate::Member::live_incarnation)
             && before.is_some_and(may_live)
         {
             // The directory was either moved or copied. If it was copied, the original may still be in use.

@@ -68,7 +68,7 @@ pub struct Member {
 impl Member {
     /// Returns the incarnation that is registered and not retired, if any. It may not have a lease yet.
     #[must_use]
-    pub fn alive(&self) -> Option<Incarnation> {
+    pub fn live_incarnation(&self) -> Option<Incarnation> {
         (self.incarnation > self.retired).then_some(self.incarnation)
     }
 }

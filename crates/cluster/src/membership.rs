@@ -1,7 +1,7 @@
 //! Applies the commands that change members, incarnations and partition placement.
 
 use crate::{
-    ClusterOutcome, ClusterRefusal, ClusterState, DirectoryId, MEMBERS_MAX, Member, NodeAddresses, state::too_many,
+    ClusterOutcome, ClusterRefusal, ClusterState, DirectoryId, MEMBERS_MAX, Member, NodeAddresses, state::limit_reached,
 };
 use rollcall_types::{Incarnation, NodeId, NodeName, PartitionId};
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ impl ClusterState {
         addresses: NodeAddresses,
         after: Incarnation,
     ) -> Result<ClusterOutcome, ClusterRefusal> {
-        self.not_restoring()?;
+        self.ensure_not_restoring()?;
         if let Some((holder, _)) = self.members.iter().find(|(id, m)| **id != node && m.directory == directory) {
             return Err(ClusterRefusal::DirectoryTaken { node: *holder });
         }
@@ -25,7 +25,7 @@ impl ClusterState {
         if member.incarnation != after {
             return Err(ClusterRefusal::NotTheLast { last: member.incarnation });
         }
-        if let Some(incarnation) = member.alive().filter(|_| member.directory != directory) {
+        if let Some(incarnation) = member.live_incarnation().filter(|_| member.directory != directory) {
             return Err(ClusterRefusal::StillAlive { incarnation });
         }
         member.retired = member.incarnation;
@@ -33,7 +33,7 @@ impl ClusterState {
         member.directory = directory;
         member.addresses = addresses;
         let incarnation = member.incarnation;
-        self.liveness.forget(node);
+        self.liveness.clear_node(node);
         Ok(ClusterOutcome::Registered { incarnation })
     }
 
@@ -47,7 +47,7 @@ impl ClusterState {
         Ok(ClusterOutcome::Retired { up_to: member.retired })
     }
 
-    pub(crate) fn place(
+    pub(crate) fn set_placement(
         &mut self,
         partition: PartitionId,
         replicas: Vec<NodeId>,
@@ -75,7 +75,7 @@ impl ClusterState {
         Ok(ClusterOutcome::Done)
     }
 
-    pub(crate) fn add(
+    pub(crate) fn add_member(
         &mut self,
         name: NodeName,
         directory: DirectoryId,
@@ -87,17 +87,17 @@ impl ClusterState {
             match (member.name == name, member.directory == directory) {
                 (true, true) if !member.leaving => return Ok(ClusterOutcome::MemberAdded { node: *node }),
                 (_, true) => return Err(ClusterRefusal::DirectoryTaken { node: *node }),
-                (true, false) => replaced = Some((*node, member.alive())),
+                (true, false) => replaced = Some((*node, member.live_incarnation())),
                 (false, false) => {}
             }
         }
         match replaced {
             Some((_, Some(incarnation))) => return Err(ClusterRefusal::StillAlive { incarnation }),
-            Some((node, None)) if !self.has_served(node) => return Err(ClusterRefusal::NameTaken { node }),
+            Some((node, None)) if !self.has_registered(node) => return Err(ClusterRefusal::NameTaken { node }),
             _ => {}
         }
         if self.members.len() >= MEMBERS_MAX {
-            return Err(too_many(MEMBERS_MAX));
+            return Err(limit_reached(MEMBERS_MAX));
         }
         let highest = self.members.keys().chain(self.departed.keys()).max().map_or(0, |node| node.0);
         let node = NodeId(highest.saturating_add(1));
@@ -113,7 +113,7 @@ impl ClusterState {
 
     /// Returns true if the node has ever registered. If not, it may be about to register with the directory that it
     /// joined with, so it must not be replaced.
-    fn has_served(&self, node: NodeId) -> bool {
+    fn has_registered(&self, node: NodeId) -> bool {
         self.last_incarnation(node) > Incarnation(0)
     }
 
@@ -138,16 +138,16 @@ impl ClusterState {
         Ok(ClusterOutcome::Done)
     }
 
-    pub(crate) fn remove(&mut self, node: NodeId) -> Result<ClusterOutcome, ClusterRefusal> {
+    pub(crate) fn remove_member(&mut self, node: NodeId) -> Result<ClusterOutcome, ClusterRefusal> {
         if self.departed.contains_key(&node) {
             return Ok(ClusterOutcome::Unchanged);
         }
         let member = self.members.get(&node).ok_or(ClusterRefusal::UnknownMember { node })?;
-        let held = self.placement.keys().filter(|partition| self.keeps_replica(**partition, node)).count();
+        let held = self.placement.keys().filter(|partition| self.must_keep_replica(**partition, node)).count();
         if held > 0 {
             return Err(ClusterRefusal::HoldsReplicas { partitions: u16::try_from(held).unwrap_or(u16::MAX) });
         }
-        if let Some(incarnation) = member.alive() {
+        if let Some(incarnation) = member.live_incarnation() {
             return Err(ClusterRefusal::StillAlive { incarnation });
         }
         if self.members.len() == 1 {
@@ -155,7 +155,7 @@ impl ClusterState {
         }
         self.departed.insert(node, member.retired);
         self.members.remove(&node);
-        self.liveness.forget(node);
+        self.liveness.clear_node(node);
         self.access.draining.remove(&node);
         Ok(ClusterOutcome::Done)
     }

@@ -1,6 +1,6 @@
 //! The results that the proposer of a cluster change receives.
 
-use crate::FoundingError;
+use crate::BootstrapError;
 use rollcall_types::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +42,7 @@ pub enum ClusterRefusal {
     #[error("the cluster is not bootstrapped yet")]
     NotFormed,
     #[error("invalid bootstrap command: {0}")]
-    InvalidFounding(FoundingError),
+    InvalidFounding(BootstrapError),
     #[error("node {node} is not a member")]
     UnknownMember { node: NodeId },
     /// The command's `after` is not the last assigned incarnation. Retry with `last`.

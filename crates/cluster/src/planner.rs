@@ -12,48 +12,54 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 #[must_use]
 pub fn initial_placement(nodes: &[NodeId], partitions: u16, replicas: u8) -> BTreeMap<PartitionId, Vec<NodeId>> {
     let nodes: Vec<NodeId> = nodes.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
-    let mut spread = Spread::over(nodes.len());
+    let mut spread = PlacementLoad::new(nodes.len());
     let wanted = usize::from(replicas).min(nodes.len());
-    let mut sets: Vec<Vec<usize>> = (0..partitions).map(|_| spread.next_set(wanted)).collect();
+    let mut sets: Vec<Vec<usize>> = (0..partitions).map(|_| spread.next_replica_set(wanted)).collect();
     balance_leaders(&mut sets, nodes.len());
     let named = |set: Vec<usize>| set.into_iter().filter_map(|place| nodes.get(place).copied()).collect();
     (0..partitions).map(PartitionId).zip(sets.into_iter().map(named)).collect()
 }
 
 /// Counts the replicas and leaders per node, and the partitions that each pair of nodes shares.
-struct Spread {
-    held: Vec<u32>,
-    led: Vec<u32>,
-    together: Vec<Vec<u32>>,
+struct PlacementLoad {
+    replica_counts: Vec<u32>,
+    leader_counts: Vec<u32>,
+    shared_partitions: Vec<Vec<u32>>,
 }
 
-impl Spread {
-    fn over(nodes: usize) -> Self {
-        Spread { held: vec![0; nodes], led: vec![0; nodes], together: vec![vec![0; nodes]; nodes] }
+impl PlacementLoad {
+    fn new(nodes: usize) -> Self {
+        PlacementLoad {
+            replica_counts: vec![0; nodes],
+            leader_counts: vec![0; nodes],
+            shared_partitions: vec![vec![0; nodes]; nodes],
+        }
     }
 
     /// Picks the least loaded nodes for the next partition. Ties go to the nodes that share the fewest partitions with
     /// those already picked, so that a dead node's load spreads over many nodes. The node that leads the fewest
     /// partitions comes first.
-    fn next_set(&mut self, wanted: usize) -> Vec<usize> {
+    fn next_replica_set(&mut self, wanted: usize) -> Vec<usize> {
         let mut set: Vec<usize> = Vec::with_capacity(wanted);
         while set.len() < wanted {
-            let shared = |node: usize| set.iter().map(|other| self.together[node][*other]).sum::<u32>();
-            let free = (0..self.held.len()).filter(|node| !set.contains(node));
-            let Some(next) = free.min_by_key(|node| (self.held[*node], shared(*node), self.led[*node], *node)) else {
+            let shared = |node: usize| set.iter().map(|other| self.shared_partitions[node][*other]).sum::<u32>();
+            let free = (0..self.replica_counts.len()).filter(|node| !set.contains(node));
+            let Some(next) =
+                free.min_by_key(|node| (self.replica_counts[*node], shared(*node), self.leader_counts[*node], *node))
+            else {
                 break;
             };
             set.push(next);
         }
-        set.sort_by_key(|node| (self.led[*node], *node));
+        set.sort_by_key(|node| (self.leader_counts[*node], *node));
         if let Some(leader) = set.first() {
-            self.led[*leader] += 1;
+            self.leader_counts[*leader] += 1;
         }
         for (place, node) in set.iter().enumerate() {
-            self.held[*node] += 1;
+            self.replica_counts[*node] += 1;
             for other in set.iter().take(place) {
-                self.together[*node][*other] += 1;
-                self.together[*other][*node] += 1;
+                self.shared_partitions[*node][*other] += 1;
+                self.shared_partitions[*other][*node] += 1;
             }
         }
         set
@@ -64,7 +70,7 @@ impl Spread {
 /// replicas such an assignment always exists, and the chains reach it: when no chain remains, the sum of squared leader
 /// counts is minimal.
 fn balance_leaders(sets: &mut [Vec<usize>], nodes: usize) {
-    while let Some(chain) = lightening_chain(sets, nodes) {
+    while let Some(chain) = find_leader_transfer_chain(sets, nodes) {
         for (partition, to) in chain {
             if let Some(place) = sets[partition].iter().position(|node| *node == to) {
                 sets[partition].swap(0, place);
@@ -80,7 +86,7 @@ fn balance_leaders(sets: &mut [Vec<usize>], nodes: usize) {
 
 /// Finds a chain of leader changes (partition, new leader) that moves one leadership from a node to a node that leads
 /// at least two fewer partitions. The nodes in between keep their counts.
-pub(crate) fn lightening_chain(sets: &[Vec<usize>], nodes: usize) -> Option<Vec<(usize, usize)>> {
+pub(crate) fn find_leader_transfer_chain(sets: &[Vec<usize>], nodes: usize) -> Option<Vec<(usize, usize)>> {
     let mut led = vec![0_u32; nodes];
     for leader in sets.iter().filter_map(|set| set.first()) {
         led[*leader] += 1;
@@ -93,7 +99,7 @@ pub(crate) fn lightening_chain(sets: &[Vec<usize>], nodes: usize) -> Option<Vec<
         let mut queue = VecDeque::from([start]);
         while let Some(from) = queue.pop_front() {
             if led[from] + 2 <= led[start] {
-                return Some(chain_to(from, start, &reached));
+                return Some(trace_chain(from, start, &reached));
             }
             for (partition, set) in sets.iter().enumerate().filter(|(_, set)| set.first() == Some(&from)) {
                 for node in set.iter().skip(1) {
@@ -108,7 +114,7 @@ pub(crate) fn lightening_chain(sets: &[Vec<usize>], nodes: usize) -> Option<Vec<
     None
 }
 
-fn chain_to(end: usize, start: usize, reached: &BTreeMap<usize, (usize, usize)>) -> Vec<(usize, usize)> {
+fn trace_chain(end: usize, start: usize, reached: &BTreeMap<usize, (usize, usize)>) -> Vec<(usize, usize)> {
     let mut chain = Vec::new();
     let mut node = end;
     while node != start {

@@ -17,7 +17,7 @@ use rollcall_types::{NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Standing {
+pub struct PlacementNode {
     /// The node's failure domain. A node without a zone counts as a separate domain.
     pub zone: Option<String>,
     /// True if the node is alive and not leaving, so it may receive replicas. A node that is down keeps its replicas,
@@ -31,12 +31,12 @@ pub struct Standing {
 #[derive(Clone, Debug)]
 pub struct Layout<'a> {
     /// All members.
-    pub nodes: BTreeMap<NodeId, Standing>,
+    pub nodes: BTreeMap<NodeId, PlacementNode>,
     /// The current target replicas of each partition.
     pub placement: &'a BTreeMap<PartitionId, Vec<NodeId>>,
-    pub wanted: u8,
+    pub replication_factor: u8,
     /// The partitions that are still moving. They are changed only to move replicas off leaving nodes.
-    pub busy: BTreeSet<PartitionId>,
+    pub moving: BTreeSet<PartitionId>,
 }
 
 /// A partition and its new replicas.
@@ -45,69 +45,69 @@ pub type Move = (PartitionId, Vec<NodeId>);
 impl<'a> Layout<'a> {
     /// Builds the layout from the cluster state. It is empty before the cluster is bootstrapped.
     #[must_use]
-    pub fn of(state: &'a ClusterState) -> Self {
-        let standing = |m: &crate::Member| Standing {
+    pub fn from_state(state: &'a ClusterState) -> Self {
+        let standing = |m: &crate::Member| PlacementNode {
             zone: m.addresses.zone.clone(),
-            may_receive: m.alive().is_some() && !m.leaving,
+            may_receive: m.live_incarnation().is_some() && !m.leaving,
             must_leave: m.leaving,
         };
         Layout {
             nodes: state.members().iter().map(|(node, member)| (*node, standing(member))).collect(),
             placement: state.placement(),
-            wanted: state.facts().map_or(1, |facts| facts.replicas),
-            busy: state.moving().keys().copied().collect(),
+            replication_factor: state.settings().map_or(1, |facts| facts.replicas),
+            moving: state.moving().keys().copied().collect(),
         }
     }
 
     /// Returns the next move, or `None` if no move is needed or currently possible.
     #[must_use]
     pub fn next_move(&self) -> Option<Move> {
-        self.clear_a_leaver(|_| true)
-            .or_else(|| self.fill_a_gap())
+        self.evacuate_leaving_node(|_| true)
+            .or_else(|| self.add_missing_replica())
             .or_else(|| self.spread_over_zones())
-            .or_else(|| self.even_out())
-            .or_else(|| self.even_out_leaders())
+            .or_else(|| self.balance_replicas())
+            .or_else(|| self.balance_leaders())
     }
 
     /// Like [`Self::next_move`], but lets at most `moves_max` partitions move at once. A move to a leaving member may
     /// never finish, so it is redirected even at the limit.
     #[must_use]
-    pub fn next_move_within(&self, moves_max: usize) -> Option<Move> {
-        self.clear_a_leaver(|partition| self.busy.contains(partition))
-            .or_else(|| if self.busy.len() < moves_max { self.next_move() } else { None })
+    pub fn next_move_with_limit(&self, moves_max: usize) -> Option<Move> {
+        self.evacuate_leaving_node(|partition| self.moving.contains(partition))
+            .or_else(|| if self.moving.len() < moves_max { self.next_move() } else { None })
     }
 
-    fn clear_a_leaver(&self, among: impl Fn(&PartitionId) -> bool) -> Option<Move> {
+    fn evacuate_leaving_node(&self, among: impl Fn(&PartitionId) -> bool) -> Option<Move> {
         self.placement.iter().filter(|(partition, _)| among(partition)).find_map(|(partition, replicas)| {
-            let place = replicas.iter().position(|node| self.standing(*node).is_none_or(|s| s.must_leave))?;
+            let place = replicas.iter().position(|node| self.node(*node).is_none_or(|s| s.must_leave))?;
             let mut next = replicas.clone();
             next.remove(place);
-            match self.best_for(&next) {
+            match self.best_candidate(&next) {
                 Some(node) => next.insert(place, node),
                 // Wait if a member could take the replica later. Otherwise the partition continues with its remaining
                 // replicas.
-                None if next.is_empty() || self.may_come(&next) => return None,
+                None if next.is_empty() || self.has_future_candidate(&next) => return None,
                 None => {}
             }
             Some((*partition, next))
         })
     }
 
-    fn fill_a_gap(&self) -> Option<Move> {
-        self.idle().find_map(|(partition, replicas)| {
-            if replicas.len() >= usize::from(self.wanted) {
+    fn add_missing_replica(&self) -> Option<Move> {
+        self.stable_partitions().find_map(|(partition, replicas)| {
+            if replicas.len() >= usize::from(self.replication_factor) {
                 return None;
             }
             let mut next = replicas.clone();
-            next.push(self.best_for(replicas)?);
+            next.push(self.best_candidate(replicas)?);
             Some((*partition, next))
         })
     }
 
     /// Moves a replica that shares its zone with another replica to a zone that has none.
     fn spread_over_zones(&self) -> Option<Move> {
-        self.idle().find_map(|(partition, replicas)| {
-            let shared = self.shared_zones(replicas);
+        self.stable_partitions().find_map(|(partition, replicas)| {
+            let shared = self.zone_conflicts(replicas);
             if shared == 0 {
                 return None;
             }
@@ -115,27 +115,27 @@ impl<'a> Layout<'a> {
             (0..replicas.len()).rev().find_map(|place| {
                 let mut next = replicas.clone();
                 next.remove(place);
-                let node = self.best_for(&next)?;
+                let node = self.best_candidate(&next)?;
                 next.insert(place, node);
-                (self.shared_zones(&next) < shared).then_some((*partition, next))
+                (self.zone_conflicts(&next) < shared).then_some((*partition, next))
             })
         })
     }
 
     /// Moves one replica from a node to a node that holds at least two fewer.
-    fn even_out(&self) -> Option<Move> {
-        let mut receivers: Vec<NodeId> = self.receivers().collect();
-        receivers.sort_by_key(|node| (self.held(*node), *node));
+    fn balance_replicas(&self) -> Option<Move> {
+        let mut receivers: Vec<NodeId> = self.eligible_nodes().collect();
+        receivers.sort_by_key(|node| (self.replica_count(*node), *node));
         let mut givers = receivers.clone();
-        givers.sort_by_key(|node| (std::cmp::Reverse(self.held(*node)), *node));
+        givers.sort_by_key(|node| (std::cmp::Reverse(self.replica_count(*node)), *node));
         for to in &receivers {
-            for from in givers.iter().filter(|from| self.held(**from) >= self.held(*to) + 2) {
+            for from in givers.iter().filter(|from| self.replica_count(**from) >= self.replica_count(*to) + 2) {
                 // Prefer to move a replica that is not its partition's preferred leader.
-                let movable = self.idle().filter_map(|(partition, replicas)| {
+                let movable = self.stable_partitions().filter_map(|(partition, replicas)| {
                     let place = replicas.iter().position(|node| node == from)?;
                     let mut next = replicas.clone();
                     next[place] = *to;
-                    let moves = !replicas.contains(to) && self.shared_zones(&next) <= self.shared_zones(replicas);
+                    let moves = !replicas.contains(to) && self.zone_conflicts(&next) <= self.zone_conflicts(replicas);
                     moves.then_some((place == 0, *partition, next))
                 });
                 if let Some((_, partition, next)) = movable.min_by_key(|(leads, partition, _)| (*leads, *partition)) {
@@ -146,13 +146,13 @@ impl<'a> Layout<'a> {
         None
     }
 
-    fn even_out_leaders(&self) -> Option<Move> {
+    fn balance_leaders(&self) -> Option<Move> {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         let place = |node: &NodeId| nodes.binary_search(node).ok();
         let partitions: Vec<PartitionId> = self.placement.keys().copied().collect();
         let sets: Vec<Vec<usize>> =
             self.placement.values().map(|replicas| replicas.iter().filter_map(place).collect()).collect();
-        let chain = planner::lightening_chain(&sets, nodes.len())?;
+        let chain = planner::find_leader_transfer_chain(&sets, nodes.len())?;
         // Start at the end of the chain, so that each step moves leadership to a node that leads no more partitions
         // than the old leader.
         let (set, to) = *chain.first()?;
@@ -161,43 +161,43 @@ impl<'a> Layout<'a> {
         let mut next = self.placement.get(&partition)?.clone();
         let position = next.iter().position(|node| *node == to)?;
         next.swap(0, position);
-        (!self.busy.contains(&partition)).then_some((partition, next))
+        (!self.moving.contains(&partition)).then_some((partition, next))
     }
 
-    fn idle(&self) -> impl Iterator<Item = (&PartitionId, &Vec<NodeId>)> {
-        self.placement.iter().filter(|(partition, _)| !self.busy.contains(partition))
+    fn stable_partitions(&self) -> impl Iterator<Item = (&PartitionId, &Vec<NodeId>)> {
+        self.placement.iter().filter(|(partition, _)| !self.moving.contains(partition))
     }
 
     /// Returns true if a member that is not leaving could join these replicas once it is alive.
-    fn may_come(&self, others: &[NodeId]) -> bool {
+    fn has_future_candidate(&self, others: &[NodeId]) -> bool {
         self.nodes.iter().any(|(node, standing)| !standing.must_leave && !others.contains(node))
     }
 
-    fn standing(&self, node: NodeId) -> Option<&Standing> {
+    fn node(&self, node: NodeId) -> Option<&PlacementNode> {
         self.nodes.get(&node)
     }
 
-    fn receivers(&self) -> impl Iterator<Item = NodeId> + '_ {
+    fn eligible_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.nodes.iter().filter(|(_, standing)| standing.may_receive && !standing.must_leave).map(|(node, _)| *node)
     }
 
-    fn held(&self, node: NodeId) -> usize {
+    fn replica_count(&self, node: NodeId) -> usize {
         self.placement.values().filter(|replicas| replicas.contains(&node)).count()
     }
 
     /// Picks the node to add to these replicas. It prefers an unused zone, then the lowest load.
-    fn best_for(&self, others: &[NodeId]) -> Option<NodeId> {
-        self.receivers().filter(|node| !others.contains(node)).min_by_key(|node| {
+    fn best_candidate(&self, others: &[NodeId]) -> Option<NodeId> {
+        self.eligible_nodes().filter(|node| !others.contains(node)).min_by_key(|node| {
             let with = [others, &[*node]].concat();
-            (self.shared_zones(&with), self.held(*node), *node)
+            (self.zone_conflicts(&with), self.replica_count(*node), *node)
         })
     }
 
     /// Counts the replicas that are in the same zone as an earlier replica.
-    fn shared_zones(&self, replicas: &[NodeId]) -> usize {
+    fn zone_conflicts(&self, replicas: &[NodeId]) -> usize {
         let zones: BTreeSet<(Option<&str>, NodeId)> = replicas
             .iter()
-            .map(|node| match self.standing(*node).and_then(|standing| standing.zone.as_deref()) {
+            .map(|node| match self.node(*node).and_then(|standing| standing.zone.as_deref()) {
                 Some(zone) => (Some(zone), NodeId(0)),
                 None => (None, *node),
             })

@@ -22,7 +22,7 @@ pub enum MissingRedundancy {
     FormerMember { node: NodeId, name: NodeName },
     /// The partition or its inbox group has too few replicas, and this node must hold one.
     #[error("partition {0} has too few replicas until it is copied to this node")]
-    Replica(PartitionId),
+    UnderReplicated(PartitionId),
     /// The cluster group has too few voters, has a voter that is no longer a member, or is changing its voters.
     #[error("the cluster group does not have all of its voters yet")]
     ClusterVoters,
@@ -33,7 +33,7 @@ impl ClusterState {
     /// group's voters; a joint configuration has two sets.
     #[must_use]
     pub fn missing_redundancy(&self, me: NodeId, cluster_voters: &[BTreeSet<NodeId>]) -> Option<MissingRedundancy> {
-        let Some(facts) = self.facts().filter(|_| self.members.contains_key(&me)) else {
+        let Some(facts) = self.settings().filter(|_| self.members.contains_key(&me)) else {
             return Some(MissingRedundancy::StateBehind);
         };
         if let Some((node, member)) = self.members.iter().find(|(_, member)| member.leaving) {
@@ -45,7 +45,7 @@ impl ClusterState {
             false => replicas.len() < usize::from(facts.replicas),
         };
         if let Some((partition, _)) = self.placement.iter().find(lacks_replica) {
-            return Some(MissingRedundancy::Replica(*partition));
+            return Some(MissingRedundancy::UnderReplicated(*partition));
         }
         let is_complete = |voters: &BTreeSet<NodeId>| {
             voters.iter().all(|node| self.members.contains_key(node))

@@ -63,25 +63,25 @@ pub enum RestoredItem {
 
 /// The progress of a restore. It stays in the state after the restore completes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Restore {
+pub struct RestoreProgress {
     backup: BackupId,
     by: Actor,
     attempt: u64,
     /// The number of the next expected `Accounts` part.
     next: u32,
-    waiting: Accounts,
+    waiting: StagedAccessData,
     completed_at: Option<ClusterTime>,
 }
 
 /// The access control data that is staged until the restore completes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
-struct Accounts {
+struct StagedAccessData {
     users: BTreeMap<String, User>,
     policies: Vec<Policy>,
     access: AccessState,
 }
 
-impl Restore {
+impl RestoreProgress {
     #[must_use]
     pub fn backup(&self) -> BackupId {
         self.backup
@@ -94,8 +94,8 @@ impl Restore {
     }
 }
 
-impl Accounts {
-    fn take(&mut self, item: RestoredItem) {
+impl StagedAccessData {
+    fn insert(&mut self, item: RestoredItem) {
         let access = &mut self.access;
         match item {
             RestoredItem::User(user) => _ = self.users.insert(user.username.clone(), user),
@@ -115,7 +115,7 @@ impl Accounts {
 
 impl ClusterState {
     #[must_use]
-    pub fn restore(&self) -> Option<&Restore> {
+    pub fn restore(&self) -> Option<&RestoreProgress> {
         self.restore.as_ref()
     }
 
@@ -127,12 +127,12 @@ impl ClusterState {
 
     /// Attaches the restore progress that was loaded from a snapshot.
     #[must_use]
-    pub fn with_restore(self, restore: Option<Restore>) -> Self {
+    pub fn with_restore(self, restore: Option<RestoreProgress>) -> Self {
         ClusterState { restore, ..self }
     }
 
     /// Converts the access control data into the items that another cluster restores.
-    pub fn into_restored(self) -> impl Iterator<Item = RestoredItem> {
+    pub fn into_restore_items(self) -> impl Iterator<Item = RestoredItem> {
         let ClusterState { users, policies, access, .. } = self;
         let users = users.into_values().map(RestoredItem::User);
         let rules = access.block_rules.into_values().map(RestoredItem::BlockRule);
@@ -150,7 +150,7 @@ impl ClusterState {
             .chain(certificates)
     }
 
-    pub(crate) fn not_restoring(&self) -> Result<(), ClusterRefusal> {
+    pub(crate) fn ensure_not_restoring(&self) -> Result<(), ClusterRefusal> {
         if self.is_restoring() { Err(ClusterRefusal::Restoring) } else { Ok(()) }
     }
 
@@ -163,14 +163,14 @@ impl ClusterState {
                 let restore = self.restore.as_mut().filter(|restore| restore.backup == backup);
                 let restore = restore.ok_or(ClusterRefusal::OtherRestore)?;
                 if restore.completed_at.is_none() && restore.next == number {
-                    items.into_iter().for_each(|item| restore.waiting.take(item));
+                    items.into_iter().for_each(|item| restore.waiting.insert(item));
                     restore.next += 1;
                 }
                 Ok(ClusterOutcome::Restoring { next: restore.next })
             }
             RestoreStep::Complete { backup, accounts } => self.complete_restore(backup, accounts),
             RestoreStep::Abandon { backup, attempt } => {
-                let is_this = |restore: &mut Restore| {
+                let is_this = |restore: &mut RestoreProgress| {
                     restore.backup == backup && restore.attempt == attempt && restore.completed_at.is_none()
                 };
                 match self.restore.take_if(is_this) {
@@ -199,16 +199,23 @@ impl ClusterState {
         if present != partitions {
             return Err(ClusterRefusal::OtherPartitions { present, wanted: partitions });
         }
-        if !self.has_first_accounts_only() {
+        if !self.has_only_bootstrap_data() {
             return Err(ClusterRefusal::NotEmpty);
         }
-        self.restore = Some(Restore { backup, by, attempt, next: 0, waiting: Accounts::default(), completed_at: None });
+        self.restore = Some(RestoreProgress {
+            backup,
+            by,
+            attempt,
+            next: 0,
+            waiting: StagedAccessData::default(),
+            completed_at: None,
+        });
         Ok(ClusterOutcome::Restoring { next: 0 })
     }
 
     /// Returns true if users, policies and rules are unchanged since bootstrap. Drains, leaves and backups are ignored,
     /// and so are SCRAM keys, which the initial users receive after bootstrap.
-    fn has_first_accounts_only(&self) -> bool {
+    fn has_only_bootstrap_data(&self) -> bool {
         let AccessState { block_rules, tokens, audit, authorities, certificates, .. } = &self.access;
         let harmless = ["set_scram_keys", "drain", "undrain", "leave", "take_backup"];
         block_rules.is_empty()
@@ -230,7 +237,7 @@ impl ClusterState {
         }
         restore.completed_at = Some(time);
         let by = restore.by.clone();
-        let Accounts { mut users, policies, access } = std::mem::take(&mut restore.waiting);
+        let StagedAccessData { mut users, policies, access } = std::mem::take(&mut restore.waiting);
         // If the backup has no administrator, keep the current ones so that operators are not locked out.
         if !users.values().any(|user| user.role == Role::Admin) {
             let admins = self.users.values().filter(|user| user.role == Role::Admin);
@@ -239,7 +246,7 @@ impl ClusterState {
         let draining = std::mem::take(&mut self.access.draining);
         (self.users, self.policies) = (users, policies);
         self.access = AccessState { draining, ..access };
-        self.access.record(now, by, 0, ("restore", backup.to_string(), String::new()));
-        Ok(self.access_changed())
+        self.access.append_audit_record(now, by, 0, ("restore", backup.to_string(), String::new()));
+        Ok(self.bump_access_revision())
     }
 }

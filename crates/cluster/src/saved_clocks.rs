@@ -76,7 +76,7 @@ impl SavedClocks {
 
 impl ClockReading {
     #[must_use]
-    pub fn after(self, downtime: Downtime) -> ClockReading {
+    pub fn after_downtime(self, downtime: Downtime) -> ClockReading {
         let later = |time: Option<ClusterTime>, ms| time.map(|time| time.plus_ms(ms));
         match downtime {
             Downtime::Measured(ms) => {

@@ -3,8 +3,8 @@
 //! proposer validates the syntax of policies and users.
 
 use crate::{
-    AccessState, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, FormedCluster, Founding, InboxGroups,
-    KnownMember, Liveness, Member, Policy, Restore, User,
+    AccessState, ClusterBootstrap, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, FormedCluster,
+    InboxGroups, KnownMember, Liveness, Member, Policy, RestoreProgress, User,
 };
 use rollcall_types::{ClusterTime, GroupId, Incarnation, LogIndex, NodeId, Owner, PartitionId, RealTime};
 use serde::{Deserialize, Serialize};
@@ -16,11 +16,11 @@ pub const USERS_MAX: usize = 100_000;
 pub const POLICIES_MAX: usize = 1_000;
 
 /// An upper bound on the total number of users, SCRAM keys, tokens and certificates.
-const ADDED_AT_ONCE_MAX: u64 = 1 << 32;
+const BULK_ADDITIONS_MAX: u64 = 1 << 32;
 
 /// The settings that were fixed when the cluster was bootstrapped.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct ClusterFacts {
+pub struct ClusterSettings {
     /// 32 hexadecimal digits.
     pub cluster_id: String,
     pub name: String,
@@ -38,7 +38,7 @@ pub struct ClusterFacts {
 pub struct ClusterState {
     pub(crate) applied: LogIndex,
     pub(crate) time: ClusterTime,
-    pub(crate) facts: Option<ClusterFacts>,
+    pub(crate) facts: Option<ClusterSettings>,
     pub(crate) members: BTreeMap<NodeId, Member>,
     /// Removed members, each with its highest retired incarnation.
     pub(crate) departed: BTreeMap<NodeId, Incarnation>,
@@ -56,7 +56,7 @@ pub struct ClusterState {
     pub(crate) access: AccessState,
     /// Stored after `access`, if there was a restore.
     #[serde(skip)]
-    pub(crate) restore: Option<Restore>,
+    pub(crate) restore: Option<RestoreProgress>,
     /// Stored after `restore`, unless empty.
     #[serde(skip)]
     pub(crate) liveness: Liveness,
@@ -66,7 +66,7 @@ pub struct ClusterState {
     /// Stored after `real_time`, once the inbox groups are created.
     #[serde(skip)]
     pub(crate) inbox_groups: Option<InboxGroups>,
-    /// Stored as a [`crate::Section`].
+    /// Stored as a [`crate::SnapshotSection`].
     #[serde(skip)]
     pub(crate) adopted_format: Option<u8>,
 }
@@ -76,16 +76,16 @@ impl ClusterState {
     pub fn apply(&mut self, index: LogIndex, command: ClusterCommand) -> ClusterOutcome {
         self.applied = self.applied.max(index);
         self.time = self.time.max(command.at);
-        self.forget_expired();
-        match self.change(command.change) {
+        self.remove_expired();
+        match self.apply_change(command.change) {
             Ok(outcome) => outcome,
             Err(refusal) => ClusterOutcome::Refused(refusal),
         }
     }
 
-    fn change(&mut self, change: ClusterChange) -> Result<ClusterOutcome, ClusterRefusal> {
+    fn apply_change(&mut self, change: ClusterChange) -> Result<ClusterOutcome, ClusterRefusal> {
         if let ClusterChange::Form(founding) = change {
-            return self.form(*founding);
+            return self.bootstrap(*founding);
         }
         let Some(facts) = &self.facts else { return Err(ClusterRefusal::NotFormed) };
         match change {
@@ -99,37 +99,39 @@ impl ClusterState {
             ClusterChange::PutPolicy(policy) => self.put_policy(*policy),
             ClusterChange::DeletePolicy { name } => self.delete_policy(&name),
             ClusterChange::MovePolicy { name, to } => self.move_policy(&name, to),
-            ClusterChange::SetPlacement { partition, replicas } => self.place(partition, replicas),
-            ClusterChange::AddMember { name, directory, addresses } => self.add(name, directory, addresses),
-            ClusterChange::RemoveMember { node } => self.remove(node),
+            ClusterChange::SetPlacement { partition, replicas } => self.set_placement(partition, replicas),
+            ClusterChange::AddMember { name, directory, addresses } => self.add_member(name, directory, addresses),
+            ClusterChange::RemoveMember { node } => self.remove_member(node),
             ClusterChange::Leave { node } => self.leave(node),
             ClusterChange::ConfirmPlacement { partition, replicas } => {
-                Ok(self.confirm(GroupId::partition(partition), &replicas))
+                Ok(self.confirm_placement(GroupId::partition(partition), &replicas))
             }
-            ClusterChange::FoundInboxes { asked } => Ok(self.found_inboxes(&asked)),
-            ClusterChange::ConfirmInboxes { group, replicas } => Ok(self.confirm(GroupId::inboxes(group), &replicas)),
+            ClusterChange::FoundInboxes { asked } => Ok(self.create_inbox_groups(&asked)),
+            ClusterChange::ConfirmInboxes { group, replicas } => {
+                Ok(self.confirm_placement(GroupId::inbox_group(group), &replicas))
+            }
             ClusterChange::AdoptFormat { version, asked } => Ok(self.adopt_format(version, &asked)),
-            ClusterChange::Manage(managed) => self.manage(*managed),
+            ClusterChange::Manage(managed) => self.apply_managed_request(*managed),
             ClusterChange::RegisterCertificate { id, certificate } => {
-                self.not_restoring()?;
+                self.ensure_not_restoring()?;
                 self.register_certificate(id, *certificate)
             }
             ClusterChange::Restore(step) => self.restore_step(*step),
             ClusterChange::Liveness(change) => self.change_liveness(*change),
             ClusterChange::RealTime { ahead_ms } => {
-                self.real_time.note(self.time, ahead_ms);
+                self.real_time.record_offset(self.time, ahead_ms);
                 Ok(ClusterOutcome::Done)
             }
         }
     }
 
-    fn form(&mut self, founding: Founding) -> Result<ClusterOutcome, ClusterRefusal> {
+    fn bootstrap(&mut self, founding: ClusterBootstrap) -> Result<ClusterOutcome, ClusterRefusal> {
         if let Some(facts) = &self.facts {
             return Ok(ClusterOutcome::AlreadyFormed { cluster_id: facts.cluster_id.clone() });
         }
-        founding.check().map_err(ClusterRefusal::InvalidFounding)?;
+        founding.validate().map_err(ClusterRefusal::InvalidFounding)?;
         let joined_at = self.time;
-        self.facts = Some(ClusterFacts {
+        self.facts = Some(ClusterSettings {
             cluster_id: founding.cluster_id,
             name: founding.name,
             partitions: founding.partitions,
@@ -163,22 +165,22 @@ impl ClusterState {
     pub(crate) fn put_user(&mut self, user: User) -> Result<ClusterOutcome, ClusterRefusal> {
         match self.users.get(&user.username) {
             Some(present) if *present == user => return Ok(ClusterOutcome::Unchanged),
-            None if self.users.len() >= USERS_MAX => return Err(too_many(USERS_MAX)),
-            Some(present) if present.password_hash != user.password_hash => self.forget_scram_keys(&user.username),
+            None if self.users.len() >= USERS_MAX => return Err(limit_reached(USERS_MAX)),
+            Some(present) if present.password_hash != user.password_hash => self.remove_scram_keys(&user.username),
             _ => {}
         }
         self.users.insert(user.username.clone(), user);
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
     pub(crate) fn delete_user(&mut self, username: &str) -> Result<ClusterOutcome, ClusterRefusal> {
         self.users.remove(username).ok_or(ClusterRefusal::UnknownUser)?;
-        self.forget_scram_keys(username);
+        self.remove_scram_keys(username);
         // Earlier releases do not record deletions, but they never apply an entry after the format was adopted.
         if self.adopted_format.is_some() {
             self.deleted_users.record(username, self.real_now());
         }
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
     pub(crate) fn put_policy(&mut self, policy: Policy) -> Result<ClusterOutcome, ClusterRefusal> {
@@ -186,8 +188,8 @@ impl ClusterState {
         match self.policies.iter().position(|present| present.name == policy.name) {
             Some(place) if self.policies[place] == policy => return Ok(ClusterOutcome::Unchanged),
             Some(place) => self.policies[place] = policy,
-            None if policy.ends_list() => self.policies.push(policy),
-            None if listed.len() >= POLICIES_MAX => return Err(too_many(POLICIES_MAX)),
+            None if policy.is_end_marker() => self.policies.push(policy),
+            None if listed.len() >= POLICIES_MAX => return Err(limit_reached(POLICIES_MAX)),
             None => {
                 // The default policy matches every request, so a policy after it would never be evaluated.
                 let default_is_last = listed.last() == Some(&Policy::default_policy());
@@ -195,17 +197,17 @@ impl ClusterState {
                 self.policies.insert(end, policy);
             }
         }
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
     pub(crate) fn delete_policy(&mut self, name: &str) -> Result<ClusterOutcome, ClusterRefusal> {
-        let place = self.place_of_policy(name)?;
+        let place = self.policy_position(name)?;
         self.policies.remove(place);
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
     pub(crate) fn move_policy(&mut self, name: &str, to: u32) -> Result<ClusterOutcome, ClusterRefusal> {
-        let place = self.place_of_policy(name)?;
+        let place = self.policy_position(name)?;
         let last = self.policies().len() - 1;
         let to = usize::try_from(to).unwrap_or(last).min(last);
         if place == to {
@@ -213,20 +215,20 @@ impl ClusterState {
         }
         let policy = self.policies.remove(place);
         self.policies.insert(to, policy);
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
-    fn place_of_policy(&self, name: &str) -> Result<usize, ClusterRefusal> {
+    fn policy_position(&self, name: &str) -> Result<usize, ClusterRefusal> {
         self.policies().iter().position(|policy| policy.name == name).ok_or(ClusterRefusal::UnknownPolicy)
     }
 
-    pub(crate) fn access_changed(&mut self) -> ClusterOutcome {
+    pub(crate) fn bump_access_revision(&mut self) -> ClusterOutcome {
         self.access_revision += 1;
         ClusterOutcome::Done
     }
 }
 
-pub(crate) fn too_many(limit: usize) -> ClusterRefusal {
+pub(crate) fn limit_reached(limit: usize) -> ClusterRefusal {
     ClusterRefusal::TooMany { limit: u32::try_from(limit).unwrap_or(u32::MAX) }
 }
 
@@ -251,7 +253,7 @@ impl ClusterState {
 
     /// Returns the real time at which the last applied command was proposed.
     pub(crate) fn real_now(&self) -> ClusterTime {
-        self.real_time.at(self.time)
+        self.real_time.to_wall_clock(self.time)
     }
 
     /// Attaches the real-time mapping that was loaded from a snapshot.
@@ -267,7 +269,7 @@ impl ClusterState {
         if let Some(adopted) = self.adopted_format {
             return adopted;
         }
-        match (self.real_time.is_unused(), self.liveness.is_unused()) {
+        match (self.real_time.is_empty(), self.liveness.is_unused()) {
             _ if self.inbox_groups.is_some() => 6,
             (false, _) => 5,
             (true, false) => 4,
@@ -277,13 +279,13 @@ impl ClusterState {
 
     /// Returns the settings fixed at bootstrap, or `None` before bootstrap.
     #[must_use]
-    pub fn facts(&self) -> Option<&ClusterFacts> {
+    pub fn settings(&self) -> Option<&ClusterSettings> {
         self.facts.as_ref()
     }
 
     /// Returns the cluster description that a member sends to new nodes in its `Hello`, or `None` before bootstrap.
     #[must_use]
-    pub fn formed(&self) -> Option<FormedCluster> {
+    pub fn formed_cluster(&self) -> Option<FormedCluster> {
         let facts = self.facts.as_ref()?;
         let known = |(id, m): (&NodeId, &Member)| KnownMember { id: *id, name: m.name.clone(), directory: m.directory };
         Some(FormedCluster {
@@ -326,12 +328,14 @@ impl ClusterState {
     /// Returns true if this incarnation is registered and not retired.
     #[must_use]
     pub fn is_alive(&self, owner: Owner) -> bool {
-        self.members.get(&owner.node).and_then(Member::alive) == Some(owner.incarnation)
+        self.members.get(&owner.node).and_then(Member::live_incarnation) == Some(owner.incarnation)
     }
 
     /// Returns the incarnations that are registered and not retired. [`crate::LeaseTable::tick`] monitors them.
     pub fn alive_incarnations(&self) -> impl Iterator<Item = (NodeId, Incarnation)> + '_ {
-        self.members.iter().filter_map(|(node, member)| member.alive().map(|incarnation| (*node, incarnation)))
+        self.members
+            .iter()
+            .filter_map(|(node, member)| member.live_incarnation().map(|incarnation| (*node, incarnation)))
     }
 
     /// Returns the highest retired incarnation of each node, including removed nodes. Every partition must fence them.
@@ -362,7 +366,7 @@ impl ClusterState {
     /// Returns true if the node must keep its replica of the partition: it is in the placement, or it may still vote in
     /// the partition's group or inbox group.
     #[must_use]
-    pub fn keeps_replica(&self, partition: PartitionId, node: NodeId) -> bool {
+    pub fn must_keep_replica(&self, partition: PartitionId, node: NodeId) -> bool {
         self.replicas_of(partition).contains(&node)
             || self.moving.get(&partition).is_some_and(|former| former.contains(&node))
     }
@@ -381,7 +385,7 @@ impl ClusterState {
     #[must_use]
     pub fn policies(&self) -> &[Policy] {
         match self.policies.split_last() {
-            Some((last, others)) if last.ends_list() => others,
+            Some((last, others)) if last.is_end_marker() => others,
             _ => &self.policies,
         }
     }
@@ -405,13 +409,13 @@ impl ClusterState {
     /// Adding a user, key, token or certificate does not increase it, so enrolling a fleet does not reauthorize all
     /// clients for each new device.
     #[must_use]
-    pub fn rights_revision(&self) -> u64 {
+    pub fn permissions_revision(&self) -> u64 {
         // Each addition increased `access_revision` by one, so subtracting the count cancels it. Deletions still
         // increase the result.
         let AccessState { scram_keys, tokens, certificates, .. } = &self.access;
         let added = self.users.len() + scram_keys.len() + tokens.len() + certificates.len();
         let restored = u64::from(self.restore().is_some_and(|restore| restore.completed_at().is_some()));
         // Bootstrap and restore each add many objects in one revision. The offset keeps the result from decreasing.
-        (1 + restored) * ADDED_AT_ONCE_MAX + self.access_revision - added as u64
+        (1 + restored) * BULK_ADDITIONS_MAX + self.access_revision - added as u64
     }
 }

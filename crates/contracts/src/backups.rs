@@ -5,30 +5,31 @@ use bytes::Bytes;
 
 /// Yields the chunks of a file in order.
 #[async_trait]
-pub trait FilePieces: Send {
+pub trait ChunkStream: Send {
     /// Returns the next chunk, or `None` at the end of the file.
-    async fn next(&mut self) -> Option<Result<Bytes, PiecesCut>>;
+    async fn next(&mut self) -> Option<Result<Bytes, StreamTruncated>>;
 }
 
 /// The stream failed before the end of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the file is truncated")]
-pub struct PiecesCut;
+pub struct StreamTruncated;
 
 /// Creates and restores backups. Implemented by the `node` crate.
 #[async_trait]
 pub trait Backups: Send + Sync + 'static {
     /// Starts a backup. Each group is read at a position that includes everything acknowledged before this call. Chunks
     /// are produced on demand, and the stream fails if a chunk cannot be produced.
-    async fn take(&self) -> Result<Box<dyn FilePieces>, BackupError>;
+    async fn create_backup(&self) -> Result<Box<dyn ChunkStream>, BackupError>;
 
     /// Restores a backup into this cluster, which must be empty. Returns once the cluster serves the restored data. An
     /// interrupted restore resumes when the same backup is sent again; until then, no node serves clients.
-    async fn restore(&self, file: Box<dyn FilePieces>, by: &str, source: &str) -> Result<Restored, RestoreError>;
+    async fn restore(&self, file: Box<dyn ChunkStream>, by: &str, source: &str)
+    -> Result<RestoreSummary, RestoreError>;
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Restored {
+pub struct RestoreSummary {
     /// The backup's id.
     pub backup: String,
     /// Name of the cluster that was backed up.
@@ -67,21 +68,21 @@ pub enum RestoreError {
     Busy,
     /// No state was changed.
     #[error("the file is not a Rollcall backup")]
-    NoBackup,
+    NotABackup,
     #[error("the backup was created by a newer release")]
-    Newer,
+    NewerRelease,
     /// The data restored so far is retained but not served.
     #[error("the backup is truncated")]
-    Cut,
+    Truncated,
     /// A checksum does not match. The data restored so far is retained but not served.
     #[error("the backup is damaged")]
     Damaged,
     /// No state was changed.
     #[error("the backup has a different number of partitions than the cluster")]
-    OtherPartitions,
+    PartitionCountMismatch,
     /// No state was changed.
     #[error("the backup contains sessions, but the cluster has no inbox groups")]
-    NoInboxes,
+    NoInboxGroups,
     /// No state was changed.
     #[error("the cluster is not empty")]
     NotEmpty,

@@ -14,7 +14,7 @@ pub trait ClientControl: Send + Sync + 'static {
     async fn kick(&self, client_id: &ClientId, and_session: bool) -> Result<(), ControlError>;
 
     /// Returns the subscriptions of the client's session, whether the client is connected or not.
-    async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<HeldSubscription>, ControlError>;
+    async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<SessionSubscription>, ControlError>;
 
     /// Adds a subscription for a connected client as if it had sent SUBSCRIBE: the client's permissions and limits
     /// apply, and it receives retained messages. Returns once later messages from any node will reach the client. The
@@ -22,7 +22,7 @@ pub trait ClientControl: Send + Sync + 'static {
     async fn subscribe_client(
         self: Arc<Self>,
         client_id: &ClientId,
-        wanted: HeldSubscription,
+        wanted: SessionSubscription,
     ) -> Result<bool, ControlError>;
 
     /// Removes a subscription from the client's session.
@@ -80,7 +80,7 @@ pub struct SessionPage {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct HeldSubscription {
+pub struct SessionSubscription {
     /// The full filter, including any `$share/…` prefix.
     pub filter: String,
     /// The granted QoS.
@@ -110,7 +110,7 @@ pub enum ControlError {
     LimitReached,
     /// The client's node cannot be determined at the moment. No state was changed; retry.
     #[error("{0}")]
-    NoAnswer(#[from] StatusError),
+    LookupFailed(#[from] StatusError),
     /// The quorum or the node that holds the session did not respond in time. Retry.
     #[error("the operation was not confirmed in time (may have been applied: {may_have_happened})")]
     Unavailable {

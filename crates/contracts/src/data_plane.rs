@@ -1,6 +1,6 @@
 //! The broker operations that the HTTP data plane uses: publishing a message and changing a connection's keep-alive.
 
-use crate::{Account, QueryRefusal, SourceAddress, StatusError};
+use crate::{Account, QuotaRefusal, SourceAddress, StatusError};
 use async_trait::async_trait;
 use rollcall_types::{ClientId, Message};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ pub trait DataPlane: Send + Sync + 'static {
     /// Publishes a valid message through the same path as an MQTT publish: permission check, quota, then routing. For
     /// QoS 1 and 2, returns when an MQTT client would be sent its PUBACK or PUBREC. A message with RETAIN is committed
     /// first. To preserve order, the caller must await each call before making the next.
-    async fn publish(self: Arc<Self>, from: HttpPublisher, message: Message) -> Result<PublishTaken, PublishError>;
+    async fn publish(self: Arc<Self>, from: HttpPublisher, message: Message) -> Result<PublishAccepted, PublishError>;
 
     /// Changes the keep-alive of the client's connection on any node, and updates the recorded value. The connection
     /// stays open.
@@ -28,7 +28,7 @@ pub struct HttpPublisher {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PublishTaken {
+pub struct PublishAccepted {
     /// A subscription matched, or may have matched: the result on other nodes is not known.
     pub matched: bool,
 }
@@ -41,7 +41,7 @@ pub enum PublishError {
     NotAuthorized,
     /// The instance's quota is exceeded, or the node has no quota grant. Not applied; retry later.
     #[error("rejected by the instance's quota: {0:?}")]
-    Quota(QueryRefusal),
+    Quota(QuotaRefusal),
     /// Not applied; do not retry.
     #[error("a retained message limit is reached")]
     RetainedLimit,
@@ -67,10 +67,10 @@ pub enum KeepAliveError {
     NotConnected,
     /// Not applied; do not retry.
     #[error("the connection has no keep-alive")]
-    Off,
+    Disabled,
     /// The client's node cannot be determined at the moment. Not applied; retry later.
     #[error("{0}")]
-    NoAnswer(#[from] StatusError),
+    LookupFailed(#[from] StatusError),
     /// The client's node was unreachable, or the change was not committed in time. Retry later.
     #[error(
         "the client's node did not confirm the keep-alive change in time (may have been applied: {may_have_happened})"

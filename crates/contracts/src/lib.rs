@@ -23,19 +23,21 @@ pub mod trace;
 
 pub use access::account::{Account, AccountOrigin, Role};
 pub use access::authenticator::{
-    Authenticator, AuthenticatorHealth, CannotSay, ConfiguredAuthenticator, Presented, Verdict,
+    AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, ConfiguredAuthenticator,
+    PresentedCredentials,
 };
 pub use access::certificate::{ClientCertificate, FINGERPRINT_BYTES};
-pub use access::control::{AccessControl, AskedChange, ChangeUnavailable, HashedPassword, IssuedToken};
+pub use access::control::{AccessChangeRequest, AccessControl, ChangeUnavailable, HashedPassword, IssuedToken};
 pub use access::device_registry::{CertificateOutcome, DeviceRegistry, certificate_id};
 pub use access::enhanced::{AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator};
-pub use access::refusals::{REFUSALS_KEPT, Refusal, Refusals, RefusalsFound};
+pub use access::refusals::{REFUSAL_HISTORY_MAX, Refusal, RefusalSearchResult, Refusals};
 pub use access::{
-    Admission, Asked, AuthError, ConnectPermission, Explanation, QueryRefusal, Rated, SourceAddress, name_tried,
+    Admission, AuthError, ConnectPermission, Explanation, PermissionRequest, QuotaRefusal, RateLimitedPacket,
+    SourceAddress, attempted_name,
 };
-pub use backups::{BackupError, Backups, FilePieces, PiecesCut, RestoreError, Restored};
-pub use client_control::{ClientControl, ControlError, HeldSubscription, PersistentSession, SessionPage};
-pub use data_plane::{DataPlane, HttpPublisher, KeepAliveError, PublishError, PublishTaken};
+pub use backups::{BackupError, Backups, ChunkStream, RestoreError, RestoreSummary, StreamTruncated};
+pub use client_control::{ClientControl, ControlError, PersistentSession, SessionPage, SessionSubscription};
+pub use data_plane::{DataPlane, HttpPublisher, KeepAliveError, PublishAccepted, PublishError};
 pub use events::certificate::CertificateEvent;
 pub use events::client::{ClientEvent, EventKind};
 pub use events::gap::{EventsGap, MissingEvents};
@@ -46,25 +48,27 @@ pub use events::session::{
 pub use health::{LeaseGate, LogLevel, Readiness, ReadinessReport};
 pub use membership::{LeaveError, MemberView, Membership, PartitionView};
 pub use mesh::{CallError, PeerCall, PeerHandler, PeerLinks};
-pub use messages::inboxes::{Fetched, InboxError, InboxLog, Proposed, Room};
+pub use messages::inboxes::{CapacityWait, FetchedPage, InboxError, InboxLog, PendingOutcome};
 pub use messages::interests::{
-    GROUP_MEMBERS_NAMED_MAX, INTERESTS_PER_PAGE_MAX, Interest, InterestAt, InterestPage, InterestQuestion,
-    InterestedMember, Interests,
+    INTERESTS_PER_PAGE_MAX, Interest, InterestPage, InterestQuery, InterestedMember, Interests, LISTED_MEMBERS_MAX,
+    NodeInterest,
 };
 pub use messages::publish::{
-    DeliveryTarget, FanOut, NodeDelivery, OwnerLinks, PartTaken, PeerAcks, PeerPublisher, PendingAcks, Queueing,
-    Unserved,
+    DeliveryTarget, EnqueueFuture, FanOut, LocalDeliveryOutcome, NodeDelivery, OwnerLinks, PeerAcks, PeerPublisher,
+    PendingAcks, UnservedGroup,
 };
-pub use messages::retained_store::{RetainError, RetainedPage, RetainedPlace, RetainedReadError, RetainedStore};
-pub use messages::routes::{Announced, InboxRouteProgress, InboxRouteSink, RouteBoard};
+pub use messages::retained_store::{RetainError, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore};
+pub use messages::routes::{InboxRouteProgress, InboxRouteSink, RouteAnnouncer, RoutePropagation};
 pub use messages::session_links::SessionLinks;
-pub use presence::feeds::{FeedBatch, FeedError, FeedsKnown, PresenceFeeds};
-pub use presence::queries::{ClientsPage, ClientsQuestion, KnownClient, ListedClient, PresenceAnswer, PresenceQueries};
+pub use presence::feeds::{FeedBatch, FeedError, FeedMetadata, PresenceFeeds};
+pub use presence::queries::{
+    ClientListQuery, ClientsPage, KnownClient, ListedClient, PresenceQueries, PresenceQueryResult,
+};
 pub use presence::store::{
-    ClaimError, ClaimGranted, ClaimKnown, ConnectionEnding, EndingKind, KeepAliveRecorded, PresenceStore, Recorded,
-    StatusAnswer, StatusError, StatusInbox,
+    ClaimEndListener, ClaimEndReason, ClaimError, ClaimGranted, KeepAliveFuture, LocalClaimInfo, OnlineStatus,
+    PresenceStore, RecordFuture, StatusError, StatusReceiver,
 };
 pub use quota::{
-    CapacityLimit, InstanceRate, LevelUse, LimitView, OfCapacities, OfRates, QuotaBoard, QuotaGranted, QuotaPart,
-    QuotaShare, QuotaUse, QuotaView,
+    CapacityLimit, CapacityUsage, InstanceRate, LimitView, NodeQuotaShare, PerCapacity, PerRate, QuotaGranted,
+    QuotaInspector, QuotaShare, QuotaView, RateUsage,
 };

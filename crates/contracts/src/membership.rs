@@ -22,7 +22,7 @@ pub struct MemberView {
     /// Number of partitions assigned to the member.
     pub partitions: u16,
     /// The member is a voter in the cluster group.
-    pub votes: bool,
+    pub is_voter: bool,
 }
 
 /// A partition according to this node's state.
@@ -55,7 +55,7 @@ pub enum LeaveError {
 /// Reads and changes cluster membership. Implemented by the `node` crate.
 #[async_trait]
 pub trait Membership: Send + Sync + 'static {
-    fn me(&self) -> NodeName;
+    fn local_node_name(&self) -> NodeName;
 
     /// Returns the leader of the cluster group, if this node knows it.
     fn leader(&self) -> Option<NodeId>;

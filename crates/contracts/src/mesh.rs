@@ -65,7 +65,7 @@ pub trait PeerLinks: Send + Sync + 'static {
     ) -> Result<Bytes, CallError>;
 
     /// Returns true if the peer is believed to be reachable, directly or through a relay.
-    fn is_reached(&self, peer: NodeId) -> bool;
+    fn is_reachable(&self, peer: NodeId) -> bool;
 }
 
 /// Why a call to a peer failed.

@@ -16,7 +16,7 @@ pub enum Mutant {
     /// A new leader does not wait for the leases granted by earlier leaders to expire.
     NewLeaderDoesNotWait,
     /// A heartbeat is acknowledged immediately although the log marks its node as unresponsive.
-    SilentAcknowledged,
+    UnresponsiveNodeAcknowledged,
     /// The leader acknowledges heartbeats without confirming its leadership with a quorum.
     HeartbeatsWithoutQuorum,
     /// A batch with an unknown outcome is retried with new operation numbers.
@@ -24,17 +24,17 @@ pub enum Mutant {
     /// Status queries are served from the local replica, however stale it is.
     LocalReads,
     /// The leader issues read points without confirming its leadership with a quorum.
-    PointsWithoutQuorum,
+    ReadPointsWithoutQuorum,
     /// A read point is reused for queries that arrived after it was requested.
-    PointReused,
+    ReadPointReused,
     /// A claim is released shortly before its socket is closed.
     ReleaseBeforeClose,
     /// The socket of a disconnecting client is closed shortly before its claim is released.
     CloseBeforeRelease,
     /// A connection stays open after a takeover.
-    DisplacedStays,
+    DisplacedStaysOpen,
     /// A client whose claim was ended by another node is reported offline without checking with its former owner.
-    DisplacedNotAsked,
+    FormerOwnerNotChecked,
     /// Partition leaders never compare the cluster group's fences with their own.
     FencesForgotten,
     /// The leader publishes a due will itself, in addition to the publish that the feed triggers.
@@ -66,10 +66,10 @@ thread_local! {
 }
 
 #[cfg(feature = "mutants")]
-static OF_PROCESS: std::sync::LazyLock<Option<Mutant>> =
+static PROCESS_MUTANT: std::sync::LazyLock<Option<Mutant>> =
     std::sync::LazyLock::new(|| match std::env::var("ROLLCALL_MUTANT").ok()?.as_str() {
         "local_reads" => Some(Mutant::LocalReads),
-        "read_point_reused" => Some(Mutant::PointReused),
+        "read_point_reused" => Some(Mutant::ReadPointReused),
         "lease_without_bound" => Some(Mutant::LeaseIgnored),
         "fence_before_self_fence" => Some(Mutant::FenceBeforeSelfFence),
         "no_sync" => Some(Mutant::NoSync),
@@ -88,7 +88,7 @@ impl Mutant {
             return true;
         }
         #[cfg(feature = "mutants")]
-        if *OF_PROCESS == Some(self) {
+        if *PROCESS_MUTANT == Some(self) {
             return true;
         }
         false

@@ -1,7 +1,7 @@
 //! A node's share of the instance's quota, as exchanged in heartbeats. The `quota` crate computes the shares, and the
 //! `admission` crate enforces them.
 
-use crate::Rated;
+use crate::RateLimitedPacket;
 use rollcall_types::NodeId;
 
 /// An instance-wide rate limit that is divided among the nodes.
@@ -9,28 +9,28 @@ use rollcall_types::NodeId;
 pub enum InstanceRate {
     /// Messages and queries.
     Messages,
-    Packets(Rated),
+    Packets(RateLimitedPacket),
 }
 
 impl InstanceRate {
     /// All rates, in wire order.
     pub const ALL: [InstanceRate; 5] = [
         InstanceRate::Messages,
-        InstanceRate::Packets(Rated::Connects),
-        InstanceRate::Packets(Rated::WillConnects),
-        InstanceRate::Packets(Rated::Subscribes),
-        InstanceRate::Packets(Rated::Unsubscribes),
+        InstanceRate::Packets(RateLimitedPacket::Connects),
+        InstanceRate::Packets(RateLimitedPacket::WillConnects),
+        InstanceRate::Packets(RateLimitedPacket::Subscribes),
+        InstanceRate::Packets(RateLimitedPacket::Unsubscribes),
     ];
 
     /// Returns the key in the `[limits]` configuration section.
     #[must_use]
-    pub fn limit(self) -> &'static str {
+    pub fn config_key(self) -> &'static str {
         match self {
             InstanceRate::Messages => "messages_per_second",
-            InstanceRate::Packets(Rated::Connects) => "connects_per_second",
-            InstanceRate::Packets(Rated::WillConnects) => "will_connects_per_second",
-            InstanceRate::Packets(Rated::Subscribes) => "subscribes_per_second",
-            InstanceRate::Packets(Rated::Unsubscribes) => "unsubscribes_per_second",
+            InstanceRate::Packets(RateLimitedPacket::Connects) => "connects_per_second",
+            InstanceRate::Packets(RateLimitedPacket::WillConnects) => "will_connects_per_second",
+            InstanceRate::Packets(RateLimitedPacket::Subscribes) => "subscribes_per_second",
+            InstanceRate::Packets(RateLimitedPacket::Unsubscribes) => "unsubscribes_per_second",
         }
     }
 
@@ -45,7 +45,7 @@ impl InstanceRate {
 }
 
 /// One value per rate, in the order of [`InstanceRate::ALL`].
-pub type OfRates<T> = [T; InstanceRate::ALL.len()];
+pub type PerRate<T> = [T; InstanceRate::ALL.len()];
 
 /// An instance-wide limit on how many of a resource may exist at the same time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,22 +69,22 @@ impl CapacityLimit {
 }
 
 /// One value per capacity limit, in the order of [`CapacityLimit::ALL`].
-pub type OfCapacities<T> = [T; CapacityLimit::ALL.len()];
+pub type PerCapacity<T> = [T; CapacityLimit::ALL.len()];
 
 /// A node's usage of one capacity limit, as reported in a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct LevelUse {
+pub struct CapacityUsage {
     /// The maximum that this node may currently hold; 0 if there is no limit or no grant yet.
-    pub at_most: u32,
+    pub local_limit: u32,
     /// The number that this node currently holds.
     pub held: u32,
     /// The number of recent requests for more, whether accepted or rejected.
-    pub asked: u32,
+    pub requested: u32,
 }
 
 /// A node's usage of one rate limit, as reported in a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct QuotaUse {
+pub struct RateUsage {
     /// The maximum rate that this node may currently admit, in units per second; 0 if it has no grant.
     pub in_use: u32,
     /// The recently requested units per second, whether admitted or rejected.
@@ -95,23 +95,23 @@ pub struct QuotaUse {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct QuotaGranted {
     /// The node's new share of each rate; `None` if the leader has no limit for that rate.
-    pub rates: OfRates<Option<u32>>,
+    pub rates: PerRate<Option<u32>>,
     /// The node's new share of each capacity limit; `None` if the leader has no such limit.
-    pub at_a_time: OfCapacities<Option<u32>>,
+    pub capacities: PerCapacity<Option<u32>>,
     /// Every node's share of each rate, for display.
-    pub parts: OfRates<Vec<QuotaPart>>,
+    pub rate_shares: PerRate<Vec<NodeQuotaShare>>,
     /// Every node's share of each capacity, for display. Includes capacities without a limit.
-    pub level_parts: OfCapacities<Vec<QuotaPart>>,
+    pub capacity_shares: PerCapacity<Vec<NodeQuotaShare>>,
 }
 
 /// Reports this node's quota usage and applies its grants. Implemented by the `node` crate.
 pub trait QuotaShare: Send + Sync + 'static {
     /// Returns each rate's usage for the next heartbeat; `None` for a rate that has no limit on this node. The rate in
     /// use does not increase until that heartbeat is acknowledged or abandoned.
-    fn report(&self) -> OfRates<Option<QuotaUse>>;
+    fn report(&self) -> PerRate<Option<RateUsage>>;
 
     /// Returns each capacity's usage for the next heartbeat, including capacities without a limit.
-    fn report_capacities(&self) -> OfCapacities<LevelUse>;
+    fn report_capacities(&self) -> PerCapacity<CapacityUsage>;
 
     /// Applies the grants that came with a lease renewal. Returns true if a grant changed, in which case the leader
     /// should receive a new report soon.
@@ -126,7 +126,7 @@ pub trait QuotaShare: Send + Sync + 'static {
 
 /// One node's share of a limit, according to the leader of the cluster group.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct QuotaPart {
+pub struct NodeQuotaShare {
     pub node: NodeId,
     /// The node's latest grant: units per second for a rate, or a count for a capacity limit.
     pub granted: u32,
@@ -151,11 +151,11 @@ pub struct LimitView {
     pub limit: u32,
     /// The nodes' shares from the leader's last response, ordered by node id. Usage of an unlimited rate is not
     /// counted.
-    pub parts: Vec<QuotaPart>,
+    pub shares: Vec<NodeQuotaShare>,
 }
 
 /// Provides the quota status to the management API. Implemented by the `node` crate.
-pub trait QuotaBoard: Send + Sync + 'static {
+pub trait QuotaInspector: Send + Sync + 'static {
     /// Returns this node's view of the quota. While the lease is valid, the view is at most one heartbeat old.
     fn view(&self) -> QuotaView;
 }

@@ -1,7 +1,7 @@
 //! Starts request traces and propagates them between nodes.
 //!
 //! A traced request has a `tracing` span with the target [`TRACE`]. All other requests have [`Span::none`] and pay no
-//! tracing cost. Code gets the current span from [`present`] instead of from an argument, and queued work stores its
+//! tracing cost. Code gets the current span from [`current_span`] instead of from an argument, and queued work stores its
 //! span. A [`Tracer`] exports the spans.
 
 use std::sync::OnceLock;
@@ -14,10 +14,10 @@ pub const TRACE: &str = "rollcall::trace";
 pub trait Tracer: Send + Sync {
     /// Decides whether to trace a request that starts on this node. `traceparent` is the value that the caller sent, if
     /// any.
-    fn wants(&self, traceparent: Option<&str>) -> bool;
+    fn should_trace(&self, traceparent: Option<&str>) -> bool;
 
     /// Makes a new span the child of a span in another process. Ignores an invalid `traceparent`.
-    fn continues(&self, span: &Span, traceparent: &str);
+    fn set_remote_parent(&self, span: &Span, traceparent: &str);
 
     /// Returns the `traceparent` value that identifies the span to other processes.
     fn traceparent(&self, span: &Span) -> Option<String>;
@@ -26,36 +26,36 @@ pub trait Tracer: Send + Sync {
 static TRACER: OnceLock<Box<dyn Tracer>> = OnceLock::new();
 
 /// Installs the process-wide tracer. Only the first call has an effect.
-pub fn trace_with(tracer: Box<dyn Tracer>) {
+pub fn install_tracer(tracer: Box<dyn Tracer>) {
     let _ = TRACER.set(tracer);
 }
 
 /// Creates the span of a request that starts on this node, or a disabled span if the request is not sampled.
 pub fn begin(traceparent: Option<&str>, span: impl FnOnce() -> Span) -> Span {
     match TRACER.get() {
-        Some(tracer) if tracer.wants(traceparent) => continued(tracer.as_ref(), traceparent, span()),
+        Some(tracer) if tracer.should_trace(traceparent) => with_remote_parent(tracer.as_ref(), traceparent, span()),
         _ => Span::none(),
     }
 }
 
 /// Creates a span that continues a peer's trace, or a disabled span if `traceparent` is empty.
-pub fn go_on(traceparent: &str, span: impl FnOnce() -> Span) -> Span {
+pub fn continue_trace(traceparent: &str, span: impl FnOnce() -> Span) -> Span {
     match TRACER.get() {
-        Some(tracer) if !traceparent.is_empty() => continued(tracer.as_ref(), Some(traceparent), span()),
+        Some(tracer) if !traceparent.is_empty() => with_remote_parent(tracer.as_ref(), Some(traceparent), span()),
         _ => Span::none(),
     }
 }
 
-fn continued(tracer: &dyn Tracer, traceparent: Option<&str>, span: Span) -> Span {
+fn with_remote_parent(tracer: &dyn Tracer, traceparent: Option<&str>, span: Span) -> Span {
     if let Some(traceparent) = traceparent {
-        tracer.continues(&span, traceparent);
+        tracer.set_remote_parent(&span, traceparent);
     }
     span
 }
 
 /// Returns the current trace span, or a disabled span outside a traced request.
 #[must_use]
-pub fn present() -> Span {
+pub fn current_span() -> Span {
     if TRACER.get().is_none() {
         return Span::none();
     }
@@ -65,7 +65,7 @@ pub fn present() -> Span {
 
 /// Creates one span for work done on behalf of a batch. The span is a child of the first traced request and links to
 /// the others.
-pub fn shared<'a>(of: impl Iterator<Item = &'a Span>, span: impl FnOnce(&Span) -> Span) -> Span {
+pub fn batch_span<'a>(of: impl Iterator<Item = &'a Span>, span: impl FnOnce(&Span) -> Span) -> Span {
     let mut traced = of.filter(|span| !span.is_disabled());
     let Some(first) = traced.next() else { return Span::none() };
     let span = span(first);
@@ -82,7 +82,7 @@ const LINKS_MAX: usize = 16;
 #[must_use]
 pub fn traceparent() -> String {
     let Some(tracer) = TRACER.get() else { return String::new() };
-    let span = present();
+    let span = current_span();
     if span.is_disabled() { String::new() } else { tracer.traceparent(&span).unwrap_or_default() }
 }
 
@@ -94,9 +94,9 @@ mod tests {
     fn without_a_tracer_nothing_is_traced_and_no_span_is_made() {
         let never = || -> Span { panic!("nobody traces") };
         assert!(begin(Some("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"), never).is_disabled());
-        assert!(go_on("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", never).is_disabled());
-        assert!(shared([Span::none(), Span::none()].iter(), |_| never()).is_disabled());
-        assert!(present().is_disabled());
+        assert!(continue_trace("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", never).is_disabled());
+        assert!(batch_span([Span::none(), Span::none()].iter(), |_| never()).is_disabled());
+        assert!(current_span().is_disabled());
         assert_eq!(traceparent(), "");
     }
 }

@@ -3,27 +3,27 @@
 //! well.
 
 /// Number of ticks used to calculate the duration of a tick.
-const SAMPLE: u64 = 1 << 30;
+const CALIBRATION_TICKS: u64 = 1 << 30;
 const NS_PER_MS: u64 = 1_000_000;
 
-pub(crate) struct Counter {
+pub(crate) struct CpuCounter {
     clock: quanta::Clock,
     ticks_per_ms: u64,
 }
 
-impl Default for Counter {
+impl Default for CpuCounter {
     fn default() -> Self {
         let clock = quanta::Clock::new();
-        let sample_ns = clock.delta_as_nanos(0, SAMPLE).max(1);
-        let ticks_per_ms = u128::from(SAMPLE) * u128::from(NS_PER_MS) / u128::from(sample_ns);
-        Counter { clock, ticks_per_ms: u64::try_from(ticks_per_ms).unwrap_or(u64::MAX) }
+        let sample_ns = clock.delta_as_nanos(0, CALIBRATION_TICKS).max(1);
+        let ticks_per_ms = u128::from(CALIBRATION_TICKS) * u128::from(NS_PER_MS) / u128::from(sample_ns);
+        CpuCounter { clock, ticks_per_ms: u64::try_from(ticks_per_ms).unwrap_or(u64::MAX) }
     }
 }
 
-impl Counter {
+impl CpuCounter {
     /// Returns a counter on which no deadline ever expires.
-    pub(crate) fn endless() -> Self {
-        Counter { ticks_per_ms: u64::MAX, ..Counter::default() }
+    pub(crate) fn never_expiring() -> Self {
+        CpuCounter { ticks_per_ms: u64::MAX, ..CpuCounter::default() }
     }
 
     /// Returns the current value in ticks.
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn the_counter_runs_as_fast_as_the_clock() {
-        let counter = Counter::default();
+        let counter = CpuCounter::default();
         let (begun, from) = (Instant::now(), counter.now());
         while begun.elapsed() < Duration::from_millis(50) {
             std::hint::spin_loop();

@@ -1,7 +1,7 @@
 //! The gate that checks the lease of this node's current incarnation before each socket write. `cluster::NodeLease`
 //! implements the rule. The expiry time is mirrored in atomics, because it is checked for every packet to a client.
 
-use crate::counter::Counter;
+use crate::counter::CpuCounter;
 use parking_lot::Mutex;
 use rollcall_cluster::{LeaseTerms, NodeLease};
 use rollcall_contracts::{LeaseGate, mutants::Mutant};
@@ -16,14 +16,14 @@ pub struct NodeLeaseGate {
     incarnation: AtomicU64,
     valid_until: AtomicU64,
     lease_ms: AtomicU64,
-    counter: Counter,
+    counter: CpuCounter,
     /// The expiry time of the lease according to the CPU counter.
-    counted_until: AtomicU64,
+    counter_deadline: AtomicU64,
 }
 
 /// A point in time, according to both the boot clock and the CPU counter.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
+pub struct LeaseInstant {
     pub boot: BootTime,
     counter: u64,
 }
@@ -37,42 +37,42 @@ impl NodeLeaseGate {
             incarnation: AtomicU64::new(0),
             valid_until: AtomicU64::new(0),
             lease_ms: AtomicU64::new(terms.lease_ms()),
-            counter: Counter::default(),
-            counted_until: AtomicU64::new(0),
+            counter: CpuCounter::default(),
+            counter_deadline: AtomicU64::new(0),
         }
     }
 
     /// Like [`Self::new`], but ignores the CPU counter, which does not follow simulated time.
     #[must_use]
     pub fn without_counter(terms: LeaseTerms) -> Self {
-        NodeLeaseGate { counter: Counter::endless(), ..NodeLeaseGate::new(terms) }
+        NodeLeaseGate { counter: CpuCounter::never_expiring(), ..NodeLeaseGate::new(terms) }
     }
 
     #[must_use]
-    pub fn now(&self) -> Moment {
-        Moment { boot: boot_time(), counter: self.counter.now() }
+    pub fn now(&self) -> LeaseInstant {
+        LeaseInstant { boot: boot_time(), counter: self.counter.now() }
     }
 
     /// Starts an incarnation, which has no lease yet.
     pub fn begin(&self, incarnation: Incarnation) {
         let mut lease = self.lease.lock();
-        lease.started(incarnation);
-        self.mirror(&lease);
+        lease.start_incarnation(incarnation);
+        self.update_atomics(&lease);
     }
 
     /// Renews the lease after an acknowledged heartbeat, counting from the time the heartbeat was sent. Returns `false`
     /// if the incarnation has already ended.
-    pub fn renew(&self, incarnation: Incarnation, sent: Moment, terms: LeaseTerms) -> bool {
+    pub fn renew(&self, incarnation: Incarnation, sent: LeaseInstant, terms: LeaseTerms) -> bool {
         let sent = if Mutant::LeaseFromAcknowledgement.is_on() { self.now() } else { sent };
         let mut lease = self.lease.lock();
         let until = self.counter.after_ms(sent.counter, terms.lease_ms());
         if self.counter.now() >= until {
             // The CPU counter shows that the granted lease has already expired, even if the other clocks were paused.
-            lease.give_up();
+            lease.revoke();
         }
-        let valid = lease.acknowledged(incarnation, sent.boot, terms, boot_time());
-        self.counted_until.fetch_max(until, Ordering::SeqCst);
-        self.mirror(&lease);
+        let valid = lease.record_acknowledgement(incarnation, sent.boot, terms, boot_time());
+        self.counter_deadline.fetch_max(until, Ordering::SeqCst);
+        self.update_atomics(&lease);
         valid
     }
 
@@ -80,9 +80,9 @@ impl NodeLeaseGate {
     pub fn end(&self, incarnation: Incarnation) {
         let mut lease = self.lease.lock();
         if lease.incarnation() == Some(incarnation) {
-            lease.give_up();
+            lease.revoke();
         }
-        self.mirror(&lease);
+        self.update_atomics(&lease);
     }
 
     /// Returns the lease terms from the last acknowledgement.
@@ -97,7 +97,7 @@ impl NodeLeaseGate {
         self.lease.lock().clone()
     }
 
-    fn mirror(&self, lease: &NodeLease) {
+    fn update_atomics(&self, lease: &NodeLease) {
         self.valid_until.store(lease.valid_until().map_or(0, |until| until.0), Ordering::SeqCst);
         self.lease_ms.store(lease.terms().lease_ms(), Ordering::Relaxed);
         self.incarnation.store(lease.incarnation().map_or(0, |i| i.0), Ordering::SeqCst);
@@ -112,7 +112,7 @@ impl LeaseGate for NodeLeaseGate {
         if Mutant::LeaseIgnored.is_on() {
             return self.valid_until.load(Ordering::SeqCst) > 0;
         }
-        let is_counted_out = self.counter.now() >= self.counted_until.load(Ordering::SeqCst);
+        let is_counted_out = self.counter.now() >= self.counter_deadline.load(Ordering::SeqCst);
         if !is_counted_out && boot_time().0 < self.valid_until.load(Ordering::SeqCst) {
             // A new incarnation may have begun between the two loads.
             return self.incarnation.load(Ordering::SeqCst) == incarnation.0;
@@ -121,11 +121,11 @@ impl LeaseGate for NodeLeaseGate {
         let mut lease = self.lease.lock();
         let now = boot_time();
         if is_counted_out && lease.valid_until().is_some() {
-            lease.give_up();
+            lease.revoke();
         }
-        lease.observe(now);
+        lease.check_expired(now);
         let valid = lease.may_serve(incarnation, now);
-        self.mirror(&lease);
+        self.update_atomics(&lease);
         valid
     }
 
@@ -195,7 +195,7 @@ mod tests {
         let gate = NodeLeaseGate::new(terms(5_000));
         gate.begin(Incarnation(1));
         let now = gate.now();
-        let sent = Moment { counter: now.counter.saturating_sub(gate.counter.after_ms(0, 4_900)), ..now };
+        let sent = LeaseInstant { counter: now.counter.saturating_sub(gate.counter.after_ms(0, 4_900)), ..now };
         assert!(gate.renew(Incarnation(1), sent, terms(5_000)));
         assert!(gate.may_serve(Incarnation(1)));
         while gate.may_serve(Incarnation(1)) {

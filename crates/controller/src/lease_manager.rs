@@ -1,17 +1,20 @@
 //! The lease duties of the cluster group's leader: responding to heartbeats and retiring incarnations. Membership and
 //! placement are reconciled concurrently ([`crate::placement_reconciler`]).
 
-use crate::{metrics::RETIRED, placement_reconciler::PlacementReconciler};
+use crate::{metrics::INCARNATIONS_RETIRED, placement_reconciler::PlacementReconciler};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rollcall_cluster::{ClusterChange, LeaseTable, LeaseTerms, LivenessChange, Process, Received, Reception, Silent};
-use rollcall_contracts::{CapacityLimit, InstanceRate, OfCapacities, OfRates, mutants::Mutant};
+use rollcall_cluster::{
+    ActiveSilence, ClusterChange, LeaseDecision, LeaseTable, LeaseTerms, LivenessChange, ProcessIdentity,
+    ReceivedHeartbeat,
+};
+use rollcall_contracts::{CapacityLimit, InstanceRate, PerCapacity, PerRate, mutants::Mutant};
 use rollcall_proto::{
     HeartbeatReply, HeartbeatRequest, LevelGrant, QuotaGrant, QuotaPart, QuotaUse, RateGrant, SilentNode,
     heartbeat_reply,
 };
-use rollcall_quota::{Grant, GrantTable, Use, shares_exceed_limit};
-use rollcall_raft::{Ask, PointAnswer, Replication, boot_time, payload::LIVENESS_FORMAT_VERSION};
+use rollcall_quota::{Grant, GrantTable, UsageReport, shares_exceed_limit};
+use rollcall_raft::{ReadPointQuery, ReadPointResult, Replication, boot_time, payload::LIVENESS_FORMAT_VERSION};
 use rollcall_types::{BootTime, GroupId, Incarnation, NodeId, Owner};
 use std::{
     collections::BTreeMap,
@@ -25,106 +28,118 @@ use tokio_util::sync::CancellationToken;
 
 /// Invariant violations detected on this node, including its Raft groups, by invariant.
 const VIOLATIONS: &str = "rollcall_invariant_violations_total";
-const GRANTED: &str = "rollcall_quota_granted_per_second";
-const GRANTED_AT_A_TIME: &str = "rollcall_quota_granted_at_a_time";
+const GRANTED_RATE: &str = "rollcall_quota_granted_per_second";
+const GRANTED_CAPACITY: &str = "rollcall_quota_granted_at_a_time";
 /// Timeout for confirming leadership with a quorum before a heartbeat is acknowledged.
-const QUORUM_ROUND: Duration = Duration::from_millis(500);
+const QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for committing a retirement, after which it is proposed again.
-const RETIRE_WITHIN: Duration = Duration::from_millis(1000);
+const RETIRE_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// Grants leases and quota shares while this node leads the cluster group.
 pub struct LeaseManager {
     replication: Arc<Replication>,
-    table: Mutex<Leading>,
+    leader_state: Mutex<LeaderState>,
     /// The lease terms from this node's configuration. They apply until the cluster state specifies others.
-    configured: LeaseTerms,
+    configured_terms: LeaseTerms,
     /// The cluster-wide rate limits, in units per second. 0 means unlimited.
-    limits: OfRates<u32>,
+    rate_limits: PerRate<u32>,
     /// True if the grants have ever exceeded a rate limit.
-    exceeded: AtomicBool,
+    quota_exceeded: AtomicBool,
 }
 
-struct Leading {
+struct LeaderState {
     term: u64,
-    table: LeaseTable,
-    grants: OfRates<GrantTable>,
-    level_grants: OfCapacities<GrantTable>,
+    leases: LeaseTable,
+    rate_grants: PerRate<GrantTable>,
+    capacity_grants: PerCapacity<GrantTable>,
     /// Each node's share and usage of each capacity, including capacities without a limit.
-    levels: OfCapacities<BTreeMap<NodeId, QuotaPart>>,
-    began: BootTime,
+    capacity_usage: PerCapacity<BTreeMap<NodeId, QuotaPart>>,
+    term_started_at: BootTime,
 }
 
 impl LeaseManager {
-    /// Creates a manager with the configured lease terms and the cluster-wide limits: `limits` for rates, in units per
+    /// Creates a manager with the configured lease terms and the cluster-wide limits: `rate_limits` for rates, in units per
     /// second, and `levels` for capacities, such as concurrent connections. 0 means unlimited.
     #[must_use]
     pub fn new(
         replication: Arc<Replication>,
-        configured: LeaseTerms,
-        limits: OfRates<u32>,
-        levels: OfCapacities<u32>,
+        configured_terms: LeaseTerms,
+        rate_limits: PerRate<u32>,
+        levels: PerCapacity<u32>,
     ) -> Self {
         metrics::describe_gauge!(
-            GRANTED,
+            GRANTED_RATE,
             metrics::Unit::Count,
             "units per second granted to all nodes, reported by the leader"
         );
         metrics::describe_gauge!(
-            GRANTED_AT_A_TIME,
+            GRANTED_CAPACITY,
             metrics::Unit::Count,
             "connections and subscriptions granted to all nodes, reported by the leader"
         );
         metrics::counter!(VIOLATIONS, "invariant" => "quota_is_never_exceeded").increment(0);
-        let (table, grants) = (LeaseTable::default(), limits.map(GrantTable::new));
-        let level_grants = levels.map(GrantTable::new);
-        let leading =
-            Leading { term: 0, table, grants, level_grants, levels: OfCapacities::default(), began: BootTime(0) };
-        LeaseManager { replication, table: Mutex::new(leading), configured, limits, exceeded: AtomicBool::new(false) }
+        let (leases, rate_grants) = (LeaseTable::default(), rate_limits.map(GrantTable::new));
+        let capacity_grants = levels.map(GrantTable::new);
+        let leading = LeaderState {
+            term: 0,
+            leases,
+            rate_grants,
+            capacity_grants,
+            capacity_usage: PerCapacity::default(),
+            term_started_at: BootTime(0),
+        };
+        LeaseManager {
+            replication,
+            leader_state: Mutex::new(leading),
+            configured_terms,
+            rate_limits,
+            quota_exceeded: AtomicBool::new(false),
+        }
     }
 
     /// Describes the invariant that was violated while this node was the leader, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&'static str> {
-        self.exceeded.load(Ordering::Relaxed).then_some("the invariant quota_is_never_exceeded is violated")
+        self.quota_exceeded.load(Ordering::Relaxed).then_some("the invariant quota_is_never_exceeded is violated")
     }
 
     /// Responds to a heartbeat. The heartbeat is acknowledged only after a quorum check that started after its receipt,
     /// so that a deposed leader never extends a lease.
-    pub async fn answer(&self, from: NodeId, request: &HeartbeatRequest) -> HeartbeatReply {
+    pub async fn handle_heartbeat(&self, from: NodeId, request: &HeartbeatRequest) -> HeartbeatReply {
         let received_at = boot_time();
         let nothing = HeartbeatReply::default();
         let owner = Owner { node: NodeId(request.node), incarnation: Incarnation(request.incarnation) };
         if owner.node != from {
             return nothing;
         }
-        let ask = Ask { group: GroupId::CLUSTER, saved_term: Some(request.saved_term) };
-        let answers = self.replication.points().answer(from, &[ask], QUORUM_ROUND).await;
+        let ask = ReadPointQuery { group: GroupId::CLUSTER, saved_term: Some(request.saved_term) };
+        let answers = self.replication.read_points().resolve(from, &[ask], QUORUM_TIMEOUT).await;
         let (term, index) = match answers.first() {
-            Some(PointAnswer::Point { term, index }) => (*term, *index),
-            Some(PointAnswer::Elsewhere(leader)) => return reply(heartbeat_reply::Answer::LeaderHint(leader.0)),
+            Some(ReadPointResult::Point { term, index }) => (*term, *index),
+            Some(ReadPointResult::Redirect(leader)) => return reply(heartbeat_reply::Answer::LeaderHint(leader.0)),
             _ => return nothing,
         };
         let mut watch = self.replication.groups().cluster().replica().watch();
-        let reached = tokio::time::timeout(QUORUM_ROUND, watch.wait_for(|p| p.index >= index));
+        let reached = tokio::time::timeout(QUORUM_TIMEOUT, watch.wait_for(|p| p.index >= index));
         if !matches!(reached.await, Ok(Ok(_))) {
             return nothing;
         }
-        let process = Process { number: request.process, place: request.place, starts: request.starts };
-        let received = Received {
+        let process = ProcessIdentity { number: request.process, place: request.place, starts: request.starts };
+        let received = ReceivedHeartbeat {
             owner,
             at: received_at,
-            wanted_ms: request.lease_ms,
+            configured_lease_ms: request.lease_ms,
             process: (process.number > 0).then_some(process),
         };
-        match self.receive(term, received, request) {
-            Handled::Answered(reply) => *reply,
-            Handled::Silent(number) => {
+        match self.process_heartbeat(term, received, request) {
+            HeartbeatOutcome::Reply(reply) => *reply,
+            HeartbeatOutcome::Unresponsive(number) => {
                 let heard = ClusterChange::Liveness(Box::new(LivenessChange::Heard { owner, number }));
                 tracing::info!(node = %owner.node, "an unresponsive node is sending heartbeats again");
-                match self.replication.cluster().change_in_term(heard, term, QUORUM_ROUND).await {
-                    Ok(_) => match self.receive(term, received, request) {
-                        Handled::Answered(reply) => *reply,
-                        Handled::Silent(_) => nothing,
+                match self.replication.cluster().propose_in_term(heard, term, QUORUM_TIMEOUT).await {
+                    Ok(_) => match self.process_heartbeat(term, received, request) {
+                        HeartbeatOutcome::Reply(reply) => *reply,
+                        HeartbeatOutcome::Unresponsive(_) => nothing,
                     },
                     Err(_) => nothing,
                 }
@@ -133,29 +148,36 @@ impl LeaseManager {
     }
 
     /// Processes a heartbeat against a cluster state that is at least as new as the confirmed read point.
-    fn receive(&self, term: u64, received: Received, request: &HeartbeatRequest) -> Handled {
-        let Received { owner, .. } = received;
+    fn process_heartbeat(
+        &self,
+        term: u64,
+        received: ReceivedHeartbeat,
+        request: &HeartbeatRequest,
+    ) -> HeartbeatOutcome {
+        let ReceivedHeartbeat { owner, .. } = received;
         let groups = self.replication.groups();
         // Call this before taking the locks, because it locks the replica itself.
-        let read_by_all = self.replication.cluster().read_by_all();
+        let read_by_all = self.replication.cluster().newest_common_format();
         let applied = groups.cluster().replica().read();
-        let mut leading = self.table.lock();
+        let mut leading = self.leader_state.lock();
         // A heartbeat that was confirmed in an earlier term must not reset the state of the current term.
-        if !leading.lead(term) {
-            return Handled::Answered(Box::default());
+        if !leading.enter_term(term) {
+            return HeartbeatOutcome::Reply(Box::default());
         }
         let now = boot_time();
         for said in &request.silent {
             let since = BootTime(now.0.saturating_sub(said.silent_ms.into()));
-            let silent = Silent { incarnation: Incarnation(said.incarnation), number: said.number, since };
-            leading.table.record_silence(NodeId(said.node), silent);
+            let silent = ActiveSilence { incarnation: Incarnation(said.incarnation), number: said.number, since };
+            leading.leases.record_silence(NodeId(said.node), silent);
         }
-        let reception = match leading.table.heartbeat(received, &applied.state) {
-            Reception::Silent(_) if Mutant::SilentAcknowledged.is_on() => Reception::Acknowledged(self.configured),
+        let reception = match leading.leases.heartbeat(received, &applied.state) {
+            LeaseDecision::MustEndSilence(_) if Mutant::UnresponsiveNodeAcknowledged.is_on() => {
+                LeaseDecision::Acknowledged(self.configured_terms)
+            }
             reception => reception,
         };
         let unheard = match LeaseTerms::new(applied.state.granted_lease_ms()) {
-            Ok(terms) => leading.table.unheard(now, terms, &applied.state, &groups.living().signs()),
+            Ok(terms) => leading.leases.unresponsive(now, terms, &applied.state, &groups.liveness().reports()),
             Err(_) => Vec::new(),
         };
         let retired = applied.state.fences().filter(|(node, _)| applied.state.members().contains_key(node));
@@ -169,17 +191,17 @@ impl LeaseManager {
         };
         drop(applied);
         let answered = match reception {
-            Reception::Silent(number) => return Handled::Silent(number),
-            Reception::Refused => base_reply,
-            Reception::Retired => {
+            LeaseDecision::MustEndSilence(number) => return HeartbeatOutcome::Unresponsive(number),
+            LeaseDecision::Refused => base_reply,
+            LeaseDecision::Retired => {
                 let sentence = format!("{owner} is retired; the node must register again");
                 HeartbeatReply { answer: Some(heartbeat_reply::Answer::Retired(sentence)), ..base_reply }
             }
-            Reception::Acknowledged(_) => {
-                self.replication.cluster().member_reads(owner, request.reads);
+            LeaseDecision::Acknowledged(_) => {
+                self.replication.cluster().record_readable_format(owner, request.reads);
                 // An acknowledgement without a grant would mean that there is no limit.
-                let granted = self.grant(&mut leading, owner.node, request);
-                match granted.zip(level_grants(&mut leading, owner.node, request)) {
+                let granted = self.grant_rates(&mut leading, owner.node, request);
+                match granted.zip(grant_capacities(&mut leading, owner.node, request)) {
                     Some(((grant, rates), level_grants)) => HeartbeatReply {
                         answer: Some(heartbeat_reply::Answer::Acknowledged(true)),
                         grant,
@@ -192,59 +214,61 @@ impl LeaseManager {
                 }
             }
         };
-        Handled::Answered(Box::new(answered))
+        HeartbeatOutcome::Reply(Box::new(answered))
     }
 
     /// Returns the node's new share of each rate limit, or `None` if a newer heartbeat has already been processed.
-    fn grant(
+    fn grant_rates(
         &self,
-        leading: &mut Leading,
+        leading: &mut LeaderState,
         node: NodeId,
         request: &HeartbeatRequest,
     ) -> Option<(Option<QuotaGrant>, Vec<RateGrant>)> {
         let incarnation = Incarnation(request.incarnation);
-        let [messages, packets @ ..] = &mut leading.grants;
+        let [messages, packets @ ..] = &mut leading.rate_grants;
         let granted = |grants: &mut GrantTable, said: QuotaUse| {
-            let said = Use { in_use: said.in_use, demand: said.demand, held: 0 };
+            let said = UsageReport { in_use: said.in_use, demand: said.demand, held: 0 };
             grants.heartbeat(node, incarnation, request.sequence, said)
         };
         let grant = match request.quota.filter(|_| messages.limit() > 0) {
             Some(said) => {
                 let per_second = granted(messages, said)?;
-                Some(QuotaGrant { per_second, parts: parts(messages) })
+                Some(QuotaGrant { per_second, parts: quota_parts(messages) })
             }
             None => None,
         };
         let rates = packets.iter_mut().zip(&request.rates).map(|(grants, said)| match grants.limit() {
             0 => Some(RateGrant::default()),
-            limit => granted(grants, *said).map(|per_second| RateGrant { limit, per_second, parts: parts(grants) }),
+            limit => {
+                granted(grants, *said).map(|per_second| RateGrant { limit, per_second, parts: quota_parts(grants) })
+            }
         });
         Some((grant, rates.collect::<Option<_>>()?))
     }
 
     /// Releases the grants of retired incarnations, and those of earlier leaders once they have expired. Also checks
     /// that the grants do not exceed the rate limits.
-    fn look_at_grants(&self, leading: &mut Leading, alive: &[(NodeId, Incarnation)], now: BootTime, lease_ms: u32) {
-        let longest = LeaseTerms::new(lease_ms).unwrap_or(self.configured);
-        let all_seen_out = now.since(leading.began) > longest.retire_after_ms();
-        let limited = InstanceRate::ALL.into_iter().zip(self.limits).zip(&mut leading.grants);
+    fn check_grants(&self, leading: &mut LeaderState, alive: &[(NodeId, Incarnation)], now: BootTime, lease_ms: u32) {
+        let longest = LeaseTerms::new(lease_ms).unwrap_or(self.configured_terms);
+        let all_seen_out = now.since(leading.term_started_at) > longest.retire_after_ms();
+        let limited = InstanceRate::ALL.into_iter().zip(self.rate_limits).zip(&mut leading.rate_grants);
         for ((rate, limit), grants) in limited.filter(|((_, limit), _)| *limit > 0) {
-            grants.alive(alive.iter().copied(), all_seen_out);
-            let at_most = grants.at_most();
+            grants.retain_alive(alive.iter().copied(), all_seen_out);
+            let at_most = grants.total_max_usage();
             #[allow(clippy::cast_precision_loss)] // far below 2^52
-            metrics::gauge!(GRANTED, "rate" => rate.name()).set(at_most as f64);
-            if shares_exceed_limit(limit, grants.nodes().values().map(|grant| grant.at_most)).is_some() {
+            metrics::gauge!(GRANTED_RATE, "rate" => rate.name()).set(at_most as f64);
+            if shares_exceed_limit(limit, grants.nodes().values().map(|grant| grant.max_usage)).is_some() {
                 tracing::error!(at_most, rate = rate.name(), "an invariant is violated: quota_is_never_exceeded");
                 metrics::counter!(VIOLATIONS, "invariant" => "quota_is_never_exceeded").increment(1);
-                self.exceeded.store(true, Ordering::Relaxed);
+                self.quota_exceeded.store(true, Ordering::Relaxed);
             }
         }
-        for (level, grants) in CapacityLimit::ALL.into_iter().zip(&mut leading.level_grants) {
-            grants.alive(alive.iter().copied(), all_seen_out);
+        for (level, grants) in CapacityLimit::ALL.into_iter().zip(&mut leading.capacity_grants) {
+            grants.retain_alive(alive.iter().copied(), all_seen_out);
             // Capacities are not checked against their limits, because the subscriptions of a moving session briefly
             // count on both nodes.
             #[allow(clippy::cast_precision_loss)] // far below 2^52
-            metrics::gauge!(GRANTED_AT_A_TIME, "level" => level.name()).set(grants.at_most() as f64);
+            metrics::gauge!(GRANTED_CAPACITY, "level" => level.name()).set(grants.total_max_usage() as f64);
         }
     }
 
@@ -257,37 +281,37 @@ impl LeaseManager {
     async fn watch_leases(&self, stop: &CancellationToken) {
         loop {
             let lease_ms = self.replication.groups().cluster().replica().read().state.granted_lease_ms();
-            let terms = LeaseTerms::new(lease_ms).unwrap_or(self.configured);
+            let terms = LeaseTerms::new(lease_ms).unwrap_or(self.configured_terms);
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 () = tokio::time::sleep(Duration::from_millis(terms.tick_interval_ms().max(1))) => {}
             }
-            self.expire().await;
+            self.check_leases().await;
         }
     }
 
     /// Returns how long each unresponsive node has been unresponsive, as measured by this node. The leader may have
     /// started measuring later.
-    pub(crate) fn silences(&self) -> Vec<SilentNode> {
-        let (leading, now) = (self.table.lock(), boot_time());
-        let silent = |(node, silent): (&NodeId, &Silent)| {
+    pub(crate) fn unresponsive_nodes(&self) -> Vec<SilentNode> {
+        let (leading, now) = (self.leader_state.lock(), boot_time());
+        let silent = |(node, silent): (&NodeId, &ActiveSilence)| {
             let owner = Owner { node: *node, incarnation: silent.incarnation };
             silent_node(owner, silent.number, u32::try_from(now.since(silent.since)).unwrap_or(u32::MAX))
         };
-        leading.table.silences().iter().map(silent).collect()
+        leading.leases.silences().iter().map(silent).collect()
     }
 
-    async fn expire(&self) {
+    async fn check_leases(&self) {
         let cluster = self.replication.groups().cluster();
         let Some(term) = cluster.handle().leading_term() else {
             let applied = cluster.replica().read();
-            let mut leading = self.table.lock();
+            let mut leading = self.leader_state.lock();
             // Check again under the lock, because a heartbeat may have started a new term in the meantime. The old term
             // number is retained, so that its state cannot become valid again.
             if cluster.handle().leading_term().is_none() {
-                leading.table.stepped_down();
-                leading.table.tick(boot_time(), &applied.state, None);
+                leading.leases.stepped_down();
+                leading.leases.tick(boot_time(), &applied.state, None);
             }
             return;
         };
@@ -296,32 +320,34 @@ impl LeaseManager {
         if cluster.replica().position().term != term || !cluster.handle().is_leader() {
             return;
         }
-        let earlier_release = !self.replication.cluster().writes(LIVENESS_FORMAT_VERSION);
+        let earlier_release = !self.replication.cluster().can_write_format(LIVENESS_FORMAT_VERSION);
         let mut found = {
             let applied = cluster.replica().read();
-            let mut leading = self.table.lock();
-            if !leading.lead(term) {
+            let mut leading = self.leader_state.lock();
+            if !leading.enter_term(term) {
                 return;
             }
-            let now = self.mutated(boot_time(), leading.began);
+            let now = self.mutant_time(boot_time(), leading.term_started_at);
             let alive: Vec<_> = applied.state.alive_incarnations().collect();
-            self.look_at_grants(&mut leading, &alive, now, applied.state.longest_lease_ms());
-            for there in &mut leading.levels {
+            self.check_grants(&mut leading, &alive, now, applied.state.longest_lease_ms());
+            for there in &mut leading.capacity_usage {
                 there.retain(|node, _| alive.iter().any(|(id, _)| id == node));
             }
-            leading.table.tick(now, &applied.state, earlier_release.then_some(self.configured))
+            leading.leases.tick(now, &applied.state, earlier_release.then_some(self.configured_terms))
         };
-        found.extend(self.real_time());
+        found.extend(self.real_time_change());
         // Propose concurrently, so that one slow commit does not delay the other changes.
         join_all(found.into_iter().map(|change| self.propose(change, term))).await;
     }
 
     /// Returns `now`, or a deliberately wrong time if a mutant is enabled.
-    fn mutated(&self, now: BootTime, term_began: BootTime) -> BootTime {
+    fn mutant_time(&self, now: BootTime, term_began: BootTime) -> BootTime {
         if Mutant::FenceBeforeSelfFence.is_on() {
-            now.plus_ms(self.configured.lease_ms())
-        } else if Mutant::NewLeaderDoesNotWait.is_on() && now.since(term_began) <= self.configured.tick_interval_ms() {
-            BootTime(now.0.saturating_sub(self.configured.lease_ms()))
+            now.plus_ms(self.configured_terms.lease_ms())
+        } else if Mutant::NewLeaderDoesNotWait.is_on()
+            && now.since(term_began) <= self.configured_terms.tick_interval_ms()
+        {
+            BootTime(now.0.saturating_sub(self.configured_terms.lease_ms()))
         } else {
             now
         }
@@ -329,12 +355,12 @@ impl LeaseManager {
 
     /// Returns a change that updates the real time offset, if one is needed. The offset is always recorded once, which
     /// signals that all members can read this kind of change.
-    fn real_time(&self) -> Option<ClusterChange> {
+    fn real_time_change(&self) -> Option<ClusterChange> {
         let replica = self.replication.groups().cluster().replica();
-        let is_unused = replica.read().state.real_time().is_unused();
-        let ahead_ms = replica.real_time_to_note().or(is_unused.then_some(0))?;
+        let is_unused = replica.read().state.real_time().is_empty();
+        let ahead_ms = replica.new_real_time_offset().or(is_unused.then_some(0))?;
         let change = ClusterChange::RealTime { ahead_ms };
-        self.replication.cluster().writes(change.format_version()).then_some(change)
+        self.replication.cluster().can_write_format(change.format_version()).then_some(change)
     }
 
     /// Proposes a change only in the term that decided on it, because a later leader may have extended the lease.
@@ -344,8 +370,8 @@ impl LeaseManager {
             true => tracing::warn!(%change, "lease expired; retiring the incarnation"),
             false => tracing::info!(%change, "proposing a cluster change"),
         }
-        match self.replication.cluster().change_in_term(change.clone(), term, RETIRE_WITHIN).await {
-            Ok(_) if retires => metrics::counter!(RETIRED).increment(1),
+        match self.replication.cluster().propose_in_term(change.clone(), term, RETIRE_TIMEOUT).await {
+            Ok(_) if retires => metrics::counter!(INCARNATIONS_RETIRED).increment(1),
             Ok(_) => {}
             Err(error) => tracing::warn!(%change, %error, "the cluster change is not committed yet"),
         }
@@ -353,11 +379,11 @@ impl LeaseManager {
 }
 
 /// The result of processing a heartbeat in the lease table.
-enum Handled {
-    Answered(Box<HeartbeatReply>),
+enum HeartbeatOutcome {
+    Reply(Box<HeartbeatReply>),
     /// The log marks the node as unresponsive. The end of the unresponsive period with this number must be committed
     /// first.
-    Silent(u64),
+    Unresponsive(u64),
 }
 
 fn reply(answer: heartbeat_reply::Answer) -> HeartbeatReply {
@@ -369,15 +395,15 @@ pub(crate) fn silent_node(Owner { node, incarnation }: Owner, number: u64, silen
 }
 
 /// Returns the node's new share of each capacity limit, or `None` if a newer heartbeat has already been processed.
-fn level_grants(leading: &mut Leading, node: NodeId, request: &HeartbeatRequest) -> Option<Vec<LevelGrant>> {
+fn grant_capacities(leading: &mut LeaderState, node: NodeId, request: &HeartbeatRequest) -> Option<Vec<LevelGrant>> {
     let incarnation = Incarnation(request.incarnation);
-    let levels = leading.level_grants.iter_mut().zip(&mut leading.levels);
+    let levels = leading.capacity_grants.iter_mut().zip(&mut leading.capacity_usage);
     let granted = levels.zip(&request.level_uses).map(|((grants, there), said)| {
         let at_most = match grants.limit() {
             0 => 0,
             _ => {
                 let demand = said.held.saturating_add(said.asked);
-                let said = Use { in_use: said.at_most.max(said.held), demand, held: said.held };
+                let said = UsageReport { in_use: said.at_most.max(said.held), demand, held: said.held };
                 grants.heartbeat(node, incarnation, request.sequence, said)?
             }
         };
@@ -387,22 +413,22 @@ fn level_grants(leading: &mut Leading, node: NodeId, request: &HeartbeatRequest)
     granted.collect()
 }
 
-fn parts(grants: &GrantTable) -> Vec<QuotaPart> {
+fn quota_parts(grants: &GrantTable) -> Vec<QuotaPart> {
     let part =
         |(node, grant): (&NodeId, &Grant)| QuotaPart { node: node.0, granted: grant.granted, demand: grant.demand };
     grants.nodes().iter().map(part).collect()
 }
 
-impl Leading {
+impl LeaderState {
     /// Resets all timers and grants if `term` is new. Returns `false` if `term` has already ended.
-    fn lead(&mut self, term: u64) -> bool {
+    fn enter_term(&mut self, term: u64) -> bool {
         if term > self.term {
             self.term = term;
-            self.began = boot_time();
-            self.table.became_leader(self.began);
-            let tables = self.grants.iter_mut().chain(&mut self.level_grants);
+            self.term_started_at = boot_time();
+            self.leases.became_leader(self.term_started_at);
+            let tables = self.rate_grants.iter_mut().chain(&mut self.capacity_grants);
             tables.for_each(|grants| *grants = GrantTable::new(grants.limit()));
-            self.levels = OfCapacities::default();
+            self.capacity_usage = PerCapacity::default();
         }
         term == self.term
     }

@@ -7,8 +7,8 @@ use crate::{
 };
 use bytes::Bytes;
 use prost::Message as _;
-use rollcall_cluster::{LeaseTerms, Process};
-use rollcall_contracts::{LeaseGate as _, QuotaGranted, QuotaPart, QuotaShare};
+use rollcall_cluster::{LeaseTerms, ProcessIdentity};
+use rollcall_contracts::{LeaseGate as _, NodeQuotaShare, QuotaGranted, QuotaShare};
 use rollcall_proto::{HeartbeatReply, HeartbeatRequest, Kind, LevelUse, QuotaUse, heartbeat_reply};
 use rollcall_raft::{Groups, boot_time, payload};
 use rollcall_types::{GroupId, Incarnation, NodeId, Owner};
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LeaseEnd {
     /// The lease expired before a renewal was acknowledged.
-    RanOut,
+    Expired,
     /// The cluster has retired this incarnation.
     Retired,
     /// The node gave up the lease because its disk has failed or hangs.
@@ -30,10 +30,10 @@ pub enum LeaseEnd {
 }
 
 /// How many times the lease is checked for expiry per heartbeat interval.
-const LOOKS_PER_HEARTBEAT: u32 = 8;
+const CHECKS_PER_HEARTBEAT: u32 = 8;
 
 /// Shorter delay before the next heartbeat, used when the leader needs prompt feedback on a quota grant.
-const SOON: Duration = Duration::from_millis(50);
+const EARLY_HEARTBEAT_DELAY: Duration = Duration::from_millis(50);
 
 /// The inputs for renewing the lease of one incarnation.
 pub struct LeaseRenewal<'a> {
@@ -47,9 +47,9 @@ pub struct LeaseRenewal<'a> {
     /// The incarnation that holds the lease.
     pub owner: Owner,
     /// The lease terms from this node's configuration.
-    pub configured: LeaseTerms,
+    pub configured_terms: LeaseTerms,
     /// The identity of this process.
-    pub process: Process,
+    pub process: ProcessIdentity,
 }
 
 /// Renews the lease until it ends, then revokes the quota grant. Sets `held` to true after the first acknowledgement
@@ -63,13 +63,17 @@ pub async fn renew_lease(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>,
             metrics::gauge!(LEASE_REMAINING).set(0.0);
             LeaseEnd::CannotWrite
         }
-        end = keep(renewal, held, stop) => end,
+        end = run_renewal_loop(renewal, held, stop) => end,
     };
     renewal.quota.revoke();
     end
 }
 
-async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
+async fn run_renewal_loop(
+    renewal: &LeaseRenewal<'_>,
+    held: &watch::Sender<bool>,
+    stop: &CancellationToken,
+) -> LeaseEnd {
     let LeaseRenewal { gate, quota, owner, .. } = *renewal;
     let remaining = metrics::gauge!(LEASE_REMAINING);
     let begun = boot_time();
@@ -84,8 +88,8 @@ async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Can
         let known_leader = renewal.groups.cluster().handle().leader();
         // The previous leader may never reply, and the lease has little time left after an election.
         let new_leader = || renewal.groups.cluster().handle().leader().filter(|leader| Some(*leader) != known_leader);
-        let beat = heartbeat(renewal, sequence, hint.take(), every * 2);
-        let look = every / LOOKS_PER_HEARTBEAT;
+        let beat = send_heartbeat(renewal, sequence, hint.take(), every * 2);
+        let look = every / CHECKS_PER_HEARTBEAT;
         tokio::pin!(beat);
         let answer = loop {
             tokio::select! {
@@ -95,27 +99,27 @@ async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Can
                 () = tokio::time::sleep(look) => {
                     if *held.borrow() && !gate.may_serve(owner.incarnation) {
                         metrics::counter!(LEASES_LOST).increment(1);
-                        return LeaseEnd::RanOut;
+                        return LeaseEnd::Expired;
                     }
                     if let Some(leader) = new_leader() {
-                        break Beat::Elsewhere(leader);
+                        break HeartbeatResult::Redirect(leader);
                     }
                 }
             }
         };
         match answer {
-            Beat::Acknowledged(grant, terms) if gate.renew(owner.incarnation, sent, terms) => {
+            HeartbeatResult::Acknowledged(grant, terms) if gate.renew(owner.incarnation, sent, terms) => {
                 soon = quota.apply_grant(*grant);
                 if !quota.is_starved() {
                     held.send_if_modified(|h| !std::mem::replace(h, true));
                 }
             }
-            Beat::Retired => {
+            HeartbeatResult::Retired => {
                 gate.end(owner.incarnation);
                 return LeaseEnd::Retired;
             }
-            Beat::Elsewhere(leader) => hint = Some(leader),
-            Beat::Acknowledged(..) | Beat::None => {}
+            HeartbeatResult::Redirect(leader) => hint = Some(leader),
+            HeartbeatResult::Acknowledged(..) | HeartbeatResult::Unacknowledged => {}
         }
         let lost = if *held.borrow() {
             !gate.may_serve(owner.incarnation)
@@ -126,7 +130,7 @@ async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Can
         if lost {
             gate.end(owner.incarnation);
             metrics::counter!(LEASES_LOST).increment(1);
-            return LeaseEnd::RanOut;
+            return LeaseEnd::Expired;
         }
         #[allow(clippy::cast_precision_loss)]
         remaining.set(gate.valid_until().map_or(0.0, |until| until.since(boot_time()) as f64 / 1000.0));
@@ -135,7 +139,7 @@ async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Can
         let pause = if hint.is_some() {
             Duration::ZERO
         } else if soon {
-            SOON.min(every)
+            EARLY_HEARTBEAT_DELAY.min(every)
         } else {
             every.saturating_sub(Duration::from_millis(boot_time().since(sent.boot))).max(Duration::from_millis(5))
         };
@@ -148,26 +152,34 @@ async fn keep(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &Can
             }
             if *held.borrow() && !gate.may_serve(owner.incarnation) {
                 metrics::counter!(LEASES_LOST).increment(1);
-                return LeaseEnd::RanOut;
+                return LeaseEnd::Expired;
             }
         }
     }
 }
 
-enum Beat {
+enum HeartbeatResult {
     /// Contains the quota grant and the lease terms.
     Acknowledged(Box<QuotaGranted>, LeaseTerms),
-    Elsewhere(NodeId),
+    Redirect(NodeId),
     Retired,
-    None,
+    Unacknowledged,
 }
 
-async fn heartbeat(renewal: &LeaseRenewal<'_>, sequence: u64, hint: Option<NodeId>, within: Duration) -> Beat {
-    let LeaseRenewal { groups, leases, quota, owner, configured, process, .. } = *renewal;
+async fn send_heartbeat(
+    renewal: &LeaseRenewal<'_>,
+    sequence: u64,
+    hint: Option<NodeId>,
+    within: Duration,
+) -> HeartbeatResult {
+    let LeaseRenewal { groups, leases, quota, owner, configured_terms, process, .. } = *renewal;
     let mut said =
         quota.report().map(|said| said.map(|said| QuotaUse { in_use: said.in_use, demand: said.demand })).into_iter();
-    let level =
-        |said: rollcall_contracts::LevelUse| LevelUse { at_most: said.at_most, held: said.held, asked: said.asked };
+    let level = |said: rollcall_contracts::CapacityUsage| LevelUse {
+        at_most: said.local_limit,
+        held: said.held,
+        asked: said.requested,
+    };
     let level_uses = quota.report_capacities().map(level);
     let request = HeartbeatRequest {
         node: owner.node.0,
@@ -178,36 +190,39 @@ async fn heartbeat(renewal: &LeaseRenewal<'_>, sequence: u64, hint: Option<NodeI
         rates: said.map(Option::unwrap_or_default).collect(),
         reads: u32::from(payload::CLUSTER_FORMAT_VERSION),
         level_uses: level_uses.into(),
-        lease_ms: u32::try_from(configured.lease_ms()).unwrap_or(u32::MAX),
+        lease_ms: u32::try_from(configured_terms.lease_ms()).unwrap_or(u32::MAX),
         process: process.number,
         place: process.place,
         starts: process.starts,
-        silent: leases.silences(),
+        silent: leases.unresponsive_nodes(),
     };
-    let reply = ask_leader(groups, leases, &request, hint, within).await;
+    let reply = call_leader(groups, leases, &request, hint, within).await;
     match reply.answer {
         Some(heartbeat_reply::Answer::Acknowledged(true)) => {
-            groups.note_read_by_all(u8::try_from(reply.read_by_all).unwrap_or(u8::MAX));
-            let terms = LeaseTerms::new(reply.lease_ms).unwrap_or_else(|_| of_earlier_leader(groups, configured));
-            Beat::Acknowledged(Box::new(granted(reply)), terms)
+            groups.record_common_format_version(u8::try_from(reply.read_by_all).unwrap_or(u8::MAX));
+            let terms =
+                LeaseTerms::new(reply.lease_ms).unwrap_or_else(|_| legacy_leader_terms(groups, configured_terms));
+            HeartbeatResult::Acknowledged(Box::new(quota_from_reply(reply)), terms)
         }
-        Some(heartbeat_reply::Answer::Retired(_)) => Beat::Retired,
-        Some(heartbeat_reply::Answer::LeaderHint(leader)) if leader != 0 => Beat::Elsewhere(NodeId(leader)),
-        _ => Beat::None,
+        Some(heartbeat_reply::Answer::Retired(_)) => HeartbeatResult::Retired,
+        Some(heartbeat_reply::Answer::LeaderHint(leader)) if leader != 0 => HeartbeatResult::Redirect(NodeId(leader)),
+        _ => HeartbeatResult::Unacknowledged,
     }
 }
 
 /// Sends a heartbeat to the cluster group's leader, and records the leader's liveness report on the other nodes.
-async fn ask_leader(
+async fn call_leader(
     groups: &Groups,
     leases: &LeaseManager,
     request: &HeartbeatRequest,
     hint: Option<NodeId>,
     within: Duration,
 ) -> HeartbeatReply {
-    let Some(leader) = hint.or_else(|| groups.whom_to_ask(GroupId::CLUSTER)) else { return HeartbeatReply::default() };
+    let Some(leader) = hint.or_else(|| groups.request_target(GroupId::CLUSTER)) else {
+        return HeartbeatReply::default();
+    };
     let reply = if leader == groups.me() {
-        leases.answer(groups.me(), request).await
+        leases.handle_heartbeat(groups.me(), request).await
     } else {
         let bytes = Bytes::from(request.encode_to_vec());
         match groups.mesh().call(leader, Kind::Heartbeat as u32, 0, 0, bytes, within).await {
@@ -220,38 +235,38 @@ async fn ask_leader(
             let owner = Owner { node: NodeId(said.node), incarnation: Incarnation(said.incarnation) };
             (owner, said.silent_ms)
         });
-        groups.living().record_retired(
+        groups.liveness().record_retired(
             reply.retired_members.iter().map(|said| (NodeId(said.node), Incarnation(said.incarnation))),
         );
-        groups.living().record_report(unheard, terms);
+        groups.liveness().record_report(unheard, terms);
     } else if matches!(reply.answer, Some(heartbeat_reply::Answer::Acknowledged(_))) {
-        groups.living().unknown();
+        groups.liveness().stop_expecting_reports();
     }
     reply
 }
 
 /// Returns the lease terms to assume for a leader of an older release, which uses its own configuration. During a
 /// configuration change that is either the cluster's value or this node's, so the shorter one is used.
-fn of_earlier_leader(groups: &Groups, configured: LeaseTerms) -> LeaseTerms {
+fn legacy_leader_terms(groups: &Groups, configured: LeaseTerms) -> LeaseTerms {
     let founded = LeaseTerms::new(groups.cluster().replica().read().state.granted_lease_ms()).unwrap_or(configured);
     if founded.lease_ms() < configured.lease_ms() { founded } else { configured }
 }
 
 /// Minimum delay between liveness requests to the leader while queries wait on a suspected node.
-const DOUBT_PAUSE: Duration = Duration::from_millis(25);
+const LIVENESS_POLL_DELAY: Duration = Duration::from_millis(25);
 
 /// Requests liveness reports from the leader whenever heartbeats do not provide them, because a node that serves no
 /// clients still answers queries. Runs until stopped.
-pub async fn stay_informed(groups: &Groups, leases: &LeaseManager, configured: LeaseTerms, stop: &CancellationToken) {
+pub async fn poll_liveness(groups: &Groups, leases: &LeaseManager, configured: LeaseTerms, stop: &CancellationToken) {
     loop {
         let terms = {
             let applied = groups.cluster().replica().read();
             let terms = LeaseTerms::new(applied.state.granted_lease_ms()).unwrap_or(configured);
             // A replica that has applied nothing cannot conclude that leaders send no reports.
-            if !applied.state.liveness().is_unused() || applied.state.facts().is_none() {
-                groups.living().begin(terms);
-            } else if groups.living().signs().awaits_first() {
-                groups.living().unknown();
+            if !applied.state.liveness().is_unused() || applied.state.settings().is_none() {
+                groups.liveness().expect_reports(terms);
+            } else if groups.liveness().reports().is_awaiting_first_report() {
+                groups.liveness().stop_expecting_reports();
             }
             terms
         };
@@ -260,24 +275,24 @@ pub async fn stay_informed(groups: &Groups, leases: &LeaseManager, configured: L
             biased;
             () = stop.cancelled() => return,
             () = tokio::time::sleep(every) => {}
-            () = async { groups.living().until_doubted().await; tokio::time::sleep(DOUBT_PAUSE).await } => {}
+            () = async { groups.liveness().until_suspect_found().await; tokio::time::sleep(LIVENESS_POLL_DELAY).await } => {}
         }
-        if !groups.living().doubts_any()
-            && groups.living().report_age_ms().is_none_or(|ago| ago < terms.silent_after_ms())
+        if !groups.liveness().suspects_any()
+            && groups.liveness().report_age_ms().is_none_or(|ago| ago < terms.unresponsive_after_ms())
         {
             continue;
         }
         // The request has no incarnation, so it renews no lease.
         let saved_term = groups.cluster().handle().saved_term();
         let request = HeartbeatRequest { node: groups.me().0, saved_term, ..HeartbeatRequest::default() };
-        ask_leader(groups, leases, &request, None, every * 2).await;
+        call_leader(groups, leases, &request, None, every * 2).await;
     }
 }
 
 /// Converts a reply into a quota grant. A limit that a leader of an older release omits is treated as unlimited.
-fn granted(reply: HeartbeatReply) -> QuotaGranted {
+fn quota_from_reply(reply: HeartbeatReply) -> QuotaGranted {
     let shown = |parts: Vec<rollcall_proto::QuotaPart>| {
-        let part = |part: rollcall_proto::QuotaPart| QuotaPart {
+        let part = |part: rollcall_proto::QuotaPart| NodeQuotaShare {
             node: NodeId(part.node),
             granted: part.granted,
             demand: part.demand,
@@ -288,10 +303,11 @@ fn granted(reply: HeartbeatReply) -> QuotaGranted {
     let messages = reply.grant.map(|grant| (Some(grant.per_second), grant.parts)).unwrap_or_default();
     let packets = reply.rates.into_iter().map(|rate| ((rate.limit > 0).then_some(rate.per_second), rate.parts));
     let received = std::iter::once(messages).chain(packets);
-    for ((rate, parts), (per_second, received)) in granted.rates.iter_mut().zip(&mut granted.parts).zip(received) {
+    for ((rate, parts), (per_second, received)) in granted.rates.iter_mut().zip(&mut granted.rate_shares).zip(received)
+    {
         (*rate, *parts) = (per_second, shown(received));
     }
-    let levels = granted.at_a_time.iter_mut().zip(&mut granted.level_parts);
+    let levels = granted.capacities.iter_mut().zip(&mut granted.capacity_shares);
     for ((level, parts), received) in levels.zip(reply.level_grants) {
         (*level, *parts) = ((received.limit > 0).then_some(received.at_most), shown(received.parts));
     }

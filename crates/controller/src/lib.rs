@@ -17,6 +17,6 @@ mod lease_renewal;
 pub mod metrics;
 mod placement_reconciler;
 
-pub use gate::{Moment, NodeLeaseGate};
+pub use gate::{LeaseInstant, NodeLeaseGate};
 pub use lease_manager::LeaseManager;
-pub use lease_renewal::{LeaseEnd, LeaseRenewal, renew_lease, stay_informed};
+pub use lease_renewal::{LeaseEnd, LeaseRenewal, poll_liveness, renew_lease};

@@ -6,7 +6,7 @@
 //! members that have left.
 
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterState, planner, rebalance::Layout};
-use rollcall_raft::{Ask, GroupHandle, PointAnswer, Replication};
+use rollcall_raft::{GroupHandle, ReadPointQuery, ReadPointResult, Replication};
 use rollcall_types::NodeId;
 use std::{
     collections::BTreeSet,
@@ -19,28 +19,28 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 /// How often the groups are reconciled while the cluster state does not change.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of one membership change, after which it is retried.
-const CHANGE_WITHIN: Duration = Duration::from_secs(3);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of partitions that are moved concurrently.
-const MOVES_AT_ONCE: usize = 2;
+const MOVE_CONCURRENCY: usize = 2;
 /// Maximum lag, in entries, at which a learner may become a voter. Such a learner has the snapshot and receives new
 /// entries as they arrive.
-const LAG_MAX: u64 = 1_000;
+const LEARNER_LAG_MAX: u64 = 1_000;
 /// Maximum learner lag in an inbox group, whose entries are large.
-const INBOX_LAG_MAX: u64 = 64;
+const INBOX_LEARNER_LAG_MAX: u64 = 64;
 /// Maximum lag, in entries, of an inbox group's next leader. While messages flow, some entries are always in flight.
 const INBOX_SUCCESSOR_LAG_MAX: u64 = 4;
 
 /// Reconciles the membership and leadership of the groups that this node leads.
 pub(crate) struct PlacementReconciler {
     replication: Arc<Replication>,
-    warned_of: AtomicUsize,
+    last_member_count: AtomicUsize,
 }
 
 impl PlacementReconciler {
     pub(crate) fn new(replication: Arc<Replication>) -> Self {
-        PlacementReconciler { replication, warned_of: AtomicUsize::new(0) }
+        PlacementReconciler { replication, last_member_count: AtomicUsize::new(0) }
     }
 
     /// Runs until stopped. Inbox groups are reconciled in a separate loop, so that they never delay a partition.
@@ -60,81 +60,87 @@ impl PlacementReconciler {
                 biased;
                 () = stop.cancelled() => return,
                 _ = changed.changed() => {}
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(RECONCILE_INTERVAL) => {}
             }
         }
     }
 
     async fn step(&self) {
         let groups = self.replication.groups();
-        for hosted in groups.hosted().values() {
-            self.placed_group(hosted.handle()).await;
+        for hosted in groups.hosted_partitions().values() {
+            self.reconcile_placed_group(hosted.handle()).await;
         }
         if groups.cluster().handle().is_leader() {
-            self.cluster_group().await;
-            self.plan().await;
+            self.reconcile_cluster_group().await;
+            self.propose_next_change().await;
         }
     }
 
     async fn inbox_step(&self) {
         for hosted in self.replication.groups().hosted_inboxes().values() {
-            self.placed_group(hosted.handle()).await;
+            self.reconcile_placed_group(hosted.handle()).await;
         }
     }
 
     /// Reconciles a partition or an inbox group, if this node leads it.
-    async fn placed_group(&self, handle: &GroupHandle) {
-        let Some(partition) = handle.id().placed_with().filter(|_| handle.is_leader()) else { return };
+    async fn reconcile_placed_group(&self, handle: &GroupHandle) {
+        let Some(partition) = handle.id().placement_partition().filter(|_| handle.is_leader()) else { return };
         let (replicas, unconfirmed, preferred) = {
             let applied = self.replication.groups().cluster().replica().read();
             let replicas = applied.state.replicas_of(partition).to_vec();
-            let preferred = leader_of(&applied.state, applied.state.preferred_leaders(handle.id()));
+            let preferred = preferred_leader(&applied.state, applied.state.preferred_leaders(handle.id()));
             (replicas, applied.state.awaits_confirmation(handle.id()), preferred)
         };
         let Some(preferred) = preferred else { return };
         let target: BTreeSet<NodeId> = replicas.into_iter().collect();
-        if !self.to_voters(handle, &target, false).await {
+        if !self.reconcile_voters(handle, &target, false).await {
             return;
         }
         let extra: BTreeSet<NodeId> = handle.members().difference(&target).copied().collect();
         if !extra.is_empty() {
             return await_change(handle, "remove learners", handle.remove_learners(&extra)).await;
         }
-        if unconfirmed && handle.configuration_is_committed() && self.still_leads(handle).await {
+        if unconfirmed && handle.configuration_is_committed() && self.confirm_leadership(handle).await {
             let replicas = target.into_iter().collect();
-            let change = match handle.id().as_inboxes() {
+            let change = match handle.id().as_inbox_group() {
                 Some(group) => ClusterChange::ConfirmInboxes { group, replicas },
                 None => ClusterChange::ConfirmPlacement { partition, replicas },
             };
-            if let Err(error) = self.replication.cluster().change(&change, CHANGE_WITHIN).await {
+            if let Err(error) = self.replication.cluster().propose_change(&change, CHANGE_TIMEOUT).await {
                 tracing::info!(group = %handle.id(), %error, "the group has reached its target placement, but the confirmation is not committed yet");
             }
         }
         // Do not return leadership to a stopping node, which has just transferred it away.
-        if self.replication.groups().serves(preferred) {
-            self.hand_over(handle, preferred).await;
+        if self.replication.groups().is_serving(preferred) {
+            self.try_transfer_leadership(handle, preferred).await;
         }
     }
 
     /// Confirms this node's leadership with a quorum. Former replicas are erased after a placement is confirmed, so a
     /// deposed leader must not confirm its outdated voters.
-    async fn still_leads(&self, handle: &GroupHandle) -> bool {
-        let ask = Ask { group: handle.id(), saved_term: None };
-        let answers = self.replication.points().answer(self.replication.groups().me(), &[ask], LOOK_EVERY).await;
-        matches!(answers.first(), Some(PointAnswer::Point { .. }))
+    async fn confirm_leadership(&self, handle: &GroupHandle) -> bool {
+        let ask = ReadPointQuery { group: handle.id(), saved_term: None };
+        let answers =
+            self.replication.read_points().resolve(self.replication.groups().me(), &[ask], RECONCILE_INTERVAL).await;
+        matches!(answers.first(), Some(ReadPointResult::Point { .. }))
     }
 
     /// Requests a leadership transfer if `to` is a reachable voter that has caught up. Returns true if the transfer was
     /// requested.
-    async fn hand_over(&self, handle: &GroupHandle, to: NodeId) -> bool {
+    async fn try_transfer_leadership(&self, handle: &GroupHandle, to: NodeId) -> bool {
         let groups = self.replication.groups();
         let votes = handle.voter_sets().iter().all(|set| set.contains(&to));
-        let lag_max = if handle.id().as_inboxes().is_some() { INBOX_SUCCESSOR_LAG_MAX } else { 0 };
-        to != groups.me() && votes && groups.mesh().is_reached(to) && handle.transfer_leadership(to, lag_max).await
+        let lag_max = if handle.id().as_inbox_group().is_some() { INBOX_SUCCESSOR_LAG_MAX } else { 0 };
+        to != groups.me() && votes && groups.mesh().is_reachable(to) && handle.transfer_leadership(to, lag_max).await
     }
 
     /// Takes one step toward the target voters. Returns true if the group already has exactly these voters.
-    async fn to_voters(&self, handle: &GroupHandle, target: &BTreeSet<NodeId>, former_stay_learners: bool) -> bool {
+    async fn reconcile_voters(
+        &self,
+        handle: &GroupHandle,
+        target: &BTreeSet<NodeId>,
+        former_stay_learners: bool,
+    ) -> bool {
         let groups = self.replication.groups();
         let present = handle.voter_sets();
         if let [voters] = &present[..]
@@ -147,9 +153,9 @@ impl PlacementReconciler {
             await_change(handle, "add a learner", handle.add_learner(*node)).await;
         }
         let votes = |node: &NodeId| present.iter().flatten().any(|voter| voter == node);
-        let lag_max = if handle.id().as_inboxes().is_some() { INBOX_LAG_MAX } else { LAG_MAX };
+        let lag_max = if handle.id().as_inbox_group().is_some() { INBOX_LEARNER_LAG_MAX } else { LEARNER_LAG_MAX };
         let me = groups.me();
-        let is_reached = |node: &NodeId| *node == me || groups.mesh().is_reached(*node);
+        let is_reached = |node: &NodeId| *node == me || groups.mesh().is_reachable(*node);
         // Also check reachability, because in an idle group the lag of a dead learner stays small.
         let caught_up =
             |node: &NodeId| votes(node) || (is_reached(node) && handle.lag_of(*node).is_some_and(|lag| lag <= lag_max));
@@ -163,7 +169,7 @@ impl PlacementReconciler {
         }
         if !target.contains(&me) {
             for node in target.iter().filter(|node| votes(node)) {
-                if self.hand_over(handle, *node).await {
+                if self.try_transfer_leadership(handle, *node).await {
                     return false;
                 }
             }
@@ -173,28 +179,28 @@ impl PlacementReconciler {
     }
 
     /// Reconciles the cluster group, in which a few members are voters and all others are learners.
-    async fn cluster_group(&self) {
+    async fn reconcile_cluster_group(&self) {
         let groups = self.replication.groups();
         let handle = groups.cluster().handle();
         let (all, staying) = {
             let applied = groups.cluster().replica().read();
-            if applied.state.facts().is_none() {
+            if applied.state.settings().is_none() {
                 return;
             }
             let members = applied.state.members();
             let staying = members.iter().filter(|(_, member)| !member.leaving).map(|(node, _)| *node);
             (members.keys().copied().collect::<BTreeSet<NodeId>>(), staying.collect::<Vec<NodeId>>())
         };
-        self.warn_of_size(staying.len());
+        self.warn_if_even_size(staying.len());
         let members = handle.members();
         for node in staying.iter().filter(|node| !members.contains(node)) {
             await_change(handle, "add a learner", handle.add_learner(*node)).await;
         }
         let mut present: Vec<NodeId> = handle.voter_sets().into_iter().flatten().collect();
         // If there are too many voters, prefer this leader and then the reachable nodes.
-        present.sort_by_key(|node| (*node != groups.me(), !groups.mesh().is_reached(*node), *node));
+        present.sort_by_key(|node| (*node != groups.me(), !groups.mesh().is_reachable(*node), *node));
         let voters = planner::cluster_group_voters(&staying, &present);
-        if voters.is_empty() || !self.to_voters(handle, &voters, true).await {
+        if voters.is_empty() || !self.reconcile_voters(handle, &voters, true).await {
             return;
         }
         let successors: Vec<NodeId> = {
@@ -203,20 +209,20 @@ impl PlacementReconciler {
             voters.iter().copied().filter(|node| is_drained && !applied.state.is_draining(*node)).collect()
         };
         for node in successors {
-            if self.hand_over(handle, node).await {
+            if self.try_transfer_leadership(handle, node).await {
                 return;
             }
         }
         // A removed member keeps receiving the log until it has the entry that removes it, so that it exits by itself.
-        let knows = |node: &NodeId| !groups.mesh().is_reached(*node) || handle.lag_of(*node) == Some(0);
+        let knows = |node: &NodeId| !groups.mesh().is_reachable(*node) || handle.lag_of(*node) == Some(0);
         let gone: BTreeSet<NodeId> = members.difference(&all).copied().filter(knows).collect();
         if !gone.is_empty() {
             await_change(handle, "remove members", handle.remove_learners(&gone)).await;
         }
     }
 
-    fn warn_of_size(&self, members: usize) {
-        if self.warned_of.swap(members, Ordering::Relaxed) != members && members.is_multiple_of(2) {
+    fn warn_if_even_size(&self, members: usize) {
+        if self.last_member_count.swap(members, Ordering::Relaxed) != members && members.is_multiple_of(2) {
             tracing::warn!(
                 members,
                 "an even number of nodes tolerates no more failures than a cluster with one node fewer; add \
@@ -226,7 +232,7 @@ impl PlacementReconciler {
     }
 
     /// Proposes the next replica move, or the removal of a member that has left.
-    async fn plan(&self) {
+    async fn propose_next_change(&self) {
         let groups = self.replication.groups();
         let handle = groups.cluster().handle();
         let Some(term) = handle.leading_term() else { return };
@@ -236,7 +242,7 @@ impl PlacementReconciler {
             next_change(&applied.state, &voters)
         };
         let Some(change) = change else { return };
-        match self.replication.cluster().change_in_term(change.clone(), term, CHANGE_WITHIN).await {
+        match self.replication.cluster().propose_in_term(change.clone(), term, CHANGE_TIMEOUT).await {
             Ok(ClusterOutcome::Refused(refusal)) => {
                 tracing::info!(%change, %refusal, "the planned change was rejected because the cluster state has changed")
             }
@@ -247,7 +253,7 @@ impl PlacementReconciler {
 }
 
 /// Returns the preferred leader: the first replica that is not drained, or the first replica if all are drained.
-fn leader_of(state: &ClusterState, replicas: &[NodeId]) -> Option<NodeId> {
+fn preferred_leader(state: &ClusterState, replicas: &[NodeId]) -> Option<NodeId> {
     let serves = replicas.iter().find(|node| !state.is_draining(**node));
     serves.or(replicas.first()).copied()
 }
@@ -255,21 +261,20 @@ fn leader_of(state: &ClusterState, replicas: &[NodeId]) -> Option<NodeId> {
 /// Returns the next change for the cluster group's leader to propose. Removing a member that has left takes priority
 /// over moving a replica.
 fn next_change(state: &ClusterState, voters: &BTreeSet<NodeId>) -> Option<ClusterChange> {
-    let holds = |node: NodeId| state.placement().keys().any(|partition| state.keeps_replica(*partition, node));
-    let left = state
-        .members()
-        .iter()
-        .find(|(node, member)| member.leaving && member.alive().is_none() && !voters.contains(node) && !holds(**node));
+    let holds = |node: NodeId| state.placement().keys().any(|partition| state.must_keep_replica(*partition, node));
+    let left = state.members().iter().find(|(node, member)| {
+        member.leaving && member.live_incarnation().is_none() && !voters.contains(node) && !holds(**node)
+    });
     if let Some((node, _)) = left {
         return Some(ClusterChange::RemoveMember { node: *node });
     }
-    let (partition, replicas) = Layout::of(state).next_move_within(MOVES_AT_ONCE)?;
+    let (partition, replicas) = Layout::from_state(state).next_move_with_limit(MOVE_CONCURRENCY)?;
     Some(ClusterChange::SetPlacement { partition, replicas })
 }
 
 /// Waits for a change with a timeout, and logs a failure.
 async fn await_change(handle: &GroupHandle, what: &str, change: impl Future<Output = Result<(), String>>) {
-    match tokio::time::timeout(CHANGE_WITHIN, change).await {
+    match tokio::time::timeout(CHANGE_TIMEOUT, change).await {
         Ok(Ok(())) => tracing::info!(group = %handle.id(), what, "the group's members changed"),
         Ok(Err(error)) => tracing::info!(group = %handle.id(), what, %error, "membership change failed; retrying"),
         Err(_) => {

@@ -6,22 +6,22 @@
 /// Marks an empty slot or a missing id.
 pub(crate) const NONE: u32 = u32::MAX;
 
-const PLACES_FIRST: usize = 16;
+const INITIAL_SLOTS: usize = 16;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IdTable {
-    places: Vec<u32>,
+    slots: Vec<u32>,
     len: usize,
 }
 
 impl IdTable {
     pub(crate) fn find(&self, hash: u64, is_it: impl Fn(u32) -> bool) -> Option<u32> {
-        if self.places.is_empty() {
+        if self.slots.is_empty() {
             return None;
         }
-        let mut at = self.home(hash);
+        let mut at = self.ideal_slot(hash);
         loop {
-            match self.places[at] {
+            match self.slots[at] {
                 NONE => return None,
                 id if is_it(id) => return Some(id),
                 _ => at = self.next(at),
@@ -31,25 +31,25 @@ impl IdTable {
 
     /// Inserts an id that must not already be in the table.
     pub(crate) fn insert(&mut self, id: u32, hash_of: impl Fn(u32) -> u64) {
-        if (self.len + 1) * 2 > self.places.len() {
-            let larger = (self.places.len() * 2).max(PLACES_FIRST);
-            let former = std::mem::replace(&mut self.places, vec![NONE; larger]);
+        if (self.len + 1) * 2 > self.slots.len() {
+            let larger = (self.slots.len() * 2).max(INITIAL_SLOTS);
+            let former = std::mem::replace(&mut self.slots, vec![NONE; larger]);
             for id in former.into_iter().filter(|id| *id != NONE) {
-                self.place(id, hash_of(id));
+                self.insert_hashed(id, hash_of(id));
             }
         }
-        self.place(id, hash_of(id));
+        self.insert_hashed(id, hash_of(id));
         self.len += 1;
     }
 
     /// Removes an id and shifts later entries back, so that no probe sequence is broken by an empty slot.
     pub(crate) fn remove(&mut self, id: u32, hash_of: impl Fn(u32) -> u64) {
-        if self.places.is_empty() {
+        if self.slots.is_empty() {
             return;
         }
-        let mut at = self.home(hash_of(id));
-        while self.places[at] != id {
-            if self.places[at] == NONE {
+        let mut at = self.ideal_slot(hash_of(id));
+        while self.slots[at] != id {
+            if self.slots[at] == NONE {
                 return;
             }
             at = self.next(at);
@@ -58,39 +58,39 @@ impl IdTable {
         let mut hole = at;
         loop {
             at = self.next(at);
-            let candidate = self.places[at];
+            let candidate = self.slots[at];
             if candidate == NONE {
                 break;
             }
-            let home = self.home(hash_of(candidate));
+            let home = self.ideal_slot(hash_of(candidate));
             // The entry can move into the hole unless its ideal slot comes after the hole.
             if self.distance(home, at) >= self.distance(hole, at) {
-                self.places[hole] = candidate;
+                self.slots[hole] = candidate;
                 hole = at;
             }
         }
-        self.places[hole] = NONE;
+        self.slots[hole] = NONE;
     }
 
-    fn place(&mut self, id: u32, hash: u64) {
-        let mut at = self.home(hash);
-        while self.places[at] != NONE {
+    fn insert_hashed(&mut self, id: u32, hash: u64) {
+        let mut at = self.ideal_slot(hash);
+        while self.slots[at] != NONE {
             at = self.next(at);
         }
-        self.places[at] = id;
+        self.slots[at] = id;
     }
 
     #[allow(clippy::cast_possible_truncation)] // only the low bits are used
-    fn home(&self, hash: u64) -> usize {
-        hash as usize & (self.places.len() - 1)
+    fn ideal_slot(&self, hash: u64) -> usize {
+        hash as usize & (self.slots.len() - 1)
     }
 
     fn next(&self, at: usize) -> usize {
-        (at + 1) & (self.places.len() - 1)
+        (at + 1) & (self.slots.len() - 1)
     }
 
     fn distance(&self, from: usize, to: usize) -> usize {
-        to.wrapping_sub(from) & (self.places.len() - 1)
+        to.wrapping_sub(from) & (self.slots.len() - 1)
     }
 }
 

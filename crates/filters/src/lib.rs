@@ -14,4 +14,4 @@ mod table;
 mod trie;
 
 pub use matching::filter_matches;
-pub use table::{Added, SubscriptionTable};
+pub use table::{AddOutcome, SubscriptionTable};

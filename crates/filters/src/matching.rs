@@ -4,7 +4,7 @@
 /// Returns true if a valid, non-shared filter matches a valid topic name (MQTT 5.0, 4.7).
 #[must_use]
 pub fn filter_matches(filter: &str, topic: &str) -> bool {
-    if hides(topic) && filter.starts_with(['+', '#']) {
+    if is_dollar_topic(topic) && filter.starts_with(['+', '#']) {
         return false; // MQTT-4.7.2-1
     }
     let mut topic_levels = topic.split('/');
@@ -21,7 +21,7 @@ pub fn filter_matches(filter: &str, topic: &str) -> bool {
 }
 
 /// Topics beginning with `$` are hidden from filters that begin with a wildcard (MQTT-4.7.2-1).
-pub(crate) fn hides(topic: &str) -> bool {
+pub(crate) fn is_dollar_topic(topic: &str) -> bool {
     topic.starts_with('$')
 }
 

@@ -1,7 +1,7 @@
 //! The subscription table, which maps filters to sessions and sessions to filters. `trie.rs` stores and matches the
 //! filters.
 
-use crate::{id_table::NONE, session_filters::Filters, subscribers::Subscribers, trie::Trie};
+use crate::{id_table::NONE, session_filters::SessionFilters, subscribers::Subscribers, trie::Trie};
 use std::collections::BTreeMap;
 
 /// A set of subscriptions. `S` is the session id and `O` holds the subscription options.
@@ -11,15 +11,15 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug)]
 pub struct SubscriptionTable<S, O> {
     filters: Trie,
-    ends: Vec<Subscribers<S, O>>,
-    free_ends: Vec<u32>,
-    of_session: BTreeMap<S, Filters>,
+    subscriber_slots: Vec<Subscribers<S, O>>,
+    free_slots: Vec<u32>,
+    filters_by_session: BTreeMap<S, SessionFilters>,
     subscriptions: usize,
 }
 
 /// The result of adding a subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Added {
+pub enum AddOutcome {
     /// The session had no subscription with this filter.
     New,
     /// The session already had a subscription with this filter, and its options were replaced (MQTT-3.8.4-3).
@@ -45,9 +45,9 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
     pub fn with_seed(seed: u64) -> Self {
         SubscriptionTable {
             filters: Trie::with_seed(seed),
-            ends: Vec::new(),
-            free_ends: Vec::new(),
-            of_session: BTreeMap::new(),
+            subscriber_slots: Vec::new(),
+            free_slots: Vec::new(),
+            filters_by_session: BTreeMap::new(),
             subscriptions: 0,
         }
     }
@@ -66,75 +66,78 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
     /// Returns the number of subscriptions of a session.
     #[must_use]
     pub fn count_of(&self, session: &S) -> usize {
-        self.of_session.get(session).map_or(0, Filters::len)
+        self.filters_by_session.get(session).map_or(0, SessionFilters::len)
     }
 
     /// Returns true if the session has a subscription with exactly this filter.
     #[must_use]
     pub fn has(&self, session: &S, filter: &str) -> bool {
-        self.filters.find(filter).is_some_and(|node| self.holds(node, session))
+        self.filters.find(filter).is_some_and(|node| self.is_subscribed_at(node, session))
     }
 
     /// Returns the options of the session's subscription with exactly this filter.
     #[must_use]
     pub fn options_of(&self, session: &S, filter: &str) -> Option<&O> {
         let node = self.filters.find(filter)?;
-        self.ends.get(self.filters.end(node) as usize)?.get(session)
+        self.subscriber_slots.get(self.filters.slot(node) as usize)?.get(session)
     }
 
     /// Returns a session's filters in sorted order.
     pub fn filters_of(&self, session: &S) -> impl Iterator<Item = String> {
-        let nodes = self.of_session.get(session).map(Filters::nodes).unwrap_or_default();
-        let mut filters: Vec<String> = nodes.into_iter().map(|node| self.filters.text(node)).collect();
+        let nodes = self.filters_by_session.get(session).map(SessionFilters::nodes).unwrap_or_default();
+        let mut filters: Vec<String> = nodes.into_iter().map(|node| self.filters.filter_text(node)).collect();
         filters.sort_unstable();
         filters.into_iter()
     }
 
     /// Returns each session that has at least one subscription.
     pub fn sessions(&self) -> impl Iterator<Item = &S> {
-        self.of_session.keys()
+        self.filters_by_session.keys()
     }
 
     /// Adds a subscription. If the session already has one with the same filter, replaces its options.
-    pub fn add(&mut self, session: S, filter: &str, options: O) -> Added {
+    pub fn add(&mut self, session: S, filter: &str, options: O) -> AddOutcome {
         let node = self.filters.find_or_add(filter);
-        let end = match self.filters.end(node) {
-            NONE => self.new_end(node),
+        let end = match self.filters.slot(node) {
+            NONE => self.allocate_slot(node),
             end => end,
         };
-        if self.ends[end as usize].add(session.clone(), options) {
-            return Added::Replaced;
+        if self.subscriber_slots[end as usize].add(session.clone(), options) {
+            return AddOutcome::Replaced;
         }
-        self.of_session.entry(session).and_modify(|filters| filters.insert(node)).or_insert(Filters::One(node));
+        self.filters_by_session
+            .entry(session)
+            .and_modify(|filters| filters.insert(node))
+            .or_insert(SessionFilters::One(node));
         self.subscriptions += 1;
-        Added::New
+        AddOutcome::New
     }
 
     /// Removes a subscription. Returns false if it did not exist.
     pub fn remove(&mut self, session: &S, filter: &str) -> bool {
-        let Some(node) = self.filters.find(filter).filter(|node| self.holds(*node, session)) else {
+        let Some(node) = self.filters.find(filter).filter(|node| self.is_subscribed_at(*node, session)) else {
             return false;
         };
-        if self.of_session.get_mut(session).is_some_and(|filters| filters.remove(node)) {
-            self.of_session.remove(session);
+        if self.filters_by_session.get_mut(session).is_some_and(|filters| filters.remove(node)) {
+            self.filters_by_session.remove(session);
         }
-        self.take_out(session, node);
+        self.remove_subscriber(session, node);
         self.shrink_if_empty();
         true
     }
 
     /// Removes all subscriptions of a session and returns their number.
     pub fn remove_all(&mut self, session: &S) -> usize {
-        let nodes = self.of_session.remove(session).map(|filters| filters.nodes()).unwrap_or_default();
+        let nodes = self.filters_by_session.remove(session).map(|filters| filters.nodes()).unwrap_or_default();
         for node in &nodes {
-            self.take_out(session, *node);
+            self.remove_subscriber(session, *node);
         }
         self.shrink_if_empty();
         nodes.len()
     }
 
     fn shrink_if_empty(&mut self) {
-        if self.subscriptions == 0 && self.filters.is_grown() {
+        if self.subscriptions == 0 && self.filters.has_allocated_nodes() {
             *self = Self::with_seed(self.filters.seed());
         }
     }
@@ -145,33 +148,33 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
             return;
         }
         self.filters.for_each_match(topic, |end| {
-            if let Some(end) = self.ends.get(end as usize) {
+            if let Some(end) = self.subscriber_slots.get(end as usize) {
                 end.visit(&mut visit);
             }
         });
     }
 
-    fn holds(&self, node: u32, session: &S) -> bool {
-        self.ends.get(self.filters.end(node) as usize).is_some_and(|end| end.has(session))
+    fn is_subscribed_at(&self, node: u32, session: &S) -> bool {
+        self.subscriber_slots.get(self.filters.slot(node) as usize).is_some_and(|end| end.has(session))
     }
 
-    fn new_end(&mut self, node: u32) -> u32 {
-        let end = self.free_ends.pop().unwrap_or_else(|| {
-            self.ends.push(Subscribers::default());
-            u32::try_from(self.ends.len() - 1).unwrap_or(NONE)
+    fn allocate_slot(&mut self, node: u32) -> u32 {
+        let end = self.free_slots.pop().unwrap_or_else(|| {
+            self.subscriber_slots.push(Subscribers::default());
+            u32::try_from(self.subscriber_slots.len() - 1).unwrap_or(NONE)
         });
-        self.filters.set_end(node, end);
+        self.filters.set_slot(node, end);
         end
     }
 
     /// Removes a session from the filter that ends at `node`, and frees the trie nodes that become unused.
-    fn take_out(&mut self, session: &S, node: u32) {
+    fn remove_subscriber(&mut self, session: &S, node: u32) {
         self.subscriptions -= 1;
-        let end = self.filters.end(node);
-        self.ends[end as usize].remove(session);
-        if self.ends[end as usize].is_empty() {
+        let end = self.filters.slot(node);
+        self.subscriber_slots[end as usize].remove(session);
+        if self.subscriber_slots[end as usize].is_empty() {
             self.filters.remove(node);
-            self.free_ends.push(end);
+            self.free_slots.push(end);
         }
     }
 }
@@ -190,11 +193,11 @@ mod tests {
             }
             assert_eq!(table.remove_all(&2), 5);
         }
-        assert_eq!(table.ends.len() - table.free_ends.len(), 1);
-        assert!(table.ends.len() <= 6);
-        let (used, room) = table.filters.room();
+        assert_eq!(table.subscriber_slots.len() - table.free_slots.len(), 1);
+        assert!(table.subscriber_slots.len() <= 6);
+        let (used, room) = table.filters.node_counts();
         assert!(used == 3 && room <= 12, "the root and two levels: {used} of {room}");
         assert_eq!(table.remove_all(&1), 1);
-        assert_eq!(table.filters.room(), (1, 1), "an empty table gives everything back");
+        assert_eq!(table.filters.node_counts(), (1, 1), "an empty table gives everything back");
     }
 }

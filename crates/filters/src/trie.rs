@@ -6,14 +6,14 @@
 
 use crate::{
     id_table::{IdTable, NONE},
-    levels::Levels,
-    matching::hides,
+    levels::LevelInterner,
+    matching::is_dollar_topic,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const ROOT: u32 = 0;
 /// Topics with up to this many levels are matched without a heap allocation.
-const LEVELS_IN_PLACE: usize = 16;
+const INLINE_LEVELS_MAX: usize = 16;
 /// Reserved level ids for `+` and `#`. Interned levels never reach these values.
 const PLUS: u32 = NONE - 1;
 const HASH: u32 = NONE - 2;
@@ -21,7 +21,7 @@ const HASH: u32 = NONE - 2;
 /// A trie of topic filters. Matching follows at most two branches per level.
 #[derive(Clone, Debug)]
 pub(crate) struct Trie {
-    levels: Levels,
+    levels: LevelInterner,
     nodes: Vec<Node>,
     free_nodes: Vec<u32>,
     index: IdTable,
@@ -34,27 +34,27 @@ struct Node {
     parent: u32,
     level: u32,
     /// The number of children that are not wildcards.
-    named: u32,
+    literal_children: u32,
     plus: u32,
     hash: u32,
     /// The subscriber slot of the filter that ends at this node.
-    end: u32,
+    slot: u32,
 }
 
 impl Node {
     fn new(parent: u32, level: u32) -> Self {
-        Node { parent, level, named: 0, plus: NONE, hash: NONE, end: NONE }
+        Node { parent, level, literal_children: 0, plus: NONE, hash: NONE, slot: NONE }
     }
 
     fn is_unused(&self) -> bool {
-        self.named == 0 && self.plus == NONE && self.hash == NONE && self.end == NONE
+        self.literal_children == 0 && self.plus == NONE && self.hash == NONE && self.slot == NONE
     }
 }
 
 impl Trie {
     pub(crate) fn with_seed(seed: u64) -> Self {
         Trie {
-            levels: Levels::new(seed),
+            levels: LevelInterner::new(seed),
             nodes: vec![Node::new(NONE, NONE)],
             free_nodes: Vec::new(),
             index: IdTable::default(),
@@ -67,24 +67,24 @@ impl Trie {
     }
 
     /// Returns true if any filter has ever been added.
-    pub(crate) fn is_grown(&self) -> bool {
+    pub(crate) fn has_allocated_nodes(&self) -> bool {
         self.nodes.len() > 1
     }
 
     /// Returns the slot of the filter that ends at `node`, or [`NONE`] if no filter ends there.
-    pub(crate) fn end(&self, node: u32) -> u32 {
-        self.nodes[node as usize].end
+    pub(crate) fn slot(&self, node: u32) -> u32 {
+        self.nodes[node as usize].slot
     }
 
-    pub(crate) fn set_end(&mut self, node: u32, end: u32) {
-        self.nodes[node as usize].end = end;
+    pub(crate) fn set_slot(&mut self, node: u32, end: u32) {
+        self.nodes[node as usize].slot = end;
     }
 
     /// Returns the node at which `filter` ends, creating any missing nodes.
     pub(crate) fn find_or_add(&mut self, filter: &str) -> u32 {
         let mut node = ROOT;
         for level in filter.split('/') {
-            node = self.child_or_new(node, level);
+            node = self.find_or_add_child(node, level);
         }
         node
     }
@@ -93,8 +93,8 @@ impl Trie {
     /// node.
     pub(crate) fn for_each_match(&self, topic: &str, mut visit: impl FnMut(u32)) {
         match topic.split('/').count() {
-            count @ ..=LEVELS_IN_PLACE => {
-                let (mut levels, mut waiting) = ([None; LEVELS_IN_PLACE], [(ROOT, 0); LEVELS_IN_PLACE + 1]);
+            count @ ..=INLINE_LEVELS_MAX => {
+                let (mut levels, mut waiting) = ([None; INLINE_LEVELS_MAX], [(ROOT, 0); INLINE_LEVELS_MAX + 1]);
                 self.walk(topic, &mut levels[..count], &mut waiting, &mut visit);
             }
             count => self.walk(topic, &mut vec![None; count], &mut vec![(ROOT, 0); count + 1], &mut visit),
@@ -107,7 +107,7 @@ impl Trie {
         for (found, level) in levels.iter_mut().zip(topic.split('/')) {
             *found = self.levels.find(level);
         }
-        let hidden = hides(topic);
+        let hidden = is_dollar_topic(topic);
         let mut count = 1;
         while count > 0 {
             count -= 1;
@@ -115,18 +115,18 @@ impl Trie {
             let node = &self.nodes[id as usize];
             let wildcards = !(hidden && depth == 0);
             if wildcards && node.hash != NONE {
-                visit(self.end(node.hash)); // `#` includes the parent level: "a/#" matches "a"
+                visit(self.slot(node.hash)); // `#` includes the parent level: "a/#" matches "a"
             }
             let Some(level) = levels.get(depth) else {
-                visit(node.end);
+                visit(node.slot);
                 continue;
             };
             if wildcards && node.plus != NONE {
                 waiting[count] = (node.plus, depth + 1);
                 count += 1;
             }
-            if node.named > 0
-                && let Some(next) = level.and_then(|level| self.named_child(id, level))
+            if node.literal_children > 0
+                && let Some(next) = level.and_then(|level| self.literal_child(id, level))
             {
                 waiting[count] = (next, depth + 1);
                 count += 1;
@@ -141,7 +141,7 @@ impl Trie {
             node = match level {
                 "+" => self.nodes[node as usize].plus,
                 "#" => self.nodes[node as usize].hash,
-                name => self.named_child(node, self.levels.find(name)?)?,
+                name => self.literal_child(node, self.levels.find(name)?)?,
             };
             if node == NONE {
                 return None;
@@ -150,18 +150,18 @@ impl Trie {
         Some(node)
     }
 
-    fn named_child(&self, parent: u32, level: u32) -> Option<u32> {
+    fn literal_child(&self, parent: u32, level: u32) -> Option<u32> {
         self.index.find(hash(parent, level, self.seed), |id| {
             let node = &self.nodes[id as usize];
             node.parent == parent && node.level == level
         })
     }
 
-    fn child_or_new(&mut self, parent: u32, level: &str) -> u32 {
+    fn find_or_add_child(&mut self, parent: u32, level: &str) -> u32 {
         let present = match level {
             "+" => Some(self.nodes[parent as usize].plus).filter(|node| *node != NONE),
             "#" => Some(self.nodes[parent as usize].hash).filter(|node| *node != NONE),
-            name => self.levels.find(name).and_then(|level| self.named_child(parent, level)),
+            name => self.levels.find(name).and_then(|level| self.literal_child(parent, level)),
         };
         if let Some(present) = present {
             return present;
@@ -187,9 +187,9 @@ impl Trie {
             PLUS => above.plus = id,
             HASH => above.hash = id,
             _ => {
-                above.named += 1;
+                above.literal_children += 1;
                 let (nodes, seed) = (&self.nodes, self.seed);
-                self.index.insert(id, |id| hash_of(nodes, seed, id));
+                self.index.insert(id, |id| node_hash(nodes, seed, id));
             }
         }
         id
@@ -197,7 +197,7 @@ impl Trie {
 
     /// Removes the filter that ends at node `id`, and frees the nodes that become unused.
     pub(crate) fn remove(&mut self, mut id: u32) {
-        self.nodes[id as usize].end = NONE;
+        self.nodes[id as usize].slot = NONE;
         while id != ROOT && self.nodes[id as usize].is_unused() {
             let Node { parent, level, .. } = self.nodes[id as usize];
             match level {
@@ -205,8 +205,8 @@ impl Trie {
                 HASH => self.nodes[parent as usize].hash = NONE,
                 level => {
                     let (nodes, seed) = (&self.nodes, self.seed);
-                    self.index.remove(id, |id| hash_of(nodes, seed, id));
-                    self.nodes[parent as usize].named -= 1;
+                    self.index.remove(id, |id| node_hash(nodes, seed, id));
+                    self.nodes[parent as usize].literal_children -= 1;
                     self.levels.release(level);
                 }
             }
@@ -216,7 +216,7 @@ impl Trie {
     }
 
     /// Returns the text of the filter that ends at node `id`.
-    pub(crate) fn text(&self, mut id: u32) -> String {
+    pub(crate) fn filter_text(&self, mut id: u32) -> String {
         let mut levels = Vec::new();
         while id != ROOT {
             let node = &self.nodes[id as usize];
@@ -233,12 +233,12 @@ impl Trie {
 
     /// Returns the number of nodes in use, including the root, and the number allocated.
     #[cfg(test)]
-    pub(crate) fn room(&self) -> (usize, usize) {
+    pub(crate) fn node_counts(&self) -> (usize, usize) {
         (self.nodes.len() - self.free_nodes.len(), self.nodes.len())
     }
 }
 
-fn hash_of(nodes: &[Node], seed: u64, id: u32) -> u64 {
+fn node_hash(nodes: &[Node], seed: u64, id: u32) -> u64 {
     let node = &nodes[id as usize];
     hash(node.parent, node.level, seed)
 }

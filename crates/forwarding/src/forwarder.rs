@@ -6,20 +6,20 @@
 
 use crate::{
     local_routes::LocalRoutes,
-    remote_routes::{RemoteRoutes, Standing},
-    stream_items::{Items, failed_groups, is_rejection},
+    remote_routes::{MemberLiveness, RemoteRoutes},
+    stream_items::{EncodedMessage, failed_groups, is_rejection},
 };
 use bytes::Bytes;
 use futures_util::future::{Either, join_all};
 use parking_lot::{Mutex, RwLock};
 use rollcall_contracts::{
-    Announced, FanOut, InboxRouteProgress, InboxRouteSink, NodeDelivery, PeerAcks, PeerPublisher, PendingAcks,
-    Queueing, RouteBoard, Unserved,
+    EnqueueFuture, FanOut, InboxRouteProgress, InboxRouteSink, NodeDelivery, PeerAcks, PeerPublisher, PendingAcks,
+    RouteAnnouncer, RoutePropagation, UnservedGroup,
 };
-use rollcall_mesh::{Mesh, NotQueued, OutgoingStreams, Sent, StreamOpening, Taken};
+use rollcall_mesh::{EnqueueError, ItemOutcome, Mesh, OutgoingStreams, PendingReceipt, StreamInitializer};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
 use rollcall_routing::Strategy;
-use rollcall_types::{ClientId, Home, InboxGroup, Incarnation, LogIndex, Message, NodeId, QoS};
+use rollcall_types::{ClientId, Destination, InboxGroup, Incarnation, LogIndex, Message, NodeId, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -32,7 +32,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// How often this node sends a digest of its routes, which the peers compare with their copies.
-pub const COMPARE_EVERY: Duration = Duration::from_secs(10);
+pub const ROUTE_DIGEST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of inbox routes updated per write lock, because the lock blocks publishers.
 const ROUTES_PER_LOCK: usize = 128;
@@ -42,17 +42,17 @@ pub struct Forwarder {
     streams: OutgoingStreams,
     routes: Arc<Routes>,
     inboxes: Arc<dyn InboxRouteProgress>,
-    begun: watch::Sender<Incarnation>,
+    ready_incarnation: watch::Sender<Incarnation>,
     me: NodeId,
 }
 
 /// The local and remote routes. Lock order: `own` before `remote`.
 #[derive(Default)]
 pub struct Routes {
-    own: Mutex<LocalRoutes>,
+    local: Mutex<LocalRoutes>,
     remote: RwLock<RemoteRoutes>,
     /// Incremented whenever a peer announces routes.
-    view: AtomicU64,
+    version: AtomicU64,
 }
 
 impl Routes {
@@ -60,27 +60,27 @@ impl Routes {
         Routes { remote: RwLock::new(RemoteRoutes::new(strategy)), ..Routes::default() }
     }
 
-    fn view(&self) -> u64 {
-        self.view.load(Ordering::SeqCst)
+    fn version(&self) -> u64 {
+        self.version.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn change(&self, from: NodeId, change: RouteChange) -> Taken {
-        self.news(|remote| remote.change(from, change))
+    pub(crate) fn apply_change(&self, from: NodeId, change: RouteChange) -> ItemOutcome {
+        self.update_remote(|remote| remote.apply_change(from, change))
     }
 
-    pub(crate) fn part(&self, from: NodeId, part: RoutesPart) -> Taken {
-        self.news(|remote| remote.part(from, part))
+    pub(crate) fn apply_snapshot_part(&self, from: NodeId, part: RoutesPart) -> ItemOutcome {
+        self.update_remote(|remote| remote.apply_snapshot_part(from, part))
     }
 
     /// Compares a peer's route digest with the local copy of its routes.
-    pub(crate) fn digest(&self, from: NodeId, digest: RoutesDigest) -> Taken {
-        self.remote.write().digest(from, digest)
+    pub(crate) fn check_digest(&self, from: NodeId, digest: RoutesDigest) -> ItemOutcome {
+        self.remote.write().check_digest(from, digest)
     }
 
-    fn news(&self, update: impl FnOnce(&mut RemoteRoutes) -> Taken) -> Taken {
+    fn update_remote(&self, update: impl FnOnce(&mut RemoteRoutes) -> ItemOutcome) -> ItemOutcome {
         let mut remote = self.remote.write();
         let taken = update(&mut remote);
-        self.view.fetch_add(1, Ordering::SeqCst);
+        self.version.fetch_add(1, Ordering::SeqCst);
         taken
     }
 }
@@ -88,14 +88,14 @@ impl Routes {
 impl InboxRouteSink for Routes {
     fn set_inbox_routes(&self, group: InboxGroup, routes: &[rollcall_inbox::Route]) {
         for routes in routes.chunks(ROUTES_PER_LOCK) {
-            self.remote.write().set_of_inboxes(group, routes);
+            self.remote.write().set_inbox_routes(group, routes);
         }
     }
 }
 
-impl StreamOpening for Routes {
-    fn opening(&self, to: NodeId) -> Vec<Bytes> {
-        self.own.lock().whole(to)
+impl StreamInitializer for Routes {
+    fn initial_items(&self, to: NodeId) -> Vec<Bytes> {
+        self.local.lock().snapshot_parts(to)
     }
 }
 
@@ -103,12 +103,12 @@ impl Forwarder {
     /// `strategy` selects the member of a shared subscription that receives each message.
     pub fn new(me: NodeId, mesh: Arc<Mesh>, strategy: Strategy, inboxes: Arc<dyn InboxRouteProgress>) -> Self {
         let routes = Arc::new(Routes::new(strategy));
-        routes.remote.write().identify(me);
+        routes.remote.write().set_local_node(me);
         Forwarder {
             streams: OutgoingStreams::new(mesh, routes.clone()),
             routes,
             inboxes,
-            begun: watch::Sender::default(),
+            ready_incarnation: watch::Sender::default(),
             me,
         }
     }
@@ -119,52 +119,52 @@ impl Forwarder {
     }
 
     /// Updates the other members and this node's live incarnation, if it has one.
-    pub fn set_members(&self, me: Option<Incarnation>, members: &BTreeMap<NodeId, Standing>) {
+    pub fn set_members(&self, me: Option<Incarnation>, members: &BTreeMap<NodeId, MemberLiveness>) {
         let streams = &self.streams;
         let me = me.unwrap_or_default();
         let live: BTreeMap<NodeId, Incarnation> = members
             .iter()
             .filter(|(_, standing)| standing.alive)
-            .map(|(node, standing)| (*node, standing.last))
+            .map(|(node, standing)| (*node, standing.last_incarnation))
             .collect();
         // The order matters: a new stream's first items contain the incarnations, and a stream must exist before a
         // peer's routes are acknowledged.
-        let need_snapshot = self.routes.own.lock().set_live(me, &live);
+        let need_snapshot = self.routes.local.lock().set_live(me, &live);
         let open = streams.peers();
         streams.set_peers(&live.into_keys().collect());
         self.routes.remote.write().set_members(me, members);
-        let own = self.routes.own.lock();
+        let own = self.routes.local.lock();
         for node in need_snapshot.into_iter().filter(|node| open.contains(node)) {
-            for part in own.whole(node) {
+            for part in own.snapshot_parts(node) {
                 // If the queue is full, the peer detects a gap at the next change and the stream restarts.
                 let _ = streams.try_send_without_receipt(node, part);
             }
         }
         drop(own);
-        self.begun.send_if_modified(|begun| std::mem::replace(begun, me.max(*begun)) < me);
+        self.ready_incarnation.send_if_modified(|begun| std::mem::replace(begun, me.max(*begun)) < me);
     }
 
     /// Waits until forwarding is set up for this incarnation, which means that all members that registered earlier are
     /// known.
-    pub async fn begun(&self, incarnation: Incarnation) {
+    pub async fn wait_until_ready(&self, incarnation: Incarnation) {
         // This cannot fail, because `self` owns the sender.
-        let _ = self.begun.subscribe().wait_for(|begun| *begun >= incarnation).await;
+        let _ = self.ready_incarnation.subscribe().wait_for(|begun| *begun >= incarnation).await;
     }
 
     /// Returns the other nodes that serve or may serve soon.
-    pub(crate) fn live(&self) -> Vec<NodeId> {
+    pub(crate) fn live_peers(&self) -> Vec<NodeId> {
         self.streams.peers().into_iter().collect()
     }
 
     /// Waits until the node has acknowledged all items queued for it so far, or is no longer live.
     pub(crate) async fn flush(&self, node: NodeId) {
         if let Ok(sent) = self.streams.send(node, Bytes::new()).await {
-            let _ = sent.taken().await;
+            let _ = sent.wait_for_ack().await;
         }
     }
 
     /// Periodically sends a route digest to the peers, so that any divergence is detected and repaired.
-    pub async fn compare_now_and_then(&self, every: Duration, stop: CancellationToken) {
+    pub async fn send_digests_periodically(&self, every: Duration, stop: CancellationToken) {
         loop {
             tokio::select! {
                 biased;
@@ -176,8 +176,8 @@ impl Forwarder {
 
     /// Adds a subscription without announcing it, to simulate a fault.
     #[cfg(test)]
-    pub(crate) fn route_added_unheard(&self, filter: &str) {
-        assert!(self.routes.own.lock().add(filter, false).is_some());
+    pub(crate) fn add_route_unannounced(&self, filter: &str) {
+        assert!(self.routes.local.lock().add(filter, false).is_some());
     }
 
     /// Closes all streams and discards their queued items.
@@ -186,42 +186,42 @@ impl Forwarder {
     }
 
     /// Queues an item for a peer, waiting for capacity. Returns `None` if the peer is no longer live.
-    async fn send(&self, to: NodeId, item: Bytes) -> Option<Sent> {
+    async fn send(&self, to: NodeId, item: Bytes) -> Option<PendingReceipt> {
         self.streams.send(to, item).await.ok()
     }
 
     /// Also sends the message to peers that announced a matching route while it was being queued for others. A session
     /// may be moving to such a peer, which may already have this node's acknowledgement of the route. A session whose
     /// route arrives later still finds the message in the queue on its old node.
-    async fn to_latecomers(
+    async fn send_to_new_routes(
         &self,
         message: &Message,
-        items: &Items,
+        items: &EncodedMessage,
         id: u64,
         view: Option<u64>,
-        (mut peers, mut sent): (Vec<(NodeId, NodeDelivery)>, Vec<Option<Sent>>),
+        (mut peers, mut sent): (Vec<(NodeId, NodeDelivery)>, Vec<Option<PendingReceipt>>),
     ) -> PendingAcks {
-        if self.has_news(view) {
-            let wanting = self.routes.remote.read().wanting(&message.topic, message.qos);
+        if self.routes_changed_since(view) {
+            let wanting = self.routes.remote.read().subscribed_nodes(&message.topic, message.qos);
             for node in wanting {
                 if !peers.iter().any(|(peer, part)| *peer == node && part.plain) {
                     let part = NodeDelivery { id, ..NodeDelivery::plain() };
-                    sent.push(self.send(node, items.for_part(&part)).await);
+                    sent.push(self.send(node, items.item_for(&part)).await);
                     peers.push((node, part));
                 }
             }
         }
-        charge(peers, sent)
+        pending_acks(peers, sent)
     }
 
     /// Returns true if a peer has announced routes since the given version.
-    fn has_news(&self, view: Option<u64>) -> bool {
-        view.is_some_and(|view| view != self.routes.view())
+    fn routes_changed_since(&self, view: Option<u64>) -> bool {
+        view.is_some_and(|view| view != self.routes.version())
     }
 
     fn announce_change(&self, change: impl FnOnce(&mut LocalRoutes) -> Option<Bytes>) {
         // Queue under the lock, so that changes are sent in sequence order.
-        let mut own = self.routes.own.lock();
+        let mut own = self.routes.local.lock();
         if let Some(item) = change(&mut own) {
             for peer in self.streams.peers() {
                 let _ = self.streams.try_send_without_receipt(peer, item.clone());
@@ -230,7 +230,7 @@ impl Forwarder {
     }
 }
 
-impl RouteBoard for Forwarder {
+impl RouteAnnouncer for Forwarder {
     fn route_added(&self, filter: &str, qos_0_only: bool) {
         self.announce_change(|own| own.add(filter, qos_0_only));
     }
@@ -239,24 +239,24 @@ impl RouteBoard for Forwarder {
         self.announce_change(|own| own.remove(filter, qos_0_only));
     }
 
-    fn members(&self, group: &str, count: u32, away: bool, qos_0_only: u32) {
+    fn set_member_count(&self, group: &str, count: u32, away: bool, qos_0_only: u32) {
         self.announce_change(|own| {
-            self.routes.remote.write().set_own(group, count, away, qos_0_only);
+            self.routes.remote.write().set_local_members(group, count, away, qos_0_only);
             own.set_members(group, count, away, qos_0_only)
         });
     }
 
-    fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
-        self.routes.own.lock().following(prefix, after, most)
+    fn announced_routes(&self, prefix: &str, after: &str, max: usize) -> Vec<(String, u32)> {
+        self.routes.local.lock().routes_after(prefix, after, max)
     }
 
-    fn inbox_routes_known(&self, group: InboxGroup, index: LogIndex) -> Announced {
-        self.inboxes.known(group, index)
+    fn wait_for_inbox_routes(&self, group: InboxGroup, index: LogIndex) -> RoutePropagation {
+        self.inboxes.wait_until_applied(group, index)
     }
 
-    fn announce(&self) -> Option<Announced> {
+    fn announce(&self) -> Option<RoutePropagation> {
         let streams = &self.streams;
-        let own = self.routes.own.lock();
+        let own = self.routes.local.lock();
         let peers = streams.peers();
         if peers.is_empty() {
             return None;
@@ -265,10 +265,10 @@ impl RouteBoard for Forwarder {
         let mut sent = Vec::with_capacity(peers.len());
         for peer in peers {
             match streams.try_send(peer, item.clone()) {
-                Ok(one) => sent.push(one.taken()),
+                Ok(one) => sent.push(one.wait_for_ack()),
                 // The peer is no longer live.
-                Err(NotQueued::Gone) => {}
-                Err(NotQueued::Full) => return Some(Box::pin(std::future::ready(false))),
+                Err(EnqueueError::NoStream) => {}
+                Err(EnqueueError::Full) => return Some(Box::pin(std::future::ready(false))),
             }
         }
         Some(Box::pin(async move {
@@ -279,26 +279,26 @@ impl RouteBoard for Forwarder {
 }
 
 impl PeerPublisher for Forwarder {
-    fn spread(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
+    fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
         // Read the version before the routes, so that a concurrent change triggers a second lookup.
-        let view = Some(self.routes.view());
-        FanOut { view, ..self.routes.remote.read().spread(topic, qos, client_hash) }
+        let routes_version = Some(self.routes.version());
+        FanOut { routes_version, ..self.routes.remote.read().plan_fan_out(topic, qos, client_hash) }
     }
 
-    fn spread_about(&self, topic: &str, about: &ClientId) -> FanOut {
-        let view = Some(self.routes.view());
-        FanOut { view, ..self.routes.remote.read().spread_about(topic, about, self.me) }
+    fn plan_event_fan_out(&self, topic: &str, about: &ClientId) -> FanOut {
+        let routes_version = Some(self.routes.version());
+        FanOut { routes_version, ..self.routes.remote.read().plan_event_fan_out(topic, about, self.me) }
     }
 
-    fn choose_again(&self, unserved: &Unserved) -> Option<Home> {
-        self.routes.remote.read().choose_again(unserved)
+    fn choose_next_destination(&self, unserved: &UnservedGroup) -> Option<Destination> {
+        self.routes.remote.read().choose_next_destination(unserved)
     }
 
-    fn member_homes(&self, shared: &str) -> Vec<(Home, bool)> {
-        self.routes.remote.read().member_homes(shared)
+    fn member_destinations(&self, shared: &str) -> Vec<(Destination, bool)> {
+        self.routes.remote.read().member_destinations(shared)
     }
 
-    fn inbox_routes_pending(&self) -> Option<Announced> {
+    fn inbox_routes_pending(&self) -> Option<RoutePropagation> {
         self.inboxes.pending()
     }
 
@@ -306,32 +306,32 @@ impl PeerPublisher for Forwarder {
         if peers.is_empty() {
             return;
         }
-        let Some(items) = Items::of(&message) else { return };
+        let Some(items) = EncodedMessage::encode(&message) else { return };
         for (peer, part) in peers {
-            if self.streams.try_send_without_receipt(peer, items.for_part(&part)) == Err(NotQueued::Full) {
+            if self.streams.try_send_without_receipt(peer, items.item_for(&part)) == Err(EnqueueError::Full) {
                 metrics::counter!("rollcall_messages_dropped_total", "reason" => "peer_queue_full").increment(1);
             }
         }
     }
 
-    fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> Queueing {
-        if self.concerns_nobody(&spread) {
-            return PendingAcks::none().queued();
+    fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> EnqueueFuture {
+        if self.has_no_remote_targets(&spread) {
+            return PendingAcks::none().into_ready();
         }
-        let FanOut { here, peers, view, .. } = spread;
-        let Some(items) = Items::of(&message) else { return PendingAcks::none().queued() };
+        let FanOut { local, peers, routes_version, .. } = spread;
+        let Some(items) = EncodedMessage::encode(&message) else { return PendingAcks::none().into_ready() };
         let mut sent = Vec::with_capacity(peers.len());
         let mut without_room = Vec::new();
         for (place, (peer, part)) in peers.iter().enumerate() {
-            let item = items.for_part(part);
+            let item = items.item_for(part);
             let queued = self.streams.try_send(*peer, item.clone());
-            if matches!(queued, Err(NotQueued::Full)) {
+            if matches!(queued, Err(EnqueueError::Full)) {
                 without_room.push((place, *peer, item));
             }
             sent.push(queued.ok());
         }
-        if without_room.is_empty() && !self.has_news(view) {
-            return charge(peers, sent).queued();
+        if without_room.is_empty() && !self.routes_changed_since(routes_version) {
+            return pending_acks(peers, sent).into_ready();
         }
         Either::Right(Box::pin(async move {
             let waited = without_room.into_iter().map(|(place, peer, item)| {
@@ -341,33 +341,33 @@ impl PeerPublisher for Forwarder {
             for (place, queued) in join_all(waited).await {
                 sent[place] = queued;
             }
-            self.to_latecomers(&message, &items, here.id, view, (peers, sent)).await
+            self.send_to_new_routes(&message, &items, local.id, routes_version, (peers, sent)).await
         }))
     }
 
-    fn concerns_nobody(&self, spread: &FanOut) -> bool {
-        spread.peers.is_empty() && !self.has_news(spread.view)
+    fn has_no_remote_targets(&self, spread: &FanOut) -> bool {
+        spread.peers.is_empty() && !self.routes_changed_since(spread.routes_version)
     }
 }
 
 /// Builds the pending acknowledgements for a message. An entry of `sent` is `None` if that peer is no longer live.
-fn charge(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Sent>>) -> PendingAcks {
-    PendingAcks { nodes: peers.len(), taken: Box::pin(acks(peers, sent)) }
+fn pending_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<PendingReceipt>>) -> PendingAcks {
+    PendingAcks { nodes: peers.len(), acks: Box::pin(collect_acks(peers, sent)) }
 }
 
 /// Waits until every peer has responded or is no longer live.
-async fn acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<Sent>>) -> PeerAcks {
+async fn collect_acks(peers: Vec<(NodeId, NodeDelivery)>, sent: Vec<Option<PendingReceipt>>) -> PeerAcks {
     let (mut unserved, mut rejected) = (Vec::new(), false);
     for ((peer, part), sent) in peers.into_iter().zip(sent) {
         let answer = match sent {
-            Some(sent) => sent.answer().await,
+            Some(sent) => sent.wait_for_response().await,
             None => None,
         };
         rejected |= answer.as_ref().is_some_and(is_rejection);
         let client_hash = part.client_hash;
         let failed = failed_groups(part, answer.as_ref()).into_iter();
-        let tried = || BTreeSet::from([Home::Peer(peer)]);
-        unserved.extend(failed.map(|group| Unserved { group, tried: tried(), client_hash }));
+        let tried = || BTreeSet::from([Destination::Peer(peer)]);
+        unserved.extend(failed.map(|group| UnservedGroup { group, tried: tried(), client_hash }));
     }
     PeerAcks { unserved, rejected }
 }

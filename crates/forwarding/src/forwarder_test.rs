@@ -2,16 +2,18 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::{forwarder::Forwarder, receiver::StreamReceiver, remote_routes::Standing};
+use crate::{forwarder::Forwarder, receiver::StreamReceiver, remote_routes::MemberLiveness};
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rollcall_contracts::{
-    Announced, DeliveryTarget, FanOut, InboxRouteProgress, NodeDelivery, PartTaken, PeerCall, PeerHandler,
-    PeerPublisher as _, PendingAcks, RouteBoard as _, Unserved,
+    DeliveryTarget, FanOut, InboxRouteProgress, LocalDeliveryOutcome, NodeDelivery, PeerCall, PeerHandler,
+    PeerPublisher as _, PendingAcks, RouteAnnouncer as _, RoutePropagation, UnservedGroup,
 };
 use rollcall_mesh::{HelloSource, IncomingStreams, Mesh, MeshConfig};
-use rollcall_types::{Home, InboxGroup, Incarnation, LogIndex, Message, MessageProperties, NodeId, NodeName, QoS};
+use rollcall_types::{
+    Destination, InboxGroup, Incarnation, LogIndex, Message, MessageProperties, NodeId, NodeName, QoS,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::TcpListener,
@@ -32,11 +34,11 @@ impl HelloSource for NoHello {
 struct NoInboxes;
 
 impl InboxRouteProgress for NoInboxes {
-    fn pending(&self) -> Option<Announced> {
+    fn pending(&self) -> Option<RoutePropagation> {
         None
     }
 
-    fn known(&self, _: InboxGroup, _: LogIndex) -> Announced {
+    fn wait_until_applied(&self, _: InboxGroup, _: LogIndex) -> RoutePropagation {
         Box::pin(std::future::ready(false))
     }
 }
@@ -53,13 +55,13 @@ struct Sessions {
 
 impl DeliveryTarget for Sessions {
     fn deliver_local(&self, message: Arc<Message>) -> Option<Duration> {
-        self.deliver_part(message, &NodeDelivery::whole()).wait
+        self.deliver_part(message, &NodeDelivery::all_subscribers()).ack_delay
     }
 
-    fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> PartTaken {
+    fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> LocalDeliveryOutcome {
         self.came.lock().push((message.topic.clone(), part.clone()));
         let unserved = if *self.has_no_members.lock() { part.groups.clone() } else { Vec::new() };
-        PartTaken { unserved, ..PartTaken::default() }
+        LocalDeliveryOutcome { unserved, ..LocalDeliveryOutcome::default() }
     }
 }
 
@@ -70,7 +72,7 @@ struct Answers(OnceLock<IncomingStreams>);
 #[async_trait]
 impl PeerHandler for Answers {
     async fn handle(&self, call: PeerCall) -> Result<Bytes, String> {
-        self.0.get().ok_or("this node is starting")?.answer(call.from, call.payload)
+        self.0.get().ok_or("this node is starting")?.handle_batch(call.from, call.payload)
     }
 }
 
@@ -112,22 +114,24 @@ impl Node {
 
     /// The same, and dead ones.
     fn knows_of(&self, living: &[(NodeId, u64)], dead: &[(NodeId, u64)]) {
-        let standing = |alive| move |(id, last): &(NodeId, u64)| (*id, Standing { last: Incarnation(*last), alive });
-        let all: BTreeMap<NodeId, Standing> =
+        let standing = |alive| {
+            move |(id, last): &(NodeId, u64)| (*id, MemberLiveness { last_incarnation: Incarnation(*last), alive })
+        };
+        let all: BTreeMap<NodeId, MemberLiveness> =
             living.iter().map(standing(true)).chain(dead.iter().map(standing(false))).collect();
-        let me = all[&self.id].last;
+        let me = all[&self.id].last_incarnation;
         let others = all.into_iter().filter(|(id, _)| *id != self.id).collect();
         self.forwarder.set_members(Some(me), &others);
     }
 
     fn receivers(&self, topic: &str) -> Vec<NodeId> {
-        self.forwarder.spread(topic, QoS::AtLeastOnce, 0).peers.into_iter().map(|(node, _)| node).collect()
+        self.forwarder.plan_fan_out(topic, QoS::AtLeastOnce, 0).peers.into_iter().map(|(node, _)| node).collect()
     }
 
     /// Subscribes, and waits until the others know.
     async fn announces(&self, filter: &str) {
         if filter == GROUP {
-            self.forwarder.members(filter, 1, false, 0);
+            self.forwarder.set_member_count(filter, 1, false, 0);
         } else {
             self.forwarder.route_added(filter, false);
         }
@@ -135,10 +139,13 @@ impl Node {
         assert!(within(known).await);
     }
 
-    async fn publishes(&self, topic: &str) -> Vec<Unserved> {
-        let PendingAcks { taken, .. } =
-            self.forwarder.clone().publish(message(topic), self.forwarder.spread(topic, QoS::AtLeastOnce, 0)).await;
-        within(taken).await.unserved
+    async fn publishes(&self, topic: &str) -> Vec<UnservedGroup> {
+        let PendingAcks { acks, .. } = self
+            .forwarder
+            .clone()
+            .publish(message(topic), self.forwarder.plan_fan_out(topic, QoS::AtLeastOnce, 0))
+            .await;
+        within(acks).await.unserved
     }
 
     fn came(&self) -> Vec<(String, NodeDelivery)> {
@@ -206,13 +213,13 @@ async fn what_is_announced_is_known_everywhere_and_nothing_else_crosses() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_that_comes_to_want_a_message_while_it_is_queued_gets_it() {
     let nodes = cluster(2).await;
-    let decided = nodes[0].forwarder.spread("a", QoS::AtLeastOnce, 0);
+    let decided = nodes[0].forwarder.plan_fan_out("a", QoS::AtLeastOnce, 0);
     assert_eq!(decided.peers, []);
     nodes[1].announces("a").await;
     let charge = nodes[0].forwarder.clone().publish(message("a"), decided.clone()).await;
-    assert_eq!(within(charge.taken).await.unserved, []);
+    assert_eq!(within(charge.acks).await.unserved, []);
     assert_eq!(nodes[1].came(), [("a".to_owned(), NodeDelivery::plain())]);
-    let all = FanOut { view: None, ..decided };
+    let all = FanOut { routes_version: None, ..decided };
     assert_eq!(nodes[0].forwarder.clone().publish(message("a"), all).await.nodes, 0, "this is all");
 }
 
@@ -223,7 +230,7 @@ async fn who_has_not_announced_its_routes_gets_everything() {
     nodes.iter().for_each(|node| node.knows(&members));
     nodes[1].answer();
     assert_eq!(nodes[0].publishes("x").await, []);
-    let whole = NodeDelivery::whole();
+    let whole = NodeDelivery::all_subscribers();
     assert_eq!(nodes[1].came(), [("x".to_owned(), whole)], "every group that is not known elsewhere as well");
     nodes[0].answer();
     until(|| nodes[0].receivers("x").is_empty()).await;
@@ -269,9 +276,9 @@ async fn a_group_is_served_by_one_node_and_by_another_one_if_that_has_no_member_
             tried.extend(unserved.tried);
         }
     }
-    assert_eq!(tried, BTreeSet::from([Home::Peer(nodes[1].id), Home::Peer(nodes[2].id)]));
-    let unserved = Unserved { group: GROUP.into(), tried, client_hash: 0 };
-    assert_eq!(nodes[0].forwarder.choose_again(&unserved), Some(Home::Here));
+    assert_eq!(tried, BTreeSet::from([Destination::Peer(nodes[1].id), Destination::Peer(nodes[2].id)]));
+    let unserved = UnservedGroup { group: GROUP.into(), tried, client_hash: 0 };
+    assert_eq!(nodes[0].forwarder.choose_next_destination(&unserved), Some(Destination::Local));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -279,16 +286,22 @@ async fn what_a_node_was_chosen_for_comes_back_when_it_dies() {
     let nodes = cluster(2).await;
     nodes[1].announces(GROUP).await;
     nodes[1].mesh.shutdown().await;
-    let charge =
-        nodes[0].forwarder.clone().publish(message("s"), nodes[0].forwarder.spread("s", QoS::AtLeastOnce, 0)).await;
+    let charge = nodes[0]
+        .forwarder
+        .clone()
+        .publish(message("s"), nodes[0].forwarder.plan_fan_out("s", QoS::AtLeastOnce, 0))
+        .await;
     assert_eq!(charge.nodes, 1);
-    let mut taken = charge.taken;
+    let mut taken = charge.acks;
     assert!(futures_util::poll!(&mut taken).is_pending(), "it may still take it");
     nodes[0].knows_of(&[(nodes[0].id, 1)], &[(nodes[1].id, 1)]);
-    let tried = BTreeSet::from([Home::Peer(nodes[1].id)]);
-    assert_eq!(within(taken).await.unserved, [Unserved { group: GROUP.into(), tried: tried.clone(), client_hash: 0 }]);
-    let unserved = Unserved { group: GROUP.into(), tried: BTreeSet::new(), client_hash: 0 };
-    assert_eq!(nodes[0].forwarder.choose_again(&unserved), None, "its members are gone");
+    let tried = BTreeSet::from([Destination::Peer(nodes[1].id)]);
+    assert_eq!(
+        within(taken).await.unserved,
+        [UnservedGroup { group: GROUP.into(), tried: tried.clone(), client_hash: 0 }]
+    );
+    let unserved = UnservedGroup { group: GROUP.into(), tried: BTreeSet::new(), client_hash: 0 };
+    assert_eq!(nodes[0].forwarder.choose_next_destination(&unserved), None, "its members are gone");
 }
 
 /// The others do not know that they miss a change as long as no other follows it.
@@ -296,7 +309,7 @@ async fn what_a_node_was_chosen_for_comes_back_when_it_dies() {
 async fn a_route_that_was_lost_on_the_way_is_there_after_the_next_comparison() {
     let nodes = cluster(3).await;
     nodes[1].announces("a").await;
-    nodes[1].forwarder.route_added_unheard("b");
+    nodes[1].forwarder.add_route_unannounced("b");
     // Whatever would have been on its way has come.
     nodes[1].forwarder.flush(nodes[0].id).await;
     assert_eq!((nodes[0].receivers("a"), nodes[0].receivers("b")), (vec![nodes[1].id], vec![]));
@@ -304,7 +317,7 @@ async fn a_route_that_was_lost_on_the_way_is_there_after_the_next_comparison() {
     let every = Duration::from_millis(20);
     let ended = stop.clone();
     let mut comparing = JoinSet::new();
-    comparing.spawn(async move { forwarder.compare_now_and_then(every, ended).await });
+    comparing.spawn(async move { forwarder.send_digests_periodically(every, ended).await });
     until(|| [0, 2].iter().all(|other: &usize| nodes[*other].receivers("b") == [nodes[1].id])).await;
     assert_eq!(nodes[0].receivers("x"), [], "all is known again, and no more");
     stop.cancel();
@@ -314,14 +327,14 @@ async fn a_route_that_was_lost_on_the_way_is_there_after_the_next_comparison() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_node_that_wants_only_qos_0_holds_no_acknowledgement_up() {
     let nodes = cluster(2).await;
-    let decided = nodes[0].forwarder.spread("s", QoS::AtLeastOnce, 0);
+    let decided = nodes[0].forwarder.plan_fan_out("s", QoS::AtLeastOnce, 0);
     nodes[1].forwarder.route_added("s", true);
-    nodes[1].forwarder.members(GROUP, 0, false, 2);
+    nodes[1].forwarder.set_member_count(GROUP, 0, false, 2);
     assert!(within(nodes[1].forwarder.announce().unwrap()).await);
     assert_eq!(nodes[1].forwarder.announced_routes("", "", 9), [(GROUP.to_owned(), 2), ("s".to_owned(), 1)]);
     nodes[1].mesh.shutdown().await;
     let both = NodeDelivery { groups: vec![GROUP.into()], ..NodeDelivery::plain() };
-    assert_eq!(nodes[0].forwarder.spread("s", QoS::AtMostOnce, 0).peers, [(nodes[1].id, both)]);
+    assert_eq!(nodes[0].forwarder.plan_fan_out("s", QoS::AtMostOnce, 0).peers, [(nodes[1].id, both)]);
     assert_eq!(nodes[0].publishes("s").await, []);
     assert_eq!(nodes[0].forwarder.clone().publish(message("s"), decided).await.nodes, 0, "nor as a latecomer");
 }

@@ -19,8 +19,8 @@ mod remote_routes_test;
 mod session_calls;
 mod stream_items;
 
-pub use forwarder::{COMPARE_EVERY, Forwarder, Routes};
-pub use owner_calls::{MeshOwnerLinks, answer_keep_alive, answer_point_to_point};
+pub use forwarder::{Forwarder, ROUTE_DIGEST_INTERVAL, Routes};
+pub use owner_calls::{MeshOwnerLinks, handle_keep_alive_change, handle_point_to_point};
 pub use receiver::StreamReceiver;
-pub use remote_routes::Standing;
+pub use remote_routes::MemberLiveness;
 pub use session_calls::MeshSessionLinks;

@@ -28,7 +28,7 @@ impl LocalRoutes {
         let begins = me > self.incarnation;
         if begins {
             self.incarnation = me;
-            self.routes.go_on(me);
+            self.routes.begin_keeping_routes(me);
         }
         let before = std::mem::replace(&mut self.live, live.clone());
         live.iter().filter(|(node, now)| begins || before.get(node) != Some(now)).map(|(node, _)| *node).collect()
@@ -36,26 +36,26 @@ impl LocalRoutes {
 
     /// Adds a subscription; returns the change to announce, if any.
     pub(crate) fn add(&mut self, filter: &str, qos_0_only: bool) -> Option<Bytes> {
-        self.routes.add(filter, qos_0_only).map(change)
+        self.routes.add(filter, qos_0_only).map(encode_change)
     }
 
     /// Removes a subscription; returns the change to announce, if any.
     pub(crate) fn remove(&mut self, filter: &str, qos_0_only: bool) -> Option<Bytes> {
-        self.routes.remove(filter, qos_0_only).map(change)
+        self.routes.remove(filter, qos_0_only).map(encode_change)
     }
 
     /// Sets the members of a shared group; returns the change to announce, if any.
     pub(crate) fn set_members(&mut self, group: &str, count: u32, away: bool, qos_0_only: u32) -> Option<Bytes> {
-        self.routes.set_members(group, count, away, qos_0_only).map(change)
+        self.routes.set_members(group, count, away, qos_0_only).map(encode_change)
     }
 
-    /// Returns up to `most` routes that have the prefix and sort after `after`, ordered by filter.
-    pub(crate) fn following(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
-        self.routes.following(prefix, after).take(most).map(|(filter, count)| (filter.to_owned(), count)).collect()
+    /// Returns up to `max` routes that have the prefix and sort after `after`, ordered by filter.
+    pub(crate) fn routes_after(&self, prefix: &str, after: &str, max: usize) -> Vec<(String, u32)> {
+        self.routes.filters_after(prefix, after).take(max).map(|(filter, count)| (filter.to_owned(), count)).collect()
     }
 
     /// Encodes a snapshot of all routes for one peer, split into parts.
-    pub(crate) fn whole(&self, to: NodeId) -> Vec<Bytes> {
+    pub(crate) fn snapshot_parts(&self, to: NodeId) -> Vec<Bytes> {
         let snapshot = self.routes.snapshot();
         let mut parts = vec![Vec::new()];
         let mut bytes = 0;
@@ -72,7 +72,7 @@ impl LocalRoutes {
         let last = parts.len() - 1;
         let receiver = self.live.get(&to).map_or(0, |incarnation| incarnation.0);
         let encoded = |(part, routes)| {
-            item(Item::Routes(RoutesPart {
+            encode_item(Item::Routes(RoutesPart {
                 incarnation: snapshot.incarnation.0,
                 sequence: snapshot.sequence,
                 receiver,
@@ -88,12 +88,12 @@ impl LocalRoutes {
     pub(crate) fn digest(&self) -> Bytes {
         let summary = self.routes.digest();
         let (incarnation, sequence, digest) = (summary.incarnation.0, summary.sequence, summary.digest);
-        item(Item::RoutesDigest(RoutesDigest { incarnation, sequence, digest }))
+        encode_item(Item::RoutesDigest(RoutesDigest { incarnation, sequence, digest }))
     }
 }
 
-fn change(change: rollcall_routing::RouteChange) -> Bytes {
-    item(Item::RouteChange(RouteChange {
+fn encode_change(change: rollcall_routing::RouteChange) -> Bytes {
+    encode_item(Item::RouteChange(RouteChange {
         incarnation: change.incarnation.0,
         sequence: change.sequence,
         route: Some(encode_route(change.route)),
@@ -101,10 +101,10 @@ fn change(change: rollcall_routing::RouteChange) -> Bytes {
 }
 
 fn encode_route(route: rollcall_routing::Route) -> Route {
-    let rollcall_routing::Route { filter, count, away, qos_0_only } = route;
+    let rollcall_routing::Route { filter, count, offline: away, qos_0_only } = route;
     Route { filter, count, away, qos_0_only }
 }
 
-fn item(item: Item) -> Bytes {
+fn encode_item(item: Item) -> Bytes {
     Bytes::from(StreamItem { item: Some(item) }.encode_to_vec())
 }

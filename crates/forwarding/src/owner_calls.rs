@@ -11,16 +11,16 @@ use serde::{Deserialize, Serialize};
 use std::{future::Future, sync::Arc, time::Duration};
 
 /// How long one attempt to deliver a message waits for the owner's response.
-const SEND_WITHIN: Duration = Duration::from_secs(2);
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of attempts while the outcome of a delivery is unknown. Together they outlast the default lease
 /// of a dead node.
-const ASKED_MAX: u32 = 3;
+const SEND_ATTEMPTS_MAX: u32 = 3;
 /// The timeout for a keep-alive change, which the owner commits before it responds.
-const CHANGE_WITHIN: Duration = Duration::from_secs(6);
+const KEEP_ALIVE_CHANGE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A request to the owner to deliver a message to one client.
 #[derive(Serialize, Deserialize)]
-struct ToClient {
+struct PointToPointRequest {
     client_id: String,
     epoch: Epoch,
     message: Message,
@@ -36,7 +36,7 @@ struct KeepAliveChange {
 
 /// The owner's response to a [`KeepAliveChange`].
 #[derive(Serialize, Deserialize)]
-enum KeepAliveAnswer {
+enum KeepAliveResponse {
     Changed,
     /// The node has no connection with that epoch.
     NotHere,
@@ -52,7 +52,7 @@ enum KeepAliveAnswer {
 pub struct MeshOwnerLinks(pub Arc<Groups>);
 
 impl MeshOwnerLinks {
-    fn named(&self, node: &NodeName) -> Option<NodeId> {
+    fn node_id_by_name(&self, node: &NodeName) -> Option<NodeId> {
         self.0.topology().names.iter().find(|(_, name)| *name == node).map(|(id, _)| *id)
     }
 }
@@ -66,15 +66,18 @@ impl OwnerLinks for MeshOwnerLinks {
         epoch: Epoch,
         message: Arc<Message>,
     ) -> Result<bool, CallError> {
-        let owner = self.named(node).ok_or_else(|| CallError::Unreachable(format!("no member is named {}", node.0)))?;
-        let to_client = ToClient { client_id: client_id.as_str().to_owned(), epoch, message: Message::clone(&message) };
+        let owner = self
+            .node_id_by_name(node)
+            .ok_or_else(|| CallError::Unreachable(format!("no member is named {}", node.0)))?;
+        let to_client =
+            PointToPointRequest { client_id: client_id.as_str().to_owned(), epoch, message: Message::clone(&message) };
         // A QoS 0 message is never retried, so it needs no number for deduplication.
         let number: Option<u64> = (message.qos > QoS::AtMostOnce).then(rand::random);
-        let asked_max = if number.is_some() { ASKED_MAX } else { 1 };
+        let asked_max = if number.is_some() { SEND_ATTEMPTS_MAX } else { 1 };
         let request = payload::encode_with_tail(&to_client, number.as_ref());
         let request = Bytes::from(request.map_err(|e| CallError::Refused(e.to_string()))?);
-        let ask = || self.0.mesh().call(owner, Kind::PointToPoint as u32, 0, 0, request.clone(), SEND_WITHIN);
-        payload::decode(&until_known(asked_max, ask).await?).map_err(|e| CallError::Refused(e.to_string()))
+        let ask = || self.0.mesh().call(owner, Kind::PointToPoint as u32, 0, 0, request.clone(), SEND_TIMEOUT);
+        payload::decode(&retry_while_unknown(asked_max, ask).await?).map_err(|e| CallError::Refused(e.to_string()))
     }
 
     async fn change_keep_alive(
@@ -85,16 +88,16 @@ impl OwnerLinks for MeshOwnerLinks {
         keep_alive_s: u16,
     ) -> Result<(), KeepAliveError> {
         let unavailable = |may_have_happened| KeepAliveError::Unavailable { may_have_happened };
-        let owner = self.named(node).ok_or(unavailable(false))?;
+        let owner = self.node_id_by_name(node).ok_or(unavailable(false))?;
         let change = KeepAliveChange { client_id: client_id.as_str().to_owned(), epoch, keep_alive_s };
         let request = Bytes::from(payload::encode(&change).map_err(|_| unavailable(false))?);
-        match self.0.mesh().call(owner, Kind::KeepAlive as u32, 0, 0, request, CHANGE_WITHIN).await {
+        match self.0.mesh().call(owner, Kind::KeepAlive as u32, 0, 0, request, KEEP_ALIVE_CHANGE_TIMEOUT).await {
             Ok(reply) => match payload::decode(&reply) {
-                Ok(KeepAliveAnswer::Changed) => Ok(()),
-                Ok(KeepAliveAnswer::NotHere) => Err(KeepAliveError::NotConnected),
-                Ok(KeepAliveAnswer::Off) => Err(KeepAliveError::Off),
-                Ok(KeepAliveAnswer::NotNow) => Err(unavailable(false)),
-                Ok(KeepAliveAnswer::Unknown) | Err(_) => Err(unavailable(true)),
+                Ok(KeepAliveResponse::Changed) => Ok(()),
+                Ok(KeepAliveResponse::NotHere) => Err(KeepAliveError::NotConnected),
+                Ok(KeepAliveResponse::Off) => Err(KeepAliveError::Disabled),
+                Ok(KeepAliveResponse::NotNow) => Err(unavailable(false)),
+                Ok(KeepAliveResponse::Unknown) | Err(_) => Err(unavailable(true)),
             },
             Err(error) => {
                 tracing::debug!(node = %node.0, %error, "the keep-alive change request to the owner failed");
@@ -106,7 +109,7 @@ impl OwnerLinks for MeshOwnerLinks {
 
 /// Retries a call while its outcome is unknown. After an unknown outcome, only a response settles it: a later attempt
 /// that was never sent proves nothing about the first.
-async fn until_known<F>(asked_max: u32, ask: impl Fn() -> F) -> Result<Bytes, CallError>
+async fn retry_while_unknown<F>(asked_max: u32, ask: impl Fn() -> F) -> Result<Bytes, CallError>
 where
     F: Future<Output = Result<Bytes, CallError>>,
 {
@@ -123,24 +126,24 @@ where
 
 /// Delivers a peer's point-to-point message to a local client. QoS 1 and 2 messages carry a number that deduplicates
 /// retries.
-pub async fn answer_point_to_point(point_to_point: &PointToPoint, request: &[u8]) -> Result<Bytes, String> {
-    let (to_client, number): (ToClient, Option<u64>) = payload::decode_with_tail(request).map_err(|e| e.to_string())?;
+pub async fn handle_point_to_point(point_to_point: &PointToPoint, request: &[u8]) -> Result<Bytes, String> {
+    let (to_client, number): (PointToPointRequest, Option<u64>) =
+        payload::decode_with_tail(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&to_client.client_id).map_err(|e| e.to_string())?;
-    let taken =
-        point_to_point.deliver_to_client(&client_id, to_client.epoch, &Arc::new(to_client.message), number).await;
+    let taken = point_to_point.deliver_locally(&client_id, to_client.epoch, &Arc::new(to_client.message), number).await;
     payload::encode(&taken).map(Bytes::from).map_err(|e| e.to_string())
 }
 
 /// Handles a peer's request to change the keep-alive of a local client.
-pub async fn answer_keep_alive(clients: &ClientAdmin, request: &[u8]) -> Result<Bytes, String> {
+pub async fn handle_keep_alive_change(clients: &ClientAdmin, request: &[u8]) -> Result<Bytes, String> {
     let change: KeepAliveChange = payload::decode(request).map_err(|e| e.to_string())?;
     let client_id = ClientId::new(&change.client_id).map_err(|e| e.to_string())?;
-    let answer = match clients.change_keep_alive_here(&client_id, change.epoch, change.keep_alive_s).await {
-        Ok(()) => KeepAliveAnswer::Changed,
-        Err(KeepAliveError::NotConnected) => KeepAliveAnswer::NotHere,
-        Err(KeepAliveError::Off) => KeepAliveAnswer::Off,
-        Err(KeepAliveError::Unavailable { may_have_happened: true }) => KeepAliveAnswer::Unknown,
-        Err(KeepAliveError::NoAnswer(_) | KeepAliveError::Unavailable { .. }) => KeepAliveAnswer::NotNow,
+    let answer = match clients.change_local_keep_alive(&client_id, change.epoch, change.keep_alive_s).await {
+        Ok(()) => KeepAliveResponse::Changed,
+        Err(KeepAliveError::NotConnected) => KeepAliveResponse::NotHere,
+        Err(KeepAliveError::Disabled) => KeepAliveResponse::Off,
+        Err(KeepAliveError::Unavailable { may_have_happened: true }) => KeepAliveResponse::Unknown,
+        Err(KeepAliveError::LookupFailed(_) | KeepAliveError::Unavailable { .. }) => KeepAliveResponse::NotNow,
     };
     payload::encode(&answer).map(Bytes::from).map_err(|e| e.to_string())
 }
@@ -160,7 +163,7 @@ mod tests {
                     .map(|text| Bytes::from_static(text.as_bytes())),
             )
         };
-        let outcome = until_known(3, ask).await;
+        let outcome = retry_while_unknown(3, ask).await;
         let outcome = outcome.map(|answer| if answer == "yes" { "yes" } else { "another" });
         (outcome, answers.len() - left.borrow().len())
     }

@@ -4,15 +4,15 @@ use crate::{forwarder::Routes, stream_items};
 use bytes::Bytes;
 use metrics::{Counter, counter};
 use prost::Message as _;
-use rollcall_contracts::{DeliveryTarget, NodeDelivery, PartTaken};
-use rollcall_mesh::{StreamTarget, Taken};
+use rollcall_contracts::{DeliveryTarget, LocalDeliveryOutcome, NodeDelivery};
+use rollcall_mesh::{ItemOutcome, StreamItemHandler};
 use rollcall_proto::{PartialMessage, StreamItem, stream_item::Item};
 use rollcall_raft::payload;
 use rollcall_types::{Message, MessageProperties, NodeId};
 use std::{sync::Arc, time::Duration};
 
 /// Counts messages received from other nodes for local subscribers.
-const RECEIVED: &str = "rollcall_peer_messages_received_total";
+const MESSAGES_RECEIVED: &str = "rollcall_peer_messages_received_total";
 
 /// Delivers incoming messages to local subscribers and applies route announcements to the route table.
 pub struct StreamReceiver {
@@ -23,29 +23,30 @@ pub struct StreamReceiver {
 
 impl StreamReceiver {
     pub fn new(delivery: Arc<dyn DeliveryTarget>, routes: Arc<Routes>) -> Self {
-        StreamReceiver { delivery, routes, received: counter!(RECEIVED) }
+        StreamReceiver { delivery, routes, received: counter!(MESSAGES_RECEIVED) }
     }
 
-    fn deliver(&self, from: NodeId, message: &[u8], waited: Duration, part: &NodeDelivery) -> Taken {
+    fn deliver(&self, from: NodeId, message: &[u8], waited: Duration, part: &NodeDelivery) -> ItemOutcome {
         let mut message: Message = match payload::decode(message) {
             Ok(message) => message,
-            Err(error) => return unreadable(from, &error),
+            Err(error) => return drop_undecodable(from, &error),
         };
-        take_off(&mut message.properties, waited);
+        reduce_expiry(&mut message.properties, waited);
         self.received.increment(1);
-        let PartTaken { unserved, wait, rejected } = self.delivery.deliver_part(Arc::new(message), part);
+        let LocalDeliveryOutcome { unserved, ack_delay, rejected } =
+            self.delivery.deliver_part(Arc::new(message), part);
         // A failure response takes precedence over backpressure: redirecting the message to another node already slows
         // the publisher.
-        match wait {
+        match ack_delay {
             _ if !unserved.is_empty() || rejected => {
-                Taken::Answered(stream_items::not_served(part, &unserved, rejected))
+                ItemOutcome::Response(stream_items::encode_not_served(part, &unserved, rejected))
             }
-            Some(wait) => Taken::Slowly(wait),
-            None => Taken::Yes,
+            Some(ack_delay) => ItemOutcome::Throttled(ack_delay),
+            None => ItemOutcome::Accepted,
         }
     }
 
-    fn partial(&self, from: NodeId, partial: PartialMessage, waited: Duration) -> Taken {
+    fn deliver_partial(&self, from: NodeId, partial: PartialMessage, waited: Duration) -> ItemOutcome {
         let texts = |texts: Vec<String>| texts.into_iter().map(Arc::from).collect();
         let part = NodeDelivery {
             plain: partial.plain,
@@ -58,36 +59,36 @@ impl StreamReceiver {
     }
 }
 
-impl StreamTarget for StreamReceiver {
-    fn take(&self, from: NodeId, item: Bytes, waited: Duration) -> Taken {
+impl StreamItemHandler for StreamReceiver {
+    fn handle_item(&self, from: NodeId, item: Bytes, waited: Duration) -> ItemOutcome {
         if item.is_empty() {
-            return Taken::Yes;
+            return ItemOutcome::Accepted;
         }
         match StreamItem::decode(item).map(|item| item.item) {
             Ok(Some(Item::Message(message))) => self.deliver(from, &message, waited, &NodeDelivery::plain()),
-            Ok(Some(Item::Partial(partial))) => self.partial(from, partial, waited),
-            Ok(Some(Item::RouteChange(change))) => self.routes.change(from, change),
-            Ok(Some(Item::Routes(part))) => self.routes.part(from, part),
-            Ok(Some(Item::RoutesDigest(digest))) => self.routes.digest(from, digest),
-            Ok(None) => unreadable(from, &"unknown item kind"),
-            Err(error) => unreadable(from, &error),
+            Ok(Some(Item::Partial(partial))) => self.deliver_partial(from, partial, waited),
+            Ok(Some(Item::RouteChange(change))) => self.routes.apply_change(from, change),
+            Ok(Some(Item::Routes(part))) => self.routes.apply_snapshot_part(from, part),
+            Ok(Some(Item::RoutesDigest(digest))) => self.routes.check_digest(from, digest),
+            Ok(None) => drop_undecodable(from, &"unknown item kind"),
+            Err(error) => drop_undecodable(from, &error),
         }
     }
 }
 
 /// Reduces a message's expiry by the time it waited on the sending node (MQTT-3.3.2-6). Rounds down to whole seconds,
 /// so that no message expires early.
-fn take_off(properties: &mut MessageProperties, waited: Duration) {
+fn reduce_expiry(properties: &mut MessageProperties, waited: Duration) {
     if let Some(expiry_s) = &mut properties.expiry_s {
         *expiry_s = expiry_s.saturating_sub(u32::try_from(waited.as_secs()).unwrap_or(u32::MAX));
     }
 }
 
 /// Drops and acknowledges an item that cannot be decoded. A retry would fail again and block the rest of the stream.
-fn unreadable(from: NodeId, why: &dyn std::fmt::Display) -> Taken {
+fn drop_undecodable(from: NodeId, why: &dyn std::fmt::Display) -> ItemOutcome {
     counter!("rollcall_messages_dropped_total", "reason" => "peer_item_unreadable").increment(1);
     tracing::warn!(peer = %from, %why, "dropped a stream item from a peer because it cannot be decoded");
-    Taken::Yes
+    ItemOutcome::Accepted
 }
 
 #[cfg(test)]
@@ -98,7 +99,7 @@ mod tests {
     fn the_time_a_message_has_waited_is_taken_off_its_expiry() {
         let left = |expiry_s, waited_ms| {
             let mut properties = MessageProperties { expiry_s, ..MessageProperties::default() };
-            take_off(&mut properties, Duration::from_millis(waited_ms));
+            reduce_expiry(&mut properties, Duration::from_millis(waited_ms));
             properties.expiry_s
         };
         assert_eq!(left(Some(10), 999), Some(10));

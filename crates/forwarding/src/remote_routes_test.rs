@@ -2,12 +2,12 @@
 
 #![allow(clippy::unwrap_used)]
 
-use crate::remote_routes::{RemoteRoutes, Standing};
-use rollcall_contracts::{FanOut, NodeDelivery, Unserved};
-use rollcall_mesh::Taken;
+use crate::remote_routes::{MemberLiveness, RemoteRoutes};
+use rollcall_contracts::{FanOut, NodeDelivery, UnservedGroup};
+use rollcall_mesh::ItemOutcome;
 use rollcall_proto::{Route, RouteChange, RoutesDigest, RoutesPart};
 use rollcall_routing::Strategy;
-use rollcall_types::{ClientId, Home, Incarnation, NodeId, QoS};
+use rollcall_types::{ClientId, Destination, Incarnation, NodeId, QoS};
 use std::collections::{BTreeMap, BTreeSet};
 
 const ME: NodeId = NodeId(1);
@@ -22,7 +22,10 @@ fn with(me: u64, last: u64) -> RemoteRoutes {
 }
 
 fn set(remote: &mut RemoteRoutes, me: u64, last: u64, alive: bool) {
-    remote.set_members(Incarnation(me), &BTreeMap::from([(PEER, Standing { last: Incarnation(last), alive })]));
+    remote.set_members(
+        Incarnation(me),
+        &BTreeMap::from([(PEER, MemberLiveness { last_incarnation: Incarnation(last), alive })]),
+    );
 }
 
 fn all(incarnation: u64, receiver: u64, filters: &[&str]) -> RoutesPart {
@@ -40,55 +43,55 @@ fn change(incarnation: u64, sequence: u64, filter: &str, count: u32) -> RouteCha
 }
 
 fn wants(remote: &RemoteRoutes, topic: &str) -> bool {
-    remote.spread(topic, QoS::AtLeastOnce, 0).peers.iter().any(|(node, _)| *node == PEER)
+    remote.plan_fan_out(topic, QoS::AtLeastOnce, 0).peers.iter().any(|(node, _)| *node == PEER)
 }
 
 #[test]
 fn who_has_announced_gets_what_it_wants_and_who_has_not_gets_everything() {
     let mut remote = with(1, 1);
     assert!(wants(&remote, "x"), "nothing is known");
-    assert_eq!(remote.part(PEER, all(1, 1, &["a/+", "$share/g/s"])), Taken::Yes);
+    assert_eq!(remote.apply_snapshot_part(PEER, all(1, 1, &["a/+", "$share/g/s"])), ItemOutcome::Accepted);
     assert!(!wants(&remote, "x") && wants(&remote, "a/1") && wants(&remote, "s"));
-    assert_eq!(remote.change(PEER, change(1, 1, "x", 1)), Taken::Yes);
-    assert_eq!(remote.change(PEER, change(1, 2, "$share/g/s", 0)), Taken::Yes);
+    assert_eq!(remote.apply_change(PEER, change(1, 1, "x", 1)), ItemOutcome::Accepted);
+    assert_eq!(remote.apply_change(PEER, change(1, 2, "$share/g/s", 0)), ItemOutcome::Accepted);
     assert!(wants(&remote, "x") && !wants(&remote, "s"));
 }
 
 #[test]
 fn a_gap_or_another_digest_asks_for_all_routes() {
     let mut remote = with(1, 1);
-    assert_eq!(remote.part(PEER, all(1, 1, &[])), Taken::Yes);
-    assert_eq!(remote.change(PEER, change(1, 2, "x", 1)), Taken::StartOver);
+    assert_eq!(remote.apply_snapshot_part(PEER, all(1, 1, &[])), ItemOutcome::Accepted);
+    assert_eq!(remote.apply_change(PEER, change(1, 2, "x", 1)), ItemOutcome::Restart);
     let other = RoutesDigest { incarnation: 1, sequence: 0, digest: 7 };
-    assert_eq!(remote.digest(PEER, other), Taken::StartOver);
-    assert_eq!(remote.digest(PEER, RoutesDigest { digest: 0, ..other }), Taken::Yes);
+    assert_eq!(remote.check_digest(PEER, other), ItemOutcome::Restart);
+    assert_eq!(remote.check_digest(PEER, RoutesDigest { digest: 0, ..other }), ItemOutcome::Accepted);
 }
 
 #[test]
 fn nothing_is_confirmed_before_messages_can_follow_it() {
     let mut remote = with(1, 1);
-    assert_eq!(remote.change(PEER, change(2, 1, "x", 1)), Taken::StartOver, "it is not known to serve");
-    assert_eq!(remote.part(PEER, all(2, 1, &["x"])), Taken::StartOver);
-    assert_eq!(remote.change(NodeId(9), change(1, 1, "x", 1)), Taken::StartOver);
+    assert_eq!(remote.apply_change(PEER, change(2, 1, "x", 1)), ItemOutcome::Restart, "it is not known to serve");
+    assert_eq!(remote.apply_snapshot_part(PEER, all(2, 1, &["x"])), ItemOutcome::Restart);
+    assert_eq!(remote.apply_change(NodeId(9), change(1, 1, "x", 1)), ItemOutcome::Restart);
     set(&mut remote, 1, 2, true);
-    assert_eq!(remote.part(PEER, all(2, 1, &["x"])), Taken::Yes);
+    assert_eq!(remote.apply_snapshot_part(PEER, all(2, 1, &["x"])), ItemOutcome::Accepted);
     assert!(wants(&remote, "x") && !wants(&remote, "y"));
     set(&mut remote, 1, 2, false);
     assert!(!wants(&remote, "x"));
-    assert_eq!(remote.change(PEER, change(2, 1, "y", 1)), Taken::Yes, "it is over");
+    assert_eq!(remote.apply_change(PEER, change(2, 1, "y", 1)), ItemOutcome::Accepted, "it is over");
     assert!(!wants(&remote, "y"));
 }
 
 #[test]
 fn what_was_announced_to_an_earlier_incarnation_is_forgotten() {
     let mut remote = with(1, 1);
-    assert_eq!(remote.part(PEER, all(1, 1, &["a"])), Taken::Yes);
+    assert_eq!(remote.apply_snapshot_part(PEER, all(1, 1, &["a"])), ItemOutcome::Accepted);
     set(&mut remote, 2, 1, true);
     assert!(wants(&remote, "x"), "changes may have been missed");
-    assert_eq!(remote.part(PEER, all(1, 1, &["a"])), Taken::Yes);
+    assert_eq!(remote.apply_snapshot_part(PEER, all(1, 1, &["a"])), ItemOutcome::Accepted);
     assert!(wants(&remote, "x"), "still of the earlier time");
-    assert_eq!(remote.change(PEER, change(1, 1, "b", 1)), Taken::Yes, "it gets everything anyway");
-    assert_eq!(remote.part(PEER, all(1, 2, &["a"])), Taken::Yes);
+    assert_eq!(remote.apply_change(PEER, change(1, 1, "b", 1)), ItemOutcome::Accepted, "it gets everything anyway");
+    assert_eq!(remote.apply_snapshot_part(PEER, all(1, 2, &["a"])), ItemOutcome::Accepted);
     assert!(!wants(&remote, "x") && wants(&remote, "a"));
 }
 
@@ -97,10 +100,10 @@ fn routes_may_come_in_parts() {
     let mut remote = with(1, 1);
     let (first, second) = (all(1, 1, &["a"]), all(1, 1, &["b"]));
     let first = RoutesPart { last: false, ..first };
-    assert_eq!(remote.part(PEER, first.clone()), Taken::Yes);
+    assert_eq!(remote.apply_snapshot_part(PEER, first.clone()), ItemOutcome::Accepted);
     assert!(wants(&remote, "x"));
-    assert_eq!(remote.part(PEER, first), Taken::Yes, "the stream began anew");
-    assert_eq!(remote.part(PEER, RoutesPart { part: 1, ..second }), Taken::Yes);
+    assert_eq!(remote.apply_snapshot_part(PEER, first), ItemOutcome::Accepted, "the stream began anew");
+    assert_eq!(remote.apply_snapshot_part(PEER, RoutesPart { part: 1, ..second }), ItemOutcome::Accepted);
     assert!(wants(&remote, "a") && wants(&remote, "b") && !wants(&remote, "x"));
 }
 
@@ -110,17 +113,17 @@ fn with_groups(filters: &[(NodeId, &str, u32)]) -> RemoteRoutes {
 
 fn choosing(strategy: Strategy, filters: &[(NodeId, &str, u32)]) -> RemoteRoutes {
     let mut remote = RemoteRoutes::new(strategy);
-    let standing = Standing { last: Incarnation(1), alive: true };
+    let standing = MemberLiveness { last_incarnation: Incarnation(1), alive: true };
     remote.set_members(Incarnation(1), &[PEER, OTHER].map(|node| (node, standing)).into());
     for node in [PEER, OTHER] {
         let routes = filters.iter().filter(|(at, ..)| *at == node);
         let routes = routes
             .map(|(_, filter, count)| Route { filter: (*filter).to_owned(), count: *count, away: false, qos_0_only: 0 })
             .collect();
-        assert_eq!(remote.part(node, RoutesPart { routes, ..all(1, 1, &[]) }), Taken::Yes);
+        assert_eq!(remote.apply_snapshot_part(node, RoutesPart { routes, ..all(1, 1, &[]) }), ItemOutcome::Accepted);
     }
     for (_, group, count) in filters.iter().filter(|(at, ..)| *at == ME) {
-        remote.set_own(group, *count, false, 0);
+        remote.set_local_members(group, *count, false, 0);
     }
     remote
 }
@@ -129,9 +132,9 @@ fn choosing(strategy: Strategy, filters: &[(NodeId, &str, u32)]) -> RemoteRoutes
 fn served(remote: &RemoteRoutes, group: &str, topic: &str, messages: usize) -> BTreeMap<NodeId, usize> {
     let mut served = BTreeMap::new();
     for _ in 0..messages {
-        let FanOut { here, peers, .. } = remote.spread(topic, QoS::AtLeastOnce, 0);
-        let parts = peers.iter().map(|(node, part)| (*node, part)).chain([(ME, &here)]);
-        let by: Vec<NodeId> = parts.filter(|(_, part)| part.serves(group)).map(|(node, _)| node).collect();
+        let FanOut { local, peers, .. } = remote.plan_fan_out(topic, QoS::AtLeastOnce, 0);
+        let parts = peers.iter().map(|(node, part)| (*node, part)).chain([(ME, &local)]);
+        let by: Vec<NodeId> = parts.filter(|(_, part)| part.includes_group(group)).map(|(node, _)| node).collect();
         assert_eq!(by.len(), 1, "{group} is served by {by:?}");
         *served.entry(by[0]).or_default() += 1;
     }
@@ -146,37 +149,43 @@ fn each_group_is_served_by_one_node_as_often_as_it_has_members() {
     let remote = with_groups(&[(PEER, "$share/g/#", 1), (OTHER, "$share/h/s", 1), (OTHER, "s", 1)]);
     assert_eq!(served(&remote, "$share/g/#", "s", 4), BTreeMap::from([(PEER, 4)]));
     assert_eq!(served(&remote, "$share/h/s", "s", 4), BTreeMap::from([(OTHER, 4)]));
-    let plain: Vec<_> =
-        remote.spread("s", QoS::AtLeastOnce, 0).peers.into_iter().map(|(node, part)| (node, part.plain)).collect();
+    let plain: Vec<_> = remote
+        .plan_fan_out("s", QoS::AtLeastOnce, 0)
+        .peers
+        .into_iter()
+        .map(|(node, part)| (node, part.plain))
+        .collect();
     assert_eq!(plain, [(PEER, false), (OTHER, true)]);
-    assert_eq!(remote.spread("$share", QoS::AtLeastOnce, 0), FanOut::here());
+    assert_eq!(remote.plan_fan_out("$share", QoS::AtLeastOnce, 0), FanOut::local_only());
 }
 
 #[test]
 fn who_has_not_announced_serves_the_groups_that_nobody_else_was_chosen_for() {
     let mut remote = with_groups(&[(ME, "$share/mine/s", 1), (ME, "$share/far/x", 1), (PEER, "$share/g/s", 1)]);
-    let members = [PEER, OTHER, THIRD].map(|node| (node, Standing { last: Incarnation(1), alive: true })).into();
+    let members = [PEER, OTHER, THIRD]
+        .map(|node| (node, MemberLiveness { last_incarnation: Incarnation(1), alive: true }))
+        .into();
     remote.set_members(Incarnation(1), &members);
     for group in ["$share/mine/s", "$share/g/s"] {
         assert_eq!(served(&remote, group, "s", 3).len(), 1);
     }
-    let peers = remote.spread("s", QoS::AtLeastOnce, 0).peers;
+    let peers = remote.plan_fan_out("s", QoS::AtLeastOnce, 0).peers;
     let (_, part) = peers.iter().find(|(node, _)| *node == THIRD).unwrap();
-    assert!(part.plain && part.serves("$share/unknown/s") && part.serves("$share/far/x"));
+    assert!(part.plain && part.includes_group("$share/unknown/s") && part.includes_group("$share/far/x"));
 }
 
 #[test]
 fn a_message_goes_on_to_nodes_that_were_not_tried() {
     let remote = with_groups(&[(ME, "$share/g/s", 1), (PEER, "$share/g/s", 1)]);
-    let unserved = |group: &str, tried: &[Home]| Unserved {
+    let unserved = |group: &str, tried: &[Destination]| UnservedGroup {
         group: group.into(),
         tried: tried.iter().copied().collect(),
         client_hash: 0,
     };
-    let peer = Home::Peer(PEER);
-    assert_eq!(remote.choose_again(&unserved("$share/g/s", &[peer])), Some(Home::Here));
-    assert_eq!(remote.choose_again(&unserved("$share/g/s", &[peer, Home::Here])), None);
-    assert_eq!(remote.choose_again(&unserved("$share/h/s", &[])), None);
+    let peer = Destination::Peer(PEER);
+    assert_eq!(remote.choose_next_destination(&unserved("$share/g/s", &[peer])), Some(Destination::Local));
+    assert_eq!(remote.choose_next_destination(&unserved("$share/g/s", &[peer, Destination::Local])), None);
+    assert_eq!(remote.choose_next_destination(&unserved("$share/h/s", &[])), None);
 }
 
 #[test]
@@ -185,23 +194,24 @@ fn by_the_hash_of_the_client_every_node_chooses_the_same_one_and_sends_it_the_ha
     // The same three members, as each of the three nodes sees them.
     let views = nodes.map(|me| {
         let mut remote = RemoteRoutes::new(Strategy::HashOfClient);
-        remote.identify(me);
-        let standing = Standing { last: Incarnation(1), alive: true };
+        remote.set_local_node(me);
+        let standing = MemberLiveness { last_incarnation: Incarnation(1), alive: true };
         let others: Vec<NodeId> = nodes.into_iter().filter(|node| *node != me).collect();
         remote.set_members(Incarnation(1), &others.iter().map(|node| (*node, standing)).collect());
         for node in others {
-            assert_eq!(remote.part(node, all(1, 1, &["$share/g/s"])), Taken::Yes);
+            assert_eq!(remote.apply_snapshot_part(node, all(1, 1, &["$share/g/s"])), ItemOutcome::Accepted);
         }
-        remote.set_own("$share/g/s", 1, false, 0);
+        remote.set_local_members("$share/g/s", 1, false, 0);
         (me, remote)
     });
     let mut reached = BTreeSet::new();
     for client_hash in 0..30 {
         let chosen = views.each_ref().map(|(me, remote)| {
-            let FanOut { here, peers, .. } = remote.spread("s", QoS::AtLeastOnce, client_hash);
-            let all = peers.into_iter().chain([(*me, here)]);
-            let serving =
-                |(node, part): (NodeId, NodeDelivery)| part.serves("$share/g/s").then_some((node, part.client_hash));
+            let FanOut { local, peers, .. } = remote.plan_fan_out("s", QoS::AtLeastOnce, client_hash);
+            let all = peers.into_iter().chain([(*me, local)]);
+            let serving = |(node, part): (NodeId, NodeDelivery)| {
+                part.includes_group("$share/g/s").then_some((node, part.client_hash))
+            };
             all.filter_map(serving).collect::<Vec<_>>()
         });
         assert_eq!(chosen[0].len(), 1);
@@ -230,15 +240,15 @@ fn all_nodes_choose_the_same_one_for_a_client_and_only_one() {
         .iter()
         .map(|(me, own)| {
             let mut remote = RemoteRoutes::default();
-            let standing = Standing { last: Incarnation(1), alive: true };
+            let standing = MemberLiveness { last_incarnation: Incarnation(1), alive: true };
             let others: Vec<_> = counts.iter().filter(|(node, _)| node != me).collect();
             remote.set_members(Incarnation(1), &others.iter().map(|(node, _)| (*node, standing)).collect());
             for (node, count) in others {
                 let route = Route { filter: group.to_owned(), count: *count, away: false, qos_0_only: 0 };
                 let part = RoutesPart { routes: vec![route], ..all(1, 1, &[]) };
-                assert_eq!(remote.part(*node, part), Taken::Yes);
+                assert_eq!(remote.apply_snapshot_part(*node, part), ItemOutcome::Accepted);
             }
-            remote.set_own(group, *own, false, 0);
+            remote.set_local_members(group, *own, false, 0);
             (*me, remote)
         })
         .collect();
@@ -246,7 +256,7 @@ fn all_nodes_choose_the_same_one_for_a_client_and_only_one() {
     for client in (0..2000).map(|n| ClientId::new(&format!("client-{n}")).unwrap()) {
         let by: Vec<NodeId> = views
             .iter()
-            .filter(|(me, remote)| remote.spread_about(topic, &client, *me).here.serves(group))
+            .filter(|(me, remote)| remote.plan_event_fan_out(topic, &client, *me).local.includes_group(group))
             .map(|(me, _)| *me)
             .collect();
         assert_eq!(by.len(), 1, "{client} is served by {by:?}");

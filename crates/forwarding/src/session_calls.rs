@@ -19,19 +19,19 @@ pub struct MeshSessionLinks {
 
 #[async_trait]
 impl SessionLinks for MeshSessionLinks {
-    fn me(&self) -> NodeId {
+    fn local_node_id(&self) -> NodeId {
         self.groups.me()
     }
 
-    fn others(&self) -> Vec<NodeId> {
-        self.forwarder.live()
+    fn live_peers(&self) -> Vec<NodeId> {
+        self.forwarder.live_peers()
     }
 
-    fn is_reached(&self, node: NodeId) -> bool {
-        self.groups.mesh().is_reached(node)
+    fn is_reachable(&self, node: NodeId) -> bool {
+        self.groups.mesh().is_reachable(node)
     }
 
-    async fn ask(&self, node: NodeId, request: Bytes, within: Duration) -> Result<Bytes, CallError> {
+    async fn send_request(&self, node: NodeId, request: Bytes, within: Duration) -> Result<Bytes, CallError> {
         self.groups.mesh().call(node, Kind::SessionHandover as u32, 0, 0, request, within).await
     }
 

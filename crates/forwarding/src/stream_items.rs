@@ -9,24 +9,24 @@ use rollcall_types::Message;
 use std::sync::Arc;
 
 /// The typical size of an encoded message without its topic and payload.
-const BYTES_BESIDE: usize = 24;
+const MESSAGE_OVERHEAD_BYTES: usize = 24;
 
 /// A message that is encoded once for several peers.
-pub(crate) struct Items {
+pub(crate) struct EncodedMessage {
     message: Bytes,
     /// The ready-made item for the common case of a peer with only non-shared subscribers.
-    plain: Bytes,
+    plain_item: Bytes,
 }
 
-impl Items {
+impl EncodedMessage {
     /// Returns `None` if the message cannot be encoded.
-    pub(crate) fn of(message: &Message) -> Option<Self> {
-        let room = message.topic.len() + message.payload.len() + BYTES_BESIDE;
-        match payload::encode_with_room(message, room) {
+    pub(crate) fn encode(message: &Message) -> Option<Self> {
+        let room = message.topic.len() + message.payload.len() + MESSAGE_OVERHEAD_BYTES;
+        match payload::encode_with_capacity(message, room) {
             Ok(bytes) => {
                 let message = Bytes::from(bytes);
-                let plain = item(Item::Message(message.clone()));
-                Some(Items { message, plain })
+                let plain_item = encode_item(Item::Message(message.clone()));
+                Some(EncodedMessage { message, plain_item })
             }
             Err(error) => {
                 tracing::error!(%error, "failed to encode a message for forwarding");
@@ -36,12 +36,12 @@ impl Items {
     }
 
     /// Returns the stream item that tells a peer which of its subscribers receive the message.
-    pub(crate) fn for_part(&self, part: &NodeDelivery) -> Bytes {
+    pub(crate) fn item_for(&self, part: &NodeDelivery) -> Bytes {
         if *part == NodeDelivery::plain() {
-            return self.plain.clone();
+            return self.plain_item.clone();
         }
         let texts = |texts: &[Arc<str>]| texts.iter().map(|text| text.as_ref().to_owned()).collect();
-        item(Item::Partial(PartialMessage {
+        encode_item(Item::Partial(PartialMessage {
             message: self.message.clone(),
             plain: part.plain,
             groups: texts(&part.groups),
@@ -55,7 +55,7 @@ impl Items {
 
 /// Encodes the response that lists the shared subscriptions that this node could not serve, and whether it rejected the
 /// publish.
-pub(crate) fn not_served(part: &NodeDelivery, unserved: &[Arc<str>], rejected: bool) -> Bytes {
+pub(crate) fn encode_not_served(part: &NodeDelivery, unserved: &[Arc<str>], rejected: bool) -> Bytes {
     let failed = |(place, group)| unserved.contains(group).then(|| u32::try_from(place).ok()).flatten();
     Bytes::from(
         NotServed { groups: part.groups.iter().enumerate().filter_map(failed).collect(), rejected }.encode_to_vec(),
@@ -84,7 +84,7 @@ pub(crate) fn failed_groups(part: NodeDelivery, answer: Option<&Bytes>) -> Vec<A
     }
 }
 
-fn item(item: Item) -> Bytes {
+fn encode_item(item: Item) -> Bytes {
     Bytes::from(StreamItem { item: Some(item) }.encode_to_vec())
 }
 
@@ -104,8 +104,8 @@ mod tests {
         assert_eq!(failed_groups(sent.clone(), Some(&Bytes::new())), []);
         assert_eq!(failed_groups(sent.clone(), None), sent.groups, "it is live no more");
         let unserved = [sent.groups[2].clone(), sent.groups[0].clone()];
-        let answer = not_served(&sent, &unserved, false);
-        assert!(!is_rejection(&answer) && is_rejection(&not_served(&sent, &[], true)));
+        let answer = encode_not_served(&sent, &unserved, false);
+        assert!(!is_rejection(&answer) && is_rejection(&encode_not_served(&sent, &[], true)));
         assert_eq!(failed_groups(sent.clone(), Some(&answer)), [sent.groups[0].clone(), sent.groups[2].clone()]);
         assert_eq!(failed_groups(part(&groups[..1]), Some(&answer)), [sent.groups[0].clone()], "no such place");
         assert_eq!(failed_groups(sent.clone(), Some(&Bytes::from_static(b"\xff"))), sent.groups);

@@ -4,11 +4,11 @@ use crate::{
     body::Body,
     config::Probes,
     console,
-    data_plane::worker::{WorkerFactory, WorkerThread, whole},
+    data_plane::worker::{WorkerFactory, WorkerThread, into_buffered},
     error_response::{Problem, READ_METHODS},
     management,
-    request::proxies::name_client,
-    response::{json, page},
+    request::proxies::apply_forwarded_for,
+    response::{json, uncached_response},
 };
 use actix_http::{Method, Request, Response, StatusCode};
 use actix_web::dev::{AppConfig, Service, ServiceFactory};
@@ -61,13 +61,13 @@ impl Service<Request> for AdminService {
     }
 
     fn call(&self, mut request: Request) -> Self::Future {
-        name_client(&mut request, &self.worker.factory.proxies);
+        apply_forwarded_for(&mut request, &self.worker.factory.proxies);
         if request.path().starts_with(management::PREFIX) {
             let worker = Rc::clone(&self.worker);
             return Box::pin(async move { Ok(management::respond(&worker, &mut request).await) });
         }
-        let response = console::answer(&request).unwrap_or_else(|| self.respond(request.method(), request.path()));
-        Box::pin(ready(Ok(whole(response))))
+        let response = console::respond(&request).unwrap_or_else(|| self.respond(request.method(), request.path()));
+        Box::pin(ready(Ok(into_buffered(response))))
     }
 }
 
@@ -80,9 +80,9 @@ struct ReadyBody<'a> {
 impl AdminService {
     fn respond(&self, method: &Method, path: &str) -> Response<Bytes> {
         let page: fn(&Probes) -> Response<Bytes> = match path {
-            "/healthz" => |_| page(StatusCode::OK, TEXT, Bytes::from_static(b"ok")),
+            "/healthz" => |_| uncached_response(StatusCode::OK, TEXT, Bytes::from_static(b"ok")),
             "/readyz" => |probes| readiness(&probes.readiness.report()),
-            "/metrics" => |probes| page(StatusCode::OK, PROMETHEUS_TEXT, Bytes::from((probes.metrics)())),
+            "/metrics" => |probes| uncached_response(StatusCode::OK, PROMETHEUS_TEXT, Bytes::from((probes.metrics)())),
             _ => return Problem::NO_SUCH_ADMIN_PAGE.response(),
         };
         match *method {

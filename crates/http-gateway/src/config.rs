@@ -3,7 +3,7 @@
 use rollcall_cluster::Network;
 use rollcall_contracts::{
     AccessControl, Admission, Backups, ClientControl, ConfiguredAuthenticator, DataPlane, Interests, LogLevel,
-    Membership, PresenceFeeds, PresenceQueries, PresenceStore, QuotaBoard, Readiness, Refusals, RetainedStore,
+    Membership, PresenceFeeds, PresenceQueries, PresenceStore, QuotaInspector, Readiness, Refusals, RetainedStore,
 };
 use rollcall_tls::Certificates;
 use rollcall_types::CLIENT_ID_BYTES_MAX;
@@ -59,7 +59,7 @@ pub struct GatewayConfig {
     /// The cluster name. Pagination cursors are valid only in the cluster that issued them.
     pub cluster: String,
     /// Maximum number of concurrent long polls (`long_polls`); 0 means unlimited. Further polls get 503.
-    pub waits_max: usize,
+    pub long_polls_max: usize,
     /// Maximum number of open event streams (`event_streams`); 0 means unlimited. Further requests get 503.
     pub streams_max: usize,
     /// Heartbeat interval of event streams.
@@ -86,7 +86,7 @@ impl Default for GatewayConfig {
             keep_alive: Duration::from_secs(75),
             client_id_bytes_max: CLIENT_ID_BYTES_MAX,
             cluster: String::new(),
-            waits_max: 10_000,
+            long_polls_max: 10_000,
             streams_max: 1_000,
             stream_heartbeat: Duration::from_secs(10),
             publish: PublishLimits::default(),
@@ -133,11 +133,11 @@ pub struct Dependencies {
     /// Serves single status queries. Its futures are polled on the gateway's threads.
     pub presence: Arc<dyn PresenceStore>,
     /// Serves batch, detail, list and long-poll queries. Its futures are polled in `runtime`'s context.
-    pub questions: Arc<dyn PresenceQueries>,
+    pub queries: Arc<dyn PresenceQueries>,
     /// The source of event streams. Its futures are polled in `runtime`'s context.
     pub feeds: Arc<dyn PresenceFeeds>,
     /// Becomes `true` when event stream readers must reconnect to another node.
-    pub leaving: tokio::sync::watch::Receiver<bool>,
+    pub shutting_down: tokio::sync::watch::Receiver<bool>,
     /// Checks credentials, permissions and the quota.
     pub admission: Arc<dyn Admission>,
     /// Publishes messages and changes keep-alives. Its futures are polled in `runtime`'s context.
@@ -157,7 +157,7 @@ pub struct Dependencies {
     /// Backups, for the management API. They run in `runtime`.
     pub backups: Arc<dyn Backups>,
     /// Reports the instance's quota and its usage.
-    pub quota: Arc<dyn QuotaBoard>,
+    pub quota: Arc<dyn QuotaInspector>,
     /// This node's client authenticators, in the order in which they are tried.
     pub authenticators: Arc<[ConfiguredAuthenticator]>,
     /// Reads and sets this node's log level.

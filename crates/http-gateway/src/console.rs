@@ -21,14 +21,14 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const SVG: &str = "image/svg+xml";
 
 /// The file served at `/`.
-const PAGE: &str = "/console/index.html";
+const INDEX_PAGE: &str = "/console/index.html";
 
 /// Forbids external resources, inline scripts and styles, embedding in frames, and form submission.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Number of SHA-256 bytes in an ETag.
-const TAG_BYTES: usize = 12;
+const ETAG_BYTES: usize = 12;
 
 macro_rules! files {
     ($($name:literal $kind:ident),* $(,)?) => {
@@ -36,7 +36,7 @@ macro_rules! files {
     };
 }
 
-/// The path, content type and content of each file. The index page is served at `/`; see [`answer`].
+/// The path, content type and content of each file. The index page is served at `/`; see [`respond`].
 const FILES: &[(&str, &str, &str)] = files![
     "icon.svg" SVG,
     "index.html" HTML,
@@ -72,59 +72,59 @@ const FILES: &[(&str, &str, &str)] = files![
     "views/sign_in.js" SCRIPT,
 ];
 
-struct Served {
+struct StaticFile {
     path: &'static str,
-    kind: HeaderValue,
-    tag: HeaderValue,
+    content_type: HeaderValue,
+    etag: HeaderValue,
     text: &'static str,
 }
 
-static SERVED: LazyLock<Vec<Served>> = LazyLock::new(|| {
-    let served = |&(path, kind, text): &(&'static str, &'static str, &'static str)| Served {
+static STATIC_FILES: LazyLock<Vec<StaticFile>> = LazyLock::new(|| {
+    let served = |&(path, kind, text): &(&'static str, &'static str, &'static str)| StaticFile {
         path,
-        kind: HeaderValue::from_static(kind),
-        tag: tag(text),
+        content_type: HeaderValue::from_static(kind),
+        etag: compute_etag(text),
         text,
     };
     FILES.iter().map(served).collect()
 });
 
 /// Serves a console file. Returns `None` if the path is not a console file.
-pub(crate) fn answer(request: &Request) -> Option<Response<Bytes>> {
+pub(crate) fn respond(request: &Request) -> Option<Response<Bytes>> {
     let path = match request.path() {
-        "/" => PAGE,
+        "/" => INDEX_PAGE,
         // The index page uses links relative to the root, so it is served only at `/`.
-        PAGE => return None,
+        INDEX_PAGE => return None,
         path => path,
     };
-    let file = SERVED.iter().find(|file| file.path == path)?;
+    let file = STATIC_FILES.iter().find(|file| file.path == path)?;
     match *request.method() {
         Method::GET | Method::HEAD => {}
         _ => return Some(Problem::method_not_allowed(READ_METHODS).response()),
     }
-    let mut response = match has_it(request.head().headers(), &file.tag) {
+    let mut response = match matches_if_none_match(request.head().headers(), &file.etag) {
         true => Response::with_body(StatusCode::NOT_MODIFIED, Bytes::new()),
         false => Response::with_body(StatusCode::OK, Bytes::from_static(file.text.as_bytes())),
     };
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, file.kind.clone());
-    headers.insert(ETAG, file.tag.clone());
-    for (name, value) in CAREFUL {
+    headers.insert(CONTENT_TYPE, file.content_type.clone());
+    headers.insert(ETAG, file.etag.clone());
+    for (name, value) in RESPONSE_HEADERS {
         headers.insert(name.clone(), HeaderValue::from_static(value));
     }
     Some(response)
 }
 
-const CAREFUL: &[(HeaderName, &str)] = &[
+const RESPONSE_HEADERS: &[(HeaderName, &str)] = &[
     // Browsers must revalidate their cached copy each time, so they never show the old console after an upgrade.
     (CACHE_CONTROL, "no-cache"),
-    (CONTENT_SECURITY_POLICY, POLICY),
+    (CONTENT_SECURITY_POLICY, CSP),
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (X_FRAME_OPTIONS, "DENY"),
     (REFERRER_POLICY, "no-referrer"),
 ];
 
-fn has_it(headers: &HeaderMap, tag: &HeaderValue) -> bool {
+fn matches_if_none_match(headers: &HeaderMap, tag: &HeaderValue) -> bool {
     let known = |value: &HeaderValue| {
         let tags = value.to_str().unwrap_or_default();
         tags.split(',').map(|one| one.trim().trim_start_matches("W/")).any(|one| one == "*" || one.as_bytes() == tag)
@@ -132,9 +132,9 @@ fn has_it(headers: &HeaderMap, tag: &HeaderValue) -> bool {
     headers.get_all(IF_NONE_MATCH).any(known)
 }
 
-fn tag(text: &str) -> HeaderValue {
+fn compute_etag(text: &str) -> HeaderValue {
     let mut tag = String::from("\"");
-    for byte in Sha256::digest(text.as_bytes()).iter().take(TAG_BYTES) {
+    for byte in Sha256::digest(text.as_bytes()).iter().take(ETAG_BYTES) {
         // Writing into a string cannot fail.
         let _written = write!(tag, "{byte:02x}");
     }

@@ -13,7 +13,7 @@ use actix_http::{
 };
 use bytes::Bytes;
 use rollcall_contracts::{
-    AuthError, KeepAliveError, PublishError, QueryRefusal, RetainError, RetainedReadError, StatusError,
+    AuthError, KeepAliveError, PublishError, QuotaRefusal, RetainError, RetainedReadError, StatusError,
 };
 use serde::Serialize;
 
@@ -44,7 +44,7 @@ pub(crate) struct Problem {
 }
 
 #[derive(Serialize)]
-struct Body {
+struct ProblemBody {
     r#type: &'static str,
     title: &'static str,
     status: u16,
@@ -82,19 +82,19 @@ impl Problem {
 
     pub(crate) const FORBIDDEN: Problem =
         Problem::new(StatusCode::FORBIDDEN, "not_authorized", "no policy allows this user to connect");
-    pub(crate) const FORBIDDEN_EVERYBODY: Problem = Problem::new(
+    pub(crate) const FORBIDDEN_READ_ALL: Problem = Problem::new(
         StatusCode::FORBIDDEN,
         "not_authorized",
         "listing all clients or streaming their events requires role viewer, or a policy that allows sub on \
          $events/#; to stream the events of one client, pass client_id",
     );
-    pub(crate) const FORBIDDEN_CLIENT: Problem = Problem::new(
+    pub(crate) const FORBIDDEN_KEEP_ALIVE: Problem = Problem::new(
         StatusCode::FORBIDDEN,
         "not_authorized",
         "changing a client's keep-alive requires role operator, or a policy that allows connecting with that \
          client id",
     );
-    pub(crate) const NO_SUCH_QUESTION: Problem = Problem::new(
+    pub(crate) const NO_SUCH_ENDPOINT: Problem = Problem::new(
         StatusCode::NOT_FOUND,
         "not_found",
         "no such path; this port serves GET or POST /client-id/{client-id}/status, POST /client-ids/status, \
@@ -167,7 +167,7 @@ impl Problem {
         Problem::unavailable("busy", "too many batch queries are in progress on this node; retry later");
     pub(crate) const TOO_MANY_LISTS: Problem =
         Problem::unavailable("busy", "too many list requests are in progress on this node; retry later");
-    pub(crate) const TOO_MANY_WAITS: Problem = Problem::unavailable(
+    pub(crate) const TOO_MANY_LONG_POLLS: Problem = Problem::unavailable(
         "too_many_waiting",
         "too many long polls are in progress on this node; retry later, or omit wait",
     );
@@ -191,8 +191,8 @@ impl Problem {
 
     /// Adds the endpoint-specific fields: `may_have_happened` to a 503 from a write, and `success` to a keep-alive
     /// error.
-    pub(crate) fn on(self, route: Route) -> Problem {
-        let unknown = self.status == StatusCode::SERVICE_UNAVAILABLE && route.changes();
+    pub(crate) fn for_route(self, route: Route) -> Problem {
+        let unknown = self.status == StatusCode::SERVICE_UNAVAILABLE && route.is_write();
         Problem {
             may_have_happened: self.may_have_happened.or(unknown.then_some(false)),
             success: (route == Route::KeepAlive).then_some(false),
@@ -225,17 +225,17 @@ impl Problem {
     }
 
     /// Sets the index of the batch entry that caused the error.
-    pub(crate) fn at(self, position: usize) -> Problem {
+    pub(crate) fn with_position(self, position: usize) -> Problem {
         Problem { position: Some(position), ..self }
     }
 
-    pub(crate) fn saying(self, detail: &'static str) -> Problem {
+    pub(crate) fn with_detail(self, detail: &'static str) -> Problem {
         Problem { detail, ..self }
     }
 
     /// Builds the HTTP response. Actix omits the body for HEAD requests.
     pub(crate) fn response(&self) -> Response<Bytes> {
-        let body = Body {
+        let body = ProblemBody {
             r#type: "about:blank",
             title: self.status.canonical_reason().unwrap_or("Error"),
             status: self.status.as_u16(),
@@ -295,10 +295,10 @@ impl From<AuthError> for Problem {
     }
 }
 
-impl From<QueryRefusal> for Problem {
-    fn from(refusal: QueryRefusal) -> Self {
+impl From<QuotaRefusal> for Problem {
+    fn from(refusal: QuotaRefusal) -> Self {
         match refusal {
-            QueryRefusal::OverQuota { retry_after_ms } => Problem {
+            QuotaRefusal::OverQuota { retry_after_ms } => Problem {
                 // `Retry-After` takes whole seconds (RFC 9110, 10.2.3).
                 retry_after_s: Some(u32::try_from(retry_after_ms.div_ceil(1_000)).unwrap_or(u32::MAX)),
                 ..Problem::new(
@@ -307,7 +307,7 @@ impl From<QueryRefusal> for Problem {
                     "the instance's quota is exceeded; retry later",
                 )
             },
-            QueryRefusal::NoGrant => {
+            QuotaRefusal::NoGrant => {
                 Problem::unavailable("no_quota_grant", "this node currently has no share of the instance's quota")
             }
         }
@@ -370,12 +370,12 @@ impl From<KeepAliveError> for Problem {
     fn from(error: KeepAliveError) -> Self {
         match error {
             KeepAliveError::NotConnected => Problem::NOT_CONNECTED,
-            KeepAliveError::Off => Problem::new(
+            KeepAliveError::Disabled => Problem::new(
                 StatusCode::CONFLICT,
                 "no_keep_alive",
                 "cannot change the keep-alive of a client that connected with keep-alive 0",
             ),
-            KeepAliveError::NoAnswer(error) => Problem::from(error),
+            KeepAliveError::LookupFailed(error) => Problem::from(error),
             KeepAliveError::Unavailable { may_have_happened } => Problem::not_applied(may_have_happened),
         }
     }
@@ -402,7 +402,7 @@ impl From<BadParameter> for Problem {
             BadParameter::ClientId(_) => "query parameter client_id is not a valid client id",
             BadParameter::Repeated("client_id") => "query parameter client_id has several different values",
             BadParameter::Repeated(_) => "a query parameter has several different values",
-            BadParameter::Value(sentence) => sentence,
+            BadParameter::Invalid(sentence) => sentence,
             BadParameter::Unknown => {
                 "unknown query parameter; GET /clients accepts client_id, prefix, node, username, online, \
                  since, limit and cursor"

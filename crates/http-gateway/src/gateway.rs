@@ -44,17 +44,17 @@ pub struct Addresses {
 /// A running gateway. Dropping it stops it immediately; [`Gateway::stop`] waits for in-flight requests.
 pub struct Gateway {
     addresses: Addresses,
-    running: Mutex<Option<Running>>,
+    running: Mutex<Option<RunningServers>>,
     /// Kept alive while the listeners use them, because they watch their files for changes.
     _certificates: [Option<Arc<Certificates>>; 2],
 }
 
-struct Running {
+struct RunningServers {
     handles: Vec<ServerHandle>,
     thread: JoinHandle<()>,
 }
 
-struct Started {
+struct StartedServers {
     addresses: Addresses,
     servers: Vec<Server>,
 }
@@ -89,7 +89,11 @@ impl Gateway {
             let scheme = if has_admin_tls { "https" } else { "http" };
             tracing::info!("the console is at {scheme}://{admin}/");
         }
-        Ok(Gateway { addresses, running: Mutex::new(Some(Running { handles, thread })), _certificates: certificates })
+        Ok(Gateway {
+            addresses,
+            running: Mutex::new(Some(RunningServers { handles, thread })),
+            _certificates: certificates,
+        })
     }
 
     /// Returns the bound addresses, including ports that the operating system assigned.
@@ -107,7 +111,7 @@ impl Gateway {
     /// Stops accepting connections, waits up to `shutdown_timeout` for in-flight requests, then closes the connections
     /// and joins the threads. A second call does nothing.
     pub async fn stop(&self) {
-        let Some(Running { handles, thread }) = self.running.lock().take() else { return };
+        let Some(RunningServers { handles, thread }) = self.running.lock().take() else { return };
         for stopping in handles.iter().map(|handle| handle.stop(true)).collect::<Vec<_>>() {
             stopping.await;
         }
@@ -137,7 +141,7 @@ async fn run(
     parts: Arc<OnceLock<Dependencies>>,
     sender: mpsc::SyncSender<StartReport>,
 ) {
-    let Started { addresses, servers } = match open(config, probes, parts) {
+    let StartedServers { addresses, servers } = match open(config, probes, parts) {
         Ok(started) => started,
         Err(error) => {
             // `start` is waiting for this result. If the receiver is gone, no caller needs the error.
@@ -156,13 +160,17 @@ async fn run(
     }
 }
 
-fn open(config: GatewayConfig, probes: Probes, parts: Arc<OnceLock<Dependencies>>) -> Result<Started, GatewayError> {
+fn open(
+    config: GatewayConfig,
+    probes: Probes,
+    parts: Arc<OnceLock<Dependencies>>,
+) -> Result<StartedServers, GatewayError> {
     let factory = WorkerFactory::new(&config, parts);
     let data_plane = factory.clone();
     // Do all fallible work first, because starting a server cannot be undone.
-    let http = config.http.map(listener).transpose()?;
-    let https = config.https.map(|(listen, tls)| Ok::<_, GatewayError>((listener(listen)?, tls))).transpose()?;
-    let admin = config.admin.map(listener).transpose()?;
+    let http = config.http.map(open_listener).transpose()?;
+    let https = config.https.map(|(listen, tls)| Ok::<_, GatewayError>((open_listener(listen)?, tls))).transpose()?;
+    let admin = config.admin.map(open_listener).transpose()?;
     let addresses = Addresses {
         http: http.as_ref().map(|(_, address)| *address),
         https: https.as_ref().map(|((_, address), _)| *address),
@@ -180,9 +188,9 @@ fn open(config: GatewayConfig, probes: Probes, parts: Arc<OnceLock<Dependencies>
         let mut server = HttpServer::new(move || factory.clone())
             .workers(workers)
             .on_connect(move |connection, of_connection| {
-                connection_number::give(of_connection);
+                connection_number::assign(of_connection);
                 if let Some(certificates) = &certificates {
-                    client_certificate::keep(certificates, connection, of_connection);
+                    client_certificate::store_for_connection(certificates, connection, of_connection);
                 }
             })
             .max_connections(config.connections_max.div_ceil(workers).max(1))
@@ -218,17 +226,17 @@ fn open(config: GatewayConfig, probes: Probes, parts: Arc<OnceLock<Dependencies>
             .disable_signals();
         let server = match config.admin_tls {
             Some(certificates) => {
-                server.listen_rustls_0_23(listener, certificates.server_config_for_anybody().as_ref().clone())
+                server.listen_rustls_0_23(listener, certificates.server_config_without_client_auth().as_ref().clone())
             }
             None => server.listen(listener),
         };
         admin_server = Some(server.map_err(GatewayError::Listener)?);
     }
     let servers = status_server.map(HttpServer::run).into_iter().chain(admin_server.map(HttpServer::run)).collect();
-    Ok(Started { addresses, servers })
+    Ok(StartedServers { addresses, servers })
 }
 
-fn listener(listen: Listen) -> Result<(TcpListener, SocketAddr), GatewayError> {
+fn open_listener(listen: Listen) -> Result<(TcpListener, SocketAddr), GatewayError> {
     match listen {
         Listen::Listener(listener) => {
             let address = listener.local_addr().map_err(GatewayError::Listener)?;

@@ -17,9 +17,9 @@ pub(crate) const STATUS_QUERIES_TOTAL: &str = "rollcall_status_queries_total";
 /// second, so use `rollcall_status_queries_total` to count queries.
 pub(crate) const STATUS_QUERY_SECONDS: &str = "rollcall_status_query_seconds";
 
-/// Queries other than a single status, by kind and HTTP status.
+/// Queries other than single-client status queries, by kind and HTTP status.
 pub(crate) const QUESTIONS_TOTAL: &str = "rollcall_questions_total";
-/// Latency of queries other than a single status or a long poll. Sampled like the status query latency.
+/// Latency of queries other than single-client status queries and long polls. Sampled like the status query latency.
 pub(crate) const QUESTION_SECONDS: &str = "rollcall_question_seconds";
 /// Publish and keep-alive requests, by call and HTTP status.
 pub(crate) const CALLS_TOTAL: &str = "rollcall_http_calls_total";
@@ -71,21 +71,21 @@ impl StatusMetrics {
     }
 
     /// Counts one response, and records its latency if a sample is due.
-    pub(crate) fn answered(&self, status: StatusCode, began: Instant) {
-        self.by_code[place_of(status)].increment(1);
-        if is_due(&self.sampled_at, began) {
+    pub(crate) fn record_response(&self, status: StatusCode, began: Instant) {
+        self.by_code[status_index(status)].increment(1);
+        if should_sample(&self.sampled_at, began) {
             self.seconds.record(began.elapsed());
         }
     }
 }
 
-fn place_of(status: StatusCode) -> usize {
+fn status_index(status: StatusCode) -> usize {
     let code = status.as_u16();
     CODES.iter().position(|(known, _)| *known == code).unwrap_or(CODES.len() - 1)
 }
 
 /// Returns true if a latency sample is due, and if so stores `began` as the last sample time.
-fn is_due(sampled_at: &Cell<Option<Instant>>, began: Instant) -> bool {
+fn should_sample(sampled_at: &Cell<Option<Instant>>, began: Instant) -> bool {
     let due = sampled_at.get().is_none_or(|at| began.saturating_duration_since(at) >= SAMPLE_INTERVAL);
     if due {
         sampled_at.set(Some(began));
@@ -94,35 +94,35 @@ fn is_due(sampled_at: &Cell<Option<Instant>>, began: Instant) -> bool {
 }
 
 /// One worker's metric handles for all requests except single status queries.
-pub(crate) struct QuestionMetrics {
-    batch: OneQuestion,
-    presence: OneQuestion,
-    clients: OneQuestion,
-    events: OneQuestion,
-    wait: OneQuestion,
-    publish: OneQuestion,
-    keep_alive: OneQuestion,
-    waiting: Gauge,
-    no_place_to_wait: Counter,
+pub(crate) struct RequestMetrics {
+    batch: EndpointMetrics,
+    presence: EndpointMetrics,
+    clients: EndpointMetrics,
+    events: EndpointMetrics,
+    long_poll: EndpointMetrics,
+    publish: EndpointMetrics,
+    keep_alive: EndpointMetrics,
+    long_polls_waiting: Gauge,
+    long_polls_rejected: Counter,
 }
 
-struct OneQuestion {
+struct EndpointMetrics {
     by_code: [Counter; CODES.len()],
     seconds: Histogram,
     sampled_at: Cell<Option<Instant>>,
 }
 
-impl OneQuestion {
-    fn new(question: &'static str) -> Self {
-        OneQuestion {
-            by_code: CODES.map(|(_, label)| counter!(QUESTIONS_TOTAL, "question" => question, "code" => label)),
-            seconds: histogram!(QUESTION_SECONDS, "question" => question),
+impl EndpointMetrics {
+    fn for_query(query: &'static str) -> Self {
+        EndpointMetrics {
+            by_code: CODES.map(|(_, label)| counter!(QUESTIONS_TOTAL, "question" => query, "code" => label)),
+            seconds: histogram!(QUESTION_SECONDS, "question" => query),
             sampled_at: Cell::new(None),
         }
     }
 
-    fn call(call: &'static str) -> Self {
-        OneQuestion {
+    fn for_write(call: &'static str) -> Self {
+        EndpointMetrics {
             by_code: CODES.map(|(_, label)| counter!(CALLS_TOTAL, "call" => call, "code" => label)),
             seconds: histogram!(CALL_SECONDS, "call" => call),
             sampled_at: Cell::new(None),
@@ -130,69 +130,69 @@ impl OneQuestion {
     }
 }
 
-impl QuestionMetrics {
+impl RequestMetrics {
     pub(crate) fn new() -> Self {
-        describe_counter!(QUESTIONS_TOTAL, "queries other than a single status, by kind and HTTP status");
+        describe_counter!(QUESTIONS_TOTAL, "queries other than single-client status queries, by kind and HTTP status");
         describe_histogram!(
             QUESTION_SECONDS,
-            "latency of queries other than a single status, from the complete request head, sampled"
+            "latency of queries other than single-client status queries, from the complete request head, sampled"
         );
         describe_counter!(CALLS_TOTAL, "HTTP publish and change requests, by call and HTTP status");
         describe_histogram!(CALL_SECONDS, "latency of HTTP publish and change requests, sampled");
         describe_gauge!(LONG_POLLS_WAITING, "long polls in progress");
-        QuestionMetrics {
-            batch: OneQuestion::new("batch"),
-            presence: OneQuestion::new("presence"),
-            clients: OneQuestion::new("clients"),
-            events: OneQuestion::new("events"),
-            wait: OneQuestion::new("wait"),
-            publish: OneQuestion::call("publish"),
-            keep_alive: OneQuestion::call("keep_alive"),
-            waiting: gauge!(LONG_POLLS_WAITING),
-            no_place_to_wait: counter!(LIMITED_TOTAL, "kind" => "long_polls"),
+        RequestMetrics {
+            batch: EndpointMetrics::for_query("batch"),
+            presence: EndpointMetrics::for_query("presence"),
+            clients: EndpointMetrics::for_query("clients"),
+            events: EndpointMetrics::for_query("events"),
+            long_poll: EndpointMetrics::for_query("wait"),
+            publish: EndpointMetrics::for_write("publish"),
+            keep_alive: EndpointMetrics::for_write("keep_alive"),
+            long_polls_waiting: gauge!(LONG_POLLS_WAITING),
+            long_polls_rejected: counter!(LIMITED_TOTAL, "kind" => "long_polls"),
         }
     }
 
     /// Counts one response, and records its latency if a sample is due.
-    pub(crate) fn answered(&self, route: Route, status: StatusCode, began: Instant) {
-        let question = match route {
+    pub(crate) fn record_response(&self, route: Route, status: StatusCode, began: Instant) {
+        let query = match route {
             Route::Batch => &self.batch,
             Route::Presence => &self.presence,
             Route::Clients => &self.clients,
             Route::Events => &self.events,
             Route::Publish => &self.publish,
             Route::KeepAlive => &self.keep_alive,
-            Route::Status => return self.wait_answered(status),
+            Route::Status => return self.record_long_poll_response(status),
         };
-        question.by_code[place_of(status)].increment(1);
-        if is_due(&question.sampled_at, began) {
-            question.seconds.record(began.elapsed());
+        query.by_code[status_index(status)].increment(1);
+        if should_sample(&query.sampled_at, began) {
+            query.seconds.record(began.elapsed());
         }
     }
 
     /// Counts a long poll's response. Its duration is not recorded, because it does not reflect this node's
     /// performance.
-    pub(crate) fn wait_answered(&self, status: StatusCode) {
-        self.wait.by_code[place_of(status)].increment(1);
+    pub(crate) fn record_long_poll_response(&self, status: StatusCode) {
+        self.long_poll.by_code[status_index(status)].increment(1);
     }
 
     /// Counts a long poll that exceeds the concurrency limit, and returns the error for it.
-    pub(crate) fn no_place_to_wait(&self) -> Problem {
-        self.no_place_to_wait.increment(1);
-        Problem::TOO_MANY_WAITS
+    pub(crate) fn reject_long_poll(&self) -> Problem {
+        self.long_polls_rejected.increment(1);
+        Problem::TOO_MANY_LONG_POLLS
     }
 
     /// Counts a long poll as waiting until the returned guard is dropped.
-    pub(crate) fn waiting(&self) -> WaitingPoll {
-        self.waiting.increment(1);
-        WaitingPoll(self.waiting.clone())
+    pub(crate) fn track_long_poll(&self) -> LongPollGuard {
+        self.long_polls_waiting.increment(1);
+        LongPollGuard(self.long_polls_waiting.clone())
     }
 }
 
 /// Decrements the gauge of waiting long polls on drop.
-pub(crate) struct WaitingPoll(Gauge);
+pub(crate) struct LongPollGuard(Gauge);
 
-impl Drop for WaitingPoll {
+impl Drop for LongPollGuard {
     fn drop(&mut self) {
         self.0.decrement(1);
     }

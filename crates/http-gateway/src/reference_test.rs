@@ -54,7 +54,7 @@ fn the_page_has_every_call_of_the_data_plane() {
     let (data_plane, _) = page();
     let documented: BTreeSet<Route> = rows(&data_plane)
         .flat_map(|cells| quoted(&cells[0]).map(str::to_owned).collect::<Vec<_>>())
-        .filter_map(|call| Route::of(call.rsplit(' ').next()?))
+        .filter_map(|call| Route::from_path(call.rsplit(' ').next()?))
         .collect();
     assert_eq!(documented, ROUTES.into_iter().collect());
 }

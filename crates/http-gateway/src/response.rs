@@ -9,7 +9,7 @@ use serde::Serialize;
 
 pub(crate) const JSON: &str = "application/json";
 
-pub(crate) fn page(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Bytes> {
+pub(crate) fn uncached_response(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Bytes> {
     let mut response = Response::with_body(status, body);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -20,5 +20,5 @@ pub(crate) fn page(status: StatusCode, content_type: &'static str, body: Bytes) 
 /// Builds an uncached JSON response.
 pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response<Bytes> {
     // Serializing strings, numbers and booleans cannot fail, and even an empty body would carry the right status.
-    page(status, JSON, Bytes::from(serde_json::to_vec(body).unwrap_or_default()))
+    uncached_response(status, JSON, Bytes::from(serde_json::to_vec(body).unwrap_or_default()))
 }

@@ -28,7 +28,7 @@ pub enum Step {
     /// Client operations from a serving node.
     Batch(Batch),
     /// An idempotent step that any node may propose.
-    Housekeeping(Housekeeping),
+    Maintenance(InboxMaintenance),
 }
 
 /// The operations of one node. The node sends its next batch only after the response to this one. A retried batch
@@ -53,7 +53,7 @@ pub enum Operation {
         /// The connection's final progress report.
         progress: Progress,
         /// The connection sent no message with this number or a higher one.
-        sent: u64,
+        sent_below: u64,
         /// The session expiry interval.
         expiry_s: u32,
     },
@@ -75,11 +75,11 @@ pub enum Operation {
         /// The message with its recipients in this group; `None` if it matches no inbox in any group.
         publish: Option<Publish>,
         /// The recipients in other groups. Those groups ingest the message from this group's log.
-        others: Vec<(InboxGroup, Recipients)>,
+        other_groups: Vec<(InboxGroup, Recipients)>,
     },
     /// Appends a message to one session regardless of its filters, if the session was last attached at this epoch or
     /// later.
-    Send(ClientId, Epoch, Direct),
+    Send(ClientId, Epoch, DirectMessage),
     /// Copies retained messages for a subscription that has a retained offset, until the inbox is half full. Skips
     /// topics on which a new retained message was published after the SUBSCRIBE.
     CopyRetained {
@@ -114,7 +114,7 @@ pub struct Attach {
     pub expiry_s: u32,
     /// If true, a new inbox waits for [`Operation::Import`] and buffers matching messages until then. A later attach
     /// does not resume an inbox that is still waiting.
-    pub imports: bool,
+    pub expects_import: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,12 +127,12 @@ pub struct Subscription {
     pub retain_as_published: bool,
     pub subscription_id: Option<NonZeroU32>,
     /// If set, the retained messages after this offset still have to be copied.
-    pub retained: Option<RetainedBookmark>,
+    pub retained: Option<RetainedOffset>,
 }
 
 /// How far retained messages have been copied for a subscription. The default is the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RetainedBookmark {
+pub struct RetainedOffset {
     /// All earlier partitions are complete.
     pub partition: PartitionId,
     /// The last topic copied from this partition.
@@ -144,7 +144,7 @@ pub struct RetainedBookmark {
 pub struct Progress {
     pub attachment: Attachment,
     /// All messages with a lower number are finished.
-    pub below: u64,
+    pub finished_below: u64,
     /// Messages with higher numbers that finished out of order.
     pub finished: Vec<u64>,
     /// Messages for which PUBREC was received. Only their PUBREL is pending.
@@ -174,14 +174,14 @@ pub struct Recipients {
     /// One member of each of these shared subscriptions receives the message. The member must have capacity, and
     /// connected members are preferred.
     pub shared: Vec<Arc<str>>,
-    pub choice: Choice,
+    pub choice: MemberChoice,
 }
 
 /// How a member of a shared subscription is chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Choice {
+pub enum MemberChoice {
     #[default]
-    InTurn,
+    RoundRobin,
     /// The same hash selects the same member as long as that member remains subscribed.
     ByHash(u64),
     /// Used for the messages of a [`Transfer`]. They are never dropped: if no member can accept them, they are parked.
@@ -193,7 +193,7 @@ pub enum Choice {
 
 /// A message with the delivery options for one specific session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Direct {
+pub struct DirectMessage {
     /// The message's expiry interval starts at the time of the log entry.
     pub message: Arc<Message>,
     /// 1 or 2.
@@ -211,11 +211,11 @@ pub struct Direct {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Import {
     /// In ascending number order across all parts of the import. `None` means that only PUBREL is pending.
-    pub messages: Vec<(u64, Option<Direct>)>,
+    pub messages: Vec<(u64, Option<DirectMessage>)>,
     /// Messages with a lower number were sent.
-    pub sent: u64,
+    pub sent_below: u64,
     /// Packet ids of the client's own QoS 2 messages that await PUBREL.
-    pub accepted: Vec<NonZeroU16>,
+    pub awaiting_pubrel: Vec<NonZeroU16>,
     /// If true, the messages buffered during the import are appended next, without duplicates, and the outcome is that
     /// of an attach.
     pub is_last: bool,
@@ -223,7 +223,7 @@ pub struct Import {
 
 /// A background operation on an inbox group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Housekeeping {
+pub enum InboxMaintenance {
     /// Marks incarnations as dead: detaches their connections and rejects their later batches.
     Fence {
         node: NodeId,
@@ -232,16 +232,16 @@ pub enum Housekeeping {
     },
     /// Removes expired sessions and messages from at most this many inboxes.
     Expire(u32),
-    Limit(InboxLimits),
+    SetLimits(InboxLimits),
     /// Copies messages from another log.
-    Take(Box<Take>),
+    Ingest(Box<Ingest>),
     /// Removes the relayed messages below this number, because the given group has ingested them.
     Relayed(InboxGroup, u64),
     /// Turns the messages of this shared subscription's offline members into orphans, except QoS 2 messages that may
     /// have been sent. Only earlier releases propose this step; [`Self::Transfer`] replaces it.
     Reassign(Arc<str>),
     /// Removes the orphans below this number, because they were reassigned or abandoned.
-    Adopted(u64),
+    RemoveOrphans(u64),
     /// Ends the client's session, unless it was attached at a later epoch.
     Delete(ClientId, Epoch),
     /// Removes a subscription from an offline session. Stale if the client is connected or its last epoch differs.
@@ -250,7 +250,7 @@ pub enum Housekeeping {
     Restore(Box<Restore>),
     /// Sets the queue policy. The first such step also switches the group to the rules of format 7. This variant and
     /// the following ones exist since format 7.
-    Policy(QueuePolicy),
+    SetPolicy(QueuePolicy),
     /// Moves queued messages of a shared subscription to other members.
     Transfer(Box<Transfer>),
     /// Removes the parked messages of a shared subscription below this number.
@@ -324,20 +324,20 @@ pub struct RestoredDelivery {
 /// Messages copied from a range of another log. The step is applied only if the stored offset equals the start of the
 /// range, and it advances the offset to the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Take {
-    pub source: Source,
+pub struct Ingest {
+    pub source: IngestSource,
     /// These publishes are never stale. A message that no member of a shared subscription accepts becomes an orphan.
     pub messages: Vec<Publish>,
     /// Claims that started a new session. The client's existing session ends if it was last attached at an earlier
     /// epoch.
-    pub begun: Vec<(ClientId, Epoch)>,
+    pub new_sessions: Vec<(ClientId, Epoch)>,
     /// Connections whose wills are among the messages. Their later publishes are stale.
-    pub over: Vec<(ClientId, Epoch)>,
+    pub closed_connections: Vec<(ClientId, Epoch)>,
 }
 
 /// A range of another log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Source {
+pub enum IngestSource {
     /// The messages that another inbox group has queued for this group.
     Group {
         group: InboxGroup,

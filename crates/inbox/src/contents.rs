@@ -5,9 +5,10 @@ use std::sync::Arc;
 use rollcall_types::Message;
 
 use crate::command::{
-    Choice, Command, Direct, Housekeeping, Operation, Progress, Publish, Recipients, Step, Subscription,
+    Command, DirectMessage, InboxMaintenance, MemberChoice, Operation, Progress, Publish, Recipients, Step,
+    Subscription,
 };
-use crate::query::Place;
+use crate::query::LogPosition;
 
 /// Per-message overhead that counts against the limits, in addition to topic, payload and properties. In-memory session
 /// queues use the same value.
@@ -18,7 +19,7 @@ const NUMBER_BYTES: usize = 10;
 const FIXED_BYTES: usize = 48;
 
 impl Command {
-    /// Returns the command's messages. The ordinal of a [`Place`] is an index into this list.
+    /// Returns the command's messages. The ordinal of a [`LogPosition`] is an index into this list.
     #[must_use]
     pub fn messages(&self) -> Vec<&Arc<Message>> {
         let mut messages = Vec::new();
@@ -27,10 +28,10 @@ impl Command {
     }
 }
 
-impl Place {
+impl LogPosition {
     /// Iterates over this position and the following positions in the same entry.
-    pub(crate) fn onwards(self) -> impl Iterator<Item = Place> {
-        (self.ordinal..).map(move |ordinal| Place { ordinal, ..self })
+    pub(crate) fn onwards(self) -> impl Iterator<Item = LogPosition> {
+        (self.ordinal..).map(move |ordinal| LogPosition { ordinal, ..self })
     }
 }
 
@@ -38,28 +39,31 @@ impl Step {
     /// Returns true if releases before format 7 cannot decode the step.
     #[must_use]
     pub fn needs_format_7(&self) -> bool {
-        let is_new = |publish: &Publish| matches!(publish.to.choice, Choice::Transferred | Choice::Overflow);
+        let is_new =
+            |publish: &Publish| matches!(publish.to.choice, MemberChoice::Transferred | MemberChoice::Overflow);
         match self {
             Step::Batch(batch) => {
                 batch.operations.iter().any(|one| matches!(one, Operation::Publish(one) if is_new(one)))
             }
-            Step::Housekeeping(Housekeeping::Take(take)) => take.messages.iter().any(is_new),
-            Step::Housekeeping(
-                Housekeeping::Policy(_)
-                | Housekeeping::Transfer(_)
-                | Housekeeping::Unpark(..)
-                | Housekeeping::DropsReported(_),
+            Step::Maintenance(InboxMaintenance::Ingest(take)) => take.messages.iter().any(is_new),
+            Step::Maintenance(
+                InboxMaintenance::SetPolicy(_)
+                | InboxMaintenance::Transfer(_)
+                | InboxMaintenance::Unpark(..)
+                | InboxMaintenance::DropsReported(_),
             ) => true,
-            Step::Housekeeping(_) => false,
+            Step::Maintenance(_) => false,
         }
     }
 
     pub(crate) fn for_each_message<'a>(&'a self, mut visit: impl FnMut(&'a Arc<Message>)) {
         match self {
             Step::Batch(batch) => batch.operations.iter().for_each(|one| one.for_each_message(&mut visit)),
-            Step::Housekeeping(Housekeeping::Take(take)) => take.messages.iter().for_each(|one| visit(&one.message)),
-            Step::Housekeeping(Housekeeping::Restore(part)) => part.messages.iter().for_each(|(one, _)| visit(one)),
-            Step::Housekeeping(_) => {}
+            Step::Maintenance(InboxMaintenance::Ingest(take)) => {
+                take.messages.iter().for_each(|one| visit(&one.message))
+            }
+            Step::Maintenance(InboxMaintenance::Restore(part)) => part.messages.iter().for_each(|(one, _)| visit(one)),
+            Step::Maintenance(_) => {}
         }
     }
 }
@@ -98,15 +102,15 @@ impl Operation {
             Operation::Unsubscribe(_, filters) => filters.iter().map(|filter| NUMBER_BYTES + filter.len()).sum(),
             Operation::Progress(lines) => lines.iter().map(progress_bytes).sum(),
             Operation::Publish(publish) => publish_bytes(publish),
-            Operation::Accept { publish, others, .. } => {
-                publish.iter().map(publish_bytes).chain(others.iter().map(|(_, to)| recipients_bytes(to))).sum()
+            Operation::Accept { publish, other_groups, .. } => {
+                publish.iter().map(publish_bytes).chain(other_groups.iter().map(|(_, to)| recipients_bytes(to))).sum()
             }
             Operation::Send(client_id, _, direct) => client_id.as_str().len() + direct_bytes(direct),
             Operation::CopyRetained { filter, .. } => filter.len(),
             Operation::Import(_, import) => {
                 let messages =
                     import.messages.iter().map(|(_, one)| FIXED_BYTES + one.as_ref().map_or(0, direct_bytes));
-                messages.sum::<usize>() + NUMBER_BYTES * import.accepted.len()
+                messages.sum::<usize>() + NUMBER_BYTES * import.awaiting_pubrel.len()
             }
         };
         bytes + beside_messages
@@ -142,6 +146,6 @@ pub(crate) fn recipients_bytes(to: &Recipients) -> usize {
     2 * NUMBER_BYTES + to.shared.iter().map(|filter| NUMBER_BYTES + filter.len()).sum::<usize>()
 }
 
-fn direct_bytes(direct: &Direct) -> usize {
+fn direct_bytes(direct: &DirectMessage) -> usize {
     NUMBER_BYTES * direct.subscription_ids.len() + direct.shared.as_deref().map_or(0, str::len)
 }

@@ -10,13 +10,13 @@
 //! Start reading at `command.rs`, then `state.rs`.
 #![forbid(unsafe_code)]
 
-mod answers;
 mod command;
 mod contents;
 mod limits;
 mod outcome;
 mod parts;
 mod query;
+mod query_execution;
 mod reading;
 mod routes;
 mod snapshot;
@@ -24,15 +24,16 @@ mod state;
 mod transitions;
 
 pub use command::{
-    Attach, Attachment, Batch, Capacity, Choice, Command, Direct, Housekeeping, Import, InboxLimits, Operation,
-    Progress, Publish, Recipients, Restore, RestoredDelivery, RestoredSession, RetainedBookmark, Source, Step,
-    Subscription, Take, Transfer,
+    Attach, Attachment, Batch, Capacity, Command, DirectMessage, Import, InboxLimits, InboxMaintenance, Ingest,
+    IngestSource, MemberChoice, Operation, Progress, Publish, Recipients, Restore, RestoredDelivery, RestoredSession,
+    RetainedOffset, Step, Subscription, Transfer,
 };
 pub use contents::counted_bytes;
-pub use outcome::{Attached, EndedSession, Outcome, Queued, StepOutcome, UNREPORTED_MAX};
+pub use outcome::{AttachResult, EndedSession, EnqueueResult, Outcome, StepOutcome, UNREPORTED_MAX};
 pub use query::{
-    Answer, Ask, Changed, Counts, Fill, FillQuery, FillTarget, FilterUse, Item, Member, MemberCapacity, Overflow, Page,
-    Place, Query, Reader, Route, RouteChanges, SessionView, SharedBacklog,
+    ChangedAttachments, FillLevel, FillQuery, FillTarget, FilterSubscribers, InboxQueryResponse, InboxReadRequest,
+    InboxStats, Item, LogPosition, Member, MemberCapacity, Overflow, Page, Query, Reader, Route, RouteChanges,
+    SessionView, SharedBacklog,
 };
 pub use snapshot::{Sections, Snapshot};
 pub use state::InboxState;

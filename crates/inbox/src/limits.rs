@@ -10,7 +10,7 @@ use crate::outcome::UNREPORTED_MAX;
 use crate::parts::delivery::Delivery;
 use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
-use crate::query::{Fill, FillQuery, FillTarget};
+use crate::query::{FillLevel, FillQuery, FillTarget};
 use crate::state::InboxState;
 
 /// Overhead that a message counts for each inbox that contains it.
@@ -20,7 +20,7 @@ const INBOX_BYTES: u64 = 1024;
 const STALLED_AFTER_MS: u64 = 1000;
 /// A connected member accepts transferred messages only up to this queue length, so that several members can share a
 /// backlog.
-const TAKEN_OVER_MAX: u64 = 2048;
+const TRANSFER_QUEUE_MAX: u64 = 2048;
 /// A queue with this many free slots is reported as far from full. The margin covers the lag of the queried replica.
 const HEADROOM_MESSAGES: u64 = 256;
 
@@ -37,7 +37,7 @@ impl InboxState {
         self.stored.limits
     }
 
-    /// Returns the highest backpressure among the topic's subscribers, in the unit of [`crate::Queued::pressure`].
+    /// Returns the highest backpressure among the topic's subscribers, in the unit of [`crate::EnqueueResult::pressure`].
     #[must_use]
     pub fn pressure(&self, topic: &str, now: ClusterTime) -> u32 {
         let mut highest = 0;
@@ -58,7 +58,7 @@ impl InboxState {
         self.needed.bytes() + DELIVERY_BYTES * self.needed.deliveries() + INBOX_BYTES * self.clients.len() as u64
     }
 
-    fn left_of_lower_half(&self) -> u64 {
+    fn free_in_lower_half(&self) -> u64 {
         (self.stored.limits.group_bytes / 2).saturating_sub(self.group_bytes())
     }
 
@@ -66,11 +66,11 @@ impl InboxState {
         self.stored.limits.group_bytes / 2 / self.clients.len().max(1) as u64
     }
 
-    pub(crate) fn has_room_for_inbox(&self) -> bool {
-        INBOX_BYTES <= self.left_of_lower_half()
+    pub(crate) fn has_capacity_for_inbox(&self) -> bool {
+        INBOX_BYTES <= self.free_in_lower_half()
     }
 
-    pub(crate) fn group_has_room(&self, delivery: &Delivery) -> bool {
+    pub(crate) fn group_has_capacity(&self, delivery: &Delivery) -> bool {
         self.group_bytes() + u64::from(delivery.bytes) + DELIVERY_BYTES <= self.group_bytes_max()
     }
 
@@ -105,11 +105,11 @@ impl InboxState {
 
     /// Returns an inbox's capacity for transferred messages. Their bytes already count in some group, so the group's
     /// limit applies only to an offline member, which cannot drain them.
-    pub(crate) fn capacity(&self, inbox: &Inbox) -> Capacity {
-        let (limits, (messages, bytes)) = (self.stored.limits, inbox.filled());
+    pub(crate) fn transfer_capacity(&self, inbox: &Inbox) -> Capacity {
+        let (limits, (messages, bytes)) = (self.stored.limits, inbox.usage());
         let (unreported, bytes_max) = match inbox.connection {
             Some(_) => (UNREPORTED_MAX, limits.bytes),
-            None => (0, limits.bytes.min(self.even_share().max(bytes.saturating_add(self.left_of_lower_half())))),
+            None => (0, limits.bytes.min(self.even_share().max(bytes.saturating_add(self.free_in_lower_half())))),
         };
         Capacity {
             messages: (u64::from(limits.messages) + unreported).saturating_sub(messages),
@@ -122,49 +122,54 @@ impl InboxState {
         if inbox.connection.is_none() {
             return Capacity::default();
         }
-        let (messages, bytes) = inbox.filled();
-        let share = self.even_share().max(bytes.saturating_add(self.left_of_lower_half()));
+        let (messages, bytes) = inbox.usage();
+        let share = self.even_share().max(bytes.saturating_add(self.free_in_lower_half()));
         let bytes_max = self.stored.limits.bytes.min(share) / 2;
-        Capacity { messages: TAKEN_OVER_MAX.saturating_sub(messages), bytes: bytes_max.max(1).saturating_sub(bytes) }
+        Capacity {
+            messages: TRANSFER_QUEUE_MAX.saturating_sub(messages),
+            bytes: bytes_max.max(1).saturating_sub(bytes),
+        }
     }
 
     fn is_far_from_full(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
-        let (free, (messages, bytes)) = (self.capacity(inbox), inbox.filled());
+        let (free, (messages, bytes)) = (self.transfer_capacity(inbox), inbox.usage());
         let bytes = bytes + u64::from(delivery.bytes);
-        free.messages > messages.min(HEADROOM_MESSAGES) && free.bytes > bytes && self.left_of_lower_half() > bytes
+        free.messages > messages.min(HEADROOM_MESSAGES) && free.bytes > bytes && self.free_in_lower_half() > bytes
     }
 
-    pub(crate) fn fill(&self, query: &FillQuery, now: ClusterTime) -> Fill {
+    pub(crate) fn fill_level(&self, query: &FillQuery, now: ClusterTime) -> FillLevel {
         let delivery = Delivery { bytes: query.bytes, ..Delivery::default() };
         let fill_of = |inbox: &Inbox| match inbox.has_expired(now) {
-            true => Fill::Low,
-            false if !self.has_room(inbox, &delivery) => Fill::Full,
-            false if self.is_far_from_full(inbox, &delivery) => Fill::Low,
-            false => Fill::High,
+            true => FillLevel::Low,
+            false if !self.has_capacity(inbox, &delivery) => FillLevel::Full,
+            false if self.is_far_from_full(inbox, &delivery) => FillLevel::Low,
+            false => FillLevel::High,
         };
         match &query.target {
-            FillTarget::Client(client_id) => self.inbox_of(client_id).map_or(Fill::Low, |(_, inbox)| fill_of(inbox)),
+            FillTarget::Client(client_id) => {
+                self.inbox_of(client_id).map_or(FillLevel::Low, |(_, inbox)| fill_of(inbox))
+            }
             FillTarget::Topic(topic) => {
-                let mut fullest = Fill::Low;
+                let mut fullest = FillLevel::Low;
                 self.filters.plain.for_each_match(topic, |slot, options| {
-                    fullest = fullest.max(self.member(*slot, options).map_or(Fill::Low, fill_of));
+                    fullest = fullest.max(self.eligible_inbox(*slot, options).map_or(FillLevel::Low, fill_of));
                 });
                 fullest
             }
             FillTarget::Shared(filter) => {
                 let members =
-                    self.filters.members(filter).into_iter().flat_map(|all| all.connected.iter().chain(&all.away));
+                    self.filters.members(filter).into_iter().flat_map(|all| all.connected.iter().chain(&all.offline));
                 members
-                    .filter_map(|(slot, options)| self.member(*slot, options))
+                    .filter_map(|(slot, options)| self.eligible_inbox(*slot, options))
                     .map(fill_of)
                     .min()
-                    .unwrap_or(Fill::Low)
+                    .unwrap_or(FillLevel::Low)
             }
         }
     }
 
-    pub(crate) fn has_room(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
-        let (limits, (messages, bytes)) = (self.stored.limits, inbox.filled());
+    pub(crate) fn has_capacity(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
+        let (limits, (messages, bytes)) = (self.stored.limits, inbox.usage());
         let cost = u64::from(delivery.bytes) + DELIVERY_BYTES;
         // A connected client may exceed its share by one message, so that a client that keeps up also receives large
         // messages.
@@ -172,41 +177,42 @@ impl InboxState {
         let within_share = || bytes + DELIVERY_BYTES * messages + ahead <= self.even_share();
         messages < u64::from(limits.messages) + unreported
             && (bytes == 0 || bytes + u64::from(delivery.bytes) <= limits.bytes)
-            && (cost <= self.left_of_lower_half() || within_share() && self.group_has_room(delivery))
+            && (cost <= self.free_in_lower_half() || within_share() && self.group_has_capacity(delivery))
     }
 
     /// Checks whether a retained message may be copied now. Such copies can wait, so they leave capacity for live
     /// messages, even if the client disconnects.
-    pub(crate) fn has_room_for_copy(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
-        let (limits, (messages, bytes)) = (self.stored.limits, inbox.filled());
+    pub(crate) fn has_capacity_for_retained(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
+        let (limits, (messages, bytes)) = (self.stored.limits, inbox.usage());
         let bytes = bytes + u64::from(delivery.bytes);
         let weight = bytes + DELIVERY_BYTES * messages;
         let in_lower_half = messages < u64::from(limits.messages / 2)
             && bytes <= limits.bytes / 2
             && self.pressure_of_group(weight) == 0;
-        (messages == 0 || in_lower_half) && self.has_room(inbox, delivery)
+        (messages == 0 || in_lower_half) && self.has_capacity(inbox, delivery)
     }
 
     pub(crate) fn pressure_of(&self, slot: Slot, now: ClusterTime) -> u32 {
         let Some(inbox) = self.stored.inboxes.get(slot) else { return 0 };
-        if inbox.connection.as_ref().is_none_or(|connection| now.since(connection.moved_at) >= STALLED_AFTER_MS) {
+        if inbox.connection.as_ref().is_none_or(|connection| now.since(connection.last_progress_at) >= STALLED_AFTER_MS)
+        {
             return 0;
         }
-        let (limits, (messages, bytes)) = (self.stored.limits, inbox.filled());
-        beyond_half(messages, u64::from(limits.messages) + UNREPORTED_MAX)
-            .max(beyond_half(bytes, limits.bytes))
+        let (limits, (messages, bytes)) = (self.stored.limits, inbox.usage());
+        upper_half_permille(messages, u64::from(limits.messages) + UNREPORTED_MAX)
+            .max(upper_half_permille(bytes, limits.bytes))
             .max(self.pressure_of_group(bytes + DELIVERY_BYTES * messages))
     }
 
     /// Returns the backpressure that the group's byte limit causes for an inbox of `weight` bytes.
     fn pressure_of_group(&self, weight: u64) -> u32 {
-        let left = self.left_of_lower_half();
-        if weight <= left { 0 } else { beyond_half(weight, self.even_share().max(weight + left)) }
+        let left = self.free_in_lower_half();
+        if weight <= left { 0 } else { upper_half_permille(weight, self.even_share().max(weight + left)) }
     }
 }
 
 /// Returns how far `filled` exceeds half of `limit`, in thousandths of the upper half.
-fn beyond_half(filled: u64, limit: u64) -> u32 {
+fn upper_half_permille(filled: u64, limit: u64) -> u32 {
     let half = limit / 2;
     if filled <= half {
         return 0;

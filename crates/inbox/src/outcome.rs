@@ -18,7 +18,7 @@ pub enum StepOutcome {
     Batch(Vec<Outcome>),
     /// The batch's incarnation is fenced, or its number is neither the last applied one nor the next one.
     Refused,
-    Housekeeping(Outcome),
+    Maintenance(Outcome),
 }
 
 /// The outcome of an operation or a maintenance step.
@@ -30,28 +30,28 @@ pub enum Outcome {
     /// The group has no capacity for another inbox.
     Full,
     /// The outcome of an attach, or of the last part of an import.
-    Attached(Box<Attached>),
+    Attached(Box<AttachResult>),
     /// A node knows the new subscriptions once it has applied the group's routes up to this entry.
     Subscribed(LogIndex),
     /// The progress reports were applied, except those of the listed outdated attachments.
     Reported(Vec<Attachment>),
     /// The outcome of a publish, an accept or a send.
-    Queued(Queued),
+    Queued(EnqueueResult),
     /// The number of retained messages, counted from the first, that were copied or skipped.
     Copied(u32),
     /// The sessions that a detach, a fence, an expiry or a deletion ended; may be empty.
     Ended(Vec<EndedSession>),
     /// The current ingest offset for the source group, whether or not the ingest was applied.
-    TakenUntil(u64),
+    GroupOffset(u64),
     /// The current ingest offset for the source feed, and the sessions that the ingest ended.
-    TakenThrough(Option<FeedPosition>, Vec<EndedSession>),
+    FeedOffset(Option<FeedPosition>, Vec<EndedSession>),
     /// Replaces [`Self::Reported`] in a group with the rules of format 7. It tells the node that [`UNREPORTED_MAX`] is a count.
     ReportedByCount(Vec<Attachment>),
 }
 
 /// The state of an inbox when a new connection attaches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Attached {
+pub struct AttachResult {
     /// The id that the connection uses in its later operations.
     pub attachment: Attachment,
     /// The index of the attach entry. Reads must use a replica that has applied it.
@@ -62,18 +62,18 @@ pub struct Attached {
     /// All messages with a lower number are finished. A new inbox starts at 0.
     pub first: u64,
     /// Messages with a lower number may have been sent.
-    pub sent: u64,
+    pub sent_below: u64,
     /// The number that the next appended message will get.
     pub next: u64,
     /// Packet ids of the client's own QoS 2 messages that await PUBREL.
-    pub accepted: Vec<NonZeroU16>,
+    pub awaiting_pubrel: Vec<NonZeroU16>,
     /// The client's previous session, if this attach ended it.
     pub ended: Option<EndedSession>,
 }
 
 /// The result of queueing a message in one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Queued {
+pub struct EnqueueResult {
     /// Number of inboxes that received the message.
     pub inboxes: u32,
     /// The shared subscriptions in which no member accepted the message. Empty for an accept, where such messages

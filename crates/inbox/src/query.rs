@@ -11,7 +11,7 @@ use crate::command::{Attachment, Capacity, Recipients, Subscription};
 
 /// The position of a message in the group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Place {
+pub struct LogPosition {
     pub index: LogIndex,
     /// The message's index in [`crate::Command::messages`].
     pub ordinal: u32,
@@ -34,13 +34,13 @@ pub enum Reader {
 
 /// A request to read a queue from a given message number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ask {
+pub struct InboxReadRequest {
     pub reader: Reader,
     /// The first message number to read.
     pub from: u64,
-    pub messages: u32,
+    pub max_messages: u32,
     /// The first message is returned even if it exceeds this limit.
-    pub bytes: u32,
+    pub max_bytes: u32,
 }
 
 /// A page of an inbox. `M` is either a message or its log position.
@@ -50,7 +50,7 @@ pub struct Page<M> {
     pub items: Vec<Item<M>>,
     /// The message number at which the next read starts.
     pub next: u64,
-    pub more: bool,
+    pub has_more: bool,
     /// Number of events dropped from the full inbox since the connection attached.
     pub missed_events: u32,
 }
@@ -78,7 +78,7 @@ pub struct Item<M> {
 
 /// The connections of one node whose inboxes received messages, or that were detached.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Changed {
+pub struct ChangedAttachments {
     /// The last entry that this result covers.
     pub through: LogIndex,
     /// `None` if the changes are no longer retained, so the caller must check all its connections.
@@ -94,7 +94,7 @@ pub struct Route {
     /// or of all members if none is connected.
     pub count: u32,
     /// True for a shared filter that has no connected member.
-    pub away: bool,
+    pub offline: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,12 +116,12 @@ pub enum Query {
         prefix: String,
         /// The page starts after this filter.
         after: String,
-        most: u32,
+        limit: u32,
         /// Maximum number of members to list per shared subscription.
-        members: u32,
+        member_limit: u32,
     },
     /// Returns how far a partition's feed has been ingested.
-    Bookmark(PartitionId),
+    FeedOffset(PartitionId),
     /// Returns the highest backpressure among the subscribers of a topic.
     Pressure(String),
     /// Returns the fill level of the queues that a message would enter. This variant and the following ones exist since
@@ -130,7 +130,7 @@ pub enum Query {
     /// Returns the capacity of a shared subscription's members for a [`crate::Transfer`].
     MemberCapacity(Arc<str>),
     /// Returns the range of message numbers in each of these queues.
-    Numbers(Vec<Reader>),
+    NumberRanges(Vec<Reader>),
     /// Returns how many messages each of these sessions has dropped because its queue was full.
     Dropped(Vec<ClientId>),
 }
@@ -154,7 +154,7 @@ pub enum FillTarget {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Fill {
+pub enum FillLevel {
     /// The queue is far from all limits.
     Low,
     /// The queue is near a limit, but the message fits.
@@ -194,19 +194,19 @@ pub struct Overflow {
 
 /// The response to a [`Query`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum InboxQueryResponse {
     /// The response to both [`Query::Session`] and [`Query::Sessions`].
     Sessions(Vec<SessionView>),
-    Filters(Vec<FilterUse>),
+    Filters(Vec<FilterSubscribers>),
     /// `None` before the first ingest.
-    Bookmark(Option<FeedPosition>),
-    /// See [`crate::Queued::pressure`].
+    FeedOffset(Option<FeedPosition>),
+    /// See [`crate::EnqueueResult::pressure`].
     Pressure(u32),
-    Fill(Fill),
+    Fill(FillLevel),
     MemberCapacity(MemberCapacity),
     /// For each queue, the range from its first unfinished message number to its next number. Empty if the queue does
     /// not exist.
-    Numbers(Vec<Range<u64>>),
+    NumberRanges(Vec<Range<u64>>),
     /// One count per requested session; 0 if the session does not exist.
     Dropped(Vec<u64>),
 }
@@ -236,11 +236,11 @@ pub struct SessionView {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FilterUse {
+pub struct FilterSubscribers {
     /// The full filter, including any `$share/…` prefix.
     pub filter: String,
     /// The number of offline sessions per node of their last connection.
-    pub away: Vec<(NodeId, u32)>,
+    pub offline: Vec<(NodeId, u32)>,
     /// The members of a shared subscription, whether connected or not.
     pub members: Vec<Member>,
 }
@@ -258,10 +258,10 @@ pub struct Member {
 
 /// A group's current size, and its drop counters since it was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counts {
+pub struct InboxStats {
     pub sessions: u64,
-    pub sessions_away: u64,
-    pub subscriptions_away: u64,
+    pub offline_sessions: u64,
+    pub offline_subscriptions: u64,
     /// Number of queued messages, counted once per inbox.
     pub messages: u64,
     /// The bytes that count against [`crate::InboxLimits::group_bytes`].

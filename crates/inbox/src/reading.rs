@@ -7,13 +7,13 @@ use rollcall_types::{ClusterTime, LogIndex, NodeId};
 use crate::contents::recipients_bytes;
 use crate::parts::backlog::Backlog;
 use crate::parts::inbox::Inbox;
-use crate::query::{Ask, Changed, Item, Page, Place, Reader};
+use crate::query::{ChangedAttachments, InboxReadRequest, Item, LogPosition, Page, Reader};
 use crate::state::InboxState;
 
 impl InboxState {
     /// Reads a page of a queue. Returns `None` if the queue no longer exists.
     #[must_use]
-    pub fn read(&self, ask: &Ask, now: ClusterTime) -> Option<Page<Place>> {
+    pub fn read(&self, ask: &InboxReadRequest, now: ClusterTime) -> Option<Page<LogPosition>> {
         let now = now.max(self.stored.time);
         let of_session = |inbox: &Inbox| {
             let items = inbox.queue.iter_from(ask.from).map(|one| (one.item(now), one.bytes));
@@ -39,7 +39,7 @@ impl InboxState {
     }
 
     /// Returns the range from a queue's first unfinished message number to its next number.
-    pub(crate) fn numbers(&self, reader: &Reader) -> Option<Range<u64>> {
+    pub(crate) fn number_range(&self, reader: &Reader) -> Option<Range<u64>> {
         let of_session = |inbox: &Inbox| inbox.queue.first()..inbox.queue.next();
         let of_backlog = |backlog: &Backlog<()>| backlog.first()..backlog.next();
         match reader {
@@ -55,8 +55,8 @@ impl InboxState {
 
     /// Returns the node's connections whose inboxes changed after an entry.
     #[must_use]
-    pub fn changed(&self, node: NodeId, after: LogIndex) -> Changed {
-        let attachments = match self.woken.get(&node) {
+    pub fn changes_after(&self, node: NodeId, after: LogIndex) -> ChangedAttachments {
+        let attachments = match self.changed_attachments.get(&node) {
             _ if after < self.loaded_at => None,
             None => Some(Vec::new()),
             Some(window) => window.after(after).map(|changes| {
@@ -66,14 +66,14 @@ impl InboxState {
                 attachments
             }),
         };
-        Changed { through: after.max(self.stored.index), attachments }
+        ChangedAttachments { through: after.max(self.stored.index), attachments }
     }
 
     /// Returns true if the messages of the last entry are likely to be read immediately: by a connection, by a relay to
     /// another group, or as orphans.
     #[must_use]
     pub fn has_readers_for_last_entry(&self) -> bool {
-        self.woken.values().any(|window| window.last_index() == Some(self.stored.index))
+        self.changed_attachments.values().any(|window| window.last_index() == Some(self.stored.index))
             || self.stored.relays.values().any(|relay| relay.len() > 0)
             || self.stored.orphans.len() > 0
     }
@@ -81,30 +81,34 @@ impl InboxState {
     /// Returns the entries at or after `from` that contain a needed message, in ascending order, each with its needed
     /// bytes.
     #[must_use]
-    pub fn needed_entries(&self, from: LogIndex, most: usize) -> Vec<(LogIndex, u64)> {
-        self.needed.entries(from, most)
+    pub fn needed_entries(&self, from: LogIndex, max: usize) -> Vec<(LogIndex, u64)> {
+        self.needed.entries(from, max)
     }
 
     /// Returns the ordinals of an entry's needed messages in ascending order.
     #[must_use]
-    pub fn needed_of(&self, index: LogIndex) -> Vec<u32> {
+    pub fn needed_ordinals(&self, index: LogIndex) -> Vec<u32> {
         self.needed.ordinals(index)
     }
 }
 
 /// Builds a page from items paired with their message sizes. `end` is the queue's next message number.
-fn page(ask: &Ask, waiting: impl Iterator<Item = (Item<Place>, u32)>, end: u64) -> Page<Place> {
-    let mut items = Vec::with_capacity(waiting.size_hint().0.min(ask.messages as usize));
+fn page(
+    ask: &InboxReadRequest,
+    waiting: impl Iterator<Item = (Item<LogPosition>, u32)>,
+    end: u64,
+) -> Page<LogPosition> {
+    let mut items = Vec::with_capacity(waiting.size_hint().0.min(ask.max_messages as usize));
     let mut bytes = 0;
     for (item, message_bytes) in waiting {
         bytes += message_bytes as usize
             + size_of_val(item.subscription_ids.as_slice())
             + item.shared.as_deref().map_or(0, str::len)
             + item.relay.as_ref().map_or(0, |relay| recipients_bytes(&relay.0));
-        if items.len() >= ask.messages as usize || (bytes > ask.bytes as usize && !items.is_empty()) {
-            return Page { items, next: item.number, more: true, missed_events: 0 };
+        if items.len() >= ask.max_messages as usize || (bytes > ask.max_bytes as usize && !items.is_empty()) {
+            return Page { items, next: item.number, has_more: true, missed_events: 0 };
         }
         items.push(item);
     }
-    Page { items, next: end.max(ask.from), more: false, missed_events: 0 }
+    Page { items, next: end.max(ask.from), has_more: false, missed_events: 0 }
 }

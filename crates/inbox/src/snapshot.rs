@@ -14,7 +14,7 @@ use crate::outcome::Outcome;
 use crate::parts::backlog::Backlog;
 use crate::parts::drops::Drops;
 use crate::parts::inbox::{Slot, Slots};
-use crate::parts::recent::Recent;
+use crate::parts::recent::RecentMap;
 
 /// A group's state at one log entry, without its in-memory indexes. It serializes to the same bytes as the full state.
 /// Its [`Sections`] are stored after those bytes.
@@ -31,15 +31,15 @@ pub struct Snapshot {
     pub(crate) last_batches: BTreeMap<Owner, (OperationNumber, Vec<Outcome>)>,
     pub(crate) fences: BTreeMap<NodeId, Incarnation>,
     /// For each client, connections with an epoch below this one have ended.
-    pub(crate) epochs: Recent<ClientId, Epoch>,
+    pub(crate) epochs: RecentMap<ClientId, Epoch>,
     /// Recently imported QoS 2 messages, keyed by publish id, recipient and shared subscription.
-    pub(crate) imported: Recent<(u64, ClientId, Option<Arc<str>>), ()>,
+    pub(crate) imported: RecentMap<(u64, ClientId, Option<Arc<str>>), ()>,
     /// The member of each shared subscription that round-robin selection chose last.
-    pub(crate) turns: BTreeMap<Arc<str>, Slot>,
+    pub(crate) round_robin_cursors: BTreeMap<Arc<str>, Slot>,
     pub(crate) orphans: Backlog<()>,
     pub(crate) relays: BTreeMap<InboxGroup, Backlog<(Recipients, u64)>>,
-    pub(crate) group_bookmarks: BTreeMap<InboxGroup, u64>,
-    pub(crate) feed_bookmarks: BTreeMap<PartitionId, FeedPosition>,
+    pub(crate) group_offsets: BTreeMap<InboxGroup, u64>,
+    pub(crate) feed_offsets: BTreeMap<PartitionId, FeedPosition>,
     pub(crate) restored_parts: u64,
     pub(crate) dropped_full: u64,
     pub(crate) dropped_expired: u64,
@@ -56,7 +56,7 @@ pub struct Snapshot {
     #[serde(skip)]
     pub(crate) parked: BTreeMap<Arc<str>, Backlog<()>>,
     /// The next number for a parked message. All filters share the counter, so that a late
-    /// [`crate::Housekeeping::Unpark`] cannot remove a newer message.
+    /// [`crate::InboxMaintenance::Unpark`] cannot remove a newer message.
     #[serde(skip)]
     pub(crate) next_parked: u64,
 }

@@ -23,7 +23,7 @@ pub struct MeshConfig {
     pub secret: Option<String>,
     /// Enables mutual TLS.
     pub tls: Option<MeshTls>,
-    pub me: NodeIdentity,
+    pub identity: NodeIdentity,
     /// The maximum number of queued or unanswered calls per link, at least 1. Further calls fail with
     /// `CallError::Full`.
     pub call_queue_max: usize,
@@ -40,7 +40,7 @@ impl fmt::Debug for MeshConfig {
             .field("cluster_name", &self.cluster_name)
             .field("secret", &self.secret.as_ref().map(|_| ".."))
             .field("tls", &self.tls)
-            .field("me", &self.me)
+            .field("me", &self.identity)
             .field("call_queue_max", &self.call_queue_max)
             .finish_non_exhaustive()
     }
@@ -139,7 +139,7 @@ impl MeshConfig {
             cluster_name,
             secret: None,
             tls: None,
-            me: NodeIdentity { name },
+            identity: NodeIdentity { name },
             call_queue_max: CALL_QUEUE_MAX_DEFAULT,
             resolver: Arc::new(crate::transport::resolve::SystemResolver),
         }

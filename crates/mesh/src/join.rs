@@ -2,8 +2,8 @@
 
 use crate::{
     limits::{HELLO_BYTES_MAX, HELLO_REPLY_BYTES_MAX, HELLO_REQUEST_BYTES_MAX, REFUSAL_BYTES_MAX},
-    local::Local,
-    transport::dial::{self, Dialled},
+    local::LocalNode,
+    transport::dial::{self, AuthenticatedChannel},
 };
 use bytes::Bytes;
 use rollcall_contracts::CallError;
@@ -11,13 +11,13 @@ use rollcall_proto::{JoinReply, JoinRequest, join_reply, mesh_client::MeshClient
 use tonic::Status;
 
 /// Sends a join request on an authenticated connection. The caller applies the timeout.
-pub(crate) async fn ask(dialled: Dialled, request: Bytes) -> Result<Bytes, CallError> {
+pub(crate) async fn send_request(dialled: AuthenticatedChannel, request: Bytes) -> Result<Bytes, CallError> {
     let mut client = MeshClient::new(dialled.channel)
         .max_decoding_message_size(HELLO_REPLY_BYTES_MAX)
         .max_encoding_message_size(HELLO_REQUEST_BYTES_MAX);
     let answer = client.join(JoinRequest { request }).await;
     // After an RPC error it is unknown whether the peer handled the request. Retrying is safe.
-    let answer = answer.map_err(|status| CallError::Unknown(dial::sentence(&status)))?;
+    let answer = answer.map_err(|status| CallError::Unknown(dial::status_text(&status)))?;
     match answer.into_inner().result {
         Some(join_reply::Result::Payload(payload)) => Ok(payload),
         Some(join_reply::Result::Refused(sentence)) => Err(CallError::Refused(sentence)),
@@ -26,7 +26,7 @@ pub(crate) async fn ask(dialled: Dialled, request: Bytes) -> Result<Bytes, CallE
 }
 
 /// Passes a join request to the handler and returns its response.
-pub(crate) async fn answer(local: &Local, request: JoinRequest) -> Result<JoinReply, Status> {
+pub(crate) async fn handle_request(local: &LocalNode, request: JoinRequest) -> Result<JoinReply, Status> {
     let refused = |mut sentence: String| {
         sentence.truncate(sentence.floor_char_boundary(REFUSAL_BYTES_MAX));
         JoinReply { result: Some(join_reply::Result::Refused(sentence)) }

@@ -26,13 +26,13 @@ mod transport;
 pub use config::{ConfigError, Listen, MeshConfig, MeshTls, NodeIdentity};
 pub use limits::{
     BACKOFF_MAX, CALL_DEADLINE_MAX, CALL_QUEUE_MAX_DEFAULT, HELLO_BYTES_MAX, LANE_QUEUE_MAX, LANES_PER_LINK_MAX,
-    PAYLOAD_BYTES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_HEAD_BYTES_MAX, SNAPSHOT_PIECE_BYTES_MAX, STREAM_ITEM_BYTES_MAX,
+    PAYLOAD_BYTES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_HEAD_BYTES_MAX, STREAM_ITEM_BYTES_MAX,
 };
-pub use links::link::Answer;
+pub use links::link::PendingCall;
 pub use local::{ForeignDial, HelloSource};
 pub use mesh::{Mesh, MeshError};
 pub use relay::next_hops::NextHop;
-pub use streams::incoming::{IncomingStreams, StreamTarget, Taken};
-pub use streams::outgoing::{OutgoingStreams, StreamOpening};
-pub use streams::queue::{NotQueued, Sent};
+pub use streams::incoming::{IncomingStreams, ItemOutcome, StreamItemHandler};
+pub use streams::outgoing::{OutgoingStreams, StreamInitializer};
+pub use streams::queue::{EnqueueError, PendingReceipt};
 pub use transport::resolve::{Resolve, SystemResolver};

@@ -33,7 +33,7 @@ pub const LANE_QUEUE_MAX: usize = CALL_QUEUE_MAX_DEFAULT;
 /// The maximum number of unsent responses per link. When the queue is full, handlers wait until their call's deadline.
 pub(crate) const REPLY_QUEUE_MAX: usize = 1024;
 /// How long a peer's new link waits for the handlers of its previous link to stop.
-pub(crate) const PREDECESSOR_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const PREVIOUS_LINK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum size of a message on a connection that is not yet authenticated.
 pub(crate) const HELLO_REQUEST_BYTES_MAX: usize = 8 * 1024;
@@ -43,31 +43,31 @@ pub(crate) const HELLO_REPLY_BYTES_MAX: usize = HELLO_BYTES_MAX + 8 * 1024;
 /// The maximum length of a cluster name or cluster id.
 pub(crate) const CLUSTER_NAME_BYTES_MAX: usize = 255;
 /// The time that a new connection has to authenticate.
-pub(crate) const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(3);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of open inbound connections. At the limit, new connections wait in the listen queue and the
 /// oldest unauthenticated ones are closed.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;
 /// The minimum age at which an unauthenticated connection may be closed to admit a new one.
-pub(crate) const STAY_AT_LEAST: Duration = Duration::from_millis(250);
+pub(crate) const EVICTION_GRACE_PERIOD: Duration = Duration::from_millis(250);
 /// The maximum number of concurrent HTTP/2 streams per connection.
 pub(crate) const STREAMS_PER_CONNECTION_MAX: u32 = 16;
 /// The maximum size of a request's HTTP/2 header list.
 pub(crate) const HEADER_BYTES_MAX: u32 = 16 * 1024;
 /// The delay before the listener retries after an accept error.
-pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The total time allowed to resolve, connect, authenticate and open a link.
-pub(crate) const DIAL_DEADLINE: Duration = Duration::from_secs(3);
+pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of resolved addresses that one dial attempt tries.
 pub(crate) const ADDRESSES_PER_DIAL_MAX: usize = 8;
 /// The delay after the first failed dial.
-pub(crate) const BACKOFF_FIRST: Duration = Duration::from_millis(10);
+pub(crate) const BACKOFF_INITIAL: Duration = Duration::from_millis(10);
 /// The maximum delay between dial attempts.
 pub const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// The minimum interval between warnings about an unreachable peer or rejected connections.
 pub(crate) const NO_LINK_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The reconnect backoff is reset if a link stayed up for this long.
-pub(crate) const LINK_STEADY: Duration = Duration::from_secs(1);
+pub(crate) const BACKOFF_RESET_UPTIME: Duration = Duration::from_secs(1);
 /// The interval between HTTP/2 keepalive pings.
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection is closed if a keepalive ping is not acknowledged within this time.
@@ -78,32 +78,32 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
 /// The interval at which a node queries each peer for the nodes it can reach. Applies only with three or more nodes.
-pub(crate) const REACH_EVERY: Duration = Duration::from_millis(300);
+pub(crate) const REACHABILITY_INTERVAL: Duration = Duration::from_millis(300);
 /// The timeout of a reachability query. A healthy link responds immediately.
-pub(crate) const REACH_WITHIN: Duration = Duration::from_secs(3);
+pub(crate) const REACHABILITY_TIMEOUT: Duration = Duration::from_secs(3);
 /// An open link that has delivered no response for this long is considered unresponsive. This spans several
 /// reachability queries.
-pub(crate) const SILENT_AFTER: Duration = Duration::from_millis(1200);
+pub(crate) const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(1200);
 /// Calls switch to a relay, if one exists, after the direct link has been down or unresponsive for this long. This
 /// allows several redial attempts first.
-pub(crate) const RELAY_AFTER: Duration = Duration::from_millis(300);
+pub(crate) const RELAY_FAILOVER_DELAY: Duration = Duration::from_millis(300);
 /// Calls switch back from a relay after the direct link has been responsive for this long.
-pub(crate) const RELAY_UNTIL_UP_FOR: Duration = Duration::from_secs(2);
+pub(crate) const RELAY_FAILBACK_DELAY: Duration = Duration::from_secs(2);
 /// The maximum number of nodes read from a reachability response.
-pub(crate) const REACH_NODES_MAX: usize = 4096;
+pub(crate) const REACHABLE_NODES_MAX: usize = 4096;
 /// The maximum payload bytes of in-flight calls that this node relays for one peer. A single call may exceed it.
 pub(crate) const RELAY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 pub const SNAPSHOT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// The maximum size of a snapshot's header.
 pub const SNAPSHOT_HEAD_BYTES_MAX: usize = 1024 * 1024;
-pub const SNAPSHOT_PIECE_BYTES_MAX: usize = 256 * 1024;
+pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 256 * 1024;
 /// The maximum initial size of a snapshot's receive buffer, in bytes. The buffer grows as data arrives.
-pub(crate) const SNAPSHOT_FIRST_ALLOCATION: usize = 4 * 1024 * 1024;
+pub(crate) const SNAPSHOT_INITIAL_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum number of snapshots received concurrently. Further snapshots are rejected.
-pub(crate) const SNAPSHOTS_AT_ONCE_MAX: usize = 4;
+pub(crate) const SNAPSHOT_RECEIVE_CONCURRENCY: usize = 4;
 /// How long the receiver of a snapshot waits for the next chunk.
-pub(crate) const SNAPSHOT_PIECE_WAIT: Duration = Duration::from_secs(10);
+pub(crate) const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The capacity for unacknowledged stream items per peer, in KiB. Each item uses at least 1 KiB.
 pub(crate) const STREAM_QUEUE_KIB_MAX: u32 = 64 * 1024;
@@ -111,15 +111,15 @@ pub(crate) const STREAM_BATCH_ITEMS_MAX: usize = 512;
 /// The maximum total item size of a stream batch that has more than one item.
 pub(crate) const STREAM_BATCH_BYTES: usize = 256 * 1024;
 /// The maximum number of unacknowledged batches per stream.
-pub(crate) const STREAM_BATCHES_UNDER_WAY: usize = 8;
+pub(crate) const STREAM_BATCHES_IN_FLIGHT: usize = 8;
 /// The maximum number of item responses that a stream's receiver retains until the sender confirms receipt.
-pub(crate) const STREAM_ANSWERS_MAX: usize = STREAM_BATCHES_UNDER_WAY * STREAM_BATCH_ITEMS_MAX;
+pub(crate) const STREAM_RESPONSES_MAX: usize = STREAM_BATCHES_IN_FLIGHT * STREAM_BATCH_ITEMS_MAX;
 /// A stream batch is retransmitted if it is not acknowledged within this time.
-pub(crate) const STREAM_CALL_WITHIN: Duration = Duration::from_secs(5);
+pub(crate) const STREAM_ACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum time by which a slow consumer on the peer can delay the completion of a stream item.
-pub(crate) const STREAM_WAIT_MAX: Duration = Duration::from_millis(500);
+pub(crate) const STREAM_THROTTLE_MAX: Duration = Duration::from_millis(500);
 /// The delay before unacknowledged stream items are retransmitted.
-pub(crate) const STREAM_PAUSE: Duration = Duration::from_millis(10);
+pub(crate) const STREAM_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// How long shutdown waits for tasks and connections to end.
-pub(crate) const SHUTDOWN_WAIT: Duration = Duration::from_secs(5);
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

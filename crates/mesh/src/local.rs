@@ -2,7 +2,7 @@
 
 use crate::{
     config::{MeshTls, is_loopback},
-    limits::{NO_LINK_LOG_INTERVAL, SNAPSHOTS_AT_ONCE_MAX},
+    limits::{NO_LINK_LOG_INTERVAL, SNAPSHOT_RECEIVE_CONCURRENCY},
     metrics::Metrics,
     transport::{resolve::Resolve, secret::Secret},
 };
@@ -27,7 +27,7 @@ pub trait HelloSource: Send + Sync + 'static {
 /// The node id and cluster id of this node, which are known after it has joined.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Identity {
-    pub(crate) me: NodeId,
+    pub(crate) node_id: NodeId,
     pub(crate) cluster_id: String,
 }
 
@@ -42,7 +42,7 @@ pub struct ForeignDial {
 }
 
 /// The shared state of this node's mesh.
-pub(crate) struct Local {
+pub(crate) struct LocalNode {
     pub(crate) name: NodeName,
     pub(crate) cluster_name: String,
     pub(crate) secret: Option<Secret>,
@@ -51,12 +51,12 @@ pub(crate) struct Local {
     pub(crate) resolver: Arc<dyn Resolve>,
     pub(crate) handler: Arc<dyn PeerHandler>,
     pub(crate) hello: Arc<dyn HelloSource>,
-    pub(crate) snapshot_room: Arc<Semaphore>,
+    pub(crate) snapshot_permits: Arc<Semaphore>,
     pub(crate) identity: watch::Sender<Option<Identity>>,
     pub(crate) foreign_dial: watch::Sender<Option<ForeignDial>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) tasks: TaskTracker,
-    pub(crate) ended: CancellationToken,
+    pub(crate) shutdown: CancellationToken,
     refusal_logged_at: Mutex<Option<Instant>>,
 }
 
@@ -72,9 +72,9 @@ pub(crate) struct Dependencies {
     pub(crate) hello: Arc<dyn HelloSource>,
 }
 
-impl Local {
+impl LocalNode {
     pub(crate) fn new(parts: Dependencies) -> Self {
-        Local {
+        LocalNode {
             name: parts.name,
             cluster_name: parts.cluster_name,
             secret: parts.secret,
@@ -83,12 +83,12 @@ impl Local {
             resolver: parts.resolver,
             handler: parts.handler,
             hello: parts.hello,
-            snapshot_room: Arc::new(Semaphore::new(SNAPSHOTS_AT_ONCE_MAX)),
+            snapshot_permits: Arc::new(Semaphore::new(SNAPSHOT_RECEIVE_CONCURRENCY)),
             identity: watch::Sender::new(None),
             foreign_dial: watch::Sender::new(None),
             metrics: Arc::new(Metrics::new()),
             tasks: TaskTracker::new(),
-            ended: CancellationToken::new(),
+            shutdown: CancellationToken::new(),
             refusal_logged_at: Mutex::default(),
         }
     }
@@ -98,7 +98,7 @@ impl Local {
     }
 
     /// Returns true if this node may connect to the address. Without a secret or TLS, only loopback is allowed.
-    pub(crate) fn may_reach(&self, address: IpAddr) -> bool {
+    pub(crate) fn may_connect_to(&self, address: IpAddr) -> bool {
         self.secret.is_some() || self.tls.borrow().is_some() || is_loopback(address)
     }
 

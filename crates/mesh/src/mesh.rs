@@ -3,11 +3,11 @@
 use crate::{
     config::{ConfigError, Listen, MeshConfig, MeshTls},
     join,
-    limits::{CALL_DEADLINE_MAX, SHUTDOWN_WAIT},
-    links::{link::Answer, outbound, table::Links},
-    local::{Dependencies, ForeignDial, HelloSource, Identity, Local},
+    limits::{CALL_DEADLINE_MAX, SHUTDOWN_TIMEOUT},
+    links::{link::PendingCall, outbound, table::Links},
+    local::{Dependencies, ForeignDial, HelloSource, Identity, LocalNode},
     relay::{choice, next_hops::NextHop},
-    snapshot::{self, Outgoing},
+    snapshot::{self, OutgoingSnapshot},
     transport::{dial, listen, secret::Secret},
 };
 use async_trait::async_trait;
@@ -46,7 +46,7 @@ pub struct Mesh {
 impl MeshTls {
     /// Checks that the CA, the certificate and the key form a valid TLS configuration.
     pub fn check(&self) -> Result<(), MeshError> {
-        listen::check(self).map_err(|error| MeshError::Tls(dial::with_causes(&error)))
+        listen::check(self).map_err(|error| MeshError::Tls(dial::format_error_chain(&error)))
     }
 }
 
@@ -68,8 +68,8 @@ impl Mesh {
         let listener = bind(config.listen)?;
         let failed = |source| MeshError::Listen { address: "the bound listener".to_owned(), source };
         let address = listener.local_addr().map_err(failed)?;
-        let links = Arc::new(Links::new(Local::new(Dependencies {
-            name: config.me.name,
+        let links = Arc::new(Links::new(LocalNode::new(Dependencies {
+            name: config.identity.name,
             cluster_name: config.cluster_name,
             secret: config.secret.as_deref().map(Secret::new),
             tls: config.tls,
@@ -78,7 +78,7 @@ impl Mesh {
             handler,
             hello,
         })));
-        let server = listen::server(&links.local).map_err(|e| MeshError::Tls(dial::with_causes(&e)))?;
+        let server = listen::server(&links.local).map_err(|e| MeshError::Tls(dial::format_error_chain(&e)))?;
         links.local.tasks.spawn(listen::run(Arc::clone(&links), listener, server));
         links.local.tasks.spawn(choice::run(Arc::clone(&links)));
         Ok(Mesh { links, address })
@@ -92,14 +92,14 @@ impl Mesh {
 
     /// Sets this node's id and cluster id (at most 255 bytes), which enables dialling and accepting links. If either
     /// value changes, all links are reopened.
-    pub fn identify(&self, me: NodeId, cluster_id: String) {
-        let identity = Some(Identity { me, cluster_id });
+    pub fn identify(&self, node_id: NodeId, cluster_id: String) {
+        let identity = Some(Identity { node_id, cluster_id });
         let former = self.links.local.identity.borrow().clone();
         if former != identity {
             self.links.local.identity.send_replace(identity);
             if former.is_some() {
-                self.links.inbound.end_all();
-                self.links.returns.end_all("this node's id changed");
+                self.links.inbound.close_all();
+                self.links.return_links.close_all("this node's id changed");
             }
         }
     }
@@ -147,7 +147,7 @@ impl Mesh {
     /// before the deadline. Retrying is safe.
     pub async fn join(&self, address: &str, request: Bytes, deadline: Duration) -> Result<Bytes, CallError> {
         let deadline = deadline.min(CALL_DEADLINE_MAX);
-        let asking = async { join::ask(dial::dial(&self.links.local, address, None).await?, request).await };
+        let asking = async { join::send_request(dial::dial(&self.links.local, address, None).await?, request).await };
         let late =
             || CallError::Unknown(format!("the join request to {address} timed out after {} ms", deadline.as_millis()));
         tokio::time::timeout(deadline, asking).await.unwrap_or_else(|_| Err(late()))
@@ -183,12 +183,12 @@ impl Mesh {
         lane: u32,
         payload: Bytes,
         deadline: Duration,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<PendingCall, CallError> {
         let traceparent = trace::traceparent();
         let request = Request { kind, group, lane, deadline_ms: 0, payload, relayed: None, traceparent };
-        let begun = self.links.begin(to, request, deadline);
+        let begun = self.links.begin_call(to, request, deadline);
         if begun.is_err() {
-            self.links.local.metrics.call(&begun);
+            self.links.local.metrics.record_call(&begun);
         }
         begun
     }
@@ -209,9 +209,9 @@ impl Mesh {
         let Some(peer) = self.links.peers.get(to) else {
             return Err(CallError::Unreachable(format!("node {to} is not a peer of this node")));
         };
-        let snapshot = Outgoing { to, address: peer.address(), group, head, data: data.into() };
+        let snapshot = OutgoingSnapshot { to, address: peer.address(), group, head, data: data.into() };
         let sending = snapshot::send(&self.links.local, snapshot, deadline.min(CALL_DEADLINE_MAX));
-        match self.links.local.ended.run_until_cancelled(sending).await {
+        match self.links.local.shutdown.run_until_cancelled(sending).await {
             Some(outcome) => outcome,
             None => Err(CallError::Unknown("this node's mesh has shut down".to_owned())),
         }
@@ -237,22 +237,22 @@ impl Mesh {
 
     /// Subscribes to the reachable peers and the next hop to each.
     #[must_use]
-    pub fn reached_watch(&self) -> watch::Receiver<BTreeMap<NodeId, NextHop>> {
-        self.links.ways.reached()
+    pub fn next_hops_watch(&self) -> watch::Receiver<BTreeMap<NodeId, NextHop>> {
+        self.links.next_hops.subscribe()
     }
 
     /// Returns the relay of each peer whose calls are currently relayed.
     #[must_use]
     pub fn relayed(&self) -> BTreeMap<NodeId, NodeId> {
-        self.links.ways.relayed()
+        self.links.next_hops.relayed()
     }
 
     /// Stops all links, connections and tasks, and waits up to 5 seconds for them. Calls in flight fail with an unknown
     /// outcome.
     pub async fn shutdown(&self) {
-        self.links.local.ended.cancel();
+        self.links.local.shutdown.cancel();
         self.links.local.tasks.close();
-        if tokio::time::timeout(SHUTDOWN_WAIT, self.links.local.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, self.links.local.tasks.wait()).await.is_err() {
             tracing::warn!(tasks = self.links.local.tasks.len(), "mesh tasks did not end in time");
         }
     }
@@ -283,14 +283,14 @@ impl PeerLinks for Mesh {
         Mesh::send_snapshot(self, to, group, head, data, deadline).await
     }
 
-    fn is_reached(&self, peer: NodeId) -> bool {
-        self.links.ways.way(peer).is_some()
+    fn is_reachable(&self, peer: NodeId) -> bool {
+        self.links.next_hops.next_hop(peer).is_some()
     }
 }
 
 impl Drop for Mesh {
     fn drop(&mut self) {
-        self.links.local.ended.cancel();
+        self.links.local.shutdown.cancel();
     }
 }
 

@@ -16,7 +16,7 @@ const RECEIVED: &str = "rollcall_mesh_calls_received_total";
 const BATCHES: &str = "rollcall_mesh_batches_sent_total";
 /// Frames sent to other nodes; divide by batches for the mean batch size.
 const FRAMES: &str = "rollcall_mesh_frames_sent_total";
-/// Links that this node dialled and that are up.
+/// Peers that this node is connected to, in either direction.
 const LINKS: &str = "rollcall_mesh_links";
 /// Links that broke.
 const BREAKS: &str = "rollcall_mesh_link_breaks_total";
@@ -95,12 +95,12 @@ impl Metrics {
     }
 
     /// Records whether calls to `peer` go through the relay `over`.
-    pub(crate) fn relayed_pair(peer: NodeId, over: NodeId, relayed: bool) {
+    pub(crate) fn set_relayed_pair(peer: NodeId, over: NodeId, relayed: bool) {
         gauge!(RELAYED_PAIRS, "peer" => peer.to_string(), "over" => over.to_string()).set(f64::from(u8::from(relayed)));
     }
 
     /// Counts a finished call by its result.
-    pub(crate) fn call<T>(&self, result: &Result<T, CallError>) {
+    pub(crate) fn record_call<T>(&self, result: &Result<T, CallError>) {
         match result {
             Ok(_) => &self.answered,
             Err(CallError::Unreachable(_)) => &self.unreachable,

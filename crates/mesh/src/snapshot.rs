@@ -3,11 +3,11 @@
 
 use crate::{
     limits::{
-        DIAL_DEADLINE, MESSAGE_BYTES_MAX, REFUSAL_BYTES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_FIRST_ALLOCATION,
-        SNAPSHOT_HEAD_BYTES_MAX, SNAPSHOT_PIECE_BYTES_MAX, SNAPSHOT_PIECE_WAIT,
+        DIAL_TIMEOUT, MESSAGE_BYTES_MAX, REFUSAL_BYTES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX,
+        SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_HEAD_BYTES_MAX, SNAPSHOT_INITIAL_BUFFER_BYTES,
     },
-    local::Local,
-    transport::dial::{self, version_refusal},
+    local::LocalNode,
+    transport::dial::{self, version_mismatch_message},
 };
 use bytes::Bytes;
 use rollcall_contracts::{CallError, PeerHandler};
@@ -20,7 +20,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Status, Streaming};
 
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingSnapshot {
     pub(crate) to: NodeId,
     pub(crate) address: String,
     pub(crate) group: u32,
@@ -29,8 +29,12 @@ pub(crate) struct Outgoing {
 }
 
 /// Sends a snapshot on a dedicated connection, so that it does not delay the calls on the link.
-pub(crate) async fn send(local: &Local, snapshot: Outgoing, deadline: Duration) -> Result<Bytes, CallError> {
-    let Outgoing { to, address, group, head, data } = snapshot;
+pub(crate) async fn send(
+    local: &LocalNode,
+    snapshot: OutgoingSnapshot,
+    deadline: Duration,
+) -> Result<Bytes, CallError> {
+    let OutgoingSnapshot { to, address, group, head, data } = snapshot;
     if head.len() > SNAPSHOT_HEAD_BYTES_MAX || data.len() > SNAPSHOT_BYTES_MAX {
         return Err(CallError::Refused(format!(
             "a snapshot of {} bytes with a header of {} bytes exceeds the limits ({SNAPSHOT_BYTES_MAX} and \
@@ -40,7 +44,7 @@ pub(crate) async fn send(local: &Local, snapshot: Outgoing, deadline: Duration) 
         )));
     }
     let until = tokio::time::Instant::now() + deadline;
-    let dialling = tokio::time::timeout(DIAL_DEADLINE.min(deadline), dial::dial(local, &address, Some(to))).await;
+    let dialling = tokio::time::timeout(DIAL_TIMEOUT.min(deadline), dial::dial(local, &address, Some(to))).await;
     let dialled = dialling.map_err(|_| CallError::Unreachable(format!("connecting to {address} timed out")))??;
     let mut client = MeshClient::new(dialled.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let size = data.len() as u64;
@@ -48,7 +52,7 @@ pub(crate) async fn send(local: &Local, snapshot: Outgoing, deadline: Duration) 
     let pieces = futures_util::stream::iter(chunks(head, data));
     let answer = match tokio::time::timeout_at(until, client.install_snapshot(pieces)).await {
         Ok(Ok(reply)) => reply.into_inner(),
-        Ok(Err(status)) => return Err(CallError::Unknown(dial::sentence(&status))),
+        Ok(Err(status)) => return Err(CallError::Unknown(dial::status_text(&status))),
         Err(_) => return Err(CallError::Unknown(format!("timed out after {} ms", deadline.as_millis()))),
     };
     match answer.result {
@@ -71,43 +75,43 @@ fn chunks(head: SnapshotHead, mut data: Bytes) -> impl Iterator<Item = SnapshotC
         if data.is_empty() {
             return None;
         }
-        let piece = data.split_to(data.len().min(SNAPSHOT_PIECE_BYTES_MAX));
+        let piece = data.split_to(data.len().min(SNAPSHOT_CHUNK_BYTES_MAX));
         Some(SnapshotChunk { part: Some(snapshot_chunk::Part::Data(piece)) })
     })
 }
 
 /// Receives a snapshot and passes it to the handler for installation.
 pub(crate) async fn receive(
-    local: &Local,
+    local: &LocalNode,
     from: NodeId,
     mut stream: Streaming<SnapshotChunk>,
 ) -> Result<SnapshotReply, Status> {
     let refused = |sentence: String| Ok(SnapshotReply { result: Some(snapshot_reply::Result::Refused(sentence)) });
-    let Ok(room) = Arc::clone(&local.snapshot_room).try_acquire_owned() else {
+    let Ok(room) = Arc::clone(&local.snapshot_permits).try_acquire_owned() else {
         local.metrics.snapshots_full.increment(1);
         return refused("this node is already receiving the maximum number of snapshots".to_owned());
     };
-    let Some(snapshot_chunk::Part::Head(head)) = next(&mut stream).await? else {
+    let Some(snapshot_chunk::Part::Head(head)) = read_chunk(&mut stream).await? else {
         return Err(Status::invalid_argument("the snapshot stream does not start with a header"));
     };
     if head.version != PROTOCOL_VERSION {
-        return refused(version_refusal(head.version));
+        return refused(version_mismatch_message(head.version));
     }
     let size = usize::try_from(head.data_bytes).unwrap_or(usize::MAX);
     if size > SNAPSHOT_BYTES_MAX || head.head.len() > SNAPSHOT_HEAD_BYTES_MAX {
         return refused(format!("a snapshot of {size} bytes exceeds this node's limit ({SNAPSHOT_BYTES_MAX})"));
     }
-    let mut data = Vec::with_capacity(size.min(SNAPSHOT_FIRST_ALLOCATION));
+    let mut data = Vec::with_capacity(size.min(SNAPSHOT_INITIAL_BUFFER_BYTES));
     while data.len() < size {
-        let Some(snapshot_chunk::Part::Data(piece)) = next(&mut stream).await? else {
+        let Some(snapshot_chunk::Part::Data(piece)) = read_chunk(&mut stream).await? else {
             return Err(Status::invalid_argument("the snapshot ended before its announced size"));
         };
-        if piece.is_empty() || piece.len() > SNAPSHOT_PIECE_BYTES_MAX || data.len() + piece.len() > size {
+        if piece.is_empty() || piece.len() > SNAPSHOT_CHUNK_BYTES_MAX || data.len() + piece.len() > size {
             return Err(Status::invalid_argument("a snapshot chunk has an invalid size"));
         }
         data.extend_from_slice(&piece);
     }
-    if next(&mut stream).await?.is_some() {
+    if read_chunk(&mut stream).await?.is_some() {
         return Err(Status::invalid_argument("the snapshot is larger than its announced size"));
     }
     local.metrics.snapshot_received.increment(head.data_bytes);
@@ -123,13 +127,13 @@ pub(crate) async fn receive(
 /// Runs the handler on a blocking thread. Installation can take seconds. On a runtime thread it would stall the
 /// connection's task, and the sender would consider the connection dead.
 async fn install(
-    local: &Local,
+    local: &LocalNode,
     handler: Arc<dyn PeerHandler>,
     room: OwnedSemaphorePermit,
     (from, group, head, data): (NodeId, u32, Bytes, Bytes),
 ) -> Result<Result<Bytes, String>, Status> {
     // The installation is cancelled when the connection closes or the mesh shuts down.
-    let given_up = local.ended.child_token();
+    let given_up = local.shutdown.child_token();
     let _guard = given_up.clone().drop_guard();
     let runtime = tokio::runtime::Handle::current();
     let installing = local.tasks.spawn_blocking(move || {
@@ -147,8 +151,8 @@ async fn install(
 }
 
 /// Reads the next chunk. Returns `None` at the end of the stream.
-async fn next(stream: &mut Streaming<SnapshotChunk>) -> Result<Option<snapshot_chunk::Part>, Status> {
-    match tokio::time::timeout(SNAPSHOT_PIECE_WAIT, stream.message()).await {
+async fn read_chunk(stream: &mut Streaming<SnapshotChunk>) -> Result<Option<snapshot_chunk::Part>, Status> {
+    match tokio::time::timeout(SNAPSHOT_CHUNK_TIMEOUT, stream.message()).await {
         Ok(Ok(Some(chunk))) => {
             chunk.part.map(Some).ok_or_else(|| Status::invalid_argument("a snapshot chunk is empty"))
         }

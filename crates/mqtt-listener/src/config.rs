@@ -1,6 +1,6 @@
 //! Settings of the MQTT listeners.
 
-use crate::wire::Names;
+use crate::wire::NamePolicy;
 use ntex::{SharedCfg, io::IoConfig, time::Seconds};
 use rollcall_broker::Broker;
 use rollcall_session::Limits;
@@ -8,7 +8,7 @@ use rollcall_tls::Certificates;
 use std::{net::SocketAddr, sync::Arc};
 
 /// How long ntex may flush a stream that is shutting down.
-const FLUSH_LIMIT: Seconds = Seconds(1);
+const FLUSH_TIMEOUT: Seconds = Seconds(1);
 
 /// Settings of the MQTT listeners of one node.
 #[derive(Clone, Debug)]
@@ -76,29 +76,29 @@ impl Transport {
         matches!(self, Transport::Tls | Transport::SecureWebSocket)
     }
 
-    pub(crate) fn is_web(self) -> bool {
+    pub(crate) fn is_websocket(self) -> bool {
         matches!(self, Transport::WebSocket | Transport::SecureWebSocket)
     }
 }
 
 /// State and settings shared by all connections.
 #[derive(Clone)]
-pub(crate) struct Shared {
+pub(crate) struct ListenerContext {
     pub(crate) broker: Arc<Broker>,
     pub(crate) limits: Arc<Limits>,
-    pub(crate) names: Names,
+    pub(crate) name_policy: NamePolicy,
     pub(crate) reason_strings: bool,
     pub(crate) certificates: Option<Arc<Certificates>>,
     pub(crate) proxy_protocol: bool,
     pub(crate) io: SharedCfg,
 }
 
-impl Shared {
+impl ListenerContext {
     pub(crate) fn new(broker: Arc<Broker>, config: &ListenerConfig) -> Self {
-        let io = SharedCfg::new("mqtt").add(IoConfig::new().set_disconnect_timeout(FLUSH_LIMIT)).into();
-        let names = if config.plain_names { Names::Plain } else { Names::Any };
+        let io = SharedCfg::new("mqtt").add(IoConfig::new().set_disconnect_timeout(FLUSH_TIMEOUT)).into();
+        let name_policy = if config.plain_names { NamePolicy::Strict } else { NamePolicy::Any };
         let (limits, certificates) = (config.limits.clone(), config.certificates.clone());
         let (proxy_protocol, reason_strings) = (config.proxy_protocol, config.reason_strings);
-        Shared { broker, limits, names, reason_strings, certificates, proxy_protocol, io }
+        ListenerContext { broker, limits, name_policy, reason_strings, certificates, proxy_protocol, io }
     }
 }

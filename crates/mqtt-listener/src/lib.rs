@@ -15,7 +15,7 @@
 
 mod config;
 mod connection;
-mod crowd;
+mod eviction;
 mod listeners;
 mod metrics;
 mod refused;

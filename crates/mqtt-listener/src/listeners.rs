@@ -2,8 +2,8 @@
 
 use crate::{
     ListenerConfig,
-    config::{Shared, Transport},
-    serve::Accepted,
+    config::{ListenerContext, Transport},
+    serve::AcceptedSocket,
     transport::accept::Listener,
     workers::Workers,
 };
@@ -17,7 +17,7 @@ use std::{
 use tokio::sync::{mpsc, oneshot};
 
 /// The capacity of the acceptor thread's command channel.
-const COMMANDS_WAITING: usize = 4;
+const COMMAND_QUEUE_CAPACITY: usize = 4;
 
 /// The bound addresses, with their actual ports. They do not change when the listeners are closed and reopened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -76,11 +76,12 @@ impl MqttListeners {
 
     /// Starts the threads and opens the listeners.
     pub async fn start(config: ListenerConfig, broker: Arc<Broker>) -> Result<Self, StartError> {
-        let (commands, received) = mpsc::channel(COMMANDS_WAITING);
+        let (commands, received) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let thread = std::thread::Builder::new()
             .name("mqtt-accept".into())
             .spawn(move || {
-                ntex::rt::System::new("mqtt", ntex::rt::DefaultRuntime).block_on(attend(config, broker, received));
+                ntex::rt::System::new("mqtt", ntex::rt::DefaultRuntime)
+                    .block_on(run_acceptor(config, broker, received));
             })
             .map_err(|error| StartError::Thread(error.to_string()))?;
         let mut listeners = MqttListeners { commands, thread: Some(thread), addresses: Addresses::default() };
@@ -130,10 +131,10 @@ impl MqttListeners {
 }
 
 /// The main loop of the acceptor thread: executes commands and accepts sockets.
-async fn attend(config: ListenerConfig, broker: Arc<Broker>, mut commands: mpsc::Receiver<Command>) {
-    let mut workers = Workers::start(config.workers, Shared::new(broker.clone(), &config));
+async fn run_acceptor(config: ListenerConfig, broker: Arc<Broker>, mut commands: mpsc::Receiver<Command>) {
+    let mut workers = Workers::start(config.workers, ListenerContext::new(broker.clone(), &config));
     workers.ready().await;
-    let mut attendant = Attendant { config, broker, listeners: [const { None }; PORTS.len()] };
+    let mut attendant = Acceptor { config, broker, listeners: [const { None }; TRANSPORTS.len()] };
     loop {
         tokio::select! {
             biased;
@@ -158,22 +159,22 @@ async fn attend(config: ListenerConfig, broker: Arc<Broker>, mut commands: mpsc:
                     return;
                 }
             },
-            (tcp, peer, transport) = attendant.accept() => attendant.hand_over(&workers, tcp, peer, transport),
+            (tcp, peer, transport) = attendant.accept() => attendant.dispatch(&workers, tcp, peer, transport),
         }
     }
 }
 
 /// The transports that can have a listener.
-const PORTS: [Transport; 4] = [Transport::Tcp, Transport::Tls, Transport::WebSocket, Transport::SecureWebSocket];
+const TRANSPORTS: [Transport; 4] = [Transport::Tcp, Transport::Tls, Transport::WebSocket, Transport::SecureWebSocket];
 
-struct Attendant {
+struct Acceptor {
     config: ListenerConfig,
     broker: Arc<Broker>,
-    /// One slot for each entry of [`PORTS`].
-    listeners: [Option<Listener>; PORTS.len()],
+    /// One slot for each entry of [`TRANSPORTS`].
+    listeners: [Option<Listener>; TRANSPORTS.len()],
 }
 
-impl Attendant {
+impl Acceptor {
     fn open(&mut self) -> Result<Addresses, StartError> {
         let opened = self.open_each();
         match &opened {
@@ -192,7 +193,7 @@ impl Attendant {
     fn open_each(&mut self) -> Result<Addresses, StartError> {
         let config = &self.config;
         let wanted = [config.mqtt, config.mqtts, config.ws, config.wss];
-        for ((listener, address), transport) in self.listeners.iter_mut().zip(wanted).zip(PORTS) {
+        for ((listener, address), transport) in self.listeners.iter_mut().zip(wanted).zip(TRANSPORTS) {
             if let (None, Some(address)) = (&listener, address) {
                 if transport.is_secure() && config.certificates.is_none() {
                     return Err(StartError::NoCertificate);
@@ -216,7 +217,7 @@ impl Attendant {
 
     /// Waits until the number of sockets without CONNACK is below the limit, then accepts from any listener.
     async fn accept(&self) -> (TcpStream, SocketAddr, Transport) {
-        self.broker.sockets.pending_at_most(self.config.pending_max.saturating_sub(1)).await;
+        self.broker.sockets.limit_pending(self.config.pending_max.saturating_sub(1)).await;
         let [mqtt, mqtts, ws, wss] = self.listeners.each_ref().map(Option::as_ref);
         let ((tcp, peer), transport) = tokio::select! {
             accepted = accept_from(mqtt) => (accepted, Transport::Tcp),
@@ -227,13 +228,13 @@ impl Attendant {
         (tcp, peer, transport)
     }
 
-    fn hand_over(&self, workers: &Workers, tcp: TcpStream, peer: SocketAddr, transport: Transport) {
+    fn dispatch(&self, workers: &Workers, tcp: TcpStream, peer: SocketAddr, transport: Transport) {
         // Subscribe to the close signal before counting the socket, so that closing all counted sockets also reaches
         // those that no worker has picked up yet.
         let closing = self.broker.sockets.closing_signal();
         let socket = self.broker.sockets.open();
-        let opened = self.broker.lease.now();
-        if !workers.hand_over(Accepted { tcp, peer, transport, opened, socket, closing }) {
+        let accepted_at = self.broker.lease.now();
+        if !workers.dispatch(AcceptedSocket { tcp, peer, transport, accepted_at, socket, closing }) {
             tracing::warn!("no worker is available; the accepted socket was closed");
         }
     }

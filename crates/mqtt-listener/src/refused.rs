@@ -1,48 +1,48 @@
 //! Counts connections that end before they are admitted, and records rejections for operators.
 
-use crate::metrics::{Unanswered, unanswered};
-use rollcall_broker::{Broker, Refused};
-use rollcall_session::{Authenticating, ConnectRequest};
+use crate::metrics::{ConnectFailureCause, count_connect_failure};
+use rollcall_broker::{Broker, RefusedConnection};
+use rollcall_session::{AuthExchangeStart, ConnectRequest};
 use std::net::SocketAddr;
 
 /// The identity that a connecting client presented.
 #[derive(Debug)]
-pub(crate) struct Asking {
+pub(crate) struct ConnectingClient {
     client_id: String,
     username: Option<String>,
 }
 
-impl From<&ConnectRequest> for Asking {
+impl From<&ConnectRequest> for ConnectingClient {
     fn from(request: &ConnectRequest) -> Self {
-        Asking { client_id: request.client_id.as_str().to_owned(), username: request.username.clone() }
+        ConnectingClient { client_id: request.client_id.as_str().to_owned(), username: request.username.clone() }
     }
 }
 
-impl From<&Authenticating> for Asking {
-    fn from(asked: &Authenticating) -> Self {
-        Asking { client_id: asked.client_id.as_str().to_owned(), username: asked.username.clone() }
+impl From<&AuthExchangeStart> for ConnectingClient {
+    fn from(asked: &AuthExchangeStart) -> Self {
+        ConnectingClient { client_id: asked.client_id.as_str().to_owned(), username: asked.username.clone() }
     }
 }
 
 /// Describes a connection that ended before it was admitted.
 #[derive(Debug)]
-pub(crate) struct NotOpened {
-    pub(crate) cause: Unanswered,
+pub(crate) struct ConnectFailure {
+    pub(crate) cause: ConnectFailureCause,
     /// Empty if the description of `cause` is sufficient.
-    pub(crate) why: String,
+    pub(crate) detail: String,
     pub(crate) address: SocketAddr,
 }
 
-pub(crate) fn record(broker: &Broker, ended: NotOpened, asking: Option<Asking>) {
-    let NotOpened { cause, why, address } = ended;
-    unanswered(cause);
+pub(crate) fn record(broker: &Broker, ended: ConnectFailure, asking: Option<ConnectingClient>) {
+    let ConnectFailure { cause, detail: why, address } = ended;
+    count_connect_failure(cause);
     // Do not record these: load balancers constantly open and close connections as health checks.
-    if matches!(cause, Unanswered::PeerGone | Unanswered::Closing) {
+    if matches!(cause, ConnectFailureCause::PeerGone | ConnectFailureCause::Closing) {
         return;
     }
     let (client_id, username) = asking.map_or((None, None), |asking| (Some(asking.client_id), asking.username));
-    let why = if why.is_empty() { cause.text().to_owned() } else { why };
-    broker.refusals.note_refused(Refused {
+    let why = if why.is_empty() { cause.description().to_owned() } else { why };
+    broker.refusals.record(RefusedConnection {
         address: address.to_string(),
         client_id,
         username,

@@ -1,42 +1,42 @@
 //! The ntex worker pool that serves connections. Accepted sockets are assigned to its threads round-robin.
 
 use crate::{
-    config::Shared,
-    serve::{Accepted, serve},
+    config::ListenerContext,
+    serve::{AcceptedSocket, serve},
 };
 use ntex::{Service, ServiceCtx, ServiceFactory};
 use ntex_server::{Server, ServerConfiguration, WorkerPool};
 use tokio::sync::watch;
 
 /// How long workers may keep serving connections when the pool stops. The broker normally closes them first.
-const STOP_LIMIT_MS: u32 = 2000;
+const SHUTDOWN_TIMEOUT_MS: u32 = 2000;
 
 pub(crate) struct Workers {
-    server: Server<Accepted>,
+    server: Server<AcceptedSocket>,
     ready: watch::Receiver<bool>,
 }
 
 impl Workers {
     /// Starts the pool. Must be called on a thread of an ntex system, which owns the pool's tasks.
-    pub(crate) fn start(threads: usize, shared: Shared) -> Self {
+    pub(crate) fn start(threads: usize, shared: ListenerContext) -> Self {
         let (is_ready, ready) = watch::channel(false);
         let server = WorkerPool::new()
             .name("mqtt")
             .workers(threads.max(1))
             .disable_signals()
-            .shutdown_timeout(ntex::time::Millis(STOP_LIMIT_MS))
-            .run(Pool { shared, is_ready });
+            .shutdown_timeout(ntex::time::Millis(SHUTDOWN_TIMEOUT_MS))
+            .run(PoolConfig { shared, is_ready });
         Workers { server, ready }
     }
 
     /// Waits until at least one worker accepts sockets.
     pub(crate) async fn ready(&mut self) {
-        // An error means that the pool has stopped; `hand_over` will report that.
+        // An error means that the pool has stopped; `dispatch` will report that.
         drop(self.ready.wait_for(|ready| *ready).await);
     }
 
     /// Passes a socket to a worker. Returns false and closes the socket if no worker is available.
-    pub(crate) fn hand_over(&self, accepted: Accepted) -> bool {
+    pub(crate) fn dispatch(&self, accepted: AcceptedSocket) -> bool {
         self.server.process(accepted).is_ok()
     }
 
@@ -47,17 +47,17 @@ impl Workers {
 
 /// Creates the service of each worker thread.
 #[derive(Clone)]
-struct Pool {
-    shared: Shared,
+struct PoolConfig {
+    shared: ListenerContext,
     is_ready: watch::Sender<bool>,
 }
 
-impl ServerConfiguration for Pool {
-    type Item = Accepted;
-    type Factory = Connections;
+impl ServerConfiguration for PoolConfig {
+    type Item = AcceptedSocket;
+    type Factory = ConnectionService;
 
-    async fn create(&self) -> Result<Connections, ()> {
-        Ok(Connections { shared: self.shared.clone() })
+    async fn create(&self) -> Result<ConnectionService, ()> {
+        Ok(ConnectionService { shared: self.shared.clone() })
     }
 
     fn paused(&self) {
@@ -71,26 +71,26 @@ impl ServerConfiguration for Pool {
 
 /// Serves sockets on one worker.
 #[derive(Clone)]
-struct Connections {
-    shared: Shared,
+struct ConnectionService {
+    shared: ListenerContext,
 }
 
-impl ServiceFactory<Accepted> for Connections {
+impl ServiceFactory<AcceptedSocket> for ConnectionService {
     type Response = ();
     type Error = ();
-    type Service = Connections;
+    type Service = ConnectionService;
     type InitError = ();
 
-    async fn create(&self, (): ()) -> Result<Connections, ()> {
+    async fn create(&self, (): ()) -> Result<ConnectionService, ()> {
         Ok(self.clone())
     }
 }
 
-impl Service<Accepted> for Connections {
+impl Service<AcceptedSocket> for ConnectionService {
     type Response = ();
     type Error = ();
 
-    async fn call(&self, accepted: Accepted, _: ServiceCtx<'_, Self>) -> Result<(), ()> {
+    async fn call(&self, accepted: AcceptedSocket, _: ServiceCtx<'_, Self>) -> Result<(), ()> {
         serve(accepted, self.shared.clone()).await;
         Ok(())
     }

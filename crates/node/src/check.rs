@@ -1,7 +1,7 @@
 //! Finds start-up errors without starting a node. It reads files but makes no network requests.
 
 use crate::{
-    access::{authenticators, first_accounts},
+    access::{authenticators, bootstrap_access},
     config::Config,
     errors::StartError,
     settings,
@@ -17,7 +17,7 @@ pub fn check(config: &Config) -> Vec<StartError> {
     let parts = [
         settings::lease_terms(config).map(drop),
         authenticators::check(&config.auth),
-        first_accounts::check(config),
+        bootstrap_access::check(config),
         settings::certificates(config).map(drop),
         between_nodes(),
     ];

@@ -1,6 +1,6 @@
 //! Errors that prevent a node from starting or force it to exit.
 
-use rollcall_cluster::Objection;
+use rollcall_cluster::RejoinRejection;
 use rollcall_serving::ServeError;
 
 /// A fatal error of a node. Where possible, the message tells the operator what to do.
@@ -26,10 +26,10 @@ pub enum StartError {
     Certificates(#[from] rollcall_tls::LoadError),
     /// This node's cluster settings are invalid, or conflict with its seeds or its data directory.
     #[error("{0}")]
-    Formation(String),
+    Bootstrap(String),
     /// A configured user, policy or authenticator is invalid.
     #[error("{0}")]
-    Accounts(String),
+    Auth(String),
     /// A listen address is invalid.
     #[error("{key}: invalid listen address {value:?}; use host:port, e.g. 127.0.0.1:1883")]
     Address { key: &'static str, value: String },
@@ -54,7 +54,7 @@ pub enum StartError {
         "the data directory is out of date: it lacks data that this node acknowledged earlier, e.g. because \
          the disk was rolled back; empty data_dir, and the node will rejoin under the same name"
     )]
-    OldDirectory,
+    StaleDirectory,
     /// A majority of a group's replicas has lost committed entries.
     #[error(
         "the leader of {0} lacks entries that were committed and that this node has applied: the disks of a majority were \
@@ -76,7 +76,7 @@ pub enum StartError {
         "this node's cluster was replaced by cluster {cluster_id}, which was restored from its backup; to \
          join the new cluster, remove this node's data_dir"
     )]
-    ClusterRemade {
+    ClusterReplaced {
         /// The id of the new cluster.
         cluster_id: String,
     },
@@ -91,11 +91,11 @@ pub enum StartError {
 impl From<ServeError> for StartError {
     fn from(error: ServeError) -> Self {
         match error {
-            ServeError::Objected(Objection::InUse { .. }) => StartError::DirectoryInUse,
-            ServeError::Objected(Objection::Departed) => StartError::Departed,
-            ServeError::Objected(Objection::Remade { cluster_id }) => StartError::ClusterRemade { cluster_id },
-            ServeError::Objected(Objection::OldDirectory) => StartError::OldDirectory,
-            ServeError::NotFormed(why) => StartError::Formation(why),
+            ServeError::Rejected(RejoinRejection::InUse { .. }) => StartError::DirectoryInUse,
+            ServeError::Rejected(RejoinRejection::Departed) => StartError::Departed,
+            ServeError::Rejected(RejoinRejection::Remade { cluster_id }) => StartError::ClusterReplaced { cluster_id },
+            ServeError::Rejected(RejoinRejection::OldDirectory) => StartError::StaleDirectory,
+            ServeError::BootstrapFailed(why) => StartError::Bootstrap(why),
             ServeError::Listen(why) => StartError::Listen(why),
         }
     }

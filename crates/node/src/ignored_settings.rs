@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) async fn report(config: Config, mesh: Arc<Mesh>, replication: Arc<Replication>, ended: CancellationToken) {
     let looking = async {
         // A member takes its cluster from its data directory, not from its seeds.
-        for refusal in formation::refusals(&config.cluster.seeds, &mesh).await {
+        for refusal in formation::seed_rejections(&config.cluster.seeds, &mesh).await {
             tracing::warn!(%refusal, "a configured seed rejected this node; the node stays in its current cluster");
         }
         let unknown = unknown_users(&config, &replication).await;
@@ -30,7 +30,7 @@ async fn unknown_users(config: &Config, replication: &Replication) -> Vec<String
     let replica = replication.groups().cluster().replica();
     let mut watch = replica.watch();
     // Wait for the bootstrap command, which creates the initial users.
-    while replica.read().state.formed().is_none() {
+    while replica.read().state.formed_cluster().is_none() {
         if watch.changed().await.is_err() {
             return Vec::new();
         }

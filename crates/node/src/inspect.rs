@@ -57,7 +57,7 @@ pub async fn partitions_on_disk(path: &Path) -> Result<Vec<PartitionOnDisk>, Sta
     groups.sort_unstable();
     let mut found = Vec::new();
     for partition in groups.into_iter().filter_map(rollcall_types::GroupId::as_partition) {
-        let replica = rollcall_raft::recall(&store, partition).await.map_err(StartError::Internal)?;
+        let replica = rollcall_raft::load_offline_replica(&store, partition).await.map_err(StartError::Internal)?;
         let applied = replica.read();
         let feed = applied.state.presence.feed();
         // If the feed has dropped old entries, read from the first one that remains.
@@ -66,14 +66,14 @@ pub async fn partitions_on_disk(path: &Path) -> Result<Vec<PartitionOnDisk>, Sta
         found.push(PartitionOnDisk {
             partition: partition.0,
             last_index: applied.index().0,
-            transitions: kept.iter().map(|entry| transition(partition, entry)).collect(),
+            transitions: kept.iter().map(|entry| to_past_transition(partition, entry)).collect(),
         });
     }
     store.close();
     Ok(found)
 }
 
-fn transition(partition: PartitionId, entry: &FeedEntry) -> PastTransition {
+fn to_past_transition(partition: PartitionId, entry: &FeedEntry) -> PastTransition {
     let (name, reason) = match &entry.transition {
         Transition::Connected => ("connected", None),
         Transition::Disconnected(reason) => ("disconnected", Some(reason.name())),

@@ -8,6 +8,7 @@
 mod access;
 mod backup;
 mod check;
+mod components;
 pub mod config;
 mod errors;
 mod ignored_settings;
@@ -17,7 +18,6 @@ mod membership;
 mod memory;
 mod metrics_text;
 mod node;
-mod parts;
 mod peers;
 mod quota;
 mod readiness;
@@ -25,8 +25,8 @@ mod settings;
 
 pub use check::check;
 pub use errors::StartError;
-pub use node::{Node, Stopped};
-pub use readiness::{Complaint, Log};
+pub use node::{Node, ShutdownOutcome};
+pub use readiness::{LogHooks, ProcessHealthCheck};
 /// Authenticates a management API call with the cluster secret.
 pub use rollcall_admission::prove_secret;
 /// The backup file format, for tools that read a backup.

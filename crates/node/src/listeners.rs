@@ -10,34 +10,34 @@ use std::sync::Arc;
 pub(crate) struct NodeListeners {
     config: ListenerConfig,
     broker: Arc<Broker>,
-    started: Option<MqttListeners>,
+    running: Option<MqttListeners>,
 }
 
 impl NodeListeners {
     pub(crate) fn new(config: ListenerConfig, broker: Arc<Broker>) -> Self {
-        NodeListeners { config, broker, started: None }
+        NodeListeners { config, broker, running: None }
     }
 }
 
 #[async_trait]
 impl Listeners for NodeListeners {
     async fn open(&mut self) -> Result<(), String> {
-        if let Some(listeners) = &self.started {
+        if let Some(listeners) = &self.running {
             return listeners.open().await.map(drop).map_err(|error| error.to_string());
         }
         let started = MqttListeners::start(self.config.clone(), Arc::clone(&self.broker)).await;
-        self.started = Some(started.map_err(|error| error.to_string())?);
+        self.running = Some(started.map_err(|error| error.to_string())?);
         Ok(())
     }
 
     async fn close(&mut self) {
-        if let Some(listeners) = &self.started {
+        if let Some(listeners) = &self.running {
             listeners.close().await;
         }
     }
 
     async fn shutdown(&mut self) {
-        if let Some(listeners) = self.started.take() {
+        if let Some(listeners) = self.running.take() {
             listeners.shutdown().await;
         }
     }

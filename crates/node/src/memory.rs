@@ -8,15 +8,15 @@ const LIMIT_FILES: [&str; 3] =
 /// The memory size to assume if none of the files gives a limit.
 const FALLBACK_BYTES: u64 = 1024 * 1024 * 1024;
 /// By default, queued messages may use the available memory divided by this number.
-const QUEUES_SHARE: u64 = 4;
+const QUEUE_MEMORY_DIVISOR: u64 = 4;
 
 /// Returns the memory budget for queued messages in bytes: `configured`, or a fraction of the available memory if that
 /// is 0.
-pub(crate) fn for_queues(configured: u64) -> usize {
+pub(crate) fn queue_budget(configured: u64) -> usize {
     let bytes = match configured {
         0 => {
             let limits = LIMIT_FILES.iter().filter_map(|path| parse_limit(&fs::read_to_string(path).ok()?));
-            limits.min().unwrap_or(FALLBACK_BYTES) / QUEUES_SHARE
+            limits.min().unwrap_or(FALLBACK_BYTES) / QUEUE_MEMORY_DIVISOR
         }
         configured => configured,
     };
@@ -38,8 +38,8 @@ mod tests {
 
     #[test]
     fn what_is_configured_holds_and_otherwise_a_part_of_the_memory() {
-        assert_eq!(for_queues(7), 7);
-        assert!((1024 * 1024..usize::MAX / 4).contains(&for_queues(0)));
+        assert_eq!(queue_budget(7), 7);
+        assert!((1024 * 1024..usize::MAX / 4).contains(&queue_budget(0)));
     }
 
     #[test]

@@ -8,13 +8,13 @@ use std::{
 };
 
 /// Bucket bounds of duration histograms: 50 us to 10 s.
-const SECONDS: &[f64] = &[
+const SECONDS_BUCKETS: &[f64] = &[
     0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
 ];
-const COUNTS: &[f64] = &[1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1000.0, 5000.0];
+const COUNT_BUCKETS: &[f64] = &[1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1000.0, 5000.0];
 
 /// Bucket bounds of size histograms: 1 kB to 64 MB.
-const BYTES: &[f64] = &[
+const BYTES_BUCKETS: &[f64] = &[
     1_000.0,
     4_000.0,
     16_000.0,
@@ -31,10 +31,10 @@ const BYTES: &[f64] = &[
 static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
 
 /// How often buffered samples are moved into the histograms, which frees their memory.
-pub(crate) const UPKEEP_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const DRAIN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Moves the samples recorded since the last call into the histograms.
-pub(crate) fn upkeep() {
+pub(crate) fn drain_samples() {
     if let Some(Some(handle)) = RECORDER.get() {
         handle.run_upkeep();
     }
@@ -54,8 +54,8 @@ pub(crate) fn renderer() -> RenderMetrics {
 
 fn install() -> Result<PrometheusHandle, BuildError> {
     PrometheusBuilder::new()
-        .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), SECONDS)?
-        .set_buckets_for_metric(Matcher::Suffix("_bytes".to_owned()), BYTES)?
-        .set_buckets(COUNTS)?
+        .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), SECONDS_BUCKETS)?
+        .set_buckets_for_metric(Matcher::Suffix("_bytes".to_owned()), BYTES_BUCKETS)?
+        .set_buckets(COUNT_BUCKETS)?
         .install_recorder()
 }

@@ -2,7 +2,7 @@
 //!
 //! 1. The node locks the data directory. The gateway and the mesh start listening and respond to probes and hellos.
 //! 2. The node determines its identity and checks that the other members accept it.
-//! 3. The node builds its components (`parts.rs`) and passes them to the gateway and the mesh, which reject all other
+//! 3. The node builds its components (`components.rs`) and passes them to the gateway and the mesh, which reject all other
 //!    requests until then.
 //! 4. The node runs one serving term after another.
 //!
@@ -10,36 +10,36 @@
 
 use crate::{
     access::{accounts, authenticators::Authenticators},
+    components::{ComponentInputs, Components},
     config::Config,
     errors::StartError,
     ignored_settings,
     listeners::NodeListeners,
     membership::{
-        formation::{self, Greeting},
-        founding,
-        introduction::{Introducing, MeshMembers},
-        members::Members,
+        bootstrap,
+        formation::{self, AdvertisedHello},
+        members::MembershipWatcher,
+        rejoin::{MeshMembers, RejoinClient},
         second_cluster::SecondClusterGuard,
     },
     metrics_text,
-    parts::{Joined, Parts},
-    peers::{calls::PeerCalls, certificates},
-    readiness::{Log, NodeReadiness},
+    peers::{calls::PeerCallDispatcher, certificates},
+    readiness::{LogHooks, NodeReadiness},
     settings,
 };
 use futures_util::future::BoxFuture;
 use rollcall_cluster::{
-    DirectoryId, FormedCluster, Founding, FoundingMember, Hello, Introduction, KnownMember, Process,
+    BootstrapMember, ClusterBootstrap, DirectoryId, FormedCluster, Hello, KnownMember, ProcessIdentity, RejoinRequest,
 };
 use rollcall_contracts::{EnhancedAuthenticator, LogLevel};
-use rollcall_forwarding::COMPARE_EVERY;
+use rollcall_forwarding::ROUTE_DIGEST_INTERVAL;
 use rollcall_http_gateway::{Addresses, Dependencies, Gateway, Probes};
 use rollcall_mesh::Mesh;
 use rollcall_mqtt_listener::MqttListeners;
 use rollcall_raft::payload;
-use rollcall_serving::{Member, ServeError, Serving};
+use rollcall_serving::{Member, ServeError, ServingLoop};
 use rollcall_storage::{DataDirectory, Store};
-use rollcall_tls::{Certificates, FileWatch, WATCH_EVERY};
+use rollcall_tls::{Certificates, FileWatch, WATCH_INTERVAL};
 use rollcall_types::{DisconnectReason, NodeId};
 use std::{
     sync::{Arc, OnceLock},
@@ -49,28 +49,28 @@ use tokio::{sync::watch, task::JoinSet};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// How often a node whose disk was full checks for free space.
-const ROOM_LOOK_EVERY: Duration = Duration::from_secs(1);
+const FREE_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running node.
 pub struct Node {
     gateway: Gateway,
     mesh: Arc<Mesh>,
-    parts: Arc<OnceLock<Parts>>,
+    components: Arc<OnceLock<Components>>,
     /// Set to true at shutdown, which tells event stream readers to switch to another node.
     leaving: Arc<watch::Sender<bool>>,
     stop: CancellationToken,
-    run: JoinSet<Result<(), StartError>>,
-    upkeep: JoinSet<()>,
+    main_task: JoinSet<Result<(), StartError>>,
+    maintenance_tasks: JoinSet<()>,
     _mesh_certificates: Option<FileWatch>,
 }
 
 /// The reason for a clean shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stopped {
+pub enum ShutdownOutcome {
     /// A shutdown was requested, or the node has left the cluster.
-    ForGood,
+    Exit,
     /// The disk was full and has free space again. The process must restart to reopen the store.
-    ForRestart,
+    Restart,
 }
 
 /// The resources that exist before the node has determined its identity.
@@ -78,13 +78,13 @@ struct Startup {
     config: Config,
     directory: DataDirectory,
     mesh: Arc<Mesh>,
-    greeting: Arc<Greeting>,
+    advertised_hello: Arc<AdvertisedHello>,
     second_cluster: SecondClusterGuard,
     certificates: Option<Arc<Certificates>>,
     leaving: Arc<watch::Sender<bool>>,
     log_level: Arc<dyn LogLevel>,
-    parts: Arc<OnceLock<Parts>>,
-    for_gateway: Arc<OnceLock<Dependencies>>,
+    components: Arc<OnceLock<Components>>,
+    gateway_dependencies: Arc<OnceLock<Dependencies>>,
 }
 
 impl Node {
@@ -92,14 +92,14 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the configuration is invalid, the data directory is unusable, or a listener cannot be opened.
-    pub fn start(config: Config, log: Log) -> BoxFuture<'static, Result<Node, StartError>> {
+    pub fn start(config: Config, log: LogHooks) -> BoxFuture<'static, Result<Node, StartError>> {
         Box::pin(async move { Node::start_with(config, log, Vec::new()).await })
     }
 
     /// Starts a node that offers the enhanced authentication `methods` in addition to the configured ones.
     pub(crate) async fn start_with(
         config: Config,
-        log: Log,
+        log: LogHooks,
         methods: Vec<Arc<dyn EnhancedAuthenticator>>,
     ) -> Result<Node, StartError> {
         config.validate()?;
@@ -107,23 +107,24 @@ impl Node {
         // Invalid settings must fail the start before the node becomes a member.
         settings::lease_terms(&config)?;
         let directory = DataDirectory::open(&config.node.data_dir)?;
-        let mut authenticators = Authenticators::of(&config.auth)?;
-        let key_sets = std::mem::take(&mut authenticators.fetched);
+        let mut authenticators = Authenticators::from_config(&config.auth)?;
+        let key_sets = std::mem::take(&mut authenticators.remote_key_sets);
         let certificates = settings::certificates(&config)?;
         // Check the MQTT addresses now: those listeners open only with the first lease, when the node is already a
         // member.
         MqttListeners::check_addresses(&settings::listeners(&config, None))
             .map_err(|error| StartError::Listen(error.to_string()))?;
 
-        let (parts, for_gateway) = (Arc::default(), Arc::default());
-        let readiness = Arc::new(NodeReadiness { complaint: log.complaint, parts: Arc::clone(&parts) });
+        let (parts, gateway_dependencies) = (Arc::default(), Arc::default());
+        let readiness = Arc::new(NodeReadiness { health_check: log.health_check, components: Arc::clone(&parts) });
         let gateway = settings::gateway(&config, certificates.clone());
-        let gateway = Gateway::start(gateway, Probes { readiness, metrics }, Arc::clone(&for_gateway))?;
-        let (greeting, calls) = (Arc::new(Greeting::default()), Arc::new(PeerCalls(Arc::clone(&parts))));
-        let mesh = Arc::new(Mesh::start(settings::mesh(&config)?, calls, greeting.clone())?);
+        let gateway = Gateway::start(gateway, Probes { readiness, metrics }, Arc::clone(&gateway_dependencies))?;
+        let (advertised_hello, calls) =
+            (Arc::new(AdvertisedHello::default()), Arc::new(PeerCallDispatcher(Arc::clone(&parts))));
+        let mesh = Arc::new(Mesh::start(settings::mesh(&config)?, calls, advertised_hello.clone())?);
         let mesh_files = config.cluster.tls.as_ref();
         let mesh_certificates =
-            mesh_files.map(|files| certificates::watch(files, Arc::clone(&mesh), WATCH_EVERY)).transpose()?;
+            mesh_files.map(|files| certificates::watch(files, Arc::clone(&mesh), WATCH_INTERVAL)).transpose()?;
 
         let (stop, leaving) = (CancellationToken::new(), Arc::new(watch::Sender::new(false)));
         let startup = Startup {
@@ -131,26 +132,35 @@ impl Node {
             config,
             directory,
             mesh: Arc::clone(&mesh),
-            greeting,
+            advertised_hello,
             certificates,
             leaving: Arc::clone(&leaving),
             log_level: log.level,
-            parts: Arc::clone(&parts),
-            for_gateway,
+            components: Arc::clone(&parts),
+            gateway_dependencies,
         };
-        let mut run = JoinSet::new();
-        run.spawn(startup.run(authenticators, methods, stop.clone()));
-        let mut upkeep = JoinSet::new();
-        upkeep.spawn(async {
+        let mut main_task = JoinSet::new();
+        main_task.spawn(startup.run(authenticators, methods, stop.clone()));
+        let mut maintenance = JoinSet::new();
+        maintenance.spawn(async {
             loop {
-                tokio::time::sleep(metrics_text::UPKEEP_EVERY).await;
-                metrics_text::upkeep();
+                tokio::time::sleep(metrics_text::DRAIN_INTERVAL).await;
+                metrics_text::drain_samples();
             }
         });
         for keys in key_sets {
-            upkeep.spawn(async move { keys.keep().await });
+            maintenance.spawn(async move { keys.run_refresh_loop().await });
         }
-        Ok(Node { gateway, mesh, parts, leaving, stop, run, upkeep, _mesh_certificates: mesh_certificates })
+        Ok(Node {
+            gateway,
+            mesh,
+            components: parts,
+            leaving,
+            stop,
+            main_task,
+            maintenance_tasks: maintenance,
+            _mesh_certificates: mesh_certificates,
+        })
     }
 
     /// Returns the bound addresses of the HTTP listeners.
@@ -164,18 +174,21 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the node cannot join its cluster, cannot start its groups, or must stop serving.
-    pub async fn run_until_stopped(mut self, shutdown: impl Future<Output = ()>) -> Result<Stopped, StartError> {
+    pub async fn run_until_stopped(
+        mut self,
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<ShutdownOutcome, StartError> {
         let (stopped, ended) = tokio::select! {
-            () = shutdown => (Stopped::ForGood, None),
-            () = room_again(&self.parts) => (Stopped::ForRestart, None),
-            ended = self.run.join_next() => (Stopped::ForGood, ended),
+            () = shutdown => (ShutdownOutcome::Exit, None),
+            () = wait_for_disk_recovery(&self.components) => (ShutdownOutcome::Restart, None),
+            ended = self.main_task.join_next() => (ShutdownOutcome::Exit, ended),
         };
         self.leaving.send_replace(true);
         self.stop.cancel();
-        let ended = ended.or(self.run.join_next().await);
+        let ended = ended.or(self.main_task.join_next().await);
         self.gateway.stop().await;
         self.mesh.shutdown().await;
-        self.upkeep.shutdown().await;
+        self.maintenance_tasks.shutdown().await;
         match ended {
             None | Some(Ok(Ok(()) | Err(StartError::Stopped))) => Ok(stopped),
             Some(Ok(Err(error))) => Err(error),
@@ -184,12 +197,12 @@ impl Node {
     }
 }
 
-async fn room_again(parts: &OnceLock<Parts>) {
+async fn wait_for_disk_recovery(parts: &OnceLock<Components>) {
     loop {
-        tokio::time::sleep(ROOM_LOOK_EVERY).await;
+        tokio::time::sleep(FREE_SPACE_CHECK_INTERVAL).await;
         let failed = parts.get().map(|parts| &parts.store).filter(|store| store.health().is_err());
         if let Some(store) = failed.cloned()
-            && tokio::task::spawn_blocking(move || store.has_room_again()).await.unwrap_or(false)
+            && tokio::task::spawn_blocking(move || store.has_free_space_again()).await.unwrap_or(false)
         {
             break;
         }
@@ -201,64 +214,65 @@ impl Startup {
     async fn run(
         self,
         authenticators: Authenticators,
-        methods: Vec<Arc<dyn EnhancedAuthenticator>>,
+        extra_auth_methods: Vec<Arc<dyn EnhancedAuthenticator>>,
         stop: CancellationToken,
     ) -> Result<(), StartError> {
-        let (me, founding) = self.identity(&stop).await?;
+        let (me, founding) = self.resolve_identity(&stop).await?;
         tracing::info!(node = %me, cluster = %founding.cluster_id, "starting as a cluster member");
         let store = Arc::new(Store::open(&self.directory, settings::store(&self.config))?);
-        let introducing = self.introducing(me, &founding, &store)?;
+        let introducing = self.rejoin_client(me, &founding, &store)?;
         tokio::select! {
             biased;
             () = stop.cancelled() => return Err(StartError::Stopped),
-            introduced = introducing.introduce() => introduced.map_err(ServeError::Objected)?,
+            introduced = introducing.confirm_rejoin() => introduced.map_err(ServeError::Rejected)?,
         }
         // Count the start only after it is accepted. Otherwise enough rejected starts would make a rolled-back
         // directory look current.
-        self.directory.count_start()?;
+        self.directory.increment_start_count()?;
         self.mesh.identify(me, founding.cluster_id.clone());
         let peers = founding.members.iter().filter(|member| member.id != me);
         self.mesh.set_peers(peers.map(|member| (member.id, member.addresses.mesh.clone())).collect());
 
-        let (config, introduction) = (&self.config, &introducing.introduction);
-        let joined = Joined {
+        let (config, rejoin_request) = (&self.config, &introducing.request);
+        let joined = ComponentInputs {
             config,
-            founding: &founding,
-            introduction,
+            bootstrap: &founding,
+            rejoin_request,
             mesh: &self.mesh,
             directory: &self.directory,
             store,
             authenticators,
-            methods,
+            extra_auth_methods,
         };
-        let mut upkeep = JoinSet::new();
-        let parts = Parts::build(joined, &mut upkeep).await?;
+        let mut maintenance = JoinSet::new();
+        let parts = Components::build(joined, &mut maintenance).await?;
         if let Err(error) = self.second_cluster.check_start(&founding, parts.member.replication.groups()).await {
             parts.shutdown().await;
-            upkeep.shutdown().await;
+            maintenance.shutdown().await;
             return Err(error);
         }
-        let parts = self.parts.get_or_init(|| parts);
-        self.for_gateway.get_or_init(|| parts.for_gateway(config, self.leaving.subscribe(), self.log_level.clone()));
+        let parts = self.components.get_or_init(|| parts);
+        self.gateway_dependencies
+            .get_or_init(|| parts.gateway_dependencies(config, self.leaving.subscribe(), self.log_level.clone()));
         let (tasks, background) = (TaskTracker::new(), CancellationToken::new());
-        self.spawn_duties(parts, &tasks, &background);
+        self.spawn_background_tasks(parts, &tasks, &background);
 
-        let result = self.serve_while_trusted(parts, &founding, introducing, stop).await;
+        let result = self.serve_while_consistent(parts, &founding, introducing, stop).await;
 
         background.cancel();
         tasks.close();
         tasks.wait().await;
         parts.shutdown().await;
-        upkeep.shutdown().await;
+        maintenance.shutdown().await;
         result
     }
 
     /// Serves until the node stops, or detects a diverged log or a second cluster with the same name.
-    async fn serve_while_trusted(
+    async fn serve_while_consistent(
         &self,
-        parts: &Parts,
-        founding: &Founding,
-        introducing: Introducing,
+        parts: &Components,
+        founding: &ClusterBootstrap,
+        introducing: RejoinClient,
         stop: CancellationToken,
     ) -> Result<(), StartError> {
         let (groups, stop) = (parts.member.replication.groups(), stop.child_token());
@@ -269,7 +283,7 @@ impl Startup {
             error = self.second_cluster.until_dialled(founding, groups) => error,
         };
         tracing::error!(%error, "fatal error; this node is disconnecting its clients and stopping");
-        groups.stop_answering();
+        groups.disable_queries();
         // Close all connections immediately, not in drain batches: other nodes may already report these clients
         // offline.
         parts.member.broker.drainer.close_all(DisconnectReason::NodeLost);
@@ -279,25 +293,26 @@ impl Startup {
 
     async fn serve(
         &self,
-        parts: &Parts,
-        founding: &Founding,
-        introducing: Introducing,
+        parts: &Components,
+        founding: &ClusterBootstrap,
+        rejoin_client: RejoinClient,
         stop: CancellationToken,
     ) -> Result<(), StartError> {
         let member = &*parts.member;
-        let founded = stop.run_until_cancelled(founding::found(&self.config, founding, &member.replication)).await;
+        let founded =
+            stop.run_until_cancelled(bootstrap::bootstrap_cluster(&self.config, founding, &member.replication)).await;
         founded.ok_or(StartError::Stopped)??;
         let listeners = settings::listeners(&self.config, self.certificates.clone());
         let mut listeners = NodeListeners::new(listeners, Arc::clone(&member.broker));
-        let others = MeshMembers { introducing, forwarder: Arc::clone(&parts.forwarder) };
-        Ok(Serving { member, others: &others, leaving: &self.leaving }.run(&mut listeners, stop).await?)
+        let others = MeshMembers { rejoin_client, forwarder: Arc::clone(&parts.forwarder) };
+        Ok(ServingLoop { member, others: &others, leaving: &self.leaving }.run(&mut listeners, stop).await?)
     }
 
     /// Starts the tasks that run whether or not the node serves clients.
-    fn spawn_duties(&self, parts: &Parts, tasks: &TaskTracker, stop: &CancellationToken) {
+    fn spawn_background_tasks(&self, parts: &Components, tasks: &TaskTracker, stop: &CancellationToken) {
         let Member { replication, broker, .. } = &*parts.member;
-        parts.member.spawn_duties(tasks, stop);
-        tasks.spawn(stop.clone().run_until_cancelled_owned(parts.newcomer.clone().run()));
+        parts.member.spawn_background_tasks(tasks, stop);
+        tasks.spawn(stop.clone().run_until_cancelled_owned(parts.join_readiness.clone().run()));
         tasks.spawn(ignored_settings::report(
             self.config.clone(),
             self.mesh.clone(),
@@ -305,32 +320,43 @@ impl Startup {
             stop.clone(),
         ));
         let (accounts, certificates) = (parts.accounts.clone(), self.certificates.clone());
-        tasks.spawn(accounts::watch_away(accounts.clone(), broker.clone(), stop.clone()));
-        tasks.spawn(accounts::follow(replication.clone(), accounts, broker.clone(), certificates, stop.clone()));
-        let members = Members {
+        tasks.spawn(accounts::watch_offline_sessions(accounts.clone(), broker.clone(), stop.clone()));
+        tasks.spawn(accounts::watch_access_changes(
+            replication.clone(),
+            accounts,
+            broker.clone(),
+            certificates,
+            stop.clone(),
+        ));
+        let members = MembershipWatcher {
             replication: replication.clone(),
             mesh: self.mesh.clone(),
             forwarder: parts.forwarder.clone(),
-            greeting: self.greeting.clone(),
+            advertised_hello: self.advertised_hello.clone(),
             quota: parts.quota.clone(),
             config: self.config.clone(),
             hello: self.hello(),
         };
-        tasks.spawn(members.follow(stop.clone()));
+        tasks.spawn(members.run(stop.clone()));
         let (forwarder, stop) = (parts.forwarder.clone(), stop.clone());
-        tasks.spawn(async move { forwarder.compare_now_and_then(COMPARE_EVERY, stop).await });
+        tasks.spawn(async move { forwarder.send_digests_periodically(ROUTE_DIGEST_INTERVAL, stop).await });
     }
 
     /// Builds this process's rejoin request and collects the addresses to send it to.
-    fn introducing(&self, me: NodeId, founding: &Founding, store: &Arc<Store>) -> Result<Introducing, StartError> {
+    fn rejoin_client(
+        &self,
+        me: NodeId,
+        founding: &ClusterBootstrap,
+        store: &Arc<Store>,
+    ) -> Result<RejoinClient, StartError> {
         let directory = DirectoryId(self.directory.id().0);
-        let process = Process::new(rand::random(), &self.directory.place()?, self.directory.next_start()?);
-        let log_ends = store.log_ends();
-        let introduction =
-            Introduction { cluster_id: founding.cluster_id.clone(), node: me, directory, process, log_ends };
+        let process =
+            ProcessIdentity::new(rand::random(), &self.directory.location_id()?, self.directory.next_start_count()?);
+        let log_ends = store.last_log_indexes();
+        let request = RejoinRequest { cluster_id: founding.cluster_id.clone(), node: me, directory, process, log_ends };
         let members = founding.members.iter().filter(|member| member.id != me).map(|m| m.addresses.mesh.clone());
         let addresses = members.chain(self.config.cluster.seeds.iter().cloned()).collect();
-        Ok(Introducing { mesh: Arc::clone(&self.mesh), addresses, introduction, store: Arc::downgrade(store) })
+        Ok(RejoinClient { mesh: Arc::clone(&self.mesh), addresses, request, store: Arc::downgrade(store) })
     }
 
     /// Returns this node's hello without cluster information.
@@ -339,24 +365,24 @@ impl Startup {
     }
 
     /// Reads this node's identity from the data directory, or obtains one by bootstrapping or joining a cluster.
-    async fn identity(&self, stop: &CancellationToken) -> Result<(NodeId, Founding), StartError> {
+    async fn resolve_identity(&self, stop: &CancellationToken) -> Result<(NodeId, ClusterBootstrap), StartError> {
         let mine = self.hello();
         if let Some(identity) = self.directory.identity() {
-            let founding: Founding =
+            let founding: ClusterBootstrap =
                 payload::decode(&identity.founding).map_err(|e| StartError::Internal(e.to_string()))?;
             if founding.name != self.config.cluster.name {
-                return Err(StartError::Formation(format!(
+                return Err(StartError::Bootstrap(format!(
                     "the data directory belongs to cluster {:?}, but the configured cluster name is {:?}; \
                      correct `name` in [cluster] or give this node another `data_dir`",
                     founding.name, self.config.cluster.name
                 )));
             }
-            self.greet(mine, &founding)?;
+            self.advertise_cluster(mine, &founding)?;
             return Ok((identity.node, founding));
         }
-        self.greeting.set(&mine)?;
+        self.advertised_hello.set(&mine)?;
         let keep = u32::try_from(self.config.cluster.offline_record_keep_s).unwrap_or(u32::MAX);
-        let (me, founding) = formation::form(
+        let (me, founding) = formation::bootstrap_or_join(
             &self.config.cluster.seeds,
             keep,
             &self.mesh,
@@ -366,18 +392,18 @@ impl Startup {
             stop,
         )
         .await?;
-        self.greet(mine, &founding)?;
+        self.advertise_cluster(mine, &founding)?;
         Ok((me, founding))
     }
 
     /// Adds the cluster to this node's hello, so that other nodes no longer see this node as empty.
-    fn greet(&self, mine: Hello, founding: &Founding) -> Result<(), StartError> {
-        let known = |m: &FoundingMember| KnownMember { id: m.id, name: m.name.clone(), directory: m.directory };
+    fn advertise_cluster(&self, mine: Hello, founding: &ClusterBootstrap) -> Result<(), StartError> {
+        let known = |m: &BootstrapMember| KnownMember { id: m.id, name: m.name.clone(), directory: m.directory };
         let formed = FormedCluster {
             cluster_id: founding.cluster_id.clone(),
             cluster_name: founding.name.clone(),
             members: founding.members.iter().map(known).collect(),
         };
-        self.greeting.set(&Hello { formed: Some(formed), ..mine })
+        self.advertised_hello.set(&Hello { formed: Some(formed), ..mine })
     }
 }

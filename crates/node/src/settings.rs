@@ -7,8 +7,8 @@ use crate::{
 };
 use rollcall_admission::{AdmissionConfig, ClientIdBinding, Share};
 use rollcall_broker::BrokerConfig;
-use rollcall_cluster::{DirectoryId, Founding, Hello, Introduction, LeaseTerms, Network, NodeAddresses};
-use rollcall_contracts::{CapacityLimit, InstanceRate, OfCapacities, OfRates, Rated};
+use rollcall_cluster::{ClusterBootstrap, DirectoryId, Hello, LeaseTerms, Network, NodeAddresses, RejoinRequest};
+use rollcall_contracts::{CapacityLimit, InstanceRate, PerCapacity, PerRate, RateLimitedPacket};
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
 use rollcall_inbox::InboxLimits;
 use rollcall_mesh::{MeshConfig, MeshError, MeshTls};
@@ -42,11 +42,11 @@ const CONFORMANCE_REFUSED_FILTER: &str = "test/nosubscribe";
 /// Returns the lease duration and the timings derived from it.
 pub(crate) fn lease_terms(config: &Config) -> Result<LeaseTerms, StartError> {
     let ms = u32::try_from(config.cluster.lease_ms).unwrap_or(u32::MAX);
-    LeaseTerms::new(ms).map_err(|e| StartError::Formation(e.to_string()))
+    LeaseTerms::new(ms).map_err(|e| StartError::Bootstrap(e.to_string()))
 }
 
 /// Returns true if SCRAM-SHA-256 authentication is enabled.
-pub(crate) fn offers_scram(config: &Config) -> bool {
+pub(crate) fn is_scram_enabled(config: &Config) -> bool {
     config.auth.authenticators.contains(&Authenticator::Scram)
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn allow_by_default(config: &Config) -> bool {
 }
 
 /// Returns the admission settings. Until the first grant, the cluster-wide rates are divided equally among the expected
-/// nodes. [`share`] computes the share for a larger cluster.
+/// nodes. [`equal_share`] computes the share for a larger cluster.
 pub(crate) fn admission(config: &Config) -> AdmissionConfig {
     let nodes = config.cluster.expect_nodes.max(1);
     let limits = config.limits.effective();
@@ -72,7 +72,7 @@ pub(crate) fn admission(config: &Config) -> AdmissionConfig {
         auth_failures_per_minute: limits.auth_failures_per_minute,
         bind_account: config.auth.bind_account && config.node.profile != Profile::Conformance,
         bind_client_id: match config.auth.bind_client_id {
-            BindClientId::Free => ClientIdBinding::Free,
+            BindClientId::Free => ClientIdBinding::Unrestricted,
             BindClientId::Username => ClientIdBinding::Username,
             BindClientId::CommonName => ClientIdBinding::CommonName,
         },
@@ -81,30 +81,30 @@ pub(crate) fn admission(config: &Config) -> AdmissionConfig {
 
 /// Divides a cluster-wide limit equally among `members` or the expected nodes, whichever is larger. If that leaves less
 /// than one unit per node, the share admits nothing.
-fn share(limit: u32, config: &Config, members: u32) -> Share {
+fn equal_share(limit: u32, config: &Config, members: u32) -> Share {
     let part = rollcall_quota::node_share(limit, config.cluster.expect_nodes.max(members));
-    if limit > 0 && part == 0 { Share::NoGrant } else { Share::of_limit(part) }
+    if limit > 0 && part == 0 { Share::NoGrant } else { Share::from_limit(part) }
 }
 
 /// Returns the cluster-wide rate limits. 0 means unlimited.
-pub(crate) fn instance_rates(config: &Config) -> OfRates<u32> {
+pub(crate) fn cluster_rates(config: &Config) -> PerRate<u32> {
     let limits = config.limits.effective();
     InstanceRate::ALL.map(|rate| match rate {
         InstanceRate::Messages => limits.messages_per_second,
-        InstanceRate::Packets(Rated::Connects) => limits.connects_per_second,
-        InstanceRate::Packets(Rated::WillConnects) => limits.will_connects_per_second,
-        InstanceRate::Packets(Rated::Subscribes) => limits.subscribes_per_second,
-        InstanceRate::Packets(Rated::Unsubscribes) => limits.unsubscribes_per_second,
+        InstanceRate::Packets(RateLimitedPacket::Connects) => limits.connects_per_second,
+        InstanceRate::Packets(RateLimitedPacket::WillConnects) => limits.will_connects_per_second,
+        InstanceRate::Packets(RateLimitedPacket::Subscribes) => limits.subscribes_per_second,
+        InstanceRate::Packets(RateLimitedPacket::Unsubscribes) => limits.unsubscribes_per_second,
     })
 }
 
 /// Divides each rate limit equally among `members` or the expected nodes, whichever is larger.
-pub(crate) fn even_rates(config: &Config, members: u32) -> OfRates<Share> {
-    instance_rates(config).map(|limit| share(limit, config, members))
+pub(crate) fn equal_rate_shares(config: &Config, members: u32) -> PerRate<Share> {
+    cluster_rates(config).map(|limit| equal_share(limit, config, members))
 }
 
 /// Returns the cluster-wide limits on connections and subscriptions. 0 means unlimited.
-pub(crate) fn level_limits(config: &Config) -> OfCapacities<u32> {
+pub(crate) fn capacity_limits(config: &Config) -> PerCapacity<u32> {
     let limits = config.limits.effective();
     CapacityLimit::ALL.map(|level| match level {
         CapacityLimit::Connections => limits.connections,
@@ -113,8 +113,8 @@ pub(crate) fn level_limits(config: &Config) -> OfCapacities<u32> {
 }
 
 /// Divides the connection and subscription limits equally among `members` or the expected nodes, whichever is larger.
-pub(crate) fn even_levels(config: &Config, members: u32) -> OfCapacities<u32> {
-    level_limits(config).map(|limit| rollcall_quota::node_share(limit, config.cluster.expect_nodes.max(members)))
+pub(crate) fn equal_capacity_shares(config: &Config, members: u32) -> PerCapacity<u32> {
+    capacity_limits(config).map(|limit| rollcall_quota::node_share(limit, config.cluster.expect_nodes.max(members)))
 }
 
 /// Loads the certificates of the TLS listeners. Returns `None` if no listener uses TLS.
@@ -145,7 +145,7 @@ pub(crate) fn gateway(config: &Config, certificates: Option<Arc<Certificates>>) 
         admin_tls: certificates.filter(|_| config.listeners.admin_tls),
         cluster: config.cluster.name.clone(),
         streams_max: config.limits.event_streams as usize,
-        waits_max: config.limits.long_polls as usize,
+        long_polls_max: config.limits.long_polls as usize,
         publish: publish_limits(config),
         keep_alive_max_s: client_limits(config).keep_alive_max_s,
         // Validation has already rejected invalid entries.
@@ -180,13 +180,13 @@ pub(crate) fn mesh(config: &Config) -> Result<MeshConfig, StartError> {
 
 pub(crate) fn mesh_certificates(files: &crate::config::MeshTls) -> Result<MeshTls, StartError> {
     let of = |path: &Path, wanted: fn(&Pem) -> Result<String, PemError>| {
-        let pem = Pem::read(&read(path)?).and_then(|pem| wanted(&pem));
+        let pem = Pem::parse(&read_tls_file(path)?).and_then(|pem| wanted(&pem));
         let pem = pem.map_err(|error| MeshError::Tls(format!("{}: {error}", path.display())))?;
         Ok::<_, StartError>(pem.into_bytes())
     };
     Ok(MeshTls {
-        ca: of(&files.ca_file, Pem::certificates_in_pem)?,
-        cert: of(&files.cert_file, Pem::certificates_in_pem)?,
+        ca: of(&files.ca_file, Pem::certificates_pem)?,
+        cert: of(&files.cert_file, Pem::certificates_pem)?,
         key: of(&files.key_file, Pem::private_key)?,
     })
 }
@@ -194,10 +194,10 @@ pub(crate) fn mesh_certificates(files: &crate::config::MeshTls) -> Result<MeshTl
 pub(crate) fn broker(config: &Config) -> BrokerConfig {
     BrokerConfig {
         node_name: config.node.name.clone(),
-        client_queue_messages: bound(config.limits.client_queue_messages),
-        client_queue_bytes: bound(config.limits.client_queue_bytes),
+        client_queue_messages: limit_or_max(config.limits.client_queue_messages),
+        client_queue_bytes: limit_or_max(config.limits.client_queue_bytes),
         queue_policy: config.limits.queue_full,
-        queue_memory_bytes: memory::for_queues(config.broker.queue_memory_bytes),
+        queue_memory_bytes: memory::queue_budget(config.broker.queue_memory_bytes),
         client_messages_per_second: config.limits.client_messages_per_second,
         client_filters: config.limits.effective().client_filters as usize,
         refused_filter: (config.node.profile == Profile::Conformance).then_some(CONFORMANCE_REFUSED_FILTER),
@@ -218,23 +218,23 @@ pub(crate) fn shared_strategy(config: &Config) -> Strategy {
 }
 
 /// Maps 0, which means unlimited, to `usize::MAX`.
-fn bound(most: u32) -> usize {
-    if most == 0 { usize::MAX } else { most as usize }
+fn limit_or_max(max: u32) -> usize {
+    if max == 0 { usize::MAX } else { max as usize }
 }
 
 /// Returns each partition's share of the retained message limits. The partition leader's values apply, so all nodes
 /// should have the same configuration.
-pub(crate) fn retained(config: &Config, partitions: u16) -> RetainedLimits {
+pub(crate) fn retained_limits(config: &Config, partitions: u16) -> RetainedLimits {
     let part = |limit: u32| u64::from(limit).div_ceil(u64::from(partitions.max(1)));
     RetainedLimits { messages: part(config.limits.retained_messages), bytes: part(config.limits.retained_bytes) }
 }
 
 /// Returns the limits of one inbox group. The group leader's values apply.
-fn inboxes(config: &Config, partitions: u16) -> InboxLimits {
+fn inbox_limits(config: &Config, partitions: u16) -> InboxLimits {
     let (limits, groups) = (&config.limits, InboxGroup::all(partitions.max(1)).count() as u64);
-    let or_unbounded = |most: u64| if most == 0 { u64::MAX } else { most };
+    let or_unbounded = |max: u64| if max == 0 { u64::MAX } else { max };
     InboxLimits {
-        messages: u32::try_from(bound(limits.client_queue_messages)).unwrap_or(u32::MAX),
+        messages: u32::try_from(limit_or_max(limits.client_queue_messages)).unwrap_or(u32::MAX),
         bytes: or_unbounded(limits.client_queue_bytes.into()),
         group_bytes: or_unbounded(limits.inbox_bytes.div_ceil(groups)),
     }
@@ -245,7 +245,7 @@ fn client_limits(config: &Config) -> Limits {
     let conformance = config.node.profile == Profile::Conformance;
     let defaults = Limits::default();
     // A limit of 0 falls back to the maximum that the protocol or the mesh supports.
-    let or_most = |limit, most| if limit == 0 { most } else { limit };
+    let or_most = |limit, max| if limit == 0 { max } else { limit };
     let packet_bytes_max = or_most(limits.packet_bytes_max, PACKET_BYTES_MAX);
     Limits {
         connect_timeout_ms: u64::from(limits.connect_timeout_ms),
@@ -335,34 +335,34 @@ fn mesh_address(config: &Config) -> String {
     format!("{}:{}", config.node.advertise_host, config.listeners.mesh.port())
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, MeshError> {
+fn read_tls_file(path: &Path) -> Result<Vec<u8>, MeshError> {
     fs::read(path).map_err(|error| MeshError::Tls(format!("{}: {error}", path.display())))
 }
 
-pub(crate) fn groups(config: &Config, founding: &Founding) -> GroupsConfig {
+pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap) -> GroupsConfig {
     GroupsConfig {
         status_deadline: Duration::from_millis(config.cluster.status_deadline_ms),
         // A longer lease is chosen to ride out longer pauses.
         disk_stall_timeout: rollcall_raft::DISK_STALL_TIMEOUT.max(Duration::from_millis(config.cluster.lease_ms)),
         offline_record_keep_ms: u64::from(founding.offline_record_keep_s) * 1000,
-        retained: retained(config, founding.partitions),
-        inbox_limits: inboxes(config, founding.partitions),
+        retained: retained_limits(config, founding.partitions),
+        inbox_limits: inbox_limits(config, founding.partitions),
         queue_policy: config.limits.queue_full,
         feed_entries_max: config.cluster.feed_entries_max,
-        format_version_max: if config.cluster.keep_way_back { payload::FORMAT_VERSION_READ_BY_ALL } else { u8::MAX },
+        format_version_max: if config.cluster.keep_way_back { payload::BASELINE_FORMAT_VERSION } else { u8::MAX },
         await_restore: config.cluster.await_restore,
         ..GroupsConfig::default()
     }
 }
 
-pub(crate) fn member(config: &Config, introduction: &Introduction) -> Result<MemberConfig, StartError> {
+pub(crate) fn member(config: &Config, introduction: &RejoinRequest) -> Result<MemberConfig, StartError> {
     Ok(MemberConfig {
         directory: introduction.directory,
         process: introduction.process,
         addresses: addresses(config),
         lease: lease_terms(config)?,
-        rates: instance_rates(config),
-        capacities: level_limits(config),
+        rates: cluster_rates(config),
+        capacities: capacity_limits(config),
         drain_budget: DRAIN_BUDGET,
         sys_interval: Duration::from_secs(u64::from(config.telemetry.sys_interval_s)),
     })
@@ -376,10 +376,13 @@ mod tests {
     #[test]
     fn the_bytes_of_inboxes_are_divided_among_at_most_sixteen_groups() {
         let mut config = Config::default();
-        assert_eq!(inboxes(&config, 4), InboxLimits { messages: 1000, bytes: 64 << 20, group_bytes: 1 << 30 });
-        assert_eq!(inboxes(&config, 64).group_bytes, 256 << 20);
+        assert_eq!(inbox_limits(&config, 4), InboxLimits { messages: 1000, bytes: 64 << 20, group_bytes: 1 << 30 });
+        assert_eq!(inbox_limits(&config, 64).group_bytes, 256 << 20);
         (config.limits.inbox_bytes, config.limits.client_queue_messages) = (0, 0);
-        assert_eq!(inboxes(&config, 4), InboxLimits { messages: u32::MAX, bytes: 64 << 20, group_bytes: u64::MAX });
+        assert_eq!(
+            inbox_limits(&config, 4),
+            InboxLimits { messages: u32::MAX, bytes: 64 << 20, group_bytes: u64::MAX }
+        );
     }
 
     #[test]
@@ -387,11 +390,11 @@ mod tests {
         let mut config = Config::default();
         config.cluster.expect_nodes = 3;
         let per_second = |units| NonZeroU32::new(units).map(Share::PerSecond);
-        assert_eq!(Some(share(12, &config, 0)), per_second(4), "before the cluster is known");
-        assert_eq!(Some(share(12, &config, 2)), per_second(4));
-        assert_eq!(Some(share(12, &config, 4)), per_second(3));
-        assert_eq!(share(12, &config, 13), Share::NoGrant, "not a unit for each");
-        assert_eq!(share(0, &config, 4), Share::Unlimited, "off");
+        assert_eq!(Some(equal_share(12, &config, 0)), per_second(4), "before the cluster is known");
+        assert_eq!(Some(equal_share(12, &config, 2)), per_second(4));
+        assert_eq!(Some(equal_share(12, &config, 4)), per_second(3));
+        assert_eq!(equal_share(12, &config, 13), Share::NoGrant, "not a unit for each");
+        assert_eq!(equal_share(0, &config, 4), Share::Unlimited, "off");
     }
 
     #[test]
@@ -435,10 +438,10 @@ mod tests {
         let rates = admission(&config);
         assert_eq!((rates.connects_per_second, rates.will_connects_per_second), (100, 33));
         assert_eq!((rates.subscribes_per_second, rates.unsubscribes_per_second), (100, 100));
-        assert_eq!(level_limits(&config), [30_000, 900_000]);
-        assert_eq!(even_levels(&config, 3), [10_000, 300_000]);
-        assert_eq!(even_levels(&config, 4), [7_500, 225_000]);
-        assert_eq!(level_limits(&Config::default()), [0, 0], "off");
+        assert_eq!(capacity_limits(&config), [30_000, 900_000]);
+        assert_eq!(equal_capacity_shares(&config, 3), [10_000, 300_000]);
+        assert_eq!(equal_capacity_shares(&config, 4), [7_500, 225_000]);
+        assert_eq!(capacity_limits(&Config::default()), [0, 0], "off");
     }
 
     #[test]

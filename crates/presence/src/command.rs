@@ -13,7 +13,7 @@ pub struct PartitionCommand {
     pub at: ClusterTime,
     pub batches: Vec<Batch>,
     /// The leader's maintenance steps. They are idempotent, so they need no sequence numbers.
-    pub housekeeping: Vec<Housekeeping>,
+    pub housekeeping: Vec<MaintenanceStep>,
 }
 
 /// Consecutive operations that one incarnation sends to this partition. They are applied strictly in sequence order.
@@ -30,7 +30,7 @@ impl PartitionCommand {
     #[must_use]
     pub fn format_version(&self) -> u8 {
         let batches = self.batches.iter().map(Batch::format_version);
-        batches.chain(self.housekeeping.iter().map(Housekeeping::format_version)).max().unwrap_or(1)
+        batches.chain(self.housekeeping.iter().map(MaintenanceStep::format_version)).max().unwrap_or(1)
     }
 }
 
@@ -112,7 +112,7 @@ pub struct ClaimDetails {
 
 /// A maintenance step that the partition's leader proposes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Housekeeping {
+pub enum MaintenanceStep {
     /// Declares all incarnations of the node up to and including `up_to` dead, which invalidates their claims.
     Fence { node: NodeId, up_to: Incarnation },
     /// Fires up to `limit` wills that are due at the command's time. Wills of clients on a failed node wait for this
@@ -138,14 +138,14 @@ pub enum Housekeeping {
     },
 }
 
-impl Housekeeping {
+impl MaintenanceStep {
     /// Returns the oldest format version that can encode this step.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
-            Housekeeping::Fence { .. } | Housekeeping::FireWills { .. } | Housekeeping::Forget { .. } => 1,
-            Housekeeping::BoundFeed { .. } => 3,
-            Housekeeping::RealTime { .. } => 5,
+            MaintenanceStep::Fence { .. } | MaintenanceStep::FireWills { .. } | MaintenanceStep::Forget { .. } => 1,
+            MaintenanceStep::BoundFeed { .. } => 3,
+            MaintenanceStep::RealTime { .. } => 5,
         }
     }
 }

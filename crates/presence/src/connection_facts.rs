@@ -15,17 +15,17 @@ const USERNAME_BYTES: usize = 20;
 const KEEP_ALIVE: usize = 24;
 const PROTOCOL: usize = 26;
 const CLEAN_START: usize = 27;
-const TEXTS: usize = 28;
+const STRINGS_START: usize = 28;
 
 /// The details of one connection and the epoch of the previous claim. Clones share the allocation.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "UnpackedFacts", into = "UnpackedFacts")]
-pub struct ConnectionFacts(Arc<[u8]>);
+#[serde(from = "UnpackedConnectionDetails", into = "UnpackedConnectionDetails")]
+pub struct ConnectionDetails(Arc<[u8]>);
 
-/// [`ConnectionFacts`] as separate fields. This form is persisted and sent between nodes: add fields only at the end,
+/// [`ConnectionDetails`] as separate fields. This form is persisted and sent between nodes: add fields only at the end,
 /// and only with a new format version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct UnpackedFacts {
+pub struct UnpackedConnectionDetails {
     /// Cluster time of the claim.
     pub connected_at: ClusterTime,
     /// Epoch of the client's previous claim, or `None` if the client had no record. A feed consumer compares it with
@@ -43,9 +43,9 @@ pub struct UnpackedFacts {
     pub clean_start: bool,
 }
 
-impl ConnectionFacts {
+impl ConnectionDetails {
     /// Packs the details of a claim made at `at`. `prev_epoch` is the epoch of the client's previous claim.
-    pub(crate) fn of(details: &ClaimDetails, at: ClusterTime, prev_epoch: Option<Epoch>) -> ConnectionFacts {
+    pub(crate) fn from_claim(details: &ClaimDetails, at: ClusterTime, prev_epoch: Option<Epoch>) -> ConnectionDetails {
         pack(
             (at, prev_epoch),
             (&details.username, &details.peer),
@@ -55,38 +55,38 @@ impl ConnectionFacts {
 
     #[must_use]
     pub fn connected_at(&self) -> ClusterTime {
-        ClusterTime(u64::from_le_bytes(self.at(CONNECTED_AT)))
+        ClusterTime(u64::from_le_bytes(self.read_field(CONNECTED_AT)))
     }
 
     #[must_use]
     pub fn prev_epoch(&self) -> Option<Epoch> {
         // Epochs start at 1, so 0 encodes `None`.
-        Some(Epoch(u64::from_le_bytes(self.at(PREV_EPOCH)))).filter(|epoch| epoch.0 > 0)
+        Some(Epoch(u64::from_le_bytes(self.read_field(PREV_EPOCH)))).filter(|epoch| epoch.0 > 0)
     }
 
     #[must_use]
     pub fn username(&self) -> &str {
-        self.text(TEXTS, self.peer_begins())
+        self.read_str(STRINGS_START, self.peer_offset())
     }
 
     #[must_use]
     pub fn peer(&self) -> &str {
-        self.text(self.peer_begins(), self.0.len())
+        self.read_str(self.peer_offset(), self.0.len())
     }
 
     #[must_use]
     pub fn session_expiry_s(&self) -> u32 {
-        u32::from_le_bytes(self.at(SESSION_EXPIRY))
+        u32::from_le_bytes(self.read_field(SESSION_EXPIRY))
     }
 
     #[must_use]
     pub fn keep_alive_s(&self) -> u16 {
-        u16::from_le_bytes(self.at(KEEP_ALIVE))
+        u16::from_le_bytes(self.read_field(KEEP_ALIVE))
     }
 
     #[must_use]
     pub fn protocol(&self) -> Protocol {
-        match self.at::<1>(PROTOCOL) {
+        match self.read_field::<1>(PROTOCOL) {
             [3] => Protocol::V31,
             [4] => Protocol::V311,
             _ => Protocol::V5,
@@ -95,35 +95,36 @@ impl ConnectionFacts {
 
     #[must_use]
     pub fn clean_start(&self) -> bool {
-        self.at(CLEAN_START) == [1]
+        self.read_field(CLEAN_START) == [1]
     }
 
     /// Changes the keep-alive in this value only. Existing clones keep the old one.
     pub(crate) fn change_keep_alive(&mut self, keep_alive_s: u16) {
-        self.change(KEEP_ALIVE, keep_alive_s.to_le_bytes());
+        self.write_field(KEEP_ALIVE, keep_alive_s.to_le_bytes());
     }
 
     /// Changes the session expiry in this value only. Existing clones keep the old one.
     pub(crate) fn change_session_expiry(&mut self, session_expiry_s: u32) {
-        self.change(SESSION_EXPIRY, session_expiry_s.to_le_bytes());
+        self.write_field(SESSION_EXPIRY, session_expiry_s.to_le_bytes());
     }
 
-    fn change<const N: usize>(&mut self, place: usize, to: [u8; N]) {
+    fn write_field<const N: usize>(&mut self, place: usize, to: [u8; N]) {
         if let Some(bytes) = Arc::make_mut(&mut self.0).get_mut(place..place + N) {
             bytes.copy_from_slice(&to);
         }
     }
 
-    fn peer_begins(&self) -> usize {
-        TEXTS.saturating_add(usize::try_from(u32::from_le_bytes(self.at(USERNAME_BYTES))).unwrap_or(usize::MAX))
+    fn peer_offset(&self) -> usize {
+        STRINGS_START
+            .saturating_add(usize::try_from(u32::from_le_bytes(self.read_field(USERNAME_BYTES))).unwrap_or(usize::MAX))
     }
 
     /// Returns the bytes of a fixed-size field. The offset is always in range, because only [`pack`] creates values.
-    fn at<const N: usize>(&self, place: usize) -> [u8; N] {
+    fn read_field<const N: usize>(&self, place: usize) -> [u8; N] {
         self.0.get(place..place + N).and_then(|bytes| bytes.try_into().ok()).unwrap_or([0; N])
     }
 
-    fn text(&self, from: usize, to: usize) -> &str {
+    fn read_str(&self, from: usize, to: usize) -> &str {
         self.0.get(from..to).and_then(|bytes| str::from_utf8(bytes).ok()).unwrap_or_default()
     }
 }
@@ -132,8 +133,8 @@ fn pack(
     (connected_at, prev_epoch): (ClusterTime, Option<Epoch>),
     (username, peer): (&str, &str),
     (session_expiry_s, keep_alive_s, protocol, clean_start): (u32, u16, Protocol, bool),
-) -> ConnectionFacts {
-    let mut bytes = Vec::with_capacity(TEXTS + username.len() + peer.len());
+) -> ConnectionDetails {
+    let mut bytes = Vec::with_capacity(STRINGS_START + username.len() + peer.len());
     bytes.extend(connected_at.0.to_le_bytes());
     bytes.extend(prev_epoch.map_or(0, |epoch| epoch.0).to_le_bytes());
     bytes.extend(session_expiry_s.to_le_bytes());
@@ -142,11 +143,11 @@ fn pack(
     bytes.extend([protocol.level(), u8::from(clean_start)]);
     bytes.extend(username.as_bytes());
     bytes.extend(peer.as_bytes());
-    ConnectionFacts(bytes.into())
+    ConnectionDetails(bytes.into())
 }
 
-impl From<UnpackedFacts> for ConnectionFacts {
-    fn from(facts: UnpackedFacts) -> ConnectionFacts {
+impl From<UnpackedConnectionDetails> for ConnectionDetails {
+    fn from(facts: UnpackedConnectionDetails) -> ConnectionDetails {
         pack(
             (facts.connected_at, facts.prev_epoch),
             (&facts.username, &facts.peer),
@@ -155,9 +156,9 @@ impl From<UnpackedFacts> for ConnectionFacts {
     }
 }
 
-impl From<ConnectionFacts> for UnpackedFacts {
-    fn from(facts: ConnectionFacts) -> UnpackedFacts {
-        UnpackedFacts {
+impl From<ConnectionDetails> for UnpackedConnectionDetails {
+    fn from(facts: ConnectionDetails) -> UnpackedConnectionDetails {
+        UnpackedConnectionDetails {
             connected_at: facts.connected_at(),
             prev_epoch: facts.prev_epoch(),
             username: facts.username().into(),
@@ -170,18 +171,18 @@ impl From<ConnectionFacts> for UnpackedFacts {
     }
 }
 
-impl fmt::Debug for ConnectionFacts {
+impl fmt::Debug for ConnectionDetails {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        UnpackedFacts::from(self.clone()).fmt(f)
+        UnpackedConnectionDetails::from(self.clone()).fmt(f)
     }
 }
 
 impl PartitionState {
-    /// Makes each connection's record and feed entries share one [`ConnectionFacts`] allocation. Call this after
+    /// Makes each connection's record and feed entries share one [`ConnectionDetails`] allocation. Call this after
     /// deserializing, which creates separate copies.
     #[must_use]
-    pub fn sharing_facts(mut self) -> PartitionState {
-        let mut known: BTreeMap<Epoch, ConnectionFacts> = BTreeMap::new();
+    pub fn with_shared_details(mut self) -> PartitionState {
+        let mut known: BTreeMap<Epoch, ConnectionDetails> = BTreeMap::new();
         for entry in &mut self.timeline.feed.entries {
             let entry = Arc::make_mut(entry);
             let Some(own) = &mut entry.facts else { continue };
@@ -203,15 +204,15 @@ impl PartitionState {
 mod tests {
     use super::*;
 
-    impl ConnectionFacts {
-        pub(crate) fn is_same_memory(&self, other: &ConnectionFacts) -> bool {
+    impl ConnectionDetails {
+        pub(crate) fn is_same_memory(&self, other: &ConnectionDetails) -> bool {
             Arc::ptr_eq(&self.0, &other.0)
         }
     }
 
     #[test]
     fn another_keep_alive_or_expiry_changes_no_clone_and_nothing_else() {
-        let unpacked = UnpackedFacts {
+        let unpacked = UnpackedConnectionDetails {
             connected_at: ClusterTime(u64::MAX),
             prev_epoch: Some(Epoch(7)),
             username: "ü".into(),
@@ -221,13 +222,13 @@ mod tests {
             protocol: Protocol::V5,
             clean_start: true,
         };
-        let before = ConnectionFacts::from(unpacked.clone());
+        let before = ConnectionDetails::from(unpacked.clone());
         let mut after = before.clone();
         after.change_keep_alive(0xfffe);
         after.change_session_expiry(0x0102_0304);
-        assert_eq!(UnpackedFacts::from(before), unpacked);
-        let expected = UnpackedFacts { keep_alive_s: 0xfffe, session_expiry_s: 0x0102_0304, ..unpacked };
-        assert_eq!(UnpackedFacts::from(after), expected);
+        assert_eq!(UnpackedConnectionDetails::from(before), unpacked);
+        let expected = UnpackedConnectionDetails { keep_alive_s: 0xfffe, session_expiry_s: 0x0102_0304, ..unpacked };
+        assert_eq!(UnpackedConnectionDetails::from(after), expected);
     }
 
     #[test]
@@ -237,7 +238,7 @@ mod tests {
             ("ü", "[2001:db8::1]:65535", Some(Epoch(1 << 52)), Protocol::V311),
             ("alice", "", Some(Epoch(1)), Protocol::V5),
         ] {
-            let facts = UnpackedFacts {
+            let facts = UnpackedConnectionDetails {
                 connected_at: ClusterTime(u64::MAX),
                 prev_epoch,
                 username: username.into(),
@@ -247,7 +248,7 @@ mod tests {
                 protocol,
                 clean_start: username.is_empty(),
             };
-            assert_eq!(UnpackedFacts::from(ConnectionFacts::from(facts.clone())), facts);
+            assert_eq!(UnpackedConnectionDetails::from(ConnectionDetails::from(facts.clone())), facts);
         }
     }
 }

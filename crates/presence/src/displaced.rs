@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 
 /// How long a revoked claim is remembered. This exceeds any lease, and an owner without a lease has disconnected its
 /// clients.
-const KEPT_MS: u64 = 30_000;
+const RETENTION_MS: u64 = 30_000;
 
 /// An owner's latest revoked claim on a client id. It also covers that owner's earlier claims on the id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct EndedByOther {
+pub struct RevokedClaim {
     pub epoch: Epoch,
     pub owner: Owner,
     /// True for a kick, false for a takeover.
@@ -22,23 +22,23 @@ pub struct EndedByOther {
 
 /// Holds at most one revoked claim per client and owner, however often the client reconnects.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct EndedByOthers {
-    claims: BTreeMap<ClientId, Vec<(ClusterTime, EndedByOther)>>,
+pub(crate) struct RevokedClaims {
+    claims: BTreeMap<ClientId, Vec<(ClusterTime, RevokedClaim)>>,
     /// The claims in order of revocation, oldest first.
     order: BTreeMap<(ClusterTime, Epoch), ClientId>,
 }
 
 /// Always equal, so that this derived index does not affect comparisons of partition states.
-impl PartialEq for EndedByOthers {
+impl PartialEq for RevokedClaims {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for EndedByOthers {}
+impl Eq for RevokedClaims {}
 
-impl EndedByOthers {
-    pub(crate) fn note(
+impl RevokedClaims {
+    pub(crate) fn record(
         &mut self,
         at: ClusterTime,
         client_id: &ClientId,
@@ -49,7 +49,7 @@ impl EndedByOthers {
             return;
         }
         while let Some(oldest) = self.order.first_entry()
-            && at.since(oldest.key().0) > KEPT_MS
+            && at.since(oldest.key().0) > RETENTION_MS
         {
             let ((_, epoch), client_id) = oldest.remove_entry();
             if let Some(claims) = self.claims.get_mut(&client_id) {
@@ -64,26 +64,26 @@ impl EndedByOthers {
             let (noted, earlier) = claims.swap_remove(place);
             self.order.remove(&(noted, earlier.epoch));
         }
-        claims.push((at, EndedByOther { epoch, owner, kicked: reason == DisconnectReason::Kicked }));
+        claims.push((at, RevokedClaim { epoch, owner, kicked: reason == DisconnectReason::Kicked }));
         self.order.insert((at, epoch), client_id.clone());
     }
 }
 
 impl PartitionState {
     /// Returns the client's recently revoked claims whose owners are not fenced.
-    pub fn ended_by_others(&self, client_id: &str) -> impl Iterator<Item = EndedByOther> + '_ {
+    pub fn revoked_claims(&self, client_id: &str) -> impl Iterator<Item = RevokedClaim> + '_ {
         let claims = self.ended_by_others.claims.get(client_id).into_iter().flatten();
         claims.map(|(_, claim)| *claim).filter(|claim| !self.is_fenced(claim.owner))
     }
 
     /// Rebuilds the index of revoked claims from the feed. Call this after loading a snapshot.
     #[must_use]
-    pub fn recalling_displaced(mut self) -> PartitionState {
-        let since = ClusterTime(self.timeline.time.0.saturating_sub(KEPT_MS));
+    pub fn with_revoked_claims_rebuilt(mut self) -> PartitionState {
+        let since = ClusterTime(self.timeline.time.0.saturating_sub(RETENTION_MS));
         let entries = &self.timeline.feed.entries;
         for entry in entries.iter().rev().take_while(|entry| entry.at >= since).collect::<Vec<_>>().into_iter().rev() {
             if let Transition::Disconnected(reason) = entry.transition {
-                self.ended_by_others.note(entry.at, &entry.client_id, (entry.epoch, entry.owner), reason);
+                self.ended_by_others.record(entry.at, &entry.client_id, (entry.epoch, entry.owner), reason);
             }
         }
         self
@@ -99,25 +99,25 @@ mod tests {
 
     #[test]
     fn one_claim_is_kept_of_each_owner_however_often_the_client_came_back() {
-        let mut ended = EndedByOthers::default();
+        let mut ended = RevokedClaims::default();
         let client = ClientId::new("restless").unwrap();
         let owner = |node| Owner { node: NodeId(node), incarnation: Incarnation(1) };
-        let claims_of = |ended: &EndedByOthers, client: &str| {
+        let claims_of = |ended: &RevokedClaims, client: &str| {
             let claims = ended.claims.get(client).into_iter().flatten();
             claims.map(|(_, claim)| (claim.owner.node.0, claim.epoch.0, claim.kicked)).collect::<Vec<_>>()
         };
         for epoch in 1..=1_000 {
             let at = ClusterTime(epoch);
-            ended.note(at, &client, (Epoch(epoch), owner(1 + epoch % 2)), DisconnectReason::Takeovered);
+            ended.record(at, &client, (Epoch(epoch), owner(1 + epoch % 2)), DisconnectReason::Takeovered);
         }
-        ended.note(ClusterTime(1_001), &client, (Epoch(1_001), owner(1)), DisconnectReason::Kicked);
-        ended.note(ClusterTime(1_002), &client, (Epoch(1_002), owner(1)), DisconnectReason::Normal);
+        ended.record(ClusterTime(1_001), &client, (Epoch(1_001), owner(1)), DisconnectReason::Kicked);
+        ended.record(ClusterTime(1_002), &client, (Epoch(1_002), owner(1)), DisconnectReason::Normal);
         assert_eq!(claims_of(&ended, "restless"), [(2, 999, false), (1, 1_001, true)]);
         assert_eq!(ended.order.len(), 2);
 
-        let later = ClusterTime(1_001 + KEPT_MS);
-        ended.note(later, &ClientId::new("another").unwrap(), (Epoch(1_003), owner(1)), DisconnectReason::Discarded);
-        assert_eq!(claims_of(&ended, "restless"), [(1, 1_001, true)], "it is kept for {KEPT_MS} ms");
+        let later = ClusterTime(1_001 + RETENTION_MS);
+        ended.record(later, &ClientId::new("another").unwrap(), (Epoch(1_003), owner(1)), DisconnectReason::Discarded);
+        assert_eq!(claims_of(&ended, "restless"), [(1, 1_001, true)], "it is kept for {RETENTION_MS} ms");
         assert_eq!(claims_of(&ended, "another"), [(1, 1_003, false)]);
     }
 }

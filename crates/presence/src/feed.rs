@@ -1,7 +1,7 @@
 //! The feed: a partition's ordered, bounded and replicated record of state transitions. Each consumer reads it with its
 //! own cursor, which the feed does not track.
 
-use crate::{ConnectionFacts, UnpackedFacts};
+use crate::{ConnectionDetails, UnpackedConnectionDetails};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, LogIndex, Owner, RealTime, Will};
 use serde::{Deserialize, Serialize};
 use std::{collections::VecDeque, sync::Arc};
@@ -25,22 +25,24 @@ pub struct FeedEntry {
     pub owner: Owner,
     pub transition: Transition,
     /// Details of the connection that began or ended. `None` for a will, and for some entries of format version 1.
-    pub facts: Option<ConnectionFacts>,
+    pub facts: Option<ConnectionDetails>,
 }
 
 impl FeedEntry {
     /// Returns the entry with its cluster times converted to real (wall-clock) time.
     #[must_use]
     pub fn in_real_time(self: &Arc<FeedEntry>, real_time: &RealTime) -> Arc<FeedEntry> {
-        let connected_at = self.facts.as_ref().map(ConnectionFacts::connected_at);
-        if real_time.at(self.at) == self.at && connected_at.is_none_or(|at| real_time.at(at) == at) {
+        let connected_at = self.facts.as_ref().map(ConnectionDetails::connected_at);
+        if real_time.to_wall_clock(self.at) == self.at
+            && connected_at.is_none_or(|at| real_time.to_wall_clock(at) == at)
+        {
             return Arc::clone(self);
         }
         let facts = self.facts.clone().map(|facts| {
-            let facts = UnpackedFacts::from(facts);
-            UnpackedFacts { connected_at: real_time.at(facts.connected_at), ..facts }.into()
+            let facts = UnpackedConnectionDetails::from(facts);
+            UnpackedConnectionDetails { connected_at: real_time.to_wall_clock(facts.connected_at), ..facts }.into()
         });
-        Arc::new(FeedEntry { at: real_time.at(self.at), facts, ..FeedEntry::clone(self) })
+        Arc::new(FeedEntry { at: real_time.to_wall_clock(self.at), facts, ..FeedEntry::clone(self) })
     }
 }
 
@@ -130,7 +132,7 @@ impl Feed {
     /// Returns the time of the newest entry that a limit of `entries_max` would evict, or `None` if it would evict
     /// nothing.
     #[must_use]
-    pub fn newest_beyond(&self, entries_max: u32) -> Option<ClusterTime> {
+    pub fn newest_evicted_by_limit(&self, entries_max: u32) -> Option<ClusterTime> {
         let beyond = self.entries.len().checked_sub(usize::try_from(entries_max).unwrap_or(usize::MAX))?;
         self.entries.get(beyond.checked_sub(1)?).map(|entry| entry.at)
     }
@@ -154,7 +156,7 @@ impl Feed {
         client_id: ClientId,
         (epoch, owner): (Epoch, Owner),
         transition: Transition,
-        facts: Option<ConnectionFacts>,
+        facts: Option<ConnectionDetails>,
     ) {
         let position = match self.last {
             Some(last) if last.index >= index => {
@@ -164,16 +166,16 @@ impl Feed {
         };
         self.last = Some(position);
         self.entries.push_back(Arc::new(FeedEntry { position, at, client_id, epoch, owner, transition, facts }));
-        self.keep_to_bound();
+        self.evict_over_limit();
     }
 
     /// Sets the entry limit and evicts the entries that exceed it.
-    pub(crate) fn bound(&mut self, entries_max: u32) {
+    pub(crate) fn set_entries_max(&mut self, entries_max: u32) {
         self.entries_max = entries_max;
-        self.keep_to_bound();
+        self.evict_over_limit();
     }
 
-    fn keep_to_bound(&mut self) {
+    fn evict_over_limit(&mut self) {
         let entries_max = usize::try_from(self.entries_max).unwrap_or(usize::MAX);
         while self.entries.len() > entries_max {
             self.drop_oldest();
@@ -181,7 +183,7 @@ impl Feed {
     }
 
     /// Evicts the entries that exceed the age limit at `now`.
-    pub(crate) fn grow_old(&mut self, now: ClusterTime) {
+    pub(crate) fn evict_expired(&mut self, now: ClusterTime) {
         while self.entries.front().is_some_and(|oldest| now.since(oldest.at) > self.age_ms_max) {
             self.drop_oldest();
         }

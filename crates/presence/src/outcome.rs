@@ -9,7 +9,7 @@ pub enum Outcome {
     Claimed {
         epoch: Epoch,
         /// The online claim that this claim replaced, if any.
-        displaced: Option<Displaced>,
+        displaced: Option<ReplacedClaim>,
     },
     /// The claim is a retry of an applied sequence number and is not active: it has been replaced or has ended, or the
     /// first attempt was rejected. It will never become active.
@@ -31,7 +31,7 @@ pub enum Outcome {
     SessionClaimed {
         epoch: Epoch,
         /// The online claim that this claim replaced, if any.
-        displaced: Option<Displaced>,
+        displaced: Option<ReplacedClaim>,
         /// See [`crate::Record::session`].
         session: Epoch,
     },
@@ -51,7 +51,7 @@ impl Outcome {
 
 /// A claim that was replaced in a takeover.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Displaced {
+pub struct ReplacedClaim {
     pub owner: Owner,
     pub epoch: Epoch,
 }

@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 /// The reportable state of one client, without its will.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ClientFacts {
+pub struct ClientSummary {
     pub client_id: ClientId,
     /// Epoch of the client's latest claim.
     pub epoch: Epoch,
@@ -26,13 +26,13 @@ pub struct ClientFacts {
     pub keep_alive_s: u16,
 }
 
-impl ClientFacts {
-    fn of(client_id: &ClientId, record: &Record, real_time: &RealTime) -> ClientFacts {
-        ClientFacts {
+impl ClientSummary {
+    fn from_record(client_id: &ClientId, record: &Record, real_time: &RealTime) -> ClientSummary {
+        ClientSummary {
             client_id: client_id.clone(),
             epoch: record.epoch(),
             node: record.online().then_some(record.owner().node),
-            since: since(record, real_time),
+            since: last_change_time(record, real_time),
             ended: record.offline().map(|offline| offline.reason),
             username: record.username().into(),
             protocol: record.protocol(),
@@ -73,18 +73,18 @@ impl ClientFilter {
         let online = record.online();
         self.online.is_none_or(|wanted| wanted == online)
             && self.node.is_none_or(|node| online && record.owner().node == node)
-            && self.since.is_none_or(|earliest| since(record, real_time) >= earliest)
+            && self.since.is_none_or(|earliest| last_change_time(record, real_time) >= earliest)
             && self.username.as_deref().is_none_or(|username| username == record.username())
     }
 }
 
-fn since(record: &Record, real_time: &RealTime) -> ClusterTime {
-    real_time.at(record.offline().map_or(record.connected_at(), |offline| offline.at))
+fn last_change_time(record: &Record, real_time: &RealTime) -> ClusterTime {
+    real_time.to_wall_clock(record.offline().map_or(record.connected_at(), |offline| offline.at))
 }
 
 /// The start of a page. The id it refers to does not have to exist.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct PagePlace {
+pub struct PageCursor {
     /// The page contains only ids greater than this string.
     pub after: String,
     /// Also skips all ids that have `after` as a prefix.
@@ -99,29 +99,29 @@ pub struct ClientPageLimits {
     /// The page ends once its ids and user names reach this many bytes. The last client may exceed the limit.
     pub bytes: usize,
     /// Maximum number of records to scan.
-    pub looks: usize,
+    pub records_scanned: usize,
 }
 
 /// A page of clients, from one partition or merged from all partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ClientPage {
     /// Ordered by client id.
-    pub clients: Vec<ClientFacts>,
+    pub clients: Vec<ClientSummary>,
     /// The last id scanned, after which the next page starts. `None` on the last page.
     pub next: Option<ClientId>,
 }
 
 impl PartitionState {
     #[must_use]
-    pub fn facts(&self, client_id: &ClientId) -> Option<ClientFacts> {
-        self.record(client_id.as_str()).map(|record| ClientFacts::of(client_id, record, &self.real_time))
+    pub fn client_summary(&self, client_id: &ClientId) -> Option<ClientSummary> {
+        self.record(client_id.as_str()).map(|record| ClientSummary::from_record(client_id, record, &self.real_time))
     }
 
     /// Returns why the client last disconnected and when, in real (wall-clock) time.
     #[must_use]
-    pub fn last_end(&self, client_id: &ClientId) -> Option<Offline> {
-        let Offline { at, reason } = self.record(client_id.as_str())?.last_end()?;
-        Some(Offline { at: self.real_time.at(at), reason })
+    pub fn last_disconnect(&self, client_id: &ClientId) -> Option<Offline> {
+        let Offline { at, reason } = self.record(client_id.as_str())?.last_disconnect()?;
+        Some(Offline { at: self.real_time.to_wall_clock(at), reason })
     }
 
     /// Returns the next page of clients that match the filter, ordered by client id.
@@ -129,7 +129,7 @@ impl PartitionState {
     pub fn clients_page(
         &self,
         filter: &ClientFilter,
-        from: Option<&PagePlace>,
+        from: Option<&PageCursor>,
         limits: ClientPageLimits,
     ) -> ClientPage {
         let start = match from {
@@ -147,14 +147,14 @@ impl PartitionState {
                 && filter.accepts(record, &self.real_time);
             // A match that does not fit proves that another page follows.
             let full = wanted && page.clients.len() >= limits.clients.max(1);
-            if full || looks >= limits.looks.max(1) || bytes >= limits.bytes.max(1) {
+            if full || looks >= limits.records_scanned.max(1) || bytes >= limits.bytes.max(1) {
                 page.next = looked_at.cloned();
                 break;
             }
             looked_at = Some(client_id);
             if wanted {
                 bytes += client_id.as_str().len() + record.username().len();
-                page.clients.push(ClientFacts::of(client_id, record, &self.real_time));
+                page.clients.push(ClientSummary::from_record(client_id, record, &self.real_time));
             }
         }
         page
@@ -167,7 +167,7 @@ impl ClientPage {
     #[must_use]
     pub fn merged(parts: Vec<ClientPage>, clients_max: usize) -> ClientPage {
         let mut next = parts.iter().filter_map(|part| part.next.clone()).min();
-        let mut clients: Vec<ClientFacts> = parts.into_iter().flat_map(|part| part.clients).collect();
+        let mut clients: Vec<ClientSummary> = parts.into_iter().flat_map(|part| part.clients).collect();
         // Past the lowest cursor, some partition may have ids that it has not scanned yet.
         clients.retain(|client| next.as_ref().is_none_or(|end| client.client_id <= *end));
         clients.sort_unstable_by(|a, b| a.client_id.cmp(&b.client_id));

@@ -128,7 +128,7 @@ impl PartitionState {
     }
 
     #[must_use]
-    pub fn wills_waiting(&self) -> usize {
+    pub fn scheduled_will_count(&self) -> usize {
         self.wills.by_due.len()
     }
 

@@ -1,7 +1,7 @@
 //! The record of one client: its latest claim and whether that claim is online. Keep the record small, because the
 //! partition holds one in memory for every client.
 
-use crate::{ClaimDetails, ConnectionFacts, Displaced, Status};
+use crate::{ClaimDetails, ConnectionDetails, ReplacedClaim, Status};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, OperationNumber, Owner, Protocol, Will};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ const MS_PER_S: u64 = 1000;
 pub struct Record {
     pub(crate) epoch: Epoch,
     pub(crate) owner: Owner,
-    pub(crate) facts: ConnectionFacts,
+    pub(crate) facts: ConnectionDetails,
     pub(crate) presence: Presence,
     /// The epoch at which the session began. Snapshots store it after the main state (see `sessions.rs`).
     #[serde(skip)]
@@ -31,7 +31,7 @@ pub(crate) enum Presence {
         number: OperationNumber,
         will: Option<Box<Will>>,
         /// The claim that this one replaced, stored to respond to a retry. Boxed because most claims replace nothing.
-        displaced: Option<Box<Displaced>>,
+        displaced: Option<Box<ReplacedClaim>>,
     },
     /// The claim ended.
     Offline {
@@ -62,18 +62,18 @@ pub struct Offline {
 }
 
 /// Returns the disconnect reason for a connection that is replaced in a takeover.
-pub(crate) fn reason_of_takeover(clean_start: bool) -> DisconnectReason {
+pub(crate) fn takeover_reason(clean_start: bool) -> DisconnectReason {
     if clean_start { DisconnectReason::Discarded } else { DisconnectReason::Takeovered }
 }
 
 impl Record {
     /// Creates the record for a new claim and returns it with its client id. `before` is the end of the previous claim,
     /// if the record should retain it.
-    pub(crate) fn claimed(
+    pub(crate) fn from_claim(
         details: ClaimDetails,
         (epoch, owner, number): (Epoch, Owner, OperationNumber),
-        facts: ConnectionFacts,
-        displaced: Option<Displaced>,
+        facts: ConnectionDetails,
+        displaced: Option<ReplacedClaim>,
         before: Option<Offline>,
         session: Epoch,
     ) -> (ClientId, Record) {
@@ -112,7 +112,7 @@ impl Record {
     /// Returns the session that the claim would resume, or `None` if the claim starts a new session.
     pub(crate) fn session_resumed_by(&self, claim: &ClaimDetails, now: ClusterTime) -> Option<Epoch> {
         // A session with expiry 0 ends with the connection that the claim replaces.
-        let is_kept = self.keeps_session(now) || (self.online() && self.session_expiry_s() > 0);
+        let is_kept = self.has_offline_session(now) || (self.online() && self.session_expiry_s() > 0);
         (is_kept && !claim.clean_start && self.username() == claim.username).then_some(self.session)
     }
 
@@ -195,7 +195,7 @@ impl Record {
     /// Returns when and why the client last disconnected, even if it has reconnected since. Returns `None` if the
     /// current connection is the first on record, or if its claim used an older format that does not retain this.
     #[must_use]
-    pub fn last_end(&self) -> Option<Offline> {
+    pub fn last_disconnect(&self) -> Option<Offline> {
         match self.presence {
             Presence::Offline { at, reason, .. } | Presence::Returned { at, reason, .. } => {
                 Some(Offline { at, reason })
@@ -203,7 +203,7 @@ impl Record {
             Presence::Online { displaced: None, .. } => None,
             // The previous connection ended at the moment this one took over.
             Presence::Online { displaced: Some(_), .. } => {
-                Some(Offline { at: self.connected_at(), reason: reason_of_takeover(self.clean_start()) })
+                Some(Offline { at: self.connected_at(), reason: takeover_reason(self.clean_start()) })
             }
         }
     }
@@ -237,7 +237,7 @@ impl Record {
 
     /// Matches a retried claim against this record. If the record is that same claim and is still active, returns
     /// `Some` with the claim it replaced, if any.
-    pub(crate) fn answers_retry(&self, by: Owner, by_number: OperationNumber) -> Option<Option<Displaced>> {
+    pub(crate) fn match_retried_claim(&self, by: Owner, by_number: OperationNumber) -> Option<Option<ReplacedClaim>> {
         match &self.presence {
             Presence::Online { number, displaced, .. } if self.owner == by && *number == by_number => {
                 Some(displaced.as_deref().copied())
@@ -249,40 +249,40 @@ impl Record {
 
     /// Returns the milliseconds from the disconnect until the will is due: the will delay or the session expiry,
     /// whichever is shorter (MQTT 5.0, 3.1.3.2.2).
-    pub(crate) fn will_wait_ms(&self, delay_s: u32) -> u64 {
+    pub(crate) fn effective_will_delay_ms(&self, delay_s: u32) -> u64 {
         // "Never expires" is `u32::MAX`, so taking the minimum handles that case too.
         u64::from(delay_s.min(self.facts.session_expiry_s())) * MS_PER_S
     }
 
     /// Returns true if the session has a finite expiry, so that the record can eventually be deleted.
-    pub(crate) fn is_forgettable(&self) -> bool {
+    pub(crate) fn can_expire(&self) -> bool {
         self.facts.session_expiry_s() != SESSION_NEVER_EXPIRES_S
     }
 
     /// Returns the time `keep_ms` before the record can be deleted. This is the disconnect time, or later if the
     /// session outlives the retention period. Returns `None` if the client is online or the session never expires.
-    pub(crate) fn counts_as_offline_since(&self, keep_ms: u64) -> Option<ClusterTime> {
-        let offline = self.offline().filter(|_| self.is_forgettable())?;
-        Some(offline.at.plus_ms(self.session_ms().saturating_sub(keep_ms)))
+    pub(crate) fn retention_start(&self, keep_ms: u64) -> Option<ClusterTime> {
+        let offline = self.offline().filter(|_| self.can_expire())?;
+        Some(offline.at.plus_ms(self.session_expiry_ms().saturating_sub(keep_ms)))
     }
 
     /// Returns true if the client is offline and its session has not expired.
-    pub(crate) fn keeps_session(&self, now: ClusterTime) -> bool {
-        self.offline().is_some_and(|offline| now.since(offline.at) < self.session_ms())
+    pub(crate) fn has_offline_session(&self, now: ClusterTime) -> bool {
+        self.offline().is_some_and(|offline| now.since(offline.at) < self.session_expiry_ms())
     }
 
-    fn session_ms(&self) -> u64 {
+    fn session_expiry_ms(&self) -> u64 {
         u64::from(self.facts.session_expiry_s()) * MS_PER_S
     }
 
     /// Returns true if the record can be deleted: the client has been offline for more than `keep_ms`, its session has
     /// expired, and no will is scheduled.
-    pub(crate) fn is_over(&self, now: ClusterTime, keep_ms: u64) -> bool {
-        self.is_forgettable()
+    pub(crate) fn is_expired(&self, now: ClusterTime, keep_ms: u64) -> bool {
+        self.can_expire()
             && self.will_due().is_none()
             && self.offline().is_some_and(|offline| {
                 let offline_ms = now.since(offline.at);
-                offline_ms > keep_ms && offline_ms >= self.session_ms()
+                offline_ms > keep_ms && offline_ms >= self.session_expiry_ms()
             })
     }
 }

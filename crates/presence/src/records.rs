@@ -16,17 +16,17 @@ use std::{collections::BTreeMap, fmt, hash::BuildHasher as _, ops::Bound};
 
 /// Records per chunk. All chunks have the same capacity, so a full chunk is never reallocated and only the last chunk
 /// is partly allocated.
-const PIECE: usize = 256;
+const CHUNK_SIZE: usize = 256;
 
 /// The golden-ratio multiplier that expands a stored 32-bit hash to the 64 bits that the index needs (Knuth, TAOCP 3,
 /// 6.4).
-const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
+const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The records by client id. Equality compares only the contents. Serialized as a map in id order.
 #[derive(Clone, Default)]
 pub(crate) struct Records {
-    order: BTreeMap<ClientId, Place>,
-    index: HashTable<Indexed>,
+    order: BTreeMap<ClientId, SlotIndex>,
+    index: HashTable<IndexEntry>,
     /// Used only for the index. Each process has a random seed, so clients cannot choose ids that collide. Nothing
     /// outside this file depends on the hash values.
     #[expect(clippy::disallowed_types, reason = "the hash order is never observable")]
@@ -35,30 +35,30 @@ pub(crate) struct Records {
 }
 
 /// The index of a record's slot. 32 bits are enough: 2^32 records would need 400 GB.
-type Place = u32;
+type SlotIndex = u32;
 
 /// An entry of the hash index. It includes the hash, so that resizing the index does not read the records.
 #[derive(Clone, Copy)]
-struct Indexed {
+struct IndexEntry {
     hash: u32,
-    place: Place,
+    slot: SlotIndex,
 }
 
-fn spread(hash: u32) -> u64 {
-    u64::from(hash).wrapping_mul(SPREAD)
+fn expand_hash(hash: u32) -> u64 {
+    u64::from(hash).wrapping_mul(HASH_MULTIPLIER)
 }
 
 impl Records {
     pub(crate) fn get(&self, client_id: &str) -> Option<&Record> {
-        Some(&self.slots.get(self.place_of(client_id)?)?.record)
+        Some(&self.slots.get(self.find_slot(client_id)?)?.record)
     }
 
     /// Returns the record of each client, in the order of `client_ids`. Looks up all slots before it reads any record,
     /// so that the cache misses overlap.
     pub(crate) fn get_all(&self, client_ids: &[ClientId]) -> Vec<Option<&Record>> {
         let hashes: Vec<u32> = client_ids.iter().map(|client_id| self.hash(client_id.as_str())).collect();
-        let indexed = hashes.into_iter().map(|hash| self.index.find(spread(hash), |indexed| indexed.hash == hash));
-        let places: Vec<Option<Place>> = indexed.map(|indexed| indexed.map(|indexed| indexed.place)).collect();
+        let indexed = hashes.into_iter().map(|hash| self.index.find(expand_hash(hash), |indexed| indexed.hash == hash));
+        let places: Vec<Option<SlotIndex>> = indexed.map(|indexed| indexed.map(|indexed| indexed.slot)).collect();
         let found = client_ids.iter().zip(places).map(|(client_id, place)| {
             let slot = self.slots.get(place?)?;
             // After a hash collision, the slot may belong to another client.
@@ -68,7 +68,7 @@ impl Records {
     }
 
     pub(crate) fn get_mut(&mut self, client_id: &str) -> Option<&mut Record> {
-        let place = self.place_of(client_id)?;
+        let place = self.find_slot(client_id)?;
         Some(&mut self.slots.get_mut(place)?.record)
     }
 
@@ -79,14 +79,14 @@ impl Records {
             return;
         }
         let hash = self.hash(client_id.as_str());
-        let place = self.slots.put(Slot { client_id: client_id.clone(), record });
-        self.index.insert_unique(spread(hash), Indexed { hash, place }, |indexed| spread(indexed.hash));
-        self.order.insert(client_id, place);
+        let slot = self.slots.put(Slot { client_id: client_id.clone(), record });
+        self.index.insert_unique(expand_hash(hash), IndexEntry { hash, slot }, |indexed| expand_hash(indexed.hash));
+        self.order.insert(client_id, slot);
     }
 
     pub(crate) fn remove(&mut self, client_id: &str) -> Option<Record> {
         let place = self.order.remove(client_id)?;
-        if let Ok(indexed) = self.index.find_entry(spread(self.hash(client_id)), |indexed| indexed.place == place) {
+        if let Ok(indexed) = self.index.find_entry(expand_hash(self.hash(client_id)), |indexed| indexed.slot == place) {
             indexed.remove();
         }
         Some(self.slots.take(place)?.record)
@@ -126,7 +126,7 @@ impl Records {
     }
 
     /// Consumes the collection and yields the records in id order.
-    pub(crate) fn into_all(self) -> impl Iterator<Item = (ClientId, Record)> {
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = (ClientId, Record)> {
         let Records { order, mut slots, .. } = self;
         order.into_iter().filter_map(move |(client_id, place)| Some((client_id, slots.take(place)?.record)))
     }
@@ -136,11 +136,11 @@ impl Records {
         u32::try_from(self.hasher.hash_one(client_id) >> 32).unwrap_or_default()
     }
 
-    fn place_of(&self, client_id: &str) -> Option<Place> {
+    fn find_slot(&self, client_id: &str) -> Option<SlotIndex> {
         let hash = self.hash(client_id);
         let stands_at = |place| self.slots.get(place).is_some_and(|slot| slot.client_id.as_str() == client_id);
-        let is_it = |indexed: &Indexed| indexed.hash == hash && stands_at(indexed.place);
-        self.index.find(spread(hash), is_it).map(|indexed| indexed.place)
+        let is_it = |indexed: &IndexEntry| indexed.hash == hash && stands_at(indexed.slot);
+        self.index.find(expand_hash(hash), is_it).map(|indexed| indexed.slot)
     }
 }
 
@@ -153,45 +153,45 @@ struct Slot {
 /// Slab storage for the records. A record stays in its slot until it is removed, and the slot is then reused.
 #[derive(Clone, Default)]
 struct Slots {
-    pieces: Vec<Vec<Option<Slot>>>,
-    free: Vec<Place>,
+    chunks: Vec<Vec<Option<Slot>>>,
+    free: Vec<SlotIndex>,
 }
 
 impl Slots {
-    fn get(&self, place: Place) -> Option<&Slot> {
+    fn get(&self, place: SlotIndex) -> Option<&Slot> {
         let place = usize::try_from(place).ok()?;
-        self.pieces.get(place / PIECE)?.get(place % PIECE)?.as_ref()
+        self.chunks.get(place / CHUNK_SIZE)?.get(place % CHUNK_SIZE)?.as_ref()
     }
 
-    fn get_mut(&mut self, place: Place) -> Option<&mut Slot> {
-        self.at(place)?.as_mut()
+    fn get_mut(&mut self, place: SlotIndex) -> Option<&mut Slot> {
+        self.slot_mut(place)?.as_mut()
     }
 
-    fn take(&mut self, place: Place) -> Option<Slot> {
-        let slot = self.at(place)?.take()?;
+    fn take(&mut self, place: SlotIndex) -> Option<Slot> {
+        let slot = self.slot_mut(place)?.take()?;
         self.free.push(place);
         Some(slot)
     }
 
-    fn put(&mut self, slot: Slot) -> Place {
+    fn put(&mut self, slot: Slot) -> SlotIndex {
         if let Some(place) = self.free.pop()
-            && let Some(free) = self.at(place)
+            && let Some(free) = self.slot_mut(place)
         {
             *free = Some(slot);
             return place;
         }
-        let last = match self.pieces.last_mut() {
-            Some(last) if last.len() < PIECE => last,
-            _ => self.pieces.push_mut(Vec::new()),
+        let last = match self.chunks.last_mut() {
+            Some(last) if last.len() < CHUNK_SIZE => last,
+            _ => self.chunks.push_mut(Vec::new()),
         };
         last.push(Some(slot));
-        let places = last.len() + (self.pieces.len() - 1) * PIECE;
-        Place::try_from(places - 1).unwrap_or(Place::MAX)
+        let places = last.len() + (self.chunks.len() - 1) * CHUNK_SIZE;
+        SlotIndex::try_from(places - 1).unwrap_or(SlotIndex::MAX)
     }
 
-    fn at(&mut self, place: Place) -> Option<&mut Option<Slot>> {
+    fn slot_mut(&mut self, place: SlotIndex) -> Option<&mut Option<Slot>> {
         let place = usize::try_from(place).ok()?;
-        self.pieces.get_mut(place / PIECE)?.get_mut(place % PIECE)
+        self.chunks.get_mut(place / CHUNK_SIZE)?.get_mut(place % CHUNK_SIZE)
     }
 }
 
@@ -253,12 +253,12 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::{ConnectionFacts, UnpackedFacts, record::Presence};
+    use crate::{ConnectionDetails, UnpackedConnectionDetails, record::Presence};
     use proptest::prelude::*;
     use rollcall_types::{ClusterTime, DisconnectReason, Epoch, Incarnation, NodeId, Owner, Protocol};
 
     fn record(epoch: u64) -> Record {
-        let facts = UnpackedFacts {
+        let facts = UnpackedConnectionDetails {
             connected_at: ClusterTime(1),
             prev_epoch: None,
             username: "".into(),
@@ -270,7 +270,7 @@ mod tests {
         };
         let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
         let presence = Presence::Offline { at: ClusterTime(2), reason: DisconnectReason::Normal, will_due: None };
-        Record { epoch: Epoch(epoch), owner, facts: ConnectionFacts::from(facts), presence, session: Epoch(0) }
+        Record { epoch: Epoch(epoch), owner, facts: ConnectionDetails::from(facts), presence, session: Epoch(0) }
     }
 
     fn id(number: u32) -> ClientId {
@@ -325,11 +325,11 @@ mod tests {
             prop_assert_eq!(one_by_one, known);
             prop_assert_eq!((records.len(), records.is_empty()), (map.len(), map.is_empty()));
             // Places are used again.
-            prop_assert!(records.slots.pieces.len() <= 600_usize.div_ceil(PIECE));
+            prop_assert!(records.slots.chunks.len() <= 600_usize.div_ceil(CHUNK_SIZE));
             let bytes = postcard::to_stdvec(&records).unwrap();
             prop_assert_eq!(&bytes, &postcard::to_stdvec(&map).unwrap());
             prop_assert_eq!(&postcard::from_bytes::<Records>(&bytes).unwrap(), &records);
-            prop_assert!(records.into_all().eq(map));
+            prop_assert!(records.into_entries().eq(map));
         }
     }
 

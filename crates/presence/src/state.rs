@@ -4,12 +4,12 @@
 //! individual operations are in `transitions/`, and the queries are in `query.rs`.
 
 use crate::{
-    Batch, Housekeeping, Outcome, PartitionCommand, Record, Refusal,
-    displaced::EndedByOthers,
+    Batch, MaintenanceStep, Outcome, PartitionCommand, Record, Refusal,
+    displaced::RevokedClaims,
     record::Presence,
     records::Records,
     timeline::Timeline,
-    transitions::{ending::Endings, forget::Forgetting, will::WaitingWills},
+    transitions::{disconnect::DisconnectContext, forget::ExpiryScan, will::WillSchedule},
 };
 use rollcall_types::{Epoch, Incarnation, LogIndex, NodeId, OperationNumber, Owner, PartitionId, RealTime};
 use serde::{Deserialize, Serialize};
@@ -39,10 +39,10 @@ pub struct PartitionState {
     pub(crate) numbers: BTreeMap<Owner, OperationNumber>,
     /// The highest dead incarnation of each node.
     pub(crate) fences: BTreeMap<NodeId, Incarnation>,
-    pub(crate) wills: WaitingWills,
-    pub(crate) forgetting: Forgetting,
+    pub(crate) wills: WillSchedule,
+    pub(crate) forgetting: ExpiryScan,
     #[serde(skip)]
-    pub(crate) ended_by_others: EndedByOthers,
+    pub(crate) ended_by_others: RevokedClaims,
     /// Snapshots store this after the main state, unless it is empty.
     #[serde(skip)]
     pub(crate) real_time: RealTime,
@@ -60,9 +60,9 @@ impl PartitionState {
             online: 0,
             numbers: BTreeMap::new(),
             fences: BTreeMap::new(),
-            wills: WaitingWills::default(),
-            forgetting: Forgetting::default(),
-            ended_by_others: EndedByOthers::default(),
+            wills: WillSchedule::default(),
+            forgetting: ExpiryScan::default(),
+            ended_by_others: RevokedClaims::default(),
             real_time: RealTime::default(),
         }
     }
@@ -89,11 +89,11 @@ impl PartitionState {
         self.timeline.advance(index, command.at);
         for step in command.housekeeping {
             match step {
-                Housekeeping::Fence { node, up_to } => self.fence(node, up_to),
-                Housekeeping::FireWills { limit } => self.fire_wills(limit),
-                Housekeeping::Forget { keep_ms, limit } => self.forget(keep_ms, limit),
-                Housekeeping::BoundFeed { entries_max } => self.timeline.feed.bound(entries_max),
-                Housekeeping::RealTime { ahead_ms } => self.real_time.note(self.timeline.time, ahead_ms),
+                MaintenanceStep::Fence { node, up_to } => self.fence(node, up_to),
+                MaintenanceStep::FireWills { limit } => self.fire_wills(limit),
+                MaintenanceStep::Forget { keep_ms, limit } => self.delete_expired_records(keep_ms, limit),
+                MaintenanceStep::BoundFeed { entries_max } => self.timeline.feed.set_entries_max(entries_max),
+                MaintenanceStep::RealTime { ahead_ms } => self.real_time.record_offset(self.timeline.time, ahead_ms),
             }
         }
         command.batches.into_iter().map(|batch| self.apply_batch(batch)).collect()
@@ -112,7 +112,7 @@ impl PartitionState {
             let last = self.last_applied_number(owner);
             let expected = OperationNumber(last.0.saturating_add(1));
             outcomes.push(if number <= last {
-                self.answer_retry(owner, number, &operation)
+                self.outcome_of_retry(owner, number, &operation)
             } else if number == expected {
                 self.numbers.insert(owner, number);
                 self.apply_operation(owner, number, operation)
@@ -125,13 +125,13 @@ impl PartitionState {
     }
 
     /// Borrows the records separately from the other state that a disconnect updates.
-    pub(crate) fn endings(&mut self) -> (&mut Records, Endings<'_>) {
-        let endings = Endings {
+    pub(crate) fn split_for_disconnect(&mut self) -> (&mut Records, DisconnectContext<'_>) {
+        let endings = DisconnectContext {
             timeline: &mut self.timeline,
             wills: &mut self.wills,
-            forgetting: &mut self.forgetting,
+            expiry_scan: &mut self.forgetting,
             online: &mut self.online,
-            by_others: &mut self.ended_by_others,
+            revoked_claims: &mut self.ended_by_others,
         };
         (&mut self.records, endings)
     }

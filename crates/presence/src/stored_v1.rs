@@ -5,13 +5,13 @@
 //! 1.
 
 use crate::{
-    FeedEntry, PartitionState, Record, Transition, UnpackedFacts,
-    displaced::EndedByOthers,
+    FeedEntry, PartitionState, Record, Transition, UnpackedConnectionDetails,
+    displaced::RevokedClaims,
     feed::{FEED_AGE_MS_MAX_DEFAULT, Feed},
     record::Presence,
     records::Records,
     timeline::Timeline,
-    transitions::{forget::Forgetting, will::WaitingWills},
+    transitions::{forget::ExpiryScan, will::WillSchedule},
 };
 use rollcall_types::{
     ClientId, ClusterTime, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, OperationNumber, Owner, PartitionId,
@@ -44,8 +44,8 @@ pub struct PartitionStateV1 {
     online: u64,
     numbers: BTreeMap<Owner, OperationNumber>,
     fences: BTreeMap<NodeId, Incarnation>,
-    wills: WaitingWills,
-    forgetting: Forgetting,
+    wills: WillSchedule,
+    forgetting: ExpiryScan,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -93,7 +93,7 @@ impl From<FeedEntryV1> for FeedEntry {
 
 impl From<RecordV1> for Record {
     fn from(record: RecordV1) -> Record {
-        let facts = UnpackedFacts {
+        let facts = UnpackedConnectionDetails {
             connected_at: record.connected_at,
             prev_epoch: None,
             username: record.username,
@@ -136,7 +136,7 @@ impl From<PartitionStateV1> for PartitionState {
             age_ms_max: FEED_AGE_MS_MAX_DEFAULT,
         };
         let timeline = Timeline { applied, time, feed };
-        let ended_by_others = EndedByOthers::default();
+        let ended_by_others = RevokedClaims::default();
         PartitionState {
             partition,
             timeline,

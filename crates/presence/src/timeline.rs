@@ -1,7 +1,7 @@
 //! The log index and cluster time of the entry being applied, and the feed whose entries are stamped with them.
 
 use crate::{
-    ConnectionFacts, PartitionLimits,
+    ConnectionDetails, PartitionLimits,
     feed::{Feed, Transition},
 };
 use rollcall_types::{ClientId, ClusterTime, Epoch, LogIndex, Owner};
@@ -25,7 +25,7 @@ impl Timeline {
     pub(crate) fn advance(&mut self, index: LogIndex, at: ClusterTime) {
         self.applied = self.applied.max(index);
         self.time = self.time.max(at);
-        self.feed.grow_old(self.time);
+        self.feed.evict_expired(self.time);
     }
 
     /// Appends a transition to the feed at the current index and time, with the details of the connection that it
@@ -35,7 +35,7 @@ impl Timeline {
         client_id: &ClientId,
         (epoch, owner): (Epoch, Owner),
         transition: Transition,
-        facts: Option<&ConnectionFacts>,
+        facts: Option<&ConnectionDetails>,
     ) {
         self.feed.push(self.applied, self.time, client_id.clone(), (epoch, owner), transition, facts.cloned());
     }

@@ -22,14 +22,14 @@ use std::{
 };
 
 /// An idle node is granted 1/n of the free quota, so that it can admit its first requests.
-const FLOOR_PART: u32 = 100;
+const MIN_GRANT_DIVISOR: u32 = 100;
 /// A grant is left unchanged if it is within 1/n of the free quota from its target, or if no node's demand exceeds half
 /// of its headroom.
-const STEADY_PART: u32 = 50;
+const TOLERANCE_DIVISOR: u32 = 50;
 
 /// The quota usage that a node reports in a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Use {
+pub struct UsageReport {
     /// The rate or capacity that the node currently enforces, or 0 if it has none.
     pub in_use: u32,
     /// For a rate, the units per second that clients recently requested, admitted or not. For a capacity limit, the
@@ -46,7 +46,7 @@ pub struct Grant {
     /// The grant in the last response to the node.
     pub granted: u32,
     /// The most that the node may be using: the greater of its last report and the grant that followed.
-    pub at_most: u32,
+    pub max_usage: u32,
     pub demand: u32,
     /// The occupied units, which the node cannot give back.
     pub held: u32,
@@ -57,12 +57,12 @@ pub struct Grant {
 
 impl Grant {
     /// Returns the demand in excess of the held units.
-    fn asked(&self) -> u32 {
+    fn extra_demand(&self) -> u32 {
         self.demand.saturating_sub(self.held)
     }
 
     /// Returns the granted units in excess of the held units.
-    fn room(&self) -> u32 {
+    fn headroom(&self) -> u32 {
         self.granted.saturating_sub(self.held)
     }
 }
@@ -72,21 +72,27 @@ impl Grant {
 pub struct GrantTable {
     limit: u32,
     nodes: BTreeMap<NodeId, Grant>,
-    knows_all: bool,
+    all_usage_known: bool,
     /// The number of heartbeats that reported a client rejected for lack of quota.
-    refusals: u64,
+    rejections: u64,
 }
 
 impl GrantTable {
     /// Creates the table for a cluster-wide limit at the start of a term.
     #[must_use]
     pub fn new(limit: u32) -> Self {
-        GrantTable { limit, nodes: BTreeMap::new(), knows_all: false, refusals: 0 }
+        GrantTable { limit, nodes: BTreeMap::new(), all_usage_known: false, rejections: 0 }
     }
 
     /// Records a heartbeat and returns the node's new grant. A duplicate heartbeat gets the same grant. Returns `None`
     /// if a newer heartbeat has already arrived; the caller must then not respond at all.
-    pub fn heartbeat(&mut self, node: NodeId, incarnation: Incarnation, sequence: u64, said: Use) -> Option<u32> {
+    pub fn heartbeat(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        sequence: u64,
+        said: UsageReport,
+    ) -> Option<u32> {
         if let Some(known) = self.nodes.get(&node) {
             match (incarnation, sequence).cmp(&(known.incarnation, known.sequence)) {
                 Ordering::Less => return None,
@@ -94,15 +100,15 @@ impl GrantTable {
                 Ordering::Greater => {}
             }
         }
-        let Use { in_use, demand, held } = said;
+        let UsageReport { in_use, demand, held } = said;
         // This heartbeat proves that earlier grants no longer apply.
-        let fresh = Grant { incarnation, granted: in_use, at_most: in_use, demand, held, turn: None, sequence };
-        let turn = self.turn_after(self.nodes.get(&node).copied(), &fresh);
+        let fresh = Grant { incarnation, granted: in_use, max_usage: in_use, demand, held, turn: None, sequence };
+        let turn = self.update_turn(self.nodes.get(&node).copied(), &fresh);
         self.nodes.insert(node, Grant { turn, ..fresh });
-        let granted = if self.knows_all { self.next(node, in_use) } else { in_use };
+        let granted = if self.all_usage_known { self.next_grant(node, in_use) } else { in_use };
         if let Some(grant) = self.nodes.get_mut(&node) {
             grant.granted = granted;
-            grant.at_most = granted.max(in_use);
+            grant.max_usage = granted.max(in_use);
         }
         Some(granted)
     }
@@ -110,17 +116,21 @@ impl GrantTable {
     /// Drops the grants of all incarnations that are not in `alive`. Set `all_leases_were_seen_out` once a lease plus
     /// its margin has passed since the term began: by then, no node uses an earlier leader's grant that this leader has
     /// not confirmed.
-    pub fn alive(&mut self, alive: impl IntoIterator<Item = (NodeId, Incarnation)>, all_leases_were_seen_out: bool) {
+    pub fn retain_alive(
+        &mut self,
+        alive: impl IntoIterator<Item = (NodeId, Incarnation)>,
+        all_leases_were_seen_out: bool,
+    ) {
         let alive: BTreeMap<NodeId, Incarnation> = alive.into_iter().collect();
         // Keep an incarnation that is newer than the one in `alive`: the cluster state will catch up soon.
         self.nodes.retain(|node, grant| alive.get(node).is_some_and(|last| grant.incarnation >= *last));
         let heard: BTreeSet<NodeId> = self.nodes.keys().copied().collect();
-        self.knows_all |= all_leases_were_seen_out || alive.keys().all(|node| heard.contains(node));
+        self.all_usage_known |= all_leases_were_seen_out || alive.keys().all(|node| heard.contains(node));
     }
 
     #[must_use]
-    pub fn at_most(&self) -> u64 {
-        self.nodes.values().map(|grant| u64::from(grant.at_most)).sum()
+    pub fn total_max_usage(&self) -> u64 {
+        self.nodes.values().map(|grant| u64::from(grant.max_usage)).sum()
     }
 
     /// Returns the grants of the live nodes that sent a heartbeat in this term.
@@ -134,38 +144,39 @@ impl GrantTable {
         self.limit
     }
 
-    fn next(&self, node: NodeId, in_use: u32) -> u32 {
-        let others = self.nodes.iter().filter(|(other, _)| **other != node).map(|(_, grant)| u64::from(grant.at_most));
+    fn next_grant(&self, node: NodeId, in_use: u32) -> u32 {
+        let others =
+            self.nodes.iter().filter(|(other, _)| **other != node).map(|(_, grant)| u64::from(grant.max_usage));
         let left = u64::from(self.limit).saturating_sub(others.sum());
         let left = u32::try_from(left).unwrap_or(u32::MAX);
         let wanted = self.target(node).min(left);
         // Keep the current grant if the change would be small or no node needs more.
-        let all_have_a_part = self.nodes.values().all(|grant| grant.room() >= self.floor());
-        let is_near = wanted.abs_diff(in_use) <= self.free() / STEADY_PART.max(self.count());
-        let nobody_is_short = self.nodes.values().all(|grant| grant.asked() <= grant.room() / 2);
+        let all_have_a_part = self.nodes.values().all(|grant| grant.headroom() >= self.min_grant());
+        let is_near = wanted.abs_diff(in_use) <= self.free() / TOLERANCE_DIVISOR.max(self.node_count());
+        let nobody_is_short = self.nodes.values().all(|grant| grant.extra_demand() <= grant.headroom() / 2);
         if (is_near || nobody_is_short) && all_have_a_part && in_use <= left { in_use } else { wanted }
     }
 
     /// Returns the node's turn after this report. A turn ends when the node admits a client, or when it has neither
     /// demand nor headroom.
-    fn turn_after(&mut self, known: Option<Grant>, said: &Grant) -> Option<u64> {
+    fn update_turn(&mut self, known: Option<Grant>, said: &Grant) -> Option<u64> {
         let known = known?;
         // A demand of 1 means that no client was rejected: the node only requests a spare unit for a possible retry.
-        let is_full = said.room() == 0 && said.asked() > 1;
-        self.refusals += u64::from(is_full);
-        if said.held > known.held || (said.asked() == 0 && said.room() == 0) {
+        let is_full = said.headroom() == 0 && said.extra_demand() > 1;
+        self.rejections += u64::from(is_full);
+        if said.held > known.held || (said.extra_demand() == 0 && said.headroom() == 0) {
             return None;
         }
-        self.turn(&known).or(is_full.then_some(self.refusals))
+        self.active_turn(&known).or(is_full.then_some(self.rejections))
     }
 
     /// Returns the node's turn if it is still valid. A turn lasts for as many rejections as there are nodes, so that a
     /// client that tries each node in order can return in time.
-    fn turn(&self, grant: &Grant) -> Option<u64> {
-        grant.turn.filter(|turn| self.refusals - turn < u64::from(self.count()))
+    fn active_turn(&self, grant: &Grant) -> Option<u64> {
+        grant.turn.filter(|turn| self.rejections - turn < u64::from(self.node_count()))
     }
 
-    fn count(&self) -> u32 {
+    fn node_count(&self) -> u32 {
         u32::try_from(self.nodes.len()).unwrap_or(u32::MAX).max(1)
     }
 
@@ -175,24 +186,24 @@ impl GrantTable {
         self.limit.saturating_sub(u32::try_from(held).unwrap_or(u32::MAX))
     }
 
-    fn floor(&self) -> u32 {
-        (self.free() / FLOOR_PART).max(1).min(self.free() / self.count())
+    fn min_grant(&self) -> u32 {
+        (self.free() / MIN_GRANT_DIVISOR).max(1).min(self.free() / self.node_count())
     }
 
     /// Returns the node's ideal grant, assuming that all grants could change at once.
     fn target(&self, node: NodeId) -> u32 {
         let held = self.nodes.get(&node).map_or(0, |grant| grant.held);
-        held.saturating_add(self.part_of_free(node))
+        held.saturating_add(self.fair_share(node))
     }
 
     /// Returns the node's share of the free quota: its demand plus an equal part of the surplus. If the total demand
     /// exceeds the free quota, the shares are max-min fair.
-    fn part_of_free(&self, node: NodeId) -> u32 {
-        if self.free() < self.count() {
-            return self.part_of_the_last(node);
+    fn fair_share(&self, node: NodeId) -> u32 {
+        if self.free() < self.node_count() {
+            return self.scarce_share(node);
         }
-        let (count, floor) = (self.count(), self.floor());
-        let need = |grant: &Grant| grant.asked().max(floor);
+        let (count, floor) = (self.node_count(), self.min_grant());
+        let need = |grant: &Grant| grant.extra_demand().max(floor);
         let mut needs: Vec<(u32, NodeId)> = self.nodes.iter().map(|(node, grant)| (need(grant), *node)).collect();
         let sum: u64 = needs.iter().map(|(need, _)| u64::from(*need)).sum();
         if let Some(spare) = u64::from(self.free()).checked_sub(sum) {
@@ -214,9 +225,10 @@ impl GrantTable {
 
     /// Returns the node's share when less than one unit per node is free. The earliest turn has priority, then nodes
     /// that already have headroom.
-    fn part_of_the_last(&self, node: NodeId) -> u32 {
-        let rank = |grant: &Grant| (self.turn(grant).unwrap_or(u64::MAX), grant.room() == 0);
-        let mut order: Vec<_> = self.nodes.iter().map(|(node, grant)| (rank(grant), *node, grant.asked())).collect();
+    fn scarce_share(&self, node: NodeId) -> u32 {
+        let rank = |grant: &Grant| (self.active_turn(grant).unwrap_or(u64::MAX), grant.headroom() == 0);
+        let mut order: Vec<_> =
+            self.nodes.iter().map(|(node, grant)| (rank(grant), *node, grant.extra_demand())).collect();
         order.sort_unstable();
         let mut left = self.free();
         for ((turn, has_none), other, asked) in order {

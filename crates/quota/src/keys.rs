@@ -19,13 +19,13 @@ pub enum LimitScope {
 pub struct LimitKey {
     pub key: &'static str,
     pub scope: LimitScope,
-    pub bounds: &'static str,
+    pub description: &'static str,
     /// The metric that increases when the limit is reached, or empty if there is none.
     pub metric: &'static str,
 }
 
-const fn key(key: &'static str, scope: LimitScope, bounds: &'static str, metric: &'static str) -> LimitKey {
-    LimitKey { key, scope, bounds, metric }
+const fn key(key: &'static str, scope: LimitScope, description: &'static str, metric: &'static str) -> LimitKey {
+    LimitKey { key, scope, description, metric }
 }
 
 /// All keys, in the order of [`crate::Limits`].

@@ -10,7 +10,7 @@ mod keys;
 mod limits;
 mod share;
 
-pub use grants::{Grant, GrantTable, Use};
+pub use grants::{Grant, GrantTable, UsageReport};
 pub use keys::{LIMIT_KEYS, LimitKey, LimitScope};
 pub use limits::{
     LIMIT_PER_SECOND_MAX, Limits, LimitsError, PACKET_BYTES_MAX, PRESET_CLIENT_FILTERS, PRESET_RATE_MIN,

@@ -147,12 +147,12 @@ pub enum LimitsError {
     #[error("payload_bytes_max ({payload}) must not exceed packet_bytes_max ({packet})")]
     PayloadAbovePacket { payload: u32, packet: u32 },
     #[error("client_queue_messages and client_queue_bytes must not both be 0: the queue would be unbounded")]
-    EndlessQueue,
+    UnboundedQueue,
     /// An even share of the limit would be zero.
     #[error(
         "{key} is {limit}, which is too low to divide among {nodes} nodes: set at least {nodes}, or 0 for no limit"
     )]
-    BelowNodes {
+    BelowNodeCount {
         /// The key in `[limits]`.
         key: &'static str,
         limit: u32,
@@ -167,22 +167,22 @@ impl Limits {
             if self.connections == 0 {
                 return Err(LimitsError::PresetWithoutConnections);
             }
-            at_most("connections", self.connections, PRESET_CONNECTIONS_MAX)?;
+            ensure_at_most("connections", self.connections, PRESET_CONNECTIONS_MAX)?;
         }
-        for (key, value) in self.instance_rates() {
-            at_most(key, value, LIMIT_PER_SECOND_MAX)?;
+        for (key, value) in self.cluster_rates() {
+            ensure_at_most(key, value, LIMIT_PER_SECOND_MAX)?;
         }
-        at_most("burst_percent", self.burst_percent, BURST_PERCENT_MAX)?;
+        ensure_at_most("burst_percent", self.burst_percent, BURST_PERCENT_MAX)?;
         if self.client_queue_messages == 0 && self.client_queue_bytes == 0 {
-            return Err(LimitsError::EndlessQueue);
+            return Err(LimitsError::UnboundedQueue);
         }
-        at_most("topic_alias_max", self.topic_alias_max, u32::from(u16::MAX))?;
-        at_most("client_inflight", self.client_inflight, STRING_BYTES_MAX)?;
-        at_most("keep_alive_max_s", self.keep_alive_max_s, u32::from(u16::MAX))?;
-        at_most("packet_bytes_max", self.packet_bytes_max, PACKET_BYTES_MAX)?;
-        at_most("payload_bytes_max", self.payload_bytes_max, PACKET_BYTES_MAX)?;
-        at_most("topic_bytes_max", self.topic_bytes_max, STRING_BYTES_MAX)?;
-        at_most("client_id_bytes_max", self.client_id_bytes_max, STRING_BYTES_MAX)?;
+        ensure_at_most("topic_alias_max", self.topic_alias_max, u32::from(u16::MAX))?;
+        ensure_at_most("client_inflight", self.client_inflight, STRING_BYTES_MAX)?;
+        ensure_at_most("keep_alive_max_s", self.keep_alive_max_s, u32::from(u16::MAX))?;
+        ensure_at_most("packet_bytes_max", self.packet_bytes_max, PACKET_BYTES_MAX)?;
+        ensure_at_most("payload_bytes_max", self.payload_bytes_max, PACKET_BYTES_MAX)?;
+        ensure_at_most("topic_bytes_max", self.topic_bytes_max, STRING_BYTES_MAX)?;
+        ensure_at_most("client_id_bytes_max", self.client_id_bytes_max, STRING_BYTES_MAX)?;
         if self.packet_bytes_max > 0 && self.payload_bytes_max > self.packet_bytes_max {
             let (payload, packet) = (self.payload_bytes_max, self.packet_bytes_max);
             return Err(LimitsError::PayloadAbovePacket { payload, packet });
@@ -197,8 +197,8 @@ impl Limits {
         let too_low = |(_, limit): &(&str, u32)| *limit > 0 && *limit < nodes;
         let limits = self.effective();
         let levels = [("connections", limits.connections), ("subscriptions", limits.subscriptions)];
-        match limits.instance_rates().into_iter().chain(levels).find(too_low) {
-            Some((key, limit)) => Err(LimitsError::BelowNodes { key, limit, nodes }),
+        match limits.cluster_rates().into_iter().chain(levels).find(too_low) {
+            Some((key, limit)) => Err(LimitsError::BelowNodeCount { key, limit, nodes }),
             None => Ok(()),
         }
     }
@@ -209,17 +209,17 @@ impl Limits {
         let mut limits = self.clone();
         if self.preset == Preset::Tdmq {
             let rate = (self.connections / 100).max(PRESET_RATE_MIN);
-            fill(&mut limits.connects_per_second, rate);
-            fill(&mut limits.subscribes_per_second, rate);
-            fill(&mut limits.unsubscribes_per_second, rate);
-            fill(&mut limits.will_connects_per_second, PRESET_WILL_CONNECTS_PER_SECOND);
-            fill(&mut limits.client_filters, PRESET_CLIENT_FILTERS);
-            fill(&mut limits.subscriptions, self.connections.saturating_mul(PRESET_CLIENT_FILTERS));
+            set_if_zero(&mut limits.connects_per_second, rate);
+            set_if_zero(&mut limits.subscribes_per_second, rate);
+            set_if_zero(&mut limits.unsubscribes_per_second, rate);
+            set_if_zero(&mut limits.will_connects_per_second, PRESET_WILL_CONNECTS_PER_SECOND);
+            set_if_zero(&mut limits.client_filters, PRESET_CLIENT_FILTERS);
+            set_if_zero(&mut limits.subscriptions, self.connections.saturating_mul(PRESET_CLIENT_FILTERS));
         }
         limits
     }
 
-    fn instance_rates(&self) -> [(&'static str, u32); 5] {
+    fn cluster_rates(&self) -> [(&'static str, u32); 5] {
         [
             ("messages_per_second", self.messages_per_second),
             ("connects_per_second", self.connects_per_second),
@@ -230,12 +230,12 @@ impl Limits {
     }
 }
 
-fn fill(limit: &mut u32, number: u32) {
+fn set_if_zero(limit: &mut u32, number: u32) {
     if *limit == 0 {
         *limit = number;
     }
 }
 
-fn at_most(key: &'static str, value: u32, most: u32) -> Result<(), LimitsError> {
+fn ensure_at_most(key: &'static str, value: u32, most: u32) -> Result<(), LimitsError> {
     if value > most { Err(LimitsError::TooLarge { key, most, value }) } else { Ok(()) }
 }

@@ -4,10 +4,10 @@
 
 use crate::{
     payload,
-    reads::presence_reads::{Look, Seen, SeenStatus, SeenWhat},
+    reads::presence_reads::{BatchStatusEntry, PartitionQuery, PartitionQueryResult, PartitionResponse},
     stored_test::hold,
 };
-use rollcall_presence::{ClientFacts, ClientFilter, ClientPage, OwedWill, PagePlace};
+use rollcall_presence::{ClientFilter, ClientPage, ClientSummary, PageCursor, PendingWill};
 use rollcall_test_stored_bytes::{hex, stored_in};
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, LogIndex, Message, MessageProperties, NodeId, Protocol, QoS, Will,
@@ -23,15 +23,15 @@ fn larger_questions_and_their_answers_of_format_1_are_read_and_written_as_ever()
         online: Some(true),
         since: Some(ClusterTime(70_000)),
     };
-    let from = Some(PagePlace { after: "dev1".to_owned(), and_all_it_begins: true });
+    let from = Some(PageCursor { after: "dev1".to_owned(), and_all_it_begins: true });
     let looks = [
-        ("a batch", Look::Statuses(vec![client("a"), client("b")])),
-        ("all of one client", Look::Facts(client("a"))),
-        ("a page with every filter", Look::Page { filter, from, limit: 1000 }),
-        ("a first page of all", Look::Page { filter: ClientFilter::default(), from: None, limit: 100 }),
+        ("a batch", PartitionQuery::Statuses(vec![client("a"), client("b")])),
+        ("all of one client", PartitionQuery::Facts(client("a"))),
+        ("a page with every filter", PartitionQuery::Page { filter, from, limit: 1000 }),
+        ("a first page of all", PartitionQuery::Page { filter: ClientFilter::default(), from: None, limit: 100 }),
     ];
     hold("presence-look", &looks);
-    let online = ClientFacts {
+    let online = ClientSummary {
         client_id: client("a"),
         epoch: Epoch(70_000),
         node: Some(NodeId(300)),
@@ -41,19 +41,19 @@ fn larger_questions_and_their_answers_of_format_1_are_read_and_written_as_ever()
         protocol: Protocol::V5,
         keep_alive_s: 60,
     };
-    let offline = ClientFacts { node: None, ended: Some(DisconnectReason::NodeLost), ..online.clone() };
-    let seen = |what| Seen { index: LogIndex(70_000), what };
+    let offline = ClientSummary { node: None, ended: Some(DisconnectReason::NodeLost), ..online.clone() };
+    let seen = |result| PartitionResponse { index: LogIndex(70_000), result };
     let statuses = vec![
-        SeenStatus { online: true, epoch: Some(Epoch(70_000)), node: Some(NodeId(300)) },
-        SeenStatus { online: false, epoch: None, node: None },
+        BatchStatusEntry { online: true, epoch: Some(Epoch(70_000)), node: Some(NodeId(300)) },
+        BatchStatusEntry { online: false, epoch: None, node: None },
     ];
     let page = ClientPage { clients: vec![online.clone(), offline], next: Some(client("b")) };
     let answers = [
-        ("of a batch", seen(SeenWhat::Statuses(statuses))),
-        ("of one client", seen(SeenWhat::Facts(Some(online)))),
-        ("of a client never seen", seen(SeenWhat::Facts(None))),
-        ("of a page", seen(SeenWhat::Page(page))),
-        ("of the last page", seen(SeenWhat::Page(ClientPage::default()))),
+        ("of a batch", seen(PartitionQueryResult::Statuses(statuses))),
+        ("of one client", seen(PartitionQueryResult::Facts(Some(online)))),
+        ("of a client never seen", seen(PartitionQueryResult::Facts(None))),
+        ("of a page", seen(PartitionQueryResult::Page(page))),
+        ("of the last page", seen(PartitionQueryResult::Page(ClientPage::default()))),
     ];
     hold("presence-seen", &answers);
 }
@@ -67,14 +67,14 @@ fn the_question_for_a_will_and_its_answers_are_read_and_written_as_ever() {
         retain: true,
         properties: MessageProperties::default(),
     };
-    let will = OwedWill { will: Will { message, delay_s: 300 }, due: Some(ClusterTime(70_000)) };
-    let seen = |what| payload::encode(&Seen { index: LogIndex(70_000), what }).unwrap();
+    let will = PendingWill { will: Will { message, delay_s: 300 }, due: Some(ClusterTime(70_000)) };
+    let seen = |result| payload::encode(&PartitionResponse { index: LogIndex(70_000), result }).unwrap();
     let present = [
-        ("the question", payload::encode(&Look::Will(ClientId::new("a").unwrap())).unwrap()),
-        ("one that waits", seen(SeenWhat::Will(Some(will)))),
-        ("none", seen(SeenWhat::Will(None))),
+        ("the question", payload::encode(&PartitionQuery::Will(ClientId::new("a").unwrap())).unwrap()),
+        ("one that waits", seen(PartitionQueryResult::Will(Some(will)))),
+        ("none", seen(PartitionQueryResult::Will(None))),
     ];
-    for ((what, present), stored) in present.iter().zip(stored_in(2, "presence-will", &present)) {
-        assert_eq!(hex(present), hex(&stored), "{what} is written in another way");
+    for ((result, present), stored) in present.iter().zip(stored_in(2, "presence-will", &present)) {
+        assert_eq!(hex(present), hex(&stored), "{result} is written in another way");
     }
 }

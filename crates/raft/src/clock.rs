@@ -46,12 +46,12 @@ pub(crate) fn machine_time() -> MachineTime {
 }
 
 /// Returns the term in which this node leads the group, if it does.
-type LeadingTerm = Box<dyn Fn() -> Option<u64> + Send + Sync>;
+type LeadingTermFn = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 
 /// The cluster time of one group, shared by its replica and its Raft messages.
 pub(crate) struct GroupClock {
     clock: Mutex<ClusterClock>,
-    leading_term: OnceLock<LeadingTerm>,
+    leading_term: OnceLock<LeadingTermFn>,
 }
 
 impl Default for GroupClock {
@@ -63,20 +63,20 @@ impl Default for GroupClock {
 
 impl GroupClock {
     /// Connects the clock to its Raft instance after that instance has started.
-    pub(crate) fn follow_leadership(&self, leading_term: LeadingTerm) {
+    pub(crate) fn follow_leadership(&self, leading_term: LeadingTermFn) {
         self.leading_term.get_or_init(|| leading_term);
     }
 
     pub(crate) fn now(&self) -> ClusterTime {
-        self.for_reading().at(boot_time())
+        self.lock_for_reading().at(boot_time())
     }
 
     pub(crate) fn reading(&self) -> ClockReading {
-        self.for_reading().reading(boot_time())
+        self.lock_for_reading().reading(boot_time())
     }
 
-    pub(crate) fn applied(&self, time: ClusterTime) {
-        self.clock.lock().applied(time, boot_time());
+    pub(crate) fn record_applied(&self, time: ClusterTime) {
+        self.clock.lock().record_applied(time, boot_time());
     }
 
     pub(crate) fn merge(&self, reading: ClockReading) {
@@ -99,12 +99,12 @@ impl GroupClock {
 
     /// Locks the clock. A new leader synchronizes the clock before its first reading, so that no command has an
     /// outdated time.
-    fn for_reading(&self) -> MutexGuard<'_, ClusterClock> {
+    fn lock_for_reading(&self) -> MutexGuard<'_, ClusterClock> {
         let mut clock = self.clock.lock();
         if !clock.is_synchronized()
             && let Some(term) = MutexGuard::unlocked(&mut clock, || self.leading_term.get()?())
         {
-            clock.lead(term, boot_time());
+            clock.became_leader(term, boot_time());
         }
         clock
     }

@@ -26,7 +26,7 @@ pub struct GroupsConfig {
     pub offline_record_keep_ms: u64,
     /// Number of log entries between two snapshots of a group. The in-memory log grows until the next snapshot. For
     /// scale: the snapshot of a partition with 165 000 clients is about 50 MB, and one entry holds many operations.
-    pub snapshot_every: u64,
+    pub entries_per_snapshot: u64,
     /// Maximum number of entries in a partition's feed. The leader's value applies to all replicas.
     pub feed_entries_max: u32,
     /// Limits on the retained messages of one partition.
@@ -46,7 +46,7 @@ impl GroupsConfig {
     /// the longest interval that openraft allows. This does not delay their elections: a follower waits for the leader
     /// lease plus an election timeout, which is more than three such intervals.
     pub(crate) fn heartbeat_of(&self, group: GroupId) -> Duration {
-        if group.as_inboxes().is_some() { self.heartbeat.max(self.election_min * 5 / 6) } else { self.heartbeat }
+        if group.as_inbox_group().is_some() { self.heartbeat.max(self.election_min * 5 / 6) } else { self.heartbeat }
     }
 }
 
@@ -60,10 +60,10 @@ impl Default for GroupsConfig {
             claim_deadline: Duration::from_millis(5000),
             disk_stall_timeout: DISK_STALL_TIMEOUT,
             offline_record_keep_ms: 604_800_000,
-            snapshot_every: 5_000,
+            entries_per_snapshot: 5_000,
             feed_entries_max: FEED_ENTRIES_MAX_DEFAULT,
             retained: RetainedLimits::default(),
-            inbox_limits: INBOX_LIMITS_AT_FIRST,
+            inbox_limits: INITIAL_INBOX_LIMITS,
             queue_policy: QueuePolicy::default(),
             format_version_max: u8::MAX,
             await_restore: false,
@@ -73,23 +73,23 @@ impl Default for GroupsConfig {
 
 /// Feed limits of a new partition. The feed is replicated state, so all nodes start with these limits regardless of
 /// their configuration. The leader changes them through the log.
-pub const FEED_AT_FIRST: PartitionLimits =
+pub const INITIAL_FEED_LIMITS: PartitionLimits =
     PartitionLimits { feed_entries_max: FEED_ENTRIES_MAX_DEFAULT, feed_age_ms_max: FEED_AGE_MS_MAX_DEFAULT };
 /// Limits of a new inbox group, identical on all nodes. The first log entry replaces them with the leader's limits.
-pub(crate) const INBOX_LIMITS_AT_FIRST: InboxLimits =
+pub(crate) const INITIAL_INBOX_LIMITS: InboxLimits =
     InboxLimits { messages: 1000, bytes: 16 << 20, group_bytes: 256 << 20 };
 /// How long a feed that was enlarged beyond its configured size retains the extra entries, so that readers can catch
 /// up.
-pub(crate) const FEED_ROOM_KEPT_MS: u64 = 600_000;
+pub(crate) const FEED_EXTRA_RETENTION_MS: u64 = 600_000;
 /// Extra feed capacity for the entries that arrive after a dead node's clients are counted and before the node is
 /// fenced.
-pub(crate) const FEED_ROOM_SPARE: u32 = 4096;
+pub(crate) const FEED_SPARE_CAPACITY: u32 = 4096;
 
 /// A proposal is forwarded only once, from its origin to the leader. A receiver that is not the leader responds with a
 /// leader hint.
 pub(crate) const FORWARD_HOPS_MAX: u32 = 1;
 /// Delay before retrying to open a replica.
-pub(crate) const HOSTING_RETRY: Duration = Duration::from_secs(1);
+pub(crate) const HOSTING_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of operations in one node's batch.
 pub(crate) const BATCH_OPERATIONS_MAX: usize = 512;
 /// Maximum size of one operation, such as a claim.
@@ -102,47 +102,47 @@ pub(crate) const BATCH_BYTES_MAX: usize = 512 << 10;
 pub(crate) const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// Time for a follower to receive and sync entries. openraft's default of one heartbeat interval can be too short for a
 /// busy disk or a large entry, and resending after a timeout only adds to the delay.
-pub(crate) const APPEND_WITHIN: Duration = Duration::from_secs(2);
+pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Added to the append timeout for each full MiB, because a single message can make an entry very large.
-pub(crate) const APPEND_WITHIN_PER_MIB: Duration = Duration::from_millis(500);
+pub(crate) const APPEND_TIMEOUT_PER_MIB: Duration = Duration::from_millis(500);
 /// Constant delay between failed appends, in openraft's notation. The default grows to one second, during which a
 /// restarted node would receive heartbeats but no entries, and its queries would wait.
 pub(crate) const REPLICATION_BACKOFF: &str = "200ms 200ms 200ms";
 /// How long a failed append waits for the link to reconnect, so that entries for a dead node are rarely read and
 /// encoded.
-pub(crate) const LINK_AWAITED: Duration = Duration::from_millis(800);
+pub(crate) const LINK_WAIT_TIMEOUT: Duration = Duration::from_millis(800);
 /// How often a failed append checks whether the link has reconnected.
-pub(crate) const LINK_LOOK_EVERY: Duration = Duration::from_millis(50);
+pub(crate) const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Additional delay after a failed snapshot transfer, because each attempt copies the whole state.
-pub(crate) const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_millis(500);
+pub(crate) const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of queued operations per partition on one node.
 pub(crate) const OPERATIONS_WAITING_MAX: usize = 65_536;
 pub(crate) const BATCHES_PER_ENTRY_MAX: usize = 64;
 /// Maximum number of queued batches at a partition's leader.
 pub(crate) const BATCHES_WAITING_MAX: usize = 4096;
 /// Maximum number of in-flight log entries per partition.
-pub(crate) const ENTRIES_UNDER_WAY_MAX: usize = 4;
+pub(crate) const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 /// Maximum number of queued status queries per target node.
-pub(crate) const QUESTIONS_WAITING_MAX: usize = 65_536;
+pub(crate) const QUERIES_WAITING_MAX: usize = 65_536;
 /// Maximum number of status queries that share one request.
-pub(crate) const QUESTIONS_PER_ROUND_MAX: usize = 4096;
+pub(crate) const QUERIES_PER_REQUEST_MAX: usize = 4096;
 /// Timeout of one attempt to send a status query to a leader.
-pub(crate) const READ_TRY: Duration = Duration::from_millis(250);
+pub(crate) const READ_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Timeout for notifying a claim's previous owner of a takeover. The owner also learns of the takeover from the feed.
-pub(crate) const NOTIFY_WITHIN: Duration = Duration::from_millis(500);
+pub(crate) const TAKEOVER_NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of concurrent takeover notifications. Other owners learn of their takeovers only from the feed.
-pub(crate) const NOTIFYING_MAX: usize = 4096;
+pub(crate) const TAKEOVER_NOTIFY_CONCURRENCY: usize = 4096;
 /// How long a stopping node waits for its leadership transfers. An election would take about as long.
-pub(crate) const RESIGN_WITHIN: Duration = Duration::from_secs(1);
+pub(crate) const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum lag, in entries, of a stopping leader's successor. Under load, some entries are always in flight.
 pub(crate) const RESIGN_LAG_MAX: u64 = 16;
 /// Delay before retrying a query or a batch.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(15);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(15);
 /// Delay before retrying a long-running query that no node could answer.
-pub(crate) const UNANSWERED_PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const UNAVAILABLE_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Timeout of one attempt to commit a batch. After a timeout the outcome is unknown, so the batch is retried with the
 /// same sequence numbers.
-pub(crate) const PROPOSE_TRY: Duration = Duration::from_millis(2000);
+pub(crate) const PROPOSE_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2000);
 /// A leader issues no read points while an entry has been uncommitted for longer than this, because its state may be
 /// stale.
 pub(crate) const COMMIT_WAIT_MS_MAX: u64 = 1000;
@@ -152,49 +152,49 @@ pub const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the store is checked for a failure or a hung write.
 pub(crate) const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum difference between real time and the leader's wall clock before the leader records a new offset.
-pub(crate) const REAL_TIME_OFF_MS_MAX: u64 = 250;
+pub(crate) const REAL_TIME_DRIFT_MS_MAX: u64 = 250;
 /// How often a leader checks for pending maintenance.
-pub(crate) const HOUSEKEEPING_EVERY: Duration = Duration::from_millis(100);
+pub(crate) const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of wills that one log entry fires, or of records that it inspects.
-pub(crate) const HOUSEKEEPING_LIMIT: u32 = 1000;
+pub(crate) const MAINTENANCE_BATCH: u32 = 1000;
 pub(crate) const FEED_ENTRIES_PER_REPLY: usize = 512;
 /// How long a feed read on a peer waits for new entries.
-pub(crate) const FEED_WAIT: Duration = Duration::from_millis(1000);
+pub(crate) const FEED_POLL_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Number of recent feed entries that this node caches per partition. A reader that is further behind reads from a
 /// replica.
 pub(crate) const FEED_WINDOW_ENTRIES: usize = 4096;
 /// A read of entries older than the cached ones does not wait, because they either exist already or are gone.
-pub(crate) const FEED_CATCH_UP_WAIT: Duration = Duration::ZERO;
+pub(crate) const FEED_CATCH_UP_TIMEOUT: Duration = Duration::ZERO;
 /// Maximum number of readers that wait for a quorum to confirm the current feed positions.
 pub(crate) const CONFIRMATIONS_WAITING_MAX: usize = 16_384;
 /// Delay before retrying a feed that could not be read from any node.
-pub(crate) const FEED_UNREAD_PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const FEED_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// A restore proposes a backup in parts of this size. The last item of a part may exceed the limit.
 pub(crate) const RESTORE_PART_BYTES: usize = 512 << 10;
 /// The command format version that introduced restore parts.
-pub(crate) const COMMAND_VERSION_OF_RESTORE: u8 = 2;
+pub(crate) const RESTORE_COMMAND_VERSION: u8 = 2;
 /// Due wills are delayed this long after a restore, so that nodes can resume serving and subscribers can reconnect.
 pub(crate) const RESTORED_WILLS_WAIT_MS: u64 = 10_000;
 /// Timeout for fetching the complete state of a group from a peer.
-pub(crate) const STATE_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const STATE_TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum number of group states that are encoded for backups concurrently. Further requests wait.
-pub(crate) const STATES_AT_ONCE_MAX: usize = 1;
+pub(crate) const STATE_ENCODE_CONCURRENCY: usize = 1;
 /// Maximum number of retained messages in one page from a partition.
 pub(crate) const RETAINED_PER_PAGE: usize = 512;
 /// A page of retained messages ends when it reaches this size. The last message may exceed the limit.
 pub(crate) const RETAINED_PAGE_BYTES: usize = 1 << 20;
 /// Maximum number of topics scanned for one page of retained messages.
-pub(crate) const RETAINED_LOOKS_PER_PAGE: usize = 20_000;
+pub(crate) const RETAINED_SCAN_LIMIT: usize = 20_000;
 /// Maximum number of queued changes to retained messages per partition on one node.
 pub(crate) const RETAINED_WAITING_MAX: usize = 4096;
 /// Maximum number of client ids in one batch query, whether local or from a peer.
 pub(crate) const BATCH_IDS_MAX: usize = 4096;
 /// Batch queries with at least this many client ids run in a separate task instead of on the caller's thread.
-pub(crate) const BATCH_IDS_APART: usize = 256;
+pub(crate) const OFFLOAD_THRESHOLD: usize = 256;
 pub(crate) const CLIENTS_PER_PAGE_MAX: usize = 1000;
 /// A partition's share of a page ends when its client ids and usernames reach this size. The last client may exceed the
 /// limit.
 pub(crate) const CLIENTS_PAGE_BYTES: usize = 1 << 20;
 /// Maximum number of a partition's records scanned for one page. The scan delays the next log entry by a few
 /// milliseconds.
-pub(crate) const CLIENT_LOOKS_PER_PAGE: usize = 10_000;
+pub(crate) const CLIENT_SCAN_LIMIT: usize = 10_000;

@@ -49,7 +49,7 @@ impl Metrics {
     }
 
     /// Records that `points` read points served `questions` queries.
-    pub(crate) fn read_points(&self, points: usize, questions: usize) {
+    pub(crate) fn record_read_points(&self, points: usize, questions: usize) {
         self.read_points.increment(points as u64);
         if points > 0 {
             #[allow(clippy::cast_precision_loss)]

@@ -33,7 +33,7 @@ pub const REAL_TIME_FORMAT_VERSION: u8 = 5;
 pub const LIVENESS_FORMAT_VERSION: u8 = 4;
 
 /// The newest format version that every release can read. Nodes write it until all members report a newer one.
-pub const FORMAT_VERSION_READ_BY_ALL: u8 = 2;
+pub const BASELINE_FORMAT_VERSION: u8 = 2;
 /// Nodes announce a single format version.
 const _: () = assert!(COMMAND_FORMAT_VERSION == CLUSTER_FORMAT_VERSION);
 
@@ -44,7 +44,7 @@ pub enum PayloadError {
     Empty,
     /// A newer release wrote the payload.
     #[error("format version {found} is newer than this program knows ({known}); upgrade this node")]
-    Newer {
+    UnsupportedVersion {
         found: u8,
         /// The newest version of this payload type that this release can read.
         known: u8,
@@ -60,17 +60,17 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, PayloadError> {
 
 /// Encodes a value with the given version byte. The value must have that version's format.
 pub fn encode_as<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, PayloadError> {
-    encode_behind(vec![version], value)
+    append_encoded(vec![version], value)
 }
 
 /// Like [`encode`], but preallocates `room` bytes. Intended for hot paths.
-pub fn encode_with_room<T: Serialize>(value: &T, room: usize) -> Result<Vec<u8>, PayloadError> {
+pub fn encode_with_capacity<T: Serialize>(value: &T, room: usize) -> Result<Vec<u8>, PayloadError> {
     let mut bytes = Vec::with_capacity(1 + room);
     bytes.push(FORMAT_VERSION);
-    encode_behind(bytes, value)
+    append_encoded(bytes, value)
 }
 
-fn encode_behind<T: Serialize>(bytes: Vec<u8>, value: &T) -> Result<Vec<u8>, PayloadError> {
+fn append_encoded<T: Serialize>(bytes: Vec<u8>, value: &T) -> Result<Vec<u8>, PayloadError> {
     postcard::to_extend(value, bytes).map_err(|e| PayloadError::Malformed(e.to_string()))
 }
 
@@ -78,22 +78,22 @@ fn encode_behind<T: Serialize>(bytes: Vec<u8>, value: &T) -> Result<Vec<u8>, Pay
 ///
 /// # Errors
 /// If the payload is empty, or its version is newer than `known`.
-pub fn version(bytes: &[u8], known: u8) -> Result<(u8, &[u8]), PayloadError> {
+pub fn split_version(bytes: &[u8], known: u8) -> Result<(u8, &[u8]), PayloadError> {
     match bytes.split_first() {
         None => Err(PayloadError::Empty),
         Some((&found, rest)) if (FORMAT_VERSION..=known).contains(&found) => Ok((found, rest)),
-        Some((&found, _)) => Err(PayloadError::Newer { found, known }),
+        Some((&found, _)) => Err(PayloadError::UnsupportedVersion { found, known }),
     }
 }
 
 /// Decodes a type whose format has never changed.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, PayloadError> {
-    decode_body(version(bytes, FORMAT_VERSION)?.1)
+    decode_body(split_version(bytes, FORMAT_VERSION)?.1)
 }
 
 /// Decodes a type that has the same layout in all versions up to `known`. Newer versions may only have added values.
 pub fn decode_up_to<T: DeserializeOwned>(known: u8, bytes: &[u8]) -> Result<T, PayloadError> {
-    decode_body(version(bytes, known)?.1)
+    decode_body(split_version(bytes, known)?.1)
 }
 
 /// Decodes the bytes after the version byte.
@@ -116,7 +116,7 @@ pub fn encode_with_tail_as<T: Serialize, U: Serialize>(
     let bytes = encode_as(version, value)?;
     match tail {
         None => Ok(bytes),
-        Some(tail) => encode_behind(bytes, tail),
+        Some(tail) => append_encoded(bytes, tail),
     }
 }
 
@@ -124,7 +124,7 @@ pub fn encode_with_tail_as<T: Serialize, U: Serialize>(
 pub fn decode_with_tail<T: DeserializeOwned, U: DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<(T, Option<U>), PayloadError> {
-    decode_body_with_tail(version(bytes, FORMAT_VERSION)?.1)
+    decode_body_with_tail(split_version(bytes, FORMAT_VERSION)?.1)
 }
 
 /// Like [`decode_with_tail`], for the bytes after the version byte.
@@ -148,7 +148,7 @@ pub fn encode_with_tails<T: Serialize, U: Serialize, V: Serialize>(
     let bytes = encode_with_tail_as(version, value, (has_first || second.is_some()).then_some(first))?;
     match second {
         None => Ok(bytes),
-        Some(second) => encode_behind(bytes, second),
+        Some(second) => append_encoded(bytes, second),
     }
 }
 
@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(decode::<(u32, String)>(&bytes), Ok((1, "x".to_owned())));
         let mut newer = bytes.clone();
         newer[0] = 9;
-        assert_eq!(decode::<(u32, String)>(&newer), Err(PayloadError::Newer { found: 9, known: 1 }));
+        assert_eq!(decode::<(u32, String)>(&newer), Err(PayloadError::UnsupportedVersion { found: 9, known: 1 }));
         assert!(matches!(decode::<(u32, String)>(&bytes[..2]), Err(PayloadError::Malformed(_))));
         assert_eq!(decode::<u8>(&[]), Err(PayloadError::Empty));
     }
@@ -196,6 +196,9 @@ mod tests {
             let there = (second.is_some() || !first.is_empty()).then(|| first.clone());
             assert_eq!(decode_body_with_tails::<u32, String, u8>(&bytes[1..]), Ok((value, there, second)));
         }
-        assert_eq!(decode_with_tail::<u32, String>(&[9, 1]), Err(PayloadError::Newer { found: 9, known: 1 }));
+        assert_eq!(
+            decode_with_tail::<u32, String>(&[9, 1]),
+            Err(PayloadError::UnsupportedVersion { found: 9, known: 1 })
+        );
     }
 }

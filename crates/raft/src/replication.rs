@@ -3,18 +3,18 @@
 //! Large public futures are boxed. An `async fn` is compiled where it is awaited, so every dependent crate would
 //! otherwise compile most of this crate and openraft again.
 
-mod answers;
+mod peer_calls;
 
 use crate::{
-    backup::{restore_client::RestoreClient, state_reads::StateReads},
+    backup::{restore_client::RestoreClient, state_reads::GroupStateReader},
     config::GroupsConfig,
     feeds::{
         Feeds,
         follower::{self, FeedSink},
     },
     groups::{
-        Groups, Topology, disk_watch, erasure::Eraser, group::GroupError, hosting::Hosting, housekeeping,
-        inbox_hosting, leadership, stores::AnyStores,
+        Groups, Topology, disk_watch, erasure::ReplicaEraser, group::GroupError, hosting::PartitionHosting,
+        inbox_hosting, leadership, maintenance, stores::AnyStores,
     },
     inboxes::{client::InboxClient, routes::InboxRoutes},
     metrics::Metrics,
@@ -26,7 +26,7 @@ use crate::{
     writes::{cluster_client::ClusterClient, format_adoption, presence_client::PresenceClient},
 };
 use futures_util::future::BoxFuture;
-use rollcall_contracts::{ConnectionEnding, InboxRouteSink, PeerLinks};
+use rollcall_contracts::{ClaimEndListener, InboxRouteSink, PeerLinks};
 use rollcall_types::{GroupId, NodeId, PartitionId};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::Semaphore;
@@ -34,24 +34,24 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Maximum number of inbox group snapshots that are received concurrently. Each can take minutes, so this is below the
 /// mesh's limit and leaves capacity for partition snapshots.
-const PULLS_MAX: usize = 3;
+const INBOX_SNAPSHOT_CONCURRENCY: usize = 3;
 
 /// All Raft groups on this node, and the clients that read and write them.
 pub struct Replication {
     groups: Arc<Groups>,
-    points: Arc<ReadPoints>,
+    read_points: Arc<ReadPoints>,
     reader: Arc<Reader>,
     presence: Arc<PresenceClient>,
     retained: Arc<RetainedClient>,
     inboxes: Arc<InboxClient>,
-    questions: Arc<Queries>,
+    queries: Arc<Queries>,
     feeds: Arc<Feeds>,
     inbox_routes: Arc<InboxRoutes>,
     cluster: Arc<ClusterClient>,
-    states: StateReads,
+    state_reads: GroupStateReader,
     restore: RestoreClient,
-    hosting: Arc<Hosting>,
-    pulls: Semaphore,
+    hosting: Arc<PartitionHosting>,
+    inbox_snapshot_permits: Semaphore,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -63,68 +63,72 @@ impl Replication {
         topology: Topology,
         AnyStores(store): AnyStores,
         mesh: Arc<dyn PeerLinks>,
-        connections: Arc<dyn ConnectionEnding>,
+        connections: Arc<dyn ClaimEndListener>,
         config: GroupsConfig,
     ) -> BoxFuture<'static, Result<Arc<Self>, GroupError>> {
         Box::pin(async move {
             let groups = Groups::start(me, topology, &*store, mesh, connections, config).await?;
-            groups.follow_restore();
+            groups.refresh_restore_flag();
             let metrics = Metrics::new();
             let tasks = TaskTracker::new();
             let stop = CancellationToken::new();
             let (check, run) = TermCheck::new(Arc::clone(&groups));
-            tasks.spawn(until(stop.clone(), run));
+            tasks.spawn(run_until_stopped(stop.clone(), run));
             let (inbox_check, run) = TermCheck::new(Arc::clone(&groups));
-            tasks.spawn(until(stop.clone(), run));
-            let points = Arc::new(ReadPoints::new(Arc::clone(&groups), check, inbox_check));
+            tasks.spawn(run_until_stopped(stop.clone(), run));
+            let read_points = Arc::new(ReadPoints::new(Arc::clone(&groups), check, inbox_check));
             let reader = Arc::new(Reader::new(
                 Arc::clone(&groups),
-                Arc::clone(&points),
+                Arc::clone(&read_points),
                 tasks.clone(),
                 stop.clone(),
                 metrics.clone(),
             ));
-            tasks.spawn(housekeeping::watch_cluster_group(Arc::clone(&groups), stop.clone()));
-            tasks.spawn(until(stop.clone(), leadership::check_quorums(Arc::clone(&groups))));
-            tasks.spawn(until(stop.clone(), disk_watch::run(Arc::clone(&groups), Arc::clone(&store))));
-            tasks.spawn(until(stop.clone(), Arc::clone(&groups.clocks).keep_saved()));
-            let eraser = Eraser::new(&groups, &store, &points, |group| group.as_partition().is_some());
-            let hosting = Arc::new(Hosting { groups: Arc::clone(&groups), store: Arc::clone(&store), eraser, metrics });
-            for partition in present_here(&groups, store.known_groups()) {
+            tasks.spawn(maintenance::watch_cluster_group(Arc::clone(&groups), stop.clone()));
+            tasks.spawn(run_until_stopped(stop.clone(), leadership::check_quorums(Arc::clone(&groups))));
+            tasks.spawn(run_until_stopped(stop.clone(), disk_watch::run(Arc::clone(&groups), Arc::clone(&store))));
+            tasks.spawn(run_until_stopped(stop.clone(), Arc::clone(&groups.clocks).run_save_loop()));
+            let eraser = ReplicaEraser::new(&groups, &store, &read_points, |group| group.as_partition().is_some());
+            let hosting =
+                Arc::new(PartitionHosting { groups: Arc::clone(&groups), store: Arc::clone(&store), eraser, metrics });
+            for partition in partitions_to_open(&groups, store.known_groups()) {
                 hosting.open(partition).await?;
             }
             tasks.spawn(Arc::clone(&hosting).follow(stop.clone()));
-            let eraser = Eraser::new(&groups, &store, &points, |group| group.as_inboxes().is_some());
+            let eraser = ReplicaEraser::new(&groups, &store, &read_points, |group| group.as_inbox_group().is_some());
             tasks.spawn(inbox_hosting::follow(Arc::clone(&groups), store, eraser, stop.clone()));
-            tasks.spawn(until(stop.clone(), inbox_hosting::report(Arc::clone(&groups))));
+            tasks.spawn(run_until_stopped(stop.clone(), inbox_hosting::monitor(Arc::clone(&groups))));
             let presence = Arc::new(PresenceClient::new(Arc::clone(&groups), Arc::clone(&reader)));
             let retained = Arc::new(RetainedClient::new(Arc::clone(&groups), Arc::clone(&reader)));
-            let inboxes = Arc::new(InboxClient::new(Arc::clone(&groups), &points));
+            let inboxes = Arc::new(InboxClient::new(Arc::clone(&groups), &read_points));
             let cluster = Arc::new(ClusterClient::new(Arc::clone(&groups)));
-            tasks.spawn(until(stop.clone(), format_adoption::run(Arc::clone(&groups), Arc::clone(&cluster))));
-            let states = StateReads::new(Arc::clone(&groups), Arc::clone(&points), Arc::clone(&reader));
+            tasks.spawn(run_until_stopped(
+                stop.clone(),
+                format_adoption::run(Arc::clone(&groups), Arc::clone(&cluster)),
+            ));
+            let state_reads = GroupStateReader::new(Arc::clone(&groups), Arc::clone(&read_points), Arc::clone(&reader));
             let restore = RestoreClient::new(Arc::clone(&groups));
-            let questions = Arc::new(Queries::new(Arc::clone(&groups), Arc::clone(&reader), stop.clone()));
+            let queries = Arc::new(Queries::new(Arc::clone(&groups), Arc::clone(&reader), stop.clone()));
             let reads = PresenceReads { groups: Arc::clone(&groups), reader: Arc::clone(&reader) };
             let (feeds, confirming) = Feeds::new(Arc::clone(&groups), reads, stop.clone());
-            tasks.spawn(until(stop.clone(), confirming));
+            tasks.spawn(run_until_stopped(stop.clone(), confirming));
             let feeds = Arc::new(feeds);
-            let inbox_routes = Arc::new(InboxRoutes::new(Arc::clone(&groups), Arc::clone(&points)));
+            let inbox_routes = Arc::new(InboxRoutes::new(Arc::clone(&groups), Arc::clone(&read_points)));
             Ok(Arc::new(Replication {
                 groups,
-                points,
+                read_points,
                 reader,
                 presence,
                 retained,
                 inboxes,
-                questions,
+                queries,
                 feeds,
                 inbox_routes,
                 cluster,
-                states,
+                state_reads,
                 restore,
                 hosting,
-                pulls: Semaphore::new(PULLS_MAX),
+                inbox_snapshot_permits: Semaphore::new(INBOX_SNAPSHOT_CONCURRENCY),
                 tasks,
                 stop,
             }))
@@ -153,8 +157,8 @@ impl Replication {
 
     /// Returns the handler for batch status queries, client lists and client details.
     #[must_use]
-    pub fn questions(&self) -> &Arc<Queries> {
-        &self.questions
+    pub fn queries(&self) -> &Arc<Queries> {
+        &self.queries
     }
 
     /// Returns the feeds of all partitions. Readers receive nothing until [`Self::follow_feeds`] is called.
@@ -178,8 +182,8 @@ impl Replication {
 
     /// Returns the client that reads the complete state of a group.
     #[must_use]
-    pub fn states(&self) -> &StateReads {
-        &self.states
+    pub fn state_reads(&self) -> &GroupStateReader {
+        &self.state_reads
     }
 
     /// Returns the client that proposes the parts of a backup to the partitions.
@@ -190,20 +194,20 @@ impl Replication {
 
     /// Returns the source of read points for the groups that this node leads.
     #[must_use]
-    pub fn points(&self) -> &Arc<ReadPoints> {
-        &self.points
+    pub fn read_points(&self) -> &Arc<ReadPoints> {
+        &self.read_points
     }
 
     /// Waits until the local replica of a partition has applied a read point taken after this call. Returns `false` if
     /// no quorum confirmed a read point in time, or if this node has no replica.
-    pub async fn caught_up(&self, partition: PartitionId) -> bool {
-        self.reader.caught_up(partition).await
+    pub async fn catch_up(&self, partition: PartitionId) -> bool {
+        self.reader.catch_up(partition).await
     }
 
     /// Delivers every partition's feed to `sinks` and wakes the queries that wait for a client's status, until
     /// shutdown.
     pub fn follow_feeds(&self, sinks: &[Arc<dyn FeedSink>]) {
-        let waiters: Arc<dyn FeedSink> = self.questions.waiters().clone();
+        let waiters: Arc<dyn FeedSink> = self.queries.waiters().clone();
         let sink: Arc<dyn FeedSink> = Arc::new(FanOutSink([&[waiters, self.feeds.clone()], sinks].concat()));
         for p in 0..self.groups.topology().partitions {
             let follow =
@@ -214,17 +218,17 @@ impl Replication {
 
     /// Delivers the routes of every inbox group to `sink`, until shutdown.
     pub fn follow_inbox_routes(&self, sink: Arc<dyn InboxRouteSink>) {
-        self.tasks.spawn(until(self.stop.clone(), Arc::clone(&self.inbox_routes).run(sink)));
+        self.tasks.spawn(run_until_stopped(self.stop.clone(), Arc::clone(&self.inbox_routes).run(sink)));
     }
 
     /// Creates the inbox groups and adopts the newest format, if all members agree. Otherwise the cluster group's
     /// leader retries later.
-    pub fn found_inboxes(&self) -> BoxFuture<'_, ()> {
+    pub fn bootstrap_inbox_groups(&self) -> BoxFuture<'_, ()> {
         Box::pin(format_adoption::attempt_all(&self.groups, &self.cluster))
     }
 
     /// Transfers the leadership of all groups that this node leads, and waits for the new leaders until a timeout.
-    pub fn hand_leadership_over(&self) -> BoxFuture<'_, ()> {
+    pub fn resign_leadership(&self) -> BoxFuture<'_, ()> {
         Box::pin(leadership::resign(&self.groups))
     }
 
@@ -232,8 +236,8 @@ impl Replication {
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.presence.shutdown().await;
-            self.retained.end().await;
-            self.inboxes.end().await;
+            self.retained.stop_serving().await;
+            self.inboxes.stop_serving().await;
             self.stop.cancel();
             self.tasks.close();
             self.tasks.wait().await;
@@ -246,13 +250,13 @@ impl Replication {
 
 /// Returns the partitions to open at startup: those placed on this node, and those that have a local log, which may be
 /// needed until the cluster state shows otherwise.
-fn present_here(groups: &Groups, known: Vec<GroupId>) -> BTreeSet<PartitionId> {
+fn partitions_to_open(groups: &Groups, known: Vec<GroupId>) -> BTreeSet<PartitionId> {
     let topology = groups.topology();
     let placed = topology.placement.iter().filter(|(_, replicas)| replicas.contains(&groups.me())).map(|(p, _)| *p);
     placed.chain(known.into_iter().filter_map(GroupId::as_partition)).collect()
 }
 
-async fn until(stop: CancellationToken, run: impl Future<Output = ()>) {
+async fn run_until_stopped(stop: CancellationToken, run: impl Future<Output = ()>) {
     tokio::select! {
         () = stop.cancelled() => {}
         () = run => {}

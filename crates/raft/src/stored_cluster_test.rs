@@ -4,13 +4,13 @@
 
 use crate::{
     payload::{self, CLUSTER_FORMAT_VERSION, FORMAT_VERSION},
-    replica::Replicated,
+    replica::ReplicatedState,
     stored_test::{apply_log, joint, log_id, normal},
 };
 use openraft::entry::RaftEntry as _;
 use rollcall_cluster::{
-    Actor, BlockKind, BlockRule, ClusterChange, ClusterCommand, ClusterOutcome, ClusterState, Condition, Managed,
-    ManagedChange, RestoreStep, RestoredItem, Role, User,
+    Actor, BlockKind, BlockRule, ClusterChange, ClusterCommand, ClusterOutcome, ClusterState, Condition, ManagedChange,
+    ManagedRequest, RestoreStep, RestoredItem, Role, User,
 };
 use rollcall_storage::{Entry, EntryPayload};
 use rollcall_test_stored_bytes::{hex, stored_in};
@@ -40,25 +40,25 @@ fn the_cluster_groups_log_of_format_1_is_applied_as_ever() {
 fn a_managed_change_is_said_in_format_2_and_its_state_is_read_back() {
     let by = Actor { name: "root".to_owned(), source: "192.0.2.1".to_owned(), node: "n1".to_owned() };
     let change = ManagedChange::PutBlockRule(Box::new(block_rule()));
-    let managed = Managed { by, request: 7, only_if: Condition::Absent, change };
+    let managed = ManagedRequest { by, request: 7, only_if: Condition::Absent, change };
     let change = ClusterChange::Manage(Box::new(managed));
     let command =
         payload::encode_as(change.format_version(), &ClusterCommand { at: ClusterTime(2000), change }).unwrap();
     let mut state = ClusterState::default();
     let form = ClusterCommand { at: ClusterTime(1000), change: ClusterChange::Form(Box::new(founding())) };
-    Replicated::apply(&mut state, LogIndex(1), form);
-    assert_eq!(Replicated::encode(&state).unwrap()[0], 1, "nothing in it yet that format 1 cannot say");
+    ReplicatedState::apply(&mut state, LogIndex(1), form);
+    assert_eq!(ReplicatedState::encode(&state).unwrap()[0], 1, "nothing in it yet that format 1 cannot say");
     let refused = |state: &mut ClusterState, at| {
         let read = ClusterState::decode_command(&command).unwrap();
-        ClusterState::encode_outcome(&Replicated::apply(state, LogIndex(at), read)).unwrap()
+        ClusterState::encode_outcome(&ReplicatedState::apply(state, LogIndex(at), read)).unwrap()
     };
     assert_eq!(refused(&mut state, 2)[0], 1);
-    let snapshot = Replicated::encode(&state).unwrap();
+    let snapshot = ReplicatedState::encode(&state).unwrap();
     let written = [("a command", command.clone()), ("the state after it", snapshot.clone())];
     for ((what, present), bytes) in written.iter().zip(stored_in(2, "cluster-managed", &written)) {
         assert_eq!((hex(present), present[0]), (hex(&bytes), 2), "{what} is written in another way");
     }
-    assert_eq!(<ClusterState as Replicated>::decode(&snapshot).unwrap(), state);
+    assert_eq!(<ClusterState as ReplicatedState>::decode(&snapshot).unwrap(), state);
     assert_eq!(state.access().block_rules().len(), 1);
 }
 
@@ -68,13 +68,13 @@ fn the_cluster_keeps_how_far_real_time_is_ahead_in_format_5_and_lets_nothing_exp
     let mut apply = |at, change: ClusterChange| {
         let command = ClusterCommand { at: ClusterTime(at), change };
         let bytes = payload::encode_as(command.change.format_version(), &command).unwrap();
-        Replicated::apply(&mut state, LogIndex(at), ClusterState::decode_command(&bytes).unwrap());
-        let snapshot = Replicated::encode(&state).unwrap();
-        assert_eq!(<ClusterState as Replicated>::decode(&snapshot).unwrap(), state);
+        ReplicatedState::apply(&mut state, LogIndex(at), ClusterState::decode_command(&bytes).unwrap());
+        let snapshot = ReplicatedState::encode(&state).unwrap();
+        assert_eq!(<ClusterState as ReplicatedState>::decode(&snapshot).unwrap(), state);
         (snapshot, bytes, state.access().block_rules().len())
     };
     let change = ManagedChange::PutBlockRule(Box::new(block_rule()));
-    let managed = Managed { by: Actor::default(), request: 7, only_if: Condition::Absent, change };
+    let managed = ManagedRequest { by: Actor::default(), request: 7, only_if: Condition::Absent, change };
     apply(1000, ClusterChange::Form(Box::new(founding())));
     assert_eq!(apply(2000, ClusterChange::Manage(Box::new(managed))).2, 1);
     // The leader's clock is wrong for a while.
@@ -95,9 +95,9 @@ fn how_far_a_restore_is_comes_with_the_snapshot_of_the_cluster_group() {
     let mut apply = |index, change| {
         let command = ClusterCommand { at: ClusterTime(1000 + index), change };
         let bytes = payload::encode_as(command.change.format_version(), &command).unwrap();
-        Replicated::apply(&mut state, LogIndex(index), ClusterState::decode_command(&bytes).unwrap());
-        let snapshot = Replicated::encode(&state).unwrap();
-        assert_eq!(<ClusterState as Replicated>::decode(&snapshot).unwrap(), state);
+        ReplicatedState::apply(&mut state, LogIndex(index), ClusterState::decode_command(&bytes).unwrap());
+        let snapshot = ReplicatedState::encode(&state).unwrap();
+        assert_eq!(<ClusterState as ReplicatedState>::decode(&snapshot).unwrap(), state);
         (snapshot[0], state.is_restoring())
     };
     let (backup, by) = (BackupId([7; 16]), Actor::default());
@@ -118,12 +118,12 @@ fn inbox_groups_come_with_the_snapshot_of_the_cluster_group_in_format_6() {
     let changes =
         [ClusterChange::Form(Box::new(founding())), ClusterChange::FoundInboxes { asked: [NodeId(1)].into() }];
     for (index, change) in (1..).zip(changes) {
-        Replicated::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
+        ReplicatedState::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
     }
-    let snapshot = Replicated::encode(&state).unwrap();
+    let snapshot = ReplicatedState::encode(&state).unwrap();
     let stored = stored_in(6, "cluster-inboxes", &[("the state with inbox groups", snapshot.clone())]);
     assert_eq!((hex(&snapshot), snapshot[0]), (hex(&stored[0]), 6), "it is written in another way");
-    assert_eq!(<ClusterState as Replicated>::decode(&stored[0]).unwrap(), state);
+    assert_eq!(<ClusterState as ReplicatedState>::decode(&stored[0]).unwrap(), state);
 }
 
 #[test]
@@ -135,12 +135,12 @@ fn the_snapshot_of_the_cluster_group_ends_in_sections_in_format_7() {
         ClusterChange::AdoptFormat { version: 7, asked },
     ];
     for (index, change) in (1..).zip(changes) {
-        Replicated::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
+        ReplicatedState::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
     }
-    let snapshot = Replicated::encode(&state).unwrap();
+    let snapshot = ReplicatedState::encode(&state).unwrap();
     let stored = stored_in(7, "cluster-sections", &[("the state with an adopted format", snapshot.clone())]);
     assert_eq!((hex(&snapshot), snapshot[0]), (hex(&stored[0]), 7), "it is written in another way");
-    assert_eq!(<ClusterState as Replicated>::decode(&stored[0]).unwrap(), state);
+    assert_eq!(<ClusterState as ReplicatedState>::decode(&stored[0]).unwrap(), state);
 }
 
 #[test]
@@ -156,14 +156,14 @@ fn deletions_of_users_are_stored_only_after_format_7_is_adopted() {
         .chain([ClusterChange::AdoptFormat { version: 7, asked }])
         .chain(put_and_delete("after"));
     for (index, change) in (1..).zip(changes) {
-        Replicated::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
+        ReplicatedState::apply(&mut state, LogIndex(index), ClusterCommand { at: ClusterTime(1000), change });
     }
     let deletions = ["before", "after"].map(|name| state.deleted_users().last_deletion(name));
     assert_eq!(deletions, [None, Some(ClusterTime(1000))]);
-    let snapshot = Replicated::encode(&state).unwrap();
+    let snapshot = ReplicatedState::encode(&state).unwrap();
     let stored = stored_in(7, "cluster-deleted-users", &[("the state with a deleted user", snapshot.clone())]);
     assert_eq!(hex(&snapshot), hex(&stored[0]), "it is written in another way");
-    assert_eq!(<ClusterState as Replicated>::decode(&stored[0]).unwrap(), state);
+    assert_eq!(<ClusterState as ReplicatedState>::decode(&stored[0]).unwrap(), state);
 }
 
 fn block_rule() -> BlockRule {
@@ -177,14 +177,14 @@ fn block_rule() -> BlockRule {
     }
 }
 
-fn founding() -> rollcall_cluster::Founding {
-    let member = rollcall_cluster::FoundingMember {
+fn founding() -> rollcall_cluster::ClusterBootstrap {
+    let member = rollcall_cluster::BootstrapMember {
         id: NodeId(1),
         name: rollcall_types::NodeName("n1".to_owned()),
         directory: rollcall_cluster::DirectoryId([1; 16]),
         addresses: rollcall_cluster::NodeAddresses::default(),
     };
-    rollcall_cluster::Founding {
+    rollcall_cluster::ClusterBootstrap {
         cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
         name: "main".to_owned(),
         partitions: 1,

@@ -9,7 +9,7 @@ use crate::{
     },
     payload,
     replica::{
-        Replicated,
+        ReplicatedState,
         partition::{Partition, PartitionEntry, PartitionOutcome},
     },
     stored_test::{BY, LIMITS, NOW, apply_log, batch, hold, joint, log_id, normal},
@@ -26,7 +26,7 @@ use rollcall_types::{
 };
 
 fn retained_message(topic: &str, expiry_s: Option<u32>) -> RetainedOperation {
-    RetainedOperation::of(&Message {
+    RetainedOperation::from_message(&Message {
         topic: topic.to_owned(),
         payload: vec![0, 1, 255],
         qos: QoS::AtLeastOnce,
@@ -50,18 +50,18 @@ fn parts_of_a_backup_are_read_written_and_applied_as_ever() {
     let presence = PartitionCommand { at: ClusterTime(1000), batches: vec![batch()], housekeeping: Vec::new() };
     old.apply(LogIndex(1), PartitionEntry { presence, retained, restore: None });
     let backup = BackupId([7; 16]);
-    let (time, parts) = partition_parts(backup, &Replicated::encode(&old).unwrap()).unwrap();
+    let (time, parts) = partition_parts(backup, &ReplicatedState::encode(&old).unwrap()).unwrap();
     let parts: Vec<RestorePart> = parts.collect();
     assert_eq!((time, parts.len(), parts[1].last), (ClusterTime(1000), 2, true));
     let proposal =
-        RestoreProposal { at_least: time, fences: vec![(NodeId(1), Incarnation(3))], part: parts[1].clone() };
+        RestoreProposal { min_time: time, fences: vec![(NodeId(1), Incarnation(3))], part: parts[1].clone() };
     let entry = |part: &RestorePart| {
         let presence = PartitionCommand { at: ClusterTime(2000), batches: Vec::new(), housekeeping: Vec::new() };
         PartitionEntry { presence, retained: RetainedCommand::default(), restore: Some(part.clone()) }
     };
     let mut new = Partition::new(PartitionId(3), LIMITS);
     let mut apply = |part: &RestorePart| new.apply(LogIndex(1), entry(part)).restore.unwrap();
-    let at = |next, done| RestoreOutcome::At { next, done };
+    let at = |next, done| RestoreOutcome::Progress { next, done };
     assert_eq!(apply(&parts[1]), at(0, false), "too early");
     assert_eq!(apply(&parts[0]), at(1, false));
     let other = RestorePart { backup: BackupId([8; 16]), ..parts[0].clone() };
@@ -73,11 +73,11 @@ fn parts_of_a_backup_are_read_written_and_applied_as_ever() {
     assert_eq!(apply(&other), RestoreOutcome::OtherBackup);
     let mut used = old.clone();
     let outcome = used.apply(LogIndex(2), entry(&parts[0]));
-    assert_eq!((outcome.restore, used.restored), (Some(RestoreOutcome::NotEmpty), None));
+    assert_eq!((outcome.restore, used.restore_progress), (Some(RestoreOutcome::NotEmpty), None));
     assert_eq!((new.presence.online_count(), new.retained.len()), (0, 2));
 
     let outcomes = [at(300, false), at(300, true), RestoreOutcome::NotEmpty, RestoreOutcome::OtherBackup];
-    let snapshot = Replicated::encode(&new).unwrap();
+    let snapshot = ReplicatedState::encode(&new).unwrap();
     let written = [
         ("a part on its way to a partition's leader", payload::encode_as(2, &proposal).unwrap()),
         ("an entry of a partition's log", entry(&parts[1]).encode().unwrap()),
@@ -96,7 +96,7 @@ fn parts_of_a_backup_are_read_written_and_applied_as_ever() {
         assert_eq!(Partition::decode_command(&stored[1]).unwrap(), entry(&parts[1]));
         assert_eq!(payload::decode_up_to::<[RestoreOutcome; 4]>(2, &stored[2]), Ok(outcomes));
         assert_eq!(PartitionOutcome::decode(&stored[3]), Ok(outcome.clone()));
-        assert_eq!(<Partition as Replicated>::decode(&stored[4]).unwrap(), new);
+        assert_eq!(<Partition as ReplicatedState>::decode(&stored[4]).unwrap(), new);
     }
 }
 
@@ -113,7 +113,8 @@ fn retained_batch(number: u64) -> RetainedBatch {
 fn retained_messages_of_format_1_are_read_written_and_applied_as_ever() {
     hold("retained-batch", &[("a batch on its way to a partition's leader", retained_batch(300))]);
     let refused = [RetainedRefusal::Messages, RetainedRefusal::Bytes].map(RetainedOutcome::Refused);
-    let outcomes = [vec![RetainedOutcome::Kept, RetainedOutcome::Cleared, RetainedOutcome::Superseded], refused.into()];
+    let outcomes =
+        [vec![RetainedOutcome::Stored, RetainedOutcome::Cleared, RetainedOutcome::Superseded], refused.into()];
     hold("retained-outcomes", &[("the outcomes of a batch", outcomes.concat())]);
 
     let entry = |at, batches, limits, retained| {

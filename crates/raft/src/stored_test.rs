@@ -6,11 +6,11 @@
 
 use crate::{
     feeds::follower::{decode_entry, encode_entry},
-    groups::network::SnapshotHead,
+    groups::network::SnapshotHeader,
     payload::{self, COMMAND_FORMAT_VERSION, FEED_FORMAT_VERSION, FORMAT_VERSION, PARTITION_FORMAT_VERSION},
-    reads::presence_reads::{Look, Seen, SeenWhat, look_at},
+    reads::presence_reads::{PartitionQuery, PartitionQueryResult, PartitionResponse, query_state},
     replica::{
-        AnyReplica, Replica, Replicated,
+        AnyReplica, Replica, ReplicatedState,
         partition::{Partition, PartitionEntry, PartitionOutcome},
     },
 };
@@ -23,8 +23,8 @@ use openraft::{
 };
 use rollcall_cluster::ClusterChange;
 use rollcall_presence::{
-    Batch, ClaimDetails, FeedEntry, Housekeeping, Offline, Operation, Outcome, PartitionCommand, PartitionLimits,
-    Transition, UnpackedFacts,
+    Batch, ClaimDetails, FeedEntry, MaintenanceStep, Offline, Operation, Outcome, PartitionCommand, PartitionLimits,
+    Transition, UnpackedConnectionDetails,
 };
 use rollcall_retained::RetainedCommand;
 use rollcall_storage::{
@@ -107,7 +107,7 @@ fn messages_of_raft_of_format_1_are_read_and_written_as_ever() {
     let answers: [(&str, TransferLeaderResponse<TypeConfig>); 3] =
         [("accepted", Ok(())), ("the vote changed", Err(changed)), ("the log lags", Err(lagging))];
     hold("transfer-answer", &answers);
-    let head = SnapshotHead {
+    let head = SnapshotHeader {
         vote: Vote::new_committed(12, 300),
         last_log_id: at,
         last_membership: StoredMembership::new(Some(log_id(3, 40)), joint()),
@@ -160,7 +160,7 @@ fn proposals_and_what_they_bring_of_format_1_are_read_and_written_as_ever() {
         transition: Transition::Connected,
         facts: None,
     };
-    let facts = UnpackedFacts {
+    let facts = UnpackedConnectionDetails {
         connected_at: ClusterTime(1000),
         prev_epoch: Some(Epoch(300)),
         username: "alice".into(),
@@ -185,7 +185,7 @@ fn proposals_and_what_they_bring_of_format_1_are_read_and_written_as_ever() {
 
 /// Applies the log of a file entry by entry, and holds what the replica has then against the snapshot of a file, and the
 /// snapshots that earlier versions made of the same log.
-pub(crate) fn apply_log<S: Replicated>(
+pub(crate) fn apply_log<S: ReplicatedState>(
     name: &str,
     empty: S,
     (written_now, known, commands): (u8, u8, u8),
@@ -260,7 +260,7 @@ fn another_keep_alive_is_said_in_format_2_and_all_else_in_format_1() {
 fn a_guarded_claim_and_another_bound_of_the_feed_are_said_in_format_3() {
     let Operation::Claim(details) = claim("a") else { unreachable!() };
     let guarded = Batch { operations: vec![Operation::GuardedClaim(details)], ..batch() };
-    let bound = Housekeeping::BoundFeed { entries_max: 70_000 };
+    let bound = MaintenanceStep::BoundFeed { entries_max: 70_000 };
     let entry = |batches, housekeeping| {
         let presence = PartitionCommand { at: ClusterTime(1000), batches, housekeeping };
         PartitionEntry { presence, retained: RetainedCommand::default(), restore: None }
@@ -291,26 +291,26 @@ fn how_far_real_time_is_ahead_is_noted_and_kept_in_format_5() {
     };
     let entries = [
         entry(1000, 1, vec![claim("a")], Vec::new()),
-        entry(2000, 2, vec![claim("b")], vec![Housekeeping::RealTime { ahead_ms: 3_600_000 }]),
+        entry(2000, 2, vec![claim("b")], vec![MaintenanceStep::RealTime { ahead_ms: 3_600_000 }]),
     ];
     for (index, entry) in (1..).map(LogIndex).zip(&entries) {
         partition.apply(index, entry.clone());
     }
     let written = [
         ("real time is noted", entries[1].encode().unwrap()),
-        ("the state of a partition with it", Replicated::encode(&partition).unwrap()),
+        ("the state of a partition with it", ReplicatedState::encode(&partition).unwrap()),
     ];
     for ((what, present), bytes) in written.iter().zip(stored_in(5, "real-time", &written)) {
         assert_eq!((hex(present), present[0]), (hex(&bytes), 5), "{what} is written in another way");
     }
     assert_eq!(Partition::decode_command(&written[0].1).as_ref(), Ok(&entries[1]));
-    let read = <Partition as Replicated>::decode(&written[1].1).unwrap();
+    let read = <Partition as ReplicatedState>::decode(&written[1].1).unwrap();
     assert_eq!(read, partition);
-    let since = |id| read.presence.facts(&ClientId::new(id).unwrap()).map(|facts| facts.since);
+    let since = |id| read.presence.client_summary(&ClientId::new(id).unwrap()).map(|facts| facts.since);
     assert_eq!((since("a"), since("b")), (Some(ClusterTime(1000)), Some(ClusterTime(3_602_000))));
     let feed_entries = read.presence.feed().after(None, 9).unwrap();
     let feed_entries: Vec<_> = feed_entries.iter().map(|entry| entry.in_real_time(read.presence.real_time())).collect();
-    let connected_at = |entry: &FeedEntry| entry.facts.as_ref().map(rollcall_presence::ConnectionFacts::connected_at);
+    let connected_at = |entry: &FeedEntry| entry.facts.as_ref().map(rollcall_presence::ConnectionDetails::connected_at);
     assert_eq!((feed_entries[0].at, connected_at(&feed_entries[0])), (ClusterTime(1000), Some(ClusterTime(1000))));
     assert_eq!(
         (feed_entries[1].at, connected_at(&feed_entries[1])),
@@ -333,24 +333,28 @@ fn a_client_that_came_back_is_stored_and_reported_in_format_3() {
         let presence = PartitionCommand { at: ClusterTime(1000 * index), batches, housekeeping: Vec::new() };
         partition
             .apply(LogIndex(index), PartitionEntry { presence, retained: RetainedCommand::default(), restore: None });
-        Replicated::encode(&partition).unwrap()
+        ReplicatedState::encode(&partition).unwrap()
     };
     assert_eq!(apply(1, 1, vec![Operation::GuardedClaim(details.clone()), release])[0], 2, "nothing new in it yet");
     let snapshot = apply(2, 3, vec![Operation::GuardedClaim(details.clone())]);
-    let seen =
-        Seen { index: LogIndex(2), what: look_at(&partition.presence, &Look::Client(details.client_id.clone())) };
+    let seen = PartitionResponse {
+        index: LogIndex(2),
+        result: query_state(&partition.presence, &PartitionQuery::Client(details.client_id.clone())),
+    };
     let ended = Offline { at: ClusterTime(1000), reason: DisconnectReason::KeepaliveTimeout };
-    assert!(matches!(&seen.what, SeenWhat::Client(Some((facts, Some(end)))) if facts.online() && *end == ended));
+    assert!(
+        matches!(&seen.result, PartitionQueryResult::Client(Some((facts, Some(end)))) if facts.online() && *end == ended)
+    );
     let written = [
         ("the state of a partition", snapshot.clone()),
-        ("the question for one client", payload::encode(&Look::Client(details.client_id.clone())).unwrap()),
+        ("the question for one client", payload::encode(&PartitionQuery::Client(details.client_id.clone())).unwrap()),
         ("the answer to it", payload::encode(&seen).unwrap()),
     ];
     for ((what, present), bytes) in written.iter().zip(stored_in(3, "client", &written)) {
         assert_eq!(hex(present), hex(&bytes), "{what} is written in another way");
     }
     assert_eq!(snapshot[0], 3);
-    assert_eq!(<Partition as Replicated>::decode(&snapshot).unwrap(), partition);
+    assert_eq!(<Partition as ReplicatedState>::decode(&snapshot).unwrap(), partition);
 }
 
 #[test]
@@ -359,7 +363,7 @@ fn a_partitions_log_of_format_1_is_applied_as_ever() {
         let at = ClusterTime(at);
         normal(payload::encode(&PartitionCommand { at, batches, housekeeping }).unwrap())
     };
-    let fence = vec![Housekeeping::Fence { node: BY.node, up_to: BY.incarnation }];
+    let fence = vec![MaintenanceStep::Fence { node: BY.node, up_to: BY.incarnation }];
     let log = [
         ("the first members", Entry::new(log_id(1, 1), EntryPayload::Membership(joint()))),
         ("a leader begins", Entry::new(log_id(2, 2), EntryPayload::Blank)),
@@ -378,8 +382,8 @@ fn the_sessions_of_a_partition_are_stored_in_format_6() {
     let batches = vec![Batch { owner: BY, first: OperationNumber(1), operations }];
     let presence = PartitionCommand { at: ClusterTime(1000), batches, housekeeping: Vec::new() };
     partition.apply(LogIndex(1), PartitionEntry { presence, retained: RetainedCommand::default(), restore: None });
-    let written = [("the state of a partition", Replicated::encode(&partition).unwrap())];
+    let written = [("the state of a partition", ReplicatedState::encode(&partition).unwrap())];
     let stored = stored_in(6, "partition-sessions", &written).remove(0);
     assert_eq!((stored[0], hex(&stored)), (6, hex(&written[0].1)));
-    assert_eq!(<Partition as Replicated>::decode(&stored).unwrap(), partition);
+    assert_eq!(<Partition as ReplicatedState>::decode(&stored).unwrap(), partition);
 }

@@ -1,10 +1,10 @@
 //! Converts between the read point messages of `proto` and this crate's types.
 
-use crate::reads::read_point::{Ask, PointAnswer};
+use crate::reads::read_point::{ReadPointQuery, ReadPointResult};
 use rollcall_proto::{ReadPoint, ReadPointAnswer, ReadPointAsk, ReadPointReply, ReadPointRequest, read_point_answer};
 use rollcall_types::{GroupId, NodeId};
 
-pub(crate) fn read_point_request(asks: &[Ask]) -> ReadPointRequest {
+pub(crate) fn read_point_request(asks: &[ReadPointQuery]) -> ReadPointRequest {
     let asks = asks
         .iter()
         .map(|ask| ReadPointAsk {
@@ -16,24 +16,24 @@ pub(crate) fn read_point_request(asks: &[Ask]) -> ReadPointRequest {
     ReadPointRequest { asks }
 }
 
-pub(crate) fn asks(request: &ReadPointRequest) -> Vec<Ask> {
+pub(crate) fn read_point_queries(request: &ReadPointRequest) -> Vec<ReadPointQuery> {
     request
         .asks
         .iter()
-        .map(|ask| Ask { group: GroupId(ask.group), saved_term: ask.voter.then_some(ask.saved_term) })
+        .map(|ask| ReadPointQuery { group: GroupId(ask.group), saved_term: ask.voter.then_some(ask.saved_term) })
         .collect()
 }
 
-pub(crate) fn read_point_reply(asks: &[Ask], answers: &[PointAnswer]) -> ReadPointReply {
+pub(crate) fn read_point_reply(asks: &[ReadPointQuery], answers: &[ReadPointResult]) -> ReadPointReply {
     let answers = asks
         .iter()
         .zip(answers)
         .map(|(ask, answer)| ReadPointAnswer {
             group: ask.group.0,
             answer: Some(match *answer {
-                PointAnswer::Point { term, index } => read_point_answer::Answer::Point(ReadPoint { term, index }),
-                PointAnswer::Elsewhere(leader) => read_point_answer::Answer::LeaderHint(leader.0),
-                PointAnswer::Unavailable => read_point_answer::Answer::Unavailable(String::new()),
+                ReadPointResult::Point { term, index } => read_point_answer::Answer::Point(ReadPoint { term, index }),
+                ReadPointResult::Redirect(leader) => read_point_answer::Answer::LeaderHint(leader.0),
+                ReadPointResult::Unavailable => read_point_answer::Answer::Unavailable(String::new()),
             }),
         })
         .collect();
@@ -41,14 +41,14 @@ pub(crate) fn read_point_reply(asks: &[Ask], answers: &[PointAnswer]) -> ReadPoi
 }
 
 /// Returns one result per query, in order. A group that the peer omitted is reported as unavailable.
-pub(crate) fn point_answers(asks: &[Ask], reply: &ReadPointReply) -> Vec<PointAnswer> {
+pub(crate) fn read_point_results(asks: &[ReadPointQuery], reply: &ReadPointReply) -> Vec<ReadPointResult> {
     asks.iter()
         .map(|ask| {
             let found = reply.answers.iter().find(|a| a.group == ask.group.0).and_then(|a| a.answer.as_ref());
             match found {
-                Some(read_point_answer::Answer::Point(p)) => PointAnswer::Point { term: p.term, index: p.index },
-                Some(read_point_answer::Answer::LeaderHint(leader)) => PointAnswer::Elsewhere(NodeId(*leader)),
-                Some(read_point_answer::Answer::Unavailable(_)) | None => PointAnswer::Unavailable,
+                Some(read_point_answer::Answer::Point(p)) => ReadPointResult::Point { term: p.term, index: p.index },
+                Some(read_point_answer::Answer::LeaderHint(leader)) => ReadPointResult::Redirect(NodeId(*leader)),
+                Some(read_point_answer::Answer::Unavailable(_)) | None => ReadPointResult::Unavailable,
             }
         })
         .collect()

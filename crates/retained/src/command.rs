@@ -36,7 +36,7 @@ pub struct RetainedBatch {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RetainedOperation {
     /// Stores the message, replacing any retained message on its topic.
-    Keep(Box<Message>),
+    Store(Box<Message>),
     /// Deletes the topic's retained message.
     Clear { topic: String },
 }
@@ -44,18 +44,18 @@ pub enum RetainedOperation {
 impl RetainedOperation {
     /// Returns the operation for a PUBLISH with the RETAIN flag. An empty payload clears the topic (MQTT-3.3.1-6).
     #[must_use]
-    pub fn of(message: &Message) -> RetainedOperation {
+    pub fn from_message(message: &Message) -> RetainedOperation {
         if message.payload.is_empty() {
             RetainedOperation::Clear { topic: message.topic.clone() }
         } else {
-            RetainedOperation::Keep(Box::new(message.clone()))
+            RetainedOperation::Store(Box::new(message.clone()))
         }
     }
 
     #[must_use]
     pub fn topic(&self) -> &str {
         match self {
-            RetainedOperation::Keep(message) => &message.topic,
+            RetainedOperation::Store(message) => &message.topic,
             RetainedOperation::Clear { topic } => topic,
         }
     }
@@ -64,7 +64,7 @@ impl RetainedOperation {
 /// The result of one [`RetainedOperation`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RetainedOutcome {
-    Kept,
+    Stored,
     /// The topic now has no retained message.
     Cleared,
     /// The operation was not applied because a limit is reached.

@@ -18,6 +18,6 @@ pub use command::{
     RetainedBatch, RetainedCommand, RetainedLimits, RetainedOperation, RetainedOutcome, RetainedRefusal,
 };
 pub use matching::{Page, PageLimits, RetainedCursor};
-pub use recent::{RECENT_MS, Recent};
+pub use recent::{RECENT_MS, RecentMessage};
 pub use restore::RestoredMessage;
 pub use state::{EXPIRED_PER_ENTRY_MAX, RetainedState};

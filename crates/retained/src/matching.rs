@@ -3,8 +3,8 @@
 //! and a scan for `#` stops when the page is full.
 
 use crate::{
-    Recent, RetainedState,
-    topic_key::{SEPARATOR, behind, behind_subtree, key_of},
+    RecentMessage, RetainedState,
+    topic_key::{SEPARATOR, key_after, key_after_subtree, key_of},
 };
 use rollcall_types::{ClusterTime, Message};
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ pub struct PageLimits {
     /// The total message size at which a page ends. The last message may take the page over this limit.
     pub bytes: usize,
     /// The maximum number of keys scanned for a page.
-    pub looks: usize,
+    pub keys_scanned: usize,
 }
 
 /// The position at which the next page starts.
@@ -27,8 +27,8 @@ pub struct RetainedCursor(String);
 impl RetainedCursor {
     /// Returns a cursor that starts directly after this topic.
     #[must_use]
-    pub fn behind(topic: &str) -> Self {
-        RetainedCursor(behind(&key_of(topic)))
+    pub fn after(topic: &str) -> Self {
+        RetainedCursor(key_after(&key_of(topic)))
     }
 }
 
@@ -42,13 +42,13 @@ pub struct Page {
     /// Identifies the recently stored messages, in page order. Nodes send this list after the encoded page, because
     /// earlier releases do not have the field.
     #[serde(skip)]
-    pub recent: Vec<Recent>,
+    pub recent: Vec<RecentMessage>,
 }
 
-enum Look {
+enum KeyMatch {
     Matches,
     /// The key does not match. Contains the smallest later key that could match.
-    NotBefore(String),
+    SkipTo(String),
     /// Neither this key nor any later key matches.
     Done,
 }
@@ -66,67 +66,69 @@ impl RetainedState {
         let mut bytes = 0;
         let mut looks = 0;
         loop {
-            if messages.len() >= limits.messages || bytes >= limits.bytes || looks >= limits.looks {
+            if messages.len() >= limits.messages || bytes >= limits.bytes || looks >= limits.keys_scanned {
                 return Page { messages, next: Some(RetainedCursor(from)), recent };
             }
             looks += 1;
             let bounds = (Bound::Included(from.as_str()), Bound::Unbounded);
             let Some((key, kept)) = self.topics.range::<str, _>(bounds).next() else { break };
-            from = match look(&levels, key) {
-                Look::Matches => {
-                    if let Some(message) = kept.at(key, now) {
-                        bytes += kept.weight(key);
-                        if let (Some(ago_ms), Ok(place)) = (kept.kept_at.ago_ms(now), u32::try_from(messages.len())) {
-                            recent.push(Recent { place, ago_ms });
+            from = match match_key(&levels, key) {
+                KeyMatch::Matches => {
+                    if let Some(message) = kept.to_message(key, now) {
+                        bytes += kept.counted_bytes(key);
+                        if let (Some(age_ms), Ok(index)) =
+                            (kept.stored_at.recent_age_ms(now), u32::try_from(messages.len()))
+                        {
+                            recent.push(RecentMessage { index, age_ms });
                         }
                         messages.push(message);
                     }
                     if names_one_topic {
                         break;
                     }
-                    behind(key)
+                    key_after(key)
                 }
-                Look::NotBefore(next) => next,
-                Look::Done => break,
+                KeyMatch::SkipTo(next) => next,
+                KeyMatch::Done => break,
             };
         }
         Page { messages, next: None, recent }
     }
 }
 
-fn look(filter: &[&str], key: &str) -> Look {
+fn match_key(filter: &[&str], key: &str) -> KeyMatch {
     let hidden = key.starts_with('$') && matches!(filter.first(), Some(&("+" | "#")));
     if hidden {
-        return Look::NotBefore("%".to_owned()); // MQTT-4.7.2-1: `%` is the character after `$`
+        return KeyMatch::SkipTo("%".to_owned()); // MQTT-4.7.2-1: `%` is the character after `$`
     }
     // The byte length of the key's levels that have matched so far, excluding the trailing separator.
     let mut agreed = 0;
     let mut key_levels = key.split(SEPARATOR);
     for (depth, &wanted) in filter.iter().enumerate() {
         if wanted == "#" {
-            return Look::Matches; // `#` also matches the parent level
+            return KeyMatch::Matches; // `#` also matches the parent level
         }
         let Some(level) = key_levels.next() else {
             // The key has fewer levels than the filter.
             return match wanted {
-                "+" => Look::NotBefore(behind(key)),
-                exact => Look::NotBefore(format!("{key}{SEPARATOR}{exact}")),
+                "+" => KeyMatch::SkipTo(key_after(key)),
+                exact => KeyMatch::SkipTo(format!("{key}{SEPARATOR}{exact}")),
             };
         };
         if wanted != "+" && wanted != level {
             let prefix = key.get(..agreed).unwrap_or_default();
             return match (level < wanted, depth) {
-                (true, 0) => Look::NotBefore(wanted.to_owned()),
-                (true, _) => Look::NotBefore(format!("{prefix}{SEPARATOR}{wanted}")),
-                (false, 0) => Look::Done,
-                (false, _) => Look::NotBefore(behind_subtree(prefix)),
+                (true, 0) => KeyMatch::SkipTo(wanted.to_owned()),
+                (true, _) => KeyMatch::SkipTo(format!("{prefix}{SEPARATOR}{wanted}")),
+                (false, 0) => KeyMatch::Done,
+                (false, _) => KeyMatch::SkipTo(key_after_subtree(prefix)),
             };
         }
         agreed += level.len() + usize::from(depth > 0);
     }
     if key_levels.next().is_some() {
         // The key has more levels than the filter.
-        return Look::NotBefore(behind_subtree(key.get(..agreed).unwrap_or_default()));
+        return KeyMatch::SkipTo(key_after_subtree(key.get(..agreed).unwrap_or_default()));
     }
-    Look::Matches
+    KeyMatch::Matches
 }

@@ -9,29 +9,29 @@ pub const RECENT_MS: u64 = 1000;
 
 /// Identifies a message in a page that was stored less than [`RECENT_MS`] ago.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Recent {
+pub struct RecentMessage {
     /// The index of the message in the page.
-    pub place: u32,
+    pub index: u32,
     /// The milliseconds since the message was written to the log.
-    pub ago_ms: u32,
+    pub age_ms: u32,
 }
 
 /// The time at which a message was stored. Only a replica that applied the log entry knows it; a message from a
 /// snapshot counts as old. Replicas can therefore differ in this value, and comparisons ignore it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct KeptAt(pub(crate) ClusterTime);
+pub(crate) struct StoredAt(pub(crate) ClusterTime);
 
-impl KeptAt {
+impl StoredAt {
     /// Returns the message's age, or `None` if it is at least [`RECENT_MS`].
-    pub(crate) fn ago_ms(self, now: ClusterTime) -> Option<u32> {
+    pub(crate) fn recent_age_ms(self, now: ClusterTime) -> Option<u32> {
         u32::try_from(now.since(self.0)).ok().filter(|ago| u64::from(*ago) < RECENT_MS)
     }
 }
 
-impl PartialEq for KeptAt {
+impl PartialEq for StoredAt {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for KeptAt {}
+impl Eq for StoredAt {}

@@ -1,7 +1,7 @@
 //! Restores retained messages from a backup into a partition of a new cluster. Messages keep their original expiry
 //! time.
 
-use crate::{RetainedState, state::Kept};
+use crate::{RetainedState, state::StoredMessage};
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 
@@ -9,22 +9,22 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RestoredMessage {
     key: Box<str>,
-    kept: Box<Kept>,
+    message: Box<StoredMessage>,
 }
 
 impl RetainedState {
     /// Returns the messages to restore into another cluster. The batch numbers of the nodes are dropped, because they
     /// mean nothing there.
     pub fn into_restored(self) -> impl Iterator<Item = RestoredMessage> {
-        self.topics.into_iter().map(|(key, kept)| RestoredMessage { key, kept })
+        self.topics.into_iter().map(|(key, message)| RestoredMessage { key, message })
     }
 
     /// Stores messages from a backup, except those that have expired by `at`. Limits are not checked, because the
     /// messages were already accepted once.
     pub fn restore(&mut self, at: ClusterTime, messages: Vec<RestoredMessage>) {
-        for RestoredMessage { key, kept } in messages {
-            if !kept.is_over(at) {
-                self.put(key, kept);
+        for RestoredMessage { key, message } in messages {
+            if !message.is_expired(at) {
+                self.put(key, message);
             }
         }
     }

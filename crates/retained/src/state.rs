@@ -4,7 +4,7 @@
 
 use crate::{
     RetainedBatch, RetainedCommand, RetainedLimits, RetainedOperation, RetainedOutcome, RetainedRefusal,
-    recent::KeptAt,
+    recent::StoredAt,
     topic_key::{key_of, topic_of},
 };
 use rollcall_types::{ClusterTime, Incarnation, Message, MessageProperties, NodeId, Owner, QoS};
@@ -22,11 +22,11 @@ const MS_PER_S: u64 = 1000;
 
 /// The retained messages of one partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(from = "Stored")]
+#[serde(from = "StoredState")]
 pub struct RetainedState {
-    pub(crate) topics: BTreeMap<Box<str>, Box<Kept>>,
+    pub(crate) topics: BTreeMap<Box<str>, Box<StoredMessage>>,
     /// The last batch from each node, so that a retry gets the same outcomes and is not applied again.
-    sources: BTreeMap<NodeId, Source>,
+    last_batches: BTreeMap<NodeId, LastBatch>,
     /// The total message size that counts towards the byte limit.
     #[serde(skip)]
     bytes: u64,
@@ -37,24 +37,24 @@ pub struct RetainedState {
 
 /// The serialized fields of [`RetainedState`].
 #[derive(Deserialize)]
-struct Stored {
-    topics: BTreeMap<Box<str>, Box<Kept>>,
-    sources: BTreeMap<NodeId, Source>,
+struct StoredState {
+    topics: BTreeMap<Box<str>, Box<StoredMessage>>,
+    last_batches: BTreeMap<NodeId, LastBatch>,
 }
 
 /// A retained message without its topic, which is the map key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Kept {
+pub(crate) struct StoredMessage {
     payload: Box<[u8]>,
     qos: QoS,
     properties: MessageProperties,
     expires_at: Option<ClusterTime>,
     #[serde(skip)]
-    pub(crate) kept_at: KeptAt,
+    pub(crate) stored_at: StoredAt,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Source {
+struct LastBatch {
     incarnation: Incarnation,
     number: u64,
     outcomes: Vec<RetainedOutcome>,
@@ -88,14 +88,14 @@ impl RetainedState {
             if let Some((_, key)) = self.expiring.pop_first()
                 && let Some(kept) = self.topics.remove(&key)
             {
-                self.bytes = self.bytes.saturating_sub(kept.weight(&key) as u64);
+                self.bytes = self.bytes.saturating_sub(kept.counted_bytes(&key) as u64);
             }
         }
     }
 
     fn apply_batch(&mut self, at: ClusterTime, limits: RetainedLimits, batch: RetainedBatch) -> Vec<RetainedOutcome> {
         let RetainedBatch { source, number, operations } = batch;
-        if let Some(last) = self.sources.get(&source.node) {
+        if let Some(last) = self.last_batches.get(&source.node) {
             let (this, present) = ((source.incarnation, number), (last.incarnation, last.number));
             if this == present {
                 return last.outcomes.clone();
@@ -105,8 +105,8 @@ impl RetainedState {
             }
         }
         let outcomes: Vec<_> = operations.into_iter().map(|operation| self.apply_one(at, limits, operation)).collect();
-        let last = Source { incarnation: source.incarnation, number, outcomes: outcomes.clone() };
-        self.sources.insert(source.node, last);
+        let last = LastBatch { incarnation: source.incarnation, number, outcomes: outcomes.clone() };
+        self.last_batches.insert(source.node, last);
         outcomes
     }
 
@@ -116,11 +116,12 @@ impl RetainedState {
                 self.remove(&key_of(&topic));
                 RetainedOutcome::Cleared
             }
-            RetainedOperation::Keep(message) => {
+            RetainedOperation::Store(message) => {
                 let key = key_of(&message.topic);
-                let kept = Kept::of(*message, at);
-                let (freed, is_new) = self.topics.get(&key).map_or((0, true), |old| (old.weight(&key) as u64, false));
-                let bytes = self.bytes.saturating_sub(freed).saturating_add(kept.weight(&key) as u64);
+                let kept = StoredMessage::from_message(*message, at);
+                let (freed, is_new) =
+                    self.topics.get(&key).map_or((0, true), |old| (old.counted_bytes(&key) as u64, false));
+                let bytes = self.bytes.saturating_sub(freed).saturating_add(kept.counted_bytes(&key) as u64);
                 if is_new && limits.messages > 0 && self.topics.len() as u64 >= limits.messages {
                     return RetainedOutcome::Refused(RetainedRefusal::Messages);
                 }
@@ -128,21 +129,21 @@ impl RetainedState {
                     return RetainedOutcome::Refused(RetainedRefusal::Bytes);
                 }
                 self.put(key, Box::new(kept));
-                RetainedOutcome::Kept
+                RetainedOutcome::Stored
             }
         }
     }
 
     /// Stores a message, replacing any existing message under this key.
-    pub(crate) fn put(&mut self, key: Box<str>, kept: Box<Kept>) {
+    pub(crate) fn put(&mut self, key: Box<str>, kept: Box<StoredMessage>) {
         self.remove(&key);
-        self.enter(&key, &kept);
+        self.track_message(&key, &kept);
         self.topics.insert(key, kept);
     }
 
     fn remove(&mut self, key: &str) {
         if let Some(old) = self.topics.remove(key) {
-            self.bytes = self.bytes.saturating_sub(old.weight(key) as u64);
+            self.bytes = self.bytes.saturating_sub(old.counted_bytes(key) as u64);
             if let Some(due) = old.expires_at {
                 self.expiring.remove(&(due, key.into()));
             }
@@ -150,8 +151,8 @@ impl RetainedState {
     }
 
     /// Adds a message that is about to be stored to the byte total and the expiry index.
-    fn enter(&mut self, key: &str, kept: &Kept) {
-        self.bytes = self.bytes.saturating_add(kept.weight(key) as u64);
+    fn track_message(&mut self, key: &str, kept: &StoredMessage) {
+        self.bytes = self.bytes.saturating_add(kept.counted_bytes(key) as u64);
         if let Some(due) = kept.expires_at {
             self.expiring.insert((due, key.into()));
         }
@@ -160,7 +161,7 @@ impl RetainedState {
     /// Returns true if the state has no messages and has never applied a batch. Such a state need not be stored.
     #[must_use]
     pub fn is_untouched(&self) -> bool {
-        self.topics.is_empty() && self.sources.is_empty()
+        self.topics.is_empty() && self.last_batches.is_empty()
     }
 
     /// Returns the earliest expiry time. After that time, writing a log entry frees memory.
@@ -188,35 +189,35 @@ impl RetainedState {
     }
 }
 
-impl From<Stored> for RetainedState {
-    fn from(stored: Stored) -> Self {
-        let mut state = RetainedState { sources: stored.sources, ..RetainedState::default() };
+impl From<StoredState> for RetainedState {
+    fn from(stored: StoredState) -> Self {
+        let mut state = RetainedState { last_batches: stored.last_batches, ..RetainedState::default() };
         for (key, kept) in &stored.topics {
-            state.enter(key, kept);
+            state.track_message(key, kept);
         }
         state.topics = stored.topics;
         state
     }
 }
 
-impl Kept {
-    fn of(message: Message, at: ClusterTime) -> Kept {
+impl StoredMessage {
+    fn from_message(message: Message, at: ClusterTime) -> StoredMessage {
         let expires_at = message.properties.expiry_s.map(|s| ClusterTime(at.0.saturating_add(u64::from(s) * MS_PER_S)));
-        Kept {
+        StoredMessage {
             payload: message.payload.into_boxed_slice(),
             qos: message.qos,
             properties: message.properties,
             expires_at,
-            kept_at: KeptAt(at),
+            stored_at: StoredAt(at),
         }
     }
 
-    pub(crate) fn is_over(&self, now: ClusterTime) -> bool {
+    pub(crate) fn is_expired(&self, now: ClusterTime) -> bool {
         self.expires_at.is_some_and(|due| due <= now)
     }
 
     /// Returns the message with its remaining expiry interval at `now`, rounded up, or `None` if it has expired.
-    pub(crate) fn at(&self, key: &str, now: ClusterTime) -> Option<Message> {
+    pub(crate) fn to_message(&self, key: &str, now: ClusterTime) -> Option<Message> {
         let mut properties = self.properties.clone();
         if let Some(due) = self.expires_at {
             let left_ms = due.0.checked_sub(now.0).filter(|left| *left > 0)?;
@@ -227,7 +228,7 @@ impl Kept {
     }
 
     /// Returns the size that this message counts towards the byte limit.
-    pub(crate) fn weight(&self, key: &str) -> usize {
+    pub(crate) fn counted_bytes(&self, key: &str) -> usize {
         let MessageProperties { content_type, response_topic, correlation_data, user, .. } = &self.properties;
         let texts: usize = [content_type, response_topic].into_iter().flatten().map(String::len).sum();
         let data = correlation_data.as_ref().map_or(0, Vec::len);

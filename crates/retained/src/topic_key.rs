@@ -15,11 +15,11 @@ pub(crate) fn topic_of(key: &str) -> String {
 }
 
 /// Returns the smallest key that sorts after the key `prefix` and all of its subtopics.
-pub(crate) fn behind_subtree(prefix: &str) -> String {
+pub(crate) fn key_after_subtree(prefix: &str) -> String {
     format!("{prefix}\u{1}")
 }
 
 /// Returns the smallest key that sorts after `key`.
-pub(crate) fn behind(key: &str) -> String {
+pub(crate) fn key_after(key: &str) -> String {
     format!("{key}{SEPARATOR}")
 }

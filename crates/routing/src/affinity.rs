@@ -17,7 +17,7 @@ impl Affinity {
 
     /// Returns the candidate's score for this client. The candidate with the highest score is selected.
     #[must_use]
-    pub fn to(self, candidate: &[u8]) -> u64 {
+    pub fn score(self, candidate: &[u8]) -> u64 {
         xxh3_64_with_seed(candidate, self.0)
     }
 }
@@ -29,7 +29,7 @@ mod tests {
 
     fn keeper(client: &str, candidates: &[&'static str]) -> &'static str {
         let affinity = Affinity::of(client);
-        candidates.iter().copied().max_by_key(|candidate| affinity.to(candidate.as_bytes())).unwrap_or_default()
+        candidates.iter().copied().max_by_key(|candidate| affinity.score(candidate.as_bytes())).unwrap_or_default()
     }
 
     #[test]
@@ -47,6 +47,6 @@ mod tests {
     #[test]
     fn the_choice_is_the_same_in_every_release() {
         // Two releases serve one cluster side by side.
-        assert_eq!(Affinity::of("car").to(b"member"), 13_723_009_188_449_768_900);
+        assert_eq!(Affinity::of("car").score(b"member"), 13_723_009_188_449_768_900);
     }
 }

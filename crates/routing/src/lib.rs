@@ -12,17 +12,17 @@
 #![forbid(unsafe_code)]
 
 mod affinity;
-mod homes;
+mod destinations;
 mod peer_routes;
 mod routes;
 mod shared;
 
 pub use affinity::Affinity;
-pub use peer_routes::{Interested, PeerRoutes, UpdateOutcome};
-pub use rollcall_filters::{Added, SubscriptionTable, filter_matches};
+pub use peer_routes::{PeerRoutes, RouteMatches, UpdateOutcome};
+pub use rollcall_filters::{AddOutcome, SubscriptionTable, filter_matches};
 pub use rollcall_types::{
     SHARE_PREFIX, TOPIC_BYTES_MAX, TopicFilterError, TopicNameError, check_topic_filter, check_topic_name,
     split_shared, topic_levels,
 };
 pub use routes::{OwnRoutes, Route, RouteChange, RouteDigest, RouteSnapshot};
-pub use shared::{Draw, Group, Strategy, hash_of_client};
+pub use shared::{Group, SelectionInput, Strategy, hash_of_client};

@@ -5,12 +5,13 @@
 //! drops them.
 
 use crate::{
-    Affinity, Draw, Group, Route, RouteChange, RouteDigest, RouteSnapshot, Strategy, SubscriptionTable, filter_matches,
-    homes::Homes,
-    routes::{Members, hash_of},
+    Affinity, Group, Route, RouteChange, RouteDigest, RouteSnapshot, SelectionInput, Strategy, SubscriptionTable,
+    destinations::GroupDestinations,
+    filter_matches,
+    routes::{Members, route_hash},
     split_shared,
 };
-use rollcall_types::{Home, InboxGroup, Incarnation, NodeId, QoS};
+use rollcall_types::{Destination, InboxGroup, Incarnation, NodeId, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -21,11 +22,11 @@ use std::{
 #[must_use]
 pub enum UpdateOutcome {
     /// The announcement was applied, or was already known.
-    Known,
+    InSync,
     /// An earlier change is missing or the routes differ. The caller must request a full snapshot.
-    Missing,
+    NeedsSnapshot,
     /// The announcement comes from an ended incarnation or an unknown node.
-    Over,
+    Stale,
 }
 
 /// The routes of all peers and inbox groups.
@@ -33,17 +34,17 @@ pub enum UpdateOutcome {
 pub struct PeerRoutes {
     peers: BTreeMap<NodeId, Peer>,
     /// The peers' routes. The value is true if the route matches only QoS 0 messages.
-    table: SubscriptionTable<Interest, bool>,
+    table: SubscriptionTable<RouteKey, bool>,
     /// The inbox groups' routes. The key includes the full filter of a shared subscription.
     inboxes: SubscriptionTable<(InboxGroup, Option<Arc<str>>), ()>,
     /// The members of each shared subscription by destination, including this node.
-    groups: BTreeMap<Arc<str>, Homes>,
+    groups: BTreeMap<Arc<str>, GroupDestinations>,
     me: NodeId,
 }
 
 /// The key of a route: the node, and the full filter if the route is for a shared subscription.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Interest {
+struct RouteKey {
     node: NodeId,
     group: Option<Arc<str>>,
 }
@@ -63,7 +64,7 @@ struct Peer {
 
 /// The other nodes, inbox groups and shared subscriptions that match a message.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Interested {
+pub struct RouteMatches {
     /// Nodes that have a matching non-shared subscription or whose routes are unknown.
     pub nodes: BTreeSet<NodeId>,
     /// The subset of `nodes` whose routes are unknown.
@@ -81,7 +82,7 @@ impl PeerRoutes {
     }
 
     /// Sets this node's id, which hash-based selection needs to give the same result on all nodes.
-    pub fn identify(&mut self, me: NodeId) {
+    pub fn set_local_node(&mut self, me: NodeId) {
         self.me = me;
     }
 
@@ -90,7 +91,7 @@ impl PeerRoutes {
     pub fn set_peers(&mut self, peers: &BTreeMap<NodeId, Option<Incarnation>>) {
         let gone: Vec<NodeId> = self.peers.keys().filter(|node| !peers.contains_key(node)).copied().collect();
         for node in gone {
-            self.forget(node);
+            self.drop_routes(node);
             self.peers.remove(&node);
         }
         for (node, alive) in peers {
@@ -107,46 +108,46 @@ impl PeerRoutes {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.fenced = peer.fenced.max(up_to);
         if peer.incarnation <= up_to {
-            self.forget(node);
+            self.drop_routes(node);
         }
     }
 
     /// Discards a peer's routes. The peer matches every topic until it sends a new snapshot.
-    pub fn unlearn(&mut self, node: NodeId) {
-        self.forget(node);
+    pub fn invalidate(&mut self, node: NodeId) {
+        self.drop_routes(node);
     }
 
     /// Applies one change announced by a peer.
     pub fn apply(&mut self, from: NodeId, change: &RouteChange) -> UpdateOutcome {
-        let Some(peer) = self.peers.get_mut(&from) else { return UpdateOutcome::Over };
+        let Some(peer) = self.peers.get_mut(&from) else { return UpdateOutcome::Stale };
         if change.incarnation < peer.incarnation || change.incarnation <= peer.fenced {
-            return UpdateOutcome::Over;
+            return UpdateOutcome::Stale;
         }
         let Some(sequence) = peer.sequence.filter(|_| change.incarnation == peer.incarnation) else {
-            return UpdateOutcome::Missing;
+            return UpdateOutcome::NeedsSnapshot;
         };
         if change.sequence <= sequence {
-            return UpdateOutcome::Known;
+            return UpdateOutcome::InSync;
         }
         if change.sequence > sequence + 1 {
-            return UpdateOutcome::Missing;
+            return UpdateOutcome::NeedsSnapshot;
         }
         peer.sequence = Some(change.sequence);
         self.set(from, &change.route);
-        UpdateOutcome::Known
+        UpdateOutcome::InSync
     }
 
     /// Installs a snapshot of a peer's routes.
     pub fn install(&mut self, from: NodeId, snapshot: &RouteSnapshot) -> UpdateOutcome {
-        let Some(peer) = self.peers.get(&from) else { return UpdateOutcome::Over };
+        let Some(peer) = self.peers.get(&from) else { return UpdateOutcome::Stale };
         let older = snapshot.incarnation == peer.incarnation && peer.sequence.is_some_and(|s| s > snapshot.sequence);
         if snapshot.incarnation < peer.incarnation || snapshot.incarnation <= peer.fenced {
-            return UpdateOutcome::Over;
+            return UpdateOutcome::Stale;
         }
         if older {
-            return UpdateOutcome::Known;
+            return UpdateOutcome::InSync;
         }
-        self.forget(from);
+        self.drop_routes(from);
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.incarnation = snapshot.incarnation;
             peer.sequence = Some(snapshot.sequence);
@@ -154,41 +155,41 @@ impl PeerRoutes {
         for route in &snapshot.routes {
             self.set(from, route);
         }
-        UpdateOutcome::Known
+        UpdateOutcome::InSync
     }
 
     /// Compares a peer's digest with its known routes. In-flight changes cause no mismatch, because announcements
     /// arrive in order.
     pub fn compare(&self, from: NodeId, received: RouteDigest) -> UpdateOutcome {
-        let Some(peer) = self.peers.get(&from) else { return UpdateOutcome::Over };
+        let Some(peer) = self.peers.get(&from) else { return UpdateOutcome::Stale };
         if received.incarnation < peer.incarnation || received.incarnation <= peer.fenced {
-            return UpdateOutcome::Over;
+            return UpdateOutcome::Stale;
         }
         let known = peer.sequence.map(|sequence| (peer.incarnation, sequence, peer.digest));
         match known {
             Some((incarnation, sequence, _)) if incarnation == received.incarnation && sequence > received.sequence => {
-                UpdateOutcome::Known
+                UpdateOutcome::InSync
             }
-            Some(known) if known == (received.incarnation, received.sequence, received.digest) => UpdateOutcome::Known,
-            _ => UpdateOutcome::Missing,
+            Some(known) if known == (received.incarnation, received.sequence, received.digest) => UpdateOutcome::InSync,
+            _ => UpdateOutcome::NeedsSnapshot,
         }
     }
 
     /// Returns true if the peer's routes are known for this incarnation or a later one.
     #[must_use]
-    pub fn knows(&self, node: NodeId, incarnation: Incarnation) -> bool {
+    pub fn has_routes_of(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.sequence.is_some() && peer.incarnation >= incarnation)
     }
 
     /// Returns the destinations that match a message with this topic and QoS.
     #[must_use]
-    pub fn interested(&self, topic: &str, qos: QoS) -> Interested {
+    pub fn matching_routes(&self, topic: &str, qos: QoS) -> RouteMatches {
         let unknown = |(node, peer): (&NodeId, &Peer)| {
             let unannounced = peer.sequence.is_none() && peer.alive.is_some_and(|alive| alive > peer.fenced);
             unannounced.then_some(*node)
         };
         let unannounced: BTreeSet<NodeId> = self.peers.iter().filter_map(unknown).collect();
-        let mut interested = Interested { nodes: unannounced.clone(), unannounced, ..Interested::default() };
+        let mut interested = RouteMatches { nodes: unannounced.clone(), unannounced, ..RouteMatches::default() };
         if qos != QoS::AtMostOnce && !self.inboxes.is_empty() {
             self.inboxes.for_each_match(topic, |(inboxes, group), ()| {
                 match group {
@@ -214,17 +215,17 @@ impl PeerRoutes {
 
     /// Sets this node's member counts for a shared subscription, as announced to peers. Counts of 0 remove the node.
     /// Ignores non-shared filters.
-    pub fn set_own(&mut self, group: &str, count: u32, away: bool, qos_0_only: u32) {
+    pub fn set_local_members(&mut self, group: &str, count: u32, offline: bool, qos_0_only: u32) {
         if split_shared(group).is_some() {
-            self.set_members(&group.into(), Home::Here, Members { count, away, qos_0_only });
+            self.set_members(&group.into(), Destination::Local, Members { count, offline, qos_0_only });
         }
     }
 
     /// Sets a route of an inbox group. A count of 0 removes the route.
-    pub fn set_of_inboxes(&mut self, inboxes: InboxGroup, filter: &str, count: u32, away: bool) {
+    pub fn set_inbox_route(&mut self, inboxes: InboxGroup, filter: &str, count: u32, offline: bool) {
         let (group, filter) = split_shared(filter).map_or((None, filter), |(_, bare)| (Some(Arc::from(filter)), bare));
         if let Some(group) = &group {
-            self.set_members(group, Home::Inboxes(inboxes), Members { count, away, qos_0_only: 0 });
+            self.set_members(group, Destination::Inboxes(inboxes), Members { count, offline, qos_0_only: 0 });
         }
         if count == 0 {
             self.inboxes.remove(&(inboxes, group), filter);
@@ -235,18 +236,18 @@ impl PeerRoutes {
 
     /// Returns the shared subscriptions that match the topic and have members on this node. Scans all shared
     /// subscriptions.
-    pub fn own_groups(&self, topic: &str, qos: QoS) -> impl Iterator<Item = &Arc<str>> {
+    pub fn matching_local_groups(&self, topic: &str, qos: QoS) -> impl Iterator<Item = &Arc<str>> {
         let matches = move |group: &str| split_shared(group).is_some_and(|(_, filter)| filter_matches(filter, topic));
         self.groups
             .iter()
-            .filter(move |(text, group)| matches(text) && group.at(qos).has(&Home::Here))
+            .filter(move |(text, group)| matches(text) && group.for_qos(qos).contains(&Destination::Local))
             .map(|(text, _)| text)
     }
 
     /// Returns the members of a shared subscription by destination, for messages with this QoS.
     #[must_use]
-    pub fn group(&self, group: &str, qos: QoS) -> Option<&Group<Home>> {
-        self.groups.get(group).map(|homes| homes.at(qos))
+    pub fn group(&self, group: &str, qos: QoS) -> Option<&Group<Destination>> {
+        self.groups.get(group).map(|homes| homes.for_qos(qos))
     }
 
     /// Selects a destination that has members of the shared subscription and is not in `tried`.
@@ -256,28 +257,28 @@ impl PeerRoutes {
         group: &str,
         qos: QoS,
         strategy: Strategy,
-        draw: Draw,
-        tried: &BTreeSet<Home>,
-    ) -> Option<Home> {
-        let node = |home: &Home| name_of(*home, self.me);
+        draw: SelectionInput,
+        tried: &BTreeSet<Destination>,
+    ) -> Option<Destination> {
+        let node = |home: &Destination| cluster_wide_id(*home, self.me);
         self.group(group, qos)?.choose_ranked(strategy, draw, tried, node)
     }
 
     /// Returns the destination whose members of the shared subscription receive all messages about one client. `me` is
     /// this node.
     #[must_use]
-    pub fn keeper(&self, group: &str, of: Affinity, me: NodeId) -> Option<Home> {
-        let name = |home: &Home| name_of(*home, me);
-        self.group(group, QoS::AtLeastOnce)?.keeper(of, name)
+    pub fn choose_by_affinity(&self, group: &str, of: Affinity, me: NodeId) -> Option<Destination> {
+        let name = |home: &Destination| cluster_wide_id(*home, me);
+        self.group(group, QoS::AtLeastOnce)?.choose_by_affinity(of, name)
     }
 
     fn set(&mut self, node: NodeId, route: &Route) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        let members = Members { count: route.count, away: route.away, qos_0_only: route.qos_0_only };
+        let members = Members { count: route.count, offline: route.offline, qos_0_only: route.qos_0_only };
         let Some((_, filter)) = split_shared(&route.filter) else {
-            let (interest, filter) = (Interest { node, group: None }, &route.filter);
-            let before = self.table.options_of(&interest, filter).copied().map(Members::plain).unwrap_or_default();
-            peer.digest ^= hash_of(filter, before) ^ hash_of(filter, members);
+            let (interest, filter) = (RouteKey { node, group: None }, &route.filter);
+            let before = self.table.options_of(&interest, filter).copied().map(Members::non_shared).unwrap_or_default();
+            peer.digest ^= route_hash(filter, before) ^ route_hash(filter, members);
             if members.total() == 0 {
                 self.table.remove(&interest, filter);
             } else {
@@ -290,17 +291,17 @@ impl PeerRoutes {
             0 => peer.shared.remove(&text),
             _ => peer.shared.insert(Arc::clone(&text), members),
         };
-        peer.digest ^= hash_of(&text, before.unwrap_or_default()) ^ hash_of(&text, members);
-        let interest = Interest { node, group: Some(Arc::clone(&text)) };
+        peer.digest ^= route_hash(&text, before.unwrap_or_default()) ^ route_hash(&text, members);
+        let interest = RouteKey { node, group: Some(Arc::clone(&text)) };
         if members.total() == 0 {
             self.table.remove(&interest, filter);
         } else {
             self.table.add(interest, filter, members.count == 0);
         }
-        self.set_members(&text, Home::Peer(node), members);
+        self.set_members(&text, Destination::Peer(node), members);
     }
 
-    fn set_members(&mut self, text: &Arc<str>, home: Home, members: Members) {
+    fn set_members(&mut self, text: &Arc<str>, home: Destination, members: Members) {
         let group = self.groups.entry(Arc::clone(text)).or_default();
         group.set(home, members);
         if group.is_empty() {
@@ -309,24 +310,24 @@ impl PeerRoutes {
     }
 
     /// Drops all known routes of a peer.
-    fn forget(&mut self, node: NodeId) {
+    fn drop_routes(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let shared = std::mem::take(&mut peer.shared);
         peer.sequence = None;
         peer.digest = 0;
-        self.table.remove_all(&Interest { node, group: None });
+        self.table.remove_all(&RouteKey { node, group: None });
         for text in shared.into_keys() {
-            self.set_members(&text, Home::Peer(node), Members::default());
-            self.table.remove_all(&Interest { node, group: Some(text) });
+            self.set_members(&text, Destination::Peer(node), Members::default());
+            self.table.remove_all(&RouteKey { node, group: Some(text) });
         }
     }
 }
 
 /// Returns an id for the destination that is the same on all nodes.
-fn name_of(home: Home, me: NodeId) -> u64 {
+fn cluster_wide_id(home: Destination, me: NodeId) -> u64 {
     match home {
-        Home::Here => me.0,
-        Home::Peer(node) => node.0,
-        Home::Inboxes(group) => u64::MAX - u64::from(group.0),
+        Destination::Local => me.0,
+        Destination::Peer(node) => node.0,
+        Destination::Inboxes(group) => u64::MAX - u64::from(group.0),
     }
 }

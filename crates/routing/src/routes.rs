@@ -30,7 +30,7 @@ pub struct Route {
     /// those count.
     pub count: u32,
     /// True for a shared filter with no connected member on this node. Connected members elsewhere are preferred.
-    pub away: bool,
+    pub offline: bool,
     /// The number of additional, connected subscriptions that match only QoS 0 messages. They receive other messages
     /// through their inboxes.
     pub qos_0_only: u32,
@@ -70,14 +70,14 @@ pub struct OwnRoutes {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Members {
     pub(crate) count: u32,
-    pub(crate) away: bool,
+    pub(crate) offline: bool,
     pub(crate) qos_0_only: u32,
 }
 
 impl Members {
     /// Returns the counts that are announced for a non-shared filter with at least one subscriber.
-    pub(crate) fn plain(qos_0_only: bool) -> Self {
-        Members { count: u32::from(!qos_0_only), away: false, qos_0_only: u32::from(qos_0_only) }
+    pub(crate) fn non_shared(qos_0_only: bool) -> Self {
+        Members { count: u32::from(!qos_0_only), offline: false, qos_0_only: u32::from(qos_0_only) }
     }
 
     pub(crate) fn total(self) -> u32 {
@@ -93,32 +93,32 @@ impl OwnRoutes {
     }
 
     /// Starts a new incarnation with no routes.
-    pub fn begin(&mut self, incarnation: Incarnation) {
+    pub fn begin_empty(&mut self, incarnation: Incarnation) {
         *self = OwnRoutes { incarnation, ..OwnRoutes::default() };
     }
 
     /// Starts a new incarnation that keeps the existing routes, such as those of persistent sessions. The caller must
     /// announce a full snapshot.
-    pub fn go_on(&mut self, incarnation: Incarnation) {
+    pub fn begin_keeping_routes(&mut self, incarnation: Incarnation) {
         self.incarnation = incarnation;
         self.sequence = 0;
     }
 
     /// Adds a subscription; returns the change to announce, if any.
     pub fn add(&mut self, filter: &str, qos_0_only: bool) -> Option<RouteChange> {
-        self.step(filter, qos_0_only, 1)
+        self.adjust_count(filter, qos_0_only, 1)
     }
 
     /// Removes a subscription and returns the change to announce, if any. Has no effect if there is no such
     /// subscription.
     pub fn remove(&mut self, filter: &str, qos_0_only: bool) -> Option<RouteChange> {
-        self.step(filter, qos_0_only, -1)
+        self.adjust_count(filter, qos_0_only, -1)
     }
 
     /// Sets the member counts of a shared filter and returns the change to announce, if any. `count` is the number of
     /// connected members, or the number of offline members if none is connected.
     pub fn set_members(&mut self, filter: &str, count: u32, away: bool, qos_0_only: u32) -> Option<RouteChange> {
-        self.set(filter, Members { count, away: away && count > 0, qos_0_only })
+        self.set(filter, Members { count, offline: away && count > 0, qos_0_only })
     }
 
     /// Returns the number of subscriptions with this filter.
@@ -128,7 +128,7 @@ impl OwnRoutes {
     }
 
     /// Returns the filters that start with `prefix` and sort after `after`, each with its subscription count.
-    pub fn following<'r>(&'r self, prefix: &'r str, after: &'r str) -> impl Iterator<Item = (&'r str, u32)> {
+    pub fn filters_after<'r>(&'r self, prefix: &'r str, after: &'r str) -> impl Iterator<Item = (&'r str, u32)> {
         let from = if after >= prefix { Bound::Excluded(after) } else { Bound::Included(prefix) };
         // An empty `after` excludes nothing, because filters are never empty.
         let behind = self.routes.range::<str, _>((from, Bound::Unbounded));
@@ -165,11 +165,11 @@ impl OwnRoutes {
         self.routes.is_empty()
     }
 
-    fn step(&mut self, filter: &str, qos_0_only: bool, by: i32) -> Option<RouteChange> {
+    fn adjust_count(&mut self, filter: &str, qos_0_only: bool, by: i32) -> Option<RouteChange> {
         let mut members = self.routes.get(filter).copied().unwrap_or_default();
         let count = if qos_0_only { &mut members.qos_0_only } else { &mut members.count };
         *count = count.saturating_add_signed(by);
-        self.set(filter, Members { away: false, ..members })
+        self.set(filter, Members { offline: false, ..members })
     }
 
     fn set(&mut self, filter: &str, members: Members) -> Option<RouteChange> {
@@ -182,14 +182,14 @@ impl OwnRoutes {
         if announced == now {
             return None;
         }
-        self.digest ^= hash_of(filter, announced) ^ hash_of(filter, now);
+        self.digest ^= route_hash(filter, announced) ^ route_hash(filter, now);
         self.sequence += 1;
         Some(RouteChange { incarnation: self.incarnation, sequence: self.sequence, route: route(filter, now) })
     }
 }
 
-fn route(filter: &str, Members { count, away, qos_0_only }: Members) -> Route {
-    Route { filter: filter.to_owned(), count, away, qos_0_only }
+fn route(filter: &str, Members { count, offline: away, qos_0_only }: Members) -> Route {
+    Route { filter: filter.to_owned(), count, offline: away, qos_0_only }
 }
 
 /// The part of `members` that peers need to know.
@@ -197,12 +197,12 @@ fn announced_members(filter: &str, members: Members) -> Members {
     if crate::split_shared(filter).is_some() || members.total() == 0 {
         members
     } else {
-        Members::plain(members.count == 0)
+        Members::non_shared(members.count == 0)
     }
 }
 
 /// Returns a route's contribution to the digest, or 0 if the route has no subscriptions.
-pub(crate) fn hash_of(filter: &str, Members { count, away, qos_0_only }: Members) -> u64 {
+pub(crate) fn route_hash(filter: &str, Members { count, offline: away, qos_0_only }: Members) -> u64 {
     let seed = u64::from(count) | u64::from(away) << 32 | u64::from(qos_0_only) << 33;
     if count == 0 && qos_0_only == 0 { 0 } else { xxh3_64_with_seed(filter.as_bytes(), seed) }
 }

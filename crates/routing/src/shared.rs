@@ -13,7 +13,7 @@ use std::{
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Caps a node's weight in rendezvous hashing. Additional members do not make the node more likely to be selected.
-const DRAWS_MAX: u32 = 64;
+const AFFINITY_WEIGHT_MAX: u32 = 64;
 
 /// How a member of a shared subscription is selected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -34,7 +34,7 @@ pub fn hash_of_client(client_id: &str) -> u64 {
 
 /// The inputs that a selection strategy may use.
 #[derive(Clone, Copy, Debug)]
-pub struct Draw {
+pub struct SelectionInput {
     /// A random number, for [`Strategy::Random`].
     pub random: u64,
     /// A hash of the publisher's client id, for [`Strategy::HashOfClient`].
@@ -47,44 +47,47 @@ pub struct Draw {
 pub struct Group<M> {
     members: BTreeMap<M, Member>,
     /// The round-robin counter. It is atomic so that selection needs only a shared reference.
-    turn: AtomicU64,
+    round_robin_counter: AtomicU64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Member {
     weight: u32,
-    away: bool,
+    offline: bool,
 }
 
 impl<M> Default for Group<M> {
     fn default() -> Self {
-        Group { members: BTreeMap::new(), turn: AtomicU64::new(0) }
+        Group { members: BTreeMap::new(), round_robin_counter: AtomicU64::new(0) }
     }
 }
 
 impl<M: Clone> Clone for Group<M> {
     fn clone(&self) -> Self {
-        Group { members: self.members.clone(), turn: AtomicU64::new(self.turn.load(Ordering::Relaxed)) }
+        Group {
+            members: self.members.clone(),
+            round_robin_counter: AtomicU64::new(self.round_robin_counter.load(Ordering::Relaxed)),
+        }
     }
 }
 
 impl<M: Ord + Clone> Group<M> {
     /// Sets the number of subscribers that this member represents. A weight of 0 removes the member.
     pub fn set(&mut self, member: M, weight: u32) {
-        self.set_all(member, weight, false);
+        self.set_member(member, weight, false);
     }
 
     /// Like [`Group::set`], for subscribers that are all offline. They are selected only if no others remain.
-    pub fn set_away(&mut self, member: M, weight: u32) {
-        self.set_all(member, weight, true);
+    pub fn set_offline(&mut self, member: M, weight: u32) {
+        self.set_member(member, weight, true);
     }
 
-    pub(crate) fn set_all(&mut self, member: M, weight: u32, away: bool) {
+    pub(crate) fn set_member(&mut self, member: M, weight: u32, away: bool) {
         if weight == 0 {
             self.members.remove(&member);
         } else {
             let member = self.members.entry(member).or_default();
-            (member.weight, member.away) = (weight, away);
+            (member.weight, member.offline) = (weight, away);
         }
     }
 
@@ -94,13 +97,13 @@ impl<M: Ord + Clone> Group<M> {
     }
 
     #[must_use]
-    pub fn has(&self, member: &M) -> bool {
+    pub fn contains(&self, member: &M) -> bool {
         self.members.contains_key(member)
     }
 
     /// Returns each member and whether it is connected.
     pub fn members(&self) -> impl Iterator<Item = (M, bool)> {
-        self.members.iter().map(|(member, state)| (member.clone(), !state.away))
+        self.members.iter().map(|(member, state)| (member.clone(), !state.offline))
     }
 
     /// Returns the sum of all member weights.
@@ -112,15 +115,15 @@ impl<M: Ord + Clone> Group<M> {
     /// Selects the member that receives all messages about one client, preferring connected members. Returns `None` if
     /// the group is empty. `name` must return the same id for a member on every node, so that nodes with the same
     /// membership select the same member.
-    pub fn keeper(&self, of: Affinity, name: impl Fn(&M) -> u64) -> Option<M> {
-        let all_away = self.members.values().all(|state| state.away);
-        let eligible = self.members.iter().filter(|(_, state)| all_away || !state.away);
+    pub fn choose_by_affinity(&self, of: Affinity, name: impl Fn(&M) -> u64) -> Option<M> {
+        let all_away = self.members.values().all(|state| state.offline);
+        let eligible = self.members.iter().filter(|(_, state)| all_away || !state.offline);
         let drawn = |(member, state): &(&M, &Member)| {
-            let draws = (0..state.weight.min(DRAWS_MAX)).map(|draw_index| {
+            let draws = (0..state.weight.min(AFFINITY_WEIGHT_MAX)).map(|draw_index| {
                 let mut candidate = [0; 12];
                 candidate[..8].copy_from_slice(&name(member).to_le_bytes());
                 candidate[8..].copy_from_slice(&draw_index.to_le_bytes());
-                of.to(&candidate)
+                of.score(&candidate)
             });
             draws.max()
         };
@@ -128,7 +131,7 @@ impl<M: Ord + Clone> Group<M> {
     }
 
     /// Selects a member that is not in `tried`, preferring connected members. Returns `None` if there is none.
-    pub fn choose(&self, strategy: Strategy, draw: Draw, tried: &BTreeSet<M>) -> Option<M> {
+    pub fn choose(&self, strategy: Strategy, draw: SelectionInput, tried: &BTreeSet<M>) -> Option<M> {
         self.choose_ranked(strategy, draw, tried, M::clone)
     }
 
@@ -137,19 +140,19 @@ impl<M: Ord + Clone> Group<M> {
     pub fn choose_ranked<K: Ord>(
         &self,
         strategy: Strategy,
-        draw: Draw,
+        draw: SelectionInput,
         tried: &BTreeSet<M>,
         rank: impl Fn(&M) -> K,
     ) -> Option<M> {
         let untried = || self.members.iter().filter(|(member, _)| !tried.contains(*member));
-        let all_away = untried().all(|(_, state)| state.away);
-        let eligible = || untried().filter(|(_, state)| all_away || !state.away);
+        let all_away = untried().all(|(_, state)| state.offline);
+        let eligible = || untried().filter(|(_, state)| all_away || !state.offline);
         let weight: u64 = eligible().map(|(_, state)| u64::from(state.weight)).sum();
         if weight == 0 {
             return None;
         }
         let mut place = match strategy {
-            Strategy::RoundRobin => self.turn.fetch_add(1, Ordering::Relaxed) % weight,
+            Strategy::RoundRobin => self.round_robin_counter.fetch_add(1, Ordering::Relaxed) % weight,
             Strategy::Random => draw.random % weight,
             Strategy::HashOfClient => draw.client_hash % weight,
         };

@@ -4,13 +4,13 @@ use crate::{
     cli::{CheckArguments, ShowArguments},
     telemetry,
 };
-use rollcall_node::config::{Config, Loaded};
+use rollcall_node::config::{Config, LoadedConfig};
 use rollcall_terminal::{failure::Failure, output};
 use serde_json::json;
 use std::path::Path;
 
 /// Loads the configuration from the file, if one is given, and from environment variables.
-pub(crate) fn load(path: Option<&Path>) -> Result<Loaded, Failure> {
+pub(crate) fn load(path: Option<&Path>) -> Result<LoadedConfig, Failure> {
     let mut variables = Vec::new();
     for (name, value) in std::env::vars_os() {
         let Ok(name) = name.into_string() else { continue };
@@ -22,7 +22,7 @@ pub(crate) fn load(path: Option<&Path>) -> Result<Loaded, Failure> {
             Err(_) => {}
         }
     }
-    Config::load(path, variables).map_err(|error| Failure::of(error.sentences()))
+    Config::load(path, variables).map_err(|error| Failure::from_messages(error.messages()))
 }
 
 /// Validates the file as a node started on this machine would, including environment variables.
@@ -30,12 +30,16 @@ pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {
     let mut warnings = Vec::new();
     let checked = load(Some(&arguments.file)).and_then(|loaded| {
         warnings = loaded.warnings;
-        warnings.iter().for_each(|warning| output::complain(format_args!("warning: {warning}")));
+        warnings.iter().for_each(|warning| output::print_stderr(format_args!("warning: {warning}")));
         telemetry::check(&loaded.config.telemetry)?;
         let problems = rollcall_node::check(&loaded.config);
-        if problems.is_empty() { Ok(()) } else { Err(Failure::of(problems.iter().map(ToString::to_string).collect())) }
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure::from_messages(problems.iter().map(ToString::to_string).collect()))
+        }
     });
-    let (file, errors) = (arguments.file.display(), checked.as_ref().err().map_or(&[][..], Failure::sentences));
+    let (file, errors) = (arguments.file.display(), checked.as_ref().err().map_or(&[][..], Failure::messages));
     if arguments.json {
         let file = file.to_string();
         output::json(json!({ "file": file, "valid": errors.is_empty(), "errors": errors, "warnings": warnings }))?;

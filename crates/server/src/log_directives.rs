@@ -7,11 +7,11 @@ use std::str::FromStr;
 use tracing_subscriber::filter::LevelFilter;
 
 /// The level for modules that no directive covers.
-const REST: &str = "info";
+const DEFAULT_LEVEL: &str = "info";
 
 /// Validates the directives and prepends the default level. Returns an error message if there are no directives or one
 /// lacks a valid level.
-pub(crate) fn complete(directives: &str) -> Result<String, String> {
+pub(crate) fn normalize(directives: &str) -> Result<String, String> {
     let given: Vec<&str> = directives.split(',').map(str::trim).filter(|directive| !directive.is_empty()).collect();
     if given.is_empty() {
         return Err("the value is empty; use error, warn, info, debug or trace".to_owned());
@@ -26,12 +26,12 @@ pub(crate) fn complete(directives: &str) -> Result<String, String> {
             ));
         }
     }
-    Ok(format!("{REST},{}", given.join(",")))
+    Ok(format!("{DEFAULT_LEVEL},{}", given.join(",")))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::complete;
+    use super::normalize;
 
     #[test]
     fn every_directive_names_a_level_and_the_rest_has_one() {
@@ -43,7 +43,7 @@ mod tests {
             (" info , rollcall_raft=debug,", "info,info,rollcall_raft=debug"),
             ("error,[connect{client=a}]=trace", "info,error,[connect{client=a}]=trace"),
         ] {
-            assert_eq!(complete(directives).as_deref(), Ok(wanted));
+            assert_eq!(normalize(directives).as_deref(), Ok(wanted));
         }
         for wrong in [
             "",
@@ -57,7 +57,7 @@ mod tests {
             "rollcall_raft=loud",
             "[connect]",
         ] {
-            assert!(complete(wrong).is_err(), "{wrong:?}");
+            assert!(normalize(wrong).is_err(), "{wrong:?}");
         }
     }
 }

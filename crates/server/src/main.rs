@@ -33,8 +33,8 @@ fn main() -> ExitCode {
     match run(cli.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            for sentence in failure.sentences() {
-                output::complain(sentence);
+            for sentence in failure.messages() {
+                output::print_stderr(sentence);
             }
             ExitCode::FAILURE
         }

@@ -1,7 +1,7 @@
 //! `rollcall server`: loads the configuration and runs one node until it has drained.
 
 use crate::{cli::ServerArguments, configuration, signals::StopRequests, telemetry};
-use rollcall_node::{Log, Node, StartError, Stopped, config::Config};
+use rollcall_node::{LogHooks, Node, ShutdownOutcome, StartError, config::Config};
 use rollcall_terminal::{failure::Failure, open_files};
 use std::{env, future::Future, os::unix::process::CommandExt as _, process::Command};
 use tokio::sync::oneshot;
@@ -11,9 +11,9 @@ pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
     // Read the path at startup: after the executable is replaced, the OS reports the path of a deleted file.
     let program = env::current_exe();
     match run_once(arguments)? {
-        Stopped::ForGood => Ok(()),
+        ShutdownOutcome::Exit => Ok(()),
         // Restart with `exec`, which needs no supervisor and keeps the process id.
-        Stopped::ForRestart => {
+        ShutdownOutcome::Restart => {
             let error =
                 program.map_or_else(|error| error, |program| Command::new(program).args(env::args_os().skip(1)).exec());
             Err(Failure::io("the disk has room again, but the node cannot restart itself", &error))
@@ -21,7 +21,7 @@ pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
     }
 }
 
-fn run_once(arguments: &ServerArguments) -> Result<Stopped, Failure> {
+fn run_once(arguments: &ServerArguments) -> Result<ShutdownOutcome, Failure> {
     let loaded = configuration::load(arguments.config.as_deref())?;
     let logging = telemetry::start(&loaded.config)?;
     for warning in &loaded.warnings {
@@ -50,7 +50,7 @@ fn replication_threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2)
 }
 
-async fn serve(config: Config, log: Log, stop_with_stdin: bool) -> Result<Stopped, Failure> {
+async fn serve(config: Config, log: LogHooks, stop_with_stdin: bool) -> Result<ShutdownOutcome, Failure> {
     let mut stops =
         StopRequests::listen(stop_with_stdin).map_err(|error| Failure::io("cannot listen for signals", &error))?;
     let (stop, stopped) = oneshot::channel::<()>();
@@ -66,13 +66,17 @@ async fn serve(config: Config, log: Log, stop_with_stdin: bool) -> Result<Stoppe
         }
     }
     tokio::select! {
-        ended = &mut node => ended.map(|_| Stopped::ForGood),
+        ended = &mut node => ended.map(|_| ShutdownOutcome::Exit),
         request = stops.next() => Err(Failure::new(format!("stopped by a second {request} before the drain finished"))),
     }
 }
 
 /// Starts a node and runs it until it stops. No other function in this crate starts a node.
-async fn run_node(config: Config, log: Log, shutdown: impl Future<Output = ()>) -> Result<Stopped, Failure> {
+async fn run_node(
+    config: Config,
+    log: LogHooks,
+    shutdown: impl Future<Output = ()>,
+) -> Result<ShutdownOutcome, Failure> {
     let failed = |error: StartError| Failure::new(error.to_string());
     let node = Node::start(config, log).await.map_err(failed)?;
     node.run_until_stopped(shutdown).await.map_err(failed)

@@ -34,13 +34,13 @@ impl StopRequests {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
-            () = end_of(&mut self.parent) => "end of standard input",
+            () = wait_for_eof(&mut self.parent) => "end of standard input",
         }
     }
 }
 
 /// Waits for EOF on the pipe and then drops it. Never returns if there is no pipe.
-async fn end_of(parent: &mut Option<pipe::Receiver>) {
+async fn wait_for_eof(parent: &mut Option<pipe::Receiver>) {
     let Some(pipe) = parent else { return std::future::pending().await };
     let mut ignored = [0_u8; 64];
     while let Ok(1..) = pipe.read(&mut ignored).await {}

@@ -6,11 +6,11 @@
 
 use crate::log_directives;
 use rollcall_node::{
-    Complaint, Log, LogLevel,
+    LogHooks, LogLevel, ProcessHealthCheck,
     config::{Config, LogFormat, TelemetryConfig},
 };
 use rollcall_terminal::failure::Failure;
-use rollcall_traces::{Export, TraceSettings};
+use rollcall_traces::{ExporterGuard, TraceSettings};
 use std::{
     io::{self, IsTerminal},
     sync::{Arc, Mutex, PoisonError},
@@ -26,33 +26,33 @@ use tracing_subscriber::{
 
 /// Default filters for libraries that log every step at info level, or malformed requests at error level. The user's
 /// directives can override them. Trace spans are excluded from log lines.
-const QUIET: &str =
+const LIBRARY_DIRECTIVES: &str =
     "openraft=error,actix_http::h1::dispatcher=off,actix_server=warn,ntex=warn,sled=warn,rollcall::trace=off";
 /// The number of lines that can be queued for the writer thread. Further lines are dropped.
-const LINES_WAITING_MAX: usize = 4_096;
+const QUEUED_LINES_MAX: usize = 4_096;
 /// How long `/readyz` reports dropped lines after it last detected one.
-const COMPLAIN_FOR: Duration = Duration::from_secs(30);
+const DROP_WARNING_DURATION: Duration = Duration::from_secs(30);
 
 /// Keeps logging active. Dropping it flushes the queued lines.
 pub(crate) struct Logging {
     dropped: ErrorCounter,
-    level: Arc<Level>,
+    level: Arc<ReloadableFilter>,
     _writer: WorkerGuard,
-    _traces: Option<Export>,
+    _traces: Option<ExporterGuard>,
 }
 
 /// The current log directives and the handle that replaces the filter at runtime.
-struct Level {
+struct ReloadableFilter {
     directives: Mutex<String>,
     filter: Handle<EnvFilter, Registry>,
 }
 
 fn filter(directives: &str) -> Result<EnvFilter, String> {
-    let directives = log_directives::complete(directives)?;
-    EnvFilter::try_new(format!("{QUIET},{directives}")).map_err(|error| error.to_string())
+    let directives = log_directives::normalize(directives)?;
+    EnvFilter::try_new(format!("{LIBRARY_DIRECTIVES},{directives}")).map_err(|error| error.to_string())
 }
 
-impl LogLevel for Level {
+impl LogLevel for ReloadableFilter {
     fn directives(&self) -> String {
         self.directives.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -68,10 +68,10 @@ impl LogLevel for Level {
 
 /// Validates the configured log level.
 pub(crate) fn check(config: &TelemetryConfig) -> Result<(), Failure> {
-    checked("telemetry.log_level", &config.log_level).map(drop)
+    parse_filter("telemetry.log_level", &config.log_level).map(drop)
 }
 
-fn checked(named: &str, directives: &str) -> Result<EnvFilter, Failure> {
+fn parse_filter(named: &str, directives: &str) -> Result<EnvFilter, Failure> {
     filter(directives).map_err(|error| Failure::new(format!("{named} is not a valid log level: {error}")))
 }
 
@@ -82,10 +82,10 @@ pub(crate) fn start(config: &Config) -> Result<Logging, Failure> {
         Ok(directives) if !directives.is_empty() => ("RUST_LOG", directives),
         _ => ("telemetry.log_level", telemetry.log_level.clone()),
     };
-    let filter = checked(named, &directives)?;
+    let filter = parse_filter(named, &directives)?;
     let (writer, guard) = NonBlockingBuilder::default()
         .lossy(true)
-        .buffered_lines_limit(LINES_WAITING_MAX)
+        .buffered_lines_limit(QUEUED_LINES_MAX)
         .thread_name("log-writer")
         .finish(io::stderr());
     let dropped = writer.error_counter();
@@ -110,18 +110,18 @@ pub(crate) fn start(config: &Config) -> Result<Logging, Failure> {
     };
     let subscriber = tracing_subscriber::registry().with(layers);
     subscriber.try_init().map_err(|error| Failure::new(format!("cannot set up logging: {error}")))?;
-    let level = Arc::new(Level { directives: Mutex::new(directives), filter: handle });
+    let level = Arc::new(ReloadableFilter { directives: Mutex::new(directives), filter: handle });
     Ok(Logging { dropped, level, _writer: guard, _traces: traces })
 }
 
 impl Logging {
     /// Returns the handles with which the node changes the log level and reports dropped lines.
-    pub(crate) fn log(&self) -> Log {
-        Log { complaint: self.complaint(), level: self.level.clone() }
+    pub(crate) fn log(&self) -> LogHooks {
+        LogHooks { health_check: self.dropped_lines_warning(), level: self.level.clone() }
     }
 
     /// Returns a callback that gives `/readyz` a warning if log lines were dropped recently.
-    fn complaint(&self) -> Complaint {
+    fn dropped_lines_warning(&self) -> ProcessHealthCheck {
         let dropped = self.dropped.clone();
         let seen: Mutex<(usize, Option<Instant>)> = Mutex::default();
         Box::new(move || {
@@ -130,7 +130,7 @@ impl Logging {
             if now > seen.0 {
                 *seen = (now, Some(Instant::now()));
             }
-            let lately = seen.1.is_some_and(|at| at.elapsed() < COMPLAIN_FOR);
+            let lately = seen.1.is_some_and(|at| at.elapsed() < DROP_WARNING_DURATION);
             lately.then(|| format!("{now} log lines were dropped: standard error is not being read fast enough"))
         })
     }
@@ -168,10 +168,10 @@ mod tests {
     }
 
     /// A level, and what it filters.
-    fn level(directives: &str) -> (Arc<Level>, reload::Layer<EnvFilter, Registry>) {
+    fn level(directives: &str) -> (Arc<ReloadableFilter>, reload::Layer<EnvFilter, Registry>) {
         let filter = filter(directives).unwrap_or_else(|error| panic!("{error}"));
         let (layer, handle) = reload::Layer::new(filter);
-        (Arc::new(Level { directives: Mutex::new(directives.to_owned()), filter: handle }), layer)
+        (Arc::new(ReloadableFilter { directives: Mutex::new(directives.to_owned()), filter: handle }), layer)
     }
 
     #[test]
@@ -229,7 +229,7 @@ mod tests {
             NonBlockingBuilder::default().lossy(true).buffered_lines_limit(4).finish(Stuck(stuck));
         let logging =
             Logging { dropped: writer.error_counter(), level: level("info").0, _writer: guard, _traces: None };
-        let complaint = logging.complaint();
+        let complaint = logging.dropped_lines_warning();
         assert_eq!(complaint(), None);
         for _ in 0..16 {
             writer.write_all(b"a line\n").unwrap_or_else(|error| panic!("{error}"));

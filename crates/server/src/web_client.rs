@@ -7,15 +7,15 @@ use ureq::{Agent, config::ConfigBuilder, typestate::AgentScope};
 
 /// Returns a client with a total timeout per request. The base URL must include its scheme.
 pub(crate) fn agent(url: &str, within: Duration) -> Result<Agent, Failure> {
-    built(url, |config| config.timeout_global(Some(within)))
+    build_agent(url, |config| config.timeout_global(Some(within)))
 }
 
 /// Returns a client for streamed responses, which times out only if no data arrives for `silence`.
 pub(crate) fn streaming(url: &str, silence: Duration) -> Result<Agent, Failure> {
-    built(url, |config| config.timeout_connect(Some(silence)).timeout_per_read(Some(silence)))
+    build_agent(url, |config| config.timeout_connect(Some(silence)).timeout_per_read(Some(silence)))
 }
 
-fn built(
+fn build_agent(
     url: &str,
     timeouts: impl FnOnce(ConfigBuilder<AgentScope>) -> ConfigBuilder<AgentScope>,
 ) -> Result<Agent, Failure> {

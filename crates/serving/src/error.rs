@@ -1,16 +1,16 @@
 //! Errors that permanently stop a member from serving.
 
-use rollcall_cluster::Objection;
+use rollcall_cluster::RejoinRejection;
 
 /// A fatal error; retrying does not help.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// The other members reject this process.
     #[error("the other members rejected this node: {0:?}")]
-    Objected(Objection),
+    Rejected(RejoinRejection),
     /// The cluster group rejected the bootstrap command.
     #[error("{0}")]
-    NotFormed(String),
+    BootstrapFailed(String),
     /// The listeners failed to open after repeated attempts.
     #[error("{0}")]
     Listen(String),

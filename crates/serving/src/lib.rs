@@ -1,21 +1,21 @@
 //! The serving lifecycle of a cluster member: it registers, holds a lease, follows the feeds, reconciles sockets with
 //! claims, and drains.
 //!
-//! Start reading at [`Member`], then [`Serving`]. The simulation runs this crate unchanged, so sockets, files and
+//! Start reading at [`Member`], then [`ServingLoop`]. The simulation runs this crate unchanged, so sockets, files and
 //! configuration belong in the `node` crate.
 
 #![forbid(unsafe_code)]
 
+mod bootstrap;
+mod desired_state;
 mod error;
 mod events;
-mod founding;
 mod member;
 mod reconcile;
-mod standing;
 mod terms;
 
+pub use bootstrap::{bootstrap_cluster, topology};
 pub use error::ServeError;
-pub use events::progress::EventMarks;
-pub use founding::{found, topology};
+pub use events::progress::EventDeliveryProgress;
 pub use member::{Member, MemberConfig};
-pub use terms::{Listeners, OtherMembers, Serving};
+pub use terms::{Listeners, OtherMembers, ServingLoop};

@@ -2,17 +2,19 @@
 //! check.
 
 use crate::{
-    events::{feed_reader::FeedReader, feeds::EventFeeds, inbox_leaders::take_feeds, progress::EventMarks},
-    standing::Rest,
+    desired_state::PauseReason,
+    events::{
+        feed_reader::FeedReader, feeds::EventFeeds, inbox_leaders::ingest_feeds, progress::EventDeliveryProgress,
+    },
 };
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message as _;
 use rollcall_broker::Broker;
-use rollcall_cluster::{DirectoryId, LeaseTerms, NodeAddresses, Process};
-use rollcall_contracts::{LeaseGate as _, OfCapacities, OfRates, PeerCall, PeerHandler, QuotaShare};
-use rollcall_controller::{LeaseManager, NodeLeaseGate, stay_informed};
+use rollcall_cluster::{DirectoryId, LeaseTerms, NodeAddresses, ProcessIdentity};
+use rollcall_contracts::{LeaseGate as _, PeerCall, PeerHandler, PerCapacity, PerRate, QuotaShare};
+use rollcall_controller::{LeaseManager, NodeLeaseGate, poll_liveness};
 use rollcall_proto::{HeartbeatRequest, Kind};
 use rollcall_raft::{FeedSink, Groups, Replication};
 use rollcall_types::{GroupId, NodeId};
@@ -29,29 +31,29 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 /// The number of log entries by which a replica may lag and still count as caught up.
 const LAG_MAX: u64 = 1000;
 /// How often the lag of shared subscriptions is measured.
-const SHARED_LAG_EVERY: Duration = Duration::from_secs(5);
+const SHARED_LAG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The identity and settings of a member.
 pub struct MemberConfig {
     /// Identifies the member's data directory.
     pub directory: DirectoryId,
     /// Identifies this run of the process.
-    pub process: Process,
+    pub process: ProcessIdentity,
     /// The addresses at which peers and clients reach the member.
     pub addresses: NodeAddresses,
     /// The lease settings that the member requests; the cluster may override them.
     pub lease: LeaseTerms,
     /// Cluster-wide rate limits per second; 0 means no limit.
-    pub rates: OfRates<u32>,
+    pub rates: PerRate<u32>,
     /// Cluster-wide limits on concurrent usage; 0 means no limit.
-    pub capacities: OfCapacities<u32>,
+    pub capacities: PerCapacity<u32>,
     /// The maximum time for disconnecting clients during a drain.
     pub drain_budget: Duration,
     /// How often the `$SYS` values are published; zero disables them.
     pub sys_interval: Duration,
 }
 
-/// A cluster member. It serves clients only while [`crate::Serving`] runs.
+/// A cluster member. It serves clients only while [`crate::ServingLoop`] runs.
 pub struct Member {
     pub replication: Arc<Replication>,
     pub broker: Arc<Broker>,
@@ -61,9 +63,9 @@ pub struct Member {
     pub(crate) leases: LeaseManager,
     pub(crate) events: Arc<EventFeeds>,
     pub(crate) reconcile: Arc<Notify>,
-    pub(crate) serving: AtomicBool,
+    pub(crate) is_serving: AtomicBool,
     /// The error from the last attempt to open the listeners, if it failed.
-    pub(crate) not_listening: Mutex<Option<String>>,
+    pub(crate) listen_error: Mutex<Option<String>>,
 }
 
 impl Member {
@@ -74,15 +76,15 @@ impl Member {
         replication: Arc<Replication>,
         broker: Arc<Broker>,
         gate: Arc<NodeLeaseGate>,
-        marks: Arc<EventMarks>,
+        marks: Arc<EventDeliveryProgress>,
         quota: Arc<dyn QuotaShare>,
     ) -> Arc<Self> {
         Arc::new(Member {
             leases: LeaseManager::new(Arc::clone(&replication), config.lease, config.rates, config.capacities),
             events: Arc::new(EventFeeds::new(Arc::clone(&broker), Arc::clone(replication.groups()), marks)),
             reconcile: Arc::default(),
-            serving: AtomicBool::new(false),
-            not_listening: Mutex::default(),
+            is_serving: AtomicBool::new(false),
+            listen_error: Mutex::default(),
             replication,
             broker,
             gate,
@@ -106,24 +108,24 @@ impl Member {
     }
 
     /// Spawns the tasks that run with or without a lease, until `stop` is cancelled.
-    pub fn spawn_duties(self: &Arc<Self>, tasks: &TaskTracker, stop: &CancellationToken) {
+    pub fn spawn_background_tasks(self: &Arc<Self>, tasks: &TaskTracker, stop: &CancellationToken) {
         tasks.spawn(Arc::clone(&self.events).run(stop.clone()));
         let (replication, broker) = (Arc::clone(&self.replication), Arc::clone(&self.broker));
-        tasks.spawn(take_feeds(replication, broker, Arc::clone(&self.events), stop.clone()));
-        tasks.spawn(serve_subscribers(Arc::clone(&self.broker), self.config.sys_interval, stop.clone()));
+        tasks.spawn(ingest_feeds(replication, broker, Arc::clone(&self.events), stop.clone()));
+        tasks.spawn(run_broker_tasks(Arc::clone(&self.broker), self.config.sys_interval, stop.clone()));
         let (member, ended) = (Arc::clone(self), stop.clone());
         tasks.spawn(async move { member.leases.run(ended).await });
         let (member, ended) = (Arc::clone(self), stop.clone());
         tasks.spawn(async move {
-            stay_informed(member.replication.groups(), &member.leases, member.config.lease, &ended).await
+            poll_liveness(member.replication.groups(), &member.leases, member.config.lease, &ended).await
         });
     }
 
     /// Returns the reasons why the member is not ready; empty if it is ready.
     #[must_use]
-    pub fn not_ready(&self) -> Vec<String> {
+    pub fn not_ready_reasons(&self) -> Vec<String> {
         let groups = self.replication.groups();
-        let needed = needed_groups(groups);
+        let needed = required_groups(groups);
         let unopened = needed.iter().filter(|group| groups.handle(**group).is_none());
         let mut not_ready: Vec<String> = unopened.map(|group| format!("{group}: its replica is not open")).collect();
         for handle in groups.handles() {
@@ -136,7 +138,7 @@ impl Member {
             } else {
                 // Measure the lag against the group's commit index: the local log of a node that was offline does not
                 // show what it missed.
-                match handle.behind() {
+                match handle.apply_lag() {
                     None => not_ready.push(format!("{}: the group's commit index is not known yet", handle.id())),
                     Some(behind) if behind > LAG_MAX => {
                         not_ready.push(format!("{}: {behind} entries behind", handle.id()));
@@ -146,13 +148,13 @@ impl Member {
             }
         }
         not_ready.extend(self.leases.failure().map(str::to_owned));
-        if let Some(rest) = Rest::known(&self.replication) {
-            not_ready.push(rest.sentence().to_owned());
-        } else if let Some(why) = self.not_listening.lock().clone() {
+        if let Some(rest) = PauseReason::current(&self.replication) {
+            not_ready.push(rest.description().to_owned());
+        } else if let Some(why) = self.listen_error.lock().clone() {
             not_ready.push(why);
         } else if self.gate.serving().is_none() {
             not_ready.push("no valid lease".to_owned());
-        } else if !self.serving.load(Ordering::SeqCst) {
+        } else if !self.is_serving.load(Ordering::SeqCst) {
             not_ready.push("the mqtt listeners are closed".to_owned());
         } else if self.quota.is_starved() {
             not_ready.push("this node has no share of the cluster-wide quota yet".to_owned());
@@ -169,50 +171,49 @@ impl PeerHandler for Member {
         {
             Kind::Heartbeat => {
                 let request = HeartbeatRequest::decode(call.payload).map_err(|e| e.to_string())?;
-                Ok(Bytes::from(self.leases.answer(call.from, &request).await.encode_to_vec()))
+                Ok(Bytes::from(self.leases.handle_heartbeat(call.from, &request).await.encode_to_vec()))
             }
-            Kind::SessionHandover => self.broker.peer_server.answer_handover(&call.payload).await,
-            kind => self.replication.answer_peer(kind, call).await,
+            Kind::SessionHandover => self.broker.peer_server.handle_request(&call.payload).await,
+            kind => self.replication.handle_peer_request(kind, call).await,
         }
     }
 
     async fn install_snapshot(&self, _from: NodeId, group: u32, head: Bytes, data: Bytes) -> Result<Bytes, String> {
-        self.replication.answer_snapshot(group, &head, data).await
+        self.replication.receive_snapshot(group, &head, data).await
     }
 }
 
 /// Returns the partitions and inbox groups that this node needs in order to be ready. Replicas that are moving to or
 /// from this node are excluded: a move takes time proportional to the data, and the other replicas serve the clients
 /// meanwhile.
-fn needed_groups(groups: &Groups) -> Vec<GroupId> {
+fn required_groups(groups: &Groups) -> Vec<GroupId> {
     let state = &groups.cluster().replica().read().state;
     let partitions =
-        state.placement().keys().map(|p| (GroupId::partition(*p), groups.answering_replica_of(*p).is_some()));
-    let inboxes = groups.inbox_groups().map(|g| (GroupId::inboxes(g), groups.answering_inbox_replica(g).is_some()));
+        state.placement().keys().map(|p| (GroupId::partition(*p), groups.readable_replica_of(*p).is_some()));
+    let inboxes = groups.inbox_groups().map(|g| (GroupId::inbox_group(g), groups.readable_inbox_replica(g).is_some()));
     let is_settled = |id: GroupId| state.hosts(id, groups.me()) && state.former_replicas(id).is_none();
     partitions.chain(inboxes).filter(|(id, answers)| *answers || is_settled(*id)).map(|(id, _)| id).collect()
 }
 
 /// Runs the broker's background tasks: inboxes, retained messages, shared subscriptions, session events, `$SYS` values,
 /// and disconnecting clients whose credentials have expired.
-async fn serve_subscribers(broker: Arc<Broker>, sys_interval: Duration, stop: CancellationToken) {
+async fn run_broker_tasks(broker: Arc<Broker>, sys_interval: Duration, stop: CancellationToken) {
     let system_topics = async {
         while !sys_interval.is_zero() {
             tokio::time::sleep(sys_interval).await;
-            broker.system_topics.publish_system_topics();
+            broker.system_topics.publish();
         }
     };
-    let (retained, shared) =
-        (Arc::clone(&broker.retained).answer_retained(), Arc::clone(&broker.shared).find_members());
+    let (retained, shared) = (Arc::clone(&broker.retained).run(), Arc::clone(&broker.shared).dispatch_orphans());
     let lag = async {
         loop {
-            tokio::time::sleep(SHARED_LAG_EVERY).await;
-            broker.shared_lag.count_shared_lag().await;
+            tokio::time::sleep(SHARED_LAG_INTERVAL).await;
+            broker.shared_lag.update_metrics().await;
         }
     };
-    let expired = Arc::clone(&broker.connector).end_expired();
-    let events = Arc::clone(&broker.events).publish_session_events();
-    let inboxes = Arc::clone(&broker).serve_inboxes();
+    let expired = Arc::clone(&broker.connector).watch_credential_expiry();
+    let events = Arc::clone(&broker.events).run();
+    let inboxes = Arc::clone(&broker).run_inbox_tasks();
     let serving = async { tokio::join!(inboxes, retained, shared, events, system_topics, lag, expired) };
     tokio::select! {
         biased;

@@ -8,7 +8,7 @@
 use futures_util::future::join_all;
 use rollcall_broker::Broker;
 use rollcall_contracts::PresenceStore as _;
-use rollcall_raft::{Replication, beside};
+use rollcall_raft::{Replication, run_blocking};
 use rollcall_types::{ClientId, Epoch, Owner, PartitionId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::Notify;
@@ -16,9 +16,9 @@ use tokio::sync::Notify;
 /// The number of reconciliation rounds per lease duration.
 const ROUNDS_PER_LEASE: u32 = 2;
 /// The maximum number of status queries in flight.
-const QUESTIONS_AT_ONCE: usize = 256;
+const QUERY_CONCURRENCY: usize = 256;
 /// The number of records scanned per read lock. This bounds the delay for applying a new log entry.
-const RECORDS_AT_ONCE: usize = 1_000;
+const SCAN_BATCH: usize = 1_000;
 
 /// Reconciles periodically, and whenever `asked` is notified, until the future is dropped.
 pub(crate) async fn run(
@@ -35,10 +35,10 @@ pub(crate) async fn run(
             () = asked.notified() => {}
         }
         let asked_about = Arc::clone(&broker.reconciler);
-        let Ok(held) = beside(move || asked_about.held()).await else { continue };
+        let Ok(held) = run_blocking(move || asked_about.connected_claims()).await else { continue };
         let Some(claims) = claims(&replication, owner, &held).await else { continue };
         let compared = Arc::clone(&broker.reconciler);
-        if let Ok(found) = beside(move || compared.reconcile(claims)).await
+        if let Ok(found) = run_blocking(move || compared.reconcile(claims)).await
             && found.mismatched > 0
         {
             tracing::debug!(?found, "sockets and claims differ");
@@ -50,20 +50,20 @@ pub(crate) async fn run(
 async fn claims(replication: &Replication, owner: Owner, held: &[(ClientId, Epoch)]) -> Option<Vec<(ClientId, Epoch)>> {
     let groups = replication.groups();
     let mut claims = Vec::with_capacity(held.len());
-    let hosted = groups.hosted();
+    let hosted = groups.hosted_partitions();
     let here: BTreeSet<PartitionId> =
-        hosted.keys().copied().filter(|partition| groups.answering_replica_of(*partition).is_some()).collect();
+        hosted.keys().copied().filter(|partition| groups.readable_replica_of(*partition).is_some()).collect();
     for (partition, hosted) in hosted.iter().filter(|(partition, _)| here.contains(partition)) {
-        if !replication.caught_up(*partition).await {
+        if !replication.catch_up(*partition).await {
             return None;
         }
         let hosted = Arc::clone(hosted);
-        let found = beside(move || {
+        let found = run_blocking(move || {
             let mut found = Vec::new();
             let mut after = None;
             loop {
                 let applied = hosted.replica().read();
-                let (some, last) = applied.state.presence.claims_after(owner, after.as_ref(), RECORDS_AT_ONCE);
+                let (some, last) = applied.state.presence.claims_after(owner, after.as_ref(), SCAN_BATCH);
                 drop(applied);
                 found.extend(some);
                 if last.is_none() {
@@ -79,7 +79,7 @@ async fn claims(replication: &Replication, owner: Owner, held: &[(ClientId, Epoc
     let mut elsewhere: Vec<_> = held.iter().filter(|(id, _)| !here.contains(&groups.partition_of(id))).collect();
     // Sort to keep the simulation deterministic.
     elsewhere.sort_unstable();
-    for some in elsewhere.chunks(QUESTIONS_AT_ONCE) {
+    for some in elsewhere.chunks(QUERY_CONCURRENCY) {
         let answers = join_all(some.iter().map(|(id, _)| replication.presence().status(id.clone()))).await;
         for ((client_id, epoch), answer) in some.iter().zip(answers) {
             let answer = answer.ok()?;

@@ -5,17 +5,17 @@
 //! registers again. A node that cannot write to disk gives up its lease, and registers only when it can write again.
 
 use crate::{
+    desired_state::{self, PauseReason},
     error::ServeError,
     member::Member,
     reconcile,
-    standing::{self, Rest},
 };
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
-use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, LivenessChange, Objection, Registration};
+use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, LivenessChange, Registration, RejoinRejection};
 use rollcall_contracts::{InboxRouteProgress as _, mutants::Mutant};
 use rollcall_controller::{LeaseEnd, LeaseRenewal, renew_lease};
-use rollcall_session::Order;
+use rollcall_session::CloseReason;
 use rollcall_types::{DisconnectReason, Incarnation, NodeId, Owner};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -25,25 +25,25 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// How often a leaving node asks the other members whether it has been removed.
-const DEPARTURE_ASKED_EVERY: Duration = Duration::from_secs(1);
+const DEPARTURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a registration may take before it is retried.
-const REGISTER_WITHIN: Duration = Duration::from_secs(2);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node that cannot write waits for its retirement to commit. Long enough for an election.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(4);
-const REGISTER_PAUSE: Duration = Duration::from_millis(100);
+const REGISTER_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long to wait for the retirement of another process of this node before registering again.
-const RETIRED_WITHIN: Duration = Duration::from_secs(1);
-const LISTEN_PAUSE: Duration = Duration::from_secs(1);
+const PREDECESSOR_RETIRE_TIMEOUT: Duration = Duration::from_secs(1);
+const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The node exits after this many consecutive failures to open the listeners. It retries because the process that holds
 /// the address may be about to exit.
-const LISTEN_TRIES: u32 = 20;
+const LISTEN_ATTEMPTS_MAX: u32 = 20;
 /// How long to wait for the routes of the inbox groups before the listeners open anyway. Presence does not need them.
-const INBOX_ROUTES_WITHIN: Duration = Duration::from_secs(1);
+const INBOX_ROUTES_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a drain waits for the inbox groups to commit this node's queued operations. Long enough for an election.
-const SETTLE_WITHIN: Duration = Duration::from_secs(2);
+const INBOX_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for sockets to close after the lease is lost.
-const CLOSE_WITHIN: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The listening sockets for MQTT clients.
 #[async_trait]
@@ -62,24 +62,24 @@ pub trait Listeners: Send + Sync {
 #[async_trait]
 pub trait OtherMembers: Send + Sync {
     /// Waits until no member rejects this process. Fails if a rejection persists.
-    async fn introduce(&self) -> Result<(), Objection>;
+    async fn wait_until_accepted(&self) -> Result<(), RejoinRejection>;
 
     /// Asks the other members and returns their rejection of this process, if any.
-    async fn objection(&self) -> Option<Objection>;
+    async fn current_rejection(&self) -> Option<RejoinRejection>;
 
     /// Waits until message forwarding between the nodes is set up for this incarnation.
-    async fn routes_known(&self, incarnation: Incarnation);
+    async fn wait_for_routes(&self, incarnation: Incarnation);
 }
 
 /// Runs the serving terms of a member.
-pub struct Serving<'a> {
+pub struct ServingLoop<'a> {
     pub member: &'a Member,
     pub others: &'a dyn OtherMembers,
     /// Set to `true` while consumers of event streams should reconnect to another node.
     pub leaving: &'a watch::Sender<bool>,
 }
 
-impl<'a> Serving<'a> {
+impl<'a> ServingLoop<'a> {
     /// Runs serving terms until the node is stopped or must leave the cluster, then drains. While an operator has
     /// drained the node, it has no incarnation and serves no clients.
     ///
@@ -99,7 +99,7 @@ impl<'a> Serving<'a> {
         let mut served = false;
         let mut unopened = 0;
         let leaving = async {
-            standing::leave_wanted(&self.member.replication).await;
+            desired_state::wait_until_leaving(&self.member.replication).await;
             tracing::info!("this node is leaving the cluster; asking its clients to connect to another node");
             self.leaving.send_replace(true);
             quit.cancel();
@@ -108,22 +108,22 @@ impl<'a> Serving<'a> {
         let groups = self.member.replication.groups();
         let serving = async {
             while quit.run_until_cancelled(groups.until_writable()).await.is_some() && !quit.is_cancelled() {
-                if let Some(rest) = Rest::known(&self.member.replication) {
-                    tracing::info!(why = rest.sentence(), "serving is paused");
+                if let Some(rest) = PauseReason::current(&self.member.replication) {
+                    tracing::info!(why = rest.description(), "serving is paused");
                     tokio::select! {
                         biased;
                         () = quit.cancelled() => break,
-                        () = standing::rest_wanted(&self.member.replication, false) => {}
+                        () = desired_state::wait_for_pause_state(&self.member.replication, false) => {}
                     }
                 }
                 // This also applies if the drain was undone before the last client had disconnected.
                 if self.member.broker.sockets.is_draining() {
-                    self.member.broker.drainer.serve_again();
+                    self.member.broker.drainer.resume_serving();
                     self.leaving.send_replace(false);
                 }
                 let registered = tokio::select! {
                     biased;
-                    () = standing::rest_wanted(&self.member.replication, true) => continue,
+                    () = desired_state::wait_for_pause_state(&self.member.replication, true) => continue,
                     () = groups.until_write_fault() => continue,
                     registered = self.register(&quit) => registered,
                 };
@@ -135,12 +135,12 @@ impl<'a> Serving<'a> {
                 served = true;
                 let owner = Owner { node: groups.me(), incarnation };
                 tracing::info!(%incarnation, "serving term started");
-                self.member.broker.sessions.end_earlier_sessions(incarnation).await;
-                let end = self.term(owner, listeners, &mut unopened, &quit).await;
+                self.member.broker.sessions.end_from_earlier_terms(incarnation).await;
+                let end = self.run_term(owner, listeners, &mut unopened, &quit).await;
                 self.member.quota.revoke();
-                self.member.serving.store(false, Ordering::SeqCst);
-                if let (LeaseEnd::RanOut, Some(why)) = (&end, self.member.not_listening.lock().clone()) {
-                    if unopened >= LISTEN_TRIES {
+                self.member.is_serving.store(false, Ordering::SeqCst);
+                if let (LeaseEnd::Expired, Some(why)) = (&end, self.member.listen_error.lock().clone()) {
+                    if unopened >= LISTEN_ATTEMPTS_MAX {
                         return Err(ServeError::Listen(why));
                     }
                     continue;
@@ -153,7 +153,7 @@ impl<'a> Serving<'a> {
                     LeaseEnd::Stopped => {
                         tracing::info!(%incarnation, "serving term ended; clients were asked to connect to another node")
                     }
-                    LeaseEnd::RanOut => tracing::warn!(%incarnation, "lease expired; all clients were disconnected"),
+                    LeaseEnd::Expired => tracing::warn!(%incarnation, "lease expired; all clients were disconnected"),
                     LeaseEnd::CannotWrite => {
                         tracing::warn!(%incarnation, "lease given up because the node cannot write, all clients were disconnected");
                         // Retire the incarnation, so that the other nodes need not wait for the lease to expire.
@@ -172,20 +172,20 @@ impl<'a> Serving<'a> {
             () = leaving => {}
         }
         listeners.shutdown().await;
-        if result.is_ok() && !stop.is_cancelled() && !served && standing::has_departed(&self.member.replication) {
-            return Err(ServeError::Objected(Objection::Departed));
+        if result.is_ok() && !stop.is_cancelled() && !served && desired_state::has_departed(&self.member.replication) {
+            return Err(ServeError::Rejected(RejoinRejection::Departed));
         }
         if result.is_ok() && !stop.is_cancelled() {
             // Keep the replicas running until they have moved to other nodes.
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                () = standing::departed(&self.member.replication) => tracing::info!("this node has left the cluster"),
+                () = desired_state::wait_until_departed(&self.member.replication) => tracing::info!("this node has left the cluster"),
                 // The log entry that removes this node may never reach it, so also ask the other members.
-                () = self.departure_confirmed() => {
+                () = self.wait_for_departure_confirmation() => {
                     tracing::info!("the other members confirmed that this node has left the cluster");
                     if !served {
-                        return Err(ServeError::Objected(Objection::Departed));
+                        return Err(ServeError::Rejected(RejoinRejection::Departed));
                     }
                 }
             }
@@ -193,10 +193,10 @@ impl<'a> Serving<'a> {
         result
     }
 
-    async fn departure_confirmed(&self) {
+    async fn wait_for_departure_confirmation(&self) {
         loop {
-            tokio::time::sleep(DEPARTURE_ASKED_EVERY).await;
-            if self.others.objection().await == Some(Objection::Departed) {
+            tokio::time::sleep(DEPARTURE_CHECK_INTERVAL).await;
+            if self.others.current_rejection().await == Some(RejoinRejection::Departed) {
                 return;
             }
         }
@@ -211,12 +211,12 @@ impl<'a> Serving<'a> {
             let outcome = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(None),
-                outcome = self.member.replication.cluster().change(&change, REGISTER_WITHIN) => outcome,
+                outcome = self.member.replication.cluster().propose_change(&change, REGISTER_TIMEOUT) => outcome,
             };
             match outcome {
                 Ok(ClusterOutcome::Registered { incarnation }) => return Ok(Some(incarnation)),
                 Ok(ClusterOutcome::Refused(ClusterRefusal::UnknownMember { .. })) => {
-                    return Err(ServeError::Objected(Objection::Departed));
+                    return Err(ServeError::Rejected(RejoinRejection::Departed));
                 }
                 Ok(ClusterOutcome::Refused(ClusterRefusal::Leaving { .. })) => return Ok(None),
                 // An earlier attempt may have been applied without a response. That incarnation serves no clients, so
@@ -230,10 +230,11 @@ impl<'a> Serving<'a> {
                     tokio::select! {
                         biased;
                         () = stop.cancelled() => return Ok(None),
-                        introduced = self.others.introduce() => introduced.map_err(ServeError::Objected)?,
+                        introduced = self.others.wait_until_accepted() => introduced.map_err(ServeError::Rejected)?,
                     }
-                    let retired = standing::retired(&self.member.replication, Owner { node, incarnation });
-                    let _ = tokio::time::timeout(RETIRED_WITHIN, retired).await;
+                    let retired =
+                        desired_state::wait_until_retired(&self.member.replication, Owner { node, incarnation });
+                    let _ = tokio::time::timeout(PREDECESSOR_RETIRE_TIMEOUT, retired).await;
                 }
                 Ok(other) => tracing::info!(?other, "registration rejected by the cluster; retrying"),
                 Err(error) => tracing::info!(%error, "registration not committed yet"),
@@ -241,7 +242,7 @@ impl<'a> Serving<'a> {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(None),
-                () = tokio::time::sleep(REGISTER_PAUSE) => {}
+                () = tokio::time::sleep(REGISTER_RETRY_DELAY) => {}
             }
         }
     }
@@ -258,18 +259,18 @@ impl<'a> Serving<'a> {
         ClusterChange::Liveness(Box::new(LivenessChange::Register(registration)))
     }
 
-    async fn term(
+    async fn run_term(
         &self,
         owner: Owner,
         listeners: &mut dyn Listeners,
         unopened: &mut u32,
         stop: &CancellationToken,
     ) -> LeaseEnd {
-        self.member.replication.inbox_routes().begin(owner.incarnation);
+        self.member.replication.inbox_routes().start_serving(owner.incarnation);
         self.member.gate.begin(owner.incarnation);
-        self.member.replication.presence().begin(owner);
-        self.member.replication.retained().begin(owner);
-        self.member.replication.inboxes().begin(owner);
+        self.member.replication.presence().start_serving(owner);
+        self.member.replication.retained().start_serving(owner);
+        self.member.replication.inboxes().start_serving(owner);
         let (held, mut first) = watch::channel(false);
         let end_lease = CancellationToken::new();
         let renewal = LeaseRenewal {
@@ -278,18 +279,18 @@ impl<'a> Serving<'a> {
             gate: &self.member.gate,
             quota: &*self.member.quota,
             owner,
-            configured: self.member.config.lease,
+            configured_terms: self.member.config.lease,
             process: self.member.config.process,
         };
         let lease = renew_lease(&renewal, &held, &end_lease);
         tokio::pin!(lease);
         let ready = async {
             let _ = first.wait_for(|held| *held).await;
-            standing::inbox_groups_known(&self.member.replication, owner).await;
-            self.others.routes_known(owner.incarnation).await;
-            self.member.events.began().await;
+            desired_state::wait_for_inbox_groups(&self.member.replication, owner).await;
+            self.others.wait_for_routes(owner.incarnation).await;
+            self.member.events.wait_until_started().await;
             if let Some(caught_up) = self.member.replication.inbox_routes().pending() {
-                let _ = tokio::time::timeout(INBOX_ROUTES_WITHIN, caught_up).await;
+                let _ = tokio::time::timeout(INBOX_ROUTES_TIMEOUT, caught_up).await;
             }
         };
         let end = tokio::select! {
@@ -304,14 +305,14 @@ impl<'a> Serving<'a> {
         }
         let opened = listeners.open().await;
         *unopened = if opened.is_ok() { 0 } else { *unopened + 1 };
-        *self.member.not_listening.lock() = opened.clone().err();
+        *self.member.listen_error.lock() = opened.clone().err();
         if let Err(error) = opened {
             tracing::error!(%error, "failed to open the mqtt listeners; retrying in a new serving term");
             self.end_term(owner).await;
-            tokio::time::sleep(LISTEN_PAUSE).await;
-            return LeaseEnd::RanOut;
+            tokio::time::sleep(LISTEN_RETRY_DELAY).await;
+            return LeaseEnd::Expired;
         }
-        self.member.serving.store(true, Ordering::SeqCst);
+        self.member.is_serving.store(true, Ordering::SeqCst);
         tracing::info!("ready: serving clients");
         let reconciling = reconcile::run(
             Arc::clone(&self.member.replication),
@@ -325,19 +326,19 @@ impl<'a> Serving<'a> {
             biased;
             end = &mut lease => end,
             () = stop.cancelled() => LeaseEnd::Stopped,
-            () = standing::rest_wanted(&self.member.replication, true) => {
+            () = desired_state::wait_for_pause_state(&self.member.replication, true) => {
                 self.leaving.send_replace(true);
                 LeaseEnd::Stopped
             }
-            () = &mut reconciling => LeaseEnd::RanOut,
+            () = &mut reconciling => LeaseEnd::Expired,
         };
-        self.member.serving.store(false, Ordering::SeqCst);
+        self.member.is_serving.store(false, Ordering::SeqCst);
         if end == LeaseEnd::Stopped {
-            let rests = Rest::known(&self.member.replication) == Some(Rest::Drained);
-            let order = match standing::is_leaving(&self.member.replication) {
-                true => Order::Moved,
-                false if rests => Order::Drained,
-                false => Order::Shutdown,
+            let rests = PauseReason::current(&self.member.replication) == Some(PauseReason::Drained);
+            let order = match desired_state::is_leaving(&self.member.replication) {
+                true => CloseReason::Moved,
+                false if rests => CloseReason::Drained,
+                false => CloseReason::Shutdown,
             };
             // Keep renewing the lease during the drain, so that packets that clients still send are processed.
             let drain = self.drain(owner, listeners, order);
@@ -354,7 +355,7 @@ impl<'a> Serving<'a> {
             // Close the sockets first: the gate already blocks all writes, and the close must precede the fence.
             self.member.broker.drainer.close_all(DisconnectReason::NodeLost);
             listeners.close().await;
-            if !self.member.broker.drainer.all_closed(CLOSE_WITHIN).await {
+            if !self.member.broker.drainer.wait_all_closed(CLOSE_TIMEOUT).await {
                 tracing::warn!("some sockets are still closing");
             }
         }
@@ -364,20 +365,20 @@ impl<'a> Serving<'a> {
 
     async fn end_term(&self, owner: Owner) {
         self.member.gate.end(owner.incarnation);
-        self.member.replication.inbox_routes().end();
-        self.member.replication.retained().end().await;
-        self.member.replication.inboxes().end().await;
-        self.member.replication.presence().end().await;
+        self.member.replication.inbox_routes().stop_serving();
+        self.member.replication.retained().stop_serving().await;
+        self.member.replication.inboxes().stop_serving().await;
+        self.member.replication.presence().stop_serving().await;
     }
 
     /// Returns the MQTT addresses of the other serving nodes, separated by spaces. Addresses internal to Kubernetes are
     /// omitted.
-    fn elsewhere(&self) -> Option<Arc<str>> {
+    fn server_reference(&self) -> Option<Arc<str>> {
         let groups = self.member.replication.groups();
         let applied = groups.cluster().replica().read();
         let others = applied.state.members().iter().filter(|(id, member)| {
             let stays = !member.leaving && !applied.state.is_draining(**id);
-            **id != groups.me() && member.alive().is_some() && stays && groups.mesh().is_reached(**id)
+            **id != groups.me() && member.live_incarnation().is_some() && stays && groups.mesh().is_reachable(**id)
         });
         let addresses = others.filter_map(|(_, member)| member.addresses.mqtt.as_deref());
         let addresses: Vec<&str> = addresses.filter(|address| !is_inside_kubernetes(address)).collect();
@@ -386,29 +387,30 @@ impl<'a> Serving<'a> {
 
     /// Performs a planned stop: closes the listeners, disconnects the clients, releases their claims, and retires the
     /// incarnation in the log.
-    async fn drain(&self, owner: Owner, listeners: &mut dyn Listeners, order: Order) {
+    async fn drain(&self, owner: Owner, listeners: &mut dyn Listeners, order: CloseReason) {
         listeners.close().await;
-        let report = self.member.broker.drainer.drain(self.member.config.drain_budget, order, self.elsewhere()).await;
-        if report.left > 0 || !report.released {
+        let report =
+            self.member.broker.drainer.drain(self.member.config.drain_budget, order, self.server_reference()).await;
+        if report.still_open > 0 || !report.all_released {
             tracing::warn!(
                 ?report,
                 "the drain did not finish in time; retiring the incarnation ends the remaining claims"
             );
         }
         // Flush before retiring; afterwards the inbox groups would reject the clients' last acknowledgements.
-        if !self.member.replication.inboxes().settled(SETTLE_WITHIN).await {
+        if !self.member.replication.inboxes().wait_until_idle(INBOX_FLUSH_TIMEOUT).await {
             tracing::warn!("an inbox group did not respond in time; its clients may receive duplicate messages");
         }
         self.member.gate.end(owner.incarnation);
-        self.member.replication.inbox_routes().end();
+        self.member.replication.inbox_routes().stop_serving();
         self.member.quota.revoke();
-        self.retire(owner, REGISTER_WITHIN).await;
+        self.retire(owner, REGISTER_TIMEOUT).await;
     }
 
     /// Retires the incarnation in the cluster group's log. The caller must have closed its gate.
     async fn retire(&self, owner: Owner, timeout: Duration) {
         let change = ClusterChange::Retire { node: owner.node, up_to: owner.incarnation };
-        if let Err(error) = self.member.replication.cluster().change(&change, timeout).await {
+        if let Err(error) = self.member.replication.cluster().propose_change(&change, timeout).await {
             tracing::warn!(%error, "failed to retire the incarnation; it ends when its lease expires");
         }
     }

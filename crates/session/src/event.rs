@@ -1,8 +1,8 @@
 //! The inputs (events) and outputs (effects) of the connection state machine.
 
 use crate::{
-    AuthAnswer, Authenticating, ClientLimit, ConnectRefusal, ConnectRequest, DecodeFault, Ending, Outgoing, Packet,
-    ReasonCode, RequestedSubscription, UserProperties,
+    AuthExchangeStart, AuthStepResult, ClientLimit, ConnectRefusal, ConnectRequest, DecodeFault, DisconnectPlan,
+    Outgoing, Packet, ReasonCode, RequestedSubscription, UserProperties,
 };
 use rollcall_types::{BootTime, Message, QoS};
 use std::{
@@ -18,15 +18,15 @@ pub enum Event {
     /// The client sent bytes that cannot be decoded as a packet.
     Undecodable(DecodeFault),
     /// The network connection was closed or failed.
-    PeerGone,
+    ConnectionLost,
     /// A timer fired, so a deadline may have passed.
     Tick,
     /// Like [`Event::Tick`], but a packet is partly received. Holds the time at which its latest bytes arrived.
-    AmidPacket(BootTime),
+    TickDuringPacket(BootTime),
     /// The broker resumed reading from the client after a pause of this many milliseconds.
-    NotRead(u64),
+    ReadingResumed(u64),
     /// A mandatory response exceeds the client's Maximum Packet Size.
-    AnswerTooLarge,
+    ResponseTooLarge,
     /// The result of [`Effect::Admit`] if the claim is committed and the node's lease was valid just now.
     Admitted {
         /// True if an existing session is resumed.
@@ -35,7 +35,7 @@ pub enum Event {
     /// The result of [`Effect::Admit`] if the connection is rejected.
     Refused(ConnectRefusal),
     /// The result of an [`Effect::Publish`] that had a receipt.
-    Published { receipt: Receipt, verdict: PublishVerdict },
+    Published { receipt: Receipt, outcome: PublishOutcome },
     /// The result of [`Effect::Subscribe`].
     Subscribed {
         /// Packet identifier of the SUBSCRIBE.
@@ -45,21 +45,21 @@ pub enum Event {
         /// The requested filters, in order.
         filters: Vec<RequestedSubscription>,
         /// One result per filter, in order.
-        answers: Vec<SubscribeAnswer>,
+        results: Vec<SubscribeResult>,
     },
     /// The result of [`Effect::Unsubscribe`].
     Unsubscribed {
         /// Packet identifier of the UNSUBSCRIBE.
         packet_id: NonZeroU16,
         /// One result per filter, in order.
-        answers: Vec<UnsubscribeAnswer>,
+        results: Vec<UnsubscribeResult>,
     },
     /// The result of [`Effect::BeginAuthentication`] or [`Effect::ContinueAuthentication`].
-    Authenticated(AuthAnswer),
+    Authenticated(AuthStepResult),
     /// The keep-alive changed to this many seconds. Neither the old nor the new value may be 0.
-    KeepAlive(u16),
+    KeepAliveChanged(u16),
     /// The broker closes the connection.
-    Order(Order),
+    Close(CloseReason),
 }
 
 /// An action that the caller must perform. Effects must be performed in order.
@@ -69,7 +69,7 @@ pub enum Effect {
     Admit(Box<ConnectRequest>),
     /// Call the authenticator for this method and respond with [`Event::Authenticated`]. Before CONNACK, the user that
     /// it authenticates is the one to admit.
-    BeginAuthentication(Box<Authenticating>),
+    BeginAuthentication(Box<AuthExchangeStart>),
     /// Pass the client's response to the same authenticator and respond with [`Event::Authenticated`].
     ContinueAuthentication(Vec<u8>),
     /// Send a packet after checking that the node's lease is valid. An AUTH before CONNACK skips this check.
@@ -102,12 +102,12 @@ pub enum Effect {
     LimitReached(ClientLimit),
     /// Send the final packet, close the socket, and release the claim. If the client disconnected by itself, release
     /// first. This is always the last effect.
-    End(Ending),
+    End(DisconnectPlan),
 }
 
 /// Why the broker closes a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Order {
+pub enum CloseReason {
     /// A newer connection took over the client id.
     Takeover,
     /// An operator closed the connection.
@@ -137,7 +137,7 @@ pub struct Receipt {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PublishVerdict {
+pub enum PublishOutcome {
     /// Every matching session accepted the message.
     Accepted {
         /// True if a session matched or may have matched; matches on other nodes are not known. MQTT 5 clients are
@@ -172,7 +172,7 @@ pub enum PublishVerdict {
 
 /// The result for one filter of a SUBSCRIBE.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SubscribeAnswer {
+pub enum SubscribeResult {
     Granted {
         /// The granted QoS, which equals the requested one.
         qos: QoS,
@@ -184,23 +184,23 @@ pub enum SubscribeAnswer {
 
 /// The result for one filter of an UNSUBSCRIBE.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum UnsubscribeAnswer {
+pub enum UnsubscribeResult {
     Removed,
-    NoneThere,
+    NotSubscribed,
     /// The rate limit was exceeded and nothing changed. MQTT 3 has no code for this, so its clients are delayed
     /// instead.
-    OverRate,
+    RateLimited,
 }
 
 impl Event {
     /// Returns true if handling this event needs the session. Other events can be handled without locking it.
     #[must_use]
-    pub fn concerns_session(&self) -> bool {
+    pub fn needs_session(&self) -> bool {
         match self {
             Event::Packet(packet) => match packet {
                 Packet::Publish(publish) => publish.packet_id.is_some(),
                 Packet::PubAck(_)
-                | Packet::PubAckRefusing(_)
+                | Packet::PubAckError(_)
                 | Packet::PingReq
                 | Packet::PubRec { .. }
                 | Packet::PubRel(_)

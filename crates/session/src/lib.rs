@@ -1,7 +1,7 @@
 //! The protocol state machine of one MQTT connection, and the state of its session.
 //!
 //! [`Connection::handle`] takes an event and the current time, and returns the effects that the caller must perform.
-//! Every connection ends with [`Effect::End`], whose content is computed in `ending.rs`. The caller supplies the time
+//! Every connection ends with [`Effect::End`], whose content is computed in `disconnect.rs`. The caller supplies the time
 //! with each event, and the randomness for assigned client ids at construction.
 //!
 //! [`Session`] is the state that can outlive the connection: the outgoing queue, the in-flight messages in both
@@ -15,7 +15,7 @@
 
 mod client_limit;
 mod connection;
-mod ending;
+mod disconnect;
 mod event;
 mod limits;
 mod outgoing;
@@ -26,11 +26,11 @@ mod state;
 
 pub use client_limit::ClientLimit;
 pub use connection::Connection;
-pub use connection::authentication::{Auth, AuthAnswer, AuthPurpose, Authenticating};
+pub use connection::authentication::{Auth, AuthExchangeStart, AuthPurpose, AuthStepResult};
 pub use connection::connect::ConnectRequest;
 pub use connection::keep_alive::KeepAlive;
-pub use ending::{Cause, Ending, Farewell, Fault, Phase, ending};
-pub use event::{Effect, Event, Order, PublishVerdict, Receipt, SubscribeAnswer, UnsubscribeAnswer};
+pub use disconnect::{DisconnectCause, DisconnectPacket, DisconnectPlan, Fault, Phase, disconnect_plan};
+pub use event::{CloseReason, Effect, Event, PublishOutcome, Receipt, SubscribeResult, UnsubscribeResult};
 pub use limits::{INFLIGHT_V3, Limits};
 pub use outgoing::{ConnAck, Outgoing};
 pub use packet::{
@@ -39,8 +39,8 @@ pub use packet::{
 pub use reason::ReasonCode;
 pub use refusal::ConnectRefusal;
 pub use state::delivery::{Delivery, OutgoingAlias, OutgoingPublish};
-pub use state::inbox::{InboxCursor, InboxStart, Report, ReportDue};
-pub use state::memory::{Kept, QueueMemory, Weighed};
-pub use state::queue::{Filled, Offered, Queue, QueueLimits};
-pub use state::session::{EXPIRY_NEVER_S, LinkTerms, Session};
-pub use state::stored::{DeliveryMark, SessionMarks, SessionState, StoredDelivery, StoredUnderWay};
+pub use state::inbox::{InboxCursor, InboxProgressReport, InboxStart, ReportDue};
+pub use state::memory::{DeliveryCharge, MessageCharge, QueueMemory};
+pub use state::queue::{OfferResult, Queue, QueueLimits, QueueUsage};
+pub use state::session::{AttachParams, EXPIRY_NEVER_S, Session};
+pub use state::stored::{DeliveryMetadata, SessionMessageMetadata, SessionState, StoredDelivery, StoredInFlight};

@@ -70,7 +70,7 @@ impl Limits {
 
     /// Returns the limit that a topic name or filter exceeds, if any.
     #[must_use]
-    pub fn passed_by_topic(&self, topic: &str) -> Option<ClientLimit> {
+    pub fn exceeded_topic_limit(&self, topic: &str) -> Option<ClientLimit> {
         if self.topic_bytes_max > 0 && topic.len() > self.topic_bytes_max {
             return Some(ClientLimit::TopicBytes);
         }

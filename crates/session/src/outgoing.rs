@@ -2,7 +2,7 @@
 
 use crate::{
     Auth, OutgoingPublish, ReasonCode,
-    event::{SubscribeAnswer, UnsubscribeAnswer},
+    event::{SubscribeResult, UnsubscribeResult},
 };
 use std::{num::NonZeroU16, sync::Arc};
 
@@ -16,9 +16,9 @@ pub enum Outgoing {
     PubRel(NonZeroU16, ReasonCode),
     PubComp(NonZeroU16, ReasonCode),
     /// SUBACK, with one result per filter.
-    SubAck(NonZeroU16, Vec<SubscribeAnswer>),
+    SubAck(NonZeroU16, Vec<SubscribeResult>),
     /// UNSUBACK. MQTT 3 omits the results.
-    UnsubAck(NonZeroU16, Vec<UnsubscribeAnswer>),
+    UnsubAck(NonZeroU16, Vec<UnsubscribeResult>),
     PingResp,
     /// AUTH (MQTT 5 only).
     Auth(Box<Auth>),
@@ -28,7 +28,7 @@ pub enum Outgoing {
         /// A space-separated list of servers to use instead of a draining node (MQTT 5.0, 4.13).
         server_reference: Option<Arc<str>>,
         /// The Reason String; empty if none is sent.
-        why: &'static str,
+        reason_string: &'static str,
     },
 }
 
@@ -51,13 +51,13 @@ pub struct ConnAck {
     /// The authentication method from CONNECT and the final authentication data for the client (MQTT 5).
     pub authentication: Option<(String, Vec<u8>)>,
     /// The Reason String of a rejection (MQTT 5); empty if none is sent.
-    pub why: &'static str,
+    pub reason_string: &'static str,
 }
 
 impl ConnAck {
     /// Creates a CONNACK that rejects the connection.
     #[must_use]
-    pub fn refused(code: ReasonCode, why: &'static str) -> Self {
+    pub fn refused(code: ReasonCode, reason_string: &'static str) -> Self {
         ConnAck {
             code,
             session_present: false,
@@ -68,7 +68,7 @@ impl ConnAck {
             packet_bytes_max: 0,
             topic_alias_maximum: 0,
             authentication: None,
-            why,
+            reason_string,
         }
     }
 }

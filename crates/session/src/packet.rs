@@ -12,7 +12,7 @@ pub enum Packet {
     /// PUBACK with a reason code below 0x80. It completes the delivery.
     PubAck(NonZeroU16),
     /// PUBACK with a reason code of 0x80 or above.
-    PubAckRefusing(NonZeroU16),
+    PubAckError(NonZeroU16),
     PubRec {
         packet_id: NonZeroU16,
         /// MQTT 5: true if the reason code shows that the client rejected the message.
@@ -176,7 +176,7 @@ impl DecodeFault {
     pub fn protocol(self) -> Option<Protocol> {
         match self {
             DecodeFault::NotMqtt => None,
-            DecodeFault::UnsupportedLevel(level) => Some(answer_version(level)),
+            DecodeFault::UnsupportedLevel(level) => Some(response_version(level)),
             DecodeFault::EmptyClientId(protocol) => Some(protocol),
             DecodeFault::Malformed(protocol)
             | DecodeFault::ProtocolError(protocol)
@@ -201,6 +201,6 @@ impl DecodeFault {
 /// Returns the version in which to reject an unsupported protocol level. Levels above 5 are future versions, which
 /// understand the MQTT 5 CONNACK; level 2, which never existed, is treated the same way. All other levels, including
 /// the bridge levels 0x83 and 0x84, get the MQTT 3 CONNACK.
-fn answer_version(level: u8) -> Protocol {
+fn response_version(level: u8) -> Protocol {
     if level == 2 || (6..0x80).contains(&level) { Protocol::V5 } else { Protocol::V311 }
 }

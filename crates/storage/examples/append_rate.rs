@@ -26,30 +26,30 @@ const RUN: Duration = Duration::from_secs(4);
 fn main() {
     let base = std::env::args().nth(1).map_or_else(std::env::temp_dir, PathBuf::from);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    for (name, witness_sync) in [
+    for (name, witness_sync_delay) in [
         ("witness synced each 200 ms", Duration::from_millis(200)),
         ("witness synced with each commit", Duration::ZERO),
     ] {
-        for (groups, under_way) in [(1, 1), (1, UNDER_WAY), (7, UNDER_WAY)] {
+        for (groups, in_flight) in [(1, 1), (1, UNDER_WAY), (7, UNDER_WAY)] {
             let place = tempfile::tempdir_in(&base).unwrap();
             let directory = DataDirectory::open(place.path()).unwrap();
-            let store = Store::open(&directory, StoreConfig { witness_sync, ..StoreConfig::default() }).unwrap();
-            let appended = runtime.block_on(run(&store, groups, under_way));
+            let store = Store::open(&directory, StoreConfig { witness_sync_delay, ..StoreConfig::default() }).unwrap();
+            let appended = runtime.block_on(run(&store, groups, in_flight));
             let seconds = RUN.as_secs_f64();
             println!(
-                "{name}: {groups} groups, {under_way} under way: {:.0} appends/s, {:.0} commits/s",
+                "{name}: {groups} groups, {in_flight} under way: {:.0} appends/s, {:.0} commits/s",
                 appended as f64 / seconds,
-                store.commits() as f64 / seconds
+                store.commit_count() as f64 / seconds
             );
         }
     }
 }
 
-async fn run(store: &Store, groups: u32, under_way: usize) -> u64 {
+async fn run(store: &Store, groups: u32, in_flight: usize) -> u64 {
     let mut tasks = tokio::task::JoinSet::new();
     for group in 0..groups {
         let (log, _) = store.group(GroupId(group)).unwrap();
-        let share = under_way / groups as usize + usize::from((group as usize) < under_way % groups as usize);
+        let share = in_flight / groups as usize + usize::from((group as usize) < in_flight % groups as usize);
         tasks.spawn(write(log, share));
     }
     tasks.join_all().await.into_iter().sum()

@@ -7,11 +7,11 @@ use std::{
 };
 
 /// Extension of a temporary file. Leftover temporary files are ignored and removed at startup.
-pub(crate) const UNFINISHED: &str = "unfinished";
+pub(crate) const TEMP_EXTENSION: &str = "unfinished";
 
 /// Writes `parts` to a temporary file, syncs it, renames it to `path`, and syncs the directory.
 pub(crate) fn replace(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
-    let unfinished = unfinished(path);
+    let unfinished = temp_path(path);
     let mut file = File::create(&unfinished)?;
     for part in parts {
         file.write_all(part)?;
@@ -43,7 +43,7 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     sync_directory(parent(path))
 }
 
-pub(crate) fn read_if_there(path: &Path) -> io::Result<Option<Vec<u8>>> {
+pub(crate) fn read_if_exists(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -51,7 +51,7 @@ pub(crate) fn read_if_there(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-pub(crate) fn remove_if_there(path: &Path) -> io::Result<()> {
+pub(crate) fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -59,10 +59,10 @@ pub(crate) fn remove_if_there(path: &Path) -> io::Result<()> {
 }
 
 /// Returns the temporary path that is written first and then renamed to `path`.
-pub(crate) fn unfinished(path: &Path) -> PathBuf {
+pub(crate) fn temp_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".");
-    name.push(UNFINISHED);
+    name.push(TEMP_EXTENSION);
     PathBuf::from(name)
 }
 

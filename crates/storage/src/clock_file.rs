@@ -1,6 +1,6 @@
 //! The `clocks` file of a data directory. This crate treats its content as opaque, and a node can start without it.
 
-use crate::{atomic_file, directory::DataDirectory, envelope::Place, header::DirectoryId};
+use crate::{atomic_file, directory::DataDirectory, envelope::ChecksumScope, header::DirectoryId};
 use std::{io, path::PathBuf};
 
 /// The file in which a node stores the cluster time of its Raft groups across restarts.
@@ -11,7 +11,7 @@ pub struct ClockFile {
 }
 
 impl ClockFile {
-    pub(crate) fn of(directory: &DataDirectory) -> ClockFile {
+    pub(crate) fn in_directory(directory: &DataDirectory) -> ClockFile {
         ClockFile { path: directory.path().join("clocks"), directory: directory.id() }
     }
 
@@ -20,18 +20,18 @@ impl ClockFile {
     /// # Errors
     /// Fails if the file is unreadable, is damaged, or belongs to another data directory.
     pub fn read(&self) -> io::Result<Option<Vec<u8>>> {
-        let Some(sealed) = atomic_file::read_if_there(&self.path)? else { return Ok(None) };
-        self.place().open(&sealed).map(|content| Some(content.to_vec())).map_err(io::Error::other)
+        let Some(sealed) = atomic_file::read_if_exists(&self.path)? else { return Ok(None) };
+        self.checksum_scope().unseal(&sealed).map(|content| Some(content.to_vec())).map_err(io::Error::other)
     }
 
     /// Replaces the content durably. After an error, the file has either the old or the new content. Blocks on disk
     /// I/O.
     pub fn write(&self, content: &[u8]) -> io::Result<()> {
-        atomic_file::replace(&self.path, &[&self.place().seal(content)])
+        atomic_file::replace(&self.path, &[&self.checksum_scope().seal(content)])
     }
 
-    fn place(&self) -> Place<'_> {
-        Place { domain: "rollcall clocks", at: &self.directory.0 }
+    fn checksum_scope(&self) -> ChecksumScope<'_> {
+        ChecksumScope { domain: "rollcall clocks", location: &self.directory.0 }
     }
 }
 
@@ -44,7 +44,7 @@ mod tests {
     fn the_clocks_of_another_directory_are_refused() {
         let folder = tempfile::tempdir().unwrap();
         let [own, other] =
-            ["a", "b"].map(|name| ClockFile::of(&DataDirectory::open(folder.path().join(name)).unwrap()));
+            ["a", "b"].map(|name| ClockFile::in_directory(&DataDirectory::open(folder.path().join(name)).unwrap()));
         assert_eq!(own.read().unwrap(), None);
         own.write(b"time").unwrap();
         assert_eq!(own.read().unwrap().unwrap(), b"time");

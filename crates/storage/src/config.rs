@@ -11,12 +11,12 @@ pub struct StoreConfig {
     pub group_cache_bytes: usize,
     /// Maximum delay between writing the witness and syncing it. Zero syncs it before any write is acknowledged, which
     /// costs a second `fdatasync` per group commit (`docs/decisions/0006-sled-with-a-sync-of-our-own.md`).
-    pub witness_sync: Duration,
+    pub witness_sync_delay: Duration,
     /// Size at which the journal starts a new segment. A segment can exceed this size by one write.
     pub segment_bytes: u64,
     /// Compaction copies live records only when the journal is larger than this and more than twice the size of its
     /// live records. Should be several times the segment size.
-    pub journal_slack_bytes: u64,
+    pub compaction_threshold_bytes: u64,
 }
 
 impl Default for StoreConfig {
@@ -24,9 +24,9 @@ impl Default for StoreConfig {
         StoreConfig {
             cache_capacity_bytes: 16 << 20,
             group_cache_bytes: 512 << 10,
-            witness_sync: Duration::from_millis(200),
+            witness_sync_delay: Duration::from_millis(200),
             segment_bytes: 64 << 20,
-            journal_slack_bytes: 512 << 20,
+            compaction_threshold_bytes: 512 << 20,
         }
     }
 }

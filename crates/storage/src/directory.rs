@@ -44,16 +44,18 @@ impl DataDirectory {
         let io = |source: io::Error| DirectoryError::Io { path: path.to_owned(), source };
         atomic_file::create_directory(path).map_err(io)?;
         let lock = lock(path)?;
-        let header = match atomic_file::read_if_there(&path.join("header")).map_err(io)? {
+        let header = match atomic_file::read_if_exists(&path.join("header")).map_err(io)? {
             Some(bytes) => Header::decode(&bytes).map_err(|error| match error {
-                HeaderError::Newer(found) => {
-                    DirectoryError::Newer { path: path.to_owned(), found, known: crate::envelope::FORMAT_VERSION }
-                }
+                HeaderError::UnsupportedVersion(found) => DirectoryError::UnsupportedFormat {
+                    path: path.to_owned(),
+                    found,
+                    known: crate::envelope::FORMAT_VERSION,
+                },
                 HeaderError::Damaged(reason) => DirectoryError::Damaged { path: path.to_owned(), reason },
             })?,
             None => create_header(path)?,
         };
-        atomic_file::remove_if_there(&atomic_file::unfinished(&path.join("header"))).map_err(io)?;
+        atomic_file::remove_if_exists(&atomic_file::temp_path(&path.join("header"))).map_err(io)?;
         // Log the absolute path: a relative one depends on the working directory, and a different data directory means
         // a different node.
         let shown = path.canonicalize().unwrap_or_else(|_| path.to_owned());
@@ -69,7 +71,7 @@ impl DataDirectory {
     }
 
     /// Opens a data directory and checks that it does not belong to another cluster.
-    pub fn open_for(path: impl AsRef<Path>, cluster: ClusterId) -> Result<DataDirectory, DirectoryError> {
+    pub fn open_for_cluster(path: impl AsRef<Path>, cluster: ClusterId) -> Result<DataDirectory, DirectoryError> {
         let directory = DataDirectory::open(path)?;
         directory.check_cluster(cluster)?;
         Ok(directory)
@@ -93,7 +95,7 @@ impl DataDirectory {
     /// # Errors
     /// Fails if the directory belongs to another cluster or node, or if the header cannot be written. The old header
     /// then remains valid.
-    pub fn adopt(&self, cluster: ClusterId, node: NodeId, founding: Vec<u8>) -> Result<(), DirectoryError> {
+    pub fn set_identity(&self, cluster: ClusterId, node: NodeId, founding: Vec<u8>) -> Result<(), DirectoryError> {
         self.check_cluster(cluster)?;
         let mut header = self.inner.header.lock();
         if let Some(found) = header.identity.as_ref().map(|identity| identity.node).filter(|found| *found != node) {
@@ -122,17 +124,17 @@ impl DataDirectory {
     /// Durably increments the start counter and returns its new value. Call it once in each server process. A restored
     /// old copy of the directory is detectable because its counter is lower than the one the cluster knows. Blocks on
     /// disk I/O.
-    pub fn count_start(&self) -> Result<u64, DirectoryError> {
-        let (count, path) = (self.next_start()?, self.inner.path.join("starts"));
+    pub fn increment_start_count(&self) -> Result<u64, DirectoryError> {
+        let (count, path) = (self.next_start_count()?, self.inner.path.join("starts"));
         let written = atomic_file::replace(&path, &[format!("{count}\n").as_bytes()]);
         written.map(|()| count).map_err(|source| DirectoryError::Io { path, source })
     }
 
-    /// Returns the value that [`Self::count_start`] will return next. Blocks on disk I/O.
-    pub fn next_start(&self) -> Result<u64, DirectoryError> {
+    /// Returns the value that [`Self::increment_start_count`] will return next. Blocks on disk I/O.
+    pub fn next_start_count(&self) -> Result<u64, DirectoryError> {
         let path = self.inner.path.join("starts");
         let io = |source: io::Error| DirectoryError::Io { path: path.clone(), source };
-        let before = match atomic_file::read_if_there(&path).map_err(io)? {
+        let before = match atomic_file::read_if_exists(&path).map_err(io)? {
             None => 0,
             Some(bytes) => {
                 let count = std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse::<u64>().ok());
@@ -148,7 +150,7 @@ impl DataDirectory {
 
     /// Returns an id for this directory on this machine since its last boot. A copy of the directory, or the same disk
     /// in another machine, has a different id. Only one process at a time can hold the directory lock under a given id.
-    pub fn place(&self) -> Result<String, DirectoryError> {
+    pub fn location_id(&self) -> Result<String, DirectoryError> {
         let lock = self.inner.lock.metadata();
         let lock = lock.map_err(|source| DirectoryError::Io { path: self.inner.path.join("lock"), source })?;
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
@@ -204,19 +206,22 @@ mod tests {
         let path = place.path().join("a/b");
         let directory = DataDirectory::open(&path).unwrap();
         assert_eq!(directory.identity(), None);
-        directory.adopt(ClusterId(1), NodeId(2), vec![3]).unwrap();
+        directory.set_identity(ClusterId(1), NodeId(2), vec![3]).unwrap();
         let id = directory.id();
         drop(directory);
 
-        let directory = DataDirectory::open_for(&path, ClusterId(1)).unwrap();
+        let directory = DataDirectory::open_for_cluster(&path, ClusterId(1)).unwrap();
         assert_eq!(directory.id(), id);
         let identity = Identity { cluster: ClusterId(1), node: NodeId(2), founding: vec![3] };
         assert_eq!(directory.identity(), Some(identity.clone()));
         assert!(matches!(
-            directory.adopt(ClusterId(1), NodeId(9), vec![]),
+            directory.set_identity(ClusterId(1), NodeId(9), vec![]),
             Err(DirectoryError::OtherNode { found: NodeId(2), .. })
         ));
-        assert!(matches!(directory.adopt(ClusterId(8), NodeId(2), vec![]), Err(DirectoryError::OtherCluster { .. })));
+        assert!(matches!(
+            directory.set_identity(ClusterId(8), NodeId(2), vec![]),
+            Err(DirectoryError::OtherCluster { .. })
+        ));
         assert_eq!(directory.identity(), Some(identity));
     }
 
@@ -225,27 +230,27 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let (path, copy) = (place.path().join("a"), place.path().join("b"));
         let directory = DataDirectory::open(&path).unwrap();
-        assert_eq!(directory.count_start().unwrap(), 1);
-        let here = directory.place().unwrap();
+        assert_eq!(directory.increment_start_count().unwrap(), 1);
+        let here = directory.location_id().unwrap();
         fs::create_dir(&copy).unwrap();
         for file in ["header", "lock", "starts"] {
             fs::copy(path.join(file), copy.join(file)).unwrap();
         }
         drop(directory);
         let directory = DataDirectory::open(&path).unwrap();
-        assert_eq!((directory.place().unwrap(), directory.count_start().unwrap()), (here.clone(), 2));
+        assert_eq!((directory.location_id().unwrap(), directory.increment_start_count().unwrap()), (here.clone(), 2));
         let copied = DataDirectory::open(&copy).unwrap();
-        assert_ne!(copied.place().unwrap(), here);
-        assert_eq!((copied.id(), copied.count_start().unwrap()), (directory.id(), 2));
+        assert_ne!(copied.location_id().unwrap(), here);
+        assert_eq!((copied.id(), copied.increment_start_count().unwrap()), (directory.id(), 2));
         fs::write(path.join("starts"), "x").unwrap();
-        assert!(matches!(directory.count_start(), Err(DirectoryError::Damaged { .. })));
+        assert!(matches!(directory.increment_start_count(), Err(DirectoryError::Damaged { .. })));
     }
 
     #[test]
     fn a_directory_of_another_cluster_is_refused_with_a_sentence() {
         let place = tempfile::tempdir().unwrap();
-        DataDirectory::open(place.path()).unwrap().adopt(ClusterId(1), NodeId(2), vec![]).unwrap();
-        let refusal = DataDirectory::open_for(place.path(), ClusterId(0xab)).unwrap_err().to_string();
+        DataDirectory::open(place.path()).unwrap().set_identity(ClusterId(1), NodeId(2), vec![]).unwrap();
+        let refusal = DataDirectory::open_for_cluster(place.path(), ClusterId(0xab)).unwrap_err().to_string();
         assert!(refusal.contains("belongs to cluster 00000000000000000000000000000001"), "{refusal}");
         assert!(refusal.contains("empty one"), "{refusal}");
     }

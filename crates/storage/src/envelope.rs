@@ -8,54 +8,54 @@
 pub(crate) const FORMAT_VERSION: u8 = 1;
 
 /// Size of the envelope's header: the version, then a little-endian CRC32.
-pub(crate) const FRAME_BYTES: usize = 5;
+pub(crate) const ENVELOPE_HEADER_BYTES: usize = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum EnvelopeError {
     #[error("the data is truncated")]
-    Short,
+    Truncated,
     #[error("checksum mismatch")]
-    Checksum,
+    ChecksumMismatch,
     #[error("format version {0} is newer than this program knows ({FORMAT_VERSION})")]
-    Newer(u8),
+    UnsupportedVersion(u8),
 }
 
 /// The location of a stored value. It is part of the checksum, so a value that appears at another location fails
 /// verification.
 #[derive(Clone, Copy)]
-pub(crate) struct Place<'a> {
+pub(crate) struct ChecksumScope<'a> {
     /// The kind of record or file.
     pub(crate) domain: &'static str,
     /// An unambiguous encoding of the location within the domain.
-    pub(crate) at: &'a [u8],
+    pub(crate) location: &'a [u8],
 }
 
-impl Place<'_> {
+impl ChecksumScope<'_> {
     fn checksum(self, version: u8, content: &[u8]) -> u32 {
         let mut crc = crc32fast::Hasher::new();
         crc.update(self.domain.as_bytes());
         crc.update(&[0, version]);
-        crc.update(self.at);
+        crc.update(self.location);
         crc.update(content);
         crc.finalize()
     }
 
     /// Wraps `content` in an envelope.
     pub(crate) fn seal(self, content: &[u8]) -> Vec<u8> {
-        self.seal_as(FORMAT_VERSION, content)
+        self.seal_with_version(FORMAT_VERSION, content)
     }
 
     /// Appends an envelope that contains the concatenation of `parts` to `buffer`.
-    pub(crate) fn seal_onto(self, buffer: &mut Vec<u8>, parts: &[&[u8]]) {
+    pub(crate) fn seal_into(self, buffer: &mut Vec<u8>, parts: &[&[u8]]) {
         let start = buffer.len();
         buffer.extend_from_slice(&[FORMAT_VERSION, 0, 0, 0, 0]);
         parts.iter().for_each(|part| buffer.extend_from_slice(part));
-        let (frame, content) = buffer[start..].split_at_mut(FRAME_BYTES);
+        let (frame, content) = buffer[start..].split_at_mut(ENVELOPE_HEADER_BYTES);
         frame[1..].copy_from_slice(&self.checksum(FORMAT_VERSION, content).to_le_bytes());
     }
 
-    pub(crate) fn seal_as(self, version: u8, content: &[u8]) -> Vec<u8> {
-        let mut sealed = Vec::with_capacity(FRAME_BYTES + content.len());
+    pub(crate) fn seal_with_version(self, version: u8, content: &[u8]) -> Vec<u8> {
+        let mut sealed = Vec::with_capacity(ENVELOPE_HEADER_BYTES + content.len());
         sealed.push(version);
         sealed.extend_from_slice(&self.checksum(version, content).to_le_bytes());
         sealed.extend_from_slice(content);
@@ -63,15 +63,15 @@ impl Place<'_> {
     }
 
     /// Verifies the envelope's checksum and version, and returns its content.
-    pub(crate) fn open(self, sealed: &[u8]) -> Result<&[u8], EnvelopeError> {
-        let Some((&[version, a, b, c, d], content)) = sealed.split_first_chunk::<FRAME_BYTES>() else {
-            return Err(EnvelopeError::Short);
+    pub(crate) fn unseal(self, sealed: &[u8]) -> Result<&[u8], EnvelopeError> {
+        let Some((&[version, a, b, c, d], content)) = sealed.split_first_chunk::<ENVELOPE_HEADER_BYTES>() else {
+            return Err(EnvelopeError::Truncated);
         };
         if u32::from_le_bytes([a, b, c, d]) != self.checksum(version, content) {
-            return Err(EnvelopeError::Checksum);
+            return Err(EnvelopeError::ChecksumMismatch);
         }
         if version > FORMAT_VERSION {
-            return Err(EnvelopeError::Newer(version));
+            return Err(EnvelopeError::UnsupportedVersion(version));
         }
         Ok(content)
     }
@@ -81,32 +81,32 @@ impl Place<'_> {
 mod tests {
     use super::*;
 
-    const PLACE: Place<'_> = Place { domain: "test", at: &[1, 2] };
+    const PLACE: ChecksumScope<'_> = ChecksumScope { domain: "test", location: &[1, 2] };
 
     #[test]
     fn every_flipped_bit_and_every_cut_is_noticed() {
         let sealed = PLACE.seal(b"content");
-        assert_eq!(PLACE.open(&sealed), Ok(b"content".as_slice()));
+        assert_eq!(PLACE.unseal(&sealed), Ok(b"content".as_slice()));
         for cut in 0..sealed.len() {
-            assert!(PLACE.open(&sealed[..cut]).is_err(), "cut at {cut}");
+            assert!(PLACE.unseal(&sealed[..cut]).is_err(), "cut at {cut}");
         }
         for bit in 0..sealed.len() * 8 {
             let mut flipped = sealed.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(PLACE.open(&flipped), Err(EnvelopeError::Checksum), "bit {bit}");
+            assert_eq!(PLACE.unseal(&flipped), Err(EnvelopeError::ChecksumMismatch), "bit {bit}");
         }
     }
 
     #[test]
     fn bytes_of_another_place_are_not_accepted() {
         let sealed = PLACE.seal(b"content");
-        assert_eq!(Place { at: &[1, 3], ..PLACE }.open(&sealed), Err(EnvelopeError::Checksum));
-        assert_eq!(Place { domain: "tes", ..PLACE }.open(&sealed), Err(EnvelopeError::Checksum));
+        assert_eq!(ChecksumScope { location: &[1, 3], ..PLACE }.unseal(&sealed), Err(EnvelopeError::ChecksumMismatch));
+        assert_eq!(ChecksumScope { domain: "tes", ..PLACE }.unseal(&sealed), Err(EnvelopeError::ChecksumMismatch));
     }
 
     #[test]
     fn a_newer_version_is_distinguished_from_damage() {
-        let sealed = PLACE.seal_as(FORMAT_VERSION + 1, b"new");
-        assert_eq!(PLACE.open(&sealed), Err(EnvelopeError::Newer(FORMAT_VERSION + 1)));
+        let sealed = PLACE.seal_with_version(FORMAT_VERSION + 1, b"new");
+        assert_eq!(PLACE.unseal(&sealed), Err(EnvelopeError::UnsupportedVersion(FORMAT_VERSION + 1)));
     }
 }

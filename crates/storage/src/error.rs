@@ -24,7 +24,7 @@ pub enum DirectoryError {
     OtherNode { path: PathBuf, expected: NodeId, found: NodeId },
     #[error("the data directory {path} has format {found}, newer than format {known} that this release supports; run \
      the release that wrote it, or a later one", path = path.display())]
-    Newer { path: PathBuf, found: u8, known: u8 },
+    UnsupportedFormat { path: PathBuf, found: u8, known: u8 },
     /// The header or the start counter is corrupt or missing.
     #[error("the header of the data directory {path} is damaged: {reason}; {RECOVERY}", path = path.display())]
     Damaged { path: PathBuf, reason: String },
@@ -102,12 +102,12 @@ impl From<SnapshotError> for io::Error {
 }
 
 /// Wraps a disk error with the name of the failed operation. Preserves the error kind only if it means "out of space".
-pub(crate) fn disk(doing: &str, error: &(dyn std::error::Error + 'static)) -> io::Error {
+pub(crate) fn disk_error(doing: &str, error: &(dyn std::error::Error + 'static)) -> io::Error {
     let cause = match error.downcast_ref() {
         Some(sled::Error::Io(cause)) => Some(cause),
         _ => error.downcast_ref::<io::Error>(),
     };
     let kind =
-        cause.map(io::Error::kind).filter(|kind| free_space::is_exhausted(*kind)).unwrap_or(io::ErrorKind::Other);
+        cause.map(io::Error::kind).filter(|kind| free_space::is_out_of_space(*kind)).unwrap_or(io::ErrorKind::Other);
     io::Error::new(kind, format!("{doing} failed: {error}"))
 }

@@ -8,30 +8,30 @@ use std::{
 };
 
 /// With less free space than this, a restarted store would fail again immediately.
-const START_BYTES: u64 = 32 << 20;
+const MIN_FREE_BYTES: u64 = 32 << 20;
 
 /// Returns true if the error means that the disk is full or a quota is exceeded.
-pub(crate) fn is_exhausted(kind: io::ErrorKind) -> bool {
+pub(crate) fn is_out_of_space(kind: io::ErrorKind) -> bool {
     matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Returns true if this process can write [`START_BYTES`] in the directory. Blocks on disk I/O.
-pub(crate) fn suffices(directory: &Path) -> bool {
+/// Returns true if this process can write [`MIN_FREE_BYTES`] in the directory. Blocks on disk I/O.
+pub(crate) fn is_sufficient(directory: &Path) -> bool {
     // Some file systems report zero inodes because they have no inode limit.
     let is_free = |disk: StatVfs| {
-        disk.f_bavail.saturating_mul(disk.f_frsize) >= START_BYTES && (disk.f_favail > 0 || disk.f_files == 0)
+        disk.f_bavail.saturating_mul(disk.f_frsize) >= MIN_FREE_BYTES && (disk.f_favail > 0 || disk.f_files == 0)
     };
-    rustix::fs::statvfs(directory).is_ok_and(is_free) && allocate(directory).is_ok()
+    rustix::fs::statvfs(directory).is_ok_and(is_free) && probe_allocation(directory).is_ok()
 }
 
 /// Allocates a temporary file to detect user and group quotas, which `statvfs` does not report.
-fn allocate(directory: &Path) -> io::Result<()> {
+fn probe_allocation(directory: &Path) -> io::Result<()> {
     let path = directory.join("free-space-probe");
     let mut file = File::create(&path)?;
     fs::remove_file(&path)?;
-    match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, START_BYTES) {
+    match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, MIN_FREE_BYTES) {
         Ok(()) => file.write_all(&[1])?,
-        Err(rustix::io::Errno::OPNOTSUPP) => drop(io::copy(&mut io::repeat(1).take(START_BYTES), &mut file)?),
+        Err(rustix::io::Errno::OPNOTSUPP) => drop(io::copy(&mut io::repeat(1).take(MIN_FREE_BYTES), &mut file)?),
         Err(errno) => return Err(errno.into()),
     }
     file.sync_data()
@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn the_probe_leaves_nothing_behind() {
         let place = tempfile::tempdir().unwrap();
-        assert!(suffices(place.path()));
+        assert!(is_sufficient(place.path()));
         assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0);
     }
 
@@ -52,6 +52,6 @@ mod tests {
     fn free_space_that_cannot_be_allocated_does_not_suffice() {
         let place = tempfile::tempdir().unwrap();
         fs::create_dir(place.path().join("free-space-probe")).unwrap();
-        assert!(!suffices(place.path()));
+        assert!(!is_sufficient(place.path()));
     }
 }

@@ -1,12 +1,12 @@
 //! The encoding of a data directory's header, which records the cluster and node that own it. `directory.rs` does the
 //! file I/O.
 
-use crate::envelope::{EnvelopeError, Place};
+use crate::envelope::{ChecksumScope, EnvelopeError};
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-const PLACE: Place<'static> = Place { domain: "rollcall header", at: &[] };
+const CHECKSUM_SCOPE: ChecksumScope<'static> = ChecksumScope { domain: "rollcall header", location: &[] };
 
 /// A cluster's id, chosen at bootstrap and displayed as 32 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -46,18 +46,18 @@ pub(crate) struct Header {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum HeaderError {
-    Newer(u8),
+    UnsupportedVersion(u8),
     Damaged(String),
 }
 
 impl Header {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, String> {
-        postcard::to_allocvec(self).map(|body| PLACE.seal(&body)).map_err(|error| error.to_string())
+        postcard::to_allocvec(self).map(|body| CHECKSUM_SCOPE.seal(&body)).map_err(|error| error.to_string())
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Header, HeaderError> {
-        let body = PLACE.open(bytes).map_err(|error| match error {
-            EnvelopeError::Newer(version) => HeaderError::Newer(version),
+        let body = CHECKSUM_SCOPE.unseal(bytes).map_err(|error| match error {
+            EnvelopeError::UnsupportedVersion(version) => HeaderError::UnsupportedVersion(version),
             damaged => HeaderError::Damaged(damaged.to_string()),
         })?;
         postcard::from_bytes(body).map_err(|error| HeaderError::Damaged(error.to_string()))

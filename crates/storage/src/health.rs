@@ -30,8 +30,8 @@ impl Health {
         self.failure.get().map(|(reason, _)| reason.as_str())
     }
 
-    pub(crate) fn ran_out_of_room(&self) -> bool {
-        self.failure.get().is_some_and(|(_, kind)| free_space::is_exhausted(*kind))
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        self.failure.get().is_some_and(|(_, kind)| free_space::is_out_of_space(*kind))
     }
 
     /// Returns an error if the store has failed.

@@ -16,7 +16,7 @@ impl DataDirectory {
         let path = self.joining_path();
         let changed = match joining {
             true => atomic_file::replace(&path, &[]),
-            false => atomic_file::remove_if_there(&path).and_then(|()| atomic_file::sync_directory(self.path())),
+            false => atomic_file::remove_if_exists(&path).and_then(|()| atomic_file::sync_directory(self.path())),
         };
         changed.map_err(|source| DirectoryError::Io { path, source })
     }

@@ -49,7 +49,7 @@ pub use config::StoreConfig;
 pub use directory::DataDirectory;
 pub use error::{CorruptLog, DirectoryError, SnapshotError, StoreError};
 pub use header::{ClusterId, DirectoryId, Identity};
-pub use journal::archive::Kept;
+pub use journal::archive::EntryOrExcerpt;
 pub use log::log_store::LogStore;
 pub use log::record::ENTRY_BYTES_MAX;
 pub use raft_types::{

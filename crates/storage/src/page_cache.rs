@@ -22,18 +22,18 @@ pub(crate) fn evict(file: &File) -> io::Result<()> {
 /// Calls [`evict`] on a file, or on each file directly inside a directory. Ignores a missing path.
 pub(crate) fn evict_path(path: &Path) -> io::Result<()> {
     if !path.is_dir() {
-        return evict_if_there(path);
+        return evict_if_exists(path);
     }
     for item in fs::read_dir(path)? {
         let item = item?;
         if !item.file_type()?.is_dir() {
-            evict_if_there(&item.path())?;
+            evict_if_exists(&item.path())?;
         }
     }
     Ok(())
 }
 
-fn evict_if_there(path: &Path) -> io::Result<()> {
+fn evict_if_exists(path: &Path) -> io::Result<()> {
     match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         file => evict(&file?),

@@ -56,7 +56,7 @@ impl AsyncRuntime for Runtime {
 
     fn thread_rng() -> SmallRng {
         #[cfg(feature = "simulation")]
-        if let Some(seed) = crate::simulation::draw() {
+        if let Some(seed) = crate::simulation::next_random() {
             return SmallRng::seed_from_u64(seed);
         }
         SmallRng::seed_from_u64(rand::random())

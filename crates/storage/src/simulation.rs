@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 thread_local! {
     static NOW_MS: Cell<Option<u64>> = const { Cell::new(None) };
-    static CHANCE: Cell<u64> = const { Cell::new(0) };
+    static RNG_STATE: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Sets the simulated clock, and marks this thread as running a simulation.
@@ -23,17 +23,17 @@ pub fn now_ms() -> Option<u64> {
 
 /// Replaces the random number generator's state and returns the old state. Each simulated node has its own state, so
 /// the nodes' random sequences are independent.
-pub fn swap_chance(state: u64) -> u64 {
-    CHANCE.replace(state)
+pub fn swap_rng_state(state: u64) -> u64 {
+    RNG_STATE.replace(state)
 }
 
 /// Returns the next random number, or `None` if this thread does not run a simulation.
 #[must_use]
-pub fn draw() -> Option<u64> {
+pub fn next_random() -> Option<u64> {
     now_ms()?;
     // This is the SplitMix64 generator.
-    let state = CHANCE.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
-    CHANCE.set(state);
+    let state = RNG_STATE.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
+    RNG_STATE.set(state);
     let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     Some(mixed ^ (mixed >> 31))
@@ -46,14 +46,14 @@ mod tests {
     #[test]
     fn a_thread_without_a_simulation_has_neither_its_time_nor_its_chance() {
         set_now_ms(7);
-        let before = swap_chance(1);
-        let first = draw();
+        let before = swap_rng_state(1);
+        let first = next_random();
         assert!(first.is_some());
-        swap_chance(1);
-        assert_eq!(draw(), first, "the same state draws the same");
-        assert_ne!(draw(), first);
-        swap_chance(before);
-        let other = std::thread::spawn(|| (now_ms(), draw())).join();
+        swap_rng_state(1);
+        assert_eq!(next_random(), first, "the same state draws the same");
+        assert_ne!(next_random(), first);
+        swap_rng_state(before);
+        let other = std::thread::spawn(|| (now_ms(), next_random())).join();
         assert_eq!(other.ok(), Some((None, None)));
     }
 }

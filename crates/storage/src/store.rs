@@ -14,14 +14,14 @@ use crate::{
     journal::{self, writer::Journal},
     log::{
         entry_cache::EntryCache,
-        group::Group,
+        group::GroupLog,
         log_store::LogStore,
         purge::Purger,
         queue::Queue,
-        record::Mark,
+        record::LogMetadata,
         recovery,
         witness::{Witness, witness_path},
-        writer::{Shared, SyncDatabase, Writer},
+        writer::{SharedState, SyncDatabase, Writer},
     },
     metrics::Metrics,
     page_cache,
@@ -50,7 +50,7 @@ pub const GROUPS_MAX: usize = 256;
 /// How often opening the database is retried. If this process has just closed a store, sled's threads may still hold
 /// its lock.
 const LOCK_ATTEMPTS: u32 = 100;
-const LOCK_PAUSE: Duration = Duration::from_millis(20);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// The key of the data directory's id in sled's default tree.
 const DIRECTORY_KEY: &[u8] = b"directory";
@@ -60,14 +60,14 @@ const INBOX_CACHE_FACTOR: usize = 8;
 
 /// The durable storage of all Raft groups of a node. Dropping the store closes it.
 pub struct Store {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     directory: DataDirectory,
-    open: Mutex<Open>,
+    state: Mutex<StoreState>,
 }
 
-struct Open {
+struct StoreState {
     database: Option<sled::Db>,
-    groups: BTreeMap<GroupId, (Arc<Group>, Option<SnapshotStore>)>,
+    groups: BTreeMap<GroupId, (Arc<GroupLog>, Option<SnapshotStore>)>,
     /// `None` until an inbox group exists, so that the data directory stays compatible with earlier releases.
     journal: Option<Arc<Journal>>,
     threads: Vec<JoinHandle<()>>,
@@ -84,14 +84,14 @@ impl Store {
         Store::open_with(directory, config, None)
     }
 
-    /// Opens the store like [`Store::open`], optionally with a custom function that syncs the database.
+    /// Opens the store like [`Store::state`], optionally with a custom function that syncs the database.
     pub(crate) fn open_with(
         directory: &DataDirectory,
         config: StoreConfig,
         sync_database: Option<SyncDatabase>,
     ) -> Result<Store, StoreError> {
         let path = directory.path().join("db");
-        let opened = catch_unwind(AssertUnwindSafe(|| open_all(directory, &path, &config)));
+        let opened = catch_unwind(AssertUnwindSafe(|| recover_database(directory, &path, &config)));
         let (database, witness, groups) = opened.unwrap_or_else(|panic| {
             let reason = panic.downcast_ref::<String>().cloned();
             let reason = reason.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -107,7 +107,7 @@ impl Store {
             }
         };
         let metrics = Arc::new(Metrics::new());
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedState {
             queue: Queue::new(),
             health: Arc::new(Health::new(Arc::clone(&metrics))),
             metrics,
@@ -117,20 +117,20 @@ impl Store {
             config,
         });
         let mut purger = Purger::default();
-        for group in groups.values().filter(|group| group.written().leftover.is_some()) {
+        for group in groups.values().filter(|group| group.writer_state().pending_deletion.is_some()) {
             purger.add(group);
         }
         let writer = Writer { shared: Arc::clone(&shared), database: database.clone(), sync_database, witness, purger };
         let thread = thread::Builder::new().name("rollcall-storage".to_owned()).spawn(move || writer.run());
-        let open = Open {
+        let open = StoreState {
             database: Some(database),
             groups: groups.into_iter().map(|(id, group)| (id, (group, None))).collect(),
             journal: None,
             threads: vec![thread.map_err(io)?],
         };
-        let store = Store { shared, directory: directory.clone(), open: Mutex::new(open) };
+        let store = Store { shared, directory: directory.clone(), state: Mutex::new(open) };
         if journal::recovery::exists(directory) {
-            store.journal(&mut store.open.lock())?;
+            store.journal(&mut store.state.lock())?;
         }
         Ok(store)
     }
@@ -138,27 +138,27 @@ impl Store {
     /// Returns the file that stores the groups' cluster times.
     #[must_use]
     pub fn clock_file(&self) -> ClockFile {
-        ClockFile::of(&self.directory)
+        ClockFile::in_directory(&self.directory)
     }
 
     /// Returns the journal. The first call replays or creates it.
-    fn journal(&self, open: &mut Open) -> Result<Arc<Journal>, StoreError> {
+    fn journal(&self, open: &mut StoreState) -> Result<Arc<Journal>, StoreError> {
         if let Some(journal) = &open.journal {
             return Ok(Arc::clone(journal));
         }
         let appender = journal::recovery::open(&self.directory, &self.shared.config)?;
         open.groups
-            .extend(appender.contents.marks.iter().map(|(id, mark)| (*id, (self.inbox_group(*id, *mark), None))));
+            .extend(appender.state.log_metadata.iter().map(|(id, mark)| (*id, (self.new_inbox_log(*id, *mark), None))));
         let (journal, thread) = Journal::start(appender, &self.shared)
             .map_err(|source| StoreError::Io { path: self.directory.path().to_owned(), source })?;
         open.threads.push(thread);
         Ok(Arc::clone(open.journal.insert(journal)))
     }
 
-    fn inbox_group(&self, id: GroupId, mark: Mark) -> Arc<Group> {
+    fn new_inbox_log(&self, id: GroupId, mark: LogMetadata) -> Arc<GroupLog> {
         let mut cache = EntryCache::new(self.shared.config.group_cache_bytes.saturating_mul(INBOX_CACHE_FACTOR));
-        cache.settle(mark.extent.end());
-        Arc::new(Group::new(id, None, mark, None, cache))
+        cache.finish_recovery(mark.extent.end());
+        Arc::new(GroupLog::new(id, None, mark, None, cache))
     }
 
     /// Returns handles to a group's log and snapshots, which are empty for a new group. Repeated calls share the same
@@ -169,15 +169,17 @@ impl Store {
     /// or if the store has failed or is closed.
     pub fn group(&self, group: GroupId) -> Result<(LogStore, SnapshotStore), StoreError> {
         self.shared.health.check().map_err(|error| StoreError::Unavailable(error.to_string()))?;
-        let mut open = self.open.lock();
+        let mut open = self.state.lock();
         let Some(database) = open.database.clone() else {
             return Err(StoreError::Unavailable("the store is closed".to_owned()));
         };
-        let journal = group.as_inboxes().map(|_| self.journal(&mut open)).transpose()?;
-        let count = open.groups.keys().filter(|id| id.as_inboxes().is_none()).count();
+        let journal = group.as_inbox_group().map(|_| self.journal(&mut open)).transpose()?;
+        let count = open.groups.keys().filter(|id| id.as_inbox_group().is_none()).count();
         let (log, snapshots) = match open.groups.entry(group) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) if journal.is_some() => new.insert((self.inbox_group(group, Mark::default()), None)),
+            Entry::Vacant(new) if journal.is_some() => {
+                new.insert((self.new_inbox_log(group, LogMetadata::default()), None))
+            }
             Entry::Vacant(_) if count >= GROUPS_MAX => {
                 return Err(StoreError::TooManyGroups { limit: GROUPS_MAX });
             }
@@ -187,7 +189,7 @@ impl Store {
                     reason: error.to_string(),
                 })?;
                 let cache = EntryCache::new(self.shared.config.group_cache_bytes);
-                new.insert((Arc::new(Group::new(group, Some(tree), Mark::default(), None, cache)), None))
+                new.insert((Arc::new(GroupLog::new(group, Some(tree), LogMetadata::default(), None, cache)), None))
             }
         };
         let snapshots = match snapshots {
@@ -207,14 +209,14 @@ impl Store {
     /// Returns the groups that have a log in this store.
     #[must_use]
     pub fn groups(&self) -> Vec<GroupId> {
-        self.open.lock().groups.keys().copied().collect()
+        self.state.lock().groups.keys().copied().collect()
     }
 
     /// Returns the index of each group's last log entry, or 0 for an empty log.
     #[must_use]
-    pub fn log_ends(&self) -> BTreeMap<GroupId, u64> {
-        let open = self.open.lock();
-        let end = |group: &Group| group.view().extent.last.map_or(0, |last| last.index);
+    pub fn last_log_indexes(&self) -> BTreeMap<GroupId, u64> {
+        let open = self.state.lock();
+        let end = |group: &GroupLog| group.view().extent.last.map_or(0, |last| last.index);
         open.groups.iter().map(|(id, (group, _))| (*id, end(group))).collect()
     }
 
@@ -233,13 +235,13 @@ impl Store {
     /// Returns true if the store failed because the disk was full and there is now enough free space for a new process
     /// to open it. May block on disk I/O if the store has failed.
     #[must_use]
-    pub fn has_room_again(&self) -> bool {
-        self.shared.health.ran_out_of_room() && free_space::suffices(self.directory.path())
+    pub fn has_free_space_again(&self) -> bool {
+        self.shared.health.is_out_of_space() && free_space::is_sufficient(self.directory.path())
     }
 
     /// Returns the number of group commits since the store was opened.
     #[must_use]
-    pub fn commits(&self) -> u64 {
+    pub fn commit_count(&self) -> u64 {
         self.shared.commits.load(Ordering::Relaxed)
     }
 
@@ -253,7 +255,7 @@ impl Store {
     /// fail. Blocks on disk I/O.
     pub fn close(&self) {
         self.shared.queue.close();
-        let mut open = self.open.lock();
+        let mut open = self.state.lock();
         if let Some(journal) = &open.journal {
             journal.queue.close();
         }
@@ -277,9 +279,13 @@ impl Drop for Store {
     }
 }
 
-type Opened = (sled::Db, Witness, BTreeMap<GroupId, Arc<Group>>);
+type RecoveredDatabase = (sled::Db, Witness, BTreeMap<GroupId, Arc<GroupLog>>);
 
-fn open_all(directory: &DataDirectory, path: &Path, config: &StoreConfig) -> Result<Opened, StoreError> {
+fn recover_database(
+    directory: &DataDirectory,
+    path: &Path,
+    config: &StoreConfig,
+) -> Result<RecoveredDatabase, StoreError> {
     let io = |source: io::Error| StoreError::Io { path: path.to_owned(), source };
     let refuse = |reason: String| StoreError::Database { path: path.to_owned(), reason };
     let witness_path = witness_path(directory.path());
@@ -332,7 +338,7 @@ pub(crate) fn open_database(path: &Path, config: &StoreConfig) -> Result<sled::D
                     return Err(StoreError::InUse { path: path.to_owned() });
                 }
                 attempts += 1;
-                thread::sleep(LOCK_PAUSE);
+                thread::sleep(LOCK_RETRY_DELAY);
             }
             Err(error) => return Err(StoreError::Database { path: path.to_owned(), reason: error.to_string() }),
         }

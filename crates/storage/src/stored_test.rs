@@ -4,11 +4,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
-    envelope::{FRAME_BYTES, Place},
+    envelope::{ChecksumScope, ENVELOPE_HEADER_BYTES},
     header::{ClusterId, DirectoryId, Header, HeaderError, Identity},
-    journal::record::{self as journal, Address, Commit, Head, Key},
+    journal::record::{self as journal, Commit, RecordAddress, RecordHeader, RecordKey},
     log::{
-        record::{EntryDecoder, Extent, MARK_KEY, Mark, encode_entry, entry_key},
+        record::{EntryDecoder, LogExtent, LogMetadata, METADATA_KEY, encode_entry, entry_key},
         witness,
     },
     raft_types::{
@@ -43,8 +43,8 @@ fn hold<T: PartialEq + Debug>(
 }
 
 /// The same content as the release after this one would seal it.
-fn newer(place: Place<'_>, sealed: &[u8]) -> Vec<u8> {
-    place.seal_as(2, &sealed[FRAME_BYTES..])
+fn newer(place: ChecksumScope<'_>, sealed: &[u8]) -> Vec<u8> {
+    place.seal_with_version(2, &sealed[ENVELOPE_HEADER_BYTES..])
 }
 
 fn log_id(term: u64, index: u64) -> LogId {
@@ -61,8 +61,8 @@ fn headers_of_format_1_are_read_and_written_as_ever() {
     let headers =
         [("a directory just made", Header { identity: None, ..header() }), ("a directory of a member", header())];
     hold("header", &headers, |header| header.encode().unwrap(), |bytes| Header::decode(bytes).unwrap());
-    let place = Place { domain: "rollcall header", at: &[] };
-    assert_eq!(Header::decode(&newer(place, &header().encode().unwrap())), Err(HeaderError::Newer(2)));
+    let place = ChecksumScope { domain: "rollcall header", location: &[] };
+    assert_eq!(Header::decode(&newer(place, &header().encode().unwrap())), Err(HeaderError::UnsupportedVersion(2)));
 }
 
 /// A configuration of two halves, with a learner.
@@ -92,15 +92,15 @@ fn log_records_of_format_1_are_read_and_written_as_ever() {
     for (what, (previous, entry)) in entries() {
         let index = entry.index();
         let decode = |bytes: &[u8]| {
-            let stored = EntryDecoder::new(GROUP).take(index, 0, bytes).unwrap().unwrap();
+            let stored = EntryDecoder::new(GROUP).push_part(index, 0, bytes).unwrap().unwrap();
             (stored.previous_term, stored.entry)
         };
         hold(&format!("entry-{index}"), &[(what, (previous, entry))], encode, decode);
     }
     let (_, last) = entries().remove(2);
     let place = [&300_u32.to_be_bytes()[..], &70_001_u64.to_be_bytes(), &[0, 0]].concat();
-    let newer = newer(Place { domain: "rollcall entry", at: &place }, &encode(&last));
-    let refusal = EntryDecoder::new(GROUP).take(70_001, 0, &newer).unwrap_err().to_string();
+    let newer = newer(ChecksumScope { domain: "rollcall entry", location: &place }, &encode(&last));
+    let refusal = EntryDecoder::new(GROUP).push_part(70_001, 0, &newer).unwrap_err().to_string();
     assert!(refusal.contains("partition-299") && refusal.contains("format version 2 is newer"), "{refusal}");
 }
 
@@ -113,37 +113,38 @@ fn a_log_record_in_parts_of_format_1_is_read_and_written_as_ever() {
     let parts = stored("entry-in-parts", &written);
     assert_eq!(encoded.parts, parts);
     let mut decoder = EntryDecoder::new(GROUP);
-    assert!(decoder.take(9, 0, &parts[0]).unwrap().is_none());
-    let stored = decoder.take(9, 1, &parts[1]).unwrap().unwrap();
+    assert!(decoder.push_part(9, 0, &parts[0]).unwrap().is_none());
+    let stored = decoder.push_part(9, 1, &parts[1]).unwrap().unwrap();
     assert_eq!((stored.previous_term, stored.entry), (Some(1), entry));
 }
 
 #[test]
 fn keys_of_format_1_are_as_ever() {
-    let written = [("the key of a mark", MARK_KEY.to_vec()), ("the key of a part", entry_key(70_000, 300).to_vec())];
-    assert_eq!(stored("keys", &written), [MARK_KEY.to_vec(), entry_key(70_000, 300).to_vec()]);
+    let written =
+        [("the key of a mark", METADATA_KEY.to_vec()), ("the key of a part", entry_key(70_000, 300).to_vec())];
+    assert_eq!(stored("keys", &written), [METADATA_KEY.to_vec(), entry_key(70_000, 300).to_vec()]);
 }
 
 #[test]
 fn marks_of_format_1_are_read_and_written_as_ever() {
-    let extent = Extent { first: 4, last: Some(log_id(2, 9)), purged: Some(log_id(1, 3)) };
+    let extent = LogExtent { first: 4, last: Some(log_id(2, 9)), purged: Some(log_id(1, 3)) };
     let granted =
-        Mark { revision: 300, extent, vote: Some(Vote::new_committed(2, 300)), committed: Some(log_id(2, 8)) };
+        LogMetadata { revision: 300, extent, vote: Some(Vote::new_committed(2, 300)), committed: Some(log_id(2, 8)) };
     let marks = [
-        ("the mark of an empty group", Mark::default()),
-        ("the mark of a group with a vote asked for", Mark { vote: Some(Vote::new(3, 5)), ..granted }),
+        ("the mark of an empty group", LogMetadata::default()),
+        ("the mark of a group with a vote asked for", LogMetadata { vote: Some(Vote::new(3, 5)), ..granted }),
         ("the mark of a group with a vote granted", granted),
     ];
-    hold("mark", &marks, |mark| mark.encode(GROUP).unwrap(), |bytes| Mark::decode(GROUP, bytes).unwrap());
-    let place = Place { domain: "rollcall mark", at: &300_u32.to_be_bytes() };
-    let refusal = Mark::decode(GROUP, &newer(place, &granted.encode(GROUP).unwrap())).unwrap_err().to_string();
+    hold("mark", &marks, |mark| mark.encode(GROUP).unwrap(), |bytes| LogMetadata::decode(GROUP, bytes).unwrap());
+    let place = ChecksumScope { domain: "rollcall mark", location: &300_u32.to_be_bytes() };
+    let refusal = LogMetadata::decode(GROUP, &newer(place, &granted.encode(GROUP).unwrap())).unwrap_err().to_string();
     assert!(refusal.contains("format version 2 is newer"), "{refusal}");
 }
 
 #[test]
 fn a_witness_of_format_1_is_read_and_written_as_ever() {
     let revisions = BTreeMap::from([(GroupId(0), 7), (GroupId(300), 70_000)]);
-    let statement = witness::Statement { sequence: 300, revisions };
+    let statement = witness::WitnessRecord { sequence: 300, revisions };
     let slot = witness::encode(&statement, DIRECTORY).unwrap();
     // The rest of the slot is zeros.
     let used = 2 + usize::from(slot[0]);
@@ -153,7 +154,7 @@ fn a_witness_of_format_1_is_read_and_written_as_ever() {
     assert_eq!(bytes, slot);
     assert_eq!(witness::decode(&bytes, DIRECTORY), Ok(statement));
 
-    let sealed = newer(Place { domain: "rollcall witness", at: &DIRECTORY.0 }, &slot[2..used]);
+    let sealed = newer(ChecksumScope { domain: "rollcall witness", location: &DIRECTORY.0 }, &slot[2..used]);
     let refusal = witness::decode(&[&slot[..2], &sealed].concat(), DIRECTORY).unwrap_err();
     assert!(refusal.contains("format version 2 is newer"), "{refusal}");
 }
@@ -164,7 +165,7 @@ fn a_snapshot_file_of_format_1_is_read_and_written_as_ever() {
     let last = log_id(2, 70_000);
     let meta =
         SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(log_id(1, 40)), joint()) };
-    let encode = |meta: &SnapshotMeta| [file::encode_head(GROUP, meta, CONTENT).unwrap(), CONTENT.to_vec()].concat();
+    let encode = |meta: &SnapshotMeta| [file::encode_header(GROUP, meta, CONTENT).unwrap(), CONTENT.to_vec()].concat();
     let decode = |file: &[u8]| {
         let (meta, begin) = file::decode(GROUP, file).unwrap();
         assert_eq!(&file[begin..], CONTENT);
@@ -177,7 +178,7 @@ fn a_snapshot_file_of_format_1_is_read_and_written_as_ever() {
 
     let mut file = encode(&meta);
     let length = file.len() - CONTENT.len();
-    let place = Place { domain: "rollcall snapshot", at: &300_u32.to_be_bytes() };
+    let place = ChecksumScope { domain: "rollcall snapshot", location: &300_u32.to_be_bytes() };
     let sealed = newer(place, &file[8..length]);
     file[8..length].copy_from_slice(&sealed);
     let refusal = file::decode(GROUP, &file).unwrap_err();
@@ -187,25 +188,28 @@ fn a_snapshot_file_of_format_1_is_read_and_written_as_ever() {
 #[test]
 fn journal_records_of_format_1_are_read_and_written_as_ever() {
     let group = GroupId(100_003);
-    let address = Address { directory: DIRECTORY, segment: 300, offset: 70_000 };
-    let value = |is_excerpt| Head::Value(Key { group, index: 70_000, is_excerpt });
+    let address = RecordAddress { directory: DIRECTORY, segment: 300, offset: 70_000 };
+    let value = |is_excerpt| RecordHeader::Value(RecordKey { group, index: 70_000, is_excerpt });
     let (_, (_, entry)) = entries().remove(1);
-    let extent = Extent { first: 6, last: Some(log_id(300, 70_000)), purged: Some(log_id(2, 5)) };
-    let mark = Mark { revision: 9, extent, vote: Some(Vote::new(300, 2)), committed: Some(log_id(2, 7)) };
+    let extent = LogExtent { first: 6, last: Some(log_id(300, 70_000)), purged: Some(log_id(2, 5)) };
+    let mark = LogMetadata { revision: 9, extent, vote: Some(Vote::new(300, 2)), committed: Some(log_id(2, 7)) };
     let commit = Commit { sequence: 1000, first_segment: 298, marks: vec![(group, mark)] };
     let records = [
         ("an entry", (value(false), journal::encode_entry(group, &entry).unwrap().parts.concat())),
         ("an excerpt", (value(true), vec![6, 0])),
-        ("a commit", (Head::Commit(commit), Vec::new())),
+        ("a commit", (RecordHeader::Commit(commit), Vec::new())),
     ];
-    let encode = |(head, body): &(Head, Vec<u8>)| {
+    let encode = |(head, body): &(RecordHeader, Vec<u8>)| {
         let mut bytes = Vec::new();
         journal::encode(&mut bytes, address, head, body).unwrap();
         bytes
     };
     hold("journal", &records, encode, |bytes| {
         let sealed = &bytes[journal::LENGTH_BYTES..];
-        assert!(journal::decode(Address { offset: 0, ..address }, sealed).is_err(), "a record counts at one address");
+        assert!(
+            journal::decode(RecordAddress { offset: 0, ..address }, sealed).is_err(),
+            "a record counts at one address"
+        );
         journal::decode(address, sealed).map(|(head, body)| (head, body.to_vec())).unwrap()
     });
 }

@@ -5,7 +5,7 @@ use std::{sync::LazyLock, time::Duration};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 /// Timers fire at multiples of this period, which equals openraft's tick at the default heartbeat interval.
-const GRID: Duration = Duration::from_millis(20);
+const TIMER_GRANULARITY: Duration = Duration::from_millis(20);
 
 /// The start of the timer grid. It differs between processes, so that two nodes do not start elections simultaneously.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -23,7 +23,7 @@ pub fn sleep_coarsely(duration: Duration) -> Sleep {
 
 fn round_up(deadline: Instant, origin: Instant) -> Instant {
     let since = deadline.saturating_duration_since(origin).as_nanos();
-    deadline + Duration::from_nanos_u128(since.next_multiple_of(GRID.as_nanos()) - since)
+    deadline + Duration::from_nanos_u128(since.next_multiple_of(TIMER_GRANULARITY.as_nanos()) - since)
 }
 
 #[cfg(test)]
@@ -35,6 +35,6 @@ mod tests {
         let origin = Instant::now();
         let rounded = |us| (round_up(origin + Duration::from_micros(us), origin) - origin).as_millis();
         assert_eq!([0, 1, 19_999, 20_000, 20_001, 1_000_001].map(rounded), [0, 20, 20, 20, 40, 1020]);
-        assert_eq!(round_up(origin, origin + GRID / 2), origin, "before the origin");
+        assert_eq!(round_up(origin, origin + TIMER_GRANULARITY / 2), origin, "before the origin");
     }
 }

@@ -16,13 +16,13 @@ pub(crate) struct WritesInProgress {
 }
 
 /// Marks a write as in progress until it is dropped.
-pub(crate) struct Write<'a>(&'a AtomicU64);
+pub(crate) struct WriteGuard<'a>(&'a AtomicU64);
 
 impl WritesInProgress {
-    pub(crate) fn start(&self, thread: WriterThread) -> Write<'_> {
+    pub(crate) fn start(&self, thread: WriterThread) -> WriteGuard<'_> {
         let current = &self.current[thread as usize];
         current.store(self.started.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
-        Write(current)
+        WriteGuard(current)
     }
 
     pub(crate) fn oldest(&self) -> Option<u64> {
@@ -30,7 +30,7 @@ impl WritesInProgress {
     }
 }
 
-impl Drop for Write<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         self.0.store(0, Ordering::Relaxed);
     }

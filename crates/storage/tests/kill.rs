@@ -66,7 +66,7 @@ fn print(line: &str) {
 /// The child: in each group a window of appends, votes now and then, a purge behind it.
 async fn write_until_killed() {
     // So small that kills meet compaction.
-    let config = StoreConfig { segment_bytes: 8 << 10, journal_slack_bytes: 32 << 10, ..StoreConfig::default() };
+    let config = StoreConfig { segment_bytes: 8 << 10, compaction_threshold_bytes: 32 << 10, ..StoreConfig::default() };
     let store = open_with(Path::new(&std::env::var(DIRECTORY).unwrap()), config);
     let mut tasks = tokio::task::JoinSet::new();
     for group in GROUPS {
@@ -100,7 +100,7 @@ async fn write_group(group: u32, mut log: LogStore, snapshots: SnapshotStore) {
                 log.purge(purged.log_id).await.unwrap();
             }
         }
-        log.release(&log.archived(0, usize::MAX).into_iter().map(|(index, _)| index).collect::<Vec<_>>());
+        log.release_archived(&log.list_archived(0, usize::MAX).into_iter().map(|(index, _)| index).collect::<Vec<_>>());
         log.save_committed(Some(log_id(term, next - 1))).await.unwrap();
     }
 }

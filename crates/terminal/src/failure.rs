@@ -12,7 +12,7 @@ impl Failure {
         Failure(vec![sentence.into()])
     }
 
-    pub fn of(sentences: Vec<String>) -> Failure {
+    pub fn from_messages(sentences: Vec<String>) -> Failure {
         Failure(sentences)
     }
 
@@ -21,7 +21,7 @@ impl Failure {
         Failure::new(format!("{what}: {error}"))
     }
 
-    pub fn sentences(&self) -> &[String] {
+    pub fn messages(&self) -> &[String] {
         &self.0
     }
 }

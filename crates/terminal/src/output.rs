@@ -30,41 +30,41 @@ pub fn json_list(name: &str, list: &[Value], in_lines: bool) -> Result<(), Failu
 }
 
 /// Prints a command's result, either as one line of JSON or as a sentence.
-pub fn done(as_json: bool, object: &Value, sentence: impl fmt::Display) -> Result<(), Failure> {
+pub fn print_result(as_json: bool, object: &Value, sentence: impl fmt::Display) -> Result<(), Failure> {
     if as_json { json(object) } else { line(sentence) }
 }
 
 fn write(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(|error| match error.kind() {
-        io::ErrorKind::BrokenPipe => Failure::of(Vec::new()),
+        io::ErrorKind::BrokenPipe => Failure::from_messages(Vec::new()),
         _ => Failure::io("cannot write to standard output", &error),
     })
 }
 
 /// Writes a line to standard error. A failure is ignored: there is nowhere left to report it.
-pub fn complain(text: impl fmt::Display) {
+pub fn print_stderr(text: impl fmt::Display) {
     let _ = writeln!(io::stderr().lock(), "rollcall: {}", printable_lines(&text.to_string()));
 }
 
 /// Escapes untrusted text for use within a line, so that it can neither end the line nor control the terminal.
 pub fn printable(text: &str) -> Cow<'_, str> {
-    escaped(text, steers, |c| c.escape_unicode().to_string())
+    escaped(text, is_terminal_control, |c| c.escape_unicode().to_string())
 }
 
 /// Like [`printable`], but keeps newlines and tabs.
 fn printable_lines(text: &str) -> Cow<'_, str> {
-    escaped(text, |c| !matches!(c, '\n' | '\t') && steers(c), |c| c.escape_unicode().to_string())
+    escaped(text, |c| !matches!(c, '\n' | '\t') && is_terminal_control(c), |c| c.escape_unicode().to_string())
 }
 
 /// Escapes terminal control characters in JSON without changing its value. JSON serializers escape only U+0000 to
 /// U+001F. The other control characters can occur only inside strings, where a `\u` escape is valid.
 fn printable_json(text: &str) -> Cow<'_, str> {
-    escaped(text, |c| !matches!(c, '\n' | '\t') && steers(c), |c| format!("\\u{:04x}", u32::from(c)))
+    escaped(text, |c| !matches!(c, '\n' | '\t') && is_terminal_control(c), |c| format!("\\u{:04x}", u32::from(c)))
 }
 
 /// Returns true for control characters (including the 8-bit ones), Unicode line separators and text direction controls.
-fn steers(c: char) -> bool {
+fn is_terminal_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

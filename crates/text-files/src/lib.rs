@@ -1,7 +1,7 @@
 //! Reads text files as different editors and tools write them: with a byte-order mark, in UTF-16, with any line ending,
 //! or as concatenated or indented PEM. Invalid content causes an error and is never skipped.
 //!
-//! Start with [`text()`].
+//! Start with [`decode_text`].
 
 #![forbid(unsafe_code)]
 
@@ -13,4 +13,4 @@ mod text;
 pub use lines::lines;
 pub use pem::{Pem, PemError};
 pub use secret::read_secret_file;
-pub use text::{NotText, text};
+pub use text::{TextDecodeError, decode_text};

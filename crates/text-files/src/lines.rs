@@ -1,6 +1,6 @@
 //! Streams the lines of a list file that may be larger than memory.
 
-use crate::text::{MARK, MARKS_OF_UTF16, text};
+use crate::text::{UTF8_BOM, UTF16_BOMS, decode_text};
 use std::io::{self, BufRead, Read as _};
 
 /// The maximum size of a UTF-16 list, which must be read into memory at once.
@@ -9,7 +9,7 @@ const UTF16_BYTES_MAX: u64 = 64 << 20;
 /// Returns the non-empty lines with their 1-based line numbers. Strips line endings (LF, CR LF or CR) and a leading
 /// byte-order mark.
 pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Result<(usize, String)>>> {
-    let list: Box<dyn BufRead> = match begin(&mut list) {
+    let list: Box<dyn BufRead> = match handle_bom(&mut list) {
         Ok(Some(whole)) => Box::new(io::Cursor::new(whole)),
         Ok(None) => Box::new(list),
         Err(error) => return Box::new(std::iter::once(Err(error))),
@@ -28,28 +28,28 @@ pub fn lines(mut list: impl BufRead + 'static) -> Box<dyn Iterator<Item = io::Re
         }
         (!line.is_empty()).then_some(Ok(line))
     });
-    Box::new((1..).zip(split).map(line).filter(|line| !matches!(line, Ok((_, text)) if text.is_empty())))
+    Box::new((1..).zip(split).map(decode_line).filter(|line| !matches!(line, Ok((_, text)) if text.is_empty())))
 }
 
 /// Skips a UTF-8 byte-order mark. If the input is UTF-16, reads and returns all of it.
-fn begin(list: &mut impl BufRead) -> io::Result<Option<String>> {
+fn handle_bom(list: &mut impl BufRead) -> io::Result<Option<String>> {
     // A pipe may return only a few bytes, but the byte-order mark is assumed to arrive in one read.
     let start = list.fill_buf()?;
-    let (is_marked, is_utf16) = (start.starts_with(&MARK), MARKS_OF_UTF16.iter().any(|mark| start.starts_with(mark)));
+    let (is_marked, is_utf16) = (start.starts_with(&UTF8_BOM), UTF16_BOMS.iter().any(|mark| start.starts_with(mark)));
     if is_marked {
-        list.consume(MARK.len());
+        list.consume(UTF8_BOM.len());
     }
     if is_utf16 {
         let mut whole = Vec::new();
         if list.take(UTF16_BYTES_MAX + 1).read_to_end(&mut whole)? as u64 > UTF16_BYTES_MAX {
             return Err(io::Error::other("the UTF-16 list is larger than 64 MiB; save the list as UTF-8"));
         }
-        return text(&whole).map(|text| Some(text.into_owned())).map_err(io::Error::other);
+        return decode_text(&whole).map(|text| Some(text.into_owned())).map_err(io::Error::other);
     }
     Ok(None)
 }
 
-fn line((number, line): (usize, io::Result<Vec<u8>>)) -> io::Result<(usize, String)> {
+fn decode_line((number, line): (usize, io::Result<Vec<u8>>)) -> io::Result<(usize, String)> {
     let text = String::from_utf8(line?).ok().filter(|text| !text.contains('\0'));
     let not_text = || io::Error::other(format!("line {number} is not UTF-8; save the list as UTF-8"));
     Ok((number, text.ok_or_else(not_text)?))

@@ -1,6 +1,6 @@
 //! Parses PEM (RFC 7468) leniently and re-encodes it in the canonical form that every library accepts.
 
-use crate::text::{NotText, line_at, text};
+use crate::text::{TextDecodeError, decode_text, line_at};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use std::fmt::Write as _;
 
@@ -10,16 +10,16 @@ const DASHES: &str = "-----";
 /// The suffix of all certificate labels. In OpenSSL's `TRUSTED CERTIFICATE` blocks, trust settings follow the
 /// certificate.
 const CERTIFICATE: &str = "CERTIFICATE";
-const TRUSTED: &str = "TRUSTED CERTIFICATE";
+const TRUSTED_CERTIFICATE: &str = "TRUSTED CERTIFICATE";
 const PRIVATE_KEY: &str = "PRIVATE KEY";
 const PUBLIC_KEY: &str = "PUBLIC KEY";
-const LINE: usize = 64;
+const BASE64_LINE_LENGTH: usize = 64;
 
 /// The file is not valid PEM or lacks the required block. Line numbers start at 1.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PemError {
     #[error(transparent)]
-    NotText(#[from] NotText),
+    NotText(#[from] TextDecodeError),
     /// The file is DER or a PKCS #12 archive.
     #[error(
         "the file is binary, not PEM; convert a DER certificate with `openssl x509 -inform der`, or a PKCS \
@@ -28,7 +28,7 @@ pub enum PemError {
     Binary,
     /// A block is truncated, or its BEGIN or END line is malformed.
     #[error("line {line}: incomplete PEM block; expected matching -----BEGIN …----- and -----END …----- lines")]
-    Broken { line: usize },
+    MalformedBlock { line: usize },
     #[error("line {line}: the content of the PEM block is not Base64")]
     NotBase64 { line: usize },
     #[error(
@@ -37,15 +37,15 @@ pub enum PemError {
     )]
     Encrypted { line: usize },
     /// The file contains no block of the required kind.
-    #[error("the file contains no {wanted}{}", but(.found))]
-    Lacks {
+    #[error("the file contains no {wanted}{}", format_found_labels(.found))]
+    MissingBlock {
         wanted: &'static str,
         /// The labels of the blocks that the file does contain.
         found: Vec<String>,
     },
 }
 
-fn but(found: &[String]) -> String {
+fn format_found_labels(found: &[String]) -> String {
     if found.is_empty() { String::new() } else { format!(", only {}", found.join(", ")) }
 }
 
@@ -65,54 +65,56 @@ struct Block {
 
 impl Pem {
     /// Parses all blocks. Allows text between blocks, which some tools write, but rejects an incomplete block.
-    pub fn read(bytes: &[u8]) -> Result<Pem, PemError> {
+    pub fn parse(bytes: &[u8]) -> Result<Pem, PemError> {
         // DER certificates, keys and PKCS #12 archives start with an ASN.1 SEQUENCE that has a two-byte length.
         if bytes.starts_with(&[0x30, 0x82]) {
             return Err(PemError::Binary);
         }
-        let text = text(bytes)?;
+        let text = decode_text(bytes)?;
         let mut blocks = Vec::new();
         let mut rest = &*text;
         while let Some((before, behind)) = rest.split_once(BEGIN) {
             let begun = text.len() - behind.len() - BEGIN.len();
-            no_mark(&text, begun - before.len(), before)?;
+            reject_stray_delimiters(&text, begun - before.len(), before)?;
             let line = line_at(text.as_bytes(), begun);
-            let broken = PemError::Broken { line };
+            let broken = PemError::MalformedBlock { line };
             let (label, behind) = behind.split_once(DASHES).ok_or(broken.clone())?;
             let (content, behind) = behind.split_once(&format!("{END}{label}{DASHES}")).ok_or(broken.clone())?;
             if label.contains('\n') || content.contains(DASHES) {
                 return Err(broken);
             }
-            blocks.push(Block::read(label, content, line)?);
+            blocks.push(Block::parse(label, content, line)?);
             rest = behind;
         }
-        no_mark(&text, text.len() - rest.len(), rest)?;
+        reject_stray_delimiters(&text, text.len() - rest.len(), rest)?;
         Ok(Pem { blocks })
     }
 
     /// Returns the certificates as DER, in file order. Fails if there is none.
     pub fn certificates(&self) -> Result<Vec<Vec<u8>>, PemError> {
         let of = |block: &Block| match &*block.label {
-            TRUSTED => first_element(&block.der).map(<[u8]>::to_vec).ok_or(PemError::NotBase64 { line: block.line }),
+            TRUSTED_CERTIFICATE => {
+                first_der_element(&block.der).map(<[u8]>::to_vec).ok_or(PemError::NotBase64 { line: block.line })
+            }
             _ => Ok(block.der.clone()),
         };
         let certificates = self.blocks.iter().filter(|block| block.label.ends_with(CERTIFICATE));
         let certificates: Vec<Vec<u8>> = certificates.map(of).collect::<Result<_, _>>()?;
-        if certificates.is_empty() { Err(self.lacks("certificate")) } else { Ok(certificates) }
+        if certificates.is_empty() { Err(self.missing_block_error("certificate")) } else { Ok(certificates) }
     }
 
     /// Returns the certificates as canonical PEM, in file order. Fails if there is none.
-    pub fn certificates_in_pem(&self) -> Result<String, PemError> {
-        Ok(self.certificates()?.iter().map(|der| in_pem(CERTIFICATE, der)).collect())
+    pub fn certificates_pem(&self) -> Result<String, PemError> {
+        Ok(self.certificates()?.iter().map(|der| encode_pem(CERTIFICATE, der)).collect())
     }
 
     /// Returns the first private key as canonical PEM. Fails if there is none or if it is encrypted.
     pub fn private_key(&self) -> Result<String, PemError> {
         let mut keys = self.blocks.iter().filter(|block| block.label.ends_with(PRIVATE_KEY));
-        let first = keys.next().ok_or_else(|| self.lacks("private key"))?;
+        let first = keys.next().ok_or_else(|| self.missing_block_error("private key"))?;
         match first.is_encrypted {
             true => Err(PemError::Encrypted { line: first.line }),
-            false => Ok(in_pem(&first.label, &first.der)),
+            false => Ok(encode_pem(&first.label, &first.der)),
         }
     }
 
@@ -122,17 +124,17 @@ impl Pem {
         let first = |label| self.blocks.iter().find(|block| block.label.ends_with(label));
         first(PUBLIC_KEY)
             .or_else(|| first(CERTIFICATE))
-            .map(|key| in_pem(&key.label, &key.der))
-            .ok_or_else(|| self.lacks("public key"))
+            .map(|key| encode_pem(&key.label, &key.der))
+            .ok_or_else(|| self.missing_block_error("public key"))
     }
 
-    fn lacks(&self, wanted: &'static str) -> PemError {
-        PemError::Lacks { wanted, found: self.blocks.iter().map(|block| block.label.clone()).collect() }
+    fn missing_block_error(&self, wanted: &'static str) -> PemError {
+        PemError::MissingBlock { wanted, found: self.blocks.iter().map(|block| block.label.clone()).collect() }
     }
 }
 
 impl Block {
-    fn read(label: &str, content: &str, line: usize) -> Result<Block, PemError> {
+    fn parse(label: &str, content: &str, line: usize) -> Result<Block, PemError> {
         // Legacy keys start with headers such as `Proc-Type: 4,ENCRYPTED`.
         let (headers, content): (Vec<&str>, Vec<&str>) = content.lines().partition(|line| line.contains(':'));
         let is_encrypted = label.starts_with("ENCRYPTED") || headers.iter().any(|header| header.contains("ENCRYPTED"));
@@ -143,18 +145,18 @@ impl Block {
 }
 
 /// Rejects text between blocks that looks like a BEGIN or END line, even if an editor has altered its dashes.
-fn no_mark(text: &str, from: usize, between: &str) -> Result<(), PemError> {
+fn reject_stray_delimiters(text: &str, from: usize, between: &str) -> Result<(), PemError> {
     let is_mark = |line: &str| {
         line.trim_start().starts_with(['-', '\u{2013}', '\u{2014}']) && (line.contains("BEGIN") || line.contains("END"))
     };
     let first = line_at(text.as_bytes(), from);
     match between.split('\n').position(is_mark) {
-        Some(place) => Err(PemError::Broken { line: first + place }),
+        Some(place) => Err(PemError::MalformedBlock { line: first + place }),
         None => Ok(()),
     }
 }
 
-fn first_element(der: &[u8]) -> Option<&[u8]> {
+fn first_der_element(der: &[u8]) -> Option<&[u8]> {
     let (&length, behind) = der.get(1..)?.split_first()?;
     // In the short form, this byte is the length. In the long form, it gives the number of length bytes.
     let digits = if length < 0x80 { 0 } else { usize::from(length & 0x7F) };
@@ -164,10 +166,10 @@ fn first_element(der: &[u8]) -> Option<&[u8]> {
     der.get(..length.checked_add(2 + digits)?)
 }
 
-fn in_pem(label: &str, der: &[u8]) -> String {
+fn encode_pem(label: &str, der: &[u8]) -> String {
     let mut pem = format!("{BEGIN}{label}{DASHES}\n");
     let content = STANDARD.encode(der);
-    for line in content.as_bytes().chunks(LINE) {
+    for line in content.as_bytes().chunks(BASE64_LINE_LENGTH) {
         let _ = writeln!(pem, "{}", String::from_utf8_lossy(line));
     }
     let _ = writeln!(pem, "{END}{label}{DASHES}");
@@ -183,16 +185,16 @@ mod tests {
     const SECOND: &[u8] = b"\x30\x02de";
 
     fn both(text: &str) -> Result<Vec<Vec<u8>>, PemError> {
-        Pem::read(text.as_bytes())?.certificates()
+        Pem::parse(text.as_bytes())?.certificates()
     }
 
     #[test]
     fn every_certificate_counts_however_they_were_put_together() {
-        let (first, second) = (in_pem(CERTIFICATE, FIRST), in_pem(CERTIFICATE, SECOND));
+        let (first, second) = (encode_pem(CERTIFICATE, FIRST), encode_pem(CERTIFICATE, SECOND));
         let wanted = Ok(vec![FIRST.to_vec(), SECOND.to_vec()]);
         let joined = format!("{}{second}", first.trim_end());
         let indented: String = format!("{first}{second}").lines().map(|line| format!("    {line}\n")).collect();
-        let trusted = in_pem(TRUSTED, &[FIRST, b"\x30\x00"].concat());
+        let trusted = encode_pem(TRUSTED_CERTIFICATE, &[FIRST, b"\x30\x00"].concat());
         for saved in [
             format!("{first}{second}"),
             joined,
@@ -200,7 +202,7 @@ mod tests {
             format!("{first}{second}").replace('\n', "\r\n"),
             format!("\u{feff}subject=CN = a\nissuer=CN = b\n{first}\n\n# the other\n{second}"),
             format!("{trusted}{}", second.replace(CERTIFICATE, "X509 CERTIFICATE")),
-            format!("{}{first}{second}", in_pem("EC PRIVATE KEY", b"\x30\x00")),
+            format!("{}{first}{second}", encode_pem("EC PRIVATE KEY", b"\x30\x00")),
         ] {
             assert_eq!(both(&saved), wanted, "{saved}");
         }
@@ -208,7 +210,7 @@ mod tests {
 
     #[test]
     fn half_a_block_is_refused_with_its_line() {
-        let (first, second) = (in_pem(CERTIFICATE, FIRST), in_pem(CERTIFICATE, SECOND));
+        let (first, second) = (encode_pem(CERTIFICATE, FIRST), encode_pem(CERTIFICATE, SECOND));
         for (saved, line) in [
             (format!("{first}{}", second.replace("-----END CERTIFICATE-----\n", "")), 4),
             (format!("{}{second}", first.replace("-----END CERTIFICATE-----\n", "")), 1),
@@ -217,32 +219,32 @@ mod tests {
             (format!("{first}{}", second.replace("-----BEGIN", "\u{2014}BEGIN")), 4),
             (format!("{first}{}", second.replace("END CERTIFICATE", "END KEY")), 4),
         ] {
-            assert_eq!(both(&saved), Err(PemError::Broken { line }), "{saved}");
+            assert_eq!(both(&saved), Err(PemError::MalformedBlock { line }), "{saved}");
         }
         assert_eq!(both(&first.replace("MAN", "?")), Err(PemError::NotBase64 { line: 1 }));
     }
 
     #[test]
     fn what_is_not_there_is_named_with_what_is() {
-        let key = in_pem("PRIVATE KEY", FIRST);
+        let key = encode_pem("PRIVATE KEY", FIRST);
         assert_eq!(both(&key).unwrap_err().to_string(), "the file contains no certificate, only PRIVATE KEY");
         assert_eq!(both("").unwrap_err().to_string(), "the file contains no certificate");
-        assert_eq!(Pem::read(&[0x30, 0x82, 1, 0]).unwrap_err(), PemError::Binary);
-        assert_eq!(Pem::read(key.as_bytes()).unwrap().private_key(), Ok(key));
-        let public = in_pem("PUBLIC KEY", FIRST);
-        assert_eq!(Pem::read(public.as_bytes()).unwrap().public_key(), Ok(public));
+        assert_eq!(Pem::parse(&[0x30, 0x82, 1, 0]).unwrap_err(), PemError::Binary);
+        assert_eq!(Pem::parse(key.as_bytes()).unwrap().private_key(), Ok(key));
+        let public = encode_pem("PUBLIC KEY", FIRST);
+        assert_eq!(Pem::parse(public.as_bytes()).unwrap().public_key(), Ok(public));
     }
 
     #[test]
     fn an_encrypted_key_is_distinguished_from_a_broken_one() {
-        let new = in_pem("ENCRYPTED PRIVATE KEY", FIRST);
-        let old = in_pem("RSA PRIVATE KEY", FIRST).replacen(
+        let new = encode_pem("ENCRYPTED PRIVATE KEY", FIRST);
+        let old = encode_pem("RSA PRIVATE KEY", FIRST).replacen(
             "-----\n",
             "-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n",
             1,
         );
         for saved in [new, old] {
-            let said = Pem::read(saved.as_bytes()).unwrap().private_key();
+            let said = Pem::parse(saved.as_bytes()).unwrap().private_key();
             assert_eq!(said, Err(PemError::Encrypted { line: 1 }), "{saved}");
         }
     }

@@ -16,7 +16,7 @@ pub fn read_secret_file(path: &Path) -> Result<String, String> {
     if bytes.len() as u64 > SECRET_FILE_BYTES_MAX {
         return Err(format!("it is longer than {SECRET_FILE_BYTES_MAX} bytes"));
     }
-    let text = crate::text(&bytes).map_err(|error| error.to_string())?;
+    let text = crate::decode_text(&bytes).map_err(|error| error.to_string())?;
     let secret = text.strip_suffix('\n').map_or(&*text, |line| line.strip_suffix('\r').unwrap_or(line));
     if secret.is_empty() {
         return Err("it is empty".to_owned());

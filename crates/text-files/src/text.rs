@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-pub(crate) const MARK: [u8; 3] = [0xEF, 0xBB, 0xBF];
+pub(crate) const UTF8_BOM: [u8; 3] = [0xEF, 0xBB, 0xBF];
 /// The little-endian and big-endian UTF-16 byte-order marks.
-pub(crate) const MARKS_OF_UTF16: [[u8; 2]; 2] = [[0xFF, 0xFE], [0xFE, 0xFF]];
+pub(crate) const UTF16_BOMS: [[u8; 2]; 2] = [[0xFF, 0xFE], [0xFE, 0xFF]];
 
 /// The bytes are not valid text. Line numbers start at 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum NotText {
+pub enum TextDecodeError {
     #[error("line {line} is not UTF-8; save the file as UTF-8")]
     NotUtf8 { line: usize },
     #[error("the file has a UTF-16 byte-order mark but is not valid UTF-16; save the file as UTF-8")]
@@ -19,28 +19,28 @@ pub enum NotText {
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark, and strips the byte-order mark.
-pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    let [low_first, high_first] = MARKS_OF_UTF16;
+pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
+    let [low_first, high_first] = UTF16_BOMS;
     let text = if let Some(units) = bytes.strip_prefix(&low_first) {
-        Cow::Owned(of_utf16(units, u16::from_le_bytes)?)
+        Cow::Owned(decode_utf16(units, u16::from_le_bytes)?)
     } else if let Some(units) = bytes.strip_prefix(&high_first) {
-        Cow::Owned(of_utf16(units, u16::from_be_bytes)?)
+        Cow::Owned(decode_utf16(units, u16::from_be_bytes)?)
     } else {
-        let bytes = bytes.strip_prefix(&MARK).unwrap_or(bytes);
+        let bytes = bytes.strip_prefix(&UTF8_BOM).unwrap_or(bytes);
         let line = |error: std::str::Utf8Error| line_at(bytes, error.valid_up_to());
-        Cow::Borrowed(std::str::from_utf8(bytes).map_err(|error| NotText::NotUtf8 { line: line(error) })?)
+        Cow::Borrowed(std::str::from_utf8(bytes).map_err(|error| TextDecodeError::NotUtf8 { line: line(error) })?)
     };
     match text.find('\0') {
-        Some(at) => Err(NotText::Nul { line: line_at(text.as_bytes(), at) }),
+        Some(at) => Err(TextDecodeError::Nul { line: line_at(text.as_bytes(), at) }),
         None => Ok(text),
     }
 }
 
-fn of_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextDecodeError> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let units = pairs.iter().map(|pair| unit(*pair));
     let text: Result<String, _> = char::decode_utf16(units).collect();
-    text.ok().filter(|_| rest.is_empty()).ok_or(NotText::NotUtf16)
+    text.ok().filter(|_| rest.is_empty()).ok_or(TextDecodeError::NotUtf16)
 }
 
 /// Returns the 1-based number of the line that contains the byte at offset `at`.
@@ -66,16 +66,16 @@ mod tests {
             utf16(plain, u16::to_le_bytes),
             utf16(plain, u16::to_be_bytes),
         ] {
-            assert_eq!(text(&saved).as_deref(), Ok(plain));
+            assert_eq!(decode_text(&saved).as_deref(), Ok(plain));
         }
-        assert_eq!(text(b"").as_deref(), Ok(""));
+        assert_eq!(decode_text(b"").as_deref(), Ok(""));
     }
 
     #[test]
     fn what_is_no_text_is_named_with_its_line() {
-        assert_eq!(text(b"a\ngr\xf6\xdfe"), Err(NotText::NotUtf8 { line: 2 }));
+        assert_eq!(decode_text(b"a\ngr\xf6\xdfe"), Err(TextDecodeError::NotUtf8 { line: 2 }));
         let unmarked = &utf16("a\nb", u16::to_le_bytes)[2..];
-        assert_eq!(text(unmarked), Err(NotText::Nul { line: 1 }));
-        assert_eq!(text(b"\xff\xfea"), Err(NotText::NotUtf16));
+        assert_eq!(decode_text(unmarked), Err(TextDecodeError::Nul { line: 1 }));
+        assert_eq!(decode_text(b"\xff\xfea"), Err(TextDecodeError::NotUtf16));
     }
 }

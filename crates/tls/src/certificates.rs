@@ -1,11 +1,11 @@
 //! Holds the loaded certificates and the rustls configuration that reads them on each handshake.
 
 use crate::{
-    client::{fingerprint, read},
-    entry::{CertificateFiles, Entry, LoadError, verifier},
-    metrics::reloaded,
-    verifier::{CurrentVerifier, Loaded},
-    watch::{FileWatch, WATCH_EVERY},
+    client::{fingerprint, parse_certificate},
+    entry::{CertificateEntry, CertificateFiles, LoadError, verifier},
+    metrics::record_reload,
+    verifier::{CurrentVerifier, LoadedCertificates},
+    watch::{FileWatch, WATCH_INTERVAL},
 };
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -23,16 +23,16 @@ use std::{fmt, sync::Arc, time::Duration};
 /// files are invalid, the previous certificates stay in use.
 pub struct Certificates {
     config: Arc<ServerConfig>,
-    for_anybody: Arc<ServerConfig>,
+    config_without_client_auth: Arc<ServerConfig>,
     provider: Arc<CryptoProvider>,
     registered: Arc<Mutex<Vec<CertificateDer<'static>>>>,
-    loaded: Arc<ArcSwap<Loaded>>,
+    loaded: Arc<ArcSwap<LoadedCertificates>>,
     _watch: FileWatch,
 }
 
 /// A client that passed the certificate check after its TLS handshake.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Admitted {
+pub struct AdmittedClient {
     /// The client's verified certificate, if one was requested and presented.
     pub certificate: Option<Arc<ClientCertificate>>,
 }
@@ -48,14 +48,14 @@ impl Certificates {
     /// # Errors
     /// Fails if a file is invalid or the watcher thread cannot be started.
     pub fn load(files: Vec<CertificateFiles>) -> Result<Self, LoadError> {
-        Certificates::load_watching(files, WATCH_EVERY)
+        Certificates::load_with_interval(files, WATCH_INTERVAL)
     }
 
     /// Like [`Certificates::load`], but checks for changes at the given interval.
-    pub fn load_watching(files: Vec<CertificateFiles>, every: Duration) -> Result<Self, LoadError> {
+    pub fn load_with_interval(files: Vec<CertificateFiles>, every: Duration) -> Result<Self, LoadError> {
         let provider = Arc::new(ring::default_provider());
         let registered = Arc::<Mutex<Vec<CertificateDer<'static>>>>::default();
-        let loaded = Arc::new(ArcSwap::from_pointee(Loaded::load(&files, &[], &provider)?));
+        let loaded = Arc::new(ArcSwap::from_pointee(LoadedCertificates::load(&files, &[], &provider)?));
         let current = CurrentVerifier { loaded: loaded.clone(), provider: provider.clone() };
         let builder = || {
             let builder = ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
@@ -63,30 +63,37 @@ impl Certificates {
         };
         let resolver = Arc::new(Resolver(loaded.clone()));
         let config = builder()?.with_client_cert_verifier(Arc::new(current)).with_cert_resolver(resolver.clone());
-        let for_anybody = Arc::new(builder()?.with_no_client_auth().with_cert_resolver(resolver));
+        let config_without_client_auth = Arc::new(builder()?.with_no_client_auth().with_cert_resolver(resolver));
         let (target, known, used) = (loaded.clone(), registered.clone(), provider.clone());
         let paths = files.iter().flat_map(CertificateFiles::files).cloned().collect();
         let watch = FileWatch::start(paths, every, move || {
             // Hold the lock during the reload, so that it cannot overwrite a concurrent CA registration.
             let known = known.lock();
-            match Loaded::load(&files, &known, &used) {
+            match LoadedCertificates::load(&files, &known, &used) {
                 Ok(fresh) => {
                     target.store(Arc::new(fresh));
-                    reloaded(true);
+                    record_reload(true);
                     tracing::info!("reloaded the changed certificates");
                 }
                 Err(error) => {
-                    reloaded(false);
+                    record_reload(false);
                     tracing::error!(%error, "cannot load the changed certificates; the previous ones stay in use");
                 }
             }
         })
         .map_err(LoadError::Watch)?;
-        Ok(Certificates { config: Arc::new(config), for_anybody, provider, registered, loaded, _watch: watch })
+        Ok(Certificates {
+            config: Arc::new(config),
+            config_without_client_auth,
+            provider,
+            registered,
+            loaded,
+            _watch: watch,
+        })
     }
 
     /// Replaces the CA certificates (DER) that are registered at runtime. Invalid ones are logged and skipped.
-    pub fn set_registered(&self, authorities: Vec<Vec<u8>>) {
+    pub fn set_registered_authorities(&self, authorities: Vec<Vec<u8>>) {
         let usable = |der: Vec<u8>| {
             let authority = CertificateDer::from(der);
             let usable = verifier(std::slice::from_ref(&authority), &self.provider);
@@ -113,8 +120,8 @@ impl Certificates {
 
     /// Returns a server configuration that never requests a client certificate, regardless of the certificate settings.
     #[must_use]
-    pub fn server_config_for_anybody(&self) -> Arc<ServerConfig> {
-        self.for_anybody.clone()
+    pub fn server_config_without_client_auth(&self) -> Arc<ServerConfig> {
+        self.config_without_client_auth.clone()
     }
 
     /// Checks the client certificate against the requirements of the requested server name (SNI). These can be stricter
@@ -123,12 +130,12 @@ impl Certificates {
         &self,
         server_name: Option<&str>,
         chain: Option<&[CertificateDer<'_>]>,
-    ) -> Result<Admitted, ClientRefused> {
+    ) -> Result<AdmittedClient, ClientRefused> {
         let loaded = self.loaded.load();
         let entry = loaded.entry(server_name).ok_or(ClientRefused)?;
-        let Some(demand) = &entry.demand else { return Ok(Admitted::default()) };
+        let Some(demand) = &entry.client_auth else { return Ok(AdmittedClient::default()) };
         let (end_entity, intermediates) = match chain.and_then(<[_]>::split_first) {
-            None if demand.is_optional => return Ok(Admitted::default()),
+            None if demand.is_optional => return Ok(AdmittedClient::default()),
             shown => shown.ok_or(ClientRefused)?,
         };
         let now = UnixTime::now();
@@ -138,10 +145,10 @@ impl Certificates {
             return Err(ClientRefused);
         }
         let authority =
-            loaded.registered.iter().filter(|_| demand.registered).find(|(_, verifier)| signed_by(&**verifier));
+            loaded.registered.iter().filter(|_| demand.trusts_registered).find(|(_, verifier)| signed_by(&**verifier));
         let authority = authority.map(|(fingerprint, _)| *fingerprint);
-        let certificate = read(end_entity).ok_or(ClientRefused)?;
-        Ok(Admitted { certificate: Some(Arc::new(ClientCertificate { authority, ..certificate })) })
+        let certificate = parse_certificate(end_entity).ok_or(ClientRefused)?;
+        Ok(AdmittedClient { certificate: Some(Arc::new(ClientCertificate { authority, ..certificate })) })
     }
 }
 
@@ -151,37 +158,40 @@ impl fmt::Debug for Certificates {
     }
 }
 
-impl Loaded {
+impl LoadedCertificates {
     fn load(
         files: &[CertificateFiles],
         registered: &[CertificateDer<'static>],
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Loaded, LoadError> {
+    ) -> Result<LoadedCertificates, LoadError> {
         if files.is_empty() {
             return Err(LoadError::None);
         }
-        let entries =
-            files.iter().map(|files| Entry::load(files, registered, provider)).collect::<Result<Vec<_>, _>>()?;
+        let entries = files
+            .iter()
+            .map(|files| CertificateEntry::load(files, registered, provider))
+            .collect::<Result<Vec<_>, _>>()?;
         let path = files.iter().find_map(|files| files.client_ca_file.clone()).unwrap_or_default();
-        Loaded::of(entries, registered, provider).map_err(|problem| LoadError::Content { path, problem })
+        LoadedCertificates::from_entries(entries, registered, provider)
+            .map_err(|problem| LoadError::Content { path, problem })
     }
 
     fn with_registered(
         &self,
         registered: &[CertificateDer<'static>],
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Loaded, String> {
+    ) -> Result<LoadedCertificates, String> {
         let entries = self.entries.iter().map(|entry| entry.with_registered(registered, provider));
-        Loaded::of(entries.collect::<Result<_, _>>()?, registered, provider)
+        LoadedCertificates::from_entries(entries.collect::<Result<_, _>>()?, registered, provider)
     }
 
-    fn of(
-        entries: Vec<Entry>,
+    fn from_entries(
+        entries: Vec<CertificateEntry>,
         registered: &[CertificateDer<'static>],
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Loaded, String> {
+    ) -> Result<LoadedCertificates, String> {
         let mut authorities: Vec<_> = entries.iter().flat_map(|entry| entry.authorities.clone()).collect();
-        if entries.iter().any(|entry| entry.demand.as_ref().is_some_and(|demand| demand.registered)) {
+        if entries.iter().any(|entry| entry.client_auth.as_ref().is_some_and(|demand| demand.trusts_registered)) {
             authorities.extend(registered.iter().cloned());
         }
         let by_itself = |authority: &CertificateDer<'static>| {
@@ -189,13 +199,13 @@ impl Loaded {
             Ok(verifier.map(|verifier| (fingerprint(authority), verifier)))
         };
         let each = registered.iter().map(by_itself).collect::<Result<Vec<_>, String>>()?;
-        let any_verifier = verifier(&authorities, provider)?;
-        Ok(Loaded { entries, any_verifier, registered: each.into_iter().flatten().collect() })
+        let combined_verifier = verifier(&authorities, provider)?;
+        Ok(LoadedCertificates { entries, combined_verifier, registered: each.into_iter().flatten().collect() })
     }
 
     /// Selects the entry for a server name. Tries an exact match, a wildcard match, the entry without names, and
     /// finally the first entry.
-    fn entry(&self, server_name: Option<&str>) -> Option<&Entry> {
+    fn entry(&self, server_name: Option<&str>) -> Option<&CertificateEntry> {
         let entries = &self.entries;
         let named = server_name.map(str::to_ascii_lowercase).and_then(|name| {
             let exact = entries.iter().find(|entry| entry.has_name(&name));
@@ -205,7 +215,7 @@ impl Loaded {
     }
 }
 
-struct Resolver(Arc<ArcSwap<Loaded>>);
+struct Resolver(Arc<ArcSwap<LoadedCertificates>>);
 
 impl fmt::Debug for Resolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

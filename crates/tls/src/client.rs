@@ -39,13 +39,13 @@ const SHORT_NAMES: [(&[u64], &str); 9] = [
 ];
 
 /// Parses a DER certificate. Returns `None` if it is invalid.
-pub(crate) fn read(der: &CertificateDer<'_>) -> Option<ClientCertificate> {
+pub(crate) fn parse_certificate(der: &CertificateDer<'_>) -> Option<ClientCertificate> {
     let (_, certificate) = parse_x509_certificate(der.as_ref()).ok()?;
     let validity = certificate.validity();
     Some(ClientCertificate {
         fingerprint: fingerprint(der),
         serial: hex(certificate.raw_serial()),
-        fields: Arc::new(fields(certificate.subject())),
+        fields: Arc::new(subject_fields(certificate.subject())),
         distinguished_name: distinguished_name(certificate.subject()),
         alternative_names: alternative_names(&certificate),
         authority: None,
@@ -61,7 +61,7 @@ pub(crate) fn fingerprint(der: &CertificateDer<'_>) -> [u8; FINGERPRINT_BYTES] {
 
 /// A certificate submitted for registration.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct GivenCertificate {
+pub struct UploadedCertificate {
     pub der: Vec<u8>,
     /// The parsed fields.
     pub certificate: ClientCertificate,
@@ -71,12 +71,12 @@ pub struct GivenCertificate {
 
 /// Parses PEM text. Returns `None` unless it contains exactly one valid certificate.
 #[must_use]
-pub fn given_certificate(pem: &str) -> Option<GivenCertificate> {
-    let [der] = <[Vec<u8>; 1]>::try_from(Pem::read(pem.as_bytes()).ok()?.certificates().ok()?).ok()?;
+pub fn parse_uploaded_certificate(pem: &str) -> Option<UploadedCertificate> {
+    let [der] = <[Vec<u8>; 1]>::try_from(Pem::parse(pem.as_bytes()).ok()?.certificates().ok()?).ok()?;
     let der = CertificateDer::from(der);
-    let certificate = read(&der)?;
+    let certificate = parse_certificate(&der)?;
     let is_authority = parse_x509_certificate(der.as_ref()).is_ok_and(|(_, parsed)| parsed.is_ca());
-    Some(GivenCertificate { der: der.to_vec(), certificate, is_authority })
+    Some(UploadedCertificate { der: der.to_vec(), certificate, is_authority })
 }
 
 /// Returns true if the CA signed the certificate (both DER). The certificate does not have to be valid at the current
@@ -87,14 +87,14 @@ pub fn is_signed_by(certificate: &[u8], authority: &[u8]) -> bool {
     let authority = CertificateDer::from(authority.to_vec());
     let Ok(Some(verifier)) = verifier(std::slice::from_ref(&authority), &provider) else { return false };
     let certificate = CertificateDer::from(certificate.to_vec());
-    let Some(read) = read(&certificate) else { return false };
+    let Some(read) = parse_certificate(&certificate) else { return false };
     // Also verify at the start of the validity period, so that a certificate can be registered in advance.
     let moment = UnixTime::since_unix_epoch(Duration::from_secs(read.not_before_s.max(1)));
     let now = UnixTime::now();
     [now, moment].into_iter().any(|at| verifier.verify_client_cert(&certificate, &[], at).is_ok())
 }
 
-fn fields(subject: &X509Name<'_>) -> CertificateFields {
+fn subject_fields(subject: &X509Name<'_>) -> CertificateFields {
     let of = |arcs: &[u64]| -> Option<Box<str>> {
         let oid = Oid::from(arcs).ok()?;
         // If an attribute is repeated, the last value is the most specific.
@@ -126,8 +126,8 @@ fn distinguished_name(subject: &X509Name<'_>) -> String {
                     let short =
                         SHORT_NAMES.iter().find(|(arcs, _)| Oid::from(arcs).is_ok_and(|oid| oid == *one.attr_type()));
                     match (short, one.as_str()) {
-                        (Some((_, name)), Ok(value)) => format!("{name}={}", escaped(value)),
-                        (None, Ok(value)) => format!("{}={}", one.attr_type(), escaped(value)),
+                        (Some((_, name)), Ok(value)) => format!("{name}={}", escape_value(value)),
+                        (None, Ok(value)) => format!("{}={}", one.attr_type(), escape_value(value)),
                         (_, Err(_)) => format!("{}=#{}", one.attr_type(), hex(one.as_slice())),
                     }
                 })
@@ -139,7 +139,7 @@ fn distinguished_name(subject: &X509Name<'_>) -> String {
 }
 
 /// Escapes an attribute value (RFC 4514, 2.4).
-fn escaped(value: &str) -> String {
+fn escape_value(value: &str) -> String {
     let last = value.chars().count().saturating_sub(1);
     let mut text = String::with_capacity(value.len());
     for (place, letter) in value.chars().enumerate() {
@@ -202,7 +202,7 @@ mod tests {
             SanType::IpAddress("192.0.2.1".parse().unwrap()),
         ];
         let der = made(params);
-        let certificate = read(&der).unwrap();
+        let certificate = parse_certificate(&der).unwrap();
         assert_eq!(certificate.serial, "0aff");
         assert_eq!(certificate.distinguished_name, "CN=device-1,OU=Line 1,O=Works\\, Inc.,C=DE");
         assert_eq!(certificate.alternative_names, ["device-1.example", "urn:dev:1", "192.0.2.1"]);
@@ -217,17 +217,17 @@ mod tests {
     #[test]
     fn the_common_name_is_read_whatever_its_letters() {
         for name in ["device-1", "Gerät 7", &"n".repeat(200)] {
-            assert_eq!(read(&made(params(name))).unwrap().fields.common_name.as_deref(), Some(name));
+            assert_eq!(parse_certificate(&made(params(name))).unwrap().fields.common_name.as_deref(), Some(name));
         }
-        assert_eq!(escaped(" a+b\\ #\0 "), "\\ a\\+b\\\\ #\\00\\ ");
+        assert_eq!(escape_value(" a+b\\ #\0 "), "\\ a\\+b\\\\ #\\00\\ ");
     }
 
     #[test]
     fn what_is_cut_short_is_not_admitted_and_does_not_panic() {
         let whole = made(params("device-1"));
         for len in 0..whole.len() {
-            assert_eq!(read(&CertificateDer::from(whole[..len].to_vec())), None, "{len}");
+            assert_eq!(parse_certificate(&CertificateDer::from(whole[..len].to_vec())), None, "{len}");
         }
-        assert_eq!(read(&CertificateDer::from(vec![0x30, 0x84, 0xFF, 0xFF, 0xFF, 0xFF])), None);
+        assert_eq!(parse_certificate(&CertificateDer::from(vec![0x30, 0x84, 0xFF, 0xFF, 0xFF, 0xFF])), None);
     }
 }

@@ -58,36 +58,37 @@ pub enum LoadError {
 
 /// A loaded server certificate and its client authentication settings.
 #[derive(Debug)]
-pub(crate) struct Entry {
+pub(crate) struct CertificateEntry {
     pub(crate) key: Arc<CertifiedKey>,
     pub(crate) server_names: Vec<String>,
     pub(crate) authorities: Vec<CertificateDer<'static>>,
     /// `None` if clients that use these server names need no certificate.
-    pub(crate) demand: Option<Demand>,
+    pub(crate) client_auth: Option<ClientAuth>,
 }
 
 /// The requirements for client certificates.
 #[derive(Clone, Debug)]
-pub(crate) struct Demand {
+pub(crate) struct ClientAuth {
     pub(crate) is_optional: bool,
     /// True if CAs registered at runtime are also trusted.
-    pub(crate) registered: bool,
+    pub(crate) trusts_registered: bool,
     /// `None` while there is no trusted CA.
     pub(crate) verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
-impl Entry {
+impl CertificateEntry {
     pub(crate) fn load(
         files: &CertificateFiles,
         registered: &[CertificateDer<'static>],
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Entry, LoadError> {
-        let chain = certificates(&files.cert_file)?;
+    ) -> Result<CertificateEntry, LoadError> {
+        let chain = read_certificates(&files.cert_file)?;
         let content = |path: &PathBuf, problem: String| LoadError::Content { path: path.clone(), problem };
-        if let Some(problem) = chain.first().and_then(unfit) {
+        if let Some(problem) = chain.first().and_then(outdated_version_error) {
             return Err(content(&files.cert_file, problem));
         }
-        let key = read(&files.key_file)?.private_key().map_err(|error| content(&files.key_file, error.to_string()))?;
+        let key =
+            read_pem(&files.key_file)?.private_key().map_err(|error| content(&files.key_file, error.to_string()))?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|error| content(&files.key_file, error.to_string()))?;
         let key = CertifiedKey::from_der(chain, key, provider).map_err(|error| match error {
@@ -97,21 +98,21 @@ impl Entry {
             ),
             error => content(&files.cert_file, error.to_string()),
         })?;
-        let authorities = files.client_ca_file.as_ref().map_or(Ok(Vec::new()), certificates)?;
-        let demand = if files.client_ca_file.is_some() || files.client_ca_registered {
+        let authorities = files.client_ca_file.as_ref().map_or(Ok(Vec::new()), read_certificates)?;
+        let client_auth = if files.client_ca_file.is_some() || files.client_ca_registered {
             let none = PathBuf::new();
             let path = files.client_ca_file.as_ref().unwrap_or(&none);
-            let all = authorities_of(&authorities, files.client_ca_registered, registered);
-            Some(Demand {
+            let all = trusted_authorities(&authorities, files.client_ca_registered, registered);
+            Some(ClientAuth {
                 is_optional: files.client_certificate_optional,
-                registered: files.client_ca_registered,
+                trusts_registered: files.client_ca_registered,
                 verifier: verifier(&all, provider).map_err(|problem| content(path, problem))?,
             })
         } else {
             None
         };
         let server_names = files.server_names.iter().map(|name| name.to_ascii_lowercase()).collect();
-        Ok(Entry { key: Arc::new(key), server_names, authorities, demand })
+        Ok(CertificateEntry { key: Arc::new(key), server_names, authorities, client_auth })
     }
 
     /// Returns a copy of this entry that uses the given registered CAs.
@@ -119,16 +120,16 @@ impl Entry {
         &self,
         registered: &[CertificateDer<'static>],
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Entry, String> {
-        let demand = match &self.demand {
+    ) -> Result<CertificateEntry, String> {
+        let client_auth = match &self.client_auth {
             None => None,
-            Some(demand) => {
-                let all = authorities_of(&self.authorities, demand.registered, registered);
-                Some(Demand { verifier: verifier(&all, provider)?, ..demand.clone() })
+            Some(client_auth) => {
+                let all = trusted_authorities(&self.authorities, client_auth.trusts_registered, registered);
+                Some(ClientAuth { verifier: verifier(&all, provider)?, ..client_auth.clone() })
             }
         };
         let (key, server_names) = (self.key.clone(), self.server_names.clone());
-        Ok(Entry { key, server_names, authorities: self.authorities.clone(), demand })
+        Ok(CertificateEntry { key, server_names, authorities: self.authorities.clone(), client_auth })
     }
 
     /// Returns true if a server name matches exactly, ignoring wildcards.
@@ -142,7 +143,7 @@ impl Entry {
     }
 }
 
-fn authorities_of(
+fn trusted_authorities(
     own: &[CertificateDer<'static>],
     with_registered: bool,
     registered: &[CertificateDer<'static>],
@@ -167,23 +168,23 @@ pub(crate) fn verifier(
     built.map(Some).map_err(|error| error.to_string())
 }
 
-fn certificates(path: &PathBuf) -> Result<Vec<CertificateDer<'static>>, LoadError> {
-    let found = read(path)?.certificates().map_err(|error| of_pem(path, &error))?;
+fn read_certificates(path: &PathBuf) -> Result<Vec<CertificateDer<'static>>, LoadError> {
+    let found = read_pem(path)?.certificates().map_err(|error| pem_error(path, &error))?;
     Ok(found.into_iter().map(CertificateDer::from).collect())
 }
 
-fn read(path: &PathBuf) -> Result<Pem, LoadError> {
+fn read_pem(path: &PathBuf) -> Result<Pem, LoadError> {
     let bytes = fs::read(path).map_err(|source| LoadError::Read { path: path.clone(), source })?;
-    Pem::read(&bytes).map_err(|error| of_pem(path, &error))
+    Pem::parse(&bytes).map_err(|error| pem_error(path, &error))
 }
 
-fn of_pem(path: &Path, error: &PemError) -> LoadError {
+fn pem_error(path: &Path, error: &PemError) -> LoadError {
     LoadError::Content { path: path.to_owned(), problem: error.to_string() }
 }
 
 /// Returns an error message if the certificate is older than X.509 version 3, because the TLS library's own error is
 /// unclear.
-fn unfit(certificate: &CertificateDer<'_>) -> Option<String> {
+fn outdated_version_error(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, read) = parse_x509_certificate(certificate.as_ref()).ok()?;
     let version = read.version().0 + 1;
     (version < 3).then(|| {

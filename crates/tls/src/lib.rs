@@ -13,8 +13,8 @@ mod metrics;
 mod verifier;
 mod watch;
 
-pub use certificates::{Admitted, Certificates, ClientRefused};
-pub use client::{GivenCertificate, given_certificate, is_signed_by};
+pub use certificates::{AdmittedClient, Certificates, ClientRefused};
+pub use client::{UploadedCertificate, is_signed_by, parse_uploaded_certificate};
 pub use entry::{CertificateFiles, LoadError};
 pub use metrics::describe_metrics;
-pub use watch::{FileWatch, WATCH_EVERY};
+pub use watch::{FileWatch, WATCH_INTERVAL};

@@ -10,6 +10,6 @@ pub fn describe_metrics() {
     describe_counter!(RELOADS, Unit::Count, "changed certificate files that were read again, by result");
 }
 
-pub(crate) fn reloaded(succeeded: bool) {
+pub(crate) fn record_reload(succeeded: bool) {
     counter!(RELOADS, "result" => if succeeded { "taken" } else { "refused" }).increment(1);
 }

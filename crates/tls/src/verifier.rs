@@ -2,7 +2,7 @@
 //! certificate is requested if any entry uses client authentication, and required if all entries require it. A CA of
 //! any entry may have signed it. [`crate::Certificates::admit`] checks the specific entry after the handshake.
 
-use crate::entry::Entry;
+use crate::entry::CertificateEntry;
 use arc_swap::ArcSwap;
 use rollcall_contracts::FINGERPRINT_BYTES;
 use rustls::{
@@ -15,17 +15,17 @@ use rustls::{
 use std::{fmt, sync::Arc};
 
 /// All loaded certificate entries and their client verifiers.
-pub(crate) struct Loaded {
-    pub(crate) entries: Vec<Entry>,
+pub(crate) struct LoadedCertificates {
+    pub(crate) entries: Vec<CertificateEntry>,
     /// Trusts the client CAs of all entries. `None` if no entry has a CA.
-    pub(crate) any_verifier: Option<Arc<dyn ClientCertVerifier>>,
+    pub(crate) combined_verifier: Option<Arc<dyn ClientCertVerifier>>,
     /// The fingerprint and a separate verifier for each registered CA.
     pub(crate) registered: Vec<([u8; FINGERPRINT_BYTES], Arc<dyn ClientCertVerifier>)>,
 }
 
 /// Delegates each handshake to the currently loaded certificates.
 pub(crate) struct CurrentVerifier {
-    pub(crate) loaded: Arc<ArcSwap<Loaded>>,
+    pub(crate) loaded: Arc<ArcSwap<LoadedCertificates>>,
     pub(crate) provider: Arc<CryptoProvider>,
 }
 
@@ -37,11 +37,15 @@ impl fmt::Debug for CurrentVerifier {
 
 impl ClientCertVerifier for CurrentVerifier {
     fn offer_client_auth(&self) -> bool {
-        self.loaded.load().entries.iter().any(|entry| entry.demand.is_some())
+        self.loaded.load().entries.iter().any(|entry| entry.client_auth.is_some())
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.loaded.load().entries.iter().all(|entry| entry.demand.as_ref().is_some_and(|demand| !demand.is_optional))
+        self.loaded
+            .load()
+            .entries
+            .iter()
+            .all(|entry| entry.client_auth.as_ref().is_some_and(|demand| !demand.is_optional))
     }
 
     /// Sends no CA hints, because the CAs can change on reload.
@@ -55,7 +59,7 @@ impl ClientCertVerifier for CurrentVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        match &self.loaded.load().any_verifier {
+        match &self.loaded.load().combined_verifier {
             Some(verifier) => verifier.verify_client_cert(end_entity, intermediates, now),
             None => Err(Error::General("no CA for client certificates is configured or registered".into())),
         }

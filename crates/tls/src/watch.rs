@@ -13,7 +13,7 @@ use std::{
 };
 
 /// The default polling interval.
-pub const WATCH_EVERY: Duration = Duration::from_secs(5);
+pub const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A handle to the watcher thread. Dropping it stops the thread.
 pub struct FileWatch {
@@ -29,14 +29,14 @@ impl FileWatch {
     pub fn start(paths: Vec<PathBuf>, every: Duration, changed: impl Fn() + Send + 'static) -> io::Result<Self> {
         let stop = Arc::new((Mutex::new(false), Condvar::new()));
         let stopped = stop.clone();
-        let mut seen = Look::at(&paths);
+        let mut seen = FileSnapshot::capture(&paths);
         let thread = thread::Builder::new().name("tls-files".into()).spawn(move || {
             let (flag, signal) = &*stopped;
             let mut is_over = flag.lock();
             while !*is_over {
                 signal.wait_for(&mut is_over, every);
-                let now = Look::after(&seen, &paths);
-                if !*is_over && now.contents != seen.contents {
+                let now = FileSnapshot::refresh(&seen, &paths);
+                if !*is_over && now.content_hashes != seen.content_hashes {
                     changed();
                 }
                 seen = now;
@@ -60,25 +60,26 @@ impl Drop for FileWatch {
 
 /// The modification time, size and content hash of each file. A missing file is recorded as `None`.
 #[derive(PartialEq, Eq)]
-struct Look {
-    times: Vec<Option<(SystemTime, u64)>>,
-    contents: Vec<Option<u64>>,
+struct FileSnapshot {
+    metadata: Vec<Option<(SystemTime, u64)>>,
+    content_hashes: Vec<Option<u64>>,
 }
 
-impl Look {
-    fn at(paths: &[PathBuf]) -> Look {
-        Look { times: times(paths), contents: contents(paths) }
+impl FileSnapshot {
+    fn capture(paths: &[PathBuf]) -> FileSnapshot {
+        FileSnapshot { metadata: read_metadata(paths), content_hashes: hash_contents(paths) }
     }
 
     /// Takes a new snapshot, and reads the contents only if a modification time or size has changed.
-    fn after(before: &Look, paths: &[PathBuf]) -> Look {
-        let times = times(paths);
-        let contents = if times == before.times { before.contents.clone() } else { contents(paths) };
-        Look { times, contents }
+    fn refresh(before: &FileSnapshot, paths: &[PathBuf]) -> FileSnapshot {
+        let metadata = read_metadata(paths);
+        let content_hashes =
+            if metadata == before.metadata { before.content_hashes.clone() } else { hash_contents(paths) };
+        FileSnapshot { metadata, content_hashes }
     }
 }
 
-fn times(paths: &[PathBuf]) -> Vec<Option<(SystemTime, u64)>> {
+fn read_metadata(paths: &[PathBuf]) -> Vec<Option<(SystemTime, u64)>> {
     let of = |path: &PathBuf| {
         let metadata = fs::metadata(path).ok()?;
         Some((metadata.modified().ok()?, metadata.len()))
@@ -86,7 +87,7 @@ fn times(paths: &[PathBuf]) -> Vec<Option<(SystemTime, u64)>> {
     paths.iter().map(of).collect()
 }
 
-fn contents(paths: &[PathBuf]) -> Vec<Option<u64>> {
+fn hash_contents(paths: &[PathBuf]) -> Vec<Option<u64>> {
     let of = |path: &PathBuf| {
         let mut hasher = DefaultHasher::new();
         fs::read(path).ok()?.hash(&mut hasher);

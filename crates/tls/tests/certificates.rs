@@ -4,7 +4,7 @@
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rollcall_tls::{
-    Admitted, CertificateFiles, Certificates, ClientRefused, LoadError, given_certificate, is_signed_by,
+    AdmittedClient, CertificateFiles, Certificates, ClientRefused, LoadError, is_signed_by, parse_uploaded_certificate,
 };
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, Error, ServerConnection, SignatureScheme,
@@ -145,7 +145,7 @@ fn shake(
     certificates: &Certificates,
     name: &str,
     identity: Option<Identity>,
-) -> Result<(CertificateDer<'static>, Result<Admitted, ClientRefused>), Error> {
+) -> Result<(CertificateDer<'static>, Result<AdmittedClient, ClientRefused>), Error> {
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()?
         .dangerous()
@@ -214,7 +214,7 @@ fn changed_files_are_taken_and_broken_ones_are_not() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let first = write(folder, "a", "localhost");
-    let certificates = Certificates::load_watching(vec![files(folder, "a", &[], None)], OFTEN).unwrap();
+    let certificates = Certificates::load_with_interval(vec![files(folder, "a", &[], None)], OFTEN).unwrap();
     assert_eq!(shown(&certificates, "localhost"), first);
     let second = write(folder, "a", "localhost");
     until("the second certificate", || shown(&certificates, "localhost") == second);
@@ -298,19 +298,20 @@ fn registered_authorities_come_and_go_and_certificates_may_be_a_choice() {
         Ok((_, Ok(admitted))) => Ok(admitted.certificate.map(|shown| shown.authority)),
         Ok((_, Err(_))) | Err(_) => Err(()),
     };
-    let works_id = given_certificate(&works.pem()).unwrap().certificate.fingerprint;
+    let works_id = parse_uploaded_certificate(&works.pem()).unwrap().certificate.fingerprint;
     assert_eq!(shown("strict", Some(identity(&works, "device-1"))), Err(()), "nobody is registered yet");
     assert_eq!(shown("strict", None), Err(()));
     assert_eq!(shown("lax", None), Ok(None));
     assert_eq!(shown("lax", Some(identity(&filed, "device-1"))), Ok(Some(None)));
-    certificates.set_registered(vec![given_certificate(&works.pem()).unwrap().der, b"nonsense".to_vec()]);
+    certificates
+        .set_registered_authorities(vec![parse_uploaded_certificate(&works.pem()).unwrap().der, b"nonsense".to_vec()]);
     for name in ["strict", "lax"] {
         assert_eq!(shown(name, Some(identity(&works, "device-1"))), Ok(Some(Some(works_id))), "{name}");
         assert_eq!(shown(name, Some(identity(&stranger, "device-1"))), Err(()), "{name}");
     }
     assert_eq!(shown("strict", Some(identity(&filed, "device-1"))), Err(()), "that counts for the other name");
     assert_eq!((shown("lax", None), shown("strict", None)), (Ok(None), Err(())));
-    certificates.set_registered(Vec::new());
+    certificates.set_registered_authorities(Vec::new());
     assert_eq!(shown("strict", Some(identity(&works, "device-1"))), Err(()));
     assert_eq!(shown("lax", Some(identity(&filed, "device-1"))), Ok(Some(None)));
 }
@@ -318,13 +319,13 @@ fn registered_authorities_come_and_go_and_certificates_may_be_a_choice() {
 #[test]
 fn a_certificate_is_given_as_one_pem_and_known_by_who_signed_it() {
     let [works, other] = ["works", "other"].map(authority);
-    let authority = given_certificate(&works.pem()).unwrap();
+    let authority = parse_uploaded_certificate(&works.pem()).unwrap();
     assert!(authority.is_authority && authority.certificate.fields.common_name.as_deref() == Some("works"));
     let (device, _) = identity(&works, "device-1");
     assert!(is_signed_by(&device, &authority.der));
-    assert!(!is_signed_by(&device, &given_certificate(&other.pem()).unwrap().der));
+    assert!(!is_signed_by(&device, &parse_uploaded_certificate(&other.pem()).unwrap().der));
     assert!(!is_signed_by(b"nonsense", &authority.der) && !is_signed_by(&device, b"nonsense"));
     for wrong in ["", "nonsense", &format!("{}{}", works.pem(), other.pem()), "-----BEGIN CERTIFICATE-----\nAAAA\n"] {
-        assert_eq!(given_certificate(wrong), None, "{wrong}");
+        assert_eq!(parse_uploaded_certificate(wrong), None, "{wrong}");
     }
 }

@@ -1,14 +1,13 @@
 //! Exports request traces to an OpenTelemetry collector with OTLP over gRPC.
 //!
-//! Other crates create spans with the target [`TRACE`](trace::TRACE). This crate samples requests (`Choice`),
+//! Other crates create spans with the target [`TRACE`](trace::TRACE). This crate samples requests (`RequestSampler`),
 //! propagates the trace context between processes, and exports the spans.
 
 #![forbid(unsafe_code)]
 
-mod choice;
+mod sampler;
 mod traceparent;
 
-use choice::Choice;
 use opentelemetry::{KeyValue, trace::TraceContextExt as _, trace::TracerProvider as _};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::{
@@ -16,17 +15,18 @@ use opentelemetry_sdk::{
     trace::{BatchConfigBuilder, BatchSpanProcessor, Sampler, SdkTracerProvider},
 };
 use rollcall_contracts::trace;
+use sampler::RequestSampler;
 use std::time::Duration;
 use tracing::{Metadata, Span, Subscriber};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::{Layer, filter::filter_fn, registry::LookupSpan};
 
 /// The maximum number of spans queued for export. Further spans are dropped.
-const SPANS_WAITING_MAX: usize = 8_192;
+const QUEUED_SPANS_MAX: usize = 8_192;
 const SPANS_PER_EXPORT_MAX: usize = 512;
 /// The maximum time for which a span is held back for batching.
-const EXPORT_EVERY: Duration = Duration::from_secs(1);
-const EXPORT_WITHIN: Duration = Duration::from_secs(5);
+const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The collector and the sampling rate for traces.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,23 +53,23 @@ pub enum TraceError {
 }
 
 /// Keeps the span exporter running. Dropping it flushes the queued spans.
-pub struct Export {
+pub struct ExporterGuard {
     provider: SdkTracerProvider,
     /// The exporter has its own runtime, so that it does not delay the tasks that serve clients.
     _runtime: tokio::runtime::Runtime,
 }
 
-impl Drop for Export {
+impl Drop for ExporterGuard {
     fn drop(&mut self) {
         // An unreachable collector must not block shutdown.
-        let _ = self.provider.shutdown_with_timeout(EXPORT_WITHIN);
+        let _ = self.provider.shutdown_with_timeout(EXPORT_TIMEOUT);
     }
 }
 
 /// Starts tracing requests. The caller must add the returned layer to the process's `tracing` subscriber.
 ///
 /// An unreachable collector is not an error: spans are dropped until it becomes reachable.
-pub fn start<S>(settings: &TraceSettings) -> Result<(impl Layer<S> + Send + Sync + use<S>, Export), TraceError>
+pub fn start<S>(settings: &TraceSettings) -> Result<(impl Layer<S> + Send + Sync + use<S>, ExporterGuard), TraceError>
 where
     S: Subscriber + for<'span> LookupSpan<'span> + Send + Sync,
 {
@@ -78,15 +78,15 @@ where
     let exporter = {
         let _entered = runtime.enter();
         let exporter =
-            SpanExporter::builder().with_tonic().with_endpoint(&settings.endpoint).with_timeout(EXPORT_WITHIN);
+            SpanExporter::builder().with_tonic().with_endpoint(&settings.endpoint).with_timeout(EXPORT_TIMEOUT);
         exporter
             .build()
             .map_err(|error| TraceError::Endpoint { endpoint: settings.endpoint.clone(), why: error.to_string() })?
     };
     let batches = BatchConfigBuilder::default()
-        .with_max_queue_size(SPANS_WAITING_MAX)
+        .with_max_queue_size(QUEUED_SPANS_MAX)
         .with_max_export_batch_size(SPANS_PER_EXPORT_MAX)
-        .with_scheduled_delay(EXPORT_EVERY)
+        .with_scheduled_delay(EXPORT_INTERVAL)
         .build();
     let attributes = [
         KeyValue::new("service.instance.id", settings.node.clone()),
@@ -103,8 +103,8 @@ where
         .with_location(false)
         .with_threads(false)
         .with_filter(filter_fn(is_trace));
-    trace::trace_with(Box::new(Tracer(Choice::new(settings.one_in))));
-    Ok((layer, Export { provider, _runtime: runtime }))
+    trace::install_tracer(Box::new(Tracer(RequestSampler::new(settings.one_in))));
+    Ok((layer, ExporterGuard { provider, _runtime: runtime }))
 }
 
 fn is_trace(metadata: &Metadata<'_>) -> bool {
@@ -112,22 +112,22 @@ fn is_trace(metadata: &Metadata<'_>) -> bool {
 }
 
 /// Samples requests and propagates spans in the W3C Trace Context format.
-struct Tracer(Choice);
+struct Tracer(RequestSampler);
 
 impl trace::Tracer for Tracer {
-    fn wants(&self, traceparent: Option<&str>) -> bool {
-        let is_asked_for = traceparent.and_then(traceparent::read).is_some_and(|asker| asker.is_sampled());
-        self.0.wants(is_asked_for)
+    fn should_trace(&self, traceparent: Option<&str>) -> bool {
+        let is_asked_for = traceparent.and_then(traceparent::parse).is_some_and(|caller| caller.is_sampled());
+        self.0.should_trace(is_asked_for)
     }
 
-    fn continues(&self, span: &Span, traceparent: &str) {
-        if let Some(asker) = traceparent::read(traceparent) {
+    fn set_remote_parent(&self, span: &Span, traceparent: &str) {
+        if let Some(caller) = traceparent::parse(traceparent) {
             // This fails only if the span is disabled.
-            let _ = span.set_parent(opentelemetry::Context::new().with_remote_span_context(asker));
+            let _ = span.set_parent(opentelemetry::Context::new().with_remote_span_context(caller));
         }
     }
 
     fn traceparent(&self, span: &Span) -> Option<String> {
-        traceparent::write(span.context().span().span_context())
+        traceparent::to_header(span.context().span().span_context())
     }
 }

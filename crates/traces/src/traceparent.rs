@@ -4,7 +4,7 @@
 use opentelemetry::trace::{SpanContext, SpanId, TraceFlags, TraceId, TraceState};
 
 /// Returns the caller's span context, or `None` if the header is invalid.
-pub(crate) fn read(header: &str) -> Option<SpanContext> {
+pub(crate) fn parse(header: &str) -> Option<SpanContext> {
     let mut parts = header.trim().split('-');
     let (version, trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
     let lengths = [version.len(), trace.len(), span.len(), flags.len()];
@@ -21,7 +21,7 @@ pub(crate) fn read(header: &str) -> Option<SpanContext> {
 }
 
 /// Returns the header value for a span, or `None` if the span context is invalid.
-pub(crate) fn write(span: &SpanContext) -> Option<String> {
+pub(crate) fn to_header(span: &SpanContext) -> Option<String> {
     span.is_valid().then(|| format!("00-{}-{}-{:02x}", span.trace_id(), span.span_id(), span.trace_flags().to_u8()))
 }
 
@@ -33,11 +33,11 @@ mod tests {
 
     #[test]
     fn a_header_is_read_and_written_alike() {
-        let span = read(GOOD).unwrap_or_else(|| panic!("refused"));
+        let span = parse(GOOD).unwrap_or_else(|| panic!("refused"));
         assert!(span.is_sampled() && span.is_remote());
-        assert_eq!(write(&span).as_deref(), Some(GOOD));
-        assert!(read(&GOOD.replace("-01", "-00")).is_some_and(|span| !span.is_sampled()));
-        assert!(read(&format!("{}-more", GOOD.replacen("00", "cc", 1))).is_some(), "a later version may have more");
+        assert_eq!(to_header(&span).as_deref(), Some(GOOD));
+        assert!(parse(&GOOD.replace("-01", "-00")).is_some_and(|span| !span.is_sampled()));
+        assert!(parse(&format!("{}-more", GOOD.replacen("00", "cc", 1))).is_some(), "a later version may have more");
     }
 
     #[test]
@@ -46,8 +46,8 @@ mod tests {
         let upper = GOOD.to_uppercase();
         let more = format!("{GOOD}-00");
         for header in ["", "00", "-", zero, &upper, &more, &GOOD.replacen("00", "ff", 1), &GOOD[..54], "00-é-é-01"] {
-            assert!(read(header).is_none(), "{header:?}");
+            assert!(parse(header).is_none(), "{header:?}");
         }
-        assert_eq!(write(&SpanContext::empty_context()), None);
+        assert_eq!(to_header(&SpanContext::empty_context()), None);
     }
 }

@@ -63,13 +63,13 @@ impl InboxGroup {
 
     /// Returns the group that stores the inboxes of a partition's clients.
     #[must_use]
-    pub fn of(partition: PartitionId) -> InboxGroup {
+    pub fn for_partition(partition: PartitionId) -> InboxGroup {
         InboxGroup(partition.0 % Self::COUNT_MAX)
     }
 
     /// Returns the partition whose nodes hold this group's replicas.
     #[must_use]
-    pub fn placed_with(self) -> PartitionId {
+    pub fn placement_partition(self) -> PartitionId {
         PartitionId(self.0)
     }
 }
@@ -88,24 +88,24 @@ impl GroupId {
     }
 
     /// Inbox group ids start above the ids of all partitions.
-    const FIRST_OF_INBOXES: u32 = 100_000;
+    const FIRST_INBOX_GROUP_ID: u32 = 100_000;
 
     #[must_use]
-    pub fn inboxes(group: InboxGroup) -> GroupId {
-        GroupId(Self::FIRST_OF_INBOXES + u32::from(group.0))
+    pub fn inbox_group(group: InboxGroup) -> GroupId {
+        GroupId(Self::FIRST_INBOX_GROUP_ID + u32::from(group.0))
     }
 
     /// Returns the inbox group with this id, or `None` for other kinds of group.
     #[must_use]
-    pub fn as_inboxes(self) -> Option<InboxGroup> {
-        let number = u16::try_from(self.0.checked_sub(Self::FIRST_OF_INBOXES)?).ok()?;
+    pub fn as_inbox_group(self) -> Option<InboxGroup> {
+        let number = u16::try_from(self.0.checked_sub(Self::FIRST_INBOX_GROUP_ID)?).ok()?;
         (number < InboxGroup::COUNT_MAX).then_some(InboxGroup(number))
     }
 
     /// Returns the partition whose nodes hold this group's replicas, or `None` for the cluster group.
     #[must_use]
-    pub fn placed_with(self) -> Option<PartitionId> {
-        self.as_partition().or_else(|| self.as_inboxes().map(InboxGroup::placed_with))
+    pub fn placement_partition(self) -> Option<PartitionId> {
+        self.as_partition().or_else(|| self.as_inbox_group().map(InboxGroup::placement_partition))
     }
 
     /// Returns the partition with this id, or `None` for other kinds of group.
@@ -117,7 +117,7 @@ impl GroupId {
 
 impl fmt::Display for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.as_partition(), self.as_inboxes()) {
+        match (self.as_partition(), self.as_inbox_group()) {
             (None, None) => f.write_str("cluster"),
             (None, Some(group)) => write!(f, "inboxes-{group}"),
             (Some(p), _) => write!(f, "partition-{p}"),
@@ -161,7 +161,7 @@ pub struct FeedPosition {
 impl FeedPosition {
     /// Returns the position after all transitions of this log entry and before those of the next.
     #[must_use]
-    pub const fn behind(index: LogIndex) -> FeedPosition {
+    pub const fn end_of_entry(index: LogIndex) -> FeedPosition {
         FeedPosition { index, ordinal: u32::MAX }
     }
 }

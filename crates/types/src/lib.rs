@@ -6,7 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod client;
-mod home;
+mod destination;
 mod ids;
 mod message;
 mod queue_policy;
@@ -16,7 +16,7 @@ mod time;
 mod topic;
 
 pub use client::{CLIENT_ID_BYTES_MAX, ClientId, ClientIdError, Protocol, partition_of};
-pub use home::Home;
+pub use destination::Destination;
 pub use ids::{
     BackupId, Epoch, FeedPosition, GroupId, InboxGroup, Incarnation, LogIndex, NodeId, NodeName, OperationNumber,
     Owner, PartitionId,

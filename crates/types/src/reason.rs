@@ -55,13 +55,13 @@ impl DisconnectReason {
 
     /// Returns true if the client ended the connection with a DISCONNECT packet.
     #[must_use]
-    pub fn is_said_by_client(self) -> bool {
+    pub fn is_client_initiated(self) -> bool {
         matches!(self, DisconnectReason::Normal | DisconnectReason::NormalWithWill)
     }
 
     /// Returns true if the will must be published, which applies to every reason except DISCONNECT 0x00 (MQTT-3.1.2-8).
     #[must_use]
-    pub fn owes_will(self) -> bool {
+    pub fn triggers_will(self) -> bool {
         self != DisconnectReason::Normal
     }
 }

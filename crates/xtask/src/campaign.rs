@@ -12,12 +12,12 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 /// Each campaign writes its report and logs to a subdirectory of this directory.
-const FOLDER: &str = "target/campaign";
+const OUTPUT_DIR: &str = "target/campaign";
 /// Number of final log lines that the report shows for a failed part.
-const LAST_LINES: usize = 30;
+const FAILURE_TAIL_LINES: usize = 30;
 
 /// A round's first seed is the Unix time in seconds times this factor, so the seed ranges of rounds do not overlap.
-const SEEDS_APART: u64 = 1_000_000;
+const SEEDS_PER_SECOND: u64 = 1_000_000;
 
 /// The name and the xtask arguments of each part of a round. Randomized parts use new seeds in each round; `SEED` is
 /// replaced with the round's first seed.
@@ -40,13 +40,13 @@ const PARTS: [(&str, &[&str]); 16] = [
     ("containers", &["containers"]),
 ];
 
-struct Ended {
+struct PartResult {
     round: u32,
     name: &'static str,
     command: String,
     passed: bool,
-    time: Duration,
-    said: PathBuf,
+    duration: Duration,
+    log_path: PathBuf,
 }
 
 /// Runs one round, and more until `at_least` has elapsed. `only` selects parts by name; if it is empty, all parts run.
@@ -56,32 +56,32 @@ pub(crate) fn run(at_least: Duration, only: &[String]) -> ExitCode {
         eprintln!("xtask: unknown campaign part; the valid parts are {}", PARTS.map(|(name, _)| name).join(", "));
         return ExitCode::from(2);
     }
-    match rounds(at_least, &parts) {
+    match run_rounds(at_least, &parts) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("xtask: {FOLDER}: {error}");
+            eprintln!("xtask: {OUTPUT_DIR}: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn rounds(at_least: Duration, parts: &[&(&'static str, &[&str])]) -> io::Result<bool> {
+fn run_rounds(at_least: Duration, parts: &[&(&'static str, &[&str])]) -> io::Result<bool> {
     let began = Instant::now();
-    let folder = Path::new(FOLDER).join(crate::plan::new_seed().to_string());
+    let folder = Path::new(OUTPUT_DIR).join(crate::plan::new_seed().to_string());
     std::fs::create_dir_all(&folder)?;
     let report = folder.join("report.md");
     println!("xtask: writing the campaign report to {}", report.display());
     let mut ended = Vec::new();
     for round in 1.. {
-        let seed = crate::plan::new_seed().saturating_mul(SEEDS_APART).to_string();
+        let seed = crate::plan::new_seed().saturating_mul(SEEDS_PER_SECOND).to_string();
         for (name, arguments) in parts {
             let arguments: Vec<&str> = arguments.iter().map(|a| if *a == "SEED" { &seed } else { *a }).collect();
-            let part = one(round, name, &arguments, &folder)?;
+            let part = run_part(round, name, &arguments, &folder)?;
             let verdict = if part.passed { "passed" } else { "FAILED" };
-            println!("xtask: round {round}, {name} {verdict} in {:.0} s", part.time.as_secs_f64());
+            println!("xtask: round {round}, {name} {verdict} in {:.0} s", part.duration.as_secs_f64());
             ended.push(part);
-            std::fs::write(&report, told(&ended))?;
+            std::fs::write(&report, render_report(&ended))?;
         }
         if began.elapsed() >= at_least {
             break;
@@ -90,41 +90,41 @@ fn rounds(at_least: Duration, parts: &[&(&'static str, &[&str])]) -> io::Result<
     Ok(ended.iter().all(|part| part.passed))
 }
 
-fn one(round: u32, name: &'static str, arguments: &[&str], folder: &Path) -> io::Result<Ended> {
-    let said = folder.join(format!("{round}-{name}.log"));
-    let file = File::create(&said)?;
+fn run_part(round: u32, name: &'static str, arguments: &[&str], folder: &Path) -> io::Result<PartResult> {
+    let log_path = folder.join(format!("{round}-{name}.log"));
+    let file = File::create(&log_path)?;
     let began = Instant::now();
     // Look up the binary by name: an earlier part may have rebuilt and replaced the running executable.
-    let status = Command::new(step::beside_this("rollcall-xtask"))
+    let status = Command::new(step::sibling_binary("rollcall-xtask"))
         .args(arguments)
         .stdin(Stdio::null())
         .stdout(file.try_clone()?)
         .stderr(file)
         .status()?;
     let command = format!("cargo xtask {}", arguments.join(" "));
-    Ok(Ended { round, name, command, passed: status.success(), time: began.elapsed(), said })
+    Ok(PartResult { round, name, command, passed: status.success(), duration: began.elapsed(), log_path })
 }
 
 /// Renders the Markdown report: one table row per part, then the end of each failed part's log.
-fn told(ended: &[Ended]) -> String {
-    let failed: Vec<&Ended> = ended.iter().filter(|part| !part.passed).collect();
+fn render_report(ended: &[PartResult]) -> String {
+    let failed: Vec<&PartResult> = ended.iter().filter(|part| !part.passed).collect();
     let mut text = format!("# Campaign\n\n{} parts, {} failed.\n\n", ended.len(), failed.len());
     text.push_str("| round | part | command | outcome | seconds | last words |\n|---|---|---|---|---|---|\n");
     for part in ended {
         let outcome = if part.passed { "passed" } else { "**failed**" };
-        let last = last_lines(&part.said, 1).replace('|', "\\|");
-        let Ended { round, name, command, .. } = part;
-        let seconds = part.time.as_secs();
+        let last = last_lines(&part.log_path, 1).replace('|', "\\|");
+        let PartResult { round, name, command, .. } = part;
+        let seconds = part.duration.as_secs();
         let _ = writeln!(text, "| {round} | {name} | `{command}` | {outcome} | {seconds} | {last} |");
     }
     for part in failed {
-        let last = last_lines(&part.said, LAST_LINES);
+        let last = last_lines(&part.log_path, FAILURE_TAIL_LINES);
         let _ = write!(
             text,
             "\n## {}, round {}\n\n{}\n\n````text\n{last}\n````\n",
             part.name,
             part.round,
-            part.said.display()
+            part.log_path.display()
         );
     }
     text
@@ -146,12 +146,15 @@ mod tests {
         let folder = std::env::temp_dir().join(format!("xtask-campaign-{}", std::process::id()));
         std::fs::create_dir(&folder).unwrap();
         let part = |name, passed, text: &str| {
-            let said = folder.join(name);
-            std::fs::write(&said, text).unwrap();
+            let log_path = folder.join(name);
+            std::fs::write(&log_path, text).unwrap();
             let command = format!("cargo xtask {name}");
-            Ended { round: 1, name, command, passed, time: Duration::from_secs(7), said }
+            PartResult { round: 1, name, command, passed, duration: Duration::from_secs(7), log_path }
         };
-        let text = told(&[part("rules", true, "a\nno failure\n\n"), part("chaos", false, "first\n\nseed 3 | wrong\n")]);
+        let text = render_report(&[
+            part("rules", true, "a\nno failure\n\n"),
+            part("chaos", false, "first\n\nseed 3 | wrong\n"),
+        ]);
         std::fs::remove_dir_all(&folder).unwrap();
         assert!(text.contains("2 parts, 1 failed."), "{text}");
         assert!(text.contains("| 1 | rules | `cargo xtask rules` | passed | 7 | no failure |"), "{text}");

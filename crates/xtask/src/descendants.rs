@@ -10,29 +10,29 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 /// Time between SIGTERM and SIGKILL, in which processes can clean up resources such as network namespaces.
-const GRACE: Duration = Duration::from_secs(20);
+const GRACE_PERIOD: Duration = Duration::from_secs(20);
 /// SIGKILL is sent repeatedly, because a process may start another one in the meantime.
-const FORCED_AT_MOST: u32 = 10;
+const MAX_KILL_ATTEMPTS: u32 = 10;
 
 /// A command's process and all its descendants.
 pub(crate) struct Descendants {
-    mark: String,
+    marker: String,
 }
 
 impl Descendants {
     /// Adds a unique marker variable to the environment of a command that has not been started yet.
-    pub(crate) fn of(command: &mut Command) -> Self {
-        static MARKS: AtomicU32 = AtomicU32::new(0);
-        let mark = format!("XTASK_RUN_{}_{}=", std::process::id(), MARKS.fetch_add(1, Ordering::Relaxed));
-        command.env(mark.trim_end_matches('='), "");
-        Descendants { mark }
+    pub(crate) fn track(command: &mut Command) -> Self {
+        static NEXT_MARKER: AtomicU32 = AtomicU32::new(0);
+        let marker = format!("XTASK_RUN_{}_{}=", std::process::id(), NEXT_MARKER.fetch_add(1, Ordering::Relaxed));
+        command.env(marker.trim_end_matches('='), "");
+        Descendants { marker }
     }
 
     /// Returns the `/proc` directories of the marked processes that are still running.
-    pub(crate) fn living(&self) -> Vec<PathBuf> {
+    pub(crate) fn running_processes(&self) -> Vec<PathBuf> {
         let is_marked = |folder: &PathBuf| {
             let environment = std::fs::read(folder.join("environ")).unwrap_or_default();
-            environment.split(|byte| *byte == 0).any(|variable| variable == self.mark.as_bytes())
+            environment.split(|byte| *byte == 0).any(|variable| variable == self.marker.as_bytes())
         };
         let all = std::fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
         all.filter(is_marked).collect()
@@ -40,10 +40,10 @@ impl Descendants {
 
     /// Terminates all marked processes, first with SIGTERM and then with SIGKILL. `ended` signals that the command has
     /// exited.
-    pub(crate) fn end<T>(&self, ended: &Receiver<T>) {
+    pub(crate) fn terminate<T>(&self, ended: &Receiver<T>) {
         self.signal("TERM");
-        drop(ended.recv_timeout(GRACE));
-        for _ in 0..FORCED_AT_MOST {
+        drop(ended.recv_timeout(GRACE_PERIOD));
+        for _ in 0..MAX_KILL_ATTEMPTS {
             if !self.signal("KILL") {
                 break;
             }
@@ -52,7 +52,7 @@ impl Descendants {
 
     /// Sends the signal to all marked processes. Returns false if none was running.
     fn signal(&self, signal: &str) -> bool {
-        let living = self.living();
+        let living = self.running_processes();
         // Use the shell builtin, because the `kill` binary is not installed everywhere.
         let mut kill = Command::new("sh");
         kill.args(["-c", "kill -s \"$@\" 2>/dev/null", "kill", signal]);

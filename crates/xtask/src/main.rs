@@ -8,13 +8,13 @@
 
 mod campaign;
 mod descendants;
-mod earlier;
+mod earlier_release;
 mod plan;
 mod properties;
 mod step;
 mod timings;
 mod tree;
-mod watched;
+mod watchdog;
 
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
@@ -37,7 +37,7 @@ enum Command {
         only: Option<String>,
         /// Build and lint everything, but run only the architecture tests and the tests of this crate, such as
         /// `crates/broker`.
-        #[arg(long = "crate", value_name = "FOLDER", value_parser = crate_folder)]
+        #[arg(long = "crate", value_name = "FOLDER", value_parser = parse_crate_dir)]
         folder: Option<String>,
         /// Report the build time of each package and the slowest tests.
         #[arg(long)]
@@ -221,9 +221,9 @@ fn main() -> ExitCode {
         Command::Verify { only, folder, timings } => {
             let steps = folder.map_or_else(plan::verify, plan::verify_crate);
             let steps = if timings { plan::with_timings(steps) } else { steps };
-            (chosen(steps, only.as_deref()), true)
+            (filter_steps(steps, only.as_deref()), true)
         }
-        Command::Fix { only } => (chosen(plan::fix(), only.as_deref()), false),
+        Command::Fix { only } => (filter_steps(plan::fix(), only.as_deref()), false),
         Command::Ci => (plan::ci(), true),
         Command::Campaign { minutes, only } => {
             return campaign::run(std::time::Duration::from_secs(60 * minutes), &only);
@@ -238,11 +238,11 @@ fn main() -> ExitCode {
         Command::Fuzz { target, seconds, seed } => (plan::fuzz(target.as_deref(), seconds, seed), false),
         Command::Suites { paho, mosquitto } => (plan::suites(&paho, &mosquitto), false),
         Command::Cluster { scenario } => (plan::cluster(scenario.as_deref()), false),
-        Command::Upgrade { from } => return from_earlier(from, usize::MAX, plan::upgrade),
-        Command::Kubernetes { from } => return from_earlier(from, 1, plan::kubernetes),
+        Command::Upgrade { from } => return run_with_earlier_releases(from, usize::MAX, plan::upgrade),
+        Command::Kubernetes { from } => return run_with_earlier_releases(from, 1, plan::kubernetes),
         Command::Soak { minutes, rate } => (plan::soak(minutes, rate), false),
         Command::Storm { clients, events } => (plan::storm(clients, events), false),
-        Command::Watched { seconds, timings, program } => return watched(seconds, timings, &program),
+        Command::Watched { seconds, timings, program } => return run_test_binary(seconds, timings, &program),
         Command::Openapi => (plan::openapi(), false),
         Command::Chart => (plan::chart(), false),
         Command::Console => (plan::console(), false),
@@ -272,12 +272,16 @@ fn main() -> ExitCode {
 }
 
 /// Runs a plan with the binary of the given revision, or else once for each of the newest `releases_max` releases.
-fn from_earlier(given: Option<String>, releases_max: usize, plan: fn(&std::path::Path) -> Vec<Step>) -> ExitCode {
+fn run_with_earlier_releases(
+    given: Option<String>,
+    releases_max: usize,
+    plan: fn(&std::path::Path) -> Vec<Step>,
+) -> ExitCode {
     let report = |sentence: &String| eprintln!("xtask: {sentence}");
     let passes = |revision: &String| {
-        earlier::program(revision).inspect_err(report).is_ok_and(|program| step::run_all(&plan(&program)))
+        earlier_release::build_binary(revision).inspect_err(report).is_ok_and(|program| step::run_all(&plan(&program)))
     };
-    let revisions = earlier::revisions(given).inspect_err(report);
+    let revisions = earlier_release::revisions(given).inspect_err(report);
     if revisions.is_ok_and(|all| all.iter().take(releases_max).all(passes)) {
         ExitCode::SUCCESS
     } else {
@@ -285,17 +289,17 @@ fn from_earlier(given: Option<String>, releases_max: usize, plan: fn(&std::path:
     }
 }
 
-fn watched(seconds: u64, timings: bool, line: &[std::ffi::OsString]) -> ExitCode {
+fn run_test_binary(seconds: u64, timings: bool, line: &[std::ffi::OsString]) -> ExitCode {
     let Some((program, arguments)) = line.split_first() else { return ExitCode::from(2) };
-    if let (Ok(wanted), Ok(folder)) = (std::env::var(plan::TESTED_CRATE), std::env::current_dir())
-        && !plan::is_tested(&folder, &wanted)
+    if let (Ok(wanted), Ok(folder)) = (std::env::var(plan::TESTED_CRATE_VARIABLE), std::env::current_dir())
+        && !plan::should_run_tests(&folder, &wanted)
     {
         return ExitCode::SUCCESS;
     }
     let mut command = std::process::Command::new(program);
     command.args(arguments);
     let (mut out, mut complaints) = (std::io::stdout(), std::io::stderr());
-    match watched::run(command, std::time::Duration::from_secs(seconds), timings, &mut out, &mut complaints) {
+    match watchdog::run(command, std::time::Duration::from_secs(seconds), timings, &mut out, &mut complaints) {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
             eprintln!("xtask: {}: {error}", program.display());
@@ -305,7 +309,7 @@ fn watched(seconds: u64, timings: bool, line: &[std::ffi::OsString]) -> ExitCode
 }
 
 /// Checks that the directory contains a crate. A misspelled path would otherwise match no tests and pass.
-fn crate_folder(named: &str) -> Result<String, String> {
+fn parse_crate_dir(named: &str) -> Result<String, String> {
     let folder = std::fs::canonicalize(named)
         .ok()
         .filter(|folder| folder.join("src").is_dir() && folder.join("Cargo.toml").is_file());
@@ -314,6 +318,6 @@ fn crate_folder(named: &str) -> Result<String, String> {
         .ok_or_else(|| "this directory does not contain a crate (Cargo.toml and src/)".to_owned())
 }
 
-fn chosen(steps: Vec<Step>, only: Option<&str>) -> Vec<Step> {
+fn filter_steps(steps: Vec<Step>, only: Option<&str>) -> Vec<Step> {
     steps.into_iter().filter(|step| only.is_none_or(|start| step.name.starts_with(start))).collect()
 }

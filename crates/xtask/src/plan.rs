@@ -3,28 +3,28 @@
 //! Every step builds the whole workspace with the dev profile, because another profile or package selection would
 //! recompile the dependencies.
 
-use crate::step::{Bound, Program, Step};
+use crate::step::{Program, Step, StepTimeout};
 use std::path::Path;
 use std::time::Duration;
 
 /// A test binary is terminated if no test finishes for this long. The slowest test takes two minutes on two cores, and
 /// machine speeds vary by a factor of three.
-const BETWEEN_TESTS: Duration = Duration::from_secs(10 * 60);
+const TEST_IDLE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// Timeout for one drill. Drills take up to eight minutes on two cores.
-const DRILL_WITHIN: Duration = Duration::from_secs(25 * 60);
+const DRILL_TIMEOUT: Duration = Duration::from_secs(25 * 60);
 
-fn step(name: &'static str, cargo: &[&str], repair: &'static str) -> Step {
-    let cargo = cargo.iter().map(|argument| (*argument).to_owned()).collect();
+fn step(name: &'static str, arguments: &[&str], failure_hint: &'static str) -> Step {
+    let arguments = arguments.iter().map(|argument| (*argument).to_owned()).collect();
     Step {
         name,
         program: None,
-        cargo,
+        arguments,
         environment: Vec::new(),
-        repair,
-        needs: None,
-        may_be_left_out: true,
-        bound: Bound::None,
-        gives_way: false,
+        failure_hint,
+        required_tool: None,
+        skippable: true,
+        timeout: StepTimeout::None,
+        background: false,
         timings: false,
     }
 }
@@ -35,7 +35,7 @@ fn build() -> Step {
 }
 
 /// Builds the binaries. One test target is included so that dependencies get the same features as in a full build.
-fn programs() -> Step {
+fn build_binaries() -> Step {
     let programs = ["build", "--workspace", "--bins", "--test", "histories"];
     step("programs", &programs, "fix the errors from the compiler, clippy or rustdoc")
 }
@@ -46,7 +46,7 @@ pub(crate) fn verify() -> Vec<Step> {
     vec![
         step("format", &["fmt", "--all", "--check"], "cargo xtask fix --only format"),
         Step {
-            needs: Some("cargo-deny"),
+            required_tool: Some("cargo-deny"),
             ..step(
                 "dependencies",
                 &["deny", "--all-features", "check", "bans", "licenses", "sources"],
@@ -57,7 +57,7 @@ pub(crate) fn verify() -> Vec<Step> {
             program: Some(Program::Script("tests/lint/run")),
             ..step("scripts", &[], "fix the errors from ruff, shellcheck, eslint or tsc")
         },
-        deployment(
+        deployment_step(
             "chart",
             &["checks"],
             "fix the reported errors; to regenerate the chart's README, run python3 tests/deploy/readme.py",
@@ -68,7 +68,7 @@ pub(crate) fn verify() -> Vec<Step> {
             "fix the errors from the compiler, clippy or rustdoc; cargo xtask fix --only lints fixes some of them",
         ),
         Step {
-            bound: Bound::BetweenTests(BETWEEN_TESTS),
+            timeout: StepTimeout::BetweenTests(TEST_IDLE_TIMEOUT),
             ..step(
                 "tests",
                 &["test", "--workspace", "--tests", "--no-fail-fast"],
@@ -81,29 +81,29 @@ pub(crate) fn verify() -> Vec<Step> {
 
 /// The environment variable that limits testing to one crate. Selecting the package in cargo instead would change the
 /// features and recompile the dependencies.
-pub(crate) const TESTED_CRATE: &str = "XTASK_TESTED_CRATE";
+pub(crate) const TESTED_CRATE_VARIABLE: &str = "XTASK_TESTED_CRATE";
 
 /// Returns the steps for a quick check of one crate: format, build and that crate's tests.
 pub(crate) fn verify_crate(folder: String) -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| matches!(step.name, "format" | "build" | "tests"));
     if let Some(tests) = steps.last_mut() {
-        tests.environment.push((TESTED_CRATE, folder));
+        tests.environment.push((TESTED_CRATE_VARIABLE, folder));
     }
     steps
 }
 
 /// Returns true if the tests in `folder` run when testing is limited to the crate `wanted`. Architecture tests always
 /// run.
-pub(crate) fn is_tested(folder: &Path, wanted: &str) -> bool {
+pub(crate) fn should_run_tests(folder: &Path, wanted: &str) -> bool {
     folder == Path::new(wanted) || folder.ends_with("tests/architecture")
 }
 
 /// Enables timing reports: cargo writes its build timings page, and each test binary lists its slowest tests.
 pub(crate) fn with_timings(mut steps: Vec<Step>) -> Vec<Step> {
     for step in &mut steps {
-        step.timings = matches!(step.bound, Bound::BetweenTests(_));
-        step.cargo.extend((step.name == "build").then(|| "--timings".to_owned()));
+        step.timings = matches!(step.timeout, StepTimeout::BetweenTests(_));
+        step.arguments.extend((step.name == "build").then(|| "--timings".to_owned()));
     }
     steps
 }
@@ -118,22 +118,22 @@ pub(crate) fn ci() -> Vec<Step> {
     let mut steps = verify();
     let tests = steps.pop();
     let build = steps.pop();
-    steps.push(programs());
-    steps.extend(build.map(|build| Step { gives_way: true, ..build }));
+    steps.push(build_binaries());
+    steps.extend(build.map(|build| Step { background: true, ..build }));
     // CI uses a fixed seed; campaigns try new ones.
-    let chaos = chaos_program("chaos", vec!["--short".to_owned(), "--seed=1".to_owned()]);
-    steps.push(Step { bound: Bound::Whole(DRILL_WITHIN), ..chaos });
+    let chaos = chaos_step("chaos", vec!["--short".to_owned(), "--seed=1".to_owned()]);
+    steps.push(Step { timeout: StepTimeout::Total(DRILL_TIMEOUT), ..chaos });
     steps.push(chart_drill());
     steps.push(console_drill());
-    steps.push(described());
+    steps.push(openapi_drill());
     steps.extend(tests);
-    steps.iter_mut().for_each(|step| step.may_be_left_out = false);
+    steps.iter_mut().for_each(|step| step.skippable = false);
     steps
 }
 
 /// Cargo arguments that run the tests that generate pages and code. With `ROLLCALL_TEST_REWRITE=1` they write the files
 /// instead of comparing them.
-const GENERATED_PAGES: [&str; 18] = [
+const GENERATOR_TEST_ARGUMENTS: [&str; 18] = [
     "test",
     "--workspace",
     "--lib",
@@ -173,7 +173,7 @@ pub(crate) fn fix() -> Vec<Step> {
         },
         Step {
             environment: vec![("ROLLCALL_TEST_REWRITE", "1".to_owned())],
-            ..step("generated pages", &GENERATED_PAGES, "update the page as the test failure describes")
+            ..step("generated pages", &GENERATOR_TEST_ARGUMENTS, "update the page as the test failure describes")
         },
     ]
 }
@@ -182,10 +182,10 @@ pub(crate) fn fix() -> Vec<Step> {
 /// features of dependencies.
 pub(crate) fn cluster(scenario: Option<&str>) -> Vec<Step> {
     let mut run = Step {
-        bound: Bound::BetweenTests(BETWEEN_TESTS),
+        timeout: StepTimeout::BetweenTests(TEST_IDLE_TIMEOUT),
         ..step("scenarios", &["test", "--workspace", "--test", "scenarios"], "read the logs printed above")
     };
-    run.cargo.extend(scenario.map(str::to_owned));
+    run.arguments.extend(scenario.map(str::to_owned));
     vec![build(), run]
 }
 
@@ -193,7 +193,7 @@ pub(crate) fn cluster(scenario: Option<&str>) -> Vec<Step> {
 pub(crate) fn upgrade(before: &Path) -> Vec<Step> {
     let mut steps = cluster(Some("gets_another_program"));
     if let Some(run) = steps.last_mut() {
-        run.cargo.extend(["--", "--nocapture"].map(str::to_owned));
+        run.arguments.extend(["--", "--nocapture"].map(str::to_owned));
         run.environment = vec![("ROLLCALL_BIN_BEFORE", before.display().to_string())];
     }
     steps
@@ -203,8 +203,8 @@ pub(crate) fn upgrade(before: &Path) -> Vec<Step> {
 pub(crate) fn soak(minutes: u64, rate: u64) -> Vec<Step> {
     let mut steps = cluster(Some("under_the_same_load_for_long"));
     if let Some(run) = steps.last_mut() {
-        run.cargo.extend(["--", "--nocapture"].map(str::to_owned));
-        run.bound = Bound::None;
+        run.arguments.extend(["--", "--nocapture"].map(str::to_owned));
+        run.timeout = StepTimeout::None;
         run.environment =
             vec![("ROLLCALL_SOAK_MINUTES", minutes.to_string()), ("ROLLCALL_SOAK_RATE", rate.to_string())];
     }
@@ -215,8 +215,8 @@ pub(crate) fn soak(minutes: u64, rate: u64) -> Vec<Step> {
 pub(crate) fn storm(clients: u32, events: u64) -> Vec<Step> {
     let mut steps = cluster(Some("in_a_storm_with_kills"));
     if let Some(run) = steps.last_mut() {
-        run.cargo.extend(["--", "--nocapture"].map(str::to_owned));
-        run.bound = Bound::None;
+        run.arguments.extend(["--", "--nocapture"].map(str::to_owned));
+        run.timeout = StepTimeout::None;
         run.environment =
             vec![("ROLLCALL_STORM_CLIENTS", clients.to_string()), ("ROLLCALL_STORM_EVENTS", events.to_string())];
     }
@@ -227,8 +227,8 @@ pub(crate) fn storm(clients: u32, events: u64) -> Vec<Step> {
 pub(crate) fn model(first: u64, seeds: u64) -> Vec<Step> {
     let mut steps = cluster(Some("model::generated_operations"));
     if let Some(run) = steps.last_mut() {
-        run.cargo.extend(["--", "--nocapture"].map(str::to_owned));
-        run.bound = Bound::None;
+        run.arguments.extend(["--", "--nocapture"].map(str::to_owned));
+        run.timeout = StepTimeout::None;
         run.environment =
             vec![("ROLLCALL_MODEL_FIRST", first.to_string()), ("ROLLCALL_MODEL_SEEDS", seeds.to_string())];
     }
@@ -240,10 +240,10 @@ pub(crate) fn simulate(first: u64, seeds: u64, seed: Option<u64>) -> Vec<Step> {
     let repair = "rerun a failing seed with --seed to find the cause";
     let mut run = Step { program: Some(Program::Built("simulate")), ..step("seeds", &[], repair) };
     match seed {
-        Some(seed) => run.cargo.extend(["--seed".to_owned(), seed.to_string()]),
-        None => run.cargo.extend([format!("--first={first}"), format!("--seeds={seeds}")]),
+        Some(seed) => run.arguments.extend(["--seed".to_owned(), seed.to_string()]),
+        None => run.arguments.extend([format!("--first={first}"), format!("--seeds={seeds}")]),
     }
-    vec![programs(), run]
+    vec![build_binaries(), run]
 }
 
 /// Runs the simulation of the raft crate with a range of seeds or a single seed.
@@ -268,7 +268,7 @@ pub(crate) fn new_seed() -> u64 {
 pub(crate) fn properties(test: Option<String>, cases: u32) -> Vec<Step> {
     let keep = "find the cause, and commit the fix together with the failing case in proptest-regressions/";
     let mut run = step("properties", &["test", "--workspace", "--no-fail-fast", "--lib", "--test", "it", "--"], keep);
-    run.cargo.extend(test.map_or_else(|| crate::properties::filters(&["crates", "tests"]), |test| vec![test]));
+    run.arguments.extend(test.map_or_else(|| crate::properties::filters(&["crates", "tests"]), |test| vec![test]));
     run.environment = vec![("PROPTEST_CASES", cases.to_string()), ("PROPTEST_RNG_SEED", new_seed().to_string())];
     vec![run]
 }
@@ -287,16 +287,16 @@ pub(crate) fn fuzz(target: Option<&str>, seconds: u64, seed: Option<u64>) -> Vec
 /// normal server and checks that it contains none.
 pub(crate) fn chaos(arguments: &[String], mutants: bool) -> Vec<Step> {
     if !mutants {
-        return vec![build(), chaos_program("cells", arguments.to_vec())];
+        return vec![build(), chaos_step("cells", arguments.to_vec())];
     }
     // Include one test target so that dependencies get the same features as in every other build.
     let with_mutants =
         ["build", "--workspace", "--bins", "--test", "histories", "--features", "rollcall-server/mutants"];
     vec![
         step("build with mutants", &with_mutants, "fix the compiler errors"),
-        chaos_program("mutants", [&["--mutants".to_owned()], arguments].concat()),
+        chaos_step("mutants", [&["--mutants".to_owned()], arguments].concat()),
         build(),
-        chaos_program("no mutants in the program", vec!["--without-mutants".to_owned()]),
+        chaos_step("no mutants in the program", vec!["--without-mutants".to_owned()]),
     ]
 }
 
@@ -314,7 +314,7 @@ pub(crate) fn kubernetes(before: &Path) -> Vec<Step> {
     let drill =
         step("kubernetes", &["target/debug/rollcall", &program, &sources], "read the logs in target/kubernetes/log/");
     // No timeout here: the script applies its own to the drill, excluding the Kubernetes build.
-    vec![programs(), Step { program: Some(Program::Script("tests/kubernetes/run")), ..drill }]
+    vec![build_binaries(), Step { program: Some(Program::Script("tests/kubernetes/run")), ..drill }]
 }
 
 /// Tests the Compose cluster with the locally built binary, or with one compiled in the container if `from_source` is
@@ -338,7 +338,7 @@ fn console_drill() -> Step {
     let pictures = "see target/console-screenshots/failed.png, and the browser console output and logs printed above";
     Step {
         program: Some(Program::Script("tests/console/run")),
-        bound: Bound::Whole(DRILL_WITHIN),
+        timeout: StepTimeout::Total(DRILL_TIMEOUT),
         ..step("console", &["target/debug/rollcall"], pictures)
     }
 }
@@ -349,7 +349,7 @@ pub(crate) fn suites(paho: &str, mosquitto: &str) -> Vec<Step> {
     steps.retain(|step| step.name == "build");
     steps.push(Step {
         program: Some(Program::Script("tests/conformance/outside/run")),
-        bound: Bound::Whole(DRILL_WITHIN),
+        timeout: StepTimeout::Total(DRILL_TIMEOUT),
         ..step("suites", &["target/debug/rollcall", paho, mosquitto], "read the output in target/suites/")
     });
     steps
@@ -359,14 +359,14 @@ pub(crate) fn suites(paho: &str, mosquitto: &str) -> Vec<Step> {
 pub(crate) fn openapi() -> Vec<Step> {
     let mut steps = verify();
     steps.retain(|step| step.name == "build");
-    steps.push(described());
+    steps.push(openapi_drill());
     steps
 }
 
-fn described() -> Step {
+fn openapi_drill() -> Step {
     Step {
         program: Some(Program::Script("tests/openapi/run")),
-        bound: Bound::Whole(DRILL_WITHIN),
+        timeout: StepTimeout::Total(DRILL_TIMEOUT),
         ..step(
             "openapi",
             &["target/debug/rollcall"],
@@ -376,32 +376,32 @@ fn described() -> Step {
 }
 
 fn chart_drill() -> Step {
-    deployment("chart drill", &["chart", "target/debug/rollcall"], "read the logs in the directory printed above")
+    deployment_step("chart drill", &["chart", "target/debug/rollcall"], "read the logs in the directory printed above")
 }
 
 fn container_drill(from_source: bool) -> Step {
     let program = if from_source { "--from-source" } else { "target/debug/rollcall" };
     let mut drill =
-        deployment("containers", &["containers", program], "read target/containers/nodes.log and dockerd.log");
+        deployment_step("containers", &["containers", program], "read target/containers/nodes.log and dockerd.log");
     if from_source {
         // No timeout, because most of the time is spent compiling.
-        drill.bound = Bound::None;
+        drill.timeout = StepTimeout::None;
     }
     drill
 }
 
-fn deployment(name: &'static str, arguments: &[&str], repair: &'static str) -> Step {
+fn deployment_step(name: &'static str, arguments: &[&str], repair: &'static str) -> Step {
     Step {
         program: Some(Program::Script("tests/deploy/run")),
-        bound: Bound::Whole(DRILL_WITHIN),
+        timeout: StepTimeout::Total(DRILL_TIMEOUT),
         ..step(name, arguments, repair)
     }
 }
 
-fn chaos_program(name: &'static str, arguments: Vec<String>) -> Step {
+fn chaos_step(name: &'static str, arguments: Vec<String>) -> Step {
     Step {
         program: Some(Program::Built("rollcall-chaos")),
-        cargo: arguments,
+        arguments,
         ..step(name, &[], "read the anomalies printed above; the full history is in target/chaos/")
     }
 }

@@ -5,27 +5,27 @@ use std::path::Path;
 /// Returns test name filters that match the tests of all files under `folders` that use proptest.
 pub(crate) fn filters(folders: &[&str]) -> Vec<String> {
     let mut filters = Vec::new();
-    folders.iter().for_each(|folder| look(Path::new(folder), &mut filters));
+    folders.iter().for_each(|folder| collect_filters(Path::new(folder), &mut filters));
     filters
 }
 
-fn look(folder: &Path, filters: &mut Vec<String>) {
+fn collect_filters(folder: &Path, filters: &mut Vec<String>) {
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            look(&path, filters);
+            collect_filters(&path, filters);
         } else if path.extension().is_some_and(|extension| extension == "rs")
             && let Some(module) = path.file_stem().and_then(|stem| stem.to_str())
             && let Ok(text) = std::fs::read_to_string(&path)
         {
-            filters.extend(of_file(module, &text));
+            filters.extend(filters_for_file(module, &text));
         }
     }
 }
 
 /// Returns the module name as a filter. For `main.rs`, `lib.rs` and `mod.rs`, whose names are not part of the test
 /// path, returns each test's name.
-fn of_file(module: &str, text: &str) -> Vec<String> {
+fn filters_for_file(module: &str, text: &str) -> Vec<String> {
     if !text.contains("use proptest::") {
         return Vec::new();
     }
@@ -43,9 +43,9 @@ mod tests {
     #[test]
     fn the_tests_of_files_with_properties_are_found() {
         let text = "//! One.\nuse proptest::prelude::*;\nproptest! {\n    #[test]\n    fn one(a: u8) {}\n}\n";
-        assert_eq!(of_file("leases", text), ["leases::"]);
-        assert_eq!(of_file("main", text), ["one"]);
-        assert_eq!(of_file("leases", "//! No properties."), [""; 0]);
+        assert_eq!(filters_for_file("leases", text), ["leases::"]);
+        assert_eq!(filters_for_file("main", text), ["one"]);
+        assert_eq!(filters_for_file("leases", "//! No properties."), [""; 0]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// Makes cargo use a wrapper instead of rustc for workspace crates. One compilation then builds the code and fails on
 /// clippy or rustdoc warnings. A step that used a different compiler would recompile everything.
-const COMPILER: [(&str, &str); 2] = [
+const COMPILER_ENVIRONMENT: [(&str, &str); 2] = [
     ("RUSTC_WORKSPACE_WRAPPER", concat!(env!("CARGO_MANIFEST_DIR"), "/compile")),
     ("CLIPPY_ARGS", "-Dwarnings__CLIPPY_HACKERY__"),
 ];
@@ -19,29 +19,29 @@ pub(crate) struct Step {
     pub(crate) name: &'static str,
     /// The program to run; `None` runs cargo.
     pub(crate) program: Option<Program>,
-    pub(crate) cargo: Vec<String>,
+    pub(crate) arguments: Vec<String>,
     pub(crate) environment: Vec<(&'static str, String)>,
     /// Advice that is printed if the step fails.
-    pub(crate) repair: &'static str,
+    pub(crate) failure_hint: &'static str,
     /// A cargo subcommand that must be installed, such as `cargo-deny`.
-    pub(crate) needs: Option<&'static str>,
+    pub(crate) required_tool: Option<&'static str>,
     /// If true, a missing required tool skips the step with a notice instead of failing it.
-    pub(crate) may_be_left_out: bool,
-    pub(crate) bound: Bound,
+    pub(crate) skippable: bool,
+    pub(crate) timeout: StepTimeout,
     /// If true, the step runs at low priority in parallel with the following steps. It must finish before the last step
     /// starts.
-    pub(crate) gives_way: bool,
+    pub(crate) background: bool,
     /// If true, each test binary lists its slowest tests when it finishes.
     pub(crate) timings: bool,
 }
 
 /// The timeout after which a hung step is terminated.
 #[derive(Clone, Copy)]
-pub(crate) enum Bound {
+pub(crate) enum StepTimeout {
     /// No timeout: the step compiles, or runs for as long as the user requested.
     None,
     /// Limits the total duration of the step.
-    Whole(Duration),
+    Total(Duration),
     /// For `cargo test`: limits how long each test binary may run without finishing a test.
     BetweenTests(Duration),
 }
@@ -63,15 +63,15 @@ impl Program {
 
     fn path(self) -> OsString {
         match self {
-            Program::Built(name) => beside_this(name),
+            Program::Built(name) => sibling_binary(name),
             Program::Script(name) => name.into(),
         }
     }
 }
 
-enum Ending {
+enum StepOutcome {
     Passed(Duration),
-    Lacks(&'static str),
+    MissingTool(&'static str),
     /// Holds any error output that has not been printed yet.
     Failed(Option<String>),
 }
@@ -81,20 +81,27 @@ enum Ending {
 pub(crate) fn run_all(steps: &[Step]) -> bool {
     let mut times: Vec<(&str, String)> = Vec::new();
     std::thread::scope(|scope| {
-        let mut beside: Vec<(&Step, ScopedJoinHandle<'_, Ending>)> = Vec::new();
+        let mut beside: Vec<(&Step, ScopedJoinHandle<'_, StepOutcome>)> = Vec::new();
         for (number, step) in steps.iter().enumerate() {
             if number > 0 && number + 1 == steps.len() {
-                let ended = |running: ScopedJoinHandle<'_, Ending>| running.join().unwrap_or(Ending::Failed(None));
-                if !beside.drain(..).all(|(step, running)| has_passed(step, ended(running), &mut times)) {
+                let ended =
+                    |running: ScopedJoinHandle<'_, StepOutcome>| running.join().unwrap_or(StepOutcome::Failed(None));
+                if !beside.drain(..).all(|(step, running)| report_outcome(step, ended(running), &mut times)) {
                     return false;
                 }
                 print_times(&times);
             }
             let program = step.program.map_or("cargo", Program::name);
-            println!("xtask: {} ({} of {}): {program} {}", step.name, number + 1, steps.len(), step.cargo.join(" "));
-            if step.gives_way {
+            println!(
+                "xtask: {} ({} of {}): {program} {}",
+                step.name,
+                number + 1,
+                steps.len(),
+                step.arguments.join(" ")
+            );
+            if step.background {
                 beside.push((step, scope.spawn(|| run(step))));
-            } else if !has_passed(step, run(step), &mut times) {
+            } else if !report_outcome(step, run(step), &mut times) {
                 return false;
             }
         }
@@ -103,23 +110,23 @@ pub(crate) fn run_all(steps: &[Step]) -> bool {
 }
 
 /// Prints the step's outcome and records its duration. Returns false if the step failed.
-fn has_passed(step: &Step, ending: Ending, times: &mut Vec<(&str, String)>) -> bool {
-    let has_failed = matches!(ending, Ending::Failed(_));
+fn report_outcome(step: &Step, ending: StepOutcome, times: &mut Vec<(&str, String)>) -> bool {
+    let has_failed = matches!(ending, StepOutcome::Failed(_));
     match ending {
-        Ending::Passed(time) => {
+        StepOutcome::Passed(time) => {
             println!("xtask: {} passed in {:.1} s", step.name, time.as_secs_f64());
             times.push((step.name, format!("{:.1} s", time.as_secs_f64())));
         }
-        Ending::Lacks(tool) if step.may_be_left_out => {
+        StepOutcome::MissingTool(tool) if step.skippable => {
             println!("xtask: {} LEFT OUT: {tool} is not installed (cargo install --locked {tool})", step.name);
             times.push((step.name, "left out".to_owned()));
         }
-        Ending::Lacks(tool) => {
+        StepOutcome::MissingTool(tool) => {
             eprintln!("xtask: {} FAILED: {tool} is not installed (cargo install --locked {tool})", step.name);
             return false;
         }
-        Ending::Failed(said) => {
-            eprintln!("{}xtask: {} FAILED; next step: {}", said.unwrap_or_default(), step.name, step.repair);
+        StepOutcome::Failed(said) => {
+            eprintln!("{}xtask: {} FAILED; next step: {}", said.unwrap_or_default(), step.name, step.failure_hint);
         }
     }
     !has_failed
@@ -130,16 +137,16 @@ fn print_times(times: &[(&str, String)]) {
     println!("xtask: step times so far: {}", list.join(", "));
 }
 
-fn run(step: &Step) -> Ending {
-    if let Some(tool) = step.needs
-        && !installed(tool)
+fn run(step: &Step) -> StepOutcome {
+    if let Some(tool) = step.required_tool
+        && !is_installed(tool)
     {
-        return Ending::Lacks(tool);
+        return StepOutcome::MissingTool(tool);
     }
     let began = Instant::now();
-    let program = step.program.map_or_else(cargo, Program::path);
-    let mut command = if step.gives_way { Command::new("nice") } else { Command::new(&program) };
-    if step.gives_way {
+    let program = step.program.map_or_else(cargo_path, Program::path);
+    let mut command = if step.background { Command::new("nice") } else { Command::new(&program) };
+    if step.background {
         command.args(["-n", "19"]).arg(&program);
     }
     // Remove the variables that cargo set for xtask itself. Build scripts that depend on them would rerun, and trigger
@@ -151,64 +158,69 @@ fn run(step: &Step) -> Ending {
         command.env_remove(name);
     });
     if step.program.is_none() {
-        command.envs(COMPILER);
+        command.envs(COMPILER_ENVIRONMENT);
     }
-    if let Bound::BetweenTests(silent_at_most) = step.bound {
-        command.arg("--config").arg(runner(silent_at_most, step.timings));
+    if let StepTimeout::BetweenTests(silent_at_most) = step.timeout {
+        command.arg("--config").arg(runner_config(silent_at_most, step.timings));
     }
-    command.args(&step.cargo).envs(step.environment.iter().map(|(name, value)| (name, value)));
+    command.args(&step.arguments).envs(step.environment.iter().map(|(name, value)| (name, value)));
     // The output of a background step is captured; its standard error is printed only if it fails.
-    if step.gives_way {
+    if step.background {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     }
-    let descendants = Descendants::of(&mut command);
+    let descendants = Descendants::track(&mut command);
     let child = match command.spawn() {
         Ok(child) => child,
-        Err(error) => return Ending::Failed(Some(format!("xtask: cannot start the command: {error}\n"))),
+        Err(error) => return StepOutcome::Failed(Some(format!("xtask: cannot start the command: {error}\n"))),
     };
     let (sender, ended) = channel();
     std::thread::spawn(move || sender.send(child.wait_with_output()));
-    let output = match step.bound {
-        Bound::Whole(limit) => match ended.recv_timeout(limit) {
+    let output = match step.timeout {
+        StepTimeout::Total(limit) => match ended.recv_timeout(limit) {
             Err(RecvTimeoutError::Timeout) => {
-                descendants.end(&ended);
-                return Ending::Failed(Some(format!("xtask: {} TIMED OUT: terminated after {limit:?}\n", step.name)));
+                descendants.terminate(&ended);
+                return StepOutcome::Failed(Some(format!(
+                    "xtask: {} TIMED OUT: terminated after {limit:?}\n",
+                    step.name
+                )));
             }
             output => output.ok(),
         },
-        Bound::None | Bound::BetweenTests(_) => ended.recv().ok(),
+        StepTimeout::None | StepTimeout::BetweenTests(_) => ended.recv().ok(),
     };
     match output {
-        Some(Ok(output)) if output.status.success() => Ending::Passed(began.elapsed()),
-        Some(Ok(output)) => Ending::Failed(Some(String::from_utf8_lossy(&output.stderr).into_owned())),
-        Some(Err(error)) => Ending::Failed(Some(format!("xtask: cannot get the command's exit status: {error}\n"))),
-        None => Ending::Failed(None),
+        Some(Ok(output)) if output.status.success() => StepOutcome::Passed(began.elapsed()),
+        Some(Ok(output)) => StepOutcome::Failed(Some(String::from_utf8_lossy(&output.stderr).into_owned())),
+        Some(Err(error)) => {
+            StepOutcome::Failed(Some(format!("xtask: cannot get the command's exit status: {error}\n")))
+        }
+        None => StepOutcome::Failed(None),
     }
 }
 
 /// Returns the cargo setting that runs each test binary through `cargo xtask watched`. It uses the array form, because
 /// the path may contain spaces.
-fn runner(silent_at_most: Duration, timings: bool) -> OsString {
+fn runner_config(silent_at_most: Duration, timings: bool) -> OsString {
     let mut setting = OsString::from("target.'cfg(all())'.runner=['");
-    setting.push(beside_this("rollcall-xtask"));
+    setting.push(sibling_binary("rollcall-xtask"));
     let timings = if timings { "'--timings', " } else { "" };
     setting.push(format!("', 'watched', '{}', {timings}'--']", silent_at_most.as_secs()));
     setting
 }
 
 /// Returns true if the cargo subcommand `tool`, such as `cargo-deny`, responds to `--version`.
-fn installed(tool: &str) -> bool {
+fn is_installed(tool: &str) -> bool {
     let verb = tool.strip_prefix("cargo-").unwrap_or(tool);
-    Command::new(cargo()).args([verb, "--version"]).output().is_ok_and(|output| output.status.success())
+    Command::new(cargo_path()).args([verb, "--version"]).output().is_ok_and(|output| output.status.success())
 }
 
 /// Returns the path of a workspace binary in the same directory as the running executable.
-pub(crate) fn beside_this(program: &str) -> OsString {
+pub(crate) fn sibling_binary(program: &str) -> OsString {
     std::env::current_exe().map_or_else(|_| program.into(), |this| this.with_file_name(program).into_os_string())
 }
 
 /// Returns the cargo binary that started xtask, or else `cargo` from `PATH`.
-pub(crate) fn cargo() -> OsString {
+pub(crate) fn cargo_path() -> OsString {
     std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
 }
 
@@ -220,13 +232,13 @@ mod tests {
         Step {
             name: "drill",
             program: Some(Program::Script("sh")),
-            cargo: vec!["-c".to_owned(), script.to_owned(), argument.to_owned()],
+            arguments: vec!["-c".to_owned(), script.to_owned(), argument.to_owned()],
             environment: Vec::new(),
-            repair: "",
-            needs: None,
-            may_be_left_out: false,
-            bound: Bound::None,
-            gives_way: false,
+            failure_hint: "",
+            required_tool: None,
+            skippable: false,
+            timeout: StepTimeout::None,
+            background: false,
             timings: false,
         }
     }
@@ -235,8 +247,8 @@ mod tests {
     fn a_step_that_hangs_is_ended_and_named_with_all_that_it_has_started() {
         let file = std::env::temp_dir().join(format!("xtask-step-{}", std::process::id()));
         let mut hangs = step("setsid sleep 600 & echo $! >\"$0\"; wait", &file.display().to_string());
-        hangs.bound = Bound::Whole(Duration::from_secs(1));
-        let Ending::Failed(Some(said)) = run(&hangs) else { panic!("it did not fail") };
+        hangs.timeout = StepTimeout::Total(Duration::from_secs(1));
+        let StepOutcome::Failed(Some(said)) = run(&hangs) else { panic!("it did not fail") };
         assert_eq!(said, "xtask: drill TIMED OUT: terminated after 1s\n");
         let child = std::fs::read_to_string(&file).unwrap();
         std::fs::remove_file(&file).unwrap();
@@ -249,9 +261,9 @@ mod tests {
     fn a_step_whose_tool_is_missing_fails_unless_it_may_be_left_out() {
         let mut lacking = step("exit 0", "");
         assert!(run_all(std::slice::from_ref(&lacking)));
-        lacking.needs = Some("cargo-that-nobody-has");
+        lacking.required_tool = Some("cargo-that-nobody-has");
         assert!(!run_all(std::slice::from_ref(&lacking)));
-        lacking.may_be_left_out = true;
+        lacking.skippable = true;
         assert!(run_all(std::slice::from_ref(&lacking)));
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const FILES_PER_TYPE_MAX: usize = 5;
 
-/// Reports the types with inherent methods in more than [`FILES_PER_TYPE_MAX`] files.
+/// Reports the types with inherent methods in more than `FILES_PER_TYPE_MAX` files.
 #[must_use]
 pub fn scattered_types(files: &[SourceFile]) -> Breaches {
     let mut files_of: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();

@@ -60,7 +60,7 @@ pub(crate) fn roam(shared: &Shared, worker: usize, random: StdRng) {
 fn live(holder: &Holder<'_>, session: &mut impl Session, roams: bool, mut random: StdRng) {
     let shared = holder.shared;
     let version = if random.random() { Version::V5 } else { Version::V311 };
-    let connect = user_connect(version, &format!("{}-k{}", shared.cell, holder.worker)).lasting(false);
+    let connect = user_connect(version, &format!("{}-k{}", shared.cell, holder.worker)).persistent(false);
     let mut node = holder.worker % shared.node_count();
     while shared.phase() != FINISH {
         if let Some(mut held) = holder.connect_as(connect.clone(), node) {

@@ -54,7 +54,7 @@ pub(crate) fn probe(shared: &Shared, worker: usize, _: StdRng) {
     while shared.phase() == RUN {
         let key = format!("{}-probe-{home}-{served}", shared.cell);
         let line = shared.line(worker, Op::Probe, &key, home, shared.recorder.now());
-        let result = match holder.connect_as(user_connect(Version::V5, &key).lasting(false), home) {
+        let result = match holder.connect_as(user_connect(Version::V5, &key).persistent(false), home) {
             None => Err("no CONNACK".to_owned()),
             Some(mut held) => {
                 let result = subscribe_and_receive(&mut held);

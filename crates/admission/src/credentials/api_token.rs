@@ -25,12 +25,12 @@ pub fn issue_token() -> IssuedToken {
     rand::rng().fill_bytes(&mut secret);
     let id = id.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
     let secret = URL_SAFE_NO_PAD.encode(secret);
-    let presented = format!("{TOKEN_PREFIX}{id}_{secret}");
-    IssuedToken { secret_hash: hash(secret.as_bytes()), id, presented }
+    let plaintext = format!("{TOKEN_PREFIX}{id}_{secret}");
+    IssuedToken { secret_hash: hash(secret.as_bytes()), id, plaintext }
 }
 
 /// Parses a Bearer `Authorization` header into the token id and the hash of the secret.
-pub(crate) fn presented(authorization: &[u8]) -> Option<(&str, [u8; TOKEN_HASH_BYTES])> {
+pub(crate) fn parse_bearer(authorization: &[u8]) -> Option<(&str, [u8; TOKEN_HASH_BYTES])> {
     if authorization.len() > HEADER_BYTES_MAX {
         return None;
     }
@@ -43,7 +43,7 @@ pub(crate) fn presented(authorization: &[u8]) -> Option<(&str, [u8; TOKEN_HASH_B
 }
 
 /// Compares two hashes in constant time.
-pub(crate) fn is_same(one: &[u8; TOKEN_HASH_BYTES], other: &[u8; TOKEN_HASH_BYTES]) -> bool {
+pub(crate) fn constant_time_eq(one: &[u8; TOKEN_HASH_BYTES], other: &[u8; TOKEN_HASH_BYTES]) -> bool {
     let differing = one.iter().zip(other).fold(0_u8, |differing, (a, b)| differing | (a ^ b));
     std::hint::black_box(differing) == 0
 }

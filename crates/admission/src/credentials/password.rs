@@ -38,7 +38,7 @@ pub fn hash_password(password: &[u8]) -> Result<String, HashError> {
 }
 
 /// Returns a random PHC hash. It is verified for unknown users, so that they take as long as existing users.
-pub(crate) fn hash_of_nobody() -> String {
+pub(crate) fn dummy_hash() -> String {
     let mut random = [0_u8; SALT_BYTES + OUTPUT_BYTES];
     rand::rng().fill_bytes(&mut random);
     let (salt, output) = random.split_at(SALT_BYTES);
@@ -50,7 +50,7 @@ pub(crate) fn hash_of_nobody() -> String {
 }
 
 /// Verifies a password against a stored hash, using that hash's parameters. Takes tens of milliseconds.
-pub(crate) fn is_right(password: &[u8], stored: &str) -> bool {
+pub(crate) fn verify(password: &[u8], stored: &str) -> bool {
     let verdict = PasswordHash::new(stored).and_then(|hash| Argon2::default().verify_password(password, &hash));
     match verdict {
         Ok(()) => true,

@@ -17,29 +17,29 @@ use tokio::{
 
 /// The maximum number of queued verifications. Further attempts fail as unavailable.
 pub(crate) const WAITERS_MAX: u64 = 8192;
-const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) struct Verification {
-    turns: Arc<Semaphore>,
+pub(crate) struct PasswordVerifierPool {
+    permits: Arc<Semaphore>,
     waiting: AtomicU64,
     hashes: Arc<AtomicU64>,
-    nobody: Arc<str>,
+    dummy_hash: Arc<str>,
 }
 
 /// A permit to compute one password hash.
-pub(crate) struct Turn {
+pub(crate) struct HashPermit {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Verification {
+impl PasswordVerifierPool {
     pub(crate) fn new() -> Self {
         // Each hash uses one core and 19 MiB for tens of milliseconds.
         let at_once = thread::available_parallelism().map_or(1, usize::from);
-        Verification {
-            turns: Arc::new(Semaphore::new(at_once)),
+        PasswordVerifierPool {
+            permits: Arc::new(Semaphore::new(at_once)),
             waiting: AtomicU64::new(0),
             hashes: Arc::default(),
-            nobody: password::hash_of_nobody().into(),
+            dummy_hash: password::dummy_hash().into(),
         }
     }
 
@@ -49,10 +49,10 @@ impl Verification {
     }
 
     /// Waits for a permit. Fails as unavailable if the queue is full or the wait times out.
-    pub(crate) async fn turn(&self) -> Result<Turn, AuthError> {
-        let _waiting = Waiting::enter(&self.waiting).ok_or(AuthError::Unavailable)?;
-        match timeout(TURN_WAIT_MAX, Arc::clone(&self.turns).acquire_owned()).await {
-            Ok(Ok(permit)) => Ok(Turn { _permit: permit }),
+    pub(crate) async fn acquire_permit(&self) -> Result<HashPermit, AuthError> {
+        let _waiting = WaiterGuard::enter(&self.waiting).ok_or(AuthError::Unavailable)?;
+        match timeout(PERMIT_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await {
+            Ok(Ok(permit)) => Ok(HashPermit { _permit: permit }),
             _ => Err(AuthError::Unavailable),
         }
     }
@@ -60,18 +60,18 @@ impl Verification {
     /// Verifies a password against the stored hash. For an unknown user (`None`), it does the same work and returns
     /// false. It also returns the permit, which the caller holds until it has cached the result. If the caller is
     /// cancelled, the permit is released when hashing finishes.
-    pub(crate) async fn is_right(
+    pub(crate) async fn verify(
         &self,
-        turn: Turn,
+        turn: HashPermit,
         password: &[u8],
         stored: Option<&Arc<str>>,
-    ) -> Result<(bool, Turn), AuthError> {
+    ) -> Result<(bool, HashPermit), AuthError> {
         let exists = stored.is_some();
-        let stored = Arc::clone(stored.unwrap_or(&self.nobody));
+        let stored = Arc::clone(stored.unwrap_or(&self.dummy_hash));
         let password = password.to_vec();
         let hashes = Arc::clone(&self.hashes);
         let work = tokio::task::spawn_blocking(move || {
-            let right = password::is_right(&password, &stored);
+            let right = password::verify(&password, &stored);
             hashes.fetch_add(1, Ordering::Relaxed);
             (right, turn)
         });
@@ -81,19 +81,19 @@ impl Verification {
 }
 
 /// Counts one queued verification until it is dropped.
-struct Waiting<'a>(&'a AtomicU64);
+struct WaiterGuard<'a>(&'a AtomicU64);
 
-impl<'a> Waiting<'a> {
-    fn enter(waiting: &'a AtomicU64) -> Option<Waiting<'a>> {
+impl<'a> WaiterGuard<'a> {
+    fn enter(waiting: &'a AtomicU64) -> Option<WaiterGuard<'a>> {
         if waiting.fetch_add(1, Ordering::Relaxed) >= WAITERS_MAX {
             waiting.fetch_sub(1, Ordering::Relaxed);
             return None;
         }
-        Some(Waiting(waiting))
+        Some(WaiterGuard(waiting))
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

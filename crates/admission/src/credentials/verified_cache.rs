@@ -34,7 +34,7 @@ impl Hash for CacheKey {
 }
 
 #[derive(Clone)]
-pub(crate) struct Verified {
+pub(crate) struct VerifiedCredential {
     pub(crate) account: Arc<Account>,
     /// The version of the user data for which this entry is valid.
     pub(crate) version: u64,
@@ -43,16 +43,16 @@ pub(crate) struct Verified {
 }
 
 /// The result of a cache lookup.
-pub(crate) enum Remembered {
-    Nothing,
+pub(crate) enum CacheLookup {
+    Miss,
     /// Users and policies have not changed since the credential was verified.
     Current(Arc<Account>),
     /// The credential was verified against a different version of the user data.
-    Old(Verified),
+    Stale(VerifiedCredential),
 }
 
 struct Entry {
-    verified: Verified,
+    verified: VerifiedCredential,
     used: AtomicBool,
 }
 
@@ -64,7 +64,7 @@ struct Shard {
 }
 
 pub(crate) struct VerifiedCache {
-    keyed: Sha256,
+    keyed_hasher: Sha256,
     shards: Vec<RwLock<Shard>>,
 }
 
@@ -73,14 +73,14 @@ impl VerifiedCache {
         // The key fills exactly one SHA-256 block, so it is compressed only once.
         let mut key = [0_u8; 64];
         rand::rng().fill_bytes(&mut key);
-        let mut keyed = Sha256::new();
-        keyed.update(key);
-        VerifiedCache { keyed, shards: (0..SHARDS).map(|_| RwLock::default()).collect() }
+        let mut keyed_hasher = Sha256::new();
+        keyed_hasher.update(key);
+        VerifiedCache { keyed_hasher, shards: (0..SHARDS).map(|_| RwLock::default()).collect() }
     }
 
     /// Returns the cache key for an `Authorization` header value.
     pub(crate) fn header_key(&self, header: &[u8]) -> CacheKey {
-        let mut hash = self.keyed.clone();
+        let mut hash = self.keyed_hasher.clone();
         hash.update(b"H");
         hash.update(header);
         CacheKey(hash.finalize().into())
@@ -88,7 +88,7 @@ impl VerifiedCache {
 
     /// Returns the cache key for a user name and password.
     pub(crate) fn credentials_key(&self, username: &str, password: &[u8]) -> CacheKey {
-        let mut hash = self.keyed.clone();
+        let mut hash = self.keyed_hasher.clone();
         hash.update(b"C");
         hash.update((username.len() as u64).to_be_bytes());
         hash.update(username);
@@ -97,19 +97,19 @@ impl VerifiedCache {
     }
 
     /// Looks up a credential. A current entry costs only a read lock and one reference count increment.
-    pub(crate) fn get(&self, key: &CacheKey, version: u64) -> Remembered {
+    pub(crate) fn get(&self, key: &CacheKey, version: u64) -> CacheLookup {
         let shard = self.shard(key).read();
-        let Some(entry) = shard.entries.get(key) else { return Remembered::Nothing };
+        let Some(entry) = shard.entries.get(key) else { return CacheLookup::Miss };
         if !entry.used.load(Ordering::Relaxed) {
             entry.used.store(true, Ordering::Relaxed);
         }
         if entry.verified.version == version {
-            return Remembered::Current(Arc::clone(&entry.verified.account));
+            return CacheLookup::Current(Arc::clone(&entry.verified.account));
         }
-        Remembered::Old(entry.verified.clone())
+        CacheLookup::Stale(entry.verified.clone())
     }
 
-    pub(crate) fn insert(&self, key: CacheKey, verified: Verified) {
+    pub(crate) fn insert(&self, key: CacheKey, verified: VerifiedCredential) {
         let mut shard = self.shard(&key).write();
         let shard = &mut *shard;
         let before = shard.entries.insert(key, Entry { verified, used: AtomicBool::new(false) });

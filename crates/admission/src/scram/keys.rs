@@ -19,10 +19,10 @@ pub fn derive_scram_keys(password: &str) -> ScramKeys {
     let mut salt = [0; SALT_BYTES];
     rand::rng().fill_bytes(&mut salt);
     let prepared = stringprep::saslprep(password).unwrap_or(password.into());
-    derived(&prepared, &salt, ITERATIONS)
+    derive_keys(&prepared, &salt, ITERATIONS)
 }
 
-fn derived(password: &str, salt: &[u8], iterations: u32) -> ScramKeys {
+fn derive_keys(password: &str, salt: &[u8], iterations: u32) -> ScramKeys {
     let mut salted = [0; SCRAM_KEY_BYTES];
     pbkdf2_hmac::<Sha256>(password.as_bytes(), salt, iterations, &mut salted);
     let stored_key = Sha256::digest(hmac(&salted, b"Client Key")).into();
@@ -46,7 +46,7 @@ mod tests {
     #[test]
     fn the_keys_are_those_of_the_standards_example() {
         let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
-        let keys = derived("pencil", &salt, 4096);
+        let keys = derive_keys("pencil", &salt, 4096);
         let signed = "n=user,r=rOprNGfwEbeRWgbNEkqO,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                       s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096,c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let proof = STANDARD.decode("dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=").unwrap();
@@ -62,7 +62,7 @@ mod tests {
     fn a_password_is_prepared_as_clients_prepare_it() {
         for (password, prepared) in [("I\u{AD}X", "IX"), ("\u{AA}", "a"), ("\u{2168}", "IX"), ("\u{7}", "\u{7}")] {
             let keys = derive_scram_keys(password);
-            assert_eq!(derived(prepared, &keys.salt, ITERATIONS), keys, "{password:?}");
+            assert_eq!(derive_keys(prepared, &keys.salt, ITERATIONS), keys, "{password:?}");
         }
     }
 
@@ -71,6 +71,6 @@ mod tests {
         let (one, other) = (derive_scram_keys("secret0"), derive_scram_keys("secret0"));
         assert_ne!(one.salt, other.salt);
         assert_ne!(one.stored_key, other.stored_key);
-        assert_eq!(derived("secret0", &one.salt, ITERATIONS), one);
+        assert_eq!(derive_keys("secret0", &one.salt, ITERATIONS), one);
     }
 }

@@ -35,10 +35,10 @@ impl ClientFirst {
         }
         let (identity, bare) = rest.split_once(',')?;
         let mut parts = bare.split(',');
-        let username = unescaped(parts.next()?.strip_prefix("n=")?)?;
+        let username = unescape_name(parts.next()?.strip_prefix("n=")?)?;
         let nonce = parts.next()?.strip_prefix("r=").filter(|nonce| is_nonce(nonce))?;
         let for_itself = identity.is_empty()
-            || identity.strip_prefix("a=").and_then(unescaped).is_some_and(|identity| identity == username);
+            || identity.strip_prefix("a=").and_then(unescape_name).is_some_and(|identity| identity == username);
         if !for_itself || username.is_empty() {
             return None;
         }
@@ -74,7 +74,7 @@ fn is_nonce(text: &str) -> bool {
 }
 
 /// Decodes `=2C` to a comma and `=3D` to an equals sign. Any other `=` makes the name invalid.
-fn unescaped(text: &str) -> Option<String> {
+fn unescape_name(text: &str) -> Option<String> {
     let mut parts = text.split('=');
     let mut name = parts.next()?.to_owned();
     for part in parts {

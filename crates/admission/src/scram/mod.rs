@@ -11,7 +11,7 @@ mod messages;
 pub use keys::derive_scram_keys;
 pub(crate) use keys::hmac;
 
-use crate::{Admission, accounts::contract_role, metrics::LinkMetrics};
+use crate::{Admission, accounts::contract_role, metrics::AuthenticatorMetrics};
 use async_trait::async_trait;
 use keys::ITERATIONS;
 use messages::{ClientFinal, ClientFirst};
@@ -20,7 +20,7 @@ use rand::RngCore;
 use rollcall_cluster::{SCRAM_KEY_BYTES, ScramKeys};
 use rollcall_contracts::{
     Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator,
-    name_tried,
+    attempted_name,
 };
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
@@ -34,7 +34,7 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 const NONCE_BYTES: usize = 18;
 pub(crate) const SALT_BYTES: usize = 16;
 /// Separates dummy salts from all other values that are derived from the cluster id.
-const SALTS_OF_NOBODY: &[u8] = b"rollcall: salts of users without keys for SCRAM-SHA-256";
+const DUMMY_SALT_LABEL: &[u8] = b"rollcall: salts of users without keys for SCRAM-SHA-256";
 /// Counts attempts by users without SCRAM keys, whose password must be set again.
 const WITHOUT_KEYS_TOTAL: &str = "rollcall_scram_without_keys_total";
 
@@ -46,8 +46,8 @@ pub struct ScramSha256 {
 struct Shared {
     admission: Arc<Admission>,
     /// A random per-process key that is used for users without SCRAM keys.
-    nobody: [u8; SCRAM_KEY_BYTES],
-    metrics: LinkMetrics,
+    dummy_key: [u8; SCRAM_KEY_BYTES],
+    metrics: AuthenticatorMetrics,
     without_keys: Counter,
 }
 
@@ -56,10 +56,10 @@ struct Exchange {
     client: AuthenticatingClient,
     /// The name under which failed attempts are counted.
     name: String,
-    expects: Expects,
+    expected: ExpectedMessage,
 }
 
-enum Expects {
+enum ExpectedMessage {
     First,
     Final(Box<Challenge>),
     Nothing,
@@ -73,7 +73,7 @@ struct Challenge {
     gs2_header: String,
     nonce: String,
     /// The client-first (bare) and server-first messages, which form the start of the signed `AuthMessage`.
-    so_far: String,
+    auth_message_prefix: String,
 }
 
 impl ScramSha256 {
@@ -84,10 +84,10 @@ impl ScramSha256 {
             WITHOUT_KEYS_TOTAL,
             "SCRAM exchanges of users whose password was set before SCRAM was enabled"
         );
-        let mut nobody = [0; SCRAM_KEY_BYTES];
-        rand::rng().fill_bytes(&mut nobody);
-        let (metrics, without_keys) = (LinkMetrics::of("scram"), counter!(WITHOUT_KEYS_TOTAL));
-        ScramSha256 { shared: Arc::new(Shared { admission, nobody, metrics, without_keys }) }
+        let mut dummy_key = [0; SCRAM_KEY_BYTES];
+        rand::rng().fill_bytes(&mut dummy_key);
+        let (metrics, without_keys) = (AuthenticatorMetrics::new("scram"), counter!(WITHOUT_KEYS_TOTAL));
+        ScramSha256 { shared: Arc::new(Shared { admission, dummy_key, metrics, without_keys }) }
     }
 }
 
@@ -97,8 +97,8 @@ impl EnhancedAuthenticator for ScramSha256 {
     }
 
     fn begin(&self, client: AuthenticatingClient) -> Box<dyn AuthenticationExchange> {
-        let name = name_tried(client.username.as_deref(), &client.client_id).to_owned();
-        Box::new(Exchange { shared: self.shared.clone(), client, name, expects: Expects::First })
+        let name = attempted_name(client.username.as_deref(), &client.client_id).to_owned();
+        Box::new(Exchange { shared: self.shared.clone(), client, name, expected: ExpectedMessage::First })
     }
 }
 
@@ -107,15 +107,15 @@ impl AuthenticationExchange for Exchange {
     async fn step(&mut self, data: &[u8]) -> AuthenticationStep {
         let text = Some(data).filter(|data| data.len() <= MESSAGE_BYTES_MAX);
         let text = text.and_then(|data| std::str::from_utf8(data).ok()).unwrap_or_default();
-        let step = match std::mem::replace(&mut self.expects, Expects::Nothing) {
+        let step = match std::mem::replace(&mut self.expected, ExpectedMessage::Nothing) {
             // The client speaks first in SCRAM (RFC 5802). If it sent no data, an empty challenge prompts it to.
-            Expects::First if data.is_empty() => {
-                self.expects = Expects::First;
+            ExpectedMessage::First if data.is_empty() => {
+                self.expected = ExpectedMessage::First;
                 return AuthenticationStep::Continue(Vec::new());
             }
-            Expects::First => self.challenge(text),
-            Expects::Final(challenge) => self.judge(&challenge, text),
-            Expects::Nothing => Err(self.rejected()),
+            ExpectedMessage::First => self.handle_client_first(text),
+            ExpectedMessage::Final(challenge) => self.handle_client_final(&challenge, text),
+            ExpectedMessage::Nothing => Err(self.record_rejection()),
         };
         let metrics = &self.shared.metrics;
         step.unwrap_or_else(|error| {
@@ -130,35 +130,35 @@ impl AuthenticationExchange for Exchange {
 }
 
 /// Returns a salt for a user without keys. It looks random, but is the same on every node and across restarts.
-fn salt_of_nobody(cluster_id: &str, username: &str) -> Vec<u8> {
-    let key = hmac(SALTS_OF_NOBODY, cluster_id.as_bytes());
+fn dummy_salt(cluster_id: &str, username: &str) -> Vec<u8> {
+    let key = hmac(DUMMY_SALT_LABEL, cluster_id.as_bytes());
     hmac(&key, username.as_bytes())[..SALT_BYTES].to_vec()
 }
 
 impl Drop for Exchange {
     fn drop(&mut self) {
-        if let Expects::Final(_) = self.expects {
-            let _counted = self.rejected();
+        if let ExpectedMessage::Final(_) = self.expected {
+            let _counted = self.record_rejection();
         }
     }
 }
 
 impl Exchange {
-    fn rejected(&self) -> AuthError {
-        self.shared.admission.rejected(self.client.source, &self.name)
+    fn record_rejection(&self) -> AuthError {
+        self.shared.admission.record_rejection(self.client.source, &self.name)
     }
 
-    fn challenge(&mut self, text: &str) -> Result<AuthenticationStep, AuthError> {
+    fn handle_client_first(&mut self, text: &str) -> Result<AuthenticationStep, AuthError> {
         let first = ClientFirst::parse(text);
         if let Some(first) = &first {
             self.name.clone_from(&first.username);
         }
         let admission = &self.shared.admission;
-        admission.not_blocked(self.client.source, &self.name)?;
+        admission.check_failure_limit(self.client.source, &self.name)?;
         if !admission.users.is_available() {
             return Err(AuthError::Unavailable);
         }
-        let first = first.ok_or_else(|| self.rejected())?;
+        let first = first.ok_or_else(|| self.record_rejection())?;
         let user = admission.users.user(&first.username);
         let keys = user.as_ref().and_then(|user| admission.users.scram_keys(&user.username));
         if user.is_some() && keys.is_none() {
@@ -173,27 +173,28 @@ impl Exchange {
         let nonce = first.nonce.clone() + &messages::base64(&random);
         let (salt, iterations) = match &keys {
             Some(keys) => (keys.salt.clone(), keys.iterations),
-            None => (salt_of_nobody(&admission.users.cluster_id(), &first.username), ITERATIONS),
+            None => (dummy_salt(&admission.users.cluster_id(), &first.username), ITERATIONS),
         };
         let answer = format!("r={nonce},s={},i={iterations}", messages::base64(&salt));
-        let so_far = format!("{},{answer}", first.bare);
+        let auth_message_prefix = format!("{},{answer}", first.bare);
         let ClientFirst { username, gs2_header, .. } = first;
-        self.expects = Expects::Final(Box::new(Challenge { username, keys, gs2_header, nonce, so_far }));
+        self.expected =
+            ExpectedMessage::Final(Box::new(Challenge { username, keys, gs2_header, nonce, auth_message_prefix }));
         Ok(AuthenticationStep::Continue(answer.into_bytes()))
     }
 
-    fn judge(&self, challenge: &Challenge, text: &str) -> Result<AuthenticationStep, AuthError> {
-        let last = ClientFinal::parse(text).ok_or_else(|| self.rejected())?;
+    fn handle_client_final(&self, challenge: &Challenge, text: &str) -> Result<AuthenticationStep, AuthError> {
+        let last = ClientFinal::parse(text).ok_or_else(|| self.record_rejection())?;
         if last.gs2_header != challenge.gs2_header.as_bytes() || last.nonce != challenge.nonce {
-            return Err(self.rejected());
+            return Err(self.record_rejection());
         }
-        let signed = format!("{},{}", challenge.so_far, last.without_proof);
+        let signed = format!("{},{}", challenge.auth_message_prefix, last.without_proof);
         // Use dummy keys for a user without keys, so that verification takes the same time.
         let nobody = || ScramKeys {
             salt: Vec::new(),
             iterations: 0,
-            stored_key: self.shared.nobody,
-            server_key: self.shared.nobody,
+            stored_key: self.shared.dummy_key,
+            server_key: self.shared.dummy_key,
         };
         let keys = challenge.keys.clone().unwrap_or_else(nobody);
         let mut client_key = hmac(&keys.stored_key, signed.as_bytes());
@@ -208,16 +209,17 @@ impl Exchange {
         match user.filter(|_| is_right && challenge.keys.is_some()) {
             Some(user) => {
                 self.shared.metrics.accepted.increment(1);
-                admission.accepted(self.client.source, &self.name);
+                admission.record_success(self.client.source, &self.name);
                 let proof = hmac(&keys.server_key, signed.as_bytes());
-                let account = Account { created_after, ..Account::of_user(user.username, contract_role(user.role)) };
+                let account =
+                    Account { created_after, ..Account::stored_user(user.username, contract_role(user.role)) };
                 let data = format!("v={}", messages::base64(&proof)).into_bytes();
                 Ok(AuthenticationStep::Success(
                     Arc::new(account).with_certificate(self.client.certificate.as_ref()),
                     data,
                 ))
             }
-            None => Err(self.rejected()),
+            None => Err(self.record_rejection()),
         }
     }
 }

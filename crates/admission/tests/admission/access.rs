@@ -3,9 +3,12 @@
 use crate::users::{HERE, admission};
 use rollcall_admission::{Admission as Gate, AdmissionConfig, ClientIdBinding, issue_token};
 use rollcall_cluster::{
-    AclClaim, Action, ApiToken, BlockKind, BlockRule, CertificateFields, Effect, OwnRules, Policy, RetainCondition,
+    AclClaim, Action, ApiToken, BlockKind, BlockRule, CertificateFields, CredentialRules, Effect, Policy,
+    RetainCondition,
 };
-use rollcall_contracts::{Account, AccountOrigin, Admission, Asked, AuthError, ConnectPermission, Explanation, Role};
+use rollcall_contracts::{
+    Account, AccountOrigin, Admission, AuthError, ConnectPermission, Explanation, PermissionRequest, Role,
+};
 use rollcall_types::{ClusterTime, QoS};
 use std::sync::Arc;
 
@@ -20,17 +23,17 @@ fn block(name: &str, kind: BlockKind, include: &str, expires_at: Option<u64>) ->
     }
 }
 
-fn explained(gate: &Gate, account: &Account, asked: &Asked<'_>) -> (bool, &'static str, Option<String>) {
-    let Explanation { allowed, by, rule } = gate.explain(account, asked);
-    assert_eq!(allowed, gate.may(account, asked), "what is explained is what holds");
-    (allowed, by, rule)
+fn explained(gate: &Gate, account: &Account, asked: &PermissionRequest<'_>) -> (bool, &'static str, Option<String>) {
+    let Explanation { allowed, decided_by, rule } = gate.explain(account, asked);
+    assert_eq!(allowed, gate.is_action_allowed(account, asked), "what is explained is what holds");
+    (allowed, decided_by, rule)
 }
 
 #[test]
 fn who_is_blocked_may_not_connect_whatever_policies_say() {
     let (users, gate) = admission(AdmissionConfig::default());
     let account = Account { superuser: true, ..Account::new("u", Role::Admin) };
-    let connect = |client_id| explained(&gate, &account, &Asked::connect(client_id, HERE));
+    let connect = |client_id| explained(&gate, &account, &PermissionRequest::connect(client_id, HERE));
     assert!(connect(Some("bad-1")).0);
     users.set_blocks(&[block("bad", BlockKind::ClientId, "bad*", Some(1_000))]);
     assert_eq!(connect(Some("bad-1")), (false, "block_rule", Some("bad".to_owned())));
@@ -49,7 +52,7 @@ fn a_client_id_is_bound_to_the_account_or_the_certificate_where_that_is_wanted()
     let plain = Account::new("u", Role::Client);
     let with = Account { certificate: Some(Arc::new(certificate)), ..plain.clone() };
     for (bind_client_id, account, client_id, expected) in [
-        (ClientIdBinding::Free, &plain, "anything", true),
+        (ClientIdBinding::Unrestricted, &plain, "anything", true),
         (ClientIdBinding::Username, &plain, "u", true),
         (ClientIdBinding::Username, &plain, "u2", false),
         (ClientIdBinding::Username, &Account::anonymous(), "x", false),
@@ -58,7 +61,7 @@ fn a_client_id_is_bound_to_the_account_or_the_certificate_where_that_is_wanted()
         (ClientIdBinding::CommonName, &plain, "VIN7", false),
     ] {
         let (_, gate) = admission(AdmissionConfig { bind_client_id, ..AdmissionConfig::default() });
-        let (allowed, by, _) = explained(&gate, account, &Asked::connect(Some(client_id), HERE));
+        let (allowed, by, _) = explained(&gate, account, &PermissionRequest::connect(Some(client_id), HERE));
         assert_eq!((allowed, by == "client_id_binding"), (expected, !expected), "{bind_client_id:?} {client_id}");
         let permission = gate.may_connect(account, None, HERE);
         assert_eq!(permission, ConnectPermission::Allowed, "of no client id there is nothing to be bound");
@@ -80,10 +83,17 @@ fn conditions_of_messages_are_those_of_the_message() {
         retain: RetainCondition::NotRetained,
     }]);
     let account = Account::new("u", Role::Client);
-    let publish = |qos, retain| gate.may(&account, &Asked { qos, retain, ..Asked::publish("c", "t", HERE) });
+    let publish = |qos, retain| {
+        gate.is_action_allowed(
+            &account,
+            &PermissionRequest { qos, retain, ..PermissionRequest::publish("c", "t", HERE) },
+        )
+    };
     assert!(publish(QoS::AtLeastOnce, false));
     assert!(!publish(QoS::AtMostOnce, false) && !publish(QoS::AtLeastOnce, true));
-    let subscribe = |qos| gate.may(&account, &Asked { qos, ..Asked::subscribe("c", "t", HERE) });
+    let subscribe = |qos| {
+        gate.is_action_allowed(&account, &PermissionRequest { qos, ..PermissionRequest::subscribe("c", "t", HERE) })
+    };
     assert!(subscribe(QoS::AtLeastOnce) && !subscribe(QoS::ExactlyOnce));
 }
 
@@ -92,9 +102,11 @@ fn a_decision_says_who_made_it() {
     let (users, gate) = admission(AdmissionConfig::default());
     let claims: Vec<AclClaim> =
         serde_json::from_str(r#"[{"permission":"deny","action":"publish","topic":"no/${clientid}"}]"#).unwrap();
-    let own =
-        Account { own_rules: Some(Arc::new(OwnRules::of_claims(&claims).unwrap())), ..Account::new("u", Role::Client) };
-    let publish = |account: &Account, topic| explained(&gate, account, &Asked::publish("c", topic, HERE));
+    let own = Account {
+        own_rules: Some(Arc::new(CredentialRules::from_claims(&claims).unwrap())),
+        ..Account::new("u", Role::Client)
+    };
+    let publish = |account: &Account, topic| explained(&gate, account, &PermissionRequest::publish("c", topic, HERE));
     assert_eq!(publish(&own, "no/c"), (false, "own_rules", Some("acl[0]".to_owned())));
     assert_eq!(publish(&own, "t"), (false, "default_effect", None), "no more than the token says");
     let plain = Account::new("u", Role::Client);
@@ -103,39 +115,39 @@ fn a_decision_says_who_made_it() {
     let superuser = Account { superuser: true, ..plain };
     assert_eq!(publish(&superuser, "t"), (true, "superuser", None));
     // The role is that which a stored user has now, not when it connected.
-    let stored = Account::of_user("user0", Role::Client);
-    let events = Asked::subscribe("c", "$events/#", HERE);
-    assert!(!gate.may(&stored, &events));
+    let stored = Account::stored_user("user0", Role::Client);
+    let events = PermissionRequest::subscribe("c", "$events/#", HERE);
+    assert!(!gate.is_action_allowed(&stored, &events));
     users.put("user0", "secret0", rollcall_cluster::Role::Viewer);
-    assert!(gate.may(&stored, &events));
+    assert!(gate.is_action_allowed(&stored, &events));
 }
 
 #[test]
 fn a_stored_user_that_is_deleted_is_known_no_more() {
     let (users, gate) = admission(AdmissionConfig::default());
-    let (stored, external) = (Account::of_user("user0", Role::Client), Account::new("user0", Role::Client));
+    let (stored, external) = (Account::stored_user("user0", Role::Client), Account::new("user0", Role::Client));
     let version = gate.access_version();
-    assert!(gate.is_known(&stored) && gate.is_known(&external));
+    assert!(gate.account_exists(&stored) && gate.account_exists(&external));
     users.remove("user0");
-    assert!(!gate.is_known(&stored) && gate.is_known(&external) && gate.access_version() > version);
+    assert!(!gate.account_exists(&stored) && gate.account_exists(&external) && gate.access_version() > version);
     users.set_available(false);
-    assert!(gate.is_known(&stored), "nobody is closed because this node has not caught up");
+    assert!(gate.account_exists(&stored), "nobody is closed because this node has not caught up");
 }
 
 #[tokio::test]
 async fn a_new_user_of_a_deleted_name_is_another_user_but_a_changed_one_is_not() {
     let (users, gate) = admission(AdmissionConfig::default());
-    let old = Account::of_user("user0", Role::Client);
+    let old = Account::stored_user("user0", Role::Client);
     users.remove("user0");
     users.put("user0", "secret0", rollcall_cluster::Role::Client);
     // user0:secret0
     let log_in = || gate.authenticate_basic(Some(b"Basic dXNlcjA6c2VjcmV0MA=="), HERE);
     let new = log_in().await.unwrap();
-    assert_eq!((gate.is_known(&old), gate.is_known(&new)), (false, true));
+    assert_eq!((gate.account_exists(&old), gate.account_exists(&new)), (false, true));
     users.put("user0", "secret0", rollcall_cluster::Role::Viewer);
     let from_cache = log_in().await.unwrap();
     users.put("user0", "se:cr:et", rollcall_cluster::Role::Viewer);
-    assert!(gate.is_known(&new) && gate.is_known(&from_cache));
+    assert!(gate.account_exists(&new) && gate.account_exists(&from_cache));
 }
 
 #[test]
@@ -152,7 +164,7 @@ fn a_token_counts_with_its_secret_until_it_expires() {
         expires_at: Some(ClusterTime(1_000)),
     });
     let presented = |header: &str| gate.authenticate_bearer(header.as_bytes(), HERE);
-    let right = format!("Bearer {}", issued.presented);
+    let right = format!("Bearer {}", issued.plaintext);
     let account = presented(&right).unwrap();
     let expected = (format!("token:{}", issued.id), Role::Operator, AccountOrigin::ApiToken);
     assert_eq!((account.username.clone(), account.role, account.origin), expected);
@@ -164,7 +176,7 @@ fn a_token_counts_with_its_secret_until_it_expires() {
     for header in [&wrong, &other_id, &long, "Bearer ", "Bearer rct_", "Basic dXNlcjA6c2VjcmV0MA=="] {
         assert_eq!(presented(header), Err(AuthError::Rejected), "{header}");
     }
-    assert!(!format!("{issued:?}").contains(&issued.presented[22..]), "the secret is not shown");
+    assert!(!format!("{issued:?}").contains(&issued.plaintext[22..]), "the secret is not shown");
     users.set_now(1_000);
     assert_eq!(presented(&right), Err(AuthError::Rejected));
     users.set_available(false);

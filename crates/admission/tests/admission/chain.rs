@@ -2,9 +2,10 @@
 
 use crate::users::{HERE, Users, admission, mqtt};
 use async_trait::async_trait;
-use rollcall_admission::{Admission, AdmissionConfig, Link};
+use rollcall_admission::{Admission, AdmissionConfig, ChainEntry};
 use rollcall_contracts::{
-    Account, Admission as _, AuthError, Authenticator, CannotSay, ClientCertificate, Presented, Role, Verdict,
+    Account, Admission as _, AuthError, AuthenticationResult, Authenticator, AuthenticatorUnavailable,
+    ClientCertificate, PresentedCredentials, Role,
 };
 use std::sync::{
     Arc,
@@ -13,7 +14,7 @@ use std::sync::{
 
 /// Says always the same.
 struct Says {
-    verdict: Result<Verdict, CannotSay>,
+    verdict: Result<AuthenticationResult, AuthenticatorUnavailable>,
     asked: AtomicU64,
 }
 
@@ -23,25 +24,28 @@ impl Authenticator for Says {
         "says"
     }
 
-    async fn authenticate(&self, _: &Presented<'_>) -> Result<Verdict, CannotSay> {
+    async fn authenticate(
+        &self,
+        _: &PresentedCredentials<'_>,
+    ) -> Result<AuthenticationResult, AuthenticatorUnavailable> {
         self.asked.fetch_add(1, Ordering::SeqCst);
         self.verdict.clone()
     }
 }
 
-fn says(verdict: Result<Verdict, CannotSay>) -> Arc<Says> {
+fn says(verdict: Result<AuthenticationResult, AuthenticatorUnavailable>) -> Arc<Says> {
     Arc::new(Says { verdict, asked: AtomicU64::new(0) })
 }
 
 fn accepts() -> Arc<Says> {
-    says(Ok(Verdict::Accepted(Arc::new(Account::new("external", Role::Client)))))
+    says(Ok(AuthenticationResult::Accepted(Arc::new(Account::new("external", Role::Client)))))
 }
 
-fn chained(links: Vec<Link>) -> Admission {
+fn chained(links: Vec<ChainEntry>) -> Admission {
     chained_with(AdmissionConfig::default(), links).1
 }
 
-fn chained_with(config: AdmissionConfig, links: Vec<Link>) -> (Arc<Users>, Admission) {
+fn chained_with(config: AdmissionConfig, links: Vec<ChainEntry>) -> (Arc<Users>, Admission) {
     let (users, admission) = admission(config);
     (users, admission.with_chain(links))
 }
@@ -52,8 +56,9 @@ async fn of(admission: &Admission, username: &str, password: &str) -> Result<Str
 
 #[tokio::test]
 async fn the_first_that_knows_decides() {
-    let (ignoring, last) = (says(Ok(Verdict::NotMine)), accepts());
-    let admission = chained(vec![Link::other(ignoring.clone()), Link::users(), Link::other(last.clone())]);
+    let (ignoring, last) = (says(Ok(AuthenticationResult::NotApplicable)), accepts());
+    let admission =
+        chained(vec![ChainEntry::external(ignoring.clone()), ChainEntry::users(), ChainEntry::external(last.clone())]);
     assert_eq!(of(&admission, "user0", "secret0").await.as_deref(), Ok("user0"));
     assert_eq!(
         of(&admission, "user0", "wrong").await,
@@ -67,12 +72,13 @@ async fn the_first_that_knows_decides() {
 #[tokio::test]
 async fn a_refusal_ends_the_asking_and_so_does_one_that_cannot_say() {
     for (verdict, error) in [
-        (Ok(Verdict::Refused), AuthError::Rejected),
-        (Ok(Verdict::Expired), AuthError::Expired),
-        (Err(CannotSay), AuthError::Unavailable),
+        (Ok(AuthenticationResult::Refused), AuthError::Rejected),
+        (Ok(AuthenticationResult::Expired), AuthError::Expired),
+        (Err(AuthenticatorUnavailable), AuthError::Unavailable),
     ] {
         let last = accepts();
-        let admission = chained(vec![Link::other(says(verdict)), Link::users(), Link::other(last.clone())]);
+        let admission =
+            chained(vec![ChainEntry::external(says(verdict)), ChainEntry::users(), ChainEntry::external(last.clone())]);
         assert_eq!(of(&admission, "user0", "secret0").await, Err(error));
         assert_eq!(last.asked.load(Ordering::SeqCst), 0);
     }
@@ -80,7 +86,7 @@ async fn a_refusal_ends_the_asking_and_so_does_one_that_cannot_say() {
 
 #[tokio::test]
 async fn nobodys_credentials_are_refused_and_nothing_at_all_may_be_let_in() {
-    let ignoring = || vec![Link::other(says(Ok(Verdict::NotMine)))];
+    let ignoring = || vec![ChainEntry::external(says(Ok(AuthenticationResult::NotApplicable)))];
     let admission = chained(ignoring());
     assert_eq!(of(&admission, "user0", "secret0").await, Err(AuthError::Rejected), "users are not in this chain");
     assert_eq!(mqtt(&admission, None, None, HERE).await, Err(AuthError::Rejected));
@@ -89,15 +95,15 @@ async fn nobodys_credentials_are_refused_and_nothing_at_all_may_be_let_in() {
     assert_eq!(of(&admission, "user0", "secret0").await, Err(AuthError::Rejected));
     assert_eq!(*mqtt(&admission, None, None, HERE).await.unwrap(), Account::anonymous());
     // Others are asked before: who shows a certificate presents no name either.
-    let (_, admission) = chained_with(config(), vec![Link::users(), Link::other(accepts())]);
+    let (_, admission) = chained_with(config(), vec![ChainEntry::users(), ChainEntry::external(accepts())]);
     assert_eq!(mqtt(&admission, None, None, HERE).await.unwrap().username, "external");
 }
 
 #[tokio::test]
 async fn guesses_at_any_of_them_count_and_who_guessed_too_often_is_not_asked_about() {
-    let refusing = says(Ok(Verdict::Refused));
+    let refusing = says(Ok(AuthenticationResult::Refused));
     let config = AdmissionConfig { auth_failures_per_minute: 2, ..AdmissionConfig::default() };
-    let (_, admission) = chained_with(config, vec![Link::other(refusing.clone())]);
+    let (_, admission) = chained_with(config, vec![ChainEntry::external(refusing.clone())]);
     for _ in 0..2 {
         assert_eq!(of(&admission, "a", "b").await, Err(AuthError::Rejected));
     }
@@ -107,7 +113,7 @@ async fn guesses_at_any_of_them_count_and_who_guessed_too_often_is_not_asked_abo
 
 #[tokio::test]
 async fn the_certificate_that_was_shown_goes_with_the_account() {
-    let admission = chained(vec![Link::users()]);
+    let admission = chained(vec![ChainEntry::users()]);
     let fields = rollcall_cluster::CertificateFields { common_name: Some("c".into()), ..Default::default() };
     let certificate = Arc::new(ClientCertificate {
         fingerprint: [0; 32],
@@ -119,7 +125,7 @@ async fn the_certificate_that_was_shown_goes_with_the_account() {
         not_before_s: 0,
         not_after_s: u64::MAX,
     });
-    let presented = Presented {
+    let presented = PresentedCredentials {
         client_id: "c",
         username: Some("user0"),
         password: Some(b"secret0"),
@@ -138,10 +144,10 @@ async fn the_certificate_that_was_shown_goes_with_the_account() {
 async fn an_account_of_a_registered_certificate_is_known_while_that_counts() {
     let (users, admission) = admission(AdmissionConfig::default());
     let account = Account { registered_certificate: Some([7; 32]), ..Account::new("device-1", Role::Client) };
-    assert!(!admission.is_known(&account));
+    assert!(!admission.account_exists(&account));
     users.certificates.lock().unwrap().push(vec![7; 32]);
-    assert!(admission.is_known(&account));
+    assert!(admission.account_exists(&account));
     users.set_available(false);
     users.certificates.lock().unwrap().clear();
-    assert!(admission.is_known(&account), "whoever cannot know ends nobody's connection");
+    assert!(admission.account_exists(&account), "whoever cannot know ends nobody's connection");
 }

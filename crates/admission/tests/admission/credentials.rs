@@ -30,7 +30,7 @@ async fn basic_credentials_are_right_wrong_absent_or_unknown() {
     ];
     for (header, username) in right {
         let account = basic(&admission, &header).await.unwrap();
-        assert_eq!(*account, Account::of_user(username, rollcall_contracts::Role::Client));
+        assert_eq!(*account, Account::stored_user(username, rollcall_contracts::Role::Client));
     }
     let wrong = [
         header("user0:secret1"),
@@ -126,7 +126,7 @@ async fn an_unknown_user_costs_the_same_hash_as_a_wrong_password() {
         assert_eq!(basic(&admission, &header(pair)).await, Err(AuthError::Rejected));
         assert_eq!(admission.password_hashes(), hashes, "{pair}");
     }
-    assert_eq!(admission.remembered_credentials(), 0, "what was wrong is not remembered");
+    assert_eq!(admission.cached_credentials(), 0, "what was wrong is not remembered");
 }
 
 #[tokio::test]
@@ -156,7 +156,7 @@ async fn a_change_of_the_user_voids_what_was_verified() {
     users.remove("user0");
     assert_eq!(admission.cached_basic(header("user0:new").as_bytes()), None);
     assert_eq!(basic(&admission, &header("user0:new")).await, Err(AuthError::Rejected));
-    assert_eq!(admission.remembered_credentials(), 0);
+    assert_eq!(admission.cached_credentials(), 0);
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use crate::users::{HERE, admission};
 use rollcall_admission::AdmissionConfig;
 use rollcall_cluster::{Action, Effect, Policy, RetainCondition};
-use rollcall_contracts::{Account, Admission, Asked, ConnectPermission, Role};
+use rollcall_contracts::{Account, Admission, ConnectPermission, PermissionRequest, Role};
 
 fn account(username: &str, role: Role) -> Account {
     Account::new(username, role)
@@ -31,12 +31,12 @@ fn without_policies_every_account_connects_and_talks_but_not_in_the_brokers_own_
         for client_id in [None, Some("dev1")] {
             assert_eq!(admission.may_connect(&account, client_id, HERE), ConnectPermission::Allowed);
         }
-        assert!(admission.may(&account, &Asked::publish("dev1", "home/1", HERE)));
-        assert!(admission.may(&account, &Asked::subscribe("dev1", "home/#", HERE)));
+        assert!(admission.is_action_allowed(&account, &PermissionRequest::publish("dev1", "home/1", HERE)));
+        assert!(admission.is_action_allowed(&account, &PermissionRequest::subscribe("dev1", "home/#", HERE)));
         for topic in ["$events/client_connected", "$SYS/x"] {
-            assert!(!admission.may(&account, &Asked::publish("dev1", topic, HERE)));
+            assert!(!admission.is_action_allowed(&account, &PermissionRequest::publish("dev1", topic, HERE)));
             assert_eq!(
-                admission.may(&account, &Asked::subscribe("dev1", topic, HERE)),
+                admission.is_action_allowed(&account, &PermissionRequest::subscribe("dev1", topic, HERE)),
                 role >= Role::Viewer,
                 "{role:?} {topic}"
             );
@@ -70,9 +70,9 @@ fn policies_see_account_client_id_and_address_and_change_at_once() {
         ConnectPermission::Denied,
         "a role is no permission"
     );
-    assert!(admission.may(&user0, &Asked::publish("dev1", "home/dev1", HERE)));
-    assert!(!admission.may(&user0, &Asked::publish("dev1", "home/dev2", HERE)));
-    assert!(!admission.may(&user0, &Asked::subscribe("dev1", "home/dev1", HERE)));
+    assert!(admission.is_action_allowed(&user0, &PermissionRequest::publish("dev1", "home/dev1", HERE)));
+    assert!(!admission.is_action_allowed(&user0, &PermissionRequest::publish("dev1", "home/dev2", HERE)));
+    assert!(!admission.is_action_allowed(&user0, &PermissionRequest::subscribe("dev1", "home/dev1", HERE)));
 
     users.set_policies(&[policy("nobody", Effect::Deny, Action::Connect), connect]);
     assert!(!allowed(Some("dev1"), "192.0.2.7"));
@@ -85,10 +85,10 @@ fn in_the_conformance_profile_policies_do_not_apply() {
     users.set_policies(&[policy("nobody", Effect::Deny, Action::Connect)]);
     let nobody = account("", Role::Client);
     assert_eq!(admission.may_connect(&nobody, Some("x"), HERE), ConnectPermission::Allowed);
-    assert!(admission.may(&nobody, &Asked::publish("x", "any/topic", HERE)));
-    assert!(admission.may(&nobody, &Asked::subscribe("x", "$SYS/#", HERE)));
-    assert!(!admission.may(&nobody, &Asked::publish("x", "$SYS/x", HERE)));
-    assert!(!admission.may(&nobody, &Asked::publish("x", "$events/client_connected", HERE)));
+    assert!(admission.is_action_allowed(&nobody, &PermissionRequest::publish("x", "any/topic", HERE)));
+    assert!(admission.is_action_allowed(&nobody, &PermissionRequest::subscribe("x", "$SYS/#", HERE)));
+    assert!(!admission.is_action_allowed(&nobody, &PermissionRequest::publish("x", "$SYS/x", HERE)));
+    assert!(!admission.is_action_allowed(&nobody, &PermissionRequest::publish("x", "$events/client_connected", HERE)));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::users::admission;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use rollcall_admission::{Admission, AdmissionConfig, Share};
-use rollcall_contracts::{Admission as _, QueryRefusal, Rated};
+use rollcall_contracts::{Admission as _, QuotaRefusal, RateLimitedPacket};
 use std::{
     num::NonZeroU32,
     time::{Duration, Instant},
@@ -16,7 +16,7 @@ fn with(messages_per_second: u32, burst_percent: u32) -> Admission {
 /// How long a refused unit is told to wait.
 fn refused_for_ms(admission: &Admission) -> u64 {
     match admission.charge(1) {
-        Err(QueryRefusal::OverQuota { retry_after_ms }) => retry_after_ms,
+        Err(QuotaRefusal::OverQuota { retry_after_ms }) => retry_after_ms,
         other => panic!("{other:?}"),
     }
 }
@@ -34,7 +34,9 @@ fn admitted(admission: &Admission, at_least: Duration) -> (f64, f64) {
 #[test]
 fn no_limit_admits_everything() {
     let admission = with(0, 10);
-    assert!((0..10_000).all(|_| admission.charge(1000).is_ok() && admission.admit(Rated::Connects).is_ok()));
+    assert!(
+        (0..10_000).all(|_| admission.charge(1000).is_ok() && admission.admit(RateLimitedPacket::Connects).is_ok())
+    );
 }
 
 #[test]
@@ -73,7 +75,7 @@ fn idle(time: Duration) {
 #[test]
 fn a_charge_larger_than_the_burst_is_paid_for_afterwards_and_one_that_no_second_holds_is_refused() {
     let admission = with(100, 10);
-    assert_eq!(admission.charged_at_once_max(), 110);
+    assert_eq!(admission.max_single_charge(), 110);
     assert!(admission.charge(111).is_err());
     assert_eq!(admission.charge(60), Ok(()));
     assert!(admission.charge(1).is_err(), "50 are owed");
@@ -126,7 +128,7 @@ fn a_new_share_starts_with_nothing_saved_up() {
     admission.set_message_share(Share::PerSecond(NonZeroU32::new(1).unwrap()));
     assert!(refused_for_ms(&admission) <= 1_000);
     admission.set_message_share(Share::NoGrant);
-    assert_eq!(admission.charge(1), Err(QueryRefusal::NoGrant));
+    assert_eq!(admission.charge(1), Err(QuotaRefusal::NoGrant));
     admission.set_message_share(Share::Unlimited);
     assert_eq!(admission.charge(1), Ok(()));
 }
@@ -143,7 +145,7 @@ fn a_changed_share_takes_over_what_was_saved_up_as_far_as_it_fits_and_what_is_ow
     let admission = with(1_000, 10);
     admission.set_message_share(share(100));
     assert!((10..=12).contains(&saved(&admission)));
-    admission.owe(500);
+    admission.charge_with_debt(500);
     admission.set_message_share(share(1_000));
     assert!(refused_for_ms(&admission) <= 1_000);
 }
@@ -151,9 +153,9 @@ fn a_changed_share_takes_over_what_was_saved_up_as_far_as_it_fits_and_what_is_ow
 #[test]
 fn what_is_owed_is_paid_before_anything_new_is_admitted() {
     let admission = with(100, 10);
-    (0..300).for_each(|_| admission.owe(1));
+    (0..300).for_each(|_| admission.charge_with_debt(1));
     assert!((2_000..=3_000).contains(&refused_for_ms(&admission)));
-    assert_eq!(admission.messages_asked(), 301);
+    assert_eq!(admission.messages_requested(), 301);
 }
 
 #[test]
@@ -162,8 +164,12 @@ fn each_refusal_is_counted_by_kind() {
     let config = AdmissionConfig { connects_per_second: 1, messages_per_second: 1, ..AdmissionConfig::default() };
     let (_, admission) = metrics::with_local_recorder(&recorder, || admission(config));
     admission.set_message_share(Share::NoGrant);
-    admission.set_packet_share(Rated::Connects, Share::NoGrant);
-    assert!(admission.charge(1).is_err() && admission.charge(2).is_err() && admission.admit(Rated::Connects).is_err());
+    admission.set_packet_share(RateLimitedPacket::Connects, Share::NoGrant);
+    assert!(
+        admission.charge(1).is_err()
+            && admission.charge(2).is_err()
+            && admission.admit(RateLimitedPacket::Connects).is_err()
+    );
     let text = recorder.handle().render();
     for line in [
         "rollcall_quota_limited_total{kind=\"messages\"} 2",
@@ -177,26 +183,26 @@ fn each_refusal_is_counted_by_kind() {
 #[test]
 fn each_kind_of_packet_has_a_rate_of_its_own_and_is_counted_by_its_name() {
     let recorder = PrometheusBuilder::new().build_recorder();
-    for packet in Rated::ALL {
+    for packet in RateLimitedPacket::ALL {
         let per_second = |kind| u32::from(kind == packet);
         let config = AdmissionConfig {
-            connects_per_second: per_second(Rated::Connects),
-            will_connects_per_second: per_second(Rated::WillConnects),
-            subscribes_per_second: per_second(Rated::Subscribes),
-            unsubscribes_per_second: per_second(Rated::Unsubscribes),
+            connects_per_second: per_second(RateLimitedPacket::Connects),
+            will_connects_per_second: per_second(RateLimitedPacket::WillConnects),
+            subscribes_per_second: per_second(RateLimitedPacket::Subscribes),
+            unsubscribes_per_second: per_second(RateLimitedPacket::Unsubscribes),
             ..AdmissionConfig::default()
         };
         let (_, admission) = metrics::with_local_recorder(&recorder, || admission(config));
-        for kind in Rated::ALL {
+        for kind in RateLimitedPacket::ALL {
             assert_eq!(admission.admit(kind), Ok(()));
             assert_eq!(admission.admit(kind).is_err(), kind == packet, "{kind:?} of {packet:?}");
         }
         assert_eq!(admission.charge(1), Ok(()));
         admission.set_packet_share(packet, Share::NoGrant);
-        assert_eq!(admission.admit(packet), Err(QueryRefusal::NoGrant));
+        assert_eq!(admission.admit(packet), Err(QuotaRefusal::NoGrant));
     }
     let text = recorder.handle().render();
-    for packet in Rated::ALL {
+    for packet in RateLimitedPacket::ALL {
         let line = format!("rollcall_quota_limited_total{{kind=\"{}\"}} 2", packet.name());
         assert!(text.lines().any(|known| known == line), "{line}: {text}");
     }

@@ -76,7 +76,7 @@ async fn exchange(scram: &ScramSha256, username: &str, password: &str) -> Result
 async fn a_password_is_proved_both_ways_or_refused() {
     let (_, _, scram) = world(AdmissionConfig::default());
     let account = exchange(&scram, "user0", "secret0").await.unwrap();
-    assert_eq!(*account, Account::of_user("user0", rollcall_contracts::Role::Client));
+    assert_eq!(*account, Account::stored_user("user0", rollcall_contracts::Role::Client));
     assert_eq!(exchange(&scram, "colon", "se:cr:et").await.unwrap().username, "colon");
     for (username, password) in [("user0", "secret1"), ("user0", ""), ("nobody", "secret0"), ("colon", "secret0")] {
         assert_eq!(exchange(&scram, username, password).await, Err(AuthError::Rejected), "{username} {password}");

@@ -1,8 +1,10 @@
 //! Users and policies that a test changes at will.
 
 use rollcall_admission::{Admission, AdmissionConfig, UserSource, hash_password};
-use rollcall_cluster::{ApiToken, BlockRule, CompiledBlocks, CompiledPolicies, Effect, Policy, Role, ScramKeys, User};
-use rollcall_contracts::{Account, Admission as _, AuthError, Presented};
+use rollcall_cluster::{
+    ApiToken, BlockRule, CompiledBlockRules, CompiledPolicies, Effect, Policy, Role, ScramKeys, User,
+};
+use rollcall_contracts::{Account, Admission as _, AuthError, PresentedCredentials};
 use rollcall_types::ClusterTime;
 use std::{
     collections::BTreeMap,
@@ -26,7 +28,7 @@ pub(crate) struct Users {
     users: Mutex<BTreeMap<String, User>>,
     deletions: Mutex<BTreeMap<String, ClusterTime>>,
     policies: Mutex<Arc<CompiledPolicies>>,
-    blocks: Mutex<Arc<CompiledBlocks>>,
+    blocks: Mutex<Arc<CompiledBlockRules>>,
     tokens: Mutex<BTreeMap<String, ApiToken>>,
     scram_keys: Mutex<BTreeMap<String, ScramKeys>>,
     /// Fingerprints of certificates that count.
@@ -77,7 +79,7 @@ impl Users {
     }
 
     pub(crate) fn set_blocks(&self, rules: &[BlockRule]) {
-        *self.blocks.lock().unwrap() = Arc::new(CompiledBlocks::new(rules));
+        *self.blocks.lock().unwrap() = Arc::new(CompiledBlockRules::new(rules));
         self.version.fetch_add(1, Ordering::SeqCst);
     }
 
@@ -121,7 +123,7 @@ impl UserSource for Users {
         self.cluster_id.lock().unwrap().clone()
     }
 
-    fn certificate_counts(&self, fingerprint: &[u8]) -> bool {
+    fn is_certificate_valid(&self, fingerprint: &[u8]) -> bool {
         self.certificates.lock().unwrap().iter().any(|one| one == fingerprint)
     }
 
@@ -141,7 +143,7 @@ impl UserSource for Users {
         Arc::clone(&self.policies.lock().unwrap())
     }
 
-    fn blocks(&self) -> Arc<CompiledBlocks> {
+    fn blocks(&self) -> Arc<CompiledBlockRules> {
         Arc::clone(&self.blocks.lock().unwrap())
     }
 
@@ -171,6 +173,7 @@ pub(crate) async fn mqtt(
     password: Option<&[u8]>,
     source: IpAddr,
 ) -> Result<Arc<Account>, AuthError> {
-    let presented = Presented { client_id: "c", username, password, source, certificate: None, user_properties: &[] };
+    let presented =
+        PresentedCredentials { client_id: "c", username, password, source, certificate: None, user_properties: &[] };
     admission.authenticate_mqtt(&presented).await
 }

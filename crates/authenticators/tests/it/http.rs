@@ -4,8 +4,8 @@ use crate::{
     presented,
     server::{Answer, Server},
 };
-use rollcall_authenticators::{BodyFormat, HttpAuthenticator, HttpMethod, HttpSettings, OutboundTls, WhenDown};
-use rollcall_contracts::{Authenticator, CannotSay, Presented, Verdict};
+use rollcall_authenticators::{BodyFormat, HttpAuthenticator, HttpMethod, HttpSettings, OutagePolicy, OutboundTls};
+use rollcall_contracts::{AuthenticationResult, Authenticator, AuthenticatorUnavailable, PresentedCredentials};
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
@@ -21,10 +21,10 @@ fn settings(url: String) -> HttpSettings {
         body: pairs(&[("clientid", "${ClientId}"), ("username", "${Username}"), ("password", "${Password}")]),
         format: BodyFormat::Json,
         user_properties: false,
-        connect_within: Duration::from_millis(500),
-        answer_within: Duration::from_millis(500),
+        connect_timeout: Duration::from_millis(500),
+        response_timeout: Duration::from_millis(500),
         requests_max: 8,
-        when_down: WhenDown::Refuse,
+        outage_policy: OutagePolicy::Refuse,
         tls: OutboundTls::default(),
     }
 }
@@ -33,7 +33,7 @@ fn made(settings: &HttpSettings) -> HttpAuthenticator {
     HttpAuthenticator::new(settings).unwrap()
 }
 
-async fn ask(http: &HttpAuthenticator) -> Result<Verdict, CannotSay> {
+async fn ask(http: &HttpAuthenticator) -> Result<AuthenticationResult, AuthenticatorUnavailable> {
     http.authenticate(&presented(Some("ada"), Some("s3cret&+ü"))).await
 }
 
@@ -62,18 +62,18 @@ async fn an_answer_decides() {
         server.answer(Answer::Json(status, body.into()));
         let verdict = ask(&http).await;
         let said = match &verdict {
-            Ok(Verdict::Accepted(account)) => {
+            Ok(AuthenticationResult::Accepted(account)) => {
                 assert_eq!((account.username.as_str(), account.superuser), ("ada", superuser));
                 "accepted"
             }
-            Ok(Verdict::Refused | Verdict::Expired) => "refused",
-            Ok(Verdict::NotMine) => "not mine",
-            Err(CannotSay) => "cannot say",
+            Ok(AuthenticationResult::Refused | AuthenticationResult::Expired) => "refused",
+            Ok(AuthenticationResult::NotApplicable) => "not mine",
+            Err(AuthenticatorUnavailable) => "cannot say",
         };
         assert_eq!(said, expected, "{status} {body}");
     }
     server.answer(Answer::Raw(b"HTTP/1.1 200 X\r\ncontent-length: 19\r\n\r\n{\"result\": \"allow\"}".to_vec()));
-    assert_eq!(ask(&http).await, Err(CannotSay), "without application/json it is no answer");
+    assert_eq!(ask(&http).await, Err(AuthenticatorUnavailable), "without application/json it is no answer");
 }
 
 #[tokio::test]
@@ -87,9 +87,9 @@ async fn a_server_that_is_slow_down_or_endless_cannot_say_and_others_may_be_aske
     let endless = [&endless[..], &vec![b' '; 0x20000], b"\r\n0\r\n\r\n"].concat();
     let broken = b"HTTP/1.1 200 X\r\ncontent-type: application/json\r\ncontent-length: 90\r\n\r\n{".to_vec();
     let short = Duration::from_millis(80);
-    let impatient = HttpSettings { connect_within: short, answer_within: short, ..settings(server.url("/")) };
+    let impatient = HttpSettings { connect_timeout: short, response_timeout: short, ..settings(server.url("/")) };
     let refusing = made(&impatient);
-    let ignoring = made(&HttpSettings { when_down: WhenDown::Ignore, ..impatient });
+    let ignoring = made(&HttpSettings { outage_policy: OutagePolicy::Ignore, ..impatient });
     for answer in [
         Answer::Silence,
         Answer::HangUp,
@@ -99,13 +99,13 @@ async fn a_server_that_is_slow_down_or_endless_cannot_say_and_others_may_be_aske
         Answer::Raw(b"nonsense\r\n\r\n".to_vec()),
     ] {
         server.answer(answer.clone());
-        assert_eq!(ask(&refusing).await, Err(CannotSay), "{answer:?}");
-        assert_eq!(ask(&ignoring).await, Ok(Verdict::NotMine), "{answer:?}");
+        assert_eq!(ask(&refusing).await, Err(AuthenticatorUnavailable), "{answer:?}");
+        assert_eq!(ask(&ignoring).await, Ok(AuthenticationResult::NotApplicable), "{answer:?}");
     }
-    assert_eq!(ask(&made(&settings(gone))).await, Err(CannotSay));
+    assert_eq!(ask(&made(&settings(gone))).await, Err(AuthenticatorUnavailable));
     // It comes back.
     server.answer(Answer::After(Duration::from_millis(20), ALLOW.into()));
-    assert!(matches!(ask(&made(&settings(server.url("/")))).await, Ok(Verdict::Accepted(_))));
+    assert!(matches!(ask(&made(&settings(server.url("/")))).await, Ok(AuthenticationResult::Accepted(_))));
 }
 
 #[tokio::test]
@@ -136,7 +136,7 @@ async fn requests_are_made_of_the_templates_and_nothing_gets_out_of_its_place() 
     let before = server.requests().len();
     let named =
         made(&HttpSettings { headers: vec![("x-user".into(), "${Username}".into())], ..settings(server.url("/")) });
-    assert_eq!(named.authenticate(&presented(Some("a\r\nx-admin: 1"), None)).await, Ok(Verdict::Refused));
+    assert_eq!(named.authenticate(&presented(Some("a\r\nx-admin: 1"), None)).await, Ok(AuthenticationResult::Refused));
     assert_eq!(server.requests().len(), before);
 }
 
@@ -146,10 +146,10 @@ async fn user_properties_become_headers_within_bounds_and_of_no_other_name() {
     let http = made(&HttpSettings { user_properties: true, ..settings(server.url("/")) });
     let verdict = async |properties: &[(&str, &str)]| {
         let properties: Vec<_> = properties.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        http.authenticate(&Presented { user_properties: &properties, ..presented(Some("ada"), None) }).await
+        http.authenticate(&PresentedCredentials { user_properties: &properties, ..presented(Some("ada"), None) }).await
     };
     let good = verdict(&[("Region", "eu"), ("region", "ü 1"), ("host", "evil")]).await;
-    assert!(matches!(good, Ok(Verdict::Accepted(_))), "{good:?}");
+    assert!(matches!(good, Ok(AuthenticationResult::Accepted(_))), "{good:?}");
     let request = server.requests().pop().unwrap();
     for line in ["mqtt-user-property-region: eu", "mqtt-user-property-region: ü 1", "mqtt-user-property-host: evil"] {
         assert!(request.contains(&format!("\r\n{line}\r\n")), "{request}");
@@ -159,12 +159,15 @@ async fn user_properties_become_headers_within_bounds_and_of_no_other_name() {
     let (many, long) = (vec![("a", "b"); 33], "x".repeat(8 * 1024));
     let asked = server.requests().len();
     for refused in [&many[..], &[("a", &long)], &[("a b", "")], &[("a", "b\r\nx-admin: 1")], &[("a: b\r\nc", "")]] {
-        assert_eq!(verdict(refused).await, Ok(Verdict::Refused), "{refused:?}");
+        assert_eq!(verdict(refused).await, Ok(AuthenticationResult::Refused), "{refused:?}");
     }
     assert_eq!(server.requests().len(), asked);
     let without = made(&settings(server.url("/")));
     let properties = [("region".to_owned(), "eu".to_owned())];
-    without.authenticate(&Presented { user_properties: &properties, ..presented(Some("ada"), None) }).await.unwrap();
+    without
+        .authenticate(&PresentedCredentials { user_properties: &properties, ..presented(Some("ada"), None) })
+        .await
+        .unwrap();
     assert!(!server.requests().pop().unwrap().contains("user-property"));
 }
 
@@ -173,7 +176,7 @@ async fn no_redirect_is_followed() {
     let evil = Server::start(Answer::Json(200, ALLOW.into())).await;
     let away = format!("HTTP/1.1 307 X\r\nlocation: {}\r\ncontent-length: 0\r\n\r\n", evil.url("/"));
     let server = Server::start(Answer::Raw(away.into_bytes())).await;
-    assert_eq!(ask(&made(&settings(server.url("/")))).await, Ok(Verdict::NotMine));
+    assert_eq!(ask(&made(&settings(server.url("/")))).await, Ok(AuthenticationResult::NotApplicable));
     assert_eq!(evil.requests().len(), 0);
 }
 
@@ -189,10 +192,10 @@ async fn so_many_requests_are_under_way_and_the_rest_wait_for_so_long() {
         }
         asking.join_all().await
     };
-    assert!(ask_all(8).await.into_iter().all(|verdict| matches!(verdict, Ok(Verdict::Accepted(_)))));
+    assert!(ask_all(8).await.into_iter().all(|verdict| matches!(verdict, Ok(AuthenticationResult::Accepted(_)))));
     assert_eq!(server.most_at_once(), 2);
     server.answer(Answer::Silence);
-    assert!(ask_all(8).await.into_iter().all(|verdict| verdict == Err(CannotSay)));
+    assert!(ask_all(8).await.into_iter().all(|verdict| verdict == Err(AuthenticatorUnavailable)));
     assert_eq!(server.most_at_once(), 2);
 }
 

@@ -6,8 +6,8 @@ use crate::{
     presented,
     server::{Answer, Server},
 };
-use rollcall_authenticators::{FetchedKeys, Jwt, KeyFetch, Keys, OutboundTls, TokenField, VerifyingKeys};
-use rollcall_contracts::{Authenticator, CannotSay, Verdict};
+use rollcall_authenticators::{FetchedKeys, JwksSettings, Jwt, KeySource, OutboundTls, TokenField, VerifyingKeys};
+use rollcall_contracts::{AuthenticationResult, Authenticator, AuthenticatorUnavailable};
 use serde_json::json;
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -31,24 +31,24 @@ struct Fetching {
     _keeping: JoinSet<()>,
 }
 
-fn fetching(url: String, every: Duration, at_least_apart: Duration) -> Fetching {
-    let fetch = KeyFetch { url, every, at_least_apart, tls: OutboundTls::default() };
+fn fetching(url: String, refresh_interval: Duration, min_interval: Duration) -> Fetching {
+    let fetch = JwksSettings { url, refresh_interval, min_interval, tls: OutboundTls::default() };
     let keys = Arc::new(FetchedKeys::new(&fetch).unwrap());
     let mut keeping = JoinSet::new();
     let kept = keys.clone();
-    keeping.spawn(async move { kept.keep().await });
-    let jwt = Jwt::new("jwks", Keys::Fetched(keys), rules(TokenField::Password, &[]));
+    keeping.spawn(async move { kept.run_refresh_loop().await });
+    let jwt = Jwt::new("jwks", KeySource::Fetched(keys), rules(TokenField::Password, &[]));
     Fetching { jwt, _keeping: keeping }
 }
 
 impl Fetching {
-    async fn verdict(&self, token: &str) -> Result<Verdict, CannotSay> {
+    async fn verdict(&self, token: &str) -> Result<AuthenticationResult, AuthenticatorUnavailable> {
         self.jwt.authenticate(&presented(Some("ada"), Some(token))).await
     }
 
     async fn until_accepted(&self, token: &str) {
         let accepted = async {
-            while !matches!(self.verdict(token).await, Ok(Verdict::Accepted(_))) {
+            while !matches!(self.verdict(token).await, Ok(AuthenticationResult::Accepted(_))) {
                 sleep(Duration::from_millis(5)).await;
             }
         };
@@ -60,13 +60,13 @@ impl Fetching {
 async fn an_inline_set_has_keys_of_every_kind_by_their_ids() {
     let signers = every_kind();
     let named: Vec<(&Signer, &str)> = signers.iter().zip(["a", "b", "c", "d", "e"]).collect();
-    let keys = Arc::new(VerifyingKeys::set(set(&named).as_bytes()).unwrap());
-    let jwt = Jwt::new("jwks", Keys::Fixed(keys), rules(TokenField::Password, &[]));
+    let keys = Arc::new(VerifyingKeys::from_jwks(set(&named).as_bytes()).unwrap());
+    let jwt = Jwt::new("jwks", KeySource::Fixed(keys), rules(TokenField::Password, &[]));
     for (signer, id) in named.iter().filter(|(signer, id)| signer.jwk(id).is_some()) {
         for (key_id, accepted) in [(Some(*id), true), (None, true), (Some("another"), false)] {
             let token = token(signer, key_id);
             let verdict = jwt.authenticate(&presented(None, Some(&token))).await.unwrap();
-            assert_eq!(matches!(verdict, Verdict::Accepted(_)), accepted, "{id} {key_id:?}");
+            assert_eq!(matches!(verdict, AuthenticationResult::Accepted(_)), accepted, "{id} {key_id:?}");
         }
     }
 }
@@ -82,7 +82,7 @@ async fn a_key_made_since_is_fetched_when_a_token_of_it_comes_and_not_for_every_
     fetching.until_accepted(&token(&old, Some("old"))).await;
     let before = server.requests().len();
     for _ in 0..100 {
-        assert_eq!(fetching.verdict(&token(&p256(), Some("nobody's"))).await, Ok(Verdict::NotMine));
+        assert_eq!(fetching.verdict(&token(&p256(), Some("nobody's"))).await, Ok(AuthenticationResult::NotApplicable));
     }
     assert!(server.requests().len() - before < 50, "{} fetches", server.requests().len() - before);
 }
@@ -94,7 +94,7 @@ async fn the_last_good_set_stays_and_before_the_first_nobody_is_judged() {
     let (every, apart) = (Duration::from_millis(20), Duration::from_millis(5));
     let fetching = fetching(server.url("/"), every, apart);
     let token = token(&signer, Some("a"));
-    assert_eq!(fetching.verdict(&token).await, Err(CannotSay));
+    assert_eq!(fetching.verdict(&token).await, Err(AuthenticatorUnavailable));
     server.answer(Answer::Json(200, set(&[(&signer, "a")])));
     fetching.until_accepted(&token).await;
     let elsewhere = format!("HTTP/1.1 302 X\r\nlocation: {}\r\ncontent-length: 0\r\n\r\n", server.url("/evil"));
@@ -116,7 +116,7 @@ async fn the_last_good_set_stays_and_before_the_first_nobody_is_judged() {
             }
         };
         timeout(WITHIN, asked).await.unwrap();
-        assert!(matches!(fetching.verdict(&token).await, Ok(Verdict::Accepted(_))), "{bad:?}");
+        assert!(matches!(fetching.verdict(&token).await, Ok(AuthenticationResult::Accepted(_))), "{bad:?}");
     }
     assert!(server.requests().iter().all(|request| !request.contains("/evil")), "no redirect is followed");
 }
@@ -124,10 +124,10 @@ async fn the_last_good_set_stays_and_before_the_first_nobody_is_judged() {
 #[test]
 fn what_cannot_be_fetched_from_is_refused() {
     for (url, says) in [("keys", "the URL is invalid"), ("ftp://a/keys", "http://"), ("file:///keys", "http://")] {
-        let fetch = KeyFetch {
+        let fetch = JwksSettings {
             url: url.into(),
-            every: Duration::from_secs(60),
-            at_least_apart: Duration::from_secs(10),
+            refresh_interval: Duration::from_secs(60),
+            min_interval: Duration::from_secs(10),
             tls: OutboundTls::default(),
         };
         let error = FetchedKeys::new(&fetch).unwrap_err().to_string();
@@ -135,6 +135,6 @@ fn what_cannot_be_fetched_from_is_refused() {
     }
     let tls = OutboundTls { authorities: Some(b"nothing".to_vec()) };
     let apart = Duration::from_secs(10);
-    let fetch = KeyFetch { url: "https://a/keys".into(), every: apart, at_least_apart: apart, tls };
+    let fetch = JwksSettings { url: "https://a/keys".into(), refresh_interval: apart, min_interval: apart, tls };
     assert!(FetchedKeys::new(&fetch).unwrap_err().to_string().contains("ca_file"));
 }

@@ -6,8 +6,8 @@ use crate::{
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::Algorithm;
-use rollcall_authenticators::{ClaimRules, Jwt, Keys, TokenField, VerifyingKeys};
-use rollcall_contracts::{Authenticator, Verdict};
+use rollcall_authenticators::{ClaimRules, Jwt, KeySource, TokenField, VerifyingKeys};
+use rollcall_contracts::{AuthenticationResult, Authenticator};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,10 +17,10 @@ pub(crate) fn rules(field: TokenField, required: &[(&str, &str)]) -> ClaimRules 
 }
 
 fn jwt(keys: VerifyingKeys) -> Jwt {
-    Jwt::new("jwt", Keys::Fixed(Arc::new(keys)), rules(TokenField::Password, &[]))
+    Jwt::new("jwt", KeySource::Fixed(Arc::new(keys)), rules(TokenField::Password, &[]))
 }
 
-async fn verdict(jwt: &Jwt, token: &str) -> Verdict {
+async fn verdict(jwt: &Jwt, token: &str) -> AuthenticationResult {
     jwt.authenticate(&presented(Some("ada"), Some(token))).await.unwrap()
 }
 
@@ -37,11 +37,11 @@ async fn every_algorithm_is_verified_with_the_key_of_its_signer_and_no_other() {
             for (other, verifier) in signers.iter().enumerate() {
                 let verdict = verdict(&jwt(verifier.verifying()), &token).await;
                 match (verdict, other == place) {
-                    (Verdict::Accepted(account), true) => {
+                    (AuthenticationResult::Accepted(account), true) => {
                         assert_eq!(account.username, "device-1");
                         assert!(account.expires_at_ms.is_some_and(|at| at > now_s() * 1000));
                     }
-                    (Verdict::NotMine, false) => {}
+                    (AuthenticationResult::NotApplicable, false) => {}
                     (verdict, _) => panic!("{algorithm:?} by key {other}: {verdict:?}"),
                 }
             }
@@ -55,7 +55,7 @@ async fn a_public_key_is_no_secret_of_hmac() {
     // A token that takes the public key for a secret, as one may who knows it.
     let key = jsonwebtoken::EncodingKey::from_secret(include_bytes!("rsa.pub.pem"));
     let forged = jsonwebtoken::encode(&jsonwebtoken::Header::new(Algorithm::HS256), &claims(), &key).unwrap();
-    assert_eq!(verdict(&jwt(rsa.verifying()), &forged).await, Verdict::NotMine);
+    assert_eq!(verdict(&jwt(rsa.verifying()), &forged).await, AuthenticationResult::NotApplicable);
 }
 
 #[tokio::test]
@@ -63,17 +63,17 @@ async fn what_is_no_token_is_not_its_and_what_does_not_hold_is_refused() {
     let hmac = &every_kind()[0];
     let jwt = jwt(hmac.verifying());
     let good = hmac.token(Algorithm::HS256, None, &claims());
-    assert!(matches!(verdict(&jwt, &good).await, Verdict::Accepted(_)));
+    assert!(matches!(verdict(&jwt, &good).await, AuthenticationResult::Accepted(_)));
     let expired = hmac.token(Algorithm::HS256, None, &json!({"sub": "device-1", "exp": now_s() - 1}));
-    assert_eq!(verdict(&jwt, &expired).await, Verdict::Expired);
+    assert_eq!(verdict(&jwt, &expired).await, AuthenticationResult::Expired);
     let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", good.split('.').nth(1).unwrap());
-    assert_eq!(verdict(&jwt, &unsigned).await, Verdict::Refused);
+    assert_eq!(verdict(&jwt, &unsigned).await, AuthenticationResult::Refused);
     // Signed rightly, with an extension that nobody here understands.
     let header = URL_SAFE_NO_PAD.encode(r#"{"alg":"HS256","crit":["x"],"x":1}"#);
     let signed = format!("{header}.{}", good.split('.').nth(1).unwrap());
     let key = jsonwebtoken::EncodingKey::from_secret(SECRET.as_bytes());
     let signature = jsonwebtoken::crypto::sign(signed.as_bytes(), &key, Algorithm::HS256).unwrap();
-    assert_eq!(verdict(&jwt, &format!("{signed}.{signature}")).await, Verdict::Refused);
+    assert_eq!(verdict(&jwt, &format!("{signed}.{signature}")).await, AuthenticationResult::Refused);
     let tampered = {
         let mut parts: Vec<&str> = good.split('.').collect();
         let other = hmac.token(Algorithm::HS256, None, &json!({"sub": "admin"}));
@@ -81,23 +81,23 @@ async fn what_is_no_token_is_not_its_and_what_does_not_hold_is_refused() {
         let claims = parts[1].to_owned();
         format!("{}.{claims}.{}", parts[0], parts[2])
     };
-    assert_eq!(verdict(&jwt, &tampered).await, Verdict::NotMine);
+    assert_eq!(verdict(&jwt, &tampered).await, AuthenticationResult::NotApplicable);
     for no_token in ["", "secret0", "a.b.c", "eyJ.b", "eyJhbGciOiJIUzI1NiJ9.a.b.c", "eyJ hbGc.a.b"] {
-        assert_eq!(verdict(&jwt, no_token).await, Verdict::NotMine, "{no_token}");
+        assert_eq!(verdict(&jwt, no_token).await, AuthenticationResult::NotApplicable, "{no_token}");
     }
-    assert_eq!(jwt.authenticate(&presented(Some("ada"), None)).await, Ok(Verdict::NotMine));
+    assert_eq!(jwt.authenticate(&presented(Some("ada"), None)).await, Ok(AuthenticationResult::NotApplicable));
     let long = format!("{}{}", good.split_at(20).0, "A".repeat(20_000)) + ".AA.AA";
-    assert_eq!(verdict(&jwt, &long).await, Verdict::Refused);
+    assert_eq!(verdict(&jwt, &long).await, AuthenticationResult::Refused);
 }
 
 #[tokio::test]
 async fn a_token_may_stand_in_the_user_name_and_be_bound_to_the_client_id() {
     let hmac: &Signer = &every_kind()[0];
-    let keys = || Keys::Fixed(Arc::new(hmac.verifying()));
+    let keys = || KeySource::Fixed(Arc::new(hmac.verifying()));
     let bound = Jwt::new("jwt", keys(), rules(TokenField::Username, &[("cid", "${ClientId}")]));
     for (client_id, right) in [("c", true), ("d", false)] {
         let token = hmac.token(Algorithm::HS384, None, &json!({"sub": "device-1", "cid": client_id}));
         let verdict = bound.authenticate(&presented(Some(&token), None)).await.unwrap();
-        assert_eq!(matches!(verdict, Verdict::Accepted(account) if account.username == "device-1"), right);
+        assert_eq!(matches!(verdict, AuthenticationResult::Accepted(account) if account.username == "device-1"), right);
     }
 }

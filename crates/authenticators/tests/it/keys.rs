@@ -3,7 +3,7 @@
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PublicKeyData};
-use rollcall_authenticators::{HmacSecret, VerifyingKeys};
+use rollcall_authenticators::{HmacSecretEncoding, VerifyingKeys};
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -85,7 +85,7 @@ impl Signer {
     pub(crate) fn verifying(&self) -> VerifyingKeys {
         match &self.public_pem {
             Some(pem) => VerifyingKeys::public_key(pem).unwrap(),
-            None => VerifyingKeys::hmac(SECRET, HmacSecret::Plain).unwrap(),
+            None => VerifyingKeys::hmac(SECRET, HmacSecretEncoding::Plain).unwrap(),
         }
     }
 

@@ -8,13 +8,13 @@ mod keys;
 mod server;
 mod x509;
 
-use rollcall_contracts::Presented;
+use rollcall_contracts::PresentedCredentials;
 use std::net::IpAddr;
 
 /// What a client presents that has the client id `c`.
-fn presented<'a>(username: Option<&'a str>, password: Option<&'a str>) -> Presented<'a> {
+fn presented<'a>(username: Option<&'a str>, password: Option<&'a str>) -> PresentedCredentials<'a> {
     let source = IpAddr::from([127, 0, 0, 1]);
-    Presented {
+    PresentedCredentials {
         client_id: "c",
         username,
         password: password.map(str::as_bytes),

@@ -1,10 +1,11 @@
 //! Certificates of clients, with a registry in memory.
 
 use async_trait::async_trait;
-use rollcall_authenticators::{Devices, IdentityFrom, X509};
+use rollcall_authenticators::{DevicePolicy, IdentitySource, X509};
 use rollcall_cluster::{CertificateFields, CertificateState, DeviceCertificate};
 use rollcall_contracts::{
-    Authenticator, CannotSay, CertificateOutcome, ClientCertificate, DeviceRegistry, Presented, Verdict, certificate_id,
+    AuthenticationResult, Authenticator, AuthenticatorUnavailable, CertificateOutcome, ClientCertificate,
+    DeviceRegistry, PresentedCredentials, certificate_id,
 };
 use std::{
     collections::BTreeMap,
@@ -24,21 +25,25 @@ struct Registry {
 
 #[async_trait]
 impl DeviceRegistry for Registry {
-    fn device(&self, fingerprint: &[u8; 32]) -> Result<Option<DeviceCertificate>, CannotSay> {
+    fn device(&self, fingerprint: &[u8; 32]) -> Result<Option<DeviceCertificate>, AuthenticatorUnavailable> {
         if *self.down.lock().unwrap() {
-            Err(CannotSay)
+            Err(AuthenticatorUnavailable)
         } else {
             Ok(self.devices.lock().unwrap().get(fingerprint).cloned())
         }
     }
 
-    fn counts(&self, fingerprint: &[u8; 32]) -> Result<bool, CannotSay> {
+    fn is_certificate_active(&self, fingerprint: &[u8; 32]) -> Result<bool, AuthenticatorUnavailable> {
         let devices = self.devices.lock().unwrap();
         let active = devices.get(fingerprint).is_some_and(|device| device.state == CertificateState::Active);
         Ok(active && !*self.inactive_authority.lock().unwrap())
     }
 
-    async fn register(&self, fingerprint: &[u8; 32], device: DeviceCertificate) -> Result<bool, CannotSay> {
+    async fn register(
+        &self,
+        fingerprint: &[u8; 32],
+        device: DeviceCertificate,
+    ) -> Result<bool, AuthenticatorUnavailable> {
         assert_eq!(device.authority, certificate_id(&AUTHORITY));
         Ok(self.devices.lock().unwrap().insert(*fingerprint, device).is_none())
     }
@@ -62,9 +67,13 @@ fn certificate() -> Arc<ClientCertificate> {
     })
 }
 
-async fn ask(x509: &X509, client_id: &str, certificate: Option<&Arc<ClientCertificate>>) -> Result<Verdict, CannotSay> {
+async fn ask(
+    x509: &X509,
+    client_id: &str,
+    certificate: Option<&Arc<ClientCertificate>>,
+) -> Result<AuthenticationResult, AuthenticatorUnavailable> {
     let source = IpAddr::from([127, 0, 0, 1]);
-    x509.authenticate(&Presented {
+    x509.authenticate(&PresentedCredentials {
         client_id,
         username: Some("ada"),
         password: None,
@@ -77,19 +86,19 @@ async fn ask(x509: &X509, client_id: &str, certificate: Option<&Arc<ClientCertif
 
 fn registered(just_in_time: Option<CertificateState>) -> (Arc<Registry>, X509) {
     let registry = Arc::new(Registry::default());
-    let devices = Devices::Registered { registry: registry.clone(), just_in_time };
-    (registry, X509::new(IdentityFrom::CommonName, devices))
+    let devices = DevicePolicy::Registered { registry: registry.clone(), just_in_time };
+    (registry, X509::new(IdentitySource::CommonName, devices))
 }
 
 #[tokio::test]
 async fn an_account_has_the_name_that_the_certificate_says() {
     for (identity, expected) in [
-        (IdentityFrom::CommonName, "device-1"),
-        (IdentityFrom::DistinguishedName, "CN=device-1,O=Works"),
-        (IdentityFrom::AlternativeName, "device-1.example"),
+        (IdentitySource::CommonName, "device-1"),
+        (IdentitySource::DistinguishedName, "CN=device-1,O=Works"),
+        (IdentitySource::AlternativeName, "device-1.example"),
     ] {
-        let x509 = X509::new(identity, Devices::Any);
-        let Ok(Verdict::Accepted(account)) = ask(&x509, "c", Some(&certificate())).await else {
+        let x509 = X509::new(identity, DevicePolicy::Any);
+        let Ok(AuthenticationResult::Accepted(account)) = ask(&x509, "c", Some(&certificate())).await else {
             panic!("{identity:?}")
         };
         assert_eq!((account.username.as_str(), account.registered_certificate), (expected, None));
@@ -101,15 +110,15 @@ async fn an_account_has_the_name_that_the_certificate_says() {
             alternative_names: Vec::new(),
             ..(*certificate()).clone()
         });
-        assert_eq!(ask(&x509, "c", Some(&nameless)).await, Ok(Verdict::Refused), "{identity:?}");
-        assert_eq!(ask(&x509, "c", None).await, Ok(Verdict::NotMine));
+        assert_eq!(ask(&x509, "c", Some(&nameless)).await, Ok(AuthenticationResult::Refused), "{identity:?}");
+        assert_eq!(ask(&x509, "c", None).await, Ok(AuthenticationResult::NotApplicable));
     }
 }
 
 #[tokio::test]
 async fn only_an_active_certificate_of_an_active_authority_counts() {
     let (registry, x509) = registered(None);
-    let accepted = async |client_id: &str| matches!(ask(&x509, client_id, Some(&certificate())).await, Ok(Verdict::Accepted(account)) if account.registered_certificate == Some([1; 32]));
+    let accepted = async |client_id: &str| matches!(ask(&x509, client_id, Some(&certificate())).await, Ok(AuthenticationResult::Accepted(account)) if account.registered_certificate == Some([1; 32]));
     assert!(!accepted("c").await, "it is not registered");
     let (other, just_in_time) = registered(Some(CertificateState::Active));
     ask(&just_in_time, "c", Some(&certificate())).await.unwrap();
@@ -130,7 +139,7 @@ async fn only_an_active_certificate_of_an_active_authority_counts() {
     *registry.inactive_authority.lock().unwrap() = true;
     assert!(!accepted("c").await);
     *registry.down.lock().unwrap() = true;
-    assert_eq!(ask(&x509, "c", Some(&certificate())).await, Err(CannotSay));
+    assert_eq!(ask(&x509, "c", Some(&certificate())).await, Err(AuthenticatorUnavailable));
 }
 
 #[tokio::test]
@@ -139,7 +148,7 @@ async fn a_certificate_that_comes_first_is_registered_where_that_is_wanted() {
         let (registry, x509) = registered(Some(state));
         for _first_and_again in 0..2 {
             let verdict = ask(&x509, "c", Some(&certificate())).await.unwrap();
-            assert_eq!(matches!(verdict, Verdict::Accepted(_)), accepted);
+            assert_eq!(matches!(verdict, AuthenticationResult::Accepted(_)), accepted);
         }
         let device = registry.devices.lock().unwrap()[&[1; 32]].clone();
         assert_eq!((device.state, device.just_in_time, device.common_name.as_str()), (state, true, "device-1"));
@@ -149,6 +158,6 @@ async fn a_certificate_that_comes_first_is_registered_where_that_is_wanted() {
         assert_eq!(told.len(), if accepted { 1 } else { 3 });
         // One that no registered authority signed is nobody's.
         let foreign = Arc::new(ClientCertificate { authority: None, fingerprint: [2; 32], ..(*certificate()).clone() });
-        assert_eq!(ask(&x509, "c", Some(&foreign)).await, Ok(Verdict::Refused));
+        assert_eq!(ask(&x509, "c", Some(&foreign)).await, Ok(AuthenticationResult::Refused));
     }
 }

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use rollcall_backup::{
-    BODY_BYTES_MAX, BackupFileError, BackupHead, BackupReader, BackupWriter, FORMAT_VERSION, MAGIC, Part,
+    BODY_BYTES_MAX, BackupFileError, BackupHeader, BackupPart, BackupReader, BackupWriter, FORMAT_VERSION, MAGIC,
 };
 use rollcall_types::{BackupId, ClusterTime, GroupId, InboxGroup, LogIndex};
 use std::fmt::Write as _;
@@ -12,8 +12,8 @@ const STATES: [&[u8]; 3] = [b"accounts", b"", b"clients and messages"];
 /// What [`written`] made when it was first tried, in hexadecimal digits.
 const FIRST: &str = include_str!("../bytes/v1/backup.hex");
 
-fn head() -> BackupHead {
-    BackupHead {
+fn head() -> BackupHeader {
+    BackupHeader {
         id: BackupId([7; 16]),
         taken_at: ClusterTime(1_700_000_000_000),
         partitions: 2,
@@ -40,12 +40,12 @@ fn written() -> Vec<u8> {
     blocks().concat()
 }
 
-fn read(bytes: &[u8], piece: usize) -> Result<Vec<Part>, BackupFileError> {
+fn read(bytes: &[u8], piece: usize) -> Result<Vec<BackupPart>, BackupFileError> {
     let mut reader = BackupReader::default();
     let mut parts = Vec::new();
     for piece in bytes.chunks(piece) {
         reader.push(piece);
-        while let Some(part) = reader.part()? {
+        while let Some(part) = reader.next_part()? {
             parts.push(part);
         }
     }
@@ -53,13 +53,13 @@ fn read(bytes: &[u8], piece: usize) -> Result<Vec<Part>, BackupFileError> {
     Ok(parts)
 }
 
-fn parts() -> Vec<Part> {
-    let group = |(group, state): (u32, &[u8])| Part::Group {
+fn parts() -> Vec<BackupPart> {
+    let group = |(group, state): (u32, &[u8])| BackupPart::Group {
         group: GroupId(group),
         index: LogIndex(70_000),
         state: state.to_vec(),
     };
-    [Part::Head(head())].into_iter().chain((0..).zip(STATES).map(group)).chain([Part::End]).collect()
+    [BackupPart::Header(head())].into_iter().chain((0..).zip(STATES).map(group)).chain([BackupPart::End]).collect()
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn the_form_is_the_one_that_was_written_first() {
 fn a_cut_at_any_place_is_known_as_one() {
     let whole = written();
     for cut in 0..whole.len() {
-        assert_eq!(read(&whole[..cut], 64), Err(BackupFileError::Cut), "cut at {cut}");
+        assert_eq!(read(&whole[..cut], 64), Err(BackupFileError::Truncated), "cut at {cut}");
     }
 }
 
@@ -94,13 +94,16 @@ fn no_byte_can_be_another() {
             changed[at] ^= flip;
             let error = read(&changed, 64).unwrap_err();
             match at {
-                0..16 => assert_eq!(error, BackupFileError::NoBackup, "{at}"),
+                0..16 => assert_eq!(error, BackupFileError::NotABackup, "{at}"),
                 16 => assert!(
-                    matches!(error, BackupFileError::Newer { .. } | BackupFileError::Damaged { .. }),
+                    matches!(error, BackupFileError::UnsupportedVersion { .. } | BackupFileError::Damaged { .. }),
                     "{at}: {error}"
                 ),
                 // A length that is wrong looks like a cut, unless it is beyond all bounds.
-                _ => assert!(matches!(error, BackupFileError::Damaged { .. } | BackupFileError::Cut), "{at}: {error}"),
+                _ => assert!(
+                    matches!(error, BackupFileError::Damaged { .. } | BackupFileError::Truncated),
+                    "{at}: {error}"
+                ),
             }
         }
     }
@@ -114,13 +117,13 @@ fn blocks_left_out_moved_doubled_or_of_another_backup_do_not_fit() {
         let error = of(order).unwrap_err();
         assert!(matches!(error, BackupFileError::Damaged { .. }), "{order:?}: {error}");
     }
-    let other = BackupHead { id: BackupId([8; 16]), ..head() };
+    let other = BackupHeader { id: BackupId([8; 16]), ..head() };
     let (_, begin) = BackupWriter::begin(&other);
     let mixed = [&begin, &blocks()[1..].concat()[..]].concat();
     let refused = read(&mixed, 64).unwrap_err().to_string();
     assert_eq!(refused, "the backup is damaged at the group \"cluster\"; download it again, or create a new one");
-    assert_eq!(of(&[0, 1, 2, 3, 4, 4]), Err(BackupFileError::GoesOn));
-    assert_eq!(read(&[&written()[..], b"\n"].concat(), 64), Err(BackupFileError::GoesOn));
+    assert_eq!(of(&[0, 1, 2, 3, 4, 4]), Err(BackupFileError::TrailingData));
+    assert_eq!(read(&[&written()[..], b"\n"].concat(), 64), Err(BackupFileError::TrailingData));
 }
 
 #[test]
@@ -139,9 +142,9 @@ fn a_backup_that_was_written_wrongly_is_refused_though_its_checksums_fit() {
 
 #[test]
 fn what_is_no_backup_or_a_later_one_is_told_as_such() {
-    assert_eq!(read(b"", 1), Err(BackupFileError::Cut));
-    assert_eq!(read(b"PK\x03\x04 something else", 64), Err(BackupFileError::NoBackup));
-    assert_eq!(read(&MAGIC[..4], 64), Err(BackupFileError::Cut));
+    assert_eq!(read(b"", 1), Err(BackupFileError::Truncated));
+    assert_eq!(read(b"PK\x03\x04 something else", 64), Err(BackupFileError::NotABackup));
+    assert_eq!(read(&MAGIC[..4], 64), Err(BackupFileError::Truncated));
     let mut later = written();
     later[16] = FORMAT_VERSION + 1;
     let said = "the backup has format version 3, but this release supports only up to 2; use the release that \
@@ -157,7 +160,7 @@ fn what_is_no_backup_or_a_later_one_is_told_as_such() {
 #[test]
 fn sessions_follow_the_groups_in_format_2_and_nowhere_else() {
     let with_sessions = |has_sessions, groups: usize| {
-        let (mut writer, mut bytes) = BackupWriter::begin(&BackupHead { has_sessions, ..head() });
+        let (mut writer, mut bytes) = BackupWriter::begin(&BackupHeader { has_sessions, ..head() });
         for (group, state) in (0..).zip(STATES).take(groups) {
             let (before, behind) = writer.group(GroupId(group), LogIndex(70_000), state);
             bytes.extend([&before, state, &behind].concat());
@@ -168,8 +171,8 @@ fn sessions_follow_the_groups_in_format_2_and_nowhere_else() {
     let block = b"\x04\x06\0\0\0\0\0\0\0\x01\0part";
     assert!(bytes[16] == 2 && bytes.windows(block.len()).any(|window| window == block));
     let mut expected = parts();
-    expected[0] = Part::Head(BackupHead { has_sessions: true, ..head() });
-    expected.insert(STATES.len() + 1, Part::Sessions { group: InboxGroup(1), part: b"part".to_vec() });
+    expected[0] = BackupPart::Header(BackupHeader { has_sessions: true, ..head() });
+    expected.insert(STATES.len() + 1, BackupPart::Sessions { group: InboxGroup(1), part: b"part".to_vec() });
     assert_eq!(read(&bytes, 7), Ok(expected));
     for wrong in [with_sessions(false, STATES.len()), with_sessions(true, 1)] {
         assert!(matches!(read(&wrong, 64), Err(BackupFileError::Damaged { .. })));

@@ -2,14 +2,14 @@
 
 use super::measure;
 use crate::arguments::{BenchCommand, BenchConnectArguments, parse};
-use rollcall_client::test_server::{InTestServer, serve};
+use rollcall_client::test_server::{LoopbackServer, serve};
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, atomic::AtomicU64, atomic::Ordering},
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-fn arguments(server: &InTestServer, more: &str) -> BenchConnectArguments {
+fn arguments(server: &LoopbackServer, more: &str) -> BenchConnectArguments {
     let line = format!("bench connect --target {} {more}", server.address);
     match parse(&line) {
         BenchCommand::Connect(arguments) => arguments,
@@ -18,7 +18,7 @@ fn arguments(server: &InTestServer, more: &str) -> BenchConnectArguments {
 }
 
 /// Gives each client id the CONNACK code that `code` says, and hangs up on those of 200.
-async fn broker(code: impl Fn(&str) -> u8 + Clone + Send + Sync + 'static) -> InTestServer {
+async fn broker(code: impl Fn(&str) -> u8 + Clone + Send + Sync + 'static) -> LoopbackServer {
     serve(move |mut stream| {
         let code = code.clone();
         async move {

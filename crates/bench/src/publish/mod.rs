@@ -5,7 +5,7 @@
 //! therefore never overloaded, and the measured rate is its maximum throughput.
 
 mod flow;
-mod measured;
+mod results;
 
 mod tasks;
 
@@ -14,12 +14,12 @@ use super::{
     latency::{Latencies, round},
     pace::Schedule,
     progress, report, runtime,
-    source_address::source_of,
+    source_address::loopback_source,
     target::resolve,
 };
 use crate::process_usage::Usage;
-use flow::{STAMP_BYTES, Shared};
-use measured::Report;
+use flow::{PAYLOAD_HEADER_BYTES, Shared};
+use results::Report;
 use rollcall_client::mqtt::{Connect, MqttConnection, Version};
 use rollcall_terminal::{failure::Failure, open_files};
 use std::{
@@ -35,15 +35,15 @@ use tokio::{
 };
 
 /// File descriptors that the process needs in addition to its connections.
-const OTHER_FILES: u64 = 64;
+const RESERVED_FILES: u64 = 64;
 /// Timeout for one client's TCP connect and CONNACK together.
-const STARTS_WITHIN: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait after the end for messages that are still in flight.
-const LATE_WITHIN: Duration = Duration::from_secs(5);
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(arguments: &BenchPublishArguments) -> Result<(), Failure> {
     let report = runtime::run(arguments.measured.threads, measure(arguments))?;
-    report::show(&report, arguments.measured.json, Report::text)?;
+    report::print_report(&report, arguments.measured.json, Report::to_text)?;
     match report.deliveries {
         0 => Err(Failure::new("no message was delivered")),
         _ => Ok(()),
@@ -51,42 +51,48 @@ pub(crate) fn run(arguments: &BenchPublishArguments) -> Result<(), Failure> {
 }
 
 /// The publishers and subscriptions that a `Shape` requires.
-struct Plan {
+struct Topology {
     publishers: u32,
     /// One topic filter per subscriber.
     filters: Vec<String>,
-    copies: u64,
+    deliveries_per_message: u64,
 }
 
-impl Plan {
-    fn new(arguments: &BenchPublishArguments) -> Plan {
+impl Topology {
+    fn new(arguments: &BenchPublishArguments) -> Topology {
         let (count, prefix) = (arguments.clients, &arguments.topic_prefix);
         match arguments.shape {
-            Shape::Pairs => {
-                Plan { publishers: count, filters: (0..count).map(|n| format!("{prefix}/{n}")).collect(), copies: 1 }
-            }
-            Shape::FanOut => Plan {
+            Shape::Pairs => Topology {
+                publishers: count,
+                filters: (0..count).map(|n| format!("{prefix}/{n}")).collect(),
+                deliveries_per_message: 1,
+            },
+            Shape::FanOut => Topology {
                 publishers: 1,
                 filters: (0..count).map(|_| format!("{prefix}/0")).collect(),
-                copies: u64::from(count),
+                deliveries_per_message: u64::from(count),
             },
-            Shape::FanIn => Plan { publishers: count, filters: vec![format!("$share/bench/{prefix}/+")], copies: 1 },
+            Shape::FanIn => Topology {
+                publishers: count,
+                filters: vec![format!("$share/bench/{prefix}/+")],
+                deliveries_per_message: 1,
+            },
         }
     }
 }
 
 async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
-    let plan = Plan::new(arguments);
+    let plan = Topology::new(arguments);
     let connections = u64::from(plan.publishers) + plan.filters.len() as u64;
-    if open_files::raise_limit().is_some_and(|limit| limit < connections * 2 + OTHER_FILES) {
+    if open_files::raise_limit().is_some_and(|limit| limit < connections * 2 + RESERVED_FILES) {
         return Err(Failure::new(format!(
             "{connections} connections need more open files than the limit allows; raise it with ulimit -n"
         )));
     }
     let payload_bytes = arguments.payload_bytes as usize;
-    if payload_bytes < STAMP_BYTES {
+    if payload_bytes < PAYLOAD_HEADER_BYTES {
         return Err(Failure::new(format!(
-            "--payload-bytes must be at least {STAMP_BYTES}: each payload carries a timestamp and a publisher number"
+            "--payload-bytes must be at least {PAYLOAD_HEADER_BYTES}: each payload carries a timestamp and a publisher number"
         )));
     }
     let to = resolve(&arguments.target).await?;
@@ -99,13 +105,15 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
     let clean = !arguments.persistent;
     let mut subscribers = Vec::with_capacity(plan.filters.len());
     for (number, filter) in plan.filters.iter().enumerate() {
-        let mut stream = open(arguments, from, &format!("s{number}"), number as u64, clean).await?.into_stream();
+        let mut stream =
+            connect_client(arguments, from, &format!("s{number}"), number as u64, clean).await?.into_stream();
         tasks::subscribe(&mut stream, filter, arguments.qos).await?;
         subscribers.push(stream);
     }
     let mut publishers = Vec::with_capacity(plan.publishers as usize);
     for number in 0..plan.publishers {
-        publishers.push(open(arguments, to, &format!("p{number}"), u64::from(number), clean).await?.into_stream());
+        publishers
+            .push(connect_client(arguments, to, &format!("p{number}"), u64::from(number), clean).await?.into_stream());
     }
 
     let begin = Instant::now();
@@ -114,33 +122,33 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
     let shared = Arc::new(Shared::new(
         (begin, measured_from, end),
         publishers.len(),
-        (plan.copies, arguments.window.into()),
+        (plan.deliveries_per_message, arguments.window.into()),
         (arguments.qos, payload_bytes),
         Latencies::new()?,
     ));
     let (stop, stopped) = watch::channel(false);
     let mut running = JoinSet::new();
     for stream in subscribers {
-        running.spawn(tasks::take(Arc::clone(&shared), stream, stopped.clone()));
+        running.spawn(tasks::run_subscriber(Arc::clone(&shared), stream, stopped.clone()));
     }
     for (number, stream) in (0..).zip(publishers) {
         let topic = format!("{}/{number}", arguments.topic_prefix);
-        let schedule = arguments.rate.map(|rate| paced(begin, rate, number, plan.publishers));
-        running.spawn(tasks::give(Arc::clone(&shared), number, topic, schedule, stream, stopped.clone()));
+        let schedule = arguments.rate.map(|rate| publisher_schedule(begin, rate, number, plan.publishers));
+        running.spawn(tasks::run_publisher(Arc::clone(&shared), number, topic, schedule, stream, stopped.clone()));
     }
     let pids = &arguments.measured.server_pid;
     sleep_until(measured_from.into()).await;
-    let (own_before, servers_before) = (Usage::own_cpu_us(), Usage::of(pids)?);
+    let (own_before, servers_before) = (Usage::own_cpu_us(), Usage::of_processes(pids)?);
     show_progress(&shared, arguments.duration_s, &mut running).await?;
-    let (own, servers) = (Usage::own_cpu_us() - own_before, Usage::of(pids)? - servers_before);
-    let missing = late(&shared).await;
+    let (own, servers) = (Usage::own_cpu_us() - own_before, Usage::of_processes(pids)? - servers_before);
+    let missing = wait_for_in_flight(&shared).await;
     // The send cannot fail: `stopped` is a live receiver.
     let _ = stop.send(true);
     while let Some(ended) = running.join_next().await {
         ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??;
     }
     delete_sessions(arguments, &plan, (to, from)).await?;
-    let measured = shared.measured();
+    let measured = shared.delivery_stats();
     let each = |us: u64| if measured.deliveries == 0 { 0.0 } else { round(us as f64 / measured.deliveries as f64) };
     Ok(Report {
         bench: "publish",
@@ -167,28 +175,28 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
 }
 
 /// Returns one publisher's share of the rate. The schedules are offset so that the publishers take turns.
-fn paced(begin: Instant, rate: NonZeroU32, number: u32, publishers: u32) -> Schedule {
+fn publisher_schedule(begin: Instant, rate: NonZeroU32, number: u32, publishers: u32) -> Schedule {
     let phase = Duration::from_secs_f64(f64::from(number) / f64::from(rate.get()));
-    Schedule::shared(begin + phase, rate, publishers)
+    Schedule::with_divided_rate(begin + phase, rate, publishers)
 }
 
 /// Deletes the persistent sessions of all publishers and subscribers by connecting with a clean session.
 async fn delete_sessions(
     arguments: &BenchPublishArguments,
-    plan: &Plan,
+    plan: &Topology,
     (to, from): (SocketAddr, SocketAddr),
 ) -> Result<(), Failure> {
     if arguments.persistent {
         for (role, count, target) in [('p', plan.publishers.into(), to), ('s', plan.filters.len() as u64, from)] {
             for number in 0..count {
-                open(arguments, target, &format!("{role}{number}"), number, true).await?.leave().await;
+                connect_client(arguments, target, &format!("{role}{number}"), number, true).await?.disconnect().await;
             }
         }
     }
     Ok(())
 }
 
-async fn open(
+async fn connect_client(
     arguments: &BenchPublishArguments,
     target: SocketAddr,
     name: &str,
@@ -200,8 +208,8 @@ async fn open(
     let connect = Connect { clean, ..Connect::new(Version::V311, &client_id) }
         .keep_alive(0)
         .account(arguments.username.as_deref(), arguments.password.as_deref());
-    let deadline = Instant::now() + STARTS_WITHIN;
-    let opened = MqttConnection::open(target, source_of(number, target.ip()), &connect, deadline.into()).await;
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
+    let opened = MqttConnection::open(target, loopback_source(number, target.ip()), &connect, deadline.into()).await;
     opened.map_err(|error| Failure::new(format!("{client_id} cannot connect to {target}: {error}")))
 }
 
@@ -212,7 +220,7 @@ async fn show_progress(
     running: &mut JoinSet<Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let bar = progress::bar(duration_s.into(), "s");
-    let mut ticks = interval(progress::EVERY);
+    let mut ticks = interval(progress::REFRESH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::select! {
@@ -220,7 +228,7 @@ async fn show_progress(
             Some(ended) = running.join_next() => {
                 ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??;
             }
-            _ = ticks.tick(), if !bar.is_hidden() => bar.set_position(shared.measured_from.elapsed().as_secs()),
+            _ = ticks.tick(), if !bar.is_hidden() => bar.set_position(shared.warm_up_end.elapsed().as_secs()),
         }
     }
     bar.finish_and_clear();
@@ -228,12 +236,12 @@ async fn show_progress(
 }
 
 /// Waits for messages in flight, then returns the number of deliveries and acknowledgements that are still missing.
-async fn late(shared: &Shared) -> (u64, u64) {
+async fn wait_for_in_flight(shared: &Shared) -> (u64, u64) {
     let mut ticks = interval(Duration::from_millis(20));
-    while shared.missing() != (0, 0) && shared.end.elapsed() < LATE_WITHIN {
+    while shared.outstanding() != (0, 0) && shared.end.elapsed() < IN_FLIGHT_TIMEOUT {
         ticks.tick().await;
     }
-    shared.missing()
+    shared.outstanding()
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use tokio::{
 };
 
 /// Maximum number of messages per socket write.
-const BATCH: u64 = 64;
+const WRITE_BATCH: u64 = 64;
 
 /// Subscribes and waits for the SUBACK. Fails unless the broker grants the requested QoS.
 pub(super) async fn subscribe(stream: &mut TcpStream, filter: &str, qos: u8) -> Result<(), Failure> {
@@ -45,7 +45,7 @@ pub(super) async fn subscribe(stream: &mut TcpStream, filter: &str, qos: u8) -> 
 }
 
 /// Receives and acknowledges messages until `stopped` is set or the connection fails.
-pub(super) async fn take(
+pub(super) async fn run_subscriber(
     shared: Arc<Shared>,
     mut stream: TcpStream,
     mut stopped: watch::Receiver<bool>,
@@ -62,7 +62,7 @@ pub(super) async fn take(
             _ = stopped.wait_for(|stop| *stop) => break,
         }
         let now = Instant::now();
-        let counts = now >= shared.measured_from && now < shared.end;
+        let counts = now >= shared.warm_up_end && now < shared.end;
         while let Some(packet) = frames.next_frame().map_err(failed)? {
             match packet.kind {
                 PUBLISH => {
@@ -72,9 +72,9 @@ pub(super) async fn take(
                         1 => frames::acknowledge(&mut answers, PUBACK, id),
                         _ => frames::acknowledge(&mut answers, PUBREC, id),
                     }
-                    let Some((due, flow)) = shared.read(payload) else { continue };
+                    let Some((due, flow)) = shared.parse_header(payload) else { continue };
                     flow.delivered.fetch_add(1, Relaxed);
-                    flow.moved.notify_one();
+                    flow.progressed.notify_one();
                     if counts {
                         deliveries += 1;
                         latencies.record(now.saturating_duration_since(due));
@@ -89,14 +89,14 @@ pub(super) async fn take(
             answers.clear();
         }
     }
-    let mut measured = shared.measured();
+    let mut measured = shared.delivery_stats();
     measured.deliveries += deliveries;
-    measured.latencies.add(&latencies);
+    measured.latencies.merge(&latencies);
     Ok(())
 }
 
 /// Publishes until the measurement ends, then handles acknowledgements until `stopped` is set or the connection fails.
-pub(super) async fn give(
+pub(super) async fn run_publisher(
     shared: Arc<Shared>,
     publisher: u32,
     topic: String,
@@ -107,8 +107,8 @@ pub(super) async fn give(
     let (mut read, write) = stream.split();
     // PUBREL packets (QoS 2) that the read half queues for the write half.
     let releases = Mutex::new(Vec::new());
-    let reading = hear(&shared, publisher, &mut read, &releases);
-    let writing = send(&shared, publisher, &topic, schedule, write, &releases);
+    let reading = read_acknowledgements(&shared, publisher, &mut read, &releases);
+    let writing = send_messages(&shared, publisher, &topic, schedule, write, &releases);
     tokio::select! {
         heard = reading => heard,
         sent = writing => sent,
@@ -116,14 +116,14 @@ pub(super) async fn give(
     }
 }
 
-async fn hear(
+async fn read_acknowledgements(
     shared: &Shared,
     publisher: u32,
     read: &mut ReadHalf<'_>,
     releases: &Mutex<Vec<u8>>,
 ) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::io("a publisher's connection failed", &error);
-    let flow = &shared.flows[publisher as usize];
+    let flow = &shared.publisher_counters[publisher as usize];
     let mut frames = Frames::default();
     loop {
         frames.fill(read).await.map_err(failed)?;
@@ -139,11 +139,11 @@ async fn hear(
                 _ => {}
             }
         }
-        flow.moved.notify_one();
+        flow.progressed.notify_one();
     }
 }
 
-async fn send(
+async fn send_messages(
     shared: &Shared,
     publisher: u32,
     topic: &str,
@@ -152,28 +152,28 @@ async fn send(
     releases: &Mutex<Vec<u8>>,
 ) -> Result<(), Failure> {
     let failed = |error: io::Error| Failure::io("a publisher's connection failed", &error);
-    let flow = &shared.flows[publisher as usize];
+    let flow = &shared.publisher_counters[publisher as usize];
     let timer = PreciseTimer::new()?;
     let mut payload = vec![0; shared.payload_bytes];
     let mut bytes = Vec::new();
-    let mut due_next = schedule.as_ref().map(Schedule::take);
+    let mut due_next = schedule.as_ref().map(Schedule::take_slot);
     loop {
         std::mem::swap(&mut bytes, &mut releases.lock().unwrap_or_else(PoisonError::into_inner));
         let now = Instant::now();
-        let mut room = if now < shared.end { BATCH } else { 0 };
+        let mut room = if now < shared.end { WRITE_BATCH } else { 0 };
         if due_next.is_none() {
-            room = room.min(shared.room(flow));
+            room = room.min(shared.available_window(flow));
         }
         for _ in 0..room {
             let due = match (&schedule, due_next) {
                 (Some(schedule), Some(due)) if due <= now => {
-                    due_next = Some(schedule.take());
+                    due_next = Some(schedule.take_slot());
                     due
                 }
                 (Some(_), _) => break,
                 (None, _) => now,
             };
-            shared.stamp(&mut payload, due, publisher);
+            shared.write_header(&mut payload, due, publisher);
             let number = flow.sent.fetch_add(1, Relaxed);
             // Packet identifiers cycle through 1 to 65 535.
             let packet_id = (number % 65_535 + 1) as u16;
@@ -188,11 +188,11 @@ async fn send(
             Some(due) => {
                 tokio::select! {
                     slept = timer.sleep_until(due) => slept?,
-                    () = flow.moved.notified() => {}
+                    () = flow.progressed.notified() => {}
                 }
             }
-            None if now < shared.end => drop(timeout_at(shared.end.into(), flow.moved.notified()).await),
-            None => flow.moved.notified().await,
+            None if now < shared.end => drop(timeout_at(shared.end.into(), flow.progressed.notified()).await),
+            None => flow.progressed.notified().await,
         }
     }
 }

@@ -7,7 +7,7 @@ use rollcall_client::{
         frames::{self, Frames},
         kind::{PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL},
     },
-    test_server::{InTestServer, serve},
+    test_server::{LoopbackServer, serve},
 };
 use std::sync::{Arc, Mutex};
 use tokio::{
@@ -21,7 +21,7 @@ type Subscribers = Arc<Mutex<Vec<(String, Sender<Vec<u8>>)>>>;
 /// More packets than the windows of all clients of a test let be under way.
 const UNDER_WAY_MOST: usize = 4_096;
 
-fn arguments(server: &InTestServer, more: &str) -> BenchPublishArguments {
+fn arguments(server: &LoopbackServer, more: &str) -> BenchPublishArguments {
     let line = format!("bench publish --target {} --duration-s 1 --warm-up-ms 100 {more}", server.address);
     match parse(&line) {
         BenchCommand::Publish(arguments) => arguments,
@@ -31,7 +31,7 @@ fn arguments(server: &InTestServer, more: &str) -> BenchPublishArguments {
 
 /// A broker that knows exact topics and one shared subscription, delivers at the QoS of the publish, and loses one
 /// message in `loses`.
-async fn broker(loses: Option<usize>) -> InTestServer {
+async fn broker(loses: Option<usize>) -> LoopbackServer {
     let subscribers = Subscribers::default();
     let count = Arc::new(std::sync::atomic::AtomicUsize::new(1));
     serve(move |stream| {

@@ -38,7 +38,7 @@ struct Report {
 pub(crate) fn run(arguments: &BenchSessionsArguments) -> Result<(), Failure> {
     open_files::raise_limit();
     let report = runtime::run(arguments.measured.threads, measure(arguments))?;
-    report::show(&report, arguments.measured.json, Report::text)
+    report::print_report(&report, arguments.measured.json, Report::to_text)
 }
 
 async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> {
@@ -54,21 +54,21 @@ async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> 
         payload_bytes: arguments.payload_bytes as usize,
         username: arguments.username.clone(),
         password: arguments.password.clone(),
-        within: Duration::from_millis(arguments.timeout_ms),
+        step_timeout: Duration::from_millis(arguments.timeout_ms),
     });
-    let (begin, before) = (Instant::now(), Usage::of(pids)?);
+    let (begin, before) = (Instant::now(), Usage::of_processes(pids)?);
     let bar = progress::bar(count.into(), "sessions");
     let mut workers = JoinSet::new();
     for first in 0..arguments.inflight.min(count) {
         let numbers = (first..count).step_by(arguments.inflight as usize).map(u64::from);
-        workers.spawn(work(Arc::clone(&sessions), step, numbers, bar.clone()));
+        workers.spawn(run_worker(Arc::clone(&sessions), step, numbers, bar.clone()));
     }
     let mut latencies = Latencies::new()?;
     while let Some(ended) = workers.join_next().await {
-        latencies.add(&ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??);
+        latencies.merge(&ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??);
     }
     bar.finish_and_clear();
-    let used = Usage::of(pids)? - before;
+    let used = Usage::of_processes(pids)? - before;
     let each = |amount: f64| (!pids.is_empty()).then(|| round(amount / f64::from(count)));
     Ok(Report {
         bench: "sessions",
@@ -86,7 +86,7 @@ async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> 
 }
 
 /// Runs the step sequentially for the sessions in `numbers`.
-async fn work(
+async fn run_worker(
     sessions: Arc<Sessions>,
     step: Step,
     numbers: impl Iterator<Item = u64>,
@@ -95,9 +95,9 @@ async fn work(
     let (mut latencies, mut publisher) = (Latencies::new()?, None);
     for number in numbers {
         let begin = Instant::now();
-        let done = timeout(sessions.within, sessions.take_step(step, number, &mut publisher)).await;
+        let done = timeout(sessions.step_timeout, sessions.run_step(step, number, &mut publisher)).await;
         let failed = |why: String| Failure::new(format!("session {}: {why}", sessions.ids.id(number)));
-        done.map_err(|_| failed(format!("timed out after {:?}", sessions.within)))?
+        done.map_err(|_| failed(format!("timed out after {:?}", sessions.step_timeout)))?
             .map_err(|error| failed(error.to_string()))?;
         latencies.record(begin.elapsed());
         bar.inc(1);
@@ -106,10 +106,12 @@ async fn work(
 }
 
 impl Report {
-    fn text(&self) -> String {
+    fn to_text(&self) -> String {
         let Report { sessions, messages, duration_s, latency, .. } = self;
-        let mut text =
-            format!("{sessions} sessions and {messages} messages in {duration_s:.2} s\nsession  {}\n", latency.line());
+        let mut text = format!(
+            "{sessions} sessions and {messages} messages in {duration_s:.2} s\nsession  {}\n",
+            latency.to_line()
+        );
         if let Some((cpu_us, bytes)) = self.server_cpu_us_per_session.zip(self.server_rss_growth_bytes_per_session) {
             text.push_str(&format!("servers  {cpu_us:.2} us of CPU time and {bytes:.0} bytes per session\n"));
         }

@@ -1,6 +1,6 @@
 //! Implements each step for a single session, with MQTT 3.1.1 at QoS 1. The caller applies the timeout.
 
-use crate::{arguments::Step, ids::IdSpace, source_address::source_of};
+use crate::{arguments::Step, ids::IdSpace, source_address::loopback_source};
 use rollcall_client::mqtt::{
     self, Connect, DISCONNECT, MqttConnection, Version,
     frames::{self, Frames},
@@ -14,9 +14,9 @@ use tokio::{
 };
 
 /// Delay before a client tries the next broker after a transient connect failure.
-const CONNECT_AGAIN_AFTER: Duration = Duration::from_millis(50);
+const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Maximum unacknowledged messages per publisher.
-const WINDOW: u16 = 100;
+const MAX_IN_FLIGHT: u16 = 100;
 
 /// The sessions of a benchmark, numbered from 0.
 pub(super) struct Sessions {
@@ -27,39 +27,39 @@ pub(super) struct Sessions {
     pub(super) username: Option<String>,
     pub(super) password: Option<String>,
     /// Timeout for one step of one session.
-    pub(super) within: Duration,
+    pub(super) step_timeout: Duration,
 }
 
 impl Sessions {
     /// Runs the step for one session. The `publisher` connection is reused across sessions.
-    pub(super) async fn take_step(&self, step: Step, number: u64, publisher: &mut Option<TcpStream>) -> io::Result<()> {
+    pub(super) async fn run_step(&self, step: Step, number: u64, publisher: &mut Option<TcpStream>) -> io::Result<()> {
         let id = self.ids.id(number);
         let topic = format!("bench/{id}");
         match step {
-            Step::Subscribe => subscribe(self.open(&id, false, number).await?, &topic).await,
+            Step::Subscribe => subscribe(self.connect_with_retry(&id, false, number).await?, &topic).await,
             Step::Queue => {
                 let stream = match publisher {
                     Some(stream) => stream,
-                    None => publisher.insert(self.open(&format!("{id}-p"), true, number).await?),
+                    None => publisher.insert(self.connect_with_retry(&format!("{id}-p"), true, number).await?),
                 };
                 self.queue(stream, &topic).await
             }
-            Step::Resume => self.receive(self.open(&id, false, number).await?).await,
-            Step::Delete => leave(self.open(&id, true, number).await?).await,
+            Step::Resume => self.receive(self.connect_with_retry(&id, false, number).await?).await,
+            Step::Delete => disconnect(self.connect_with_retry(&id, true, number).await?).await,
         }
     }
 
-    async fn open(&self, id: &str, clean: bool, number: u64) -> io::Result<TcpStream> {
+    async fn connect_with_retry(&self, id: &str, clean: bool, number: u64) -> io::Result<TcpStream> {
         let connect = Connect { clean, ..Connect::new(Version::V311, id) }
             .account(self.username.as_deref(), self.password.as_deref());
-        let (deadline, mut turn) = (Instant::now() + self.within, number as usize);
+        let (deadline, mut turn) = (Instant::now() + self.step_timeout, number as usize);
         loop {
             let target = self.targets[turn % self.targets.len()];
-            let opened = MqttConnection::open(target, source_of(number, target.ip()), &connect, deadline).await;
-            let again = Instant::now() + CONNECT_AGAIN_AFTER;
+            let opened = MqttConnection::open(target, loopback_source(number, target.ip()), &connect, deadline).await;
+            let again = Instant::now() + CONNECT_RETRY_DELAY;
             match opened {
                 Ok(connection) => return Ok(connection.into_stream()),
-                Err(error) if error.may_pass() && again < deadline => sleep_until(again).await,
+                Err(error) if error.is_retryable() && again < deadline => sleep_until(again).await,
                 Err(error) => return Err(io::Error::other(format!("cannot connect to {target}: {error}"))),
             }
             turn += 1;
@@ -70,7 +70,7 @@ impl Sessions {
         let (mut frames, mut bytes, mut payload) = (Frames::default(), Vec::new(), vec![0; self.payload_bytes]);
         let (mut sent, mut acknowledged) = (0_u16, 0_u16);
         while acknowledged < self.messages {
-            while sent < self.messages.min(acknowledged.saturating_add(WINDOW)) {
+            while sent < self.messages.min(acknowledged.saturating_add(MAX_IN_FLIGHT)) {
                 payload[..2].copy_from_slice(&sent.to_be_bytes());
                 sent += 1;
                 frames::publish(&mut bytes, topic, 1, sent, &payload);
@@ -100,7 +100,7 @@ impl Sessions {
             }
             stream.write_all(&std::mem::take(&mut answers)).await?;
         }
-        leave(stream).await
+        disconnect(stream).await
     }
 }
 
@@ -109,7 +109,7 @@ async fn subscribe(mut stream: TcpStream, topic: &str) -> io::Result<()> {
     let mut answer = [0; 5];
     stream.read_exact(&mut answer).await?;
     match answer {
-        [first, 3, 0, 1, 1] if first >> 4 == SUBACK => leave(stream).await,
+        [first, 3, 0, 1, 1] if first >> 4 == SUBACK => disconnect(stream).await,
         [first, ..] if first >> 4 == PUBLISH => {
             Err(io::Error::other("the session already has queued messages; run the delete step first"))
         }
@@ -120,7 +120,7 @@ async fn subscribe(mut stream: TcpStream, topic: &str) -> io::Result<()> {
 }
 
 /// Sends DISCONNECT and waits for the broker to close the socket, because only then is the client offline.
-async fn leave(mut stream: TcpStream) -> io::Result<()> {
+async fn disconnect(mut stream: TcpStream) -> io::Result<()> {
     stream.write_all(&DISCONNECT).await?;
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
 }

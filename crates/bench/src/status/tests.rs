@@ -2,7 +2,7 @@
 
 use super::measure;
 use crate::arguments::{BenchCommand, BenchStatusArguments, parse};
-use rollcall_client::test_server::{InTestServer, http_server, response, serve};
+use rollcall_client::test_server::{LoopbackServer, http_server, response, serve};
 use std::{
     sync::{
         Arc,
@@ -15,7 +15,7 @@ use tokio::{
     time::sleep,
 };
 
-fn arguments(server: &InTestServer, more: &str) -> BenchStatusArguments {
+fn arguments(server: &LoopbackServer, more: &str) -> BenchStatusArguments {
     let url = format!("http://{}", server.address);
     let line = format!("bench status --url {url} {more}");
     match parse(&line) {
@@ -80,7 +80,7 @@ async fn the_ids_of_batches_are_counted_one_by_one() {
     assert_eq!(report.bodies["true"], report.answers * 5);
     assert_eq!(report.bodies["false"], report.answers * 5);
     assert!((report.ids_per_s - report.answers_per_s * 10.0).abs() < 1.0, "{report:?}");
-    assert!(report.text().contains("in batches of 10"), "{}", report.text());
+    assert!(report.to_text().contains("in batches of 10"), "{}", report.to_text());
 }
 
 #[tokio::test]

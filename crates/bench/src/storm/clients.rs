@@ -18,19 +18,19 @@ use tokio::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// The clients connect and hold their connections.
-    Arrive,
+    Connecting,
     /// The selected clients reset their connections. Holds the time of the drop.
     Dropped(Instant),
     /// The benchmark has ended, and the clients disconnect.
-    Over,
+    Finished,
 }
 
 /// How a client behaves when the connections are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
-    Stays,
-    Returns,
-    StaysAway,
+pub(super) enum DropBehavior {
+    StaysConnected,
+    Reconnects,
+    StaysOffline,
 }
 
 /// State shared by all client tasks.
@@ -38,60 +38,60 @@ pub(super) struct Clients {
     devices: Devices,
     /// Limits the number of connects in flight.
     handshakes: Semaphore,
-    pause_max: Duration,
+    max_retry_delay: Duration,
     tally: Mutex<Tally>,
     /// Notified when a client connects or gives up. Only one task waits on it.
-    pub(super) moved: Notify,
+    pub(super) count_changed: Notify,
 }
 
 pub(super) struct Tally {
-    pub(super) arrival: Round,
-    pub(super) back: Round,
+    pub(super) initial_connects: ConnectStats,
+    pub(super) reconnects: ConnectStats,
     /// Time from the drop to each client's CONNACK.
-    pub(super) back_after: Latencies,
+    pub(super) recovery_times: Latencies,
     /// When the most recent reconnect received its CONNACK.
-    pub(super) last_back: Option<Instant>,
+    pub(super) last_reconnect_at: Option<Instant>,
     /// Number of connections that the broker closed unexpectedly.
     pub(super) lost: u64,
 }
 
 /// Statistics for one wave of connects, either before or after the drop.
-pub(super) struct Round {
+pub(super) struct ConnectStats {
     pub(super) connected: u64,
     /// Latency of successful attempts, from the start of the TCP connect to the CONNACK.
     pub(super) connack: Latencies,
     /// Failed attempts, counted by CONNACK code or by the error that occurred instead of a CONNACK.
-    pub(super) refused: BTreeMap<String, u64>,
+    pub(super) failed_attempts: BTreeMap<String, u64>,
     /// Number of clients that were rejected permanently and stopped retrying.
     pub(super) given_up: u64,
 }
 
-impl Round {
-    fn new() -> Result<Round, Failure> {
-        Ok(Round { connected: 0, connack: Latencies::new()?, refused: BTreeMap::new(), given_up: 0 })
+impl ConnectStats {
+    fn new() -> Result<ConnectStats, Failure> {
+        Ok(ConnectStats { connected: 0, connack: Latencies::new()?, failed_attempts: BTreeMap::new(), given_up: 0 })
     }
 
     /// Returns the number of clients that have either connected or given up.
-    pub(super) fn settled(&self) -> u64 {
+    pub(super) fn completed(&self) -> u64 {
         self.connected + self.given_up
     }
 }
 
 impl Clients {
-    pub(super) fn new(devices: Devices, inflight: u32, pause_max: Duration) -> Result<Clients, Failure> {
+    pub(super) fn new(devices: Devices, inflight: u32, max_retry_delay: Duration) -> Result<Clients, Failure> {
         let tally = Tally {
-            arrival: Round::new()?,
-            back: Round::new()?,
-            back_after: Latencies::new()?,
-            last_back: None,
+            initial_connects: ConnectStats::new()?,
+            reconnects: ConnectStats::new()?,
+            recovery_times: Latencies::new()?,
+            last_reconnect_at: None,
             lost: 0,
         };
         Ok(Clients {
             devices,
             handshakes: Semaphore::new(inflight as usize),
-            pause_max,
+            max_retry_delay,
             tally: Mutex::new(tally),
-            moved: Notify::new(),
+            count_changed: Notify::new(),
         })
     }
 
@@ -100,43 +100,43 @@ impl Clients {
     }
 
     /// Runs one client from its first CONNECT until the benchmark ends.
-    pub(super) async fn live(&self, number: u64, fate: Fate, mut phase: watch::Receiver<Phase>) {
-        let Some(mut connection) = self.connect(number, |tally| &mut tally.arrival).await else { return };
-        if fate == Fate::Stays {
-            return self.stay(connection, phase).await;
+    pub(super) async fn run_client(&self, number: u64, fate: DropBehavior, mut phase: watch::Receiver<Phase>) {
+        let Some(mut connection) = self.connect(number, |tally| &mut tally.initial_connects).await else { return };
+        if fate == DropBehavior::StaysConnected {
+            return self.hold_until_finished(connection, phase).await;
         }
         // The sender outlives all clients.
-        let dropped = async { drop(phase.wait_for(|phase| *phase != Phase::Arrive).await) };
-        if !connection.stay(dropped).await {
+        let dropped = async { drop(phase.wait_for(|phase| *phase != Phase::Connecting).await) };
+        if !connection.keep_alive_until(dropped).await {
             self.tally().lost += 1;
-            drop(phase.wait_for(|phase| *phase != Phase::Arrive).await);
+            drop(phase.wait_for(|phase| *phase != Phase::Connecting).await);
         }
         // The reset can fail if the broker has already closed the connection.
         let _ = connection.reset();
         let Phase::Dropped(at) = *phase.borrow() else { return };
-        if fate == Fate::StaysAway {
+        if fate == DropBehavior::StaysOffline {
             return;
         }
-        let Some(connection) = self.connect(number, |tally| &mut tally.back).await else { return };
+        let Some(connection) = self.connect(number, |tally| &mut tally.reconnects).await else { return };
         {
             let (mut tally, now) = (self.tally(), Instant::now());
-            tally.back_after.record(now - at);
-            tally.last_back = tally.last_back.max(Some(now));
+            tally.recovery_times.record(now - at);
+            tally.last_reconnect_at = tally.last_reconnect_at.max(Some(now));
         }
-        self.moved.notify_one();
-        self.stay(connection, phase).await;
+        self.count_changed.notify_one();
+        self.hold_until_finished(connection, phase).await;
     }
 
     /// Holds the connection open until the benchmark ends.
-    async fn stay(&self, connection: MqttConnection, mut phase: watch::Receiver<Phase>) {
-        let over = async move { drop(phase.wait_for(|phase| *phase == Phase::Over).await) };
+    async fn hold_until_finished(&self, connection: MqttConnection, mut phase: watch::Receiver<Phase>) {
+        let over = async move { drop(phase.wait_for(|phase| *phase == Phase::Finished).await) };
         if !connection.hold(over).await {
             self.tally().lost += 1;
         }
     }
 
     /// Retries until the client is connected or permanently rejected.
-    async fn connect(&self, number: u64, round: impl Fn(&mut Tally) -> &mut Round) -> Option<MqttConnection> {
+    async fn connect(&self, number: u64, round: impl Fn(&mut Tally) -> &mut ConnectStats) -> Option<MqttConnection> {
         loop {
             let error = {
                 let _handshake = self.handshakes.acquire().await.ok()?;
@@ -148,7 +148,7 @@ impl Clients {
                         let round = round(&mut tally);
                         round.connected += 1;
                         round.connack.record(took);
-                        self.moved.notify_one();
+                        self.count_changed.notify_one();
                         return Some(connection);
                     }
                     Err(error) => error,
@@ -157,19 +157,19 @@ impl Clients {
             {
                 let mut tally = self.tally();
                 let round = round(&mut tally);
-                *round.refused.entry(error.name()).or_default() += 1;
-                if !error.may_pass() {
+                *round.failed_attempts.entry(error.name()).or_default() += 1;
+                if !error.is_retryable() {
                     round.given_up += 1;
-                    self.moved.notify_one();
+                    self.count_changed.notify_one();
                     return None;
                 }
             }
-            sleep(self.pause()).await;
+            sleep(self.retry_delay()).await;
         }
     }
 
     /// Returns a random delay, so that clients that were rejected together do not retry together.
-    fn pause(&self) -> Duration {
-        rand::rng().random_range(self.pause_max / 5..=self.pause_max)
+    fn retry_delay(&self) -> Duration {
+        rand::rng().random_range(self.max_retry_delay / 5..=self.max_retry_delay)
     }
 }

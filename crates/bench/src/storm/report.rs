@@ -1,9 +1,9 @@
 //! The report of `rollcall bench storm`.
 
-use super::questions::{Outcome, Question};
+use super::status_poller::{Outcome, QueryRecord};
 use crate::{
     latency::{Latencies, LatencySummary, round},
-    report::counts,
+    report::format_counts,
 };
 use rollcall_terminal::failure::Failure;
 use serde::Serialize;
@@ -13,7 +13,7 @@ use std::{
 };
 
 /// Query latencies after the drop are grouped into windows of this length, and the worst window is reported.
-const STRETCH: Duration = Duration::from_millis(500);
+const LATENCY_WINDOW: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -30,13 +30,13 @@ pub(super) struct Report {
     /// Number of connections that the broker closed unexpectedly.
     pub(super) lost: u64,
     /// `None` with `--stay-away`.
-    pub(super) returned: Option<Returned>,
+    pub(super) returned: Option<ReconnectReport>,
     /// `None` without `--status-url`.
-    pub(super) status: Option<Asked>,
+    pub(super) status: Option<StatusQueryReport>,
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Returned {
+pub(super) struct ReconnectReport {
     pub(super) back: u64,
     /// Time from the drop to the last CONNACK, or `None` if not all clients reconnected.
     pub(super) all_back_s: Option<f64>,
@@ -54,7 +54,7 @@ pub(super) struct Returned {
 
 /// Results of the status queries during the storm.
 #[derive(Debug, Serialize)]
-pub(super) struct Asked {
+pub(super) struct StatusQueryReport {
     pub(super) urls: Vec<String>,
     pub(super) rate_per_s: u32,
     pub(super) connections: u32,
@@ -77,41 +77,44 @@ pub(super) struct Asked {
 
 /// The key times of a storm, against which the status queries are evaluated.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Moments {
-    pub(super) dropped: Instant,
-    pub(super) back: Option<Instant>,
-    pub(super) offline: Option<Instant>,
-    pub(super) stay_away: bool,
+pub(super) struct StormTimeline {
+    pub(super) dropped_at: Instant,
+    pub(super) all_reconnected_at: Option<Instant>,
+    pub(super) all_offline_at: Option<Instant>,
+    pub(super) stay_offline: bool,
 }
 
-impl Asked {
+impl StatusQueryReport {
     /// Summarizes the queries. `questions` must be sorted by scheduled time.
     pub(super) fn new(
         (urls, rate_per_s, connections): (Vec<String>, u32, u32),
-        questions: &[Question],
-        moments: Moments,
-    ) -> Result<Asked, Failure> {
-        let split = questions.partition_point(|question| question.due < moments.dropped);
+        questions: &[QueryRecord],
+        moments: StormTimeline,
+    ) -> Result<StatusQueryReport, Failure> {
+        let split = questions.partition_point(|query| query.scheduled_at < moments.dropped_at);
         let (before, after) = questions.split_at(split);
         let mut worst_half_second_p99_us = 0.0_f64;
-        let stretch = |question: &Question| (question.due - moments.dropped).as_nanos() / STRETCH.as_nanos();
+        let stretch =
+            |query: &QueryRecord| (query.scheduled_at - moments.dropped_at).as_nanos() / LATENCY_WINDOW.as_nanos();
         for questions in after.chunk_by(|one, next| stretch(one) == stretch(next)) {
             worst_half_second_p99_us = worst_half_second_p99_us.max(summary(questions)?.p99_us);
         }
         let mut errors = BTreeMap::new();
-        for question in questions {
-            let name = match question.outcome {
+        for query in questions {
+            let name = match query.outcome {
                 Outcome::Online(_) => continue,
-                Outcome::Refused(status) => status.to_string(),
+                Outcome::HttpError(status) => status.to_string(),
                 Outcome::Failed(name) => name.to_owned(),
             };
             *errors.entry(name).or_default() += 1;
         }
-        let since = |moment: Instant| round(moment.saturating_duration_since(moments.dropped).as_secs_f64());
-        let said = |question: &&Question, online| question.outcome == Outcome::Online(online);
-        let last_true = after.iter().filter(|q| said(q, true)).map(|question| question.due + question.latency).max();
-        let when_back = moments.back.map(|back| after.iter().filter(|q| q.due > back && said(q, false)).count() as u64);
-        Ok(Asked {
+        let since = |moment: Instant| round(moment.saturating_duration_since(moments.dropped_at).as_secs_f64());
+        let said = |query: &&QueryRecord, online| query.outcome == Outcome::Online(online);
+        let last_true = after.iter().filter(|q| said(q, true)).map(|query| query.scheduled_at + query.latency).max();
+        let when_back = moments
+            .all_reconnected_at
+            .map(|back| after.iter().filter(|q| q.scheduled_at > back && said(q, false)).count() as u64);
+        Ok(StatusQueryReport {
             urls,
             rate_per_s,
             connections,
@@ -120,20 +123,20 @@ impl Asked {
             worst_half_second_p99_us,
             errors,
             false_when_back: when_back,
-            last_true_s: moments.stay_away.then(|| last_true.map_or(0.0, since)),
-            all_false_s: moments.offline.map(since),
+            last_true_s: moments.stay_offline.then(|| last_true.map_or(0.0, since)),
+            all_false_s: moments.all_offline_at.map(since),
         })
     }
 }
 
-fn summary(questions: &[Question]) -> Result<LatencySummary, Failure> {
+fn summary(questions: &[QueryRecord]) -> Result<LatencySummary, Failure> {
     let mut latencies = Latencies::new()?;
-    questions.iter().for_each(|question| latencies.record(question.latency));
+    questions.iter().for_each(|query| latencies.record(query.latency));
     Ok(latencies.summary())
 }
 
 impl Report {
-    pub(super) fn text(&self) -> String {
+    pub(super) fn to_text(&self) -> String {
         let mut text = String::new();
         if let Some(returned) = &self.returned {
             let dropped = self.dropped;
@@ -141,10 +144,10 @@ impl Report {
                 Some(after) => format!("all {dropped} clients reconnected {after:.3} s after the drop\n"),
                 None => format!("{} of {dropped} clients reconnected\n", returned.back),
             });
-            text.push_str(&format!("back     {}\n", returned.back_after.line()));
-            text.push_str(&format!("CONNACK  {}\n", returned.connack.line()));
+            text.push_str(&format!("back     {}\n", returned.back_after.to_line()));
+            text.push_str(&format!("CONNACK  {}\n", returned.connack.to_line()));
             if returned.refused_tries > 0 {
-                text.push_str(&format!("refused  {}\n", counts(&returned.refused)));
+                text.push_str(&format!("refused  {}\n", format_counts(&returned.refused)));
             }
             if let Some(cpu_us) = returned.server_cpu_us_per_return {
                 text.push_str(&format!("servers  {cpu_us:.2} us of CPU time per reconnect\n"));
@@ -154,21 +157,21 @@ impl Report {
             if let Some(last_true) = asked.last_true_s {
                 text.push_str(&match asked.all_false_s {
                     Some(all) => format!(
-                        "all {} offline: the last `true` arrived {last_true:.3} s after the drop; all were confirmed offline \
+                        "all {} offline: the last was reported online {last_true:.3} s after it was dropped; all were confirmed offline \
                          after {all:.3} s\n",
                         self.dropped
                     ),
-                    None => format!("not all offline: the last `true` arrived {last_true:.3} s after the drop\n"),
+                    None => format!("some dropped clients were still reported online {last_true:.3} s after they were dropped\n"),
                 });
             }
-            text.push_str(&format!("before   {}\n", asked.before.line()));
-            text.push_str(&format!("after    {}\n", asked.after.line()));
+            text.push_str(&format!("before   {}\n", asked.before.to_line()));
+            text.push_str(&format!("after    {}\n", asked.after.to_line()));
             text.push_str(&format!(
                 "worst    p99 {:.3} ms in a half-second window\n",
                 asked.worst_half_second_p99_us / 1_000.0
             ));
             if !asked.errors.is_empty() {
-                text.push_str(&format!("errors   {}\n", counts(&asked.errors)));
+                text.push_str(&format!("errors   {}\n", format_counts(&asked.errors)));
             }
             if let Some(wrong @ 1..) = asked.false_when_back {
                 text.push_str(&format!("wrong    {wrong} responses were `false` after all clients had reconnected\n"));
@@ -189,8 +192,8 @@ mod tests {
     fn questions_are_judged_by_when_they_were_due() {
         let begin = Instant::now();
         let at = |ms: u64| begin + Duration::from_millis(ms);
-        let question = |due: u64, latency_ms: u64, outcome| Question {
-            due: at(due),
+        let question = |due: u64, latency_ms: u64, outcome| QueryRecord {
+            scheduled_at: at(due),
             latency: Duration::from_millis(latency_ms),
             outcome,
         };
@@ -198,11 +201,16 @@ mod tests {
             question(0, 1, Outcome::Online(true)),
             question(1_000, 40, Outcome::Online(true)),
             question(1_200, 2, Outcome::Online(false)),
-            question(1_600, 300, Outcome::Refused(503)),
+            question(1_600, 300, Outcome::HttpError(503)),
             question(1_900, 5, Outcome::Online(false)),
         ];
-        let moments = Moments { dropped: at(1_000), back: Some(at(1_500)), offline: Some(at(1_905)), stay_away: true };
-        let asked = Asked::new((Vec::new(), 10, 1), &questions, moments).unwrap();
+        let moments = StormTimeline {
+            dropped_at: at(1_000),
+            all_reconnected_at: Some(at(1_500)),
+            all_offline_at: Some(at(1_905)),
+            stay_offline: true,
+        };
+        let asked = StatusQueryReport::new((Vec::new(), 10, 1), &questions, moments).unwrap();
         assert_eq!((asked.before.count, asked.after.count), (1, 4));
         assert!((299e3..301e3).contains(&asked.worst_half_second_p99_us), "{asked:?}");
         assert_eq!((asked.last_true_s, asked.all_false_s), (Some(0.04), Some(0.905)));

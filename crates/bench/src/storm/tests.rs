@@ -2,7 +2,7 @@
 
 use super::measure;
 use crate::arguments::{BenchCommand, BenchStormArguments, parse};
-use rollcall_client::test_server::{InTestServer, http_server, response, serve};
+use rollcall_client::test_server::{LoopbackServer, http_server, response, serve};
 use std::{
     collections::BTreeMap,
     io::ErrorKind,
@@ -26,7 +26,7 @@ struct Seen {
 
 type World = Arc<Mutex<Seen>>;
 
-fn arguments(broker: &InTestServer, more: &str) -> BenchStormArguments {
+fn arguments(broker: &LoopbackServer, more: &str) -> BenchStormArguments {
     let line = format!("bench storm --target {} --pause-ms 20 {more}", broker.address);
     match parse(&line) {
         BenchCommand::Storm(arguments) => arguments,
@@ -47,7 +47,7 @@ async fn connect(stream: &mut TcpStream) -> (String, u8) {
 }
 
 /// Answers the nth CONNECT of an id with the code that `code` says, and keeps who is online.
-async fn broker(world: &World, code: impl Fn(&str, u32) -> u8 + Clone + Send + Sync + 'static) -> InTestServer {
+async fn broker(world: &World, code: impl Fn(&str, u32) -> u8 + Clone + Send + Sync + 'static) -> LoopbackServer {
     let world = Arc::clone(world);
     serve(move |mut stream| {
         let (world, code) = (Arc::clone(&world), code.clone());
@@ -85,7 +85,7 @@ async fn broker(world: &World, code: impl Fn(&str, u32) -> u8 + Clone + Send + S
     .await
 }
 
-async fn status(world: &World) -> InTestServer {
+async fn status(world: &World) -> LoopbackServer {
     let world = Arc::clone(world);
     http_server(move |line| {
         let world = Arc::clone(&world);
@@ -155,5 +155,5 @@ async fn in_mqtt_5_a_busy_broker_is_tried_again_and_one_that_does_not_want_them_
 async fn a_storm_of_fewer_clients_than_wanted_is_none() {
     let broker = broker(&World::default(), |id, _| if id == "VIN0000002" { 5 } else { 0 }).await;
     let failure = measure(&arguments(&broker, "--count 3")).await.unwrap_err();
-    assert!(failure.sentences()[0].contains("only 2 of 3 clients"), "{failure:?}");
+    assert!(failure.messages()[0].contains("only 2 of 3 clients"), "{failure:?}");
 }

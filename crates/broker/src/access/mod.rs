@@ -18,13 +18,13 @@ use crate::{
     subscriptions::Subscriptions,
 };
 use rollcall_contracts::{Admission, ConnectPermission, PresenceStore};
-use rollcall_session::Order;
+use rollcall_session::CloseReason;
 use rollcall_types::Epoch;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// Number of connections or sessions that are checked before yielding to other tasks.
-const RECHECKED_AT_ONCE: usize = 64;
+const RECHECK_BATCH: usize = 64;
 
 /// Applies changes of users and policies to existing connections and sessions.
 pub struct AccessEnforcer {
@@ -62,31 +62,31 @@ impl AccessEnforcer {
     }
 
     /// Rechecks all connections and sessions on this node. Call it after each access change, one call at a time.
-    pub async fn access_changed(&self) {
+    pub async fn recheck_all(&self) {
         self.changed.notify_one();
         for (done, connection) in self.registry.connections().into_iter().enumerate() {
             self.recheck(&connection);
-            if done % RECHECKED_AT_ONCE == RECHECKED_AT_ONCE - 1 {
+            if done % RECHECK_BATCH == RECHECK_BATCH - 1 {
                 tokio::task::yield_now().await;
             }
         }
         for (done, DetachedSession(session)) in self.sessions.detached.all().into_iter().enumerate() {
             if let Some(SessionIdentity { account, source }) = session.identity().filter(|_| !session.has_inbox()) {
-                if !self.admission.is_known(&account) {
+                if !self.admission.account_exists(&account) {
                     self.end_revoked_session(&session, session.epoch());
                     continue;
                 }
-                for one in self.subscriptions.of(&session) {
-                    if !self.admission.may_read(&account, &session.client_id, &one.filter, one.qos, source) {
-                        self.subscriptions.remove_away(&session, &one.filter);
+                for one in self.subscriptions.export(&session) {
+                    if !self.admission.may_subscribe(&account, &session.client_id, &one.filter, one.qos, source) {
+                        self.subscriptions.remove_if_offline(&session, &one.filter);
                     }
                 }
             }
-            if done % RECHECKED_AT_ONCE == RECHECKED_AT_ONCE - 1 {
+            if done % RECHECK_BATCH == RECHECK_BATCH - 1 {
                 tokio::task::yield_now().await;
             }
         }
-        self.limits.count_subscriptions();
+        self.limits.update_subscription_gauge();
     }
 
     /// Closes the connection if it is no longer allowed, and otherwise removes its forbidden subscriptions.
@@ -96,17 +96,17 @@ impl AccessEnforcer {
             let permission = self.admission.may_connect(account, Some(client_id.as_str()), connection.source);
             permission == ConnectPermission::Allowed
         };
-        let is_known = self.admission.is_known(account);
+        let is_known = self.admission.account_exists(account);
         if !is_known || !may_connect() {
-            connection.order(Order::NotAuthorized);
-            if !is_known && connection.session.is_held_by(connection.number) {
+            connection.request_close(CloseReason::NotAuthorized);
+            if !is_known && connection.session.is_attached_to(connection.number) {
                 self.end_revoked_session(&connection.session, connection.epoch);
             }
             return;
         }
-        for one in self.subscriptions.of(&connection.session) {
-            if !self.admission.may_read(account, client_id, &one.filter, one.qos, connection.source) {
-                self.sessions.take_subscription(connection, &one.filter, &[]);
+        for one in self.subscriptions.export(&connection.session) {
+            if !self.admission.may_subscribe(account, client_id, &one.filter, one.qos, connection.source) {
+                self.sessions.unsubscribe(connection, &one.filter, &[]);
             }
         }
     }
@@ -115,6 +115,6 @@ impl AccessEnforcer {
     fn end_revoked_session(&self, session: &Arc<ClientSession>, epoch: Epoch) {
         // If this write cannot be queued, the next CONNECT frees the id (`connect/deleted_users.rs`).
         drop(self.store.record_session_expiry(&session.client_id, epoch, 0));
-        self.sessions.end_session(session);
+        self.sessions.end(session);
     }
 }

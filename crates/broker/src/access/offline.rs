@@ -3,55 +3,55 @@
 //! read.
 
 use crate::{
-    access::AccessEnforcer, client_session::SessionIdentity, inboxes::queries::answer_if_leader,
+    access::AccessEnforcer, client_session::SessionIdentity, inboxes::queries::query_if_leader,
     permissions::Permissions,
 };
 use futures_util::future::join_all;
 use rollcall_contracts::InboxLog;
-use rollcall_inbox::{Answer, Housekeeping, Outcome, Query, SessionView};
+use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, Outcome, Query, SessionView};
 use rollcall_types::InboxGroup;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 /// Interval at which this node checks which groups it leads and counts their offline subscriptions.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before a second pass, which is needed because a node may grant a subscription just before it learns of a
 /// change.
-const SECOND_PASS_AFTER: Duration = Duration::from_secs(15);
+const SECOND_PASS_DELAY: Duration = Duration::from_secs(15);
 /// Number of sessions per read, and of concurrent proposals.
-const AT_ONCE: u16 = 64;
+const BATCH_SIZE: u16 = 64;
 
 /// A check of all sessions in a group that left nothing to do.
-struct Passed {
+struct CompletedPass {
     access_version: u64,
-    again_at: Option<Instant>,
+    second_pass_at: Option<Instant>,
 }
 
 impl AccessEnforcer {
     /// Checks offline sessions for as long as it is polled. `catch_up` must return true once this node has applied
     /// every access change that was acknowledged before the call.
-    pub async fn watch_away_sessions<F: Future<Output = bool>>(&self, catch_up: impl Fn() -> F) {
-        let mut passes = BTreeMap::<InboxGroup, Passed>::new();
+    pub async fn watch_offline_sessions<F: Future<Output = bool>>(&self, catch_up: impl Fn() -> F) {
+        let mut passes = BTreeMap::<InboxGroup, CompletedPass>::new();
         loop {
-            let _woken = tokio::time::timeout(LOOK_EVERY, self.changed.notified()).await;
-            let Some(log) = self.inboxes.inbox_log() else { continue };
+            let _woken = tokio::time::timeout(CHECK_INTERVAL, self.changed.notified()).await;
+            let Some(log) = self.inboxes.bootstrapped_log() else { continue };
             for group in log.groups() {
                 let (access_version, mut leads) = (self.admission.access_version(), false);
-                log.look_if_leader(group, &mut |_, _| leads = true);
-                let again_at = match passes.get(&group).filter(|passed| passed.access_version == access_version) {
+                log.inspect_if_leader(group, &mut |_, _| leads = true);
+                let second_pass_at = match passes.get(&group).filter(|passed| passed.access_version == access_version) {
                     _ if !leads => {
                         passes.remove(&group);
                         continue;
                     }
-                    None => Some(Instant::now() + SECOND_PASS_AFTER),
-                    Some(passed) if passed.again_at.is_some_and(|at| at <= Instant::now()) => None,
+                    None => Some(Instant::now() + SECOND_PASS_DELAY),
+                    Some(passed) if passed.second_pass_at.is_some_and(|at| at <= Instant::now()) => None,
                     Some(_) => continue,
                 };
                 if self.recheck_group(&**log, group, &catch_up).await {
-                    passes.insert(group, Passed { access_version, again_at });
+                    passes.insert(group, CompletedPass { access_version, second_pass_at });
                 }
             }
-            self.limits.count_away();
+            self.limits.refresh_offline_subscriptions();
         }
     }
 
@@ -64,23 +64,24 @@ impl AccessEnforcer {
     ) -> bool {
         let (mut after, mut is_done) = (None, true);
         loop {
-            let page = answer_if_leader(log, group, &Query::Sessions(after, AT_ONCE.into()));
-            let Some(Answer::Sessions(mut sessions)) = page else { return false };
+            let page = query_if_leader(log, group, &Query::Sessions(after, BATCH_SIZE.into()));
+            let Some(InboxQueryResponse::Sessions(mut sessions)) = page else { return false };
             let Some(last) = sessions.last() else { return is_done };
             after = Some(last.client_id.clone());
-            sessions.retain(|session| !self.steps_against(session).is_empty());
+            sessions.retain(|session| !self.required_revocations(session).is_empty());
             // A connected session is left to its node. That node may die before it acts, so the pass is repeated.
             is_done &= sessions.iter().all(|session| session.expires_in_ms.is_some());
             sessions.retain(|session| session.expires_in_ms.is_some());
             if !sessions.is_empty() && !catch_up().await {
                 return false;
             }
-            let steps: Vec<_> = sessions.iter().flat_map(|session| self.steps_against(session)).collect();
-            for some in steps.chunks(AT_ONCE.into()) {
-                let proposed: Vec<_> = some.iter().map(|step| self.apply_step(log, group, step.clone())).collect();
+            let steps: Vec<_> = sessions.iter().flat_map(|session| self.required_revocations(session)).collect();
+            for some in steps.chunks(BATCH_SIZE.into()) {
+                let proposed: Vec<_> =
+                    some.iter().map(|step| self.apply_revocation(log, group, step.clone())).collect();
                 for outcome in join_all(proposed).await {
                     match outcome {
-                        Some(Outcome::Ended(ended)) => self.session_events.sessions_ended(ended),
+                        Some(Outcome::Ended(ended)) => self.session_events.report_ended_inboxes(ended),
                         Some(Outcome::Stale) | None => is_done = false,
                         Some(_) => {}
                     }
@@ -91,27 +92,27 @@ impl AccessEnforcer {
     }
 
     /// Commits one revocation. Returns `None` if it must be retried.
-    async fn apply_step(&self, log: &dyn InboxLog, group: InboxGroup, step: Housekeeping) -> Option<Outcome> {
+    async fn apply_revocation(&self, log: &dyn InboxLog, group: InboxGroup, step: InboxMaintenance) -> Option<Outcome> {
         // Free the client id first: after a failure, only the remaining inbox shows that work is left.
-        if let Housekeeping::Delete(client_id, epoch) = &step {
+        if let InboxMaintenance::Delete(client_id, epoch) = &step {
             self.store.record_session_expiry(client_id, *epoch, 0).ok()?.await.ok()?;
         }
-        log.housekeep(group, step).await.ok()
+        log.propose_maintenance(group, step).await.ok()
     }
 
     /// Returns the steps that delete the session or revoke its subscriptions, according to this node's access data.
-    fn steps_against(&self, session: &SessionView) -> Vec<Housekeeping> {
+    fn required_revocations(&self, session: &SessionView) -> Vec<InboxMaintenance> {
         let SessionView { client_id, epoch, username, identity, subscriptions, .. } = session;
         // A session whose identity cannot be decoded is checked when its client reconnects.
         let Some(SessionIdentity { account, source }) = SessionIdentity::from_bytes(username, identity) else {
             return Vec::new();
         };
-        if !self.admission.is_known(&account) {
-            return vec![Housekeeping::Delete(client_id.clone(), *epoch)];
+        if !self.admission.account_exists(&account) {
+            return vec![InboxMaintenance::Delete(client_id.clone(), *epoch)];
         }
         let forbidden = subscriptions
             .iter()
-            .filter(|one| !self.admission.may_read(&account, client_id, &one.filter, one.qos, source));
-        forbidden.map(|one| Housekeeping::Revoke(client_id.clone(), *epoch, one.filter.clone())).collect()
+            .filter(|one| !self.admission.may_subscribe(&account, client_id, &one.filter, one.qos, source));
+        forbidden.map(|one| InboxMaintenance::Revoke(client_id.clone(), *epoch, one.filter.clone())).collect()
     }
 }

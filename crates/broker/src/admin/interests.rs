@@ -7,7 +7,7 @@ use crate::{
     inboxes::Inboxes,
     peers::{
         PeerClient,
-        wire::{InterestHere, MemberHere, Reply, Request},
+        wire::{LocalInterest, LocalMember, PeerReply, PeerRequest},
     },
     resources::Resources,
     subscriptions::Subscriptions,
@@ -15,32 +15,32 @@ use crate::{
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use rollcall_contracts::{
-    ControlError, GROUP_MEMBERS_NAMED_MAX, INTERESTS_PER_PAGE_MAX, InboxLog, Interest, InterestAt, InterestPage,
-    InterestQuestion, InterestedMember, Interests,
+    ControlError, INTERESTS_PER_PAGE_MAX, InboxLog, Interest, InterestPage, InterestQuery, InterestedMember, Interests,
+    LISTED_MEMBERS_MAX, NodeInterest,
 };
-use rollcall_inbox::{Answer, FilterUse, Member, Query};
+use rollcall_inbox::{FilterSubscribers, InboxQueryResponse, Member, Query};
 use rollcall_routing::split_shared;
 use rollcall_types::{InboxGroup, NodeId};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Size limit for the filters and client ids in one node's page. The last filter may exceed it.
-const PART_BYTES: usize = 512 * 1024;
+const NODE_PAGE_BYTES: usize = 512 * 1024;
 
 /// Merges the filters from several nodes and inbox groups into one page.
 #[derive(Default)]
-struct Gathered {
+struct PageBuilder {
     by_filter: BTreeMap<String, Subscribers>,
     /// The last filter up to which the lists of all sources are complete.
-    horizon: Option<String>,
-    silent_groups: Vec<InboxGroup>,
+    complete_up_to: Option<String>,
+    unresponsive_groups: Vec<InboxGroup>,
 }
 
 /// The subscribers of one filter.
 #[derive(Default)]
 struct Subscribers {
-    on_nodes: Vec<InterestAt>,
+    on_nodes: Vec<NodeInterest>,
     /// Subscribers in inboxes, grouped by the node of their last connection.
-    in_inboxes: BTreeMap<NodeId, InterestAt>,
+    in_inboxes: BTreeMap<NodeId, NodeInterest>,
     more_members: bool,
 }
 
@@ -61,24 +61,24 @@ impl InterestQueries {
     }
 
     /// Returns the next page of this node's filters, and whether more follow.
-    pub(super) fn interests_here(
+    pub(super) fn local_page(
         &self,
         prefix: &str,
         after: &str,
-        most: u32,
+        max: u32,
         with_members: bool,
-    ) -> (Vec<InterestHere>, bool) {
-        let most = usize::try_from(most).unwrap_or(usize::MAX).clamp(1, INTERESTS_PER_PAGE_MAX);
-        let announced_routes = self.subscriptions.announced_routes(prefix, after, most + 1);
+    ) -> (Vec<LocalInterest>, bool) {
+        let max = usize::try_from(max).unwrap_or(usize::MAX).clamp(1, INTERESTS_PER_PAGE_MAX);
+        let announced_routes = self.subscriptions.announced_routes(prefix, after, max + 1);
         let (mut interests, mut bytes, all) = (Vec::new(), 0, announced_routes.len());
-        for (filter, subscriptions) in announced_routes.into_iter().take(most) {
+        for (filter, subscriptions) in announced_routes.into_iter().take(max) {
             let members = match with_members && split_shared(&filter).is_some() {
-                true => self.members_here(&filter),
+                true => self.local_members(&filter),
                 false => Vec::new(),
             };
             bytes += filter.len() + members.iter().map(|member| member.client_id.as_str().len()).sum::<usize>();
-            interests.push(InterestHere { filter, subscriptions, members });
-            if bytes >= PART_BYTES {
+            interests.push(LocalInterest { filter, subscriptions, members });
+            if bytes >= NODE_PAGE_BYTES {
                 break;
             }
         }
@@ -86,109 +86,117 @@ impl InterestQueries {
         (interests, more)
     }
 
-    fn members_here(&self, whole: &str) -> Vec<MemberHere> {
+    fn local_members(&self, whole: &str) -> Vec<LocalMember> {
         let group: Arc<str> = whole.into();
         // Each session is inspected separately, without holding the lock of the subscription table.
-        let member = |session: Arc<ClientSession>| MemberHere {
+        let member = |session: Arc<ClientSession>| LocalMember {
             client_id: session.client_id.clone(),
-            connected: session.is_held(),
+            connected: session.is_connected(),
             lag: u32::try_from(session.lag(&group)).unwrap_or(u32::MAX),
         };
-        self.subscriptions.members_of(whole, GROUP_MEMBERS_NAMED_MAX).into_iter().map(member).collect()
+        self.subscriptions.members_of(whole, LISTED_MEMBERS_MAX).into_iter().map(member).collect()
     }
 }
 
 #[async_trait]
 impl Interests for InterestQueries {
-    async fn interests(&self, question: InterestQuestion) -> Result<InterestPage, ControlError> {
-        let InterestQuestion { prefix, after, limit, with_members } = question.clone();
+    async fn interests(&self, query: InterestQuery) -> Result<InterestPage, ControlError> {
+        let InterestQuery { prefix, after, limit, with_members } = query.clone();
         let limit = limit.clamp(1, INTERESTS_PER_PAGE_MAX);
-        let most = u32::try_from(limit).unwrap_or(u32::MAX);
-        let (mut gathered, mut silent) = (Gathered::default(), Vec::new());
-        let (here, more) = self.interests_here(&prefix, &after, most, with_members);
-        gathered.add(None, here, more);
-        for (node, reply) in self.peer_client.ask_all(&Request::Interests { prefix, after, most, with_members }).await {
+        let max = u32::try_from(limit).unwrap_or(u32::MAX);
+        let (mut gathered, mut silent) = (PageBuilder::default(), Vec::new());
+        let (here, has_more) = self.local_page(&prefix, &after, max, with_members);
+        gathered.add_node_page(None, here, has_more);
+        for (node, reply) in
+            self.peer_client.request_all(&PeerRequest::ListInterests { prefix, after, limit: max, with_members }).await
+        {
             match reply {
-                Some(Reply::Interests { interests, more }) => gathered.add(Some(node), interests, more),
+                Some(PeerReply::Interests { interests, has_more }) => {
+                    gathered.add_node_page(Some(node), interests, has_more)
+                }
                 _ => silent.push(node),
             }
         }
-        if let Some(log) = self.inboxes.inbox_log() {
+        if let Some(log) = self.inboxes.bootstrapped_log() {
             let answers =
-                join_all(log.groups().into_iter().map(|group| filters_of(&**log, group, &question, most))).await;
+                join_all(log.groups().into_iter().map(|group| inbox_group_page(&**log, group, &query, max))).await;
             for (group, answer) in log.groups().into_iter().zip(answers) {
                 match answer {
-                    Some((filters, more)) => gathered.add_inboxes(filters, more),
-                    None => gathered.silent_groups.push(group),
+                    Some((filters, has_more)) => gathered.add_inbox_page(filters, has_more),
+                    None => gathered.unresponsive_groups.push(group),
                 }
             }
         }
-        Ok(gathered.page(limit, silent))
+        Ok(gathered.build(limit, silent))
     }
 }
 
 /// Returns the next page of an inbox group's filters and whether more follow, or `None` if the group does not respond.
-async fn filters_of(
+async fn inbox_group_page(
     log: &dyn InboxLog,
     group: InboxGroup,
-    question: &InterestQuestion,
-    most: u32,
-) -> Option<(Vec<FilterUse>, bool)> {
-    let members = if question.with_members { u32::try_from(GROUP_MEMBERS_NAMED_MAX).ok()? } else { 0 };
-    let ask = |after: &str, most, members| {
-        log.query(group, Query::Filters { prefix: question.prefix.clone(), after: after.to_owned(), most, members })
+    query: &InterestQuery,
+    limit: u32,
+) -> Option<(Vec<FilterSubscribers>, bool)> {
+    let member_limit = if query.with_members { u32::try_from(LISTED_MEMBERS_MAX).ok()? } else { 0 };
+    let ask = |after: &str, limit, member_limit| {
+        log.query(group, Query::Filters { prefix: query.prefix.clone(), after: after.to_owned(), limit, member_limit })
     };
-    let Ok((_, Answer::Filters(filters))) = ask(&question.after, most, members).await else { return None };
+    let Ok((_, InboxQueryResponse::Filters(filters))) = ask(&query.after, limit, member_limit).await else {
+        return None;
+    };
     // A short page may have been cut by the byte limit, so query for one more filter.
     let more = match filters.last() {
-        Some(last) => ask(&last.filter, 1, 0).await.ok()?.1 != Answer::Filters(Vec::new()),
+        Some(last) => ask(&last.filter, 1, 0).await.ok()?.1 != InboxQueryResponse::Filters(Vec::new()),
         None => false,
     };
     Some((filters, more))
 }
 
 impl Subscribers {
-    fn last_on(&mut self, node: NodeId) -> &mut InterestAt {
-        self.in_inboxes.entry(node).or_insert_with(|| InterestAt { node: Some(node), ..InterestAt::default() })
+    fn inbox_entry_for_node(&mut self, node: NodeId) -> &mut NodeInterest {
+        self.in_inboxes.entry(node).or_insert_with(|| NodeInterest { node: Some(node), ..NodeInterest::default() })
     }
 
     fn into_interest(mut self, filter: String) -> Interest {
         self.on_nodes.extend(self.in_inboxes.into_values());
-        Interest { filter, at: self.on_nodes, more_members: self.more_members }
+        Interest { filter, nodes: self.on_nodes, more_members: self.more_members }
     }
 }
 
-impl Gathered {
-    fn cut_behind(&mut self, last: Option<&String>) {
-        self.horizon = self.horizon.take().into_iter().chain(last.cloned()).min();
+impl PageBuilder {
+    fn truncate_after(&mut self, last: Option<&String>) {
+        self.complete_up_to = self.complete_up_to.take().into_iter().chain(last.cloned()).min();
     }
 
-    fn add(&mut self, node: Option<NodeId>, interests: Vec<InterestHere>, more: bool) {
-        self.cut_behind(interests.last().filter(|_| more).map(|last| &last.filter));
-        for InterestHere { filter, subscriptions, members } in interests {
+    fn add_node_page(&mut self, node: Option<NodeId>, interests: Vec<LocalInterest>, more: bool) {
+        self.truncate_after(interests.last().filter(|_| more).map(|last| &last.filter));
+        for LocalInterest { filter, subscriptions, members } in interests {
             let subscribers = self.by_filter.entry(filter).or_default();
-            subscribers.more_members |= members.len() >= GROUP_MEMBERS_NAMED_MAX;
+            subscribers.more_members |= members.len() >= LISTED_MEMBERS_MAX;
             let members = members.into_iter().map(|member| InterestedMember {
                 client_id: member.client_id,
                 connected: member.connected,
                 lag: usize::try_from(member.lag).unwrap_or(usize::MAX),
             });
-            subscribers.on_nodes.push(InterestAt { node, subscriptions, members: members.collect() });
+            subscribers.on_nodes.push(NodeInterest { node, subscriptions, members: members.collect() });
         }
     }
 
     /// Adds an inbox group's page. Call it after adding all nodes, whose pages count the connected sessions.
-    fn add_inboxes(&mut self, filters: Vec<FilterUse>, more: bool) {
-        self.cut_behind(filters.last().filter(|_| more).map(|last| &last.filter));
-        for FilterUse { filter, away, members } in filters {
-            if away.is_empty() && members.is_empty() {
+    fn add_inbox_page(&mut self, filters: Vec<FilterSubscribers>, more: bool) {
+        self.truncate_after(filters.last().filter(|_| more).map(|last| &last.filter));
+        for FilterSubscribers { filter, offline, members } in filters {
+            if offline.is_empty() && members.is_empty() {
                 continue;
             }
             let is_shared = split_shared(&filter).is_some();
             let subscribers = self.by_filter.entry(filter).or_default();
-            subscribers.more_members |= members.len() >= GROUP_MEMBERS_NAMED_MAX;
+            subscribers.more_members |= members.len() >= LISTED_MEMBERS_MAX;
             if !is_shared || subscribers.on_nodes.is_empty() {
-                away.into_iter().for_each(|(node, count)| subscribers.last_on(node).subscriptions += count);
+                offline
+                    .into_iter()
+                    .for_each(|(node, count)| subscribers.inbox_entry_for_node(node).subscriptions += count);
             }
             for Member { client_id, node, connected, lag } in members {
                 let lag = lag as usize;
@@ -196,22 +204,26 @@ impl Gathered {
                 match named.find(|named| named.client_id == client_id) {
                     // The member's node has read only part of the inbox, so its lag may be too low.
                     Some(named) => named.lag = named.lag.max(lag),
-                    None => subscribers.last_on(node).members.push(InterestedMember { client_id, connected, lag }),
+                    None => subscribers.inbox_entry_for_node(node).members.push(InterestedMember {
+                        client_id,
+                        connected,
+                        lag,
+                    }),
                 }
             }
         }
     }
 
-    fn page(self, limit: usize, silent: Vec<NodeId>) -> InterestPage {
-        let Gathered { mut by_filter, horizon, silent_groups } = self;
-        if let Some(horizon) = &horizon {
-            by_filter.retain(|filter, _| filter <= horizon);
+    fn build(self, limit: usize, unresponsive_nodes: Vec<NodeId>) -> InterestPage {
+        let PageBuilder { mut by_filter, complete_up_to, unresponsive_groups } = self;
+        if let Some(complete_up_to) = &complete_up_to {
+            by_filter.retain(|filter, _| filter <= complete_up_to);
         }
         let is_cut = by_filter.len() > limit;
         let interests: Vec<Interest> =
             by_filter.into_iter().take(limit).map(|(filter, of)| of.into_interest(filter)).collect();
-        let next = interests.last().filter(|_| is_cut).map(|last| last.filter.clone()).or(horizon);
-        InterestPage { interests, next, silent, silent_groups }
+        let next = interests.last().filter(|_| is_cut).map(|last| last.filter.clone()).or(complete_up_to);
+        InterestPage { interests, next, unresponsive_nodes, unresponsive_groups }
     }
 }
 
@@ -219,8 +231,8 @@ impl Gathered {
 mod tests {
     use super::*;
 
-    fn here(filters: &[&str]) -> Vec<InterestHere> {
-        let one = |filter: &&str| InterestHere { filter: (*filter).to_owned(), subscriptions: 1, members: Vec::new() };
+    fn here(filters: &[&str]) -> Vec<LocalInterest> {
+        let one = |filter: &&str| LocalInterest { filter: (*filter).to_owned(), subscriptions: 1, members: Vec::new() };
         filters.iter().map(one).collect()
     }
 
@@ -231,45 +243,48 @@ mod tests {
     #[test]
     fn a_member_with_an_inbox_is_named_once_with_the_lag_that_its_group_knows() {
         let (filter, client_id) = ("$share/g/t".to_owned(), rollcall_types::ClientId::new("worker").unwrap());
-        let mut gathered = Gathered::default();
-        let members = vec![MemberHere { client_id: client_id.clone(), connected: true, lag: 2 }];
-        gathered.add(None, vec![InterestHere { filter: filter.clone(), subscriptions: 1, members }], false);
+        let mut gathered = PageBuilder::default();
+        let members = vec![LocalMember { client_id: client_id.clone(), connected: true, lag: 2 }];
+        gathered.add_node_page(None, vec![LocalInterest { filter: filter.clone(), subscriptions: 1, members }], false);
         let members = vec![Member { client_id, node: NodeId(1), connected: true, lag: 9 }];
-        gathered.add_inboxes(vec![FilterUse { filter, away: vec![(NodeId(2), 3)], members }], false);
-        let at = gathered.page(10, Vec::new()).interests.remove(0).at;
+        gathered.add_inbox_page(vec![FilterSubscribers { filter, offline: vec![(NodeId(2), 3)], members }], false);
+        let at = gathered.build(10, Vec::new()).interests.remove(0).nodes;
         assert_eq!(at.iter().flat_map(|at| &at.members).map(|member| member.lag).collect::<Vec<_>>(), [9]);
         assert_eq!(at.iter().map(|at| at.subscriptions).sum::<u32>(), 1);
     }
 
     #[test]
     fn a_page_without_filters_goes_on_where_an_inbox_group_has_more() {
-        let mut gathered = Gathered::default();
-        gathered.add(None, here(&["z"]), false);
-        gathered.add_inboxes(vec![FilterUse { filter: "a".into(), away: Vec::new(), members: Vec::new() }], true);
-        let page = gathered.page(10, Vec::new());
+        let mut gathered = PageBuilder::default();
+        gathered.add_node_page(None, here(&["z"]), false);
+        gathered.add_inbox_page(
+            vec![FilterSubscribers { filter: "a".into(), offline: Vec::new(), members: Vec::new() }],
+            true,
+        );
+        let page = gathered.build(10, Vec::new());
         assert_eq!((filters(&page), page.next.as_deref()), (vec![], Some("a")));
     }
 
     #[test]
     fn a_page_ends_where_a_node_has_not_listed_more() {
-        let mut gathered = Gathered::default();
-        gathered.add(None, here(&["a", "c"]), true);
-        gathered.add(Some(NodeId(2)), here(&["a", "b", "d"]), false);
-        let page = gathered.page(10, Vec::new());
+        let mut gathered = PageBuilder::default();
+        gathered.add_node_page(None, here(&["a", "c"]), true);
+        gathered.add_node_page(Some(NodeId(2)), here(&["a", "b", "d"]), false);
+        let page = gathered.build(10, Vec::new());
         assert_eq!((filters(&page), page.next.as_deref()), (vec!["a", "b", "c"], Some("c")));
-        let nodes: Vec<_> = page.interests[0].at.iter().map(|at| at.node).collect();
+        let nodes: Vec<_> = page.interests[0].nodes.iter().map(|at| at.node).collect();
         assert_eq!(nodes, [None, Some(NodeId(2))]);
     }
 
     #[test]
     fn the_last_page_goes_on_nowhere_and_a_full_one_behind_its_last() {
         let gathered = |limit| {
-            let mut gathered = Gathered::default();
-            gathered.add(None, here(&["a", "b"]), false);
-            gathered.page(limit, vec![NodeId(3)])
+            let mut gathered = PageBuilder::default();
+            gathered.add_node_page(None, here(&["a", "b"]), false);
+            gathered.build(limit, vec![NodeId(3)])
         };
         let last = gathered(2);
-        assert_eq!((filters(&last), &last.next, &last.silent), (vec!["a", "b"], &None, &vec![NodeId(3)]));
+        assert_eq!((filters(&last), &last.next, &last.unresponsive_nodes), (vec!["a", "b"], &None, &vec![NodeId(3)]));
         let full = gathered(1);
         assert_eq!((filters(&full), full.next.as_deref()), (vec!["a"], Some("a")));
     }

@@ -6,7 +6,7 @@ use crate::{
     inboxes::Inboxes,
     peers::{
         PeerClient,
-        wire::{Reply, Request, decode, encode, named},
+        wire::{PeerReply, PeerRequest, decode, encode, parse_client_id},
     },
     resources::Resources,
 };
@@ -45,42 +45,48 @@ impl PeerServer {
 
     /// Handles a request from another node's broker and returns the encoded reply. Returns an error message if the
     /// request is invalid or unsupported.
-    pub async fn answer_handover(self: &Arc<Self>, request: &[u8]) -> Result<Bytes, String> {
+    pub async fn handle_request(self: &Arc<Self>, request: &[u8]) -> Result<Bytes, String> {
         match decode(request)? {
-            Request::Reserved0 | Request::Reserved2 => Err("unsupported session request".to_owned()),
-            Request::Flush { to } => {
+            PeerRequest::Reserved0 | PeerRequest::Reserved2 => Err("unsupported session request".to_owned()),
+            PeerRequest::Flush { to } => {
                 if let Some(links) = self.peer_client.links.as_ref() {
                     links.flush(to).await;
                 }
-                encode(&Reply::Flushed)
+                encode(&PeerReply::Flushed)
             }
-            Request::FlushInboxWrites => {
-                self.inboxes.flush_inbox_writes().await;
-                encode(&Reply::Flushed)
+            PeerRequest::FlushInboxWrites => {
+                self.inboxes.flush_writes().await;
+                encode(&PeerReply::Flushed)
             }
-            Request::Discard { client_id, epoch } => self.handover.discard_session(&client_id, epoch).await,
-            Request::Held { client_id } => encode(&self.clients.held_for_peer(&named(&client_id)?).await),
-            Request::Subscribe { client_id, epoch, wanted } => {
-                done(self.clients.subscribe_here(&named(&client_id)?, epoch, wanted).await)
+            PeerRequest::DiscardSession { client_id, epoch } => self.handover.discard_session(&client_id, epoch).await,
+            PeerRequest::GetSession { client_id } => {
+                encode(&self.clients.describe_local_session(&parse_client_id(&client_id)?).await)
             }
-            Request::Unsubscribe { client_id, epoch, filter } => {
-                done(self.clients.unsubscribe_here(&named(&client_id)?, epoch, &filter).await)
+            PeerRequest::Subscribe { client_id, epoch, subscription } => {
+                encode_result(self.clients.subscribe_locally(&parse_client_id(&client_id)?, epoch, subscription).await)
             }
-            Request::Interests { prefix, after, most, with_members } => {
-                let (interests, more) = self.interests.interests_here(&prefix, &after, most, with_members);
-                encode(&Reply::Interests { interests, more })
+            PeerRequest::Unsubscribe { client_id, epoch, filter } => {
+                encode_result(self.clients.unsubscribe_locally(&parse_client_id(&client_id)?, epoch, &filter).await)
             }
-            Request::Refusals { text, most } => encode(&Reply::Refusals(self.refusals.refusals_here(&text, most))),
-            Request::Seek(seek) => encode(&self.handover.seek(seek).await?),
-            Request::Copy { client_id, epoch, to, events } => {
+            PeerRequest::ListInterests { prefix, after, limit, with_members } => {
+                let (interests, has_more) = self.interests.local_page(&prefix, &after, limit, with_members);
+                encode(&PeerReply::Interests { interests, has_more })
+            }
+            PeerRequest::ListRefusals { text, limit } => {
+                encode(&PeerReply::Refusals(self.refusals.find_local(&text, limit)))
+            }
+            PeerRequest::LocateSession(seek) => encode(&self.handover.handle_lookup(seek).await?),
+            PeerRequest::ExportSession { client_id, epoch, to, events } => {
                 self.handover.copy_session(&client_id, (epoch, to), &events).await
             }
-            Request::Confirm { client_id, to } => self.handover.confirm_moved(&client_id, to).await,
-            Request::End { client_id, up_to } => done(self.clients.end_session_here(&named(&client_id)?, up_to).await),
+            PeerRequest::ConfirmHandover { client_id, to } => self.handover.confirm_moved(&client_id, to).await,
+            PeerRequest::EndSession { client_id, up_to } => {
+                encode_result(self.clients.end_local_session(&parse_client_id(&client_id)?, up_to).await)
+            }
         }
     }
 }
 
-fn done(result: Result<bool, ControlError>) -> Result<Bytes, String> {
-    encode(&Reply::Done(result.into()))
+fn encode_result(result: Result<bool, ControlError>) -> Result<Bytes, String> {
+    encode(&PeerReply::ChangeResult(result.into()))
 }

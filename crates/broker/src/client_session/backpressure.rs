@@ -7,7 +7,7 @@
 
 use crate::metrics::Metrics;
 use rollcall_contracts::LeaseGate;
-use rollcall_session::{Kept, QueueLimits, QueueMemory, Weighed};
+use rollcall_session::{DeliveryCharge, MessageCharge, QueueLimits, QueueMemory};
 use rollcall_types::{BootTime, Message, QoS};
 use std::{
     sync::{
@@ -21,62 +21,62 @@ use tokio_util::sync::CancellationToken;
 
 /// Maximum delay of one acknowledgement. A session that is sent no message for this long counts as stuck and no longer
 /// delays acknowledgements.
-const WAIT_MAX: Duration = Duration::from_millis(500);
+const ACK_DELAY_MAX: Duration = Duration::from_millis(500);
 /// A session that is sent no message for this long no longer delays client events. The value exceeds the pauses of a
 /// client on a busy machine, and a dead client delays the other subscribers only once.
-const EVENTS_WAIT_MAX: Duration = Duration::from_secs(5);
+const EVENT_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of congested local sessions that one acknowledgement waits for.
-const WAITED_FOR_MAX: usize = 16;
+const AWAITED_SESSIONS_MAX: usize = 16;
 
 /// Returns the acknowledgement delay for a queue whose upper half is `pressure` per mille full.
-pub(crate) fn wait_for_pressure(pressure: u32) -> Duration {
-    WAIT_MAX * pressure / 1000 * pressure / 1000
+pub(crate) fn delay_for_pressure(pressure: u32) -> Duration {
+    ACK_DELAY_MAX * pressure / 1000 * pressure / 1000
 }
 
 /// One period of congestion of a session, from the first message that detects it until the queue has drained enough.
 #[derive(Debug)]
-pub(crate) struct Spell {
+pub(crate) struct Congestion {
     /// The queue limits that determine when the congestion ends.
     pub(crate) limits: QueueLimits,
-    pub(crate) of_all: bool,
+    pub(crate) includes_qos_0: bool,
     /// When the client was last sent a message; initially the start of the congestion.
-    last_taken_ms: AtomicU64,
-    /// Cancelled when the client was sent nothing for [`WAIT_MAX`]. Acknowledgements then stop waiting for the session.
+    last_sent_ms: AtomicU64,
+    /// Cancelled when the client was sent nothing for [`ACK_DELAY_MAX`]. Acknowledgements then stop waiting for the session.
     stuck: CancellationToken,
     is_stuck: AtomicBool,
-    eased: CancellationToken,
+    relieved: CancellationToken,
 }
 
-impl Spell {
-    pub(crate) fn new(limits: QueueLimits, of_all: bool, now: BootTime) -> Self {
-        Spell {
+impl Congestion {
+    pub(crate) fn new(limits: QueueLimits, includes_qos_0: bool, now: BootTime) -> Self {
+        Congestion {
             limits,
-            of_all,
-            last_taken_ms: AtomicU64::new(now.0),
+            includes_qos_0,
+            last_sent_ms: AtomicU64::new(now.0),
             stuck: CancellationToken::new(),
             is_stuck: AtomicBool::new(false),
-            eased: CancellationToken::new(),
+            relieved: CancellationToken::new(),
         }
     }
 
-    pub(crate) fn took(&self, now: BootTime) {
-        self.last_taken_ms.store(now.0, Ordering::Relaxed);
+    pub(crate) fn record_sent(&self, now: BootTime) {
+        self.last_sent_ms.store(now.0, Ordering::Relaxed);
     }
 
     /// Ends the congestion and wakes all waiters. Do not call it while holding a lock.
     pub(crate) fn end(&self) {
-        self.eased.cancel();
+        self.relieved.cancel();
     }
 
-    fn took_nothing_for(&self, bound: Duration, now: BootTime) -> bool {
-        let idle = now.since(BootTime(self.last_taken_ms.load(Ordering::Relaxed)));
+    fn is_stalled_for(&self, bound: Duration, now: BootTime) -> bool {
+        let idle = now.since(BootTime(self.last_sent_ms.load(Ordering::Relaxed)));
         u128::from(idle) >= bound.as_millis()
     }
 
     /// Returns true if the session has stalled for too long to delay acknowledgements. It then stays stuck until the
     /// congestion ends, and is counted once in the metric.
     fn is_stuck(&self, now: BootTime, metrics: &Metrics) -> bool {
-        if self.took_nothing_for(WAIT_MAX, now) && !self.is_stuck.swap(true, Ordering::Relaxed) {
+        if self.is_stalled_for(ACK_DELAY_MAX, now) && !self.is_stuck.swap(true, Ordering::Relaxed) {
             metrics.sessions_stuck.increment(1);
             self.stuck.cancel();
         }
@@ -84,9 +84,9 @@ impl Spell {
     }
 
     /// Waits until the congestion ends. Unless `events` is set, also returns when the session becomes stuck.
-    async fn is_over(&self, events: bool) {
+    async fn wait_for_end(&self, events: bool) {
         tokio::select! {
-            () = self.eased.cancelled() => {}
+            () = self.relieved.cancelled() => {}
             () = self.stuck.cancelled(), if !events => {}
         }
     }
@@ -94,19 +94,19 @@ impl Spell {
 
 /// Selects how a delivery checks the receiving session for congestion.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Asked {
+pub(crate) enum CongestionCheck {
     /// No check, because no acknowledgement waits for this delivery.
-    Nothing,
+    Skip,
     /// Counts only queued QoS 1 and 2 messages.
-    Pressure,
+    ExcludingQos0,
     /// Counts all queued messages.
-    PressureOfAll,
+    IncludingQos0,
 }
 
 /// A session that was congested after a delivery.
 #[derive(Debug)]
-pub(crate) struct Pressed {
-    pub(crate) spell: Arc<Spell>,
+pub(crate) struct CongestedSession {
+    pub(crate) congestion: Arc<Congestion>,
     /// How full the upper half of the queue is, in per mille.
     pub(crate) pressure: u32,
 }
@@ -114,75 +114,76 @@ pub(crate) struct Pressed {
 /// Collects the congested sessions that one message was delivered to, and tracks the message's queue memory. It does
 /// not allocate until it has something to record.
 #[derive(Debug, Default)]
-pub(crate) struct Slow {
-    weighed: Option<Weighed>,
-    spells: Vec<Arc<Spell>>,
+pub(crate) struct Backpressure {
+    memory_charge: Option<MessageCharge>,
+    congestions: Vec<Arc<Congestion>>,
     pressure: u32,
-    of_all: bool,
+    is_for_events: bool,
     /// A queue was full, and the queue policy is `reject`.
     pub(crate) is_rejected: bool,
 }
 
-impl Slow {
+impl Backpressure {
     /// Creates a collector for client events. It also records sessions that receive at QoS 0 and tolerates longer
     /// stalls, because the wait delays no publishing client.
-    pub(crate) fn of_all() -> Self {
-        Slow { of_all: true, ..Slow::default() }
+    pub(crate) fn for_events() -> Self {
+        Backpressure { is_for_events: true, ..Backpressure::default() }
     }
 
-    pub(crate) fn asks(&self, qos: QoS) -> Asked {
+    pub(crate) fn check_for_qos(&self, qos: QoS) -> CongestionCheck {
         match qos {
-            _ if self.of_all => Asked::PressureOfAll,
-            QoS::AtMostOnce => Asked::Nothing,
-            QoS::AtLeastOnce | QoS::ExactlyOnce => Asked::Pressure,
+            _ if self.is_for_events => CongestionCheck::IncludingQos0,
+            QoS::AtMostOnce => CongestionCheck::Skip,
+            QoS::AtLeastOnce | QoS::ExactlyOnce => CongestionCheck::ExcludingQos0,
         }
     }
 
     /// Records a congested session, unless it has stalled for too long to wait for.
-    pub(crate) fn note(&mut self, pressed: Pressed, now: BootTime, metrics: &Metrics) {
-        let stuck = pressed.spell.is_stuck(now, metrics);
-        let given_up = if self.of_all { pressed.spell.took_nothing_for(EVENTS_WAIT_MAX, now) } else { stuck };
+    pub(crate) fn record_congestion(&mut self, pressed: CongestedSession, now: BootTime, metrics: &Metrics) {
+        let stuck = pressed.congestion.is_stuck(now, metrics);
+        let given_up =
+            if self.is_for_events { pressed.congestion.is_stalled_for(EVENT_STALL_TIMEOUT, now) } else { stuck };
         if given_up {
             return;
         }
         self.pressure = self.pressure.max(pressed.pressure);
-        if self.spells.len() < WAITED_FOR_MAX {
-            self.spells.push(pressed.spell);
+        if self.congestions.len() < AWAITED_SESSIONS_MAX {
+            self.congestions.push(pressed.congestion);
         }
     }
 
     /// Charges one delivery to the queue memory. The message itself is charged only once.
-    pub(crate) fn weigh(&mut self, message: &Message, memory: &Arc<QueueMemory>) -> Kept {
-        self.weighed.get_or_insert_with(|| memory.weigh(message)).keep()
+    pub(crate) fn charge_memory(&mut self, message: &Message, memory: &Arc<QueueMemory>) -> DeliveryCharge {
+        self.memory_charge.get_or_insert_with(|| memory.charge_message(message)).charge_delivery()
     }
 
-    pub(crate) fn is_none(&self) -> bool {
-        self.spells.is_empty()
+    pub(crate) fn is_uncongested(&self) -> bool {
+        self.congestions.is_empty()
     }
 
     /// Returns the acknowledgement delay for a publisher on another node, which cannot observe the end of the
     /// congestion. The delay grows with the square of the pressure: it is negligible just above half full and maximal
     /// for a full queue.
-    pub(crate) fn wait_elsewhere(&self) -> Option<Duration> {
-        (!self.is_none()).then(|| wait_for_pressure(self.pressure))
+    pub(crate) fn remote_ack_delay(&self) -> Option<Duration> {
+        (!self.is_uncongested()).then(|| delay_for_pressure(self.pressure))
     }
 
     /// Returns a future for a local publisher or an event. It resolves when each session is relieved or stuck, at most
-    /// [`WAIT_MAX`] after this call.
-    pub(crate) fn wait_here(
+    /// [`ACK_DELAY_MAX`] after this call.
+    pub(crate) fn wait_for_relief(
         self,
         lease: Arc<dyn LeaseGate>,
         metrics: Arc<Metrics>,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let until = Instant::now() + WAIT_MAX;
+        let until = Instant::now() + ACK_DELAY_MAX;
         async move {
-            for spell in self.spells {
+            for spell in self.congestions {
                 // The congestion has often ended during the wait for earlier sessions or acknowledgements.
-                if spell.eased.is_cancelled() {
+                if spell.relieved.is_cancelled() {
                     continue;
                 }
                 // Boxed to keep the future small when it does not have to wait.
-                if Box::pin(timeout_at(until, spell.is_over(self.of_all))).await.is_err() {
+                if Box::pin(timeout_at(until, spell.wait_for_end(self.is_for_events))).await.is_err() {
                     spell.is_stuck(lease.now(), &metrics);
                 }
             }
@@ -196,15 +197,15 @@ mod tests {
 
     fn wait_at(pressure: u32) -> Option<Duration> {
         let limits = QueueLimits { messages: 1, bytes: 1 };
-        let pressed = Pressed { spell: Arc::new(Spell::new(limits, false, BootTime(0))), pressure };
-        let mut slow = Slow::default();
-        slow.note(pressed, BootTime(0), &Metrics::new());
-        slow.wait_elsewhere()
+        let pressed = CongestedSession { congestion: Arc::new(Congestion::new(limits, false, BootTime(0))), pressure };
+        let mut slow = Backpressure::default();
+        slow.record_congestion(pressed, BootTime(0), &Metrics::new());
+        slow.remote_ack_delay()
     }
 
     #[test]
     fn the_wait_elsewhere_grows_from_nothing_to_its_bound() {
-        assert_eq!(Slow::default().wait_elsewhere(), None);
+        assert_eq!(Backpressure::default().remote_ack_delay(), None);
         let waits = [20, 200, 500, 1000].map(wait_at);
         let expected = [200, 20_000, 125_000, 500_000].map(|us| Some(Duration::from_micros(us)));
         assert_eq!(waits, expected);

@@ -6,7 +6,7 @@ use rollcall_session::{Delivery, QueueLimits};
 impl ClientSession {
     /// Returns true if a QoS 1 or 2 message of this size would be dropped.
     pub(crate) fn is_full(&self, bytes: usize, limits: QueueLimits) -> bool {
-        let waiting = self.inner.lock().session.waiting(false);
+        let waiting = self.inner.lock().session.queue_usage(false);
         waiting.messages >= limits.messages || (waiting.messages > 0 && waiting.bytes + bytes > limits.bytes)
     }
 
@@ -16,7 +16,7 @@ impl ClientSession {
     }
 
     /// Records that the queue overflowed. Returns true only for the session's first overflow.
-    pub(crate) fn note_overflow(&self) -> bool {
+    pub(crate) fn record_overflow(&self) -> bool {
         !std::mem::replace(&mut self.inner.lock().has_overflowed, true)
     }
 }

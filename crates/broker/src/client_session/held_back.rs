@@ -2,60 +2,60 @@
 //! message a client sees on a topic is the newest. The hold is time-limited. A retained message that arrives after it
 //! is skipped if a newer message on its topic was already queued.
 
-use rollcall_session::{Delivery, Filled, Offered, Queue, QueueLimits};
+use rollcall_session::{Delivery, OfferResult, Queue, QueueLimits, QueueUsage};
 use std::{collections::HashSet, time::Duration};
 use tokio::time::Instant;
 
 /// Maximum topics tracked while one page of retained messages is read. Above it, the page is read again.
-const NOTED_MAX: usize = 4096;
+const TRACKED_TOPICS_MAX: usize = 4096;
 
 /// Live messages that wait for retained messages, and the number of holds that block them.
 #[derive(Debug)]
-pub(crate) struct HeldBack {
+pub(crate) struct HeldBackQueue {
     since: Instant,
     holds: usize,
-    waiting: Queue,
+    queue: Queue,
 }
 
-impl Default for HeldBack {
+impl Default for HeldBackQueue {
     fn default() -> Self {
-        HeldBack { since: Instant::now(), holds: 0, waiting: Queue::default() }
+        HeldBackQueue { since: Instant::now(), holds: 0, queue: Queue::default() }
     }
 }
 
-impl HeldBack {
-    pub(crate) fn hold(&mut self) {
+impl HeldBackQueue {
+    pub(crate) fn add_hold(&mut self) {
         self.holds += 1;
     }
 
     /// Holds back a live message, subject to the queue limits.
-    pub(crate) fn keep(&mut self, delivery: Delivery, limits: QueueLimits) -> Offered {
-        self.waiting.offer(delivery, limits)
+    pub(crate) fn offer(&mut self, delivery: Delivery, limits: QueueLimits) -> OfferResult {
+        self.queue.offer(delivery, limits)
     }
 
     /// Returns true if a held-back message on this topic has the retain flag. The retained store then returns that
     /// message or an older one.
     pub(crate) fn has_retained(&self, topic: &str) -> bool {
-        self.waiting.iter().any(|delivery| delivery.message.retain && delivery.message.topic == topic)
+        self.queue.iter().any(|delivery| delivery.message.retain && delivery.message.topic == topic)
     }
 
     /// Returns the size of the held-back messages, measured like the session's queue.
-    pub(crate) fn filled(&self, of_all: bool) -> Filled {
-        self.waiting.filled(of_all)
+    pub(crate) fn usage(&self, of_all: bool) -> QueueUsage {
+        self.queue.usage(of_all)
     }
 
     /// Returns the time since the first hold began.
-    pub(crate) fn waits_for(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.since.elapsed()
     }
 
     /// Returns all held-back messages, regardless of remaining holds.
-    pub(crate) fn into_waiting(mut self) -> Vec<Delivery> {
-        std::iter::from_fn(|| self.waiting.pop()).collect()
+    pub(crate) fn into_deliveries(mut self) -> Vec<Delivery> {
+        std::iter::from_fn(|| self.queue.pop()).collect()
     }
 
     /// Removes one hold. Returns true if it was the last.
-    pub(crate) fn let_go(&mut self) -> bool {
+    pub(crate) fn release_hold(&mut self) -> bool {
         self.holds = self.holds.saturating_sub(1);
         self.holds == 0
     }
@@ -63,29 +63,29 @@ impl HeldBack {
 
 /// Topics on which a live message with the retain flag was queued while older retained messages were being read.
 #[derive(Debug, Default)]
-pub(crate) struct Overtaken {
+pub(crate) struct SupersededTopics {
     topics: HashSet<String>,
-    too_many: bool,
+    overflowed: bool,
 }
 
-impl Overtaken {
-    pub(crate) fn note(&mut self, topic: &str) {
-        if self.topics.len() < NOTED_MAX {
+impl SupersededTopics {
+    pub(crate) fn insert(&mut self, topic: &str) {
+        if self.topics.len() < TRACKED_TOPICS_MAX {
             self.topics.insert(topic.to_owned());
         } else {
-            self.too_many = true;
+            self.overflowed = true;
         }
     }
 
     /// Returns true if there were too many topics to track, so the read must start again.
-    pub(crate) fn has_lost_count(&self) -> bool {
-        self.too_many
+    pub(crate) fn has_overflowed(&self) -> bool {
+        self.overflowed
     }
 
     /// Returns whether a newer message on the topic was queued, or `None` if that is unknown because the set
     /// overflowed.
-    pub(crate) fn has(&self, topic: &str) -> Option<bool> {
+    pub(crate) fn contains(&self, topic: &str) -> Option<bool> {
         let has = self.topics.contains(topic);
-        (has || !self.too_many).then_some(has)
+        (has || !self.overflowed).then_some(has)
     }
 }

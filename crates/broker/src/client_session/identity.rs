@@ -2,7 +2,7 @@
 //! authorize subscriptions, and no secrets.
 
 use crate::client_session::SessionIdentity;
-use rollcall_cluster::{CertificateFields, OwnRules, Policy};
+use rollcall_cluster::{CertificateFields, CredentialRules, Policy};
 use rollcall_contracts::{Account, AccountOrigin, FINGERPRINT_BYTES, Role};
 use serde::{Deserialize, Serialize};
 use std::{net::IpAddr, sync::Arc};
@@ -12,7 +12,7 @@ const VERSION: u8 = 1;
 
 /// Omits the user name, which the inbox already stores. [`Account::created_after`] is appended if it is set.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredIdentity {
     #[serde(with = "StoredRole")]
     role: Role,
     #[serde(with = "StoredOrigin")]
@@ -47,12 +47,12 @@ enum StoredOrigin {
 impl SessionIdentity {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let account = &self.account;
-        let stored = Stored {
+        let stored = StoredIdentity {
             role: account.role,
             origin: account.origin,
             superuser: account.superuser,
             source: self.source,
-            own_rules: account.own_rules.as_ref().map(|rules| rules.of_subscriptions().to_vec()),
+            own_rules: account.own_rules.as_ref().map(|rules| rules.subscription_policies().to_vec()),
             certificate: account.certificate.as_deref().cloned(),
             registered_certificate: account.registered_certificate,
         };
@@ -65,14 +65,14 @@ impl SessionIdentity {
 
     /// Returns `None` if this release cannot decode the bytes. Use the decoded account only to authorize subscriptions.
     pub(crate) fn from_bytes(username: &str, bytes: &[u8]) -> Option<Self> {
-        let (stored, rest) = postcard::take_from_bytes::<Stored>(bytes.strip_prefix(&[VERSION])?).ok()?;
+        let (stored, rest) = postcard::take_from_bytes::<StoredIdentity>(bytes.strip_prefix(&[VERSION])?).ok()?;
         let account = Account {
             username: username.to_owned(),
             role: stored.role,
             origin: stored.origin,
             created_after: postcard::from_bytes(rest).ok(),
             superuser: stored.superuser,
-            own_rules: stored.own_rules.as_deref().map(OwnRules::compile).transpose().ok()?.map(Arc::new),
+            own_rules: stored.own_rules.as_deref().map(CredentialRules::compile).transpose().ok()?.map(Arc::new),
             certificate: stored.certificate.map(Arc::new),
             registered_certificate: stored.registered_certificate,
             expires_at_ms: None,
@@ -95,13 +95,13 @@ mod tests {
 
     #[test]
     fn a_stored_user_takes_twelve_bytes() {
-        is_stored_as(Account::of_user("ada", Role::Operator), &[1, 2, 1, 0, 0, 192, 0, 2, 7, 0, 0, 0]);
+        is_stored_as(Account::stored_user("ada", Role::Operator), &[1, 2, 1, 0, 0, 192, 0, 2, 7, 0, 0, 0]);
     }
 
     #[test]
     fn a_user_that_was_created_again_is_stored_with_the_deletion_before_it() {
         let created_after = Some(rollcall_types::ClusterTime(300));
-        let account = Account { created_after, ..Account::of_user("ada", Role::Operator) };
+        let account = Account { created_after, ..Account::stored_user("ada", Role::Operator) };
         is_stored_as(account, &[1, 2, 1, 0, 0, 192, 0, 2, 7, 0, 0, 0, 0xac, 2]);
     }
 
@@ -120,7 +120,7 @@ mod tests {
         };
         let account = Account {
             superuser: true,
-            own_rules: Some(Arc::new(OwnRules::compile(&[policy]).unwrap())),
+            own_rules: Some(Arc::new(CredentialRules::compile(&[policy]).unwrap())),
             certificate: Some(Arc::new(CertificateFields { common_name: Some("c".into()), ..Default::default() })),
             registered_certificate: Some([9; FINGERPRINT_BYTES]),
             ..Account::new("ada", Role::Client)

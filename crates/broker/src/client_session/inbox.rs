@@ -2,47 +2,49 @@
 //! one connection and buffers only the messages that are about to be sent.
 
 use crate::client_session::{
-    ClientSession, Inner, Served, ease,
-    inbox_link::{InboxLink, Needs},
+    ClientSession, Inner, SessionClaim, end_congestion,
+    inbox_link::{InboxLink, InboxWork},
 };
-use rollcall_inbox::{Ask, Operation, Reader};
-use rollcall_session::{Delivery, InboxStart, QueueLimits, Report, ReportDue, Session};
+use rollcall_inbox::{InboxReadRequest, Operation, Reader};
+use rollcall_session::{Delivery, InboxProgressReport, InboxStart, QueueLimits, ReportDue, Session};
 use rollcall_types::{ClientId, split_shared};
 use std::sync::{Arc, atomic::Ordering};
 
-const READ_MESSAGES: u32 = 256;
-const READ_BYTES: u32 = 128 * 1024;
+const READ_MESSAGES_MAX: u32 = 256;
+const READ_BYTES_MAX: u32 = 128 * 1024;
 /// Reading pauses while the messages that were read but not yet sent reach these limits.
 const READ_AHEAD: QueueLimits = QueueLimits { messages: 128, bytes: 64 * 1024 };
 
 /// Tracks which work this session has requested from the tasks of its inbox group.
 #[derive(Default)]
-pub(super) struct Reading {
+pub(super) struct InboxReadState {
     /// The inbox may contain unread messages.
-    more: bool,
+    may_have_more: bool,
     /// A read is queued or in flight.
-    asked: bool,
+    read_requested: bool,
     /// Reading is paused because a SUBACK must be sent before further messages.
     paused: bool,
-    report_asked: ReportDue,
+    report_requested: ReportDue,
     missed_events: u32,
     /// The connection is in the group's list of unresolved barriers.
-    barrier_asked: bool,
+    barrier_requested: bool,
 }
 
 impl Inner {
     /// Returns the reads and reports that the session needs and has not requested yet, and marks them as requested.
-    pub(super) fn take_needs(&mut self) -> Needs {
-        let Some(cursor) = self.session.inbox() else { return Needs::default() };
-        let (reading, due) = (&mut self.reading, cursor.report_due());
-        let read =
-            reading.more && !reading.asked && !reading.paused && self.session.waiting(false).leaves_room(READ_AHEAD);
-        reading.asked |= read;
-        if due <= reading.report_asked {
-            return Needs { read, ..Needs::default() };
+    pub(super) fn take_inbox_work(&mut self) -> InboxWork {
+        let Some(cursor) = self.session.inbox() else { return InboxWork::default() };
+        let (reading, due) = (&mut self.inbox_read, cursor.report_due());
+        let read = reading.may_have_more
+            && !reading.read_requested
+            && !reading.paused
+            && self.session.queue_usage(false).has_capacity(READ_AHEAD);
+        reading.read_requested |= read;
+        if due <= reading.report_requested {
+            return InboxWork { read, ..InboxWork::default() };
         }
-        let before = std::mem::replace(&mut reading.report_asked, due);
-        Needs { read, report: before == ReportDue::Never, report_due: due }
+        let before = std::mem::replace(&mut reading.report_requested, due);
+        InboxWork { read, report: before == ReportDue::Never, report_due: due }
     }
 }
 
@@ -51,15 +53,15 @@ impl ClientSession {
         (number, client_id, username): (u64, ClientId, Arc<str>),
         link: InboxLink,
         start: InboxStart,
-        served: Served,
+        served: SessionClaim,
         expiry_s: u32,
     ) -> Self {
         let mut session = ClientSession::new(number, client_id, username);
         session.inbox = Some(Box::new(link));
         let inner = session.inner.get_mut();
-        (inner.session, inner.served) = (Session::with_inbox(start, expiry_s), served);
+        (inner.session, inner.last_claim) = (Session::with_inbox(start, expiry_s), served);
         // The CONNECT handler performs the first read itself.
-        inner.reading.asked = true;
+        inner.inbox_read.read_requested = true;
         session
     }
 
@@ -72,19 +74,19 @@ impl ClientSession {
         self.inbox.as_ref().is_some_and(|link| link.has_qos_0.load(Ordering::Relaxed)) && split_shared(filter).is_none()
     }
 
-    pub(super) fn ask_for(&self, needs: Needs) {
+    pub(super) fn schedule_inbox_work(&self, needs: InboxWork) {
         if let Some(link) = &self.inbox {
-            link.ask_for(needs);
+            link.schedule(needs);
         }
     }
 
     /// Changes the state under the lock, then schedules any inbox work that became necessary.
-    fn change<R>(&self, wakes_connection: bool, change: impl FnOnce(&mut Inner) -> R) -> R {
+    fn update_state<R>(&self, wakes_connection: bool, change: impl FnOnce(&mut Inner) -> R) -> R {
         let mut inner = self.inner.lock();
         let result = change(&mut inner);
-        let (needs, waker) = (inner.take_needs(), inner.waker.take_if(|_| wakes_connection));
+        let (needs, waker) = (inner.take_inbox_work(), inner.waker.take_if(|_| wakes_connection));
         drop(inner);
-        self.ask_for(needs);
+        self.schedule_inbox_work(needs);
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -93,65 +95,67 @@ impl ClientSession {
 
     /// Records that the inbox may have new messages, and schedules a read if possible.
     pub(crate) fn inbox_changed(&self) {
-        self.change(false, |inner| inner.reading.more = true);
+        self.update_state(false, |inner| inner.inbox_read.may_have_more = true);
     }
 
     /// Pauses inbox reads while live messages are held back for a SUBACK.
     pub(crate) fn pause_reading(&self) {
-        self.change(false, |inner| inner.reading.paused = inner.held_back.is_some());
+        self.update_state(false, |inner| inner.inbox_read.paused = inner.held_back.is_some());
     }
 
     pub(super) fn resume_reading(&self) {
         if self.has_inbox() {
-            self.change(false, |inner| inner.reading.paused = false);
+            self.update_state(false, |inner| inner.inbox_read.paused = false);
         }
     }
 
-    /// Starts a read and returns its request. The caller must finish it with [`Self::take_page`] or
-    /// [`Self::read_again`].
-    pub(crate) fn begin_read(&self) -> Option<Ask> {
+    /// Starts a read and returns its request. The caller must finish it with [`Self::enqueue_page`] or
+    /// [`Self::retry_read`].
+    pub(crate) fn begin_read(&self) -> Option<InboxReadRequest> {
         let reader = Reader::Connection(self.inbox.as_ref()?.attachment);
         let mut inner = self.inner.lock();
-        inner.reading.more = false;
-        let from = inner.session.inbox().filter(|_| !inner.over)?.next_read();
-        Some(Ask { reader, from, messages: READ_MESSAGES, bytes: READ_BYTES })
+        inner.inbox_read.may_have_more = false;
+        let from = inner.session.inbox().filter(|_| !inner.ended)?.next_read();
+        Some(InboxReadRequest { reader, from, max_messages: READ_MESSAGES_MAX, max_bytes: READ_BYTES_MAX })
     }
 
     /// Ends a read that returned no page, and schedules another one.
-    pub(crate) fn read_again(&self) {
-        self.change(false, |inner| (inner.reading.more, inner.reading.asked) = (true, false));
+    pub(crate) fn retry_read(&self) {
+        self.update_state(false, |inner| {
+            (inner.inbox_read.may_have_more, inner.inbox_read.read_requested) = (true, false)
+        });
     }
 
     /// Queues a page read from the inbox. Returns false if the session has ended or reading is paused.
-    pub(crate) fn take_page(&self, items: Vec<(u64, Option<Delivery>)>, next: u64, more: bool) -> bool {
-        self.change(!items.is_empty(), |inner| {
-            let takes = !inner.over && !inner.reading.paused;
-            inner.reading.asked = false;
-            inner.reading.more |= more || !takes;
+    pub(crate) fn enqueue_page(&self, items: Vec<(u64, Option<Delivery>)>, next: u64, more: bool) -> bool {
+        self.update_state(!items.is_empty(), |inner| {
+            let takes = !inner.ended && !inner.inbox_read.paused;
+            inner.inbox_read.read_requested = false;
+            inner.inbox_read.may_have_more |= more || !takes;
             if takes {
-                if let Some(overtaken) = &mut inner.overtaken {
+                if let Some(overtaken) = &mut inner.superseded {
                     let messages = items.iter().filter_map(|(_, delivery)| Some(&delivery.as_ref()?.message));
-                    messages.filter(|message| message.retain).for_each(|message| overtaken.note(&message.topic));
+                    messages.filter(|message| message.retain).for_each(|message| overtaken.insert(&message.topic));
                 }
-                inner.session.take_from_inbox(items, next);
+                inner.session.enqueue_from_inbox(items, next);
             }
             takes
         })
     }
 
     /// Records the total number of events that the full inbox has dropped. Returns true if the number has increased.
-    pub(crate) fn note_missed_events(&self, missed: u32) -> bool {
-        missed > 0 && std::mem::replace(&mut self.inner.lock().reading.missed_events, missed) < missed
+    pub(crate) fn record_missed_events(&self, missed: u32) -> bool {
+        missed > 0 && std::mem::replace(&mut self.inner.lock().inbox_read.missed_events, missed) < missed
     }
 
-    pub(crate) fn take_report(&self) -> Option<Report> {
+    pub(crate) fn take_report(&self) -> Option<InboxProgressReport> {
         let mut inner = self.inner.lock();
-        inner.reading.report_asked = ReportDue::Never;
-        if inner.over { None } else { inner.session.take_report() }
+        inner.inbox_read.report_requested = ReportDue::Never;
+        if inner.ended { None } else { inner.session.take_report() }
     }
 
-    pub(crate) fn report_committed(&self, report: &Report, is_bounded_by_count: bool) {
-        self.change(true, |inner| {
+    pub(crate) fn report_committed(&self, report: &InboxProgressReport, is_bounded_by_count: bool) {
+        self.update_state(true, |inner| {
             inner.session.report_committed(report);
             if is_bounded_by_count {
                 inner.session.bound_unreported_by_count();
@@ -162,9 +166,9 @@ impl ClientSession {
     /// Makes later QoS 0 messages wait until the current contents of the inbox have been sent.
     pub(crate) fn place_barrier(&self) {
         let Some(link) = &self.inbox else { return };
-        let is_listed = self.change(false, |inner| {
+        let is_listed = self.update_state(false, |inner| {
             inner.session.place_barrier();
-            std::mem::replace(&mut inner.reading.barrier_asked, true)
+            std::mem::replace(&mut inner.inbox_read.barrier_requested, true)
         });
         if !is_listed {
             link.group.to_resolve.push(link.attachment);
@@ -172,17 +176,17 @@ impl ClientSession {
     }
 
     /// Returns the number of barriers placed so far, which the next response from the inbox group will resolve.
-    pub(crate) fn begin_resolving(&self) -> u64 {
-        self.change(false, |inner| {
-            inner.reading.barrier_asked = false;
+    pub(crate) fn begin_resolving_barriers(&self) -> u64 {
+        self.update_state(false, |inner| {
+            inner.inbox_read.barrier_requested = false;
             inner.session.barriers_placed()
         })
     }
 
     pub(crate) fn resolve_barriers(&self, placed: u64, end: u64) {
-        self.change(true, |inner| {
+        self.update_state(true, |inner| {
             inner.session.resolve_barriers(placed, end);
-            inner.reading.more = true;
+            inner.inbox_read.may_have_more = true;
         });
     }
 
@@ -191,16 +195,16 @@ impl ClientSession {
     pub(crate) fn close_inbox(&self, ends: bool) -> Option<Operation> {
         let link = self.inbox.as_ref()?;
         let mut inner = self.inner.lock();
-        let sent = inner.session.inbox().filter(|_| !inner.over)?.sent();
+        let sent_below = inner.session.inbox().filter(|_| !inner.ended)?.sent();
         let progress = link.progress(inner.session.take_report()?);
         if ends {
             inner.session.end();
         }
-        self.let_holder_go(&mut inner);
-        inner.over = true;
-        let (expiry_s, spell) = (inner.session.expiry_s(), inner.pressed.take());
+        self.detach_locked(&mut inner);
+        inner.ended = true;
+        let (expiry_s, spell) = (inner.session.expiry_s(), inner.congestion.take());
         drop(inner);
-        ease(spell);
-        Some(Operation::Detach { progress, sent, expiry_s })
+        end_congestion(spell);
+        Some(Operation::Detach { progress, sent_below, expiry_s })
     }
 }

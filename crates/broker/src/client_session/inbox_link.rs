@@ -1,9 +1,9 @@
 //! Links a connection's session to its inbox, and queues the connections that need a read or a progress report.
 
 use parking_lot::Mutex;
-use rollcall_contracts::{InboxLog, Proposed};
+use rollcall_contracts::{InboxLog, PendingOutcome};
 use rollcall_inbox::{Attachment, Operation, Outcome, Progress};
-use rollcall_session::{Report, ReportDue};
+use rollcall_session::{InboxProgressReport, ReportDue};
 use rollcall_types::{InboxGroup, Incarnation};
 use std::{
     collections::HashMap,
@@ -21,7 +21,7 @@ pub(crate) struct GroupLink {
     pub(crate) id: InboxGroup,
     pub(crate) log: Arc<dyn InboxLog>,
     /// The highest log index of the group that this node has seen. Reads must reflect at least this index.
-    pub(crate) heard: AtomicU64,
+    pub(crate) last_seen_index: AtomicU64,
     pub(crate) to_read: Worklist,
     pub(crate) to_report: Worklist,
     /// Connections with barriers whose position is not known yet.
@@ -33,7 +33,7 @@ pub(crate) struct GroupLink {
 #[derive(Default)]
 pub(crate) struct Worklist {
     waiting: Mutex<Vec<Attachment>>,
-    grew: Notify,
+    item_added: Notify,
 }
 
 /// The attachment of one connection to its inbox.
@@ -43,19 +43,19 @@ pub(crate) struct InboxLink {
     pub(crate) incarnation: Incarnation,
     /// Cancelled once the client's latest QoS 2 message is proposed. Operations that must follow that message wait for
     /// it.
-    pub(crate) accepting: Mutex<Option<CancellationToken>>,
+    pub(crate) qos_2_proposed: Mutex<Option<CancellationToken>>,
     /// How many SUBSCRIBEs of each filter still wait for retained messages.
-    pub(crate) copying: Mutex<HashMap<String, usize>>,
+    pub(crate) retained_copies: Mutex<HashMap<String, usize>>,
     /// True once the connection has had a non-shared QoS 0 subscription. A topic may then switch between delivery
     /// through the inbox and direct delivery.
     pub(crate) has_qos_0: AtomicBool,
     /// Cancelled once a delayed UNSUBSCRIBE is proposed.
-    pub(crate) unsubscribing: Mutex<Option<CancellationToken>>,
+    pub(crate) unsubscribe_proposed: Mutex<Option<CancellationToken>>,
 }
 
 /// The work that a session newly needs from the tasks of its inbox group.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Needs {
+pub(crate) struct InboxWork {
     pub(crate) read: bool,
     pub(crate) report: bool,
     pub(crate) report_due: ReportDue,
@@ -64,14 +64,22 @@ pub(crate) struct Needs {
 impl GroupLink {
     pub(crate) fn new(id: InboxGroup, log: Arc<dyn InboxLog>) -> Self {
         let (to_read, to_report, to_resolve) = Default::default();
-        GroupLink { id, log, heard: AtomicU64::new(0), to_read, to_report, to_resolve, report_now: Notify::new() }
+        GroupLink {
+            id,
+            log,
+            last_seen_index: AtomicU64::new(0),
+            to_read,
+            to_report,
+            to_resolve,
+            report_now: Notify::new(),
+        }
     }
 }
 
 impl Worklist {
     pub(crate) fn push(&self, attachment: Attachment) {
         self.waiting.lock().push(attachment);
-        self.grew.notify_one();
+        self.item_added.notify_one();
     }
 
     /// Waits until the list is not empty, then removes and returns all entries.
@@ -81,25 +89,25 @@ impl Worklist {
             if !all.is_empty() {
                 return all;
             }
-            self.grew.notified().await;
+            self.item_added.notified().await;
         }
     }
 }
 
 impl InboxLink {
     pub(crate) fn new(group: Arc<GroupLink>, attachment: Attachment, incarnation: Incarnation) -> Self {
-        let (accepting, copying, has_qos_0, unsubscribing) = Default::default();
-        InboxLink { group, attachment, incarnation, accepting, copying, has_qos_0, unsubscribing }
+        let (qos_2_proposed, retained_copies, has_qos_0, unsubscribe_proposed) = Default::default();
+        InboxLink { group, attachment, incarnation, qos_2_proposed, retained_copies, has_qos_0, unsubscribe_proposed }
     }
 
-    pub(crate) fn propose(&self, operation: Operation) -> Proposed {
+    pub(crate) fn propose(&self, operation: Operation) -> PendingOutcome {
         self.group.log.propose(self.group.id, self.incarnation, operation)
     }
 
     /// Resolves when all earlier proposals of this connection are applied. Returns false if the attachment is stale or
     /// the proposal failed.
-    pub(crate) fn committed(&self) -> impl Future<Output = bool> + Send + use<> {
-        let proposed = self.propose(Operation::Progress(vec![self.progress(Report::default())]));
+    pub(crate) fn wait_committed(&self) -> impl Future<Output = bool> + Send + use<> {
+        let proposed = self.propose(Operation::Progress(vec![self.progress(InboxProgressReport::default())]));
         async move {
             matches!(proposed.await, Ok(Outcome::Reported(stale) | Outcome::ReportedByCount(stale)) if stale.is_empty())
         }
@@ -107,15 +115,22 @@ impl InboxLink {
 
     /// Detaches from the inbox after a CONNECT that did not result in a connection.
     pub(crate) fn abandon(&self, expiry_s: u32) {
-        drop(self.propose(Operation::Detach { progress: self.progress(Report::default()), sent: 0, expiry_s }));
+        drop(self.propose(Operation::Detach {
+            progress: self.progress(InboxProgressReport::default()),
+            sent_below: 0,
+            expiry_s,
+        }));
     }
 
-    pub(crate) fn progress(&self, Report { below, finished, received, released }: Report) -> Progress {
-        Progress { attachment: self.attachment, below, finished, received, released }
+    pub(crate) fn progress(
+        &self,
+        InboxProgressReport { below, finished, received, released }: InboxProgressReport,
+    ) -> Progress {
+        Progress { attachment: self.attachment, finished_below: below, finished, received, released }
     }
 
     /// Adds the connection to the group's work lists. This wakes tasks, so do not hold the session's lock.
-    pub(crate) fn ask_for(&self, needs: Needs) {
+    pub(crate) fn schedule(&self, needs: InboxWork) {
         if needs.read {
             self.group.to_read.push(self.attachment);
         }
@@ -128,14 +143,14 @@ impl InboxLink {
     }
 
     /// Records that another SUBSCRIBE waits for the retained messages of this filter.
-    pub(crate) fn begin_copies(&self, filter: &str) {
-        *self.copying.lock().entry(filter.to_owned()).or_default() += 1;
+    pub(crate) fn begin_retained_copy(&self, filter: &str) {
+        *self.retained_copies.lock().entry(filter.to_owned()).or_default() += 1;
     }
 
     /// Records that one SUBSCRIBE has stopped waiting. After the last one, removes the subscription's retained offset
     /// from the inbox.
-    pub(crate) fn end_copies(&self, filter: &str) {
-        let mut copying = self.copying.lock();
+    pub(crate) fn end_retained_copy(&self, filter: &str) {
+        let mut copying = self.retained_copies.lock();
         let Some(waiting) = copying.get_mut(filter) else { return };
         *waiting -= 1;
         if *waiting == 0 {

@@ -8,21 +8,21 @@
 
 pub(crate) mod backpressure;
 pub(crate) mod full_queue;
+pub(crate) mod handover;
 pub(crate) mod held_back;
 pub(crate) mod identity;
 pub(crate) mod inbox;
 pub(crate) mod inbox_link;
-pub(crate) mod moving;
-pub(crate) mod retained_first;
+pub(crate) mod retained_order;
 
 use crate::client_session::{
-    backpressure::{Asked, Pressed, Spell},
-    held_back::{HeldBack, Overtaken},
+    backpressure::{CongestedSession, Congestion, CongestionCheck},
+    held_back::{HeldBackQueue, SupersededTopics},
     inbox_link::InboxLink,
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, EVENTS_ROOT};
-use rollcall_session::{Delivery, Filled, LinkTerms, Offered, Outgoing, QueueLimits, Session};
+use rollcall_session::{AttachParams, Delivery, OfferResult, Outgoing, QueueLimits, QueueUsage, Session};
 use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, QoS};
 use std::{
     fmt,
@@ -36,7 +36,7 @@ use std::{
 
 /// Once a connected client's queue reaches these limits, further messages count toward the node's queue memory. Below
 /// them, the client is assumed to keep up.
-const LIGHT: QueueLimits = QueueLimits { messages: 64, bytes: 64 * 1024 };
+const MEMORY_CHARGE_THRESHOLD: QueueLimits = QueueLimits { messages: 64, bytes: 64 * 1024 };
 
 pub(crate) struct ClientSession {
     pub(crate) number: u64,
@@ -44,11 +44,11 @@ pub(crate) struct ClientSession {
     /// The user that owns the session. No other user can resume it.
     pub(crate) username: Arc<str>,
     /// Held while the session moves between the registry and the offline store, so that it is always in one of them.
-    pub(crate) place: Mutex<()>,
+    pub(crate) location_lock: Mutex<()>,
     pub(crate) inbox: Option<Box<InboxLink>>,
-    held: AtomicBool,
+    connected: AtomicBool,
     /// True if the client is offline or has a long queue.
-    heavy: AtomicBool,
+    memory_charged: AtomicBool,
     inner: Mutex<Inner>,
     /// The identity of the last attached connection.
     identity: Mutex<Option<SessionIdentity>>,
@@ -64,60 +64,60 @@ pub(crate) struct SessionIdentity {
 #[derive(Default)]
 struct Inner {
     session: Session,
-    reading: inbox::Reading,
+    inbox_read: inbox::InboxReadState,
     /// The number of the attached connection.
-    holder: Option<u64>,
-    served: Served,
+    connection_number: Option<u64>,
+    last_claim: SessionClaim,
     /// The epoch of the latest claim seen in the feed that resumes this session.
-    claimed: Epoch,
+    resuming_epoch: Epoch,
     /// Set while the session is exported to another node that has not confirmed the handover yet.
-    given: Option<Given>,
+    pending_handover: Option<PendingHandover>,
     /// The session expiry that the attached connection's claim recorded, in seconds.
     claimed_expiry_s: u32,
-    kept_until: Option<BootTime>,
+    expires_at: Option<BootTime>,
     waker: Option<Waker>,
-    over: bool,
+    ended: bool,
     /// True once the in-memory queue has dropped a message.
     has_overflowed: bool,
-    held_back: Option<Box<HeldBack>>,
+    held_back: Option<Box<HeldBackQueue>>,
     /// Set while retained messages are being read.
-    overtaken: Option<Box<Overtaken>>,
+    superseded: Option<Box<SupersededTopics>>,
     /// Set while the session is congested.
-    pressed: Option<Arc<Spell>>,
+    congestion: Option<Arc<Congestion>>,
 }
 
 /// The claim of a session's most recent connection.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Served {
+pub(crate) struct SessionClaim {
     pub(crate) epoch: Epoch,
     /// This node's incarnation at the time of the claim.
     pub(crate) incarnation: Incarnation,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Given {
-    to: Epoch,
+struct PendingHandover {
+    target_epoch: Epoch,
     /// Number of messages queued after the export.
-    since: usize,
+    queued_since_export: usize,
 }
 
 impl Inner {
     /// Records that the client was sent a message. Returns the congestion if it has now ended.
-    fn took(&mut self, now: BootTime) -> Option<Arc<Spell>> {
-        self.pressed.as_ref()?.took(now);
-        self.eased()
+    fn record_sent(&mut self, now: BootTime) -> Option<Arc<Congestion>> {
+        self.congestion.as_ref()?.record_sent(now);
+        self.take_relieved_congestion()
     }
 
     /// Removes and returns the congestion if the queue has drained enough.
-    fn eased(&mut self) -> Option<Arc<Spell>> {
-        let spell = self.pressed.as_ref()?;
-        let asked = if spell.of_all { Asked::PressureOfAll } else { Asked::Pressure };
-        if self.pressure(spell.limits, asked) > 0 { None } else { self.pressed.take() }
+    fn take_relieved_congestion(&mut self) -> Option<Arc<Congestion>> {
+        let spell = self.congestion.as_ref()?;
+        let asked = if spell.includes_qos_0 { CongestionCheck::IncludingQos0 } else { CongestionCheck::ExcludingQos0 };
+        if self.pressure(spell.limits, asked) > 0 { None } else { self.congestion.take() }
     }
 }
 
 /// Wakes the publishers that wait for the congestion to end. Do not call it while holding the session lock.
-fn ease(spell: Option<Arc<Spell>>) {
+fn end_congestion(spell: Option<Arc<Congestion>>) {
     if let Some(spell) = spell {
         spell.end();
     }
@@ -125,11 +125,11 @@ fn ease(spell: Option<Arc<Spell>>) {
 
 /// The session has ended on this node and accepts no more messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Over;
+pub(crate) struct SessionClosed;
 
 /// Counts that the caller adds to the metrics after polling a session.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Noticed {
+pub(crate) struct PollStats {
     /// Number of messages that expired.
     pub(crate) expired: usize,
     /// Number of times that delivery stalled because the client's in-flight window was full.
@@ -138,20 +138,30 @@ pub(crate) struct Noticed {
 
 /// The state of a session after its connection has closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum AfterConnection {
+pub(crate) enum DetachOutcome {
     /// The session ends with the connection.
     Ends,
     /// The session stays offline until this time.
-    KeptUntil(BootTime),
+    OfflineUntil(BootTime),
     /// A newer connection has taken the session over, or the session has already ended.
-    HeldByAnother,
+    TakenOver,
 }
 
 impl ClientSession {
     pub(crate) fn new(number: u64, client_id: ClientId, username: Arc<str>) -> Self {
-        let (held, heavy) = (AtomicBool::new(false), AtomicBool::new(true));
-        let (place, inner, identity) = (Mutex::default(), Mutex::default(), Mutex::default());
-        ClientSession { number, client_id, username, place, inbox: None, held, heavy, inner, identity }
+        let (connected, memory_charged) = (AtomicBool::new(false), AtomicBool::new(true));
+        let (location_lock, inner, identity) = (Mutex::default(), Mutex::default(), Mutex::default());
+        ClientSession {
+            number,
+            client_id,
+            username,
+            location_lock,
+            inbox: None,
+            connected,
+            memory_charged,
+            inner,
+            identity,
+        }
     }
 
     /// Returns true if messages of this QoS arrive through the inbox instead of directly from the publisher.
@@ -169,80 +179,82 @@ impl ClientSession {
     }
 
     /// Attaches a connection under its claim. Returns false if the session has ended or expired.
-    pub(crate) fn attach(&self, holder: u64, served: Served, terms: LinkTerms, now: BootTime) -> bool {
+    pub(crate) fn attach(&self, holder: u64, served: SessionClaim, terms: AttachParams, now: BootTime) -> bool {
         let mut inner = self.inner.lock();
-        if inner.over || inner.kept_until.is_some_and(|until| now >= until) {
+        if inner.ended || inner.expires_at.is_some_and(|until| now >= until) {
             return false;
         }
         inner.claimed_expiry_s = terms.session_expiry_s;
         inner.session.attach(terms);
-        inner.holder = Some(holder);
+        inner.connection_number = Some(holder);
         // The feed may already have delivered a later claim.
-        (inner.served, inner.claimed, inner.given) = (served, inner.claimed.max(served.epoch), None);
-        inner.kept_until = None;
+        (inner.last_claim, inner.resuming_epoch, inner.pending_handover) =
+            (served, inner.resuming_epoch.max(served.epoch), None);
+        inner.expires_at = None;
         inner.waker = None;
-        let spell = inner.pressed.take();
-        self.held.store(true, Ordering::Relaxed);
-        self.heavy.store(inner.is_heavy(), Ordering::Relaxed);
+        let spell = inner.congestion.take();
+        self.connected.store(true, Ordering::Relaxed);
+        self.memory_charged.store(inner.is_memory_charged(), Ordering::Relaxed);
         drop(inner);
-        ease(spell);
+        end_congestion(spell);
         true
     }
 
     /// Returns the epoch of the last connection if the session can be resumed. That requires an unexpired in-memory
     /// session with a nonzero expiry, from this node's current incarnation.
-    pub(crate) fn resumable(&self, serving: Option<Incarnation>, now: BootTime) -> Option<Epoch> {
+    pub(crate) fn resumable_epoch(&self, serving: Option<Incarnation>, now: BootTime) -> Option<Epoch> {
         let inner = self.inner.lock();
-        let lives = !inner.over && inner.session.expiry_s() > 0 && serving == Some(inner.served.incarnation);
-        (lives && !self.has_inbox() && inner.kept_until.is_none_or(|until| now < until)).then_some(inner.served.epoch)
+        let lives = !inner.ended && inner.session.expiry_s() > 0 && serving == Some(inner.last_claim.incarnation);
+        (lives && !self.has_inbox() && inner.expires_at.is_none_or(|until| now < until))
+            .then_some(inner.last_claim.epoch)
     }
 
     /// Returns the session expiry in seconds if it differs from the one in the claim, because the client changed it in
     /// its DISCONNECT or the session has ended.
-    pub(crate) fn expiry_unlike_claimed(&self) -> Option<u32> {
+    pub(crate) fn changed_expiry_s(&self) -> Option<u32> {
         let inner = self.inner.lock();
-        let expiry_s = if inner.over && !self.has_inbox() { 0 } else { inner.session.expiry_s() };
+        let expiry_s = if inner.ended && !self.has_inbox() { 0 } else { inner.session.expiry_s() };
         (expiry_s != inner.claimed_expiry_s).then_some(expiry_s)
     }
 
     /// Returns true if the session has ended or moved to another node.
-    pub(crate) fn is_over(&self) -> bool {
-        self.inner.lock().over
+    pub(crate) fn has_ended(&self) -> bool {
+        self.inner.lock().ended
     }
 
     /// Returns the epoch of the session's most recent connection.
     pub(crate) fn epoch(&self) -> Epoch {
-        self.inner.lock().served.epoch
+        self.inner.lock().last_claim.epoch
     }
 
     /// Returns this node's incarnation at the time of the session's most recent connection.
     pub(crate) fn incarnation(&self) -> Incarnation {
-        self.inner.lock().served.incarnation
+        self.inner.lock().last_claim.incarnation
     }
 
     /// Returns true if a connection is attached. The result may be stale, so use it only to choose among sessions.
-    pub(crate) fn is_held(&self) -> bool {
-        self.held.load(Ordering::Relaxed)
+    pub(crate) fn is_connected(&self) -> bool {
+        self.connected.load(Ordering::Relaxed)
     }
 
     /// Returns true if new messages count toward the node's queue memory. The result may lag by one message.
-    pub(crate) fn is_heavy(&self) -> bool {
-        self.heavy.load(Ordering::Relaxed)
+    pub(crate) fn is_memory_charged(&self) -> bool {
+        self.memory_charged.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn is_held_by(&self, connection: u64) -> bool {
+    pub(crate) fn is_attached_to(&self, connection: u64) -> bool {
         let inner = self.inner.lock();
-        !inner.over && inner.holder == Some(connection)
+        !inner.ended && inner.connection_number == Some(connection)
     }
 
     /// Calls the closure with the session state if `connection` is attached, and with `None` otherwise.
-    pub(crate) fn lend<R>(&self, connection: u64, to: impl FnOnce(Option<&mut Session>) -> R) -> R {
+    pub(crate) fn with_state<R>(&self, connection: u64, to: impl FnOnce(Option<&mut Session>) -> R) -> R {
         let mut inner = self.inner.lock();
-        let holds = !inner.over && inner.holder == Some(connection);
+        let holds = !inner.ended && inner.connection_number == Some(connection);
         let result = to(holds.then_some(&mut inner.session));
-        let needs = inner.take_needs();
+        let needs = inner.take_inbox_work();
         drop(inner);
-        self.ask_for(needs);
+        self.schedule_inbox_work(needs);
         result
     }
 
@@ -255,36 +267,36 @@ impl ClientSession {
         limits: QueueLimits,
         memory_is_full: bool,
         now: BootTime,
-        asked: Asked,
-    ) -> Result<(Offered, Option<Pressed>), Over> {
+        asked: CongestionCheck,
+    ) -> Result<(OfferResult, Option<CongestedSession>), SessionClosed> {
         let (offered, pressed, waker) = {
             let inner = &mut *self.inner.lock();
-            if inner.over {
-                return Err(Over);
+            if inner.ended {
+                return Err(SessionClosed);
             }
             // Events are never retained, so they have no older messages to wait for.
             let waits = !delivery.message.topic.starts_with(EVENTS_ROOT);
-            let within = |filled| if memory_is_full { limits.no_more_than(filled) } else { limits };
+            let within = |filled| if memory_is_full { limits.capped_at(filled) } else { limits };
             let offered = match inner.held_back.as_mut().filter(|_| waits) {
                 Some(held_back) => {
                     // Both queues share one limit, so that all held-back messages fit when they are released.
-                    let limits = within(held_back.filled(true)).beside(inner.session.waiting(false));
-                    held_back.keep(delivery, limits)
+                    let limits = within(held_back.usage(true)).remaining_after(inner.session.queue_usage(false));
+                    held_back.offer(delivery, limits)
                 }
-                None => inner.queue_live(delivery, within(inner.session.waiting(true)), now),
+                None => inner.queue_live(delivery, within(inner.session.queue_usage(true)), now),
             };
-            if let Some(given) = &mut inner.given
-                && matches!(offered, Offered::Queued | Offered::QueuedInsteadOf(_))
+            if let Some(given) = &mut inner.pending_handover
+                && matches!(offered, OfferResult::Queued | OfferResult::QueuedWithEvictions(_))
             {
-                given.since += 1;
+                given.queued_since_export += 1;
             }
-            self.heavy.store(inner.is_heavy(), Ordering::Relaxed);
+            self.memory_charged.store(inner.is_memory_charged(), Ordering::Relaxed);
             let pressure = inner.pressure(limits, asked);
             let pressed = (pressure > 0).then(|| {
-                let spell = inner
-                    .pressed
-                    .get_or_insert_with(|| Arc::new(Spell::new(limits, asked == Asked::PressureOfAll, now)));
-                Pressed { spell: spell.clone(), pressure }
+                let spell = inner.congestion.get_or_insert_with(|| {
+                    Arc::new(Congestion::new(limits, asked == CongestionCheck::IncludingQos0, now))
+                });
+                CongestedSession { congestion: spell.clone(), pressure }
             });
             (offered, pressed, inner.waker.take())
         };
@@ -302,10 +314,10 @@ impl ClientSession {
         cx: &mut Context<'_>,
         has_room: bool,
         now: BootTime,
-        noticed: &mut Noticed,
+        noticed: &mut PollStats,
     ) -> Poll<Outgoing> {
         let mut inner = self.inner.lock();
-        if inner.over || inner.holder != Some(connection) {
+        if inner.ended || inner.connection_number != Some(connection) {
             return Poll::Pending;
         }
         if has_room {
@@ -313,11 +325,11 @@ impl ClientSession {
             noticed.expired += inner.session.take_expired();
             noticed.stalls += inner.session.take_stalls();
             if let Some(outgoing) = next {
-                let spell = if matches!(outgoing, Outgoing::Publish(_)) { inner.took(now) } else { None };
-                let needs = inner.take_needs();
+                let spell = if matches!(outgoing, Outgoing::Publish(_)) { inner.record_sent(now) } else { None };
+                let needs = inner.take_inbox_work();
                 drop(inner);
-                self.ask_for(needs);
-                ease(spell);
+                self.schedule_inbox_work(needs);
+                end_congestion(spell);
                 return Poll::Ready(outgoing);
             }
         }
@@ -325,35 +337,35 @@ impl ClientSession {
             Some(waker) => waker.clone_from(cx.waker()),
             none => *none = Some(cx.waker().clone()),
         }
-        let needs = inner.take_needs();
+        let needs = inner.take_inbox_work();
         drop(inner);
-        self.ask_for(needs);
+        self.schedule_inbox_work(needs);
         Poll::Pending
     }
 
     /// Counts the messages of a shared subscription that the client has not acknowledged.
     pub(crate) fn lag(&self, group: &Arc<str>) -> usize {
-        self.inner.lock().session.shared().filter(|one| *one == group).count()
+        self.inner.lock().session.pending_shared_groups().filter(|one| *one == group).count()
     }
 
     /// Returns true if the connection is attached and has queued or held-back messages.
-    pub(crate) fn owes_messages(&self, connection: u64) -> bool {
+    pub(crate) fn has_pending_messages(&self, connection: u64) -> bool {
         let inner = self.inner.lock();
-        let holds = !inner.over && inner.holder == Some(connection);
-        holds && (inner.session.has_waiting() || inner.holds_back())
+        let holds = !inner.ended && inner.connection_number == Some(connection);
+        holds && (inner.session.has_queued_messages() || inner.has_held_back_messages())
     }
 
     /// Returns true if the connection is attached and live messages are waiting for retained messages.
-    pub(crate) fn holds_back(&self, connection: u64) -> bool {
+    pub(crate) fn has_held_back_messages(&self, connection: u64) -> bool {
         let inner = self.inner.lock();
-        !inner.over && inner.holder == Some(connection) && inner.holds_back()
+        !inner.ended && inner.connection_number == Some(connection) && inner.has_held_back_messages()
     }
 
     /// Records the outcome of a QoS 2 publish that completed after its connection had closed.
-    pub(crate) fn settle_late(&self, packet_id: std::num::NonZeroU16, accepted: bool) {
+    pub(crate) fn finish_late_dispatch(&self, packet_id: std::num::NonZeroU16, accepted: bool) {
         let waker = {
             let mut inner = self.inner.lock();
-            if inner.over || !inner.session.settle_late(packet_id, accepted) {
+            if inner.ended || !inner.session.finish_late_dispatch(packet_id, accepted) {
                 return;
             }
             inner.waker.take()
@@ -364,77 +376,77 @@ impl ClientSession {
     }
 
     /// Detaches a closed connection and starts the session's expiry period.
-    pub(crate) fn detach(&self, connection: u64, now: BootTime) -> AfterConnection {
+    pub(crate) fn detach(&self, connection: u64, now: BootTime) -> DetachOutcome {
         let mut inner = self.inner.lock();
-        if inner.over || inner.holder != Some(connection) {
-            return AfterConnection::HeldByAnother;
+        if inner.ended || inner.connection_number != Some(connection) {
+            return DetachOutcome::TakenOver;
         }
-        self.let_holder_go(&mut inner);
-        let spell = inner.pressed.take();
+        self.detach_locked(&mut inner);
+        let spell = inner.congestion.take();
         let kept_until = match inner.session.expiry_s() {
             0 => None,
             seconds => Some(now.plus_ms(u64::from(seconds) * 1000)),
         };
-        inner.kept_until = kept_until;
+        inner.expires_at = kept_until;
         drop(inner);
-        ease(spell);
-        kept_until.map_or(AfterConnection::Ends, AfterConnection::KeptUntil)
+        end_congestion(spell);
+        kept_until.map_or(DetachOutcome::Ends, DetachOutcome::OfflineUntil)
     }
 
     /// Ends the session. Returns the shared subscription messages that must go to other members.
     pub(crate) fn end(&self) -> Vec<Delivery> {
         let mut inner = self.inner.lock();
-        let spell = inner.pressed.take();
+        let spell = inner.congestion.take();
         let orphans = self.end_locked(&mut inner);
         drop(inner);
-        ease(spell);
+        end_congestion(spell);
         orphans
     }
 
     /// Ends the session like [`Self::end`] if it is offline and has expired. Otherwise returns `None`.
-    pub(crate) fn end_if_due(&self, now: BootTime) -> Option<Vec<Delivery>> {
+    pub(crate) fn end_if_expired(&self, now: BootTime) -> Option<Vec<Delivery>> {
         let mut inner = self.inner.lock();
-        let due = !inner.over && inner.kept_until.is_some_and(|until| now >= until);
+        let due = !inner.ended && inner.expires_at.is_some_and(|until| now >= until);
         due.then(|| self.end_locked(&mut inner))
     }
 
-    fn let_holder_go(&self, inner: &mut Inner) {
-        inner.holder = None;
+    fn detach_locked(&self, inner: &mut Inner) {
+        inner.connection_number = None;
         inner.waker = None;
-        self.held.store(false, Ordering::Relaxed);
-        self.heavy.store(true, Ordering::Relaxed);
+        self.connected.store(false, Ordering::Relaxed);
+        self.memory_charged.store(true, Ordering::Relaxed);
         inner.session.detach();
     }
 
     fn end_locked(&self, inner: &mut Inner) -> Vec<Delivery> {
-        inner.over = true;
-        inner.holder = None;
+        inner.ended = true;
+        inner.connection_number = None;
         inner.waker = None;
-        self.held.store(false, Ordering::Relaxed);
+        self.connected.store(false, Ordering::Relaxed);
         inner.session.end()
     }
 }
 
 impl Inner {
     /// Returns the queue pressure in per mille, counting both queued and held-back messages.
-    fn pressure(&self, limits: QueueLimits, asked: Asked) -> u32 {
+    fn pressure(&self, limits: QueueLimits, asked: CongestionCheck) -> u32 {
         let of_all = match asked {
-            Asked::Nothing => return 0,
+            CongestionCheck::Skip => return 0,
             // An offline client causes no backpressure.
-            _ if self.holder.is_none() => return 0,
-            Asked::Pressure => false,
-            Asked::PressureOfAll => true,
+            _ if self.connection_number.is_none() => return 0,
+            CongestionCheck::ExcludingQos0 => false,
+            CongestionCheck::IncludingQos0 => true,
         };
-        let held_back = self.held_back.as_ref().map_or_else(Filled::default, |held_back| held_back.filled(of_all));
-        (self.session.filled(of_all) + held_back).pressure(limits)
+        let held_back = self.held_back.as_ref().map_or_else(QueueUsage::default, |held_back| held_back.usage(of_all));
+        (self.session.online_queue_usage(of_all) + held_back).pressure(limits)
     }
 
-    fn holds_back(&self) -> bool {
-        self.held_back.as_ref().is_some_and(|held_back| held_back.filled(true).messages > 0)
+    fn has_held_back_messages(&self) -> bool {
+        self.held_back.as_ref().is_some_and(|held_back| held_back.usage(true).messages > 0)
     }
 
-    fn is_heavy(&self) -> bool {
-        self.holder.is_none() || !self.session.waiting(true).leaves_room(LIGHT)
+    fn is_memory_charged(&self) -> bool {
+        self.connection_number.is_none() || !self.session.queue_usage(true).has_capacity(MEMORY_CHARGE_THRESHOLD)
     }
 }
 

@@ -30,9 +30,9 @@ impl Connector {
         if holder.online() || self.admission.last_deletion(&holder.username).is_none() {
             return Some(false);
         }
-        let session = self.inboxes.session_in_inbox(client_id).await.ok()?;
+        let session = self.inboxes.find_session(client_id).await.ok()?;
         if session.is_some_and(|session| {
-            *session.username == *holder.username && !self.admission.is_of_deleted_user(&session)
+            *session.username == *holder.username && !self.admission.belongs_to_deleted_user(&session)
         }) {
             return Some(false);
         }
@@ -43,9 +43,9 @@ impl Connector {
     /// Deletes the client's inbox if it belongs to a deleted user. Claims and inboxes compare users only by name.
     pub(super) async fn delete_inbox_of_deleted_user(&self, client_id: &ClientId) -> Result<(), ConnectRefusal> {
         let unavailable = |_| ConnectRefusal::SessionsUnavailable;
-        let session = self.inboxes.session_in_inbox(client_id).await.map_err(unavailable)?;
-        if let Some(session) = session.filter(|session| self.admission.is_of_deleted_user(session)) {
-            self.inboxes.delete_in_inbox(client_id, session.epoch).await.map_err(unavailable)?;
+        let session = self.inboxes.find_session(client_id).await.map_err(unavailable)?;
+        if let Some(session) = session.filter(|session| self.admission.belongs_to_deleted_user(session)) {
+            self.inboxes.delete_session(client_id, session.epoch).await.map_err(unavailable)?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 /// Length of the fixed counting window.
 const WINDOW_MS: u64 = 60_000;
 /// Maximum number of tracked client ids. Further ids are not limited, because a flood of different ids is not flapping.
-const COUNTED_MAX: usize = 100_000;
+const TRACKED_IDS_MAX: usize = 100_000;
 
 /// Counts one kind of action per client id in the current window.
 #[derive(Debug, Default)]
@@ -17,26 +17,26 @@ pub(crate) struct FlappingLimit {
 
 #[derive(Debug, Default)]
 struct Window {
-    began: BootTime,
+    started_at: BootTime,
     counts: HashMap<ClientId, u32>,
 }
 
 impl FlappingLimit {
-    /// Counts one attempt and returns true if the client id is within `most` attempts per minute. 0 disables the limit.
-    pub(crate) fn admit(&self, client_id: &ClientId, most: u32, now: BootTime) -> bool {
-        most == 0 || self.present(now, |counts| count(counts, client_id)) <= most
+    /// Counts one attempt and returns true if the client id is within `max` attempts per minute. 0 disables the limit.
+    pub(crate) fn admit(&self, client_id: &ClientId, max: u32, now: BootTime) -> bool {
+        max == 0 || self.with_current_counts(now, |counts| increment(counts, client_id)) <= max
     }
 
-    /// Returns true if the client id has already made `most` attempts in this minute. Does not count an attempt. 0
+    /// Returns true if the client id has already made `max` attempts in this minute. Does not count an attempt. 0
     /// disables the limit.
-    pub(crate) fn is_used_up(&self, client_id: &ClientId, most: u32, now: BootTime) -> bool {
-        most != 0 && self.present(now, |counts| counts.get(client_id).copied().unwrap_or(0)) >= most
+    pub(crate) fn is_exhausted(&self, client_id: &ClientId, max: u32, now: BootTime) -> bool {
+        max != 0 && self.with_current_counts(now, |counts| counts.get(client_id).copied().unwrap_or(0)) >= max
     }
 
-    fn present<R>(&self, now: BootTime, step: impl FnOnce(&mut HashMap<ClientId, u32>) -> R) -> R {
+    fn with_current_counts<R>(&self, now: BootTime, step: impl FnOnce(&mut HashMap<ClientId, u32>) -> R) -> R {
         let mut window = self.window.lock();
-        if now.since(window.began) >= WINDOW_MS {
-            window.began = now;
+        if now.since(window.started_at) >= WINDOW_MS {
+            window.started_at = now;
             window.counts = HashMap::new();
         }
         step(&mut window.counts)
@@ -44,12 +44,12 @@ impl FlappingLimit {
 }
 
 /// Increments the client id's count and returns it. Returns 0 if the table has no space for a new id.
-fn count(counts: &mut HashMap<ClientId, u32>, client_id: &ClientId) -> u32 {
+fn increment(counts: &mut HashMap<ClientId, u32>, client_id: &ClientId) -> u32 {
     if let Some(times) = counts.get_mut(client_id) {
         *times = times.saturating_add(1);
         return *times;
     }
-    if counts.len() >= COUNTED_MAX {
+    if counts.len() >= TRACKED_IDS_MAX {
         return 0;
     }
     counts.insert(client_id.clone(), 1);
@@ -76,10 +76,10 @@ mod tests {
     fn what_is_used_up_is_asked_without_being_counted() {
         let flapping = FlappingLimit::default();
         let (a, now) = (ClientId::new("a").unwrap(), BootTime(1_000_000));
-        assert!(!flapping.is_used_up(&a, 1, now) && !flapping.is_used_up(&a, 1, now));
+        assert!(!flapping.is_exhausted(&a, 1, now) && !flapping.is_exhausted(&a, 1, now));
         assert!(flapping.admit(&a, 1, now));
-        assert!(flapping.is_used_up(&a, 1, now));
-        assert!(!flapping.is_used_up(&a, 2, now) && !flapping.is_used_up(&a, 0, now));
-        assert!(!flapping.is_used_up(&a, 1, BootTime(1_060_000)), "the next minute");
+        assert!(flapping.is_exhausted(&a, 1, now));
+        assert!(!flapping.is_exhausted(&a, 2, now) && !flapping.is_exhausted(&a, 0, now));
+        assert!(!flapping.is_exhausted(&a, 1, BootTime(1_060_000)), "the next minute");
     }
 }

@@ -1,16 +1,16 @@
 //! Guards that release a connection's claim exactly once, even if the task that holds the claim is cancelled.
 
 use crate::{connect::Connector, connection::Connection, metrics::Metrics};
-use rollcall_contracts::{PresenceStore, Recorded};
+use rollcall_contracts::{PresenceStore, RecordFuture};
 use rollcall_types::{ClientId, DisconnectReason, Epoch};
 use std::{fmt, sync::Arc};
 
 /// A granted claim that no connection holds yet. Dropping it releases the claim.
-pub(crate) struct FreshClaim<'a> {
+pub(crate) struct UnattachedClaim<'a> {
     store: &'a dyn PresenceStore,
     client_id: ClientId,
     epoch: Epoch,
-    entered: bool,
+    is_attached: bool,
 }
 
 /// Owns a connection's claim. Dropping it without an explicit release counts as a lost connection.
@@ -24,19 +24,19 @@ pub struct HeldClaim {
 impl Connector {
     /// Cleans up after the socket has closed or the client has sent DISCONNECT. Unregisters the connection unless a
     /// newer one replaced it, ends or stores the session, and then releases the claim unless it has already ended.
-    fn ended(&self, connection: &Arc<Connection>, reason: DisconnectReason) -> Option<Recorded> {
-        connection.standing_order.close();
-        self.expiries.forget(connection);
-        self.registry.leave(connection);
-        let detached = self.sessions.leave_inbox(&connection.session, false);
-        self.sessions.leave_session(connection);
-        self.count_sessions();
-        Metrics::disconnected(reason);
+    fn finish_connection(&self, connection: &Arc<Connection>, reason: DisconnectReason) -> Option<RecordFuture> {
+        connection.signals.mark_closed();
+        self.expiries.untrack(connection);
+        self.registry.unregister(connection);
+        let detached = self.sessions.detach_from_inbox(&connection.session, false);
+        self.sessions.detach_connection(connection);
+        self.update_online_gauge();
+        Metrics::record_disconnect(reason);
         tracing::debug!(client_id = %connection.client_id, epoch = %connection.epoch, ?reason, "connection ended");
-        if !connection.owes_release() {
+        if !connection.needs_release() {
             return None;
         }
-        if let Some(expiry_s) = connection.session.expiry_unlike_claimed() {
+        if let Some(expiry_s) = connection.session.changed_expiry_s() {
             // Record the expiry before the release, so that the release uses the right value. If this write fails, the
             // client id only stays reserved longer than necessary.
             let _ = self.store.record_session_expiry(&connection.client_id, connection.epoch, expiry_s);
@@ -50,26 +50,26 @@ impl Connector {
         }))
     }
 
-    pub(super) fn count_sessions(&self) {
+    pub(super) fn update_online_gauge(&self) {
         #[allow(clippy::cast_precision_loss)] // far below 2^52
-        self.metrics.sessions_online.set(self.registry.online() as f64);
+        self.metrics.sessions_online.set(self.registry.online_count() as f64);
     }
 }
 
-impl<'a> FreshClaim<'a> {
+impl<'a> UnattachedClaim<'a> {
     pub(crate) fn new(store: &'a dyn PresenceStore, client_id: ClientId, epoch: Epoch) -> Self {
-        FreshClaim { store, client_id, epoch, entered: false }
+        UnattachedClaim { store, client_id, epoch, is_attached: false }
     }
 
     /// Disarms the guard, because a connection now holds the claim.
-    pub(crate) fn entered(mut self) {
-        self.entered = true;
+    pub(crate) fn mark_attached(mut self) {
+        self.is_attached = true;
     }
 }
 
-impl Drop for FreshClaim<'_> {
+impl Drop for UnattachedClaim<'_> {
     fn drop(&mut self) {
-        if !self.entered {
+        if !self.is_attached {
             drop(self.store.release(self.client_id.clone(), self.epoch, DisconnectReason::ConnectionLost));
         }
     }
@@ -93,7 +93,7 @@ impl HeldClaim {
 
     /// Releases the claim. The caller must close the socket first, unless the client has sent DISCONNECT.
     pub fn release(self, reason: DisconnectReason) {
-        drop(self.end(reason));
+        drop(self.release_inner(reason));
     }
 
     /// Releases the claim after the client's DISCONNECT, while the socket is still open but no longer used. The future
@@ -101,20 +101,20 @@ impl HeldClaim {
     /// that, the client's next CONNECT on any node finds the disconnect recorded, so its will stays discarded
     /// (MQTT-3.14.4-3).
     #[must_use = "close the socket only after this future resolves"]
-    pub fn release_before_close(self, reason: DisconnectReason) -> Option<Recorded> {
-        self.end(reason)
+    pub fn release_before_close(self, reason: DisconnectReason) -> Option<RecordFuture> {
+        self.release_inner(reason)
     }
 
-    fn end(mut self, reason: DisconnectReason) -> Option<Recorded> {
+    fn release_inner(mut self, reason: DisconnectReason) -> Option<RecordFuture> {
         self.released = true;
-        self.connector.ended(&self.connection, reason)
+        self.connector.finish_connection(&self.connection, reason)
     }
 }
 
 impl Drop for HeldClaim {
     fn drop(&mut self) {
         if !self.released {
-            drop(self.connector.ended(&self.connection, DisconnectReason::ConnectionLost));
+            drop(self.connector.finish_connection(&self.connection, DisconnectReason::ConnectionLost));
         }
     }
 }

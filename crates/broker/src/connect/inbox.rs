@@ -2,16 +2,16 @@
 
 use crate::{
     client_session::{
-        ClientSession, Served,
+        ClientSession, SessionClaim,
         inbox_link::{GroupLink, InboxLink},
     },
     connection::{
         Connection,
         registry::{ConnectLock, Registry},
     },
-    handover::{Before, Handover},
+    handover::{Handover, PreClaimState},
     inbox_tasks::reader::InboxReader,
-    inboxes::{Inboxes, readers::Readers},
+    inboxes::{Inboxes, readers::GroupReaders},
     instance_limits::InstanceLimits,
     metrics::Metrics,
     permissions::Permissions,
@@ -21,10 +21,10 @@ use crate::{
     sessions::{SessionRequest, Sessions},
     subscriptions::Subscriptions,
 };
-use futures_util::future::{FutureExt, OptionFuture};
-use rollcall_contracts::{Admission, ClaimGranted, Proposed, RetainedPlace};
-use rollcall_inbox::{Attach, Attached, Operation, Outcome, RetainedBookmark, Subscription, UNREPORTED_MAX};
-use rollcall_session::{ConnectRefusal, InboxStart, Order};
+use futures_util::future::OptionFuture;
+use rollcall_contracts::{Admission, ClaimGranted, PendingOutcome, RetainedPosition};
+use rollcall_inbox::{Attach, AttachResult, Operation, Outcome, RetainedOffset, Subscription, UNREPORTED_MAX};
+use rollcall_session::{CloseReason, ConnectRefusal, InboxStart};
 use rollcall_types::{Epoch, Incarnation};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -34,26 +34,26 @@ use tokio::{runtime::Handle, time::timeout};
 use tokio_util::task::TaskTracker;
 
 /// The start epoch of a session that originated in a node's memory or in a backup.
-pub(crate) const BEGAN_ELSEWHERE: Epoch = Epoch(0);
+pub(crate) const IMPORTED_SESSION_EPOCH: Epoch = Epoch(0);
 
 /// Timeout for announcing the session's new node, to which QoS 0 messages must go. An unresponsive node delays a
 /// CONNECT by at most this long.
-const ANNOUNCED_WITHIN: Duration = Duration::from_millis(250);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// An inbox that was attached for a CONNECT. Dropping it detaches the inbox unless a connection holds the session.
-pub(crate) struct OpenInbox {
+pub(crate) struct AttachedInbox {
     sessions: Arc<Sessions>,
     pub(crate) session: Arc<ClientSession>,
     pub(crate) resumed: bool,
     is_subscribed: bool,
     /// Subscriptions whose retained messages were not all delivered to an earlier connection.
-    owed: Vec<Subscription>,
+    pending_retained: Vec<Subscription>,
 }
 
 /// An attach operation in flight. If its CONNECT is cancelled, a detach follows it.
-struct Attaching<'a> {
+struct PendingAttach<'a> {
     tasks: &'a TaskTracker,
-    proposed: Option<Proposed>,
+    proposed: Option<PendingOutcome>,
     group: Arc<GroupLink>,
     incarnation: Incarnation,
     expiry_s: u32,
@@ -105,40 +105,40 @@ impl InboxAttacher {
 
     /// Attaches to the inbox of the claim's session. Returns `None` if the session gets no inbox; it then ends with its
     /// connection, unless it originated in a node's memory or in a backup.
-    pub(super) async fn open_inbox(
+    pub(super) async fn attach(
         self: &Arc<Self>,
         request: &SessionRequest,
-        before: &Before,
+        before: &PreClaimState,
         (granted, incarnation): (ClaimGranted, Incarnation),
         turn: ConnectLock,
-    ) -> Result<(ConnectLock, Option<OpenInbox>), ConnectRefusal> {
+    ) -> Result<(ConnectLock, Option<AttachedInbox>), ConnectRefusal> {
         let is_new = granted.session == Some(granted.epoch);
         if let Some(earlier) = self.registry.session(&request.client_id) {
-            drop(self.sessions.leave_inbox(&earlier, is_new));
+            drop(self.sessions.detach_from_inbox(&earlier, is_new));
         }
         if is_new {
-            self.handover.discard_elsewhere(&request.client_id, &granted);
-            if request.terms.session_expiry_s == 0 {
+            self.handover.discard_remote_session(&request.client_id, &granted);
+            if request.attach_params.session_expiry_s == 0 {
                 return Ok((turn, None));
             }
         }
-        let group = self.inboxes.inbox_log().map(|log| log.group_of(&request.client_id));
+        let group = self.inboxes.bootstrapped_log().map(|log| log.group_of(&request.client_id));
         let readers =
             group.and_then(|group| self.inboxes.groups.get(&group)).ok_or(ConnectRefusal::SessionsUnavailable)?;
         self.sessions.await_detach(&request.client_id).await;
-        if let Some(room) = readers.link.log.room(readers.link.id) {
+        if let Some(room) = readers.link.log.wait_for_capacity(readers.link.id) {
             room.await;
         }
         let session = granted.session.unwrap_or(granted.epoch);
-        let imports = session == BEGAN_ELSEWHERE;
+        let imports = session == IMPORTED_SESSION_EPOCH;
         let Some(mut attached) =
             readers.link.attach(request, granted.epoch, session, incarnation, &self.session_tasks).await?
         else {
-            self.metrics.limited("inbox_bytes");
+            self.metrics.record_limit_hit("inbox_bytes");
             return Ok((turn, None));
         };
-        self.session_events.sessions_ended(attached.ended.take().into_iter().collect());
-        let served = Served { epoch: granted.epoch, incarnation };
+        self.session_events.report_ended_inboxes(attached.ended.take().into_iter().collect());
+        let served = SessionClaim { epoch: granted.epoch, incarnation };
         let link = InboxLink::new(readers.link.clone(), attached.attachment, incarnation);
         let (turn, open, has_messages) = if imports && !attached.resumed {
             // Runs as a task, so that a cancelled CONNECT cannot leave the session half imported.
@@ -146,78 +146,101 @@ impl InboxAttacher {
             let import = self.session_tasks.spawn(async move {
                 let imported = this.handover.import_session(&link, &request, before, &granted, turn).await;
                 let (turn, attached) = imported.inspect_err(|_| link.abandon(0))?;
-                Ok((turn, this.enter_inbox(&readers, link, &request, attached, served), true))
+                Ok((turn, this.create_session(&readers, link, &request, attached, served), true))
             });
             import.await.unwrap_or(Err(ConnectRefusal::Unavailable))?
         } else {
             let has_messages = attached.next > attached.first;
-            (turn, self.enter_inbox(readers, link, request, attached, served), has_messages)
+            (turn, self.create_session(readers, link, request, attached, served), has_messages)
         };
         if let Some(known) = open.is_subscribed.then(|| self.subscriptions.announce()).flatten() {
-            let _ = timeout(ANNOUNCED_WITHIN, known).await;
+            let _ = timeout(ANNOUNCE_TIMEOUT, known).await;
         }
         // Read the queued messages now, so that they follow the CONNACK immediately.
         match has_messages {
-            true => drop(self.inbox_reader.read_inboxes(readers, vec![open.session.clone()]).await),
-            false => open.session.read_again(),
+            true => drop(self.inbox_reader.read_pages(readers, vec![open.session.clone()]).await),
+            false => open.session.retry_read(),
         }
         Ok((turn, Some(open)))
     }
 
     /// Creates and registers the local session for an attached inbox.
-    fn enter_inbox(
+    fn create_session(
         self: &Arc<Self>,
-        readers: &Readers,
+        readers: &GroupReaders,
         link: InboxLink,
         request: &SessionRequest,
-        attached: Attached,
-        served: Served,
-    ) -> OpenInbox {
-        let Attached { attachment, index, resumed, mut subscriptions, first, sent, accepted, .. } = attached;
+        attached: AttachResult,
+        served: SessionClaim,
+    ) -> AttachedInbox {
+        let AttachResult {
+            attachment,
+            index,
+            resumed,
+            mut subscriptions,
+            first,
+            sent_below: sent,
+            awaiting_pubrel: accepted,
+            ..
+        } = attached;
         if let Some(out_of_date) = self.sessions.detached.discard(&request.client_id) {
-            self.sessions.end_session(&out_of_date.0);
+            self.sessions.end(&out_of_date.0);
         }
         let whose = (self.registry.next_number(), request.client_id.clone(), request.username.clone());
         let start = InboxStart { first, sent, unreported_max: UNREPORTED_MAX, accepted };
-        let session = Arc::new(ClientSession::with_inbox(whose, link, start, served, request.terms.session_expiry_s));
+        let session =
+            Arc::new(ClientSession::with_inbox(whose, link, start, served, request.attach_params.session_expiry_s));
         let is_subscribed = !subscriptions.is_empty();
         if is_subscribed {
-            self.subscriptions.add_moved(&session, subscriptions.iter().cloned().map(Into::into).collect());
-            self.limits.count_subscriptions();
+            self.subscriptions.import(&session, subscriptions.iter().cloned().map(Into::into).collect());
+            self.limits.update_subscription_gauge();
         }
-        readers.link.heard.fetch_max(index.0, Ordering::SeqCst);
+        readers.link.last_seen_index.fetch_max(index.0, Ordering::SeqCst);
         readers.sessions.lock().insert(attachment, session.clone());
-        readers.one_came.notify_one();
+        readers.session_added.notify_one();
         subscriptions.retain(|subscription| subscription.retained.is_some());
-        OpenInbox { sessions: self.sessions.clone(), session, resumed, is_subscribed, owed: subscriptions }
+        AttachedInbox {
+            sessions: self.sessions.clone(),
+            session,
+            resumed,
+            is_subscribed,
+            pending_retained: subscriptions,
+        }
     }
 
     /// Resumes the pending delivery of retained messages once the connection is registered. Closes the connection
     /// instead if the inbox was lost in the meantime.
-    pub(super) fn go_on_with(&self, connection: &Arc<Connection>, open: &OpenInbox) {
-        let Some(link) = open.session.inbox.as_ref().filter(|_| !open.session.is_over()) else {
-            self.sessions.end_session(&connection.session);
-            connection.order(Order::Takeover);
+    pub(super) fn finish_attach(&self, connection: &Arc<Connection>, open: &AttachedInbox) {
+        let Some(link) = open.session.inbox.as_ref().filter(|_| !open.session.has_ended()) else {
+            self.sessions.end(&connection.session);
+            connection.request_close(CloseReason::Takeover);
             return;
         };
         // The client's permissions may have changed.
-        let allowed = open.owed.iter().filter(|one| {
-            self.admission.may_read(&connection.account, &connection.client_id, &one.filter, one.qos, connection.source)
+        let allowed = open.pending_retained.iter().filter(|one| {
+            self.admission.may_subscribe(
+                &connection.account,
+                &connection.client_id,
+                &one.filter,
+                one.qos,
+                connection.source,
+            )
         });
         for Subscription { filter, qos, subscription_id, retained, .. } in allowed.cloned() {
-            let RetainedBookmark { partition, after } = retained.unwrap_or_default();
-            let from = after
-                .map_or(RetainedPlace { partition, within: None }, |topic| RetainedPlace::behind(partition, &topic));
-            link.begin_copies(&filter);
-            self.retained.request_retained(connection, filter, qos, subscription_id, from);
+            let RetainedOffset { partition, after } = retained.unwrap_or_default();
+            let from = after.map_or(RetainedPosition { partition, within: None }, |topic| {
+                RetainedPosition::after_topic(partition, &topic)
+            });
+            link.begin_retained_copy(&filter);
+            self.retained.enqueue_request(connection, filter, qos, subscription_id, from);
         }
     }
 }
 
-impl Drop for OpenInbox {
+impl Drop for AttachedInbox {
     fn drop(&mut self) {
-        if !self.session.is_held() {
-            drop(self.sessions.leave_inbox(&self.session, false));
+        if !self.session.is_connected() {
+            drop(self.sessions.detach_from_inbox(&self.session, false));
         }
     }
 }
@@ -231,8 +254,8 @@ impl GroupLink {
         session: Epoch,
         incarnation: Incarnation,
         tasks: &TaskTracker,
-    ) -> Result<Option<Attached>, ConnectRefusal> {
-        let expiry_s = request.terms.session_expiry_s;
+    ) -> Result<Option<AttachResult>, ConnectRefusal> {
+        let expiry_s = request.attach_params.session_expiry_s;
         let attach = Attach {
             client_id: request.client_id.clone(),
             epoch,
@@ -240,10 +263,11 @@ impl GroupLink {
             username: request.username.clone(),
             identity: request.identity.to_bytes(),
             expiry_s,
-            imports: session == BEGAN_ELSEWHERE,
+            expects_import: session == IMPORTED_SESSION_EPOCH,
         };
         let proposed = self.log.propose(self.id, incarnation, Operation::Attach(Box::new(attach)));
-        let mut attaching = Attaching { proposed: Some(proposed), group: self.clone(), incarnation, expiry_s, tasks };
+        let mut attaching =
+            PendingAttach { proposed: Some(proposed), group: self.clone(), incarnation, expiry_s, tasks };
         let outcome = OptionFuture::from(attaching.proposed.as_mut()).await;
         attaching.proposed = None;
         match outcome {
@@ -255,7 +279,7 @@ impl GroupLink {
     }
 }
 
-impl Drop for Attaching<'_> {
+impl Drop for PendingAttach<'_> {
     fn drop(&mut self) {
         let Some(proposed) = self.proposed.take().filter(|_| Handle::try_current().is_ok()) else { return };
         let (group, incarnation, expiry_s) = (self.group.clone(), self.incarnation, self.expiry_s);

@@ -9,19 +9,19 @@ pub(crate) mod inbox;
 
 use crate::{
     access::AccessEnforcer,
-    client_session::Served,
+    client_session::SessionClaim,
     config::BrokerConfig,
     connect::{
-        authorize::{ConnectAuthorizer, enhanced::Proved},
+        authorize::{ConnectAuthorizer, enhanced::VerifiedAccount},
         flapping::FlappingLimit,
-        held_claim::{FreshClaim, HeldClaim},
-        inbox::{BEGAN_ELSEWHERE, InboxAttacher},
+        held_claim::{HeldClaim, UnattachedClaim},
+        inbox::{IMPORTED_SESSION_EPOCH, InboxAttacher},
     },
     connection::{
-        Connection, Identity,
-        expiry::{Expiries, SLEEP_MAX},
+        Connection, ConnectionParams,
+        expiry::{CredentialExpiries, SLEEP_MAX},
         peer::Peer,
-        registry::{NotEntered, Registry},
+        registry::{RegisterError, Registry},
         sockets::Sockets,
     },
     handover::Handover,
@@ -34,7 +34,7 @@ use crate::{
 };
 use rollcall_contracts::{Account, Admission, ClaimError, ClaimGranted, LeaseGate, PresenceStore, trace};
 use rollcall_presence::ClaimDetails;
-use rollcall_session::{ConnectRefusal, ConnectRequest, Order};
+use rollcall_session::{CloseReason, ConnectRefusal, ConnectRequest};
 use rollcall_types::{ClientId, DisconnectReason, Incarnation};
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::time::sleep;
@@ -49,7 +49,7 @@ pub struct Connector {
     admission: Arc<dyn Admission>,
     registry: Arc<Registry>,
     sockets: Arc<Sockets>,
-    expiries: Arc<Expiries>,
+    expiries: Arc<CredentialExpiries>,
     inboxes: Arc<Inboxes>,
     limits: Arc<InstanceLimits>,
     sessions: Arc<Sessions>,
@@ -98,12 +98,12 @@ impl Connector {
     }
 
     /// Closes connections whose credentials expire, for as long as it is polled. Run only one call at a time.
-    pub async fn end_expired(self: Arc<Self>) {
+    pub async fn watch_credential_expiry(self: Arc<Self>) {
         loop {
-            let (due, left) = self.expiries.due(self.lease.now());
+            let (due, left) = self.expiries.take_expired(self.lease.now());
             for connection in due {
                 tracing::debug!(client_id = %connection.client_id, "closing a connection whose credentials have expired");
-                connection.order(Order::AuthenticationExpired);
+                connection.request_close(CloseReason::AuthenticationExpired);
             }
             let next = async {
                 match left {
@@ -113,7 +113,7 @@ impl Connector {
             };
             tokio::select! {
                 () = next => {}
-                () = self.expiries.sooner.notified() => {}
+                () = self.expiries.earliest_changed.notified() => {}
             }
         }
     }
@@ -128,16 +128,16 @@ impl Connector {
         request: ConnectRequest,
         peer: impl Into<Peer>,
     ) -> Result<HeldClaim, ConnectRefusal> {
-        self.connect_as(request, peer, None).await
+        self.connect_with_account(request, peer, None).await
     }
 
     /// Works like [`Connector::connect`]. If `proved` is set, enhanced authentication has already verified the user and
     /// charged the connect rate.
-    pub async fn connect_as(
+    pub async fn connect_with_account(
         self: &Arc<Self>,
         request: ConnectRequest,
         peer: impl Into<Peer>,
-        proved: Option<Proved>,
+        proved: Option<VerifiedAccount>,
     ) -> Result<HeldClaim, ConnectRefusal> {
         let peer = peer.into();
         let deadline = Duration::from_millis(self.config.connect_deadline_ms);
@@ -153,8 +153,8 @@ impl Connector {
         };
         span.record("result", result.as_ref().map_or_else(|refusal| refusal.name(), |_| "accepted"));
         match &result {
-            Ok(_) => self.metrics.connected.increment(1),
-            Err(refusal) => Metrics::refused(refusal.name()),
+            Ok(_) => self.metrics.connects_accepted.increment(1),
+            Err(refusal) => Metrics::record_refused_connect(refusal.name()),
         }
         result
     }
@@ -163,64 +163,67 @@ impl Connector {
         self: &Arc<Self>,
         mut request: ConnectRequest,
         from: &Peer,
-        proved: Option<Proved>,
+        proved: Option<VerifiedAccount>,
     ) -> Result<HeldClaim, ConnectRefusal> {
         let peer = from.address;
-        self.authorizer.leave_out_reserved_will(&mut request);
+        self.authorizer.drop_reserved_will(&mut request);
         if self.sockets.is_draining() {
             return Err(ConnectRefusal::ShuttingDown);
         }
         let incarnation = self.lease.serving().ok_or(ConnectRefusal::NotServing)?;
         let access_version = self.admission.access_version();
         let (account, _under_way) = self.authorizer.admit(&request, from, proved).await?;
-        let turn = self.registry.take_turn(&request.client_id, self.config.client_connects_waiting).await;
+        let turn = self.registry.acquire_connect_lock(&request.client_id, self.config.client_connects_waiting).await;
         let turn = turn.map_err(|_| ConnectRefusal::Busy)?;
         let (client_id, keep_alive_s) = (request.client_id.clone(), request.keep_alive_s);
         // Check under the connect lock, so that two CONNECTs never see the same count. A takeover is counted after the
         // claim, because only the claim reveals a holder on another node.
         let takeovers_max = self.config.client_takeovers_per_minute;
-        if self.takeovers.is_used_up(&client_id, takeovers_max, self.lease.now()) {
-            self.metrics.limited("client_takeovers_per_minute");
+        if self.takeovers.is_exhausted(&client_id, takeovers_max, self.lease.now()) {
+            self.metrics.record_limit_hit("client_takeovers_per_minute");
             self.log_contention(&client_id, peer);
             return Err(ConnectRefusal::Flapping);
         }
-        let mut session_request = SessionRequest::of(&request, &account, peer.ip());
-        let before = self.handover.look_before(&session_request).await?;
-        let granted = self.claim(&client_id, || self.details(&request, &account, peer)).await.map_err(refusal)?;
+        let mut session_request = SessionRequest::from_connect(&request, &account, peer.ip());
+        let before = self.handover.inspect_before_claim(&session_request).await?;
+        let granted = self
+            .claim(&client_id, || self.claim_details(&request, &account, peer))
+            .await
+            .map_err(refusal_for_claim_error)?;
         drop(request);
         if granted.displaced.is_some() {
             self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
         }
-        let fresh = FreshClaim::new(&*self.store, client_id.clone(), granted.epoch);
-        let began = granted.session.filter(|_| self.inboxes.inbox_log().is_some());
+        let fresh = UnattachedClaim::new(&*self.store, client_id.clone(), granted.epoch);
+        let began = granted.session.filter(|_| self.inboxes.bootstrapped_log().is_some());
         if began.is_some_and(|began| began != granted.epoch)
             && self.admission.last_deletion(&account.username).is_some()
         {
             Box::pin(self.delete_inbox_of_deleted_user(&client_id)).await?;
         }
         let (turn, inbox) = match began {
-            Some(_) => self.attacher.open_inbox(&session_request, &before, (granted, incarnation), turn).await?,
+            Some(_) => self.attacher.attach(&session_request, &before, (granted, incarnation), turn).await?,
             None => (turn, None),
         };
         let (turn, resumable) = match (&inbox, began) {
             (Some(inbox), _) => (turn, Some(inbox.session.clone())),
-            (None, None | Some(BEGAN_ELSEWHERE)) => {
+            (None, None | Some(IMPORTED_SESSION_EPOCH)) => {
                 self.handover.session_to_resume(&session_request, before, &granted, turn).await?
             }
             (None, Some(_)) => {
-                session_request.terms.session_expiry_s = 0;
+                session_request.attach_params.session_expiry_s = 0;
                 (turn, None)
             }
         };
-        self.wills.await_displaced_will(&client_id, &granted).await;
-        fresh.entered();
+        self.wills.wait_for_previous_will(&client_id, &granted).await;
+        fresh.mark_attached();
         // There is no await from here on, so dropping the future cannot leak the claim.
         let number = self.registry.next_number();
-        let served = Served { epoch: granted.epoch, incarnation };
-        let (session, goes_on) = self.sessions.session_for(session_request, resumable, number, served);
+        let served = SessionClaim { epoch: granted.epoch, incarnation };
+        let (session, goes_on) = self.sessions.resume_or_create(session_request, resumable, number, served);
         let session_present = goes_on && inbox.as_ref().is_none_or(|inbox| inbox.resumed);
         let connection = Arc::new(Connection::new(
-            Identity {
+            ConnectionParams {
                 number,
                 client_id,
                 epoch: granted.epoch,
@@ -233,31 +236,31 @@ impl Connector {
             self.lease.clone(),
             self.metrics.clone(),
         ));
-        let displaced = match turn.enter(&connection, self.limits.connections_max()) {
+        let displaced = match turn.register(&connection, self.limits.connections_max()) {
             Ok(displaced) => displaced,
-            Err(NotEntered::AlreadyEnded) => {
-                self.sessions.leave_session(&connection);
+            Err(RegisterError::AlreadyEnded) => {
+                self.sessions.detach_connection(&connection);
                 return Err(ConnectRefusal::Displaced);
             }
-            Err(NotEntered::TooMany) => {
-                self.metrics.limited("connections");
-                self.sessions.leave_session(&connection);
+            Err(RegisterError::LimitReached) => {
+                self.metrics.record_limit_hit("connections");
+                self.sessions.detach_connection(&connection);
                 drop(self.store.release(connection.client_id.clone(), granted.epoch, DisconnectReason::QuotaExceeded));
                 return Err(ConnectRefusal::TooManyConnections);
             }
         };
-        self.count_sessions();
-        self.expiries.watch(&connection, &connection.account);
+        self.update_online_gauge();
+        self.expiries.track(&connection, &connection.account);
         drop(turn);
-        notify_displaced(displaced);
+        close_replaced_connection(displaced);
         // Permissions may have changed since the session's last connection, or since this CONNECT was authorized.
         if session_present || self.admission.access_version() != access_version {
             self.access.recheck(&connection);
         }
         if let Some(inbox) = inbox {
-            self.attacher.go_on_with(&connection, &inbox);
+            self.attacher.finish_attach(&connection, &inbox);
         }
-        self.still_ours(connection, session_present, &granted, incarnation)
+        self.confirm_still_serving(connection, session_present, &granted, incarnation)
     }
 
     /// Logs the addresses that compete for a client id, at most once a minute per id.
@@ -271,7 +274,7 @@ impl Connector {
 
     /// Completes a registered connection. Releases the claim instead if the lease it was made under has ended or the
     /// node is draining.
-    fn still_ours(
+    fn confirm_still_serving(
         self: &Arc<Self>,
         connection: Arc<Connection>,
         session_present: bool,
@@ -291,9 +294,9 @@ impl Connector {
         Ok(held)
     }
 
-    fn details(&self, request: &ConnectRequest, account: &Account, peer: SocketAddr) -> ClaimDetails {
+    fn claim_details(&self, request: &ConnectRequest, account: &Account, peer: SocketAddr) -> ClaimDetails {
         let will =
-            request.will.clone().map(|will| self.wills.will_to_store(will, &request.client_id, account, peer.ip()));
+            request.will.clone().map(|will| self.wills.attach_owner(will, &request.client_id, account, peer.ip()));
         ClaimDetails {
             client_id: request.client_id.clone(),
             username: account.username.clone(),
@@ -309,14 +312,14 @@ impl Connector {
 }
 
 /// Closes a local connection that was taken over. A connection on another node learns of its takeover from the store.
-fn notify_displaced(displaced: Option<Arc<Connection>>) {
+fn close_replaced_connection(displaced: Option<Arc<Connection>>) {
     if let Some(displaced) = displaced {
-        displaced.claim_is_over();
-        displaced.order(Order::Takeover);
+        displaced.mark_claim_ended();
+        displaced.request_close(CloseReason::Takeover);
     }
 }
 
-fn refusal(error: ClaimError) -> ConnectRefusal {
+fn refusal_for_claim_error(error: ClaimError) -> ConnectRefusal {
     match error {
         ClaimError::Unavailable => ConnectRefusal::Unavailable,
         ClaimError::NotServing => ConnectRefusal::NotServing,

@@ -20,71 +20,71 @@ use tokio::sync::Notify;
 pub(crate) const SLEEP_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-pub(crate) struct Expiries {
-    watched: Mutex<Watched>,
+pub(crate) struct CredentialExpiries {
+    schedule: Mutex<ExpirySchedule>,
     /// Notified when a new expiry is earlier than all others.
-    pub(crate) sooner: Notify,
+    pub(crate) earliest_changed: Notify,
 }
 
 #[derive(Default)]
-struct Watched {
+struct ExpirySchedule {
     /// Keyed by expiry time and connection number.
-    due: BTreeMap<(BootTime, u64), Weak<Connection>>,
-    at: HashMap<u64, BootTime>,
+    by_time: BTreeMap<(BootTime, u64), Weak<Connection>>,
+    by_connection: HashMap<u64, BootTime>,
 }
 
-impl fmt::Debug for Expiries {
+impl fmt::Debug for CredentialExpiries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("CredentialExpiries")
     }
 }
 
-impl Expiries {
+impl CredentialExpiries {
     /// Sets or replaces the connection's expiry time from the account's credentials.
-    pub(crate) fn watch(&self, connection: &Arc<Connection>, account: &Account) {
-        let Some(expires_at_ms) = account.expires_at_ms else { return self.forget(connection) };
+    pub(crate) fn track(&self, connection: &Arc<Connection>, account: &Account) {
+        let Some(expires_at_ms) = account.expires_at_ms else { return self.untrack(connection) };
         let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let left_ms = expires_at_ms.saturating_sub(u64::try_from(unix.as_millis()).unwrap_or(u64::MAX));
         let at = connection.now().plus_ms(left_ms);
-        connection.expires();
-        let mut watched = self.watched.lock();
-        watched.forget(connection.number);
-        let is_first = watched.due.first_key_value().is_none_or(|((first, _), _)| at < *first);
-        watched.at.insert(connection.number, at);
-        watched.due.insert((at, connection.number), Arc::downgrade(connection));
+        connection.mark_expiring();
+        let mut watched = self.schedule.lock();
+        watched.remove(connection.number);
+        let is_first = watched.by_time.first_key_value().is_none_or(|((first, _), _)| at < *first);
+        watched.by_connection.insert(connection.number, at);
+        watched.by_time.insert((at, connection.number), Arc::downgrade(connection));
         drop(watched);
         if is_first {
-            self.sooner.notify_one();
+            self.earliest_changed.notify_one();
         }
     }
 
     /// Stops tracking a connection that has closed or whose credentials no longer expire.
-    pub(crate) fn forget(&self, connection: &Connection) {
+    pub(crate) fn untrack(&self, connection: &Connection) {
         if connection.may_expire() {
-            self.watched.lock().forget(connection.number);
+            self.schedule.lock().remove(connection.number);
         }
     }
 
     /// Removes and returns the connections whose credentials have expired, and the time until the next expiry.
-    pub(crate) fn due(&self, now: BootTime) -> (Vec<Arc<Connection>>, Option<Duration>) {
-        let mut watched = self.watched.lock();
+    pub(crate) fn take_expired(&self, now: BootTime) -> (Vec<Arc<Connection>>, Option<Duration>) {
+        let mut watched = self.schedule.lock();
         let mut due = Vec::new();
         loop {
-            let Some(first) = watched.due.first_entry() else { return (due, None) };
+            let Some(first) = watched.by_time.first_entry() else { return (due, None) };
             let (at, number) = *first.key();
             if at > now {
                 return (due, Some(Duration::from_millis(at.since(now))));
             }
             due.extend(first.remove().upgrade());
-            watched.at.remove(&number);
+            watched.by_connection.remove(&number);
         }
     }
 }
 
-impl Watched {
-    fn forget(&mut self, number: u64) {
-        if let Some(at) = self.at.remove(&number) {
-            self.due.remove(&(at, number));
+impl ExpirySchedule {
+    fn remove(&mut self, number: u64) {
+        if let Some(at) = self.by_connection.remove(&number) {
+            self.by_time.remove(&(at, number));
         }
     }
 }

@@ -8,58 +8,58 @@ use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::Notify;
 
 /// How long a client may stay idle before its socket can be evicted. It covers a round trip on most networks.
-pub(crate) const GRACE_MS: u64 = 200;
+pub(crate) const EVICTION_GRACE_MS: u64 = 200;
 
 /// Maximum outstanding eviction requests. Each socket handles its request the next time its task runs.
-const ASKED_AT_ONCE: usize = 64;
+const EVICTION_CONCURRENCY: usize = 64;
 
 /// The sockets that wait for their client, oldest first.
 #[derive(Default)]
 pub(crate) struct PendingSockets {
-    waiting: BTreeMap<u64, Waiting>,
-    next: u64,
-    asked: usize,
+    waiting: BTreeMap<u64, WaitingSocket>,
+    next_position: u64,
+    evictions_requested: usize,
 }
 
-struct Waiting {
+struct WaitingSocket {
     since: BootTime,
-    ask: Arc<Notify>,
-    asked: bool,
+    eviction_signal: Arc<Notify>,
+    eviction_requested: bool,
 }
 
 impl PendingSockets {
-    /// Adds a socket that starts waiting for its client. Returns its position, for [`PendingSockets::leave`].
-    pub(crate) fn enter(&mut self, since: BootTime, ask: Arc<Notify>) -> u64 {
-        let place = self.next;
-        self.next += 1;
-        self.waiting.insert(place, Waiting { since, ask, asked: false });
+    /// Adds a socket that starts waiting for its client. Returns its position, for [`PendingSockets::remove`].
+    pub(crate) fn insert(&mut self, since: BootTime, eviction_signal: Arc<Notify>) -> u64 {
+        let place = self.next_position;
+        self.next_position += 1;
+        self.waiting.insert(place, WaitingSocket { since, eviction_signal, eviction_requested: false });
         place
     }
 
-    pub(crate) fn leave(&mut self, place: u64) {
-        if self.waiting.remove(&place).is_some_and(|waiting| waiting.asked) {
-            self.asked -= 1;
+    pub(crate) fn remove(&mut self, place: u64) {
+        if self.waiting.remove(&place).is_some_and(|waiting| waiting.eviction_requested) {
+            self.evictions_requested -= 1;
         }
     }
 
-    /// Sends eviction requests to the oldest sockets until `wanted` are outstanding, up to [`ASKED_AT_ONCE`]. If the
+    /// Sends eviction requests to the oldest sockets until `wanted` are outstanding, up to [`EVICTION_CONCURRENCY`]. If the
     /// next candidate is still in its grace period, returns the milliseconds that remain.
-    pub(crate) fn ask(&mut self, wanted: usize, now: BootTime) -> Option<u64> {
+    pub(crate) fn request_evictions(&mut self, wanted: usize, now: BootTime) -> Option<u64> {
         // The sockets with an outstanding request are the oldest and few in number, so the loop skips few entries.
         for waiting in self.waiting.values_mut() {
-            if self.asked >= wanted.min(ASKED_AT_ONCE) {
+            if self.evictions_requested >= wanted.min(EVICTION_CONCURRENCY) {
                 return None;
             }
-            if waiting.asked {
+            if waiting.eviction_requested {
                 continue;
             }
             let waited = now.since(waiting.since);
-            if waited < GRACE_MS {
-                return Some(GRACE_MS - waited);
+            if waited < EVICTION_GRACE_MS {
+                return Some(EVICTION_GRACE_MS - waited);
             }
-            waiting.asked = true;
-            waiting.ask.notify_one();
-            self.asked += 1;
+            waiting.eviction_requested = true;
+            waiting.eviction_signal.notify_one();
+            self.evictions_requested += 1;
         }
         None
     }
@@ -80,29 +80,29 @@ mod tests {
         let mut room = PendingSockets::default();
         let asks: Vec<_> = (0..3).map(|_| Arc::new(Notify::new())).collect();
         let places: Vec<_> =
-            asks.iter().zip([0, 0, 150]).map(|(ask, at)| room.enter(BootTime(at), ask.clone())).collect();
-        assert_eq!(room.ask(3, BootTime(150)), Some(50), "all are new");
-        assert_eq!(room.ask(1, BootTime(200)), None);
+            asks.iter().zip([0, 0, 150]).map(|(ask, at)| room.insert(BootTime(at), ask.clone())).collect();
+        assert_eq!(room.request_evictions(3, BootTime(150)), Some(50), "all are new");
+        assert_eq!(room.request_evictions(1, BootTime(200)), None);
         assert_eq!([is_asked(&asks[0]), is_asked(&asks[1])], [true, false]);
-        assert_eq!(room.ask(1, BootTime(200)), None, "the one that is asked has not answered yet");
+        assert_eq!(room.request_evictions(1, BootTime(200)), None, "the one that is asked has not answered yet");
         assert!(!is_asked(&asks[1]));
-        room.leave(places[0]);
-        assert_eq!(room.ask(2, BootTime(200)), Some(150), "the third is new");
+        room.remove(places[0]);
+        assert_eq!(room.request_evictions(2, BootTime(200)), Some(150), "the third is new");
         assert_eq!([is_asked(&asks[1]), is_asked(&asks[2])], [true, false]);
-        room.leave(places[1]);
-        room.leave(places[1]);
-        room.leave(places[2]);
-        assert_eq!(room.ask(3, BootTime(1000)), None, "nobody is there");
+        room.remove(places[1]);
+        room.remove(places[1]);
+        room.remove(places[2]);
+        assert_eq!(room.request_evictions(3, BootTime(1000)), None, "nobody is there");
     }
 
     #[test]
     fn a_crowd_is_asked_in_small_parts() {
         let mut room = PendingSockets::default();
-        let asks: Vec<_> = (0..2 * ASKED_AT_ONCE).map(|_| Arc::new(Notify::new())).collect();
+        let asks: Vec<_> = (0..2 * EVICTION_CONCURRENCY).map(|_| Arc::new(Notify::new())).collect();
         for ask in &asks {
-            room.enter(BootTime(0), ask.clone());
+            room.insert(BootTime(0), ask.clone());
         }
-        assert_eq!(room.ask(asks.len(), BootTime(GRACE_MS)), None);
-        assert_eq!(asks.iter().filter(|ask| is_asked(ask)).count(), ASKED_AT_ONCE);
+        assert_eq!(room.request_evictions(asks.len(), BootTime(EVICTION_GRACE_MS)), None);
+        assert_eq!(asks.iter().filter(|ask| is_asked(ask)).count(), EVICTION_CONCURRENCY);
     }
 }

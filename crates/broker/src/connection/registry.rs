@@ -32,27 +32,27 @@ pub(crate) struct Registry {
 struct Slot {
     connection: Option<Arc<Connection>>,
     session: Option<Arc<ClientSession>>,
-    connecting: Option<Box<Connecting>>,
+    connect_queue: Option<Box<ConnectQueue>>,
 }
 
 /// Too many CONNECTs are queued for one client id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct TooManyWait;
+pub(crate) struct ConnectQueueFull;
 
 /// The result of looking up the connection of an ended claim.
 #[derive(Debug)]
-pub(crate) enum Ended {
+pub(crate) enum EndedClaimLookup {
     /// This local connection holds the claim or an earlier one.
-    Here(Arc<Connection>),
+    Found(Arc<Connection>),
     /// The claim's CONNECT may still be in progress. It will fail when it registers its connection.
-    Noted,
+    Recorded,
     /// This node has no connection or CONNECT for the claim.
-    Unknown,
+    NotFound,
 }
 
 impl Slot {
     fn is_empty(&self) -> bool {
-        self.connection.is_none() && self.session.is_none() && self.connecting.is_none()
+        self.connection.is_none() && self.session.is_none() && self.connect_queue.is_none()
     }
 }
 
@@ -77,29 +77,29 @@ impl Registry {
     }
 
     /// Returns the number of slots that hold a connection.
-    pub(crate) fn online(&self) -> usize {
+    pub(crate) fn online_count(&self) -> usize {
         self.online.load(Ordering::SeqCst)
     }
 
     /// Acquires the connect lock of a client id. Dropping the future leaves the queue.
-    pub(crate) async fn take_turn(
+    pub(crate) async fn acquire_connect_lock(
         self: &Arc<Self>,
         client_id: &ClientId,
-        most: usize,
-    ) -> Result<ConnectLock, TooManyWait> {
+        max: usize,
+    ) -> Result<ConnectLock, ConnectQueueFull> {
         loop {
             let waiting = {
                 let mut shard = self.shard(client_id).lock();
                 let slot = shard.entry(client_id.clone()).or_default();
-                match &mut slot.connecting {
+                match &mut slot.connect_queue {
                     None => {
-                        slot.connecting = Some(Box::default());
+                        slot.connect_queue = Some(Box::default());
                         return Ok(ConnectLock::new(self.clone(), client_id.clone()));
                     }
                     Some(connecting) => {
                         connecting.waiting.retain(|next| !next.is_closed());
-                        if connecting.waiting.len() >= most {
-                            return Err(TooManyWait);
+                        if connecting.waiting.len() >= max {
+                            return Err(ConnectQueueFull);
                         }
                         let (next, waiting) = oneshot::channel();
                         connecting.waiting.push_back(next);
@@ -115,15 +115,15 @@ impl Registry {
     }
 
     /// Passes the connect lock to the next waiting CONNECT, or removes the queue if it is empty.
-    pub(crate) fn pass_on(self: &Arc<Self>, client_id: &ClientId) {
+    pub(crate) fn release_connect_lock(self: &Arc<Self>, client_id: &ClientId) {
         let next = {
             let mut shard = self.shard(client_id).lock();
             let Some(slot) = shard.get_mut(client_id) else { return };
-            let Some(connecting) = &mut slot.connecting else { return };
-            connecting.ended = None;
+            let Some(connecting) = &mut slot.connect_queue else { return };
+            connecting.ended_epoch = None;
             let next = connecting.waiting.pop_front();
             if next.is_none() {
-                slot.connecting = None;
+                slot.connect_queue = None;
                 if slot.is_empty() {
                     shard.remove(client_id);
                 }
@@ -138,28 +138,30 @@ impl Registry {
 
     /// Registers a connection and returns the one that it replaces. The limit on connected client ids does not apply to
     /// a takeover.
-    pub(crate) fn enter(
+    pub(crate) fn register(
         &self,
         connection: &Arc<Connection>,
-        most: usize,
-    ) -> Result<Option<Arc<Connection>>, NotEntered> {
+        max: usize,
+    ) -> Result<Option<Arc<Connection>>, RegisterError> {
         let mut shard = self.shard(&connection.client_id).lock();
         let slot = shard.entry(connection.client_id.clone()).or_default();
-        let ended = slot.connecting.as_ref().and_then(|connecting| connecting.ended);
+        let ended = slot.connect_queue.as_ref().and_then(|connecting| connecting.ended_epoch);
         if ended.is_some_and(|ended| ended >= connection.epoch)
             || slot.connection.as_ref().is_some_and(|present| present.epoch >= connection.epoch)
         {
-            return Err(NotEntered::AlreadyEnded);
+            return Err(RegisterError::AlreadyEnded);
         }
         if slot.connection.is_none() {
-            let one_more = |online: usize| (online < most).then(|| online + 1);
-            self.online.fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_more).map_err(|_| NotEntered::TooMany)?;
+            let one_more = |online: usize| (online < max).then(|| online + 1);
+            self.online
+                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_more)
+                .map_err(|_| RegisterError::LimitReached)?;
         }
         Ok(slot.connection.replace(connection.clone()))
     }
 
     /// Removes the connection from its slot, unless a newer connection has replaced it.
-    pub(crate) fn leave(&self, connection: &Arc<Connection>) {
+    pub(crate) fn unregister(&self, connection: &Arc<Connection>) {
         let mut shard = self.shard(&connection.client_id).lock();
         let Some(slot) = shard.get_mut(&connection.client_id) else { return };
         if slot.connection.as_ref().is_some_and(|present| present.epoch == connection.epoch) {
@@ -195,25 +197,25 @@ impl Registry {
 
     /// Records that the claim of this epoch, and every earlier one, has ended. Returns the affected local connection,
     /// if any.
-    pub(crate) fn claim_ended(&self, client_id: &ClientId, epoch: Epoch) -> Ended {
+    pub(crate) fn record_claim_end(&self, client_id: &ClientId, epoch: Epoch) -> EndedClaimLookup {
         let mut shard = self.shard(client_id).lock();
-        let Some(slot) = shard.get_mut(client_id) else { return Ended::Unknown };
+        let Some(slot) = shard.get_mut(client_id) else { return EndedClaimLookup::NotFound };
         let present = slot.connection.as_ref().filter(|present| present.epoch <= epoch);
-        if let Some(connecting) = &mut slot.connecting
+        if let Some(connecting) = &mut slot.connect_queue
             && present.is_none_or(|present| present.epoch < epoch)
         {
-            connecting.ended = connecting.ended.max(Some(epoch));
-            return present.cloned().map_or(Ended::Noted, Ended::Here);
+            connecting.ended_epoch = connecting.ended_epoch.max(Some(epoch));
+            return present.cloned().map_or(EndedClaimLookup::Recorded, EndedClaimLookup::Found);
         }
-        present.cloned().map_or(Ended::Unknown, Ended::Here)
+        present.cloned().map_or(EndedClaimLookup::NotFound, EndedClaimLookup::Found)
     }
 
     /// Returns the epoch of the client's connection, and whether a CONNECT is in progress.
-    pub(crate) fn look_up(&self, client_id: &ClientId) -> (Option<Epoch>, bool) {
+    pub(crate) fn slot_status(&self, client_id: &ClientId) -> (Option<Epoch>, bool) {
         let shard = self.shard(client_id).lock();
         match shard.get(client_id) {
             None => (None, false),
-            Some(slot) => (slot.connection.as_ref().map(|present| present.epoch), slot.connecting.is_some()),
+            Some(slot) => (slot.connection.as_ref().map(|present| present.epoch), slot.connect_queue.is_some()),
         }
     }
 
@@ -223,7 +225,7 @@ impl Registry {
 
     /// Returns a snapshot of all registered connections.
     pub(crate) fn connections(&self) -> Vec<Arc<Connection>> {
-        let mut all = Vec::with_capacity(self.online());
+        let mut all = Vec::with_capacity(self.online_count());
         for shard in &self.shards {
             all.extend(shard.lock().values().filter_map(|slot| slot.connection.clone()));
         }
@@ -240,19 +242,19 @@ pub(crate) struct ConnectLock {
 
 /// The state of a client id while a CONNECT is in progress.
 #[derive(Debug, Default)]
-pub(crate) struct Connecting {
+pub(crate) struct ConnectQueue {
     /// The waiting CONNECTs in arrival order. A cancelled waiter drops the lock, which passes it to the next one.
     pub(crate) waiting: VecDeque<oneshot::Sender<ConnectLock>>,
     /// The highest epoch that ended while the current CONNECT was in progress.
-    pub(crate) ended: Option<Epoch>,
+    pub(crate) ended_epoch: Option<Epoch>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum NotEntered {
+pub(crate) enum RegisterError {
     /// The connection's claim ended before it was registered.
     AlreadyEnded,
     /// This node's connection limit is reached.
-    TooMany,
+    LimitReached,
 }
 
 impl ConnectLock {
@@ -261,17 +263,17 @@ impl ConnectLock {
     }
 
     /// Registers the connection, subject to the connection limit, and returns the one that it replaces.
-    pub(crate) fn enter(
+    pub(crate) fn register(
         &self,
         connection: &Arc<Connection>,
-        most: usize,
-    ) -> Result<Option<Arc<Connection>>, NotEntered> {
-        self.registry.enter(connection, most)
+        max: usize,
+    ) -> Result<Option<Arc<Connection>>, RegisterError> {
+        self.registry.register(connection, max)
     }
 }
 
 impl Drop for ConnectLock {
     fn drop(&mut self) {
-        self.registry.pass_on(&self.client_id);
+        self.registry.release_connect_lock(&self.client_id);
     }
 }

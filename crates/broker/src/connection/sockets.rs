@@ -19,14 +19,14 @@ use tokio::{
 
 /// How often a socket may survive an eviction request because its client sent data. A handshake has several steps, but
 /// a client that trickles bytes must not stay indefinitely.
-const REPRIEVES: u8 = 2;
+const EVICTION_DEFERRALS_MAX: u8 = 2;
 
 /// The socket counts of one node.
 pub struct Sockets {
     open: AtomicUsize,
     pending: AtomicUsize,
-    waiting_room: Mutex<PendingSockets>,
-    fewer: Notify,
+    awaiting_client: Mutex<PendingSockets>,
+    changed: Notify,
     closing: watch::Sender<u64>,
     draining: AtomicBool,
     lease: Arc<dyn LeaseGate>,
@@ -37,14 +37,14 @@ pub struct Sockets {
 pub struct OpenSocket {
     sockets: Arc<Sockets>,
     pending: bool,
-    reprieves: u8,
-    place: Option<Place>,
+    deferrals_left: u8,
+    wait_entry: Option<WaitEntry>,
 }
 
 /// A socket's entry in [`PendingSockets`].
-struct Place {
-    number: u64,
-    ask: Arc<Notify>,
+struct WaitEntry {
+    position: u64,
+    eviction_signal: Arc<Notify>,
 }
 
 /// Signals sockets without a claim to close, because the node is draining or its lease has expired.
@@ -56,8 +56,8 @@ impl Sockets {
         Sockets {
             open: AtomicUsize::new(0),
             pending: AtomicUsize::new(0),
-            waiting_room: Mutex::default(),
-            fewer: Notify::new(),
+            awaiting_client: Mutex::default(),
+            changed: Notify::new(),
             closing: watch::Sender::new(0),
             draining: AtomicBool::new(false),
             lease,
@@ -72,7 +72,7 @@ impl Sockets {
         self.pending.fetch_add(1, Ordering::SeqCst);
         self.metrics.connections.increment(1.0);
         self.metrics.connections_pending.increment(1.0);
-        OpenSocket { sockets: self.clone(), pending: true, reprieves: REPRIEVES, place: None }
+        OpenSocket { sockets: self.clone(), pending: true, deferrals_left: EVICTION_DEFERRALS_MAX, wait_entry: None }
     }
 
     /// Returns the number of open sockets, before and after CONNACK.
@@ -106,16 +106,16 @@ impl Sockets {
 
     /// Waits until the number of sockets before CONNACK is within the given limit. Evicts sockets that wait for their
     /// client, but not those that wait for this node.
-    pub async fn pending_at_most(&self, most: usize) {
+    pub async fn limit_pending(&self, max: usize) {
         loop {
-            let fewer = self.fewer.notified();
+            let fewer = self.changed.notified();
             tokio::pin!(fewer);
             fewer.as_mut().enable();
-            let too_many = self.pending().saturating_sub(most);
+            let too_many = self.pending().saturating_sub(max);
             if too_many == 0 {
                 return;
             }
-            let next = self.waiting_room.lock().ask(too_many, self.lease.now());
+            let next = self.awaiting_client.lock().request_evictions(too_many, self.lease.now());
             let one_may_be_asked = async {
                 match next {
                     Some(milliseconds) => sleep(Duration::from_millis(milliseconds)).await,
@@ -129,13 +129,13 @@ impl Sockets {
         }
     }
 
-    pub(crate) async fn none_left(&self) {
-        self.until(|| self.count() == 0).await;
+    pub(crate) async fn wait_all_closed(&self) {
+        self.wait_until(|| self.count() == 0).await;
     }
 
-    async fn until(&self, reached: impl Fn() -> bool) {
+    async fn wait_until(&self, reached: impl Fn() -> bool) {
         loop {
-            let fewer = self.fewer.notified();
+            let fewer = self.changed.notified();
             tokio::pin!(fewer);
             fewer.as_mut().enable();
             if reached() {
@@ -147,21 +147,21 @@ impl Sockets {
 }
 
 impl OpenSocket {
-    /// Marks the socket as waiting for data from its client. It can be evicted until [`OpenSocket::is_served`] is
+    /// Marks the socket as waiting for data from its client. It can be evicted until [`OpenSocket::end_client_wait`] is
     /// called.
-    pub fn waits_for_client(&mut self, now: BootTime) {
-        self.is_served();
-        let ask = Arc::new(Notify::new());
-        let number = self.sockets.waiting_room.lock().enter(now, ask.clone());
-        self.place = Some(Place { number, ask });
+    pub fn begin_client_wait(&mut self, now: BootTime) {
+        self.end_client_wait();
+        let eviction_signal = Arc::new(Notify::new());
+        let position = self.sockets.awaiting_client.lock().insert(now, eviction_signal.clone());
+        self.wait_entry = Some(WaitEntry { position, eviction_signal });
         // Wake any listener that waits for capacity, because it can now evict this socket.
-        self.sockets.fewer.notify_waiters();
+        self.sockets.changed.notify_waiters();
     }
 
     /// Waits for an eviction request. Never returns if the socket is not waiting for its client.
-    pub async fn asked(&self) {
-        match &self.place {
-            Some(place) => place.ask.notified().await,
+    pub async fn eviction_requested(&self) {
+        match &self.wait_entry {
+            Some(place) => place.eviction_signal.notified().await,
             None => pending().await,
         }
     }
@@ -169,47 +169,47 @@ impl OpenSocket {
     /// Uses up one deferral after an eviction request for a socket whose client has sent data. Returns false if none is
     /// left.
     #[must_use]
-    pub fn has_reprieve(&mut self) -> bool {
-        let has = self.reprieves > 0;
-        self.reprieves = self.reprieves.saturating_sub(1);
+    pub fn try_defer_eviction(&mut self) -> bool {
+        let has = self.deferrals_left > 0;
+        self.deferrals_left = self.deferrals_left.saturating_sub(1);
         has
     }
 
     /// Marks the socket as waiting for this node, so it cannot be evicted.
-    pub fn is_served(&mut self) {
-        if let Some(place) = self.place.take() {
-            self.sockets.waiting_room.lock().leave(place.number);
+    pub fn end_client_wait(&mut self) {
+        if let Some(place) = self.wait_entry.take() {
+            self.sockets.awaiting_client.lock().remove(place.position);
         }
     }
 
     /// Stops counting the socket as pending, after CONNACK was written.
-    pub fn admitted(&mut self) {
-        self.is_served();
+    pub fn mark_admitted(&mut self) {
+        self.end_client_wait();
         if std::mem::take(&mut self.pending) {
             self.sockets.pending.fetch_sub(1, Ordering::SeqCst);
             self.sockets.metrics.connections_pending.decrement(1.0);
-            self.sockets.fewer.notify_waiters();
+            self.sockets.changed.notify_waiters();
         }
     }
 }
 
 impl Drop for OpenSocket {
     fn drop(&mut self) {
-        self.admitted();
+        self.mark_admitted();
         self.sockets.open.fetch_sub(1, Ordering::SeqCst);
         self.sockets.metrics.connections.decrement(1.0);
-        self.sockets.fewer.notify_waiters();
+        self.sockets.changed.notify_waiters();
     }
 }
 
 impl ClosingSignal {
     /// Discards earlier signals, which do not apply to a connection that has obtained its claim.
-    pub fn forget_earlier(&mut self) {
+    pub fn ignore_earlier(&mut self) {
         self.0.mark_unchanged();
     }
 
     /// Waits until sockets without a claim must close, or until the broker is dropped.
-    pub async fn closing(&mut self) {
+    pub async fn wait(&mut self) {
         // An error means that the broker is gone: close as well.
         drop(self.0.changed().await);
     }

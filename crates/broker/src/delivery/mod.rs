@@ -1,26 +1,26 @@
 //! Delivers messages to the queues of this node's sessions.
 
+pub(crate) mod outcome;
 pub(crate) mod shared;
-pub(crate) mod verdict;
 
 use crate::{
-    client_session::{ClientSession, Over, backpressure::Slow, inbox_link::InboxLink},
+    client_session::{ClientSession, SessionClosed, backpressure::Backpressure, inbox_link::InboxLink},
     config::BrokerConfig,
     inboxes::Inboxes,
     metrics::{DropReason, Metrics},
     resources::Resources,
     session_events::SessionEvents,
-    subscriptions::{Subscriptions, matching::Wanted},
+    subscriptions::{Subscriptions, matching::MatchedSession},
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Admission, DeliveryTarget, EVENTS_ROOT, LeaseGate, NodeDelivery, PartTaken};
-use rollcall_inbox::{Direct, Operation, Overflow};
-use rollcall_session::{Delivery, Offered, QueueMemory};
+use rollcall_contracts::{Admission, DeliveryTarget, EVENTS_ROOT, LeaseGate, LocalDeliveryOutcome, NodeDelivery};
+use rollcall_inbox::{DirectMessage, Operation, Overflow};
+use rollcall_session::{Delivery, OfferResult, QueueMemory};
 use rollcall_types::{BootTime, Message, QoS, QueuePolicy};
 use std::{collections::BTreeSet, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 /// The result of delivering a message on this node.
-pub(crate) struct Delivered {
+pub(crate) struct DeliverySummary {
     /// True if a local subscription matched.
     pub(crate) matched: bool,
     /// The shared subscriptions for which no local member could accept the message.
@@ -28,10 +28,10 @@ pub(crate) struct Delivered {
 }
 
 /// Resolves when the wait for this node's slow consumers has ended.
-pub(crate) type Eased = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type BackpressureWait = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Maximum local members of a shared subscription that are tried for one message.
-const MEMBERS_TRIED: usize = 4;
+const MEMBER_ATTEMPTS_MAX: usize = 4;
 
 /// Puts messages into the queues of this node's sessions.
 pub struct LocalDelivery {
@@ -64,17 +64,17 @@ impl LocalDelivery {
     }
 
     /// Records that the session missed an event, if the delivery that was dropped or displaced others was an event.
-    pub(crate) fn note_missed(&self, session: &ClientSession, is_event: bool) {
+    pub(crate) fn record_missed_event(&self, session: &ClientSession, is_event: bool) {
         // An offline client needs no notification, because it knows that it was offline.
-        if is_event && session.is_held() {
+        if is_event && session.is_connected() {
             self.missed_events.lock().insert(session.number);
         }
     }
 
     /// Places a barrier in each local session that receives the marker's will through its inbox.
     pub(crate) fn place_barriers(&self, marker: &Message) {
-        if self.inboxes.inbox_log().is_some_and(|log| log.has_format_7()) {
-            let (wanted, _) = self.subscriptions.wanted(marker, None, &NodeDelivery::plain());
+        if self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7()) {
+            let (wanted, _) = self.subscriptions.matching_sessions(marker, None, &NodeDelivery::plain());
             for one in wanted.iter().filter(|one| one.session.reads_from_inbox(one.qos.min(marker.qos))) {
                 one.session.place_barrier();
             }
@@ -84,12 +84,12 @@ impl LocalDelivery {
     /// Proposes a message for this session's inbox only. If the proposal queue is full, counts a drop and returns
     /// false.
     fn send_to_inbox(&self, session: &ClientSession, link: &InboxLink, delivery: Delivery) -> bool {
-        if link.group.log.room(link.group.id).is_some() {
-            self.metrics.dropped(DropReason::QueueFull);
+        if link.group.log.wait_for_capacity(link.group.id).is_some() {
+            self.metrics.record_dropped(DropReason::QueueFull);
             return false;
         }
         let Delivery { message, qos, retain, subscription_ids, group: shared, id, .. } = delivery;
-        let direct = Direct { message, qos, retain, subscription_ids, shared, id };
+        let direct = DirectMessage { message, qos, retain, subscription_ids, shared, id };
         drop(link.propose(Operation::Send(session.client_id.clone(), session.epoch(), direct)));
         true
     }
@@ -102,14 +102,14 @@ impl LocalDelivery {
         message: &Arc<Message>,
         from: Option<&ClientSession>,
         part: &NodeDelivery,
-        slow: &mut Slow,
-    ) -> Delivered {
-        let (wanted, matched) = self.subscriptions.wanted(message, from, part);
+        slow: &mut Backpressure,
+    ) -> DeliverySummary {
+        let (wanted, matched) = self.subscriptions.matching_sessions(message, from, part);
         let now = self.lease.now();
         // A member may have unsubscribed since the publisher's node chose this node.
         let missing = |named: &&Arc<str>| !wanted.iter().any(|one| one.group.as_ref() == Some(*named));
         let mut unserved: Vec<Arc<str>> = part.groups.iter().filter(missing).cloned().collect();
-        for Wanted { session, qos, retain_as_published, subscription_ids, group } in wanted {
+        for MatchedSession { session, qos, retain_as_published, subscription_ids, group } in wanted {
             if session.reads_from_inbox(qos.min(message.qos)) {
                 continue;
             }
@@ -121,53 +121,59 @@ impl LocalDelivery {
                 ..Delivery::new(message.clone(), qos.min(message.qos), now)
             };
             match group {
-                None => drop(self.queue(&session, delivery, now, slow)),
-                Some(group) if self.queue_shared(&session, delivery, part.client_hash, now, slow) => drop(group),
+                None => drop(self.charge_and_enqueue(&session, delivery, now, slow)),
+                Some(group) if self.enqueue_shared(&session, delivery, part.client_hash, now, slow) => drop(group),
                 Some(group) => unserved.push(group),
             }
         }
         if message.qos == QoS::AtMostOnce {
-            unserved.drain(..).for_each(|_| self.metrics.dropped(DropReason::NoMember));
+            unserved.drain(..).for_each(|_| self.metrics.record_dropped(DropReason::NoMember));
         }
-        Delivered { matched, unserved }
+        DeliverySummary { matched, unserved }
     }
 
     /// Charges one delivery to the quota. Over quota, a QoS 0 delivery is counted as dropped and the result is false.
     /// QoS 1 and 2 messages are always delivered, and the excess becomes quota debt.
     pub(crate) fn charge_delivery(&self, qos: QoS) -> bool {
         if qos > QoS::AtMostOnce {
-            self.admission.owe(1);
+            self.admission.charge_with_debt(1);
             return true;
         }
         let admitted = self.admission.charge(1).is_ok();
         if !admitted {
-            self.metrics.dropped(DropReason::OverQuota);
+            self.metrics.record_dropped(DropReason::OverQuota);
         }
         admitted
     }
 
     /// Charges one delivery to the quota and queues it. Returns false, and counts a drop, if it was not queued.
-    pub(crate) fn queue(&self, session: &ClientSession, delivery: Delivery, now: BootTime, slow: &mut Slow) -> bool {
+    pub(crate) fn charge_and_enqueue(
+        &self,
+        session: &ClientSession,
+        delivery: Delivery,
+        now: BootTime,
+        slow: &mut Backpressure,
+    ) -> bool {
         if let Some(link) = session.inbox.as_ref().filter(|_| delivery.qos > QoS::AtMostOnce) {
             return self.send_to_inbox(session, link, delivery);
         }
         if !self.charge_delivery(delivery.qos) {
-            self.note_missed(session, is_event(&delivery));
+            self.record_missed_event(session, is_event(&delivery));
             return false;
         }
         if self.config.queue_policy == QueuePolicy::DropOldest {
             let dropped = session.drop_oldest_for(&delivery, self.config.queue_limits());
             self.count_overflow(session, dropped);
-            self.note_missed(session, dropped > 0 && is_event(&delivery));
+            self.record_missed_event(session, dropped > 0 && is_event(&delivery));
         }
-        let (qos, taken) = (delivery.qos, self.put(session, delivery, now, slow));
+        let (qos, taken) = (delivery.qos, self.enqueue(session, delivery, now, slow));
         if taken {
             return true;
         }
-        if qos == QoS::AtMostOnce && !session.is_held() {
-            self.metrics.dropped(DropReason::ClientAway);
-        } else if session.is_over() {
-            self.metrics.dropped(DropReason::QueueFull);
+        if qos == QoS::AtMostOnce && !session.is_connected() {
+            self.metrics.record_dropped(DropReason::ClientOffline);
+        } else if session.has_ended() {
+            self.metrics.record_dropped(DropReason::QueueFull);
         } else {
             self.count_overflow(session, 1);
             slow.is_rejected |= qos > QoS::AtMostOnce && self.config.queue_policy == QueuePolicy::Reject;
@@ -177,8 +183,8 @@ impl LocalDelivery {
 
     /// Counts messages dropped from an in-memory queue, and reports the session's first overflow.
     fn count_overflow(&self, session: &ClientSession, dropped: usize) {
-        (0..dropped).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
-        if dropped > 0 && session.note_overflow() {
+        (0..dropped).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
+        if dropped > 0 && session.record_overflow() {
             let (client_id, username) = (session.client_id.clone(), session.username.clone());
             self.session_events.report_overflows(&[Overflow {
                 client_id,
@@ -190,36 +196,36 @@ impl LocalDelivery {
     }
 
     /// Queues a delivery that is already charged to the quota. Returns true if it was queued.
-    fn put(&self, session: &ClientSession, mut delivery: Delivery, now: BootTime, slow: &mut Slow) -> bool {
+    fn enqueue(&self, session: &ClientSession, mut delivery: Delivery, now: BootTime, slow: &mut Backpressure) -> bool {
         let (qos, is_event) = (delivery.qos, is_event(&delivery));
-        let asked = slow.asks(qos);
-        let is_heavy = session.is_heavy();
+        let asked = slow.check_for_qos(qos);
+        let is_heavy = session.is_memory_charged();
         let is_full = is_heavy && self.is_memory_full();
         if is_heavy {
-            delivery.kept = Some(slow.weigh(&delivery.message, &self.memory));
+            delivery.memory_charge = Some(slow.charge_memory(&delivery.message, &self.memory));
         }
         let offered =
             session.deliver(delivery, self.config.queue_limits(), is_full, now, asked).map(|(offered, pressed)| {
                 if let Some(pressed) = pressed {
-                    slow.note(pressed, now, &self.metrics);
+                    slow.record_congestion(pressed, now, &self.metrics);
                 }
                 offered
             });
-        if is_full && offered != Ok(Offered::NotKept) {
-            self.metrics.limited("queue_memory_bytes");
+        if is_full && offered != Ok(OfferResult::NotStored) {
+            self.metrics.record_limit_hit("queue_memory_bytes");
         }
         match offered {
-            Ok(Offered::Queued) => {}
-            Ok(Offered::QueuedInsteadOf(dropped)) => {
+            Ok(OfferResult::Queued) => {}
+            Ok(OfferResult::QueuedWithEvictions(dropped)) => {
                 self.count_overflow(session, dropped);
-                self.note_missed(session, is_event);
+                self.record_missed_event(session, is_event);
             }
-            Ok(Offered::Full | Offered::NotKept) | Err(Over) => {
-                self.note_missed(session, is_event);
+            Ok(OfferResult::Full | OfferResult::NotStored) | Err(SessionClosed) => {
+                self.record_missed_event(session, is_event);
                 return false;
             }
         }
-        self.metrics.sent(qos);
+        self.metrics.record_sent(qos);
         true
     }
 
@@ -230,47 +236,47 @@ impl LocalDelivery {
 
     /// Returns a future that delays a publish's acknowledgement for congested local sessions, or `None` if there are
     /// none.
-    pub(crate) fn eased(&self, slow: Slow) -> Option<Eased> {
-        if slow.is_none() {
+    pub(crate) fn backpressure_wait(&self, slow: Backpressure) -> Option<BackpressureWait> {
+        if slow.is_uncongested() {
             return None;
         }
         self.metrics.acknowledgements_delayed.increment(1);
-        Some(Box::pin(slow.wait_here(self.lease.clone(), self.metrics.clone())))
+        Some(Box::pin(slow.wait_for_relief(self.lease.clone(), self.metrics.clone())))
     }
 
     /// Charges one delivery of a shared subscription and queues it for this member or another local one. Returns false
     /// if no member can accept it. A QoS 0 message over quota is dropped and the result is true, so no other node is
     /// tried.
-    fn queue_shared(
+    fn enqueue_shared(
         &self,
         member: &ClientSession,
         delivery: Delivery,
         client_hash: u64,
         now: BootTime,
-        slow: &mut Slow,
+        slow: &mut Backpressure,
     ) -> bool {
         if !self.charge_delivery(delivery.qos) {
             return true;
         }
         let (message, group) = (delivery.message.clone(), delivery.group.clone());
-        self.put(member, delivery, now, slow)
-            || group.is_some_and(|group| self.queue_for_member(&message, (&group, client_hash), 1, now, slow))
+        self.enqueue(member, delivery, now, slow)
+            || group.is_some_and(|group| self.enqueue_for_member(&message, (&group, client_hash), 1, now, slow))
     }
 
     /// Queues an already charged message for a local member of a shared subscription, after `tried` failed attempts.
     /// The publisher's client id hash is used only by the hash strategy. Returns false if no member can accept the
     /// message.
-    fn queue_for_member(
+    fn enqueue_for_member(
         &self,
         message: &Arc<Message>,
         (group, client_hash): (&Arc<str>, u64),
         tried: usize,
         now: BootTime,
-        slow: &mut Slow,
+        slow: &mut Backpressure,
     ) -> bool {
-        for attempt in 0..MEMBERS_TRIED {
-            let Some(Wanted { session, qos, retain_as_published, subscription_ids, group }) =
-                self.subscriptions.member(group, message.qos, client_hash, tried + attempt)
+        for attempt in 0..MEMBER_ATTEMPTS_MAX {
+            let Some(MatchedSession { session, qos, retain_as_published, subscription_ids, group }) =
+                self.subscriptions.choose_member(group, message.qos, client_hash, tried + attempt)
             else {
                 return false;
             };
@@ -280,7 +286,7 @@ impl LocalDelivery {
                 group,
                 ..Delivery::new(message.clone(), qos.min(message.qos), now)
             };
-            if self.put(&session, delivery, now, slow) {
+            if self.enqueue(&session, delivery, now, slow) {
                 return true;
             }
         }
@@ -290,24 +296,24 @@ impl LocalDelivery {
 
 impl DeliveryTarget for LocalDelivery {
     fn deliver_local(&self, message: Arc<Message>) -> Option<Duration> {
-        self.deliver_part(message, &NodeDelivery::whole()).wait
+        self.deliver_part(message, &NodeDelivery::all_subscribers()).ack_delay
     }
 
-    fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> PartTaken {
+    fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> LocalDeliveryOutcome {
         if *part == NodeDelivery::none() {
             self.place_barriers(&message);
-            return PartTaken::default();
+            return LocalDeliveryOutcome::default();
         }
-        let mut slow = Slow::default();
+        let mut slow = Backpressure::default();
         let unserved = self.deliver(&message, None, part, &mut slow).unserved;
         let (named, others): (Vec<_>, Vec<_>) = unserved.into_iter().partition(|group| part.groups.contains(group));
         // The sending node can retry only the groups that it named, so the others count as drops.
-        others.iter().for_each(|_| self.metrics.dropped(DropReason::NoMember));
-        let wait = slow.wait_elsewhere();
-        if wait.is_some() {
+        others.iter().for_each(|_| self.metrics.record_dropped(DropReason::NoMember));
+        let ack_delay = slow.remote_ack_delay();
+        if ack_delay.is_some() {
             self.metrics.acknowledgements_delayed.increment(1);
         }
-        PartTaken { unserved: named, wait, rejected: slow.is_rejected }
+        LocalDeliveryOutcome { unserved: named, ack_delay, rejected: slow.is_rejected }
     }
 }
 

@@ -5,35 +5,35 @@
 //! an ended session have no waiting publisher; these orphans go through a bounded queue.
 
 use crate::{
-    client_session::backpressure::Slow,
+    client_session::backpressure::Backpressure,
     config::BrokerConfig,
     delivery::{
         LocalDelivery,
-        verdict::{REJECTED_LATE, Taken},
+        outcome::{DeliveryResult, REJECTED_LATE},
     },
     inboxes::Inboxes,
     metrics::{DropReason, Metrics},
     resources::Resources,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{FanOut, LeaseGate, NodeDelivery, PeerPublisher, Unserved};
-use rollcall_inbox::Choice;
+use rollcall_contracts::{FanOut, LeaseGate, NodeDelivery, PeerPublisher, UnservedGroup};
+use rollcall_inbox::MemberChoice;
 use rollcall_session::Delivery;
-use rollcall_types::{Home, Message, QoS, QueuePolicy};
+use rollcall_types::{Destination, Message, QoS, QueuePolicy};
 use std::{collections::BTreeSet, sync::Arc};
 use tokio::{sync::mpsc, task::JoinSet};
 
 /// Maximum nodes tried for one message. Inbox groups do not count toward this limit.
-const NODES_TRIED: usize = 8;
+const NODE_ATTEMPTS_MAX: usize = 8;
 /// Maximum orphans waiting for a member. Further orphans are dropped and counted.
 const ORPHANS_MAX: usize = 65_536;
 /// Maximum orphans that are dispatched concurrently.
-const AT_ONCE_MAX: usize = 64;
+const ORPHAN_CONCURRENCY: usize = 64;
 
 /// A shared subscription message that needs a member and has no waiting publisher.
 struct Orphan {
     message: Arc<Message>,
-    unserved: Unserved,
+    unserved: UnservedGroup,
 }
 
 /// Finds another member for a message of a shared subscription.
@@ -45,7 +45,7 @@ pub struct SharedDispatcher {
     inboxes: Arc<Inboxes>,
     delivery: Arc<LocalDelivery>,
     queue: mpsc::Sender<Orphan>,
-    waiting: Mutex<Option<mpsc::Receiver<Orphan>>>,
+    receiver: Mutex<Option<mpsc::Receiver<Orphan>>>,
 }
 
 impl SharedDispatcher {
@@ -59,74 +59,77 @@ impl SharedDispatcher {
             inboxes: inboxes.clone(),
             delivery: delivery.clone(),
             queue,
-            waiting: Mutex::new(Some(waiting)),
+            receiver: Mutex::new(Some(waiting)),
         })
     }
 
     /// Offers a message to the other members of its group. If none has capacity, the queue policy applies.
-    pub(crate) async fn dispatch_again(&self, message: &Arc<Message>, unserved: Unserved) {
+    pub(crate) async fn redispatch(&self, message: &Arc<Message>, unserved: UnservedGroup) {
         let group = unserved.group.clone();
-        if !self.offer_to_other_homes(message, unserved).await {
-            self.overflow_member(message, &group).await;
+        if !self.try_other_destinations(message, unserved).await {
+            self.send_to_full_inbox(message, &group).await;
         }
     }
 
-    /// Like [`Self::dispatch_again`], but the `reject` queue policy returns an error to the waiting publisher.
-    pub(crate) async fn dispatch_for_publisher(&self, message: &Arc<Message>, unserved: Unserved) -> Taken {
+    /// Like [`Self::redispatch`], but the `reject` queue policy returns an error to the waiting publisher.
+    pub(crate) async fn redispatch_or_reject(&self, message: &Arc<Message>, unserved: UnservedGroup) -> DeliveryResult {
         let group = unserved.group.clone();
-        if self.offer_to_other_homes(message, unserved).await {
+        if self.try_other_destinations(message, unserved).await {
             return Ok(());
         }
-        if self.config.queue_policy == QueuePolicy::Reject && !self.peers.member_homes(&group).is_empty() {
-            self.metrics.limited("queue_full");
+        if self.config.queue_policy == QueuePolicy::Reject && !self.peers.member_destinations(&group).is_empty() {
+            self.metrics.record_limit_hit("queue_full");
             return Err(REJECTED_LATE);
         }
-        self.overflow_member(message, &group).await;
+        self.send_to_full_inbox(message, &group).await;
         Ok(())
     }
 
     /// Sends the message to a member's full inbox, so that the queue policy applies and the drop is attributed to a
     /// session.
-    async fn overflow_member(&self, message: &Arc<Message>, filter: &Arc<str>) {
-        let among_inboxes = Unserved { group: filter.clone(), tried: self.homes_without_inbox(filter), client_hash: 0 };
-        if self.inboxes.inbox_log().is_some_and(|log| log.has_format_7())
-            && let Some(Home::Inboxes(group)) = self.peers.choose_again(&among_inboxes)
-            && self.inboxes.offer_to_members(group, message, filter, Choice::Overflow).await
+    async fn send_to_full_inbox(&self, message: &Arc<Message>, filter: &Arc<str>) {
+        let among_inboxes =
+            UnservedGroup { group: filter.clone(), tried: self.non_inbox_destinations(filter), client_hash: 0 };
+        if self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7())
+            && let Some(Destination::Inboxes(group)) = self.peers.choose_next_destination(&among_inboxes)
+            && self.inboxes.offer_to_members(group, message, filter, MemberChoice::Overflow).await
         {
             return;
         }
-        self.metrics.dropped(DropReason::NoMember);
+        self.metrics.record_dropped(DropReason::NoMember);
     }
 
-    fn homes_without_inbox(&self, filter: &str) -> BTreeSet<Home> {
-        let homes = self.peers.member_homes(filter).into_iter().map(|(home, _)| home);
-        homes.filter(|home| !matches!(home, Home::Inboxes(_))).collect()
+    fn non_inbox_destinations(&self, filter: &str) -> BTreeSet<Destination> {
+        let homes = self.peers.member_destinations(filter).into_iter().map(|(home, _)| home);
+        homes.filter(|home| !matches!(home, Destination::Inboxes(_))).collect()
     }
 
     /// Offers the message to the nodes and inbox groups with members that were not tried yet. Returns false if none
     /// accepted it.
-    pub(crate) async fn offer_to_other_homes(&self, message: &Arc<Message>, mut unserved: Unserved) -> bool {
+    pub(crate) async fn try_other_destinations(&self, message: &Arc<Message>, mut unserved: UnservedGroup) -> bool {
         // Retries skip backpressure: they are rare, and the first attempt already applied it.
-        let mut slow = Slow::default();
-        while unserved.tried.iter().filter(|home| !matches!(home, Home::Inboxes(_))).count() < NODES_TRIED
-            && let Some(home) = self.peers.choose_again(&unserved)
+        let mut slow = Backpressure::default();
+        while unserved.tried.iter().filter(|home| !matches!(home, Destination::Inboxes(_))).count() < NODE_ATTEMPTS_MAX
+            && let Some(home) = self.peers.choose_next_destination(&unserved)
         {
-            let Unserved { group, client_hash, .. } = &unserved;
+            let UnservedGroup { group, client_hash, .. } = &unserved;
             let failed = match home {
-                Home::Here => {
-                    !self.delivery.queue_for_member(message, (group, *client_hash), 0, self.lease.now(), &mut slow)
+                Destination::Local => {
+                    !self.delivery.enqueue_for_member(message, (group, *client_hash), 0, self.lease.now(), &mut slow)
                 }
-                Home::Inboxes(inboxes) => !self.inboxes.offer_to_members(inboxes, message, group, Choice::InTurn).await,
-                Home::Peer(node) => {
+                Destination::Inboxes(inboxes) => {
+                    !self.inboxes.offer_to_members(inboxes, message, group, MemberChoice::RoundRobin).await
+                }
+                Destination::Peer(node) => {
                     let part =
                         NodeDelivery { groups: vec![group.clone()], client_hash: *client_hash, ..NodeDelivery::none() };
                     let spread = FanOut {
-                        here: NodeDelivery::none(),
+                        local: NodeDelivery::none(),
                         peers: vec![(node, part)],
                         inboxes: Vec::new(),
-                        view: None,
+                        routes_version: None,
                     };
-                    !self.peers.clone().publish(message.clone(), spread).await.taken.await.unserved.is_empty()
+                    !self.peers.clone().publish(message.clone(), spread).await.acks.await.unserved.is_empty()
                 }
             };
             if !failed {
@@ -139,35 +142,35 @@ impl SharedDispatcher {
 
     /// Passes an ended session's pending shared subscription messages to other members, without charging the quota
     /// again. Their publishers are no longer known, so the hash strategy sends them all to one member.
-    pub(crate) fn deliver_again(&self, orphans: Vec<Delivery>) {
+    pub(crate) fn redeliver_orphans(&self, orphans: Vec<Delivery>) {
         let now = self.lease.now();
         for orphan in orphans {
             if let Some(group) = orphan.group.filter(|_| orphan.qos != QoS::AtMostOnce)
-                && !self.delivery.queue_for_member(&orphan.message, (&group, 0), 0, now, &mut Slow::default())
+                && !self.delivery.enqueue_for_member(&orphan.message, (&group, 0), 0, now, &mut Backpressure::default())
             {
-                self.adopt(&orphan.message, not_here(group, 0));
+                self.enqueue_orphan(&orphan.message, unserved_locally(group, 0));
             }
         }
     }
 
     /// Queues a message without a waiting publisher for dispatch to a member on any node.
-    pub(crate) fn adopt(&self, message: &Arc<Message>, unserved: Unserved) {
+    pub(crate) fn enqueue_orphan(&self, message: &Arc<Message>, unserved: UnservedGroup) {
         if self.queue.try_send(Orphan { message: message.clone(), unserved }).is_err() {
-            self.metrics.dropped(DropReason::NoMember);
+            self.metrics.record_dropped(DropReason::NoMember);
         }
     }
 
     /// Dispatches queued orphans until the future is dropped. Only the first call runs; later calls return immediately.
-    pub async fn find_members(self: Arc<Self>) {
-        let Some(mut waiting) = self.waiting.lock().take() else { return };
-        let mut under_way = JoinSet::new();
+    pub async fn dispatch_orphans(self: Arc<Self>) {
+        let Some(mut waiting) = self.receiver.lock().take() else { return };
+        let mut in_flight = JoinSet::new();
         loop {
             tokio::select! {
-                Some(_) = under_way.join_next(), if !under_way.is_empty() => {}
-                orphan = waiting.recv(), if under_way.len() < AT_ONCE_MAX => {
+                Some(_) = in_flight.join_next(), if !in_flight.is_empty() => {}
+                orphan = waiting.recv(), if in_flight.len() < ORPHAN_CONCURRENCY => {
                     let Some(Orphan { message, unserved }) = orphan else { return };
                     let this = self.clone();
-                    under_way.spawn(async move { this.dispatch_again(&message, unserved).await });
+                    in_flight.spawn(async move { this.redispatch(&message, unserved).await });
                 }
             }
         }
@@ -175,6 +178,6 @@ impl SharedDispatcher {
 }
 
 /// Returns an unserved group with this node marked as already tried.
-pub(crate) fn not_here(group: Arc<str>, client_hash: u64) -> Unserved {
-    Unserved { group, tried: BTreeSet::from([Home::Here]), client_hash }
+pub(crate) fn unserved_locally(group: Arc<str>, client_hash: u64) -> UnservedGroup {
+    UnservedGroup { group, tried: BTreeSet::from([Destination::Local]), client_hash }
 }

@@ -4,7 +4,8 @@
 //! Members of shared subscriptions are not notified, because it is unknown which member would have received the events.
 
 use crate::{
-    client_session::backpressure::Slow, events::Events, session_events::event, subscriptions::matching::Wanted,
+    client_session::backpressure::Backpressure, events::Events, session_events::event_message,
+    subscriptions::matching::MatchedSession,
 };
 use rollcall_contracts::{EventsGap, MissingEvents, NodeDelivery};
 use rollcall_session::Delivery;
@@ -12,12 +13,12 @@ use std::sync::Arc;
 
 impl Events {
     /// Notifies this node's subscribers that a range of a feed was not delivered. Never blocks.
-    pub fn events_missing(&self, missing: MissingEvents) {
-        let message = Arc::new(event(EventsGap::TOPIC, self.events_gap(Some(missing))));
-        self.delivery.deliver(&message, None, &NodeDelivery::plain(), &mut Slow::default());
+    pub fn report_gap(&self, missing: MissingEvents) {
+        let message = Arc::new(event_message(EventsGap::TOPIC, self.gap_json(Some(missing))));
+        self.delivery.deliver(&message, None, &NodeDelivery::plain(), &mut Backpressure::default());
     }
 
-    fn events_gap(&self, missing: Option<MissingEvents>) -> String {
+    fn gap_json(&self, missing: Option<MissingEvents>) -> String {
         EventsGap { node: &self.config.node_name, missing }.to_json()
     }
 
@@ -27,13 +28,13 @@ impl Events {
         if missed.is_empty() {
             return;
         }
-        let message = Arc::new(event(EventsGap::TOPIC, self.events_gap(None)));
+        let message = Arc::new(event_message(EventsGap::TOPIC, self.gap_json(None)));
         let now = self.lease.now();
-        let (wanted, _) = self.subscriptions.wanted(&message, None, &NodeDelivery::plain());
-        for Wanted { session, qos, subscription_ids, .. } in wanted {
+        let (wanted, _) = self.subscriptions.matching_sessions(&message, None, &NodeDelivery::plain());
+        for MatchedSession { session, qos, subscription_ids, .. } in wanted {
             if missed.contains(&session.number) {
                 let delivery = Delivery { subscription_ids, ..Delivery::new(message.clone(), qos, now) };
-                self.delivery.queue(&session, delivery, now, &mut Slow::default());
+                self.delivery.charge_and_enqueue(&session, delivery, now, &mut Backpressure::default());
             }
         }
     }

@@ -1,35 +1,35 @@
 //! Delivers the events under `$events/…` to subscribers, at the QoS of each subscription.
 //!
-//! Every node reads each feed entry itself, and [`Events::deliver_event`] delivers it to that node's subscribers. For a
+//! Every node reads each feed entry itself, and [`Events::deliver`] delivers it to that node's subscribers. For a
 //! shared subscription, all nodes choose the same member based on the client that the event is about.
 //!
 //! Only a client's own node sees its subscription changes and the end of its session. That node sends these events to
 //! the others like a publish, in order and with the same choice of member.
 
 pub(crate) mod gaps;
-pub(crate) mod taken;
+pub(crate) mod ingest;
 
 use crate::{
-    client_session::backpressure::Slow,
+    client_session::backpressure::Backpressure,
     config::BrokerConfig,
     delivery::{LocalDelivery, shared::SharedDispatcher},
-    publish::{inbox_writer::InboxWriter, origin::WithoutConnection},
+    publish::{inbox_writer::InboxWriter, origin::ConnectionlessOrigin},
     resources::Resources,
-    session_events::{QueuedEvent, SessionEvents, event},
+    session_events::{QueuedEvent, SessionEvents, event_message},
     subscriptions::Subscriptions,
 };
 use futures_util::FutureExt;
-use rollcall_contracts::{FanOut, LeaseGate, PeerPublisher, PendingAcks, Unserved};
+use rollcall_contracts::{FanOut, LeaseGate, PeerPublisher, PendingAcks, UnservedGroup};
 use rollcall_routing::hash_of_client;
-use rollcall_types::{ClientId, Home, Message};
+use rollcall_types::{ClientId, Destination, Message};
 use std::{collections::BTreeSet, pin::Pin, sync::Arc};
 use tokio::task::JoinSet;
 
 /// Maximum number of session event sends that other nodes and inbox groups have not acknowledged yet.
-const UNANSWERED_MAX: usize = 64;
+const UNACKNOWLEDGED_MAX: usize = 64;
 
 /// Resolves when the congested subscribers of an event have capacity again, or after a timeout.
-pub type SubscribersEased = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub type EventBackpressure = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Delivers events to subscribers.
 pub struct Events {
@@ -65,49 +65,53 @@ impl Events {
 
     /// Returns true if a subscription on this node matches the topic.
     #[must_use]
-    pub fn wants_event(&self, topic: &str) -> bool {
+    pub fn has_subscribers(&self, topic: &str) -> bool {
         self.subscriptions.has_match(topic)
     }
 
     /// Delivers a feed event to this node's subscribers. The caller awaits the returned future, which has a timeout,
     /// before it delivers more, so that the queue of a client that keeps reading does not overflow. An event that does
     /// not fit into a queue is counted as dropped.
-    pub fn deliver_event(&self, topic: &str, about: &ClientId, json: String) -> Option<SubscribersEased> {
-        let message = Arc::new(event(topic, json));
-        let here = self.peers.spread_about(topic, about).here;
-        let mut slow = Slow::of_all();
+    pub fn deliver(&self, topic: &str, about: &ClientId, json: String) -> Option<EventBackpressure> {
+        let message = Arc::new(event_message(topic, json));
+        let here = self.peers.plan_event_fan_out(topic, about).local;
+        let mut slow = Backpressure::for_events();
         let unserved = self.delivery.deliver(&message, None, &here, &mut slow).unserved;
         for group in unserved {
-            self.shared.adopt(
+            self.shared.enqueue_orphan(
                 &message,
-                Unserved { group, tried: BTreeSet::from([Home::Here]), client_hash: hash_of_client(about.as_str()) },
+                UnservedGroup {
+                    group,
+                    tried: BTreeSet::from([Destination::Local]),
+                    client_hash: hash_of_client(about.as_str()),
+                },
             );
         }
-        self.delivery.eased(slow)
+        self.delivery.backpressure_wait(slow)
     }
 
     /// Publishes the events of this node's sessions to the whole cluster for as long as it is polled. Only the first
     /// call has any effect.
-    pub async fn publish_session_events(self: Arc<Self>) {
-        let Some(mut waiting) = self.session_events.waiting.lock().take() else { return };
+    pub async fn run(self: Arc<Self>) {
+        let Some(mut waiting) = self.session_events.receiver.lock().take() else { return };
         let mut unanswered = JoinSet::new();
         loop {
             tokio::select! {
                 Some(_) = unanswered.join_next(), if !unanswered.is_empty() => {}
-                queued = waiting.recv(), if unanswered.len() < UNANSWERED_MAX => {
-                    let Some(QueuedEvent { about, message }) = queued else { return };
-                    let mut spread = self.peers.spread_about(&message.topic, &about);
+                queued = waiting.recv(), if unanswered.len() < UNACKNOWLEDGED_MAX => {
+                    let Some(QueuedEvent { client_id: about, message }) = queued else { return };
+                    let mut spread = self.peers.plan_event_fan_out(&message.topic, &about);
                     if let Some(incarnation) = self.lease.serving().filter(|_| !spread.inboxes.is_empty()) {
-                        let from = WithoutConnection { incarnation, client_id: about.clone() };
-                        let written = self.inbox_writer.write_to_inboxes(&from, &message, 0, std::mem::take(&mut spread.inboxes));
+                        let from = ConnectionlessOrigin { incarnation, client_id: about.clone() };
+                        let written = self.inbox_writer.write_message(&from, &message, 0, std::mem::take(&mut spread.inboxes));
                         unanswered.spawn(written.map(drop));
                     }
                     let charge = self.publish_session_event(&about, &message, spread).await;
                     if charge.nodes > 0 {
                         let this = self.clone();
                         unanswered.spawn(async move {
-                            for one in charge.taken.await.unserved {
-                                this.shared.dispatch_again(&message, one).await;
+                            for one in charge.acks.await.unserved {
+                                this.shared.redispatch(&message, one).await;
                             }
                         });
                     }
@@ -117,16 +121,20 @@ impl Events {
     }
 
     async fn publish_session_event(&self, about: &ClientId, message: &Arc<Message>, spread: FanOut) -> PendingAcks {
-        let mut slow = Slow::of_all();
-        let unserved = self.delivery.deliver(message, None, &spread.here, &mut slow).unserved;
+        let mut slow = Backpressure::for_events();
+        let unserved = self.delivery.deliver(message, None, &spread.local, &mut slow).unserved;
         for group in unserved {
-            self.shared.adopt(
+            self.shared.enqueue_orphan(
                 message,
-                Unserved { group, tried: BTreeSet::from([Home::Here]), client_hash: hash_of_client(about.as_str()) },
+                UnservedGroup {
+                    group,
+                    tried: BTreeSet::from([Destination::Local]),
+                    client_hash: hash_of_client(about.as_str()),
+                },
             );
         }
         let charge = self.peers.clone().publish(message.clone(), spread).await;
-        if let Some(eased) = self.delivery.eased(slow) {
+        if let Some(eased) = self.delivery.backpressure_wait(slow) {
             eased.await;
         }
         charge

@@ -28,16 +28,16 @@
 //! leaves the session intact on the new node, without a connection.
 
 use crate::{
-    client_session::{ClientSession, Served, moving::Copied},
+    client_session::{ClientSession, SessionClaim, handover::ExportedSession},
     connection::registry::ConnectLock,
     handover::{
-        Handover, Here,
-        locate::{Found, Sought, search},
+        Handover, LocalCandidate,
+        locate::{SessionLocation, SessionLookup, locate_session},
     },
     metrics::DropReason,
     peers::{
-        ANSWER_WITHIN, Answer, ask,
-        wire::{Reply, Request},
+        PEER_REQUEST_TIMEOUT, PeerCallResult, call_peer,
+        wire::{PeerReply, PeerRequest},
     },
     sessions::{SessionRequest, Sessions, store::SessionsUnavailable},
 };
@@ -50,25 +50,25 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
 /// Timeout for all steps of a handover together.
-const SESSION_HANDOVER: Duration = Duration::from_millis(6000);
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(6000);
 /// Maximum number of requests to the old node for the session's contents.
-const COPIES_ASKED: usize = 3;
+const COPY_ATTEMPTS: usize = 3;
 /// Timeout for announcing the session's subscriptions to the other nodes.
-const KNOWN_WITHIN: Duration = Duration::from_millis(2500);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// Timeout for one node to flush its queued messages to the session's node.
-const FLUSH_WITHIN: Duration = Duration::from_millis(1000);
+const NODE_FLUSH_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Maximum number of flush requests to an unresponsive node.
-const FLUSHES_ASKED: u32 = 3;
+const FLUSH_ATTEMPTS: u32 = 3;
 /// How long a CONNECT waits for the old node to delete the session. Retries continue in the background.
-const CONFIRMED_WITHIN: Duration = Duration::from_millis(250);
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
 /// Maximum number of confirmations sent to the old node. If none arrives, that node keeps an unused copy of the session
 /// until it expires.
-const CONFIRMED_TIMES: usize = 60;
-const CONFIRM_PAUSE: Duration = Duration::from_millis(1000);
+const CONFIRM_ATTEMPTS: usize = 60;
+const CONFIRM_RETRY_DELAY: Duration = Duration::from_millis(1000);
 
 /// A session that collects messages during a handover. Dropping the guard ends the session unless the handover
 /// completed.
-struct Collecting {
+struct IncomingSessionGuard {
     sessions: Arc<Sessions>,
     session: Arc<ClientSession>,
     complete: bool,
@@ -80,23 +80,23 @@ impl Handover {
     pub(super) async fn fetch_session(
         self: &Arc<Self>,
         session_request: &SessionRequest,
-        here: Here,
-        (last, partition): (Epoch, PartitionId),
+        here: LocalCandidate,
+        (previous_epoch, partition): (Epoch, PartitionId),
         granted: &ClaimGranted,
         turn: ConnectLock,
     ) -> Result<(ConnectLock, Option<Arc<ClientSession>>), ConnectRefusal> {
-        let sought = Sought {
+        let sought = SessionLookup {
             client_id: session_request.client_id.clone(),
             username: session_request.username.clone(),
-            is_kept: session_request.terms.session_expiry_s > 0,
-            last,
+            is_persistent: session_request.attach_params.session_expiry_s > 0,
+            previous_epoch,
             partition,
-            to: granted.epoch,
+            new_epoch: granted.epoch,
         };
         let this = self.clone();
-        let arriving = self.claims.arriving(&sought.client_id, granted.epoch);
+        let arriving = self.claims.begin_fetch(&sought.client_id, granted.epoch);
         let steps = self.session_tasks.spawn(async move {
-            let brought = timeout(SESSION_HANDOVER, this.find_or_bring(here, &sought)).await;
+            let brought = timeout(HANDOVER_TIMEOUT, this.locate_and_transfer(here, &sought)).await;
             if brought.is_err() {
                 tracing::debug!(client_id = %sought.client_id, "session handover from another node timed out");
             }
@@ -108,78 +108,81 @@ impl Handover {
         Ok((turn, session))
     }
 
-    async fn find_or_bring(
+    async fn locate_and_transfer(
         self: &Arc<Self>,
-        here: Here,
-        sought: &Sought,
+        here: LocalCandidate,
+        sought: &SessionLookup,
     ) -> Result<Option<Arc<ClientSession>>, SessionsUnavailable> {
         let mut own = None;
         if let Some((session, served_under)) = here {
-            if !self.claims.knows_claim(sought.partition, &sought.client_id, sought.last).await {
+            if !self.claims.wait_until_settled(sought.partition, &sought.client_id, sought.previous_epoch).await {
                 return Err(SessionsUnavailable);
             }
-            own = session.belongs_to(self.wanted(sought.last, sought.to)).then_some((session, served_under));
+            own = session
+                .matches_claim(self.resume_criteria(sought.previous_epoch, sought.new_epoch))
+                .then_some((session, served_under));
         }
         let elsewhere = match self.peer_client.links.as_ref() {
-            Some(links) => search(&**links, sought).await?.map(|found| (links, found)),
+            Some(links) => locate_session(&**links, sought).await?.map(|found| (links, found)),
             None => None,
         };
         match (own, elsewhere) {
             (Some((session, served_under)), Some((_, found))) if found.epoch <= served_under => Ok(Some(session)),
-            (_, Some((links, found))) => self.bring(links, found, sought).await,
+            (_, Some((links, found))) => self.transfer_from_node(links, found, sought).await,
             (own, None) => Ok(own.map(|(session, _)| session)),
         }
     }
 
-    async fn bring(
+    async fn transfer_from_node(
         self: &Arc<Self>,
         links: &Arc<dyn SessionLinks>,
-        found: Found,
-        sought: &Sought,
+        found: SessionLocation,
+        sought: &SessionLookup,
     ) -> Result<Option<Arc<ClientSession>>, SessionsUnavailable> {
         let incarnation = self.lease.serving().ok_or(SessionsUnavailable)?;
         let number = self.registry.next_number();
         let session = Arc::new(ClientSession::new(number, sought.client_id.clone(), sought.username.clone()));
-        let mut collecting = Collecting { sessions: self.sessions.clone(), session: session.clone(), complete: false };
-        let Found { node, epoch, subscriptions } = found;
-        let wants_events = subscriptions.iter().any(|one| is_of_events(&one.filter));
-        self.subscriptions.add_moved(&session, subscriptions);
-        self.known_elsewhere().await?;
+        let mut collecting =
+            IncomingSessionGuard { sessions: self.sessions.clone(), session: session.clone(), complete: false };
+        let SessionLocation { node, epoch, subscriptions } = found;
+        let wants_events = subscriptions.iter().any(|one| is_event_filter(&one.filter));
+        self.subscriptions.import(&session, subscriptions);
+        self.announce_subscriptions().await?;
         // Later events are delivered here, so the old node must deliver up to these positions.
-        let events = self.event_progress.as_ref().filter(|_| wants_events).map(|progress| progress.begun());
+        let events = self.event_progress.as_ref().filter(|_| wants_events).map(|progress| progress.start_positions());
         flush_all(&**links, node).await?;
-        let copied = copy(&**links, node, epoch, events.unwrap_or_default(), sought).await?;
+        let copied = request_copy(&**links, node, epoch, events.unwrap_or_default(), sought).await?;
         let Some(copied) = copied else { return Ok(None) };
-        let served = Served { epoch: sought.to, incarnation };
-        let (until, left_out) = session.move_in(copied, served, self.config.queue_limits(), self.lease.now());
-        (0..left_out).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
-        let is_kept = self.put_away_here(&session, until);
+        let served = SessionClaim { epoch: sought.new_epoch, incarnation };
+        let (until, left_out) = session.import(copied, served, self.config.queue_limits(), self.lease.now());
+        (0..left_out).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
+        let is_kept = self.store_incoming_session(&session, until);
         self.confirm(links.clone(), node, sought).await;
         if !is_kept {
             return Ok(None);
         }
         collecting.complete = true;
-        self.limits.count_subscriptions();
+        self.limits.update_subscription_gauge();
         Ok(Some(session))
     }
 
     /// Stores the session as offline until its connection resumes it, and ends any older local session of the client.
     /// Returns false if the session could not be stored.
-    fn put_away_here(&self, session: &Arc<ClientSession>, until: BootTime) -> bool {
-        let place = session.place.lock();
-        let is_kept = self.sessions.put_away(session, until);
+    fn store_incoming_session(&self, session: &Arc<ClientSession>, until: BootTime) -> bool {
+        let place = session.location_lock.lock();
+        let is_kept = self.sessions.store_offline(session, until);
         drop(place);
         if is_kept && let Some(earlier) = self.registry.session(&session.client_id) {
-            self.sessions.end_session(&earlier);
+            self.sessions.end(&earlier);
         }
         is_kept
     }
 
     /// Waits until the other nodes know all of this node's subscriptions. A node that does not know them would
     /// acknowledge messages that reach neither the old nor the new session.
-    async fn known_elsewhere(&self) -> Result<(), SessionsUnavailable> {
+    async fn announce_subscriptions(&self) -> Result<(), SessionsUnavailable> {
         let Some(known) = self.subscriptions.announce() else { return Ok(()) };
-        if matches!(timeout(KNOWN_WITHIN, known).await, Ok(true)) {
+        if matches!(timeout(ANNOUNCE_TIMEOUT, known).await, Ok(true)) {
             return Ok(());
         }
         tracing::warn!(
@@ -191,41 +194,47 @@ impl Handover {
 
     /// Tells the old node to delete the session. Retries in the background if that node is live but does not respond;
     /// the CONNECT waits only briefly.
-    pub(super) async fn confirm(&self, links: Arc<dyn SessionLinks>, node: NodeId, sought: &Sought) {
-        let request = Request::Confirm { client_id: sought.client_id.as_str().to_owned(), to: sought.to };
+    pub(super) async fn confirm(&self, links: Arc<dyn SessionLinks>, node: NodeId, sought: &SessionLookup) {
+        let request =
+            PeerRequest::ConfirmHandover { client_id: sought.client_id.as_str().to_owned(), to: sought.new_epoch };
         let confirming = self.session_tasks.spawn(async move {
-            for _ in 0..CONFIRMED_TIMES {
-                let answer = ask(&*links, node, &request, ANSWER_WITHIN).await;
-                if !matches!(answer, Answer::Silence) || !links.others().contains(&node) {
+            for _ in 0..CONFIRM_ATTEMPTS {
+                let answer = call_peer(&*links, node, &request, PEER_REQUEST_TIMEOUT).await;
+                if !matches!(answer, PeerCallResult::NoReply) || !links.live_peers().contains(&node) {
                     return;
                 }
-                sleep(CONFIRM_PAUSE).await;
+                sleep(CONFIRM_RETRY_DELAY).await;
             }
         });
-        let _ = timeout(CONFIRMED_WITHIN, confirming).await;
+        let _ = timeout(CONFIRM_TIMEOUT, confirming).await;
     }
 }
 
-fn is_of_events(filter: &str) -> bool {
+fn is_event_filter(filter: &str) -> bool {
     split_shared(filter).map_or(filter, |(_, bare)| bare).starts_with(EVENTS_ROOT)
 }
 
 /// Requests a copy of the session's contents from the old node. Returns `None` if that node no longer has the session.
-async fn copy(
+async fn request_copy(
     links: &dyn SessionLinks,
     node: NodeId,
     epoch: Epoch,
     events: Vec<(PartitionId, FeedPosition)>,
-    sought: &Sought,
-) -> Result<Option<Copied>, SessionsUnavailable> {
-    let request = Request::Copy { client_id: sought.client_id.as_str().to_owned(), epoch, to: sought.to, events };
-    for _ in 0..COPIES_ASKED {
-        match ask(links, node, &request, ANSWER_WITHIN).await {
-            Answer::Said(Reply::Copied(copied)) => return Ok(Some(*copied)),
-            Answer::Said(Reply::Unavailable) => return Err(SessionsUnavailable),
-            Answer::Said(_) | Answer::Refused => return Ok(None),
-            Answer::Silence if !links.others().contains(&node) => return Ok(None),
-            Answer::Silence => {}
+    sought: &SessionLookup,
+) -> Result<Option<ExportedSession>, SessionsUnavailable> {
+    let request = PeerRequest::ExportSession {
+        client_id: sought.client_id.as_str().to_owned(),
+        epoch,
+        to: sought.new_epoch,
+        events,
+    };
+    for _ in 0..COPY_ATTEMPTS {
+        match call_peer(links, node, &request, PEER_REQUEST_TIMEOUT).await {
+            PeerCallResult::Replied(PeerReply::Exported(copied)) => return Ok(Some(*copied)),
+            PeerCallResult::Replied(PeerReply::Unavailable) => return Err(SessionsUnavailable),
+            PeerCallResult::Replied(_) | PeerCallResult::Refused => return Ok(None),
+            PeerCallResult::NoReply if !links.live_peers().contains(&node) => return Ok(None),
+            PeerCallResult::NoReply => {}
         }
     }
     Err(SessionsUnavailable)
@@ -234,19 +243,19 @@ async fn copy(
 /// Waits until all messages published so far have reached `node`. An unresponsive node may still hold some, so the
 /// flush fails unless that node responds or is fenced.
 pub(crate) async fn flush_all(links: &dyn SessionLinks, node: NodeId) -> Result<(), SessionsUnavailable> {
-    let request = Request::Flush { to: node };
+    let request = PeerRequest::Flush { to: node };
     let flushed = async |other| {
-        for _ in 0..FLUSHES_ASKED {
-            let answer = ask(links, other, &request, FLUSH_WITHIN).await;
-            if !matches!(answer, Answer::Silence) || !links.others().contains(&other) {
+        for _ in 0..FLUSH_ATTEMPTS {
+            let answer = call_peer(links, other, &request, NODE_FLUSH_TIMEOUT).await;
+            if !matches!(answer, PeerCallResult::NoReply) || !links.live_peers().contains(&other) {
                 return true;
             }
         }
         false
     };
-    let others = links.others().into_iter().filter(|other| *other != node);
+    let others = links.live_peers().into_iter().filter(|other| *other != node);
     let others = join_all(others.map(flushed));
-    let own = timeout(FLUSH_WITHIN.saturating_mul(FLUSHES_ASKED), links.flush(node));
+    let own = timeout(NODE_FLUSH_TIMEOUT.saturating_mul(FLUSH_ATTEMPTS), links.flush(node));
     let (others, own) = futures_util::future::join(others, own).await;
     if own.is_ok() && others.into_iter().all(|flushed| flushed) {
         return Ok(());
@@ -258,10 +267,10 @@ pub(crate) async fn flush_all(links: &dyn SessionLinks, node: NodeId) -> Result<
     Err(SessionsUnavailable)
 }
 
-impl Drop for Collecting {
+impl Drop for IncomingSessionGuard {
     fn drop(&mut self) {
         if !self.complete {
-            self.sessions.end_session(&self.session);
+            self.sessions.end(&self.session);
         }
     }
 }

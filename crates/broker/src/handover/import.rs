@@ -5,21 +5,21 @@
 //! messages are inserted before the buffered ones. The session stays in memory until that is committed.
 
 use crate::{
-    client_session::{ClientSession, inbox_link::InboxLink, moving::Copied},
+    client_session::{ClientSession, handover::ExportedSession, inbox_link::InboxLink},
     connection::registry::ConnectLock,
-    handover::{Before, Handover, fetch::flush_all},
-    inboxes::expiring_in,
+    handover::{Handover, PreClaimState, fetch::flush_all},
+    inboxes::with_remaining_expiry,
     sessions::SessionRequest,
 };
 use rollcall_contracts::ClaimGranted;
-use rollcall_inbox::{Attached, Direct, Import, Operation, Outcome};
-use rollcall_session::{ConnectRefusal, DeliveryMark, StoredDelivery};
+use rollcall_inbox::{AttachResult, DirectMessage, Import, Operation, Outcome};
+use rollcall_session::{ConnectRefusal, DeliveryMetadata, StoredDelivery};
 use rollcall_types::Epoch;
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
 /// Timeout for all nodes to start routing the session's messages to the inbox.
-const KNOWN_WITHIN: Duration = Duration::from_millis(2500);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(2500);
 
 impl Handover {
     /// Imports the client's in-memory session, if any node has one, into an inbox that expects the import.
@@ -27,22 +27,23 @@ impl Handover {
         self: &Arc<Self>,
         link: &InboxLink,
         request: &SessionRequest,
-        before: Before,
+        before: PreClaimState,
         granted: &ClaimGranted,
         turn: ConnectLock,
-    ) -> Result<(ConnectLock, Attached), ConnectRefusal> {
+    ) -> Result<(ConnectLock, AttachResult), ConnectRefusal> {
         let (turn, session) = self.session_to_resume(request, before, granted, turn).await?;
-        let session = session.filter(|session| self.take_from_connection(session, self.wanted_under(session.epoch())));
+        let session =
+            session.filter(|session| self.detach_for_handover(session, self.criteria_for_epoch(session.epoch())));
         let mut last = Import { is_last: true, ..Import::default() };
         if let Some(session) = &session {
             let copied = self.copy_for_inbox(link, session, granted.epoch).await;
-            let Copied { state, marks } = copied.ok_or(ConnectRefusal::SessionsUnavailable)?;
-            (last.sent, last.accepted) = (state.next_sequence, state.received);
-            let under_way = state.under_way.into_iter().map(|one| (one.sequence, one.delivery)).zip(marks.under_way);
-            let queued = (last.sent..).zip(state.queue.into_iter().map(Some)).zip(marks.queue);
-            for ((number, stored), mark) in under_way.chain(queued) {
-                let messages = vec![(number, stored.map(|stored| direct(stored, mark)))];
-                let part = Import { messages, sent: last.sent, ..Import::default() };
+            let ExportedSession { state, metadata } = copied.ok_or(ConnectRefusal::SessionsUnavailable)?;
+            (last.sent_below, last.awaiting_pubrel) = (state.next_sequence, state.received);
+            let in_flight = state.in_flight.into_iter().map(|one| (one.sequence, one.delivery)).zip(metadata.in_flight);
+            let queued = (last.sent_below..).zip(state.queue.into_iter().map(Some)).zip(metadata.queue);
+            for ((number, stored), mark) in in_flight.chain(queued) {
+                let messages = vec![(number, stored.map(|stored| to_direct_message(stored, mark)))];
+                let part = Import { messages, sent_below: last.sent_below, ..Import::default() };
                 drop(link.propose(Operation::Import(link.attachment, Box::new(part))));
             }
         }
@@ -51,29 +52,34 @@ impl Handover {
             return Err(ConnectRefusal::SessionsUnavailable);
         };
         if let Some(session) = &session {
-            let orphans = session.confirm(granted.epoch).unwrap_or_default();
-            self.sessions.forget_session(session);
-            self.shared.deliver_again(orphans);
+            let orphans = session.confirm_handover(granted.epoch).unwrap_or_default();
+            self.sessions.unregister(session);
+            self.shared.redeliver_orphans(orphans);
         }
-        Ok((turn, Attached { resumed: session.is_some(), ..*attached }))
+        Ok((turn, AttachResult { resumed: session.is_some(), ..*attached }))
     }
 
     /// Subscribes the inbox and then copies the session's contents, so that no message is missed between the two.
-    async fn copy_for_inbox(&self, link: &InboxLink, session: &Arc<ClientSession>, to: Epoch) -> Option<Copied> {
-        let subscriptions = self.subscriptions.of(session).into_iter().map(Into::into).collect();
-        timeout(KNOWN_WITHIN, self.inboxes.subscribe_inbox(link, subscriptions)).await.ok().filter(|known| *known)?;
+    async fn copy_for_inbox(
+        &self,
+        link: &InboxLink,
+        session: &Arc<ClientSession>,
+        to: Epoch,
+    ) -> Option<ExportedSession> {
+        let subscriptions = self.subscriptions.export(session).into_iter().map(Into::into).collect();
+        timeout(ANNOUNCE_TIMEOUT, self.inboxes.subscribe(link, subscriptions)).await.ok().filter(|known| *known)?;
         if let Some(links) = &self.peer_client.links {
-            flush_all(&**links, links.me()).await.ok()?;
+            flush_all(&**links, links.local_node_id()).await.ok()?;
         }
-        let copy = || session.copy(session.epoch(), to, self.config.queue_limits(), self.lease.now());
-        self.settled(session, copy).await.ok()
+        let copy = || session.export_for_handover(session.epoch(), to, self.config.queue_limits(), self.lease.now());
+        self.copy_when_idle(session, copy).await.ok()
     }
 }
 
-fn direct(stored: StoredDelivery, mark: DeliveryMark) -> Direct {
+fn to_direct_message(stored: StoredDelivery, mark: DeliveryMetadata) -> DirectMessage {
     let StoredDelivery { message, qos, retain, subscription_ids, expires_in_ms } = stored;
-    Direct {
-        message: expiring_in(message, expires_in_ms),
+    DirectMessage {
+        message: with_remaining_expiry(message, expires_in_ms),
         qos,
         retain,
         subscription_ids,

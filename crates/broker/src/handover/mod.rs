@@ -9,7 +9,7 @@ pub(crate) mod locate;
 pub(crate) mod serve;
 
 use crate::{
-    client_session::{ClientSession, moving::Wanted},
+    client_session::{ClientSession, handover::ResumeCriteria},
     config::BrokerConfig,
     connection::registry::{ConnectLock, Registry},
     delivery::shared::SharedDispatcher,
@@ -17,14 +17,13 @@ use crate::{
     instance_limits::InstanceLimits,
     metrics::Metrics,
     peers::{
-        ANSWER_WITHIN, PeerClient, ask,
-        wire::{Reply, Request},
+        PEER_REQUEST_TIMEOUT, PeerClient, call_peer,
+        wire::{PeerReply, PeerRequest},
     },
     resources::Resources,
     sessions::{SessionRequest, Sessions, claim_updates::ClaimTracker},
     subscriptions::Subscriptions,
 };
-use futures_util::stream::StreamExt as _;
 use rollcall_contracts::{Admission, ClaimGranted, EventProgress, LeaseGate, PresenceStore};
 use rollcall_session::ConnectRefusal;
 use rollcall_types::{ClientId, Epoch, PartitionId};
@@ -37,14 +36,14 @@ const HANDOVERS_MAX: usize = 4096;
 
 /// A session on this node, with the epoch of its last connection. The client may resume it unless another node has a
 /// newer one.
-pub(crate) type Here = Option<(Arc<ClientSession>, Epoch)>;
+pub(crate) type LocalCandidate = Option<(Arc<ClientSession>, Epoch)>;
 
 /// The state of a client's session before its new claim.
 #[derive(Clone)]
-pub(crate) struct Before {
-    pub(crate) here: Here,
+pub(crate) struct PreClaimState {
+    pub(crate) local_session: LocalCandidate,
     /// The epoch of the last recorded claim.
-    pub(crate) last: Option<Epoch>,
+    pub(crate) previous_epoch: Option<Epoch>,
     /// The partition that stores the client's record.
     pub(crate) partition: PartitionId,
 }
@@ -67,7 +66,7 @@ pub(crate) struct Handover {
     claims: Arc<ClaimTracker>,
     event_progress: Option<Arc<dyn EventProgress>>,
     /// Signals that a session has moved to another node.
-    moved_away: Notify,
+    session_moved: Notify,
 }
 
 impl Handover {
@@ -96,47 +95,50 @@ impl Handover {
             sessions: sessions.clone(),
             claims: claims.clone(),
             event_progress,
-            moved_away: Notify::default(),
+            session_moved: Notify::default(),
         })
     }
 
     /// Looks up, before the claim, the session that this CONNECT may resume.
-    pub(crate) async fn look_before(&self, session_request: &SessionRequest) -> Result<Before, ConnectRefusal> {
-        let here = self.session_here(session_request).await?;
-        if session_request.clean_start || (here.is_none() && !self.peer_client.has_others()) {
-            return Ok(Before { here, last: None, partition: PartitionId::default() });
+    pub(crate) async fn inspect_before_claim(
+        &self,
+        session_request: &SessionRequest,
+    ) -> Result<PreClaimState, ConnectRefusal> {
+        let local_session = self.find_local_session(session_request).await?;
+        if session_request.clean_start || (local_session.is_none() && !self.peer_client.has_peers()) {
+            return Ok(PreClaimState { local_session, previous_epoch: None, partition: PartitionId::default() });
         }
         let on_record =
             self.store.status(session_request.client_id.clone()).await.map_err(|_| ConnectRefusal::Unavailable)?;
         let (last, partition) = (on_record.epoch, on_record.partition);
-        let is_elsewhere = last > here.as_ref().map(|(_, served_under)| *served_under);
-        let is_kept = session_request.terms.session_expiry_s > 0;
+        let is_elsewhere = last > local_session.as_ref().map(|(_, served_under)| *served_under);
+        let is_kept = session_request.attach_params.session_expiry_s > 0;
         if is_elsewhere
             && is_kept
-            && self.inboxes.inbox_log().is_none()
-            && self.may_be_out_of_reach(&session_request.client_id).await
+            && self.inboxes.bootstrapped_log().is_none()
+            && self.may_be_unreachable(&session_request.client_id).await
         {
             return Err(ConnectRefusal::SessionsUnavailable);
         }
-        Ok(Before { here, last, partition })
+        Ok(PreClaimState { local_session, previous_epoch: last, partition })
     }
 
     /// Returns the local session that a CONNECT may resume. Another user's session is never resumed, and if client ids
     /// are bound to users, the CONNECT is refused so that the session survives. The session of a connected client, on
     /// any node, is protected by its claim.
-    async fn session_here(&self, session_request: &SessionRequest) -> Result<Here, ConnectRefusal> {
+    async fn find_local_session(&self, session_request: &SessionRequest) -> Result<LocalCandidate, ConnectRefusal> {
         let is_bound = self.admission.bind_account();
         if session_request.clean_start && !is_bound {
             return Ok(None);
         }
-        let session = match self.sessions.held_or_kept(&session_request.client_id).await {
+        let session = match self.sessions.find(&session_request.client_id).await {
             Ok(session) => session,
             // A clean start does not need the old session, so an unreadable store does not block it.
             Err(_) if session_request.clean_start => None,
             Err(_) => return Err(ConnectRefusal::SessionsUnavailable),
         };
         let (serving, now) = (self.lease.serving(), self.lease.now());
-        let here = session.and_then(|session| session.resumable(serving, now).map(|epoch| (session, epoch)));
+        let here = session.and_then(|session| session.resumable_epoch(serving, now).map(|epoch| (session, epoch)));
         if is_bound && here.as_ref().is_some_and(|(session, _)| session.username != session_request.username) {
             return Err(ConnectRefusal::OtherAccount);
         }
@@ -148,14 +150,14 @@ impl Handover {
     pub(crate) async fn session_to_resume(
         self: &Arc<Self>,
         session_request: &SessionRequest,
-        Before { here, last, partition }: Before,
+        PreClaimState { local_session: here, previous_epoch: last, partition }: PreClaimState,
         granted: &ClaimGranted,
         turn: ConnectLock,
     ) -> Result<(ConnectLock, Option<Arc<ClientSession>>), ConnectRefusal> {
         let last = last.max(granted.displaced.map(|displaced| displaced.epoch));
         match (here, last) {
             _ if session_request.clean_start => {
-                self.discard_elsewhere(&session_request.client_id, granted);
+                self.discard_remote_session(&session_request.client_id, granted);
                 Ok((turn, None))
             }
             (Some((session, served_under)), last) if last.is_none_or(|last| last <= served_under) => {
@@ -167,12 +169,12 @@ impl Handover {
     }
 
     /// Waits until all of these sessions have ended or moved to another node.
-    pub(crate) async fn sessions_over(&self, mut sessions: Vec<Arc<ClientSession>>) {
+    pub(crate) async fn wait_until_sessions_gone(&self, mut sessions: Vec<Arc<ClientSession>>) {
         loop {
-            let mut moved = pin!(self.moved_away.notified());
+            let mut moved = pin!(self.session_moved.notified());
             // Register before the check, so that a move right after the check is not missed.
             moved.as_mut().enable();
-            while sessions.pop_if(|session| session.is_over()).is_some() {}
+            while sessions.pop_if(|session| session.has_ended()).is_some() {}
             if sessions.is_empty() {
                 return;
             }
@@ -182,33 +184,35 @@ impl Handover {
 
     /// After a clean start, tells the node of the replaced connection to end its session. An offline session on another
     /// node is not discarded: it is stale and expires by itself.
-    pub(crate) fn discard_elsewhere(&self, client_id: &ClientId, granted: &ClaimGranted) {
+    pub(crate) fn discard_remote_session(&self, client_id: &ClientId, granted: &ClaimGranted) {
         let (Some(links), Some(displaced)) = (self.peer_client.links.clone(), granted.displaced) else { return };
-        if self.session_tasks.len() >= HANDOVERS_MAX || !links.others().contains(&displaced.owner.node) {
+        if self.session_tasks.len() >= HANDOVERS_MAX || !links.live_peers().contains(&displaced.owner.node) {
             return;
         }
-        let request = Request::Discard { client_id: client_id.as_str().to_owned(), epoch: displaced.epoch };
-        self.session_tasks.spawn(async move { ask(&*links, displaced.owner.node, &request, ANSWER_WITHIN).await });
+        let request = PeerRequest::DiscardSession { client_id: client_id.as_str().to_owned(), epoch: displaced.epoch };
+        self.session_tasks
+            .spawn(async move { call_peer(&*links, displaced.owner.node, &request, PEER_REQUEST_TIMEOUT).await });
     }
 
     /// Returns the conditions that a session must meet to be resumed by the claim `to`, whose predecessor was `last`.
-    fn wanted(&self, last: Epoch, to: Epoch) -> Wanted {
-        Wanted { last, before: to, serving: self.lease.serving() }
+    fn resume_criteria(&self, previous_epoch: Epoch, to: Epoch) -> ResumeCriteria {
+        ResumeCriteria { previous_epoch, epoch_limit: to, serving: self.lease.serving() }
     }
 
     /// Returns true if an unreachable node may have the client's session and no reachable node has it. This is checked
     /// before the claim, which would report the client as online and then as offline again.
-    async fn may_be_out_of_reach(&self, client_id: &ClientId) -> bool {
+    async fn may_be_unreachable(&self, client_id: &ClientId) -> bool {
         let Some(links) = self.peer_client.links.as_ref() else { return false };
-        if links.others().into_iter().all(|node| links.is_reached(node)) {
+        if links.live_peers().into_iter().all(|node| links.is_reachable(node)) {
             return false;
         }
-        let answers = self.peer_client.ask_all(&Request::Held { client_id: client_id.as_str().to_owned() }).await;
-        !answers.iter().any(|(_, reply)| matches!(reply, Some(Reply::Held { .. })))
+        let answers =
+            self.peer_client.request_all(&PeerRequest::GetSession { client_id: client_id.as_str().to_owned() }).await;
+        !answers.iter().any(|(_, reply)| matches!(reply, Some(PeerReply::Session { .. })))
     }
 
     /// Returns the conditions that match the session that belongs to exactly this epoch.
-    fn wanted_under(&self, epoch: Epoch) -> Wanted {
-        self.wanted(epoch, Epoch(epoch.0.saturating_add(1)))
+    fn criteria_for_epoch(&self, epoch: Epoch) -> ResumeCriteria {
+        self.resume_criteria(epoch, Epoch(epoch.0.saturating_add(1)))
     }
 }

@@ -6,13 +6,13 @@ use crate::{
     delivery::LocalDelivery,
     inboxes::{
         Inboxes,
-        readers::{RETRY_PAUSE, Readers},
+        readers::{GROUP_RETRY_DELAY, GroupReaders},
     },
     metrics::Metrics,
     resources::Resources,
     sessions::Sessions,
 };
-use rollcall_contracts::{Fetched, LeaseGate};
+use rollcall_contracts::{FetchedPage, LeaseGate};
 use rollcall_inbox::{Item, Operation, Outcome};
 use rollcall_session::Delivery;
 use rollcall_types::{BootTime, LogIndex, Message};
@@ -26,11 +26,11 @@ use tokio::{
 };
 
 /// Maximum number of inboxes in one read.
-const READ_AT_ONCE: usize = 512;
+const READ_BATCH: usize = 512;
 /// Maximum number of progress reports in one operation.
-const REPORTED_AT_ONCE: usize = 64;
+const REPORT_BATCH: usize = 64;
 /// Minimum time between two rounds of progress reports, unless a connection is waiting for one.
-const REPORT_EVERY: Duration = Duration::from_millis(100);
+const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reads the inboxes of this node's connections and reports their progress.
 pub(crate) struct InboxReader {
@@ -58,33 +58,33 @@ impl InboxReader {
     }
 
     /// Starts one task per group. Dropping the set stops them.
-    pub(crate) fn spawn_readers(self: &Arc<Self>) -> JoinSet<()> {
-        self.inboxes.groups.values().map(|readers| self.clone().serve_readers(readers.clone())).collect()
+    pub(crate) fn spawn_tasks(self: &Arc<Self>) -> JoinSet<()> {
+        self.inboxes.groups.values().map(|readers| self.clone().serve_group(readers.clone())).collect()
     }
 
-    async fn serve_readers(self: Arc<Self>, readers: Arc<Readers>) {
+    async fn serve_group(self: Arc<Self>, readers: Arc<GroupReaders>) {
         let read = async {
             loop {
-                for attachments in readers.link.to_read.take().await.chunks(READ_AT_ONCE) {
-                    if !self.read_inboxes(&readers, readers.find(attachments)).await {
-                        sleep(RETRY_PAUSE).await;
+                for attachments in readers.link.to_read.take().await.chunks(READ_BATCH) {
+                    if !self.read_pages(&readers, readers.find(attachments)).await {
+                        sleep(GROUP_RETRY_DELAY).await;
                     }
                     tokio::task::consume_budget().await;
                 }
             }
         };
-        tokio::join!(readers.watch(), read, self.report_progress(&readers), readers.resolve_barriers());
+        tokio::join!(readers.watch_changes(), read, self.report_progress(&readers), readers.resolve_barriers());
     }
 
     /// Reads one page for each session. Returns false if the group did not respond.
-    pub(crate) async fn read_inboxes(&self, readers: &Readers, sessions: Vec<Arc<ClientSession>>) -> bool {
+    pub(crate) async fn read_pages(&self, readers: &GroupReaders, sessions: Vec<Arc<ClientSession>>) -> bool {
         let begun = sessions.into_iter().filter_map(|session| Some((session.begin_read()?, session)));
         let (asks, mut sessions): (Vec<_>, Vec<_>) = begun.unzip();
         if asks.is_empty() {
             return true;
         }
         let link = &readers.link;
-        let pages = link.log.read(link.id, LogIndex(link.heard.load(Ordering::SeqCst)), asks).await;
+        let pages = link.log.read(link.id, LogIndex(link.last_seen_index.load(Ordering::SeqCst)), asks).await;
         let answered = pages.is_ok();
         if !answered {
             // The first inbox alone may have caused the failure, so retry it last.
@@ -93,37 +93,37 @@ impl InboxReader {
         let mut pages = pages.into_iter().flatten();
         for session in sessions {
             match pages.next() {
-                Some(page) => self.hand_page_over(&session, page),
-                None => session.read_again(),
+                Some(page) => self.deliver_page(&session, page),
+                None => session.retry_read(),
             }
         }
         answered
     }
 
-    fn hand_page_over(&self, session: &Arc<ClientSession>, page: Fetched) {
-        let Some(page) = page else { return self.sessions.inbox_lost(session) };
+    fn deliver_page(&self, session: &Arc<ClientSession>, page: FetchedPage) {
+        let Some(page) = page else { return self.sessions.handle_inbox_lost(session) };
         let now = self.lease.now();
         let levels: Vec<_> = page.items.iter().filter(|item| item.message.is_some()).map(|item| item.qos).collect();
-        let items = page.items.into_iter().map(|item| (item.number, delivery(item, now))).collect();
-        if session.take_page(items, page.next, page.more) {
+        let items = page.items.into_iter().map(|item| (item.number, delivery_from_item(item, now))).collect();
+        if session.enqueue_page(items, page.next, page.has_more) {
             for qos in levels {
                 self.delivery.charge_delivery(qos);
-                self.metrics.sent(qos);
+                self.metrics.record_sent(qos);
             }
         }
-        self.delivery.note_missed(session, session.note_missed_events(page.missed_events));
+        self.delivery.record_missed_event(session, session.record_missed_events(page.missed_events));
     }
 
-    async fn report_progress(&self, readers: &Readers) {
+    async fn report_progress(&self, readers: &GroupReaders) {
         loop {
             let sessions = readers.find(&readers.link.to_report.take().await);
-            let next_round = Instant::now() + REPORT_EVERY;
+            let next_round = Instant::now() + REPORT_INTERVAL;
             let reports = sessions
                 .iter()
                 .filter_map(|session| Some((session, session.inbox.as_deref()?, session.take_report()?)));
             let reports: Vec<_> = reports.collect();
             let of_one_term = reports.chunk_by(|one, other| one.1.incarnation == other.1.incarnation);
-            let proposals = of_one_term.flat_map(|reports| reports.chunks(REPORTED_AT_ONCE)).map(|reports| {
+            let proposals = of_one_term.flat_map(|reports| reports.chunks(REPORT_BATCH)).map(|reports| {
                 let lines = reports.iter().map(|(_, link, report)| link.progress(report.clone())).collect();
                 (reports, reports[0].1.propose(Operation::Progress(lines)))
             });
@@ -137,7 +137,7 @@ impl InboxReader {
                 };
                 for (session, link, report) in reports {
                     match stale.contains(&link.attachment) {
-                        true => self.sessions.inbox_lost(session),
+                        true => self.sessions.handle_inbox_lost(session),
                         false => session.report_committed(report, is_bounded_by_count),
                     }
                 }
@@ -147,7 +147,7 @@ impl InboxReader {
     }
 }
 
-fn delivery(item: Item<Arc<Message>>, now: BootTime) -> Option<Delivery> {
+fn delivery_from_item(item: Item<Arc<Message>>, now: BootTime) -> Option<Delivery> {
     Some(Delivery {
         retain: item.retain,
         subscription_ids: item.subscription_ids,

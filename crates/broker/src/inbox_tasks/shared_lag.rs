@@ -5,32 +5,32 @@
 //! become metric labels. A separate metric holds the total.
 
 use crate::{
-    inboxes::{Inboxes, queries::answer_if_leader},
+    inboxes::{Inboxes, queries::query_if_leader},
     resources::Resources,
     subscriptions::Subscriptions,
 };
 use metrics::{Gauge, gauge};
 use parking_lot::Mutex;
-use rollcall_inbox::{Answer, Query};
+use rollcall_inbox::{InboxQueryResponse, Query};
 use rollcall_types::SHARE_PREFIX;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The total lag of all shared subscriptions.
-const LAG: &str = "rollcall_shared_lag";
+const TOTAL_LAG: &str = "rollcall_shared_lag";
 /// The lag of one shared subscription, labelled with its full filter.
 const GROUP_LAG: &str = "rollcall_shared_group_lag";
 /// Maximum number of shared subscriptions with their own gauge. A gauge stays until the process exits.
-const GROUPS_NAMED_MAX: usize = 100;
+const GROUP_GAUGES_MAX: usize = 100;
 /// Number of members that are checked before yielding to other tasks.
-const MEMBERS_AT_ONCE: usize = 64;
+const MEMBER_BATCH: usize = 64;
 /// Number of shared subscriptions per query to an inbox group.
-const FILTERS_AT_ONCE: u32 = 16;
+const FILTER_BATCH: u32 = 16;
 
 /// Updates the lag metrics of shared subscriptions.
 pub struct SharedLag {
     subscriptions: Arc<Subscriptions>,
     inboxes: Arc<Inboxes>,
-    named_groups: Mutex<BTreeMap<Arc<str>, Gauge>>,
+    group_gauges: Mutex<BTreeMap<Arc<str>, Gauge>>,
 }
 
 impl SharedLag {
@@ -38,44 +38,44 @@ impl SharedLag {
         Arc::new(SharedLag {
             subscriptions: resources.subscriptions.clone(),
             inboxes: inboxes.clone(),
-            named_groups: Mutex::default(),
+            group_gauges: Mutex::default(),
         })
     }
 
     /// Measures the lag on this node and updates the gauges. Call it periodically.
-    pub async fn count_shared_lag(&self) {
+    pub async fn update_metrics(&self) {
         let mut lags = self.lags_in_inboxes().await;
         for (looked_at, (group, member)) in self.subscriptions.members().into_iter().enumerate() {
-            if looked_at % MEMBERS_AT_ONCE == MEMBERS_AT_ONCE - 1 {
+            if looked_at % MEMBER_BATCH == MEMBER_BATCH - 1 {
                 tokio::task::yield_now().await;
             }
             let lag = if member.has_inbox() { 0 } else { member.lag(&group) };
             *lags.entry(group).or_default() += lag;
         }
-        gauge!(LAG).set(value(lags.values().sum()));
-        let mut named = self.named_groups.lock();
+        gauge!(TOTAL_LAG).set(gauge_value(lags.values().sum()));
+        let mut named = self.group_gauges.lock();
         for group in lags.keys() {
-            if named.len() < GROUPS_NAMED_MAX && !named.contains_key(group) {
+            if named.len() < GROUP_GAUGES_MAX && !named.contains_key(group) {
                 named.insert(group.clone(), gauge!(GROUP_LAG, "group" => group.to_string()));
             }
         }
         for (group, gauge) in named.iter() {
-            gauge.set(value(lags.get(group).copied().unwrap_or(0)));
+            gauge.set(gauge_value(lags.get(group).copied().unwrap_or(0)));
         }
     }
 
     async fn lags_in_inboxes(&self) -> BTreeMap<Arc<str>, usize> {
         let mut lags = BTreeMap::new();
-        let Some(log) = self.inboxes.inbox_log() else { return lags };
+        let Some(log) = self.inboxes.bootstrapped_log() else { return lags };
         let behind = |after: &str| Query::Filters {
             prefix: SHARE_PREFIX.to_owned(),
             after: after.to_owned(),
-            most: FILTERS_AT_ONCE,
-            members: u32::MAX,
+            limit: FILTER_BATCH,
+            member_limit: u32::MAX,
         };
         for group in log.groups() {
             let mut query = behind("");
-            while let Some(Answer::Filters(filters)) = answer_if_leader(&**log, group, &query)
+            while let Some(InboxQueryResponse::Filters(filters)) = query_if_leader(&**log, group, &query)
                 && let Some(last) = filters.last()
             {
                 query = behind(&last.filter);
@@ -91,6 +91,6 @@ impl SharedLag {
 }
 
 #[allow(clippy::cast_precision_loss)] // far below 2^52
-fn value(lag: usize) -> f64 {
+fn gauge_value(lag: usize) -> f64 {
     lag as f64
 }

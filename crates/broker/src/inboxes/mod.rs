@@ -7,11 +7,11 @@ pub(crate) mod readers;
 pub(crate) mod write;
 
 use crate::{
-    client_session::inbox_link::GroupLink, inboxes::readers::Readers, resources::Resources,
+    client_session::inbox_link::GroupLink, inboxes::readers::GroupReaders, resources::Resources,
     session_events::SessionEvents, subscriptions::Subscriptions,
 };
 use rollcall_contracts::{InboxLog, LeaseGate};
-use rollcall_inbox::Counts;
+use rollcall_inbox::InboxStats;
 use rollcall_types::{InboxGroup, Message};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,7 +21,7 @@ pub(crate) struct Inboxes {
     subscriptions: Arc<Subscriptions>,
     session_events: Arc<SessionEvents>,
     pub(crate) log: Option<Arc<dyn InboxLog>>,
-    pub(crate) groups: BTreeMap<InboxGroup, Arc<Readers>>,
+    pub(crate) groups: BTreeMap<InboxGroup, Arc<GroupReaders>>,
 }
 
 impl Inboxes {
@@ -31,7 +31,7 @@ impl Inboxes {
         inbox_log: Option<Arc<dyn InboxLog>>,
     ) -> Arc<Self> {
         let links = inbox_log.iter().flat_map(|log| log.groups().into_iter().map(|id| GroupLink::new(id, log.clone())));
-        let groups = links.map(|link| (link.id, Arc::new(Readers::new(link)))).collect();
+        let groups = links.map(|link| (link.id, Arc::new(GroupReaders::new(link)))).collect();
         Arc::new(Inboxes {
             lease: resources.lease.clone(),
             subscriptions: resources.subscriptions.clone(),
@@ -42,31 +42,31 @@ impl Inboxes {
     }
 
     /// Returns `None` until the cluster has bootstrapped its inbox groups.
-    pub(crate) fn inbox_log(&self) -> Option<&Arc<dyn InboxLog>> {
-        self.log.as_ref().filter(|log| log.is_founded())
+    pub(crate) fn bootstrapped_log(&self) -> Option<&Arc<dyn InboxLog>> {
+        self.log.as_ref().filter(|log| log.is_bootstrapped())
     }
 
     /// Counts the offline sessions in the inbox groups that this node leads.
-    pub(crate) fn sessions_away(&self) -> usize {
-        self.sum_of_led_groups(|counts| counts.sessions_away)
+    pub(crate) fn offline_session_count(&self) -> usize {
+        self.sum_over_led_groups(|counts| counts.offline_sessions)
     }
 
-    pub(crate) fn subscriptions_away(&self) -> usize {
-        self.sum_of_led_groups(|counts| counts.subscriptions_away)
+    pub(crate) fn offline_subscription_count(&self) -> usize {
+        self.sum_over_led_groups(|counts| counts.offline_subscriptions)
     }
 
-    fn sum_of_led_groups(&self, count: fn(Counts) -> u64) -> usize {
-        let Some(log) = self.inbox_log() else { return 0 };
+    fn sum_over_led_groups(&self, count: fn(InboxStats) -> u64) -> usize {
+        let Some(log) = self.bootstrapped_log() else { return 0 };
         let mut sum = 0;
         for group in log.groups() {
-            log.look_if_leader(group, &mut |state, _| sum += count(state.counts()));
+            log.inspect_if_leader(group, &mut |state, _| sum += count(state.counts()));
         }
         usize::try_from(sum).unwrap_or(usize::MAX)
     }
 }
 
 /// Sets the message's expiry interval to the remaining time, before the message is written to another log entry.
-pub(crate) fn expiring_in(mut message: Arc<Message>, ms: Option<u64>) -> Arc<Message> {
+pub(crate) fn with_remaining_expiry(mut message: Arc<Message>, ms: Option<u64>) -> Arc<Message> {
     if let Some(ms) = ms {
         Arc::make_mut(&mut message).properties.expiry_s = u32::try_from(ms.div_ceil(1000)).ok();
     }

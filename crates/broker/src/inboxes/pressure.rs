@@ -3,7 +3,7 @@
 //! every message while the group is congested.
 
 use rollcall_contracts::InboxLog;
-use rollcall_inbox::{Answer, Query};
+use rollcall_inbox::{InboxQueryResponse, Query};
 use rollcall_types::{BootTime, InboxGroup};
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -17,27 +17,27 @@ const SAMPLE_BYTES: u64 = 127 * MESSAGE_BYTES_MIN;
 /// A smaller message counts as this many bytes.
 const MESSAGE_BYTES_MIN: u64 = 8 * 1024;
 /// After a response that reports congestion, every message triggers a probe for this long.
-const PRESSED_FOR_MS: u64 = 1000;
+const CONGESTION_HOLD_MS: u64 = 1000;
 /// Maximum time that an acknowledgement waits for a probe, measured from the publish.
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The sampling and congestion state for one inbox group.
 #[derive(Default)]
 pub(crate) struct PressureProbe {
     bytes: AtomicU64,
-    pressed_until_ms: AtomicU64,
+    congested_until_ms: AtomicU64,
 }
 
 impl PressureProbe {
     /// Counts a message and returns true if it should trigger a probe.
-    pub(crate) fn is_due(&self, bytes: usize, now: BootTime) -> bool {
+    pub(crate) fn should_probe(&self, bytes: usize, now: BootTime) -> bool {
         let bytes = MESSAGE_BYTES_MIN.max(bytes as u64);
         let is_sample = self.bytes.fetch_add(bytes, Ordering::Relaxed) % SAMPLE_BYTES + bytes >= SAMPLE_BYTES;
-        is_sample || now.0 < self.pressed_until_ms.load(Ordering::Relaxed)
+        is_sample || now.0 < self.congested_until_ms.load(Ordering::Relaxed)
     }
 
     /// Queries the queue pressure of the topic's subscribers. Returns 0 if the query fails or times out.
-    pub(crate) async fn ask(
+    pub(crate) async fn query_pressure(
         &self,
         log: &dyn InboxLog,
         group: InboxGroup,
@@ -45,9 +45,9 @@ impl PressureProbe {
         published: Instant,
         now: BootTime,
     ) -> u32 {
-        let answer = timeout_at(published + ANSWER_WITHIN, log.query(group, Query::Pressure(topic.to_owned()))).await;
-        let Ok(Ok((_, Answer::Pressure(pressure @ 1..)))) = answer else { return 0 };
-        self.pressed_until_ms.store(now.0 + PRESSED_FOR_MS, Ordering::Relaxed);
+        let answer = timeout_at(published + PROBE_TIMEOUT, log.query(group, Query::Pressure(topic.to_owned()))).await;
+        let Ok(Ok((_, InboxQueryResponse::Pressure(pressure @ 1..)))) = answer else { return 0 };
+        self.congested_until_ms.store(now.0 + CONGESTION_HOLD_MS, Ordering::Relaxed);
         pressure
     }
 }

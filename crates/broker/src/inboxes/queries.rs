@@ -3,31 +3,31 @@
 use crate::inboxes::Inboxes;
 use futures_util::future::try_join_all;
 use rollcall_contracts::{ControlError, InboxLog, PersistentSession, SessionPage, StatusError};
-use rollcall_inbox::{Answer, Housekeeping, Outcome, Query, SessionView};
+use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, Outcome, Query, SessionView};
 use rollcall_types::{ClientId, Epoch, InboxGroup};
 
 impl Inboxes {
     /// Reads the client's session from its inbox group.
-    pub(crate) async fn session_in_inbox(&self, client_id: &ClientId) -> Result<Option<SessionView>, ControlError> {
-        let Some(log) = self.inbox_log() else { return Ok(None) };
-        let found = sessions(&**log, log.group_of(client_id), Query::Session(client_id.clone())).await?;
+    pub(crate) async fn find_session(&self, client_id: &ClientId) -> Result<Option<SessionView>, ControlError> {
+        let Some(log) = self.bootstrapped_log() else { return Ok(None) };
+        let found = query_sessions(&**log, log.group_of(client_id), Query::Session(client_id.clone())).await?;
         Ok(found.into_iter().next())
     }
 
     /// Returns the client's session in the form shown to operators.
     pub(crate) async fn describe_session(&self, client_id: &ClientId) -> Result<PersistentSession, ControlError> {
         let (view, log) =
-            self.session_in_inbox(client_id).await?.zip(self.inbox_log()).ok_or(ControlError::NoSession)?;
-        with_drops(&**log, log.group_of(client_id), vec![view]).await?.pop().ok_or(ControlError::NoSession)
+            self.find_session(client_id).await?.zip(self.bootstrapped_log()).ok_or(ControlError::NoSession)?;
+        with_drop_counts(&**log, log.group_of(client_id), vec![view]).await?.pop().ok_or(ControlError::NoSession)
     }
 
-    pub(crate) async fn sessions_in_inboxes(
+    pub(crate) async fn list_sessions(
         &self,
         after: Option<ClientId>,
         limit: usize,
     ) -> Result<SessionPage, ControlError> {
-        let Some(log) = self.inbox_log() else { return Ok(SessionPage::default()) };
-        let asked = log.groups().into_iter().map(|group| first_sessions(&**log, group, after.clone(), limit + 1));
+        let Some(log) = self.bootstrapped_log() else { return Ok(SessionPage::default()) };
+        let asked = log.groups().into_iter().map(|group| list_group_sessions(&**log, group, after.clone(), limit + 1));
         let mut sessions: Vec<_> = try_join_all(asked).await?.into_iter().flatten().collect();
         sessions.sort_unstable_by(|one, other| one.client_id.cmp(&other.client_id));
         let more = sessions.len() > limit;
@@ -38,52 +38,52 @@ impl Inboxes {
 
     /// Removes a subscription from an offline session whose last connection had this epoch. Returns false if there is
     /// no such session or subscription.
-    pub(crate) async fn revoke_in_inbox(
+    pub(crate) async fn revoke_subscription(
         &self,
         client_id: &ClientId,
         epoch: Epoch,
         filter: &str,
     ) -> Result<bool, ControlError> {
-        let step = Housekeeping::Revoke(client_id.clone(), epoch, filter.to_owned());
-        Ok(self.change_inbox(client_id, step).await? != Outcome::Stale)
+        let step = InboxMaintenance::Revoke(client_id.clone(), epoch, filter.to_owned());
+        Ok(self.propose_maintenance(client_id, step).await? != Outcome::Stale)
     }
 
     /// Ends the session, unless it was attached under a later epoch. Returns the epoch of its last connection.
-    pub(crate) async fn delete_in_inbox(
+    pub(crate) async fn delete_session(
         &self,
         client_id: &ClientId,
         up_to: Epoch,
     ) -> Result<Option<Epoch>, ControlError> {
-        let outcome = self.change_inbox(client_id, Housekeeping::Delete(client_id.clone(), up_to)).await?;
+        let outcome = self.propose_maintenance(client_id, InboxMaintenance::Delete(client_id.clone(), up_to)).await?;
         let Outcome::Ended(ended) = outcome else { return Ok(None) };
         let epoch = ended.first().map(|session| session.epoch);
-        self.session_events.sessions_ended(ended);
+        self.session_events.report_ended_inboxes(ended);
         Ok(epoch)
     }
 
-    async fn change_inbox(&self, client_id: &ClientId, step: Housekeeping) -> Result<Outcome, ControlError> {
-        let Some(log) = self.inbox_log() else { return Ok(Outcome::Stale) };
-        let outcome = log.housekeep(log.group_of(client_id), step).await;
+    async fn propose_maintenance(&self, client_id: &ClientId, step: InboxMaintenance) -> Result<Outcome, ControlError> {
+        let Some(log) = self.bootstrapped_log() else { return Ok(Outcome::Stale) };
+        let outcome = log.propose_maintenance(log.group_of(client_id), step).await;
         outcome.map_err(|_| ControlError::Unavailable { may_have_happened: true })
     }
 }
 
 /// Runs the query on the local replica if this node leads the group.
-pub(crate) fn answer_if_leader(log: &dyn InboxLog, group: InboxGroup, query: &Query) -> Option<Answer> {
+pub(crate) fn query_if_leader(log: &dyn InboxLog, group: InboxGroup, query: &Query) -> Option<InboxQueryResponse> {
     let mut answer = None;
-    log.look_if_leader(group, &mut |state, now| answer = Some(state.answer(query, now)));
+    log.inspect_if_leader(group, &mut |state, now| answer = Some(state.execute_query(query, now)));
     answer
 }
 
-async fn sessions(log: &dyn InboxLog, group: InboxGroup, query: Query) -> Result<Vec<SessionView>, ControlError> {
+async fn query_sessions(log: &dyn InboxLog, group: InboxGroup, query: Query) -> Result<Vec<SessionView>, ControlError> {
     match log.query(group, query).await {
-        Ok((_, Answer::Sessions(sessions))) => Ok(sessions),
+        Ok((_, InboxQueryResponse::Sessions(sessions))) => Ok(sessions),
         _ => Err(StatusError::NoQuorum.into()),
     }
 }
 
 /// Adds each session's count of dropped messages.
-async fn with_drops(
+async fn with_drop_counts(
     log: &dyn InboxLog,
     group: InboxGroup,
     views: Vec<SessionView>,
@@ -91,7 +91,7 @@ async fn with_drops(
     let mut dropped = vec![0; views.len()];
     if log.has_format_7() {
         let query = Query::Dropped(views.iter().map(|view| view.client_id.clone()).collect());
-        let Ok((_, Answer::Dropped(counts))) = log.query(group, query).await else {
+        let Ok((_, InboxQueryResponse::Dropped(counts))) = log.query(group, query).await else {
             return Err(StatusError::NoQuorum.into());
         };
         dropped = counts;
@@ -100,19 +100,19 @@ async fn with_drops(
 }
 
 /// Reads sessions from one group, page by page, until the limit is reached or none remain.
-async fn first_sessions(
+async fn list_group_sessions(
     log: &dyn InboxLog,
     group: InboxGroup,
     mut after: Option<ClientId>,
-    most: usize,
+    max: usize,
 ) -> Result<Vec<PersistentSession>, ControlError> {
     let mut found = Vec::new();
-    while found.len() < most {
-        let missing = u32::try_from(most - found.len()).unwrap_or(u32::MAX);
-        let page = sessions(log, group, Query::Sessions(after, missing)).await?;
+    while found.len() < max {
+        let missing = u32::try_from(max - found.len()).unwrap_or(u32::MAX);
+        let page = query_sessions(log, group, Query::Sessions(after, missing)).await?;
         let Some(last) = page.last() else { break };
         after = Some(last.client_id.clone());
-        found.extend(with_drops(log, group, page).await?);
+        found.extend(with_drop_counts(log, group, page).await?);
     }
     Ok(found)
 }

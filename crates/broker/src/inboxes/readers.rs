@@ -5,7 +5,7 @@ use crate::{
     inboxes::pressure::PressureProbe,
 };
 use parking_lot::Mutex;
-use rollcall_inbox::{Answer, Attachment, Query, Reader};
+use rollcall_inbox::{Attachment, InboxQueryResponse, Query, Reader};
 use rollcall_types::LogIndex;
 use std::{
     collections::BTreeMap,
@@ -15,20 +15,20 @@ use std::{
 use tokio::{sync::Notify, time::sleep};
 
 /// Maximum inboxes per barrier query.
-const RESOLVED_AT_ONCE: usize = 4096;
+const BARRIER_QUERY_BATCH: usize = 4096;
 
-impl Readers {
+impl GroupReaders {
     /// Resolves barriers in a loop by querying the end position of each inbox. If a query fails, its barriers are
     /// removed and message order is not guaranteed.
     pub(crate) async fn resolve_barriers(&self) {
         loop {
-            for attachments in self.link.to_resolve.take().await.chunks(RESOLVED_AT_ONCE) {
+            for attachments in self.link.to_resolve.take().await.chunks(BARRIER_QUERY_BATCH) {
                 let sessions = self.find(attachments);
-                let placed: Vec<u64> = sessions.iter().map(|session| session.begin_resolving()).collect();
+                let placed: Vec<u64> = sessions.iter().map(|session| session.begin_resolving_barriers()).collect();
                 let links = sessions.iter().filter_map(|session| session.inbox.as_deref());
-                let query = Query::Numbers(links.map(|link| Reader::Connection(link.attachment)).collect());
+                let query = Query::NumberRanges(links.map(|link| Reader::Connection(link.attachment)).collect());
                 let numbers = match self.link.log.query(self.link.id, query).await {
-                    Ok((_, Answer::Numbers(numbers))) => numbers,
+                    Ok((_, InboxQueryResponse::NumberRanges(numbers))) => numbers,
                     _ => Vec::new(),
                 };
                 for (position, (session, placed)) in sessions.iter().zip(placed).enumerate() {
@@ -40,19 +40,19 @@ impl Readers {
 }
 
 /// The local connections attached to one inbox group.
-pub(crate) struct Readers {
+pub(crate) struct GroupReaders {
     pub(crate) link: Arc<GroupLink>,
     pub(crate) sessions: Mutex<BTreeMap<Attachment, Arc<ClientSession>>>,
-    pub(crate) one_came: Notify,
+    pub(crate) session_added: Notify,
     pub(crate) probe: PressureProbe,
 }
 
-impl Readers {
+impl GroupReaders {
     pub(super) fn new(link: GroupLink) -> Self {
-        Readers {
+        GroupReaders {
             link: Arc::new(link),
             sessions: Mutex::default(),
-            one_came: Notify::new(),
+            session_added: Notify::new(),
             probe: PressureProbe::default(),
         }
     }
@@ -64,23 +64,23 @@ impl Readers {
 }
 
 /// Delay before retrying a failed request to an inbox group.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(25);
+pub(crate) const GROUP_RETRY_DELAY: Duration = Duration::from_millis(25);
 
-impl Readers {
-    pub(crate) async fn watch(&self) {
+impl GroupReaders {
+    pub(crate) async fn watch_changes(&self) {
         let mut after = LogIndex(0);
         loop {
             while self.sessions.lock().is_empty() {
-                self.one_came.notified().await;
+                self.session_added.notified().await;
             }
-            let Ok(changed) = self.link.log.changed(self.link.id, after).await else {
-                sleep(RETRY_PAUSE).await;
+            let Ok(changed) = self.link.log.wait_for_changes(self.link.id, after).await else {
+                sleep(GROUP_RETRY_DELAY).await;
                 continue;
             };
             after = after.max(changed.through);
             // Update the index first, so that a connection that is not registered yet sees the change in its first
             // read.
-            self.link.heard.fetch_max(after.0, Ordering::SeqCst);
+            self.link.last_seen_index.fetch_max(after.0, Ordering::SeqCst);
             let sessions = match changed.attachments {
                 Some(attachments) => self.find(&attachments),
                 None => self.sessions.lock().values().cloned().collect(),

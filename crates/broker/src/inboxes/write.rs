@@ -2,8 +2,8 @@
 
 use crate::{client_session::inbox_link::InboxLink, inboxes::Inboxes};
 use futures_util::future::OptionFuture;
-use rollcall_contracts::{Announced, Proposed, Room};
-use rollcall_inbox::{Choice, Operation, Outcome, Publish, Recipients, Subscription};
+use rollcall_contracts::{CapacityWait, PendingOutcome, RoutePropagation};
+use rollcall_inbox::{MemberChoice, Operation, Outcome, Publish, Recipients, Subscription};
 use rollcall_types::{InboxGroup, Incarnation, Message};
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -13,25 +13,25 @@ use tokio::time::timeout;
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum time that a message waits for capacity in the proposal queue of an inbox group.
-pub(crate) const ROOM_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const CAPACITY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Inboxes {
     /// Waits until the messages that this node has accepted so far are in their inbox groups, at most
     /// [`FLUSH_TIMEOUT`].
-    pub(crate) async fn flush_inbox_writes(&self) {
-        if let Some(log) = self.inbox_log() {
+    pub(crate) async fn flush_writes(&self) {
+        if let Some(log) = self.bootstrapped_log() {
             let _ = timeout(FLUSH_TIMEOUT, log.flush()).await;
         }
     }
 
     /// Resolves once the subscriptions are committed and every node with a lease knows them.
-    pub(crate) fn subscribe_inbox(&self, link: &InboxLink, subscriptions: Vec<Subscription>) -> Announced {
+    pub(crate) fn subscribe(&self, link: &InboxLink, subscriptions: Vec<Subscription>) -> RoutePropagation {
         let proposed = link.propose(Operation::Subscribe(link.attachment, subscriptions));
-        let (routes, group) = (self.subscriptions.route_board(), link.group.id);
+        let (routes, group) = (self.subscriptions.route_announcer(), link.group.id);
         Box::pin(async move {
             let Ok(Outcome::Subscribed(index)) = proposed.await else { return false };
             match routes {
-                Some(routes) => routes.inbox_routes_known(group, index).await,
+                Some(routes) => routes.wait_for_inbox_routes(group, index).await,
                 None => true,
             }
         })
@@ -39,9 +39,9 @@ impl Inboxes {
 
     /// Returns a future that waits for the first full proposal queue among these groups, or `None` if all have
     /// capacity.
-    pub(crate) fn inbox_room(&self, mut groups: impl Iterator<Item = InboxGroup>) -> Option<Room> {
+    pub(crate) fn wait_for_capacity(&self, mut groups: impl Iterator<Item = InboxGroup>) -> Option<CapacityWait> {
         let log = self.log.as_ref()?;
-        groups.find_map(|group| log.room(group))
+        groups.find_map(|group| log.wait_for_capacity(group))
     }
 
     pub(crate) fn propose_publish(
@@ -49,7 +49,7 @@ impl Inboxes {
         group: InboxGroup,
         incarnation: Incarnation,
         publish: Publish,
-    ) -> OptionFuture<Proposed> {
+    ) -> OptionFuture<PendingOutcome> {
         self.log.as_ref().map(|log| log.propose(group, incarnation, Operation::Publish(publish))).into()
     }
 
@@ -60,10 +60,10 @@ impl Inboxes {
         group: InboxGroup,
         message: &Arc<Message>,
         filter: &Arc<str>,
-        choice: Choice,
+        choice: MemberChoice,
     ) -> bool {
-        if let Some(room) = self.inbox_room([group].into_iter())
-            && timeout(ROOM_WITHIN, room).await.is_err()
+        if let Some(room) = self.wait_for_capacity([group].into_iter())
+            && timeout(CAPACITY_TIMEOUT, room).await.is_err()
         {
             return false;
         }

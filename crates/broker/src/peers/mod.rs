@@ -2,40 +2,45 @@
 
 pub(crate) mod wire;
 
-use crate::peers::wire::{Reply, Request, decode, encode};
-use futures_util::{future::join_all, stream::StreamExt as _};
+use crate::peers::wire::{PeerReply, PeerRequest, decode, encode};
+use futures_util::future::join_all;
 use rollcall_contracts::{CallError, SessionLinks};
 use rollcall_types::NodeId;
 use std::{sync::Arc, time::Duration};
 
 /// Timeout for one request to another node's broker.
-pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
+pub(crate) const PEER_REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
 
-pub(crate) enum Answer {
-    Said(Reply),
+pub(crate) enum PeerCallResult {
+    Replied(PeerReply),
     /// The request or reply could not be encoded or decoded, or the peer has only just started.
     Refused,
     /// The call failed or timed out, so the peer may or may not have received the request.
-    Silence,
+    NoReply,
 }
 
 /// Sends a request to the broker of another node and decodes the reply.
-pub(crate) async fn ask(links: &dyn SessionLinks, node: NodeId, request: &Request, within: Duration) -> Answer {
-    let Ok(request) = encode(request) else { return Answer::Refused };
-    let answer = match links.ask(node, request, within).await {
+pub(crate) async fn call_peer(
+    links: &dyn SessionLinks,
+    node: NodeId,
+    request: &PeerRequest,
+    within: Duration,
+) -> PeerCallResult {
+    let Ok(request) = encode(request) else { return PeerCallResult::Refused };
+    let answer = match links.send_request(node, request, within).await {
         Ok(answer) => decode(&answer),
         Err(CallError::Refused(why)) => Err(why),
         Err(error) => {
             tracing::debug!(%node, %error, "session request to a peer failed or timed out");
-            return Answer::Silence;
+            return PeerCallResult::NoReply;
         }
     };
     answer.map_or_else(
         |why| {
             tracing::debug!(%node, %why, "peer rejected a session request or sent an invalid reply");
-            Answer::Refused
+            PeerCallResult::Refused
         },
-        Answer::Said,
+        PeerCallResult::Replied,
     )
 }
 
@@ -46,28 +51,38 @@ pub(crate) struct PeerClient {
 }
 
 impl PeerClient {
-    pub(crate) fn has_others(&self) -> bool {
-        self.links.as_ref().is_some_and(|links| !links.others().is_empty())
+    pub(crate) fn has_peers(&self) -> bool {
+        self.links.as_ref().is_some_and(|links| !links.live_peers().is_empty())
     }
 
     /// Sends the request to all other nodes. The reply is `None` for a node that failed or timed out.
-    pub(crate) async fn ask_all(&self, request: &Request) -> Vec<(NodeId, Option<Reply>)> {
+    pub(crate) async fn request_all(&self, request: &PeerRequest) -> Vec<(NodeId, Option<PeerReply>)> {
         let Some(links) = self.links.as_ref() else { return Vec::new() };
-        join_all(links.others().into_iter().map(async |node| (node, self.ask_one(node, request, ANSWER_WITHIN).await)))
-            .await
+        join_all(
+            links
+                .live_peers()
+                .into_iter()
+                .map(async |node| (node, self.request_one(node, request, PEER_REQUEST_TIMEOUT).await)),
+        )
+        .await
     }
 
-    pub(crate) async fn ask_one(&self, node: NodeId, request: &Request, timeout: Duration) -> Option<Reply> {
-        match ask(self.links.as_deref()?, node, request, timeout).await {
-            Answer::Said(reply) => Some(reply),
-            Answer::Refused | Answer::Silence => None,
+    pub(crate) async fn request_one(
+        &self,
+        node: NodeId,
+        request: &PeerRequest,
+        timeout: Duration,
+    ) -> Option<PeerReply> {
+        match call_peer(self.links.as_deref()?, node, request, timeout).await {
+            PeerCallResult::Replied(reply) => Some(reply),
+            PeerCallResult::Refused | PeerCallResult::NoReply => None,
         }
     }
 
     /// Builds a request from this node's id and sends it to all other nodes. Waits for the replies and discards them.
-    pub(crate) async fn ask_other_nodes(&self, request: impl FnOnce(NodeId) -> Request, timeout: Duration) {
+    pub(crate) async fn broadcast(&self, request: impl FnOnce(NodeId) -> PeerRequest, timeout: Duration) {
         let Some(links) = self.links.as_deref() else { return };
-        let request = request(links.me());
-        join_all(links.others().into_iter().map(|node| ask(links, node, &request, timeout))).await;
+        let request = request(links.local_node_id());
+        join_all(links.live_peers().into_iter().map(|node| call_peer(links, node, &request, timeout))).await;
     }
 }

@@ -1,6 +1,6 @@
 //! The wire format of requests and replies between brokers: one version byte, followed by postcard.
 
-use crate::client_session::moving::Copied;
+use crate::client_session::handover::ExportedSession;
 use bytes::Bytes;
 use rollcall_contracts::Refusal;
 use rollcall_inbox::Subscription;
@@ -8,7 +8,7 @@ use rollcall_types::{ClientId, Epoch, FeedPosition, NodeId, PartitionId, QoS};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::num::NonZeroU32;
 
-pub(crate) fn named(client_id: &str) -> Result<ClientId, String> {
+pub(crate) fn parse_client_id(client_id: &str) -> Result<ClientId, String> {
     ClientId::new(client_id).map_err(|error| error.to_string())
 }
 
@@ -19,7 +19,7 @@ const VERSION: u8 = 1;
 pub(crate) const SESSION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Request {
+pub(crate) enum PeerRequest {
     /// Variants are encoded by position, so unused positions stay reserved.
     Reserved0,
     /// Waits until the node `to` has received all messages that the recipient of this request has sent to it.
@@ -28,19 +28,19 @@ pub(crate) enum Request {
     },
     Reserved2,
     /// Ends the session, because its client made a clean start on another node.
-    Discard {
+    DiscardSession {
         client_id: String,
         epoch: Epoch,
     },
     /// Returns the epoch and subscriptions of the client's session. Read-only.
-    Held {
+    GetSession {
         client_id: String,
     },
     /// Adds a subscription to the session of the connection with this epoch.
     Subscribe {
         client_id: String,
         epoch: Epoch,
-        wanted: MovedSubscription,
+        subscription: WireSubscription,
     },
     /// Removes a subscription from the session whose last connection had this epoch.
     Unsubscribe {
@@ -49,36 +49,36 @@ pub(crate) enum Request {
         filter: String,
     },
     /// Ends the session and its connection, if the epoch of its last connection is at most `up_to`.
-    End {
+    EndSession {
         client_id: String,
         up_to: Epoch,
     },
     /// Lists the filters that have subscribers on the node. Read-only.
-    Interests {
+    ListInterests {
         prefix: String,
         after: String,
-        most: u32,
+        limit: u32,
         with_members: bool,
     },
     /// Looks up the client's session for a handover, and closes its connection if it has one.
-    Seek(Seek),
+    LocateSession(LocateSessionRequest),
     /// Exports the session whose last connection had this epoch, for the claim `to`. The session stays until the
     /// handover is confirmed. The export first waits, with a timeout, for the events up to these feed positions.
-    Copy {
+    ExportSession {
         client_id: String,
         epoch: Epoch,
         to: Epoch,
         events: Vec<(PartitionId, FeedPosition)>,
     },
     /// Confirms that the sender has imported the session under the claim `to`.
-    Confirm {
+    ConfirmHandover {
         client_id: String,
         to: Epoch,
     },
     /// Lists recently rejected connections whose client id, user name or address contains the text. Read-only.
-    Refusals {
+    ListRefusals {
         text: String,
-        most: u32,
+        limit: u32,
     },
     /// Waits until the messages that the node has accepted so far are in their inbox groups.
     FlushInboxWrites,
@@ -86,19 +86,19 @@ pub(crate) enum Request {
 
 /// Identifies the session to locate for a handover.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Seek {
+pub(crate) struct LocateSessionRequest {
     pub(crate) client_id: String,
     pub(crate) username: String,
     /// The partition whose feed contains the client's claims.
     pub(crate) partition: PartitionId,
     /// The last recorded claim before the new one.
-    pub(crate) last: Epoch,
+    pub(crate) previous_epoch: Epoch,
     /// The new claim that needs the session.
-    pub(crate) to: Epoch,
+    pub(crate) new_epoch: Epoch,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Reply {
+pub(crate) enum PeerReply {
     /// The session does not exist on this node.
     None,
     Reserved1,
@@ -107,33 +107,33 @@ pub(crate) enum Reply {
     /// The node cannot determine or export the session's state right now.
     Unavailable,
     /// The client's session, with the epoch of its last connection.
-    Held {
+    Session {
         epoch: Epoch,
-        subscriptions: Vec<MovedSubscription>,
+        subscriptions: Vec<WireSubscription>,
     },
-    Done(Done),
+    ChangeResult(SessionChangeResult),
     /// One page of filters in sorted order.
     Interests {
-        interests: Vec<InterestHere>,
-        more: bool,
+        interests: Vec<LocalInterest>,
+        has_more: bool,
     },
     /// The exported session, which stays on the replying node until the handover is confirmed.
-    Copied(Box<Copied>),
+    Exported(Box<ExportedSession>),
     /// Rejected connections, newest first.
     Refusals(Vec<Refusal>),
 }
 
 /// One filter with subscribers on a node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct InterestHere {
+pub(crate) struct LocalInterest {
     pub(crate) filter: String,
     pub(crate) subscriptions: u32,
-    pub(crate) members: Vec<MemberHere>,
+    pub(crate) members: Vec<LocalMember>,
 }
 
 /// One member of a shared subscription on a node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct MemberHere {
+pub(crate) struct LocalMember {
     pub(crate) client_id: ClientId,
     pub(crate) connected: bool,
     pub(crate) lag: u32,
@@ -141,9 +141,9 @@ pub(crate) struct MemberHere {
 
 /// The result of a session change that another node requested.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Done {
+pub(crate) enum SessionChangeResult {
     /// The request succeeded. `changed` is true if it added or removed something.
-    Yes {
+    Applied {
         changed: bool,
     },
     /// The node has no connection with that epoch.
@@ -155,14 +155,14 @@ pub(crate) enum Done {
     NotAuthorized,
     LimitReached,
     /// The request failed temporarily.
-    NotNow {
+    Unavailable {
         may_have_happened: bool,
     },
 }
 
 /// A subscription in the form that brokers exchange.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct MovedSubscription {
+pub(crate) struct WireSubscription {
     pub(crate) filter: String,
     pub(crate) qos: QoS,
     pub(crate) no_local: bool,
@@ -184,36 +184,36 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 
 /// Encodes the reply for an exported session, truncated to [`SESSION_BYTES_MAX`]. In-flight messages have priority,
 /// then the oldest queued ones, so no message overtakes a dropped one. Also returns the number of messages dropped.
-pub(crate) fn encode_session(mut copied: Copied) -> Result<(Bytes, usize), String> {
+pub(crate) fn encode_session(mut copied: ExportedSession) -> Result<(Bytes, usize), String> {
     let mut left_out = 0;
     loop {
-        let reply = encode(&Reply::Copied(Box::new(copied.clone())))?;
+        let reply = encode(&PeerReply::Exported(Box::new(copied.clone())))?;
         if reply.len() <= SESSION_BYTES_MAX {
             return Ok((reply, left_out));
         }
         let state = &mut copied.state;
         let fitting = |count: usize| (count * (SESSION_BYTES_MAX / 1024) / (reply.len() / 1024)).min(count - 1);
-        let (queued, under_way) = (state.queue.len(), state.under_way.len());
-        match (queued, under_way) {
+        let (queued, in_flight) = (state.queue.len(), state.in_flight.len());
+        match (queued, in_flight) {
             (0, 0) => {
                 return Err("the session is too large to move to another node, even without its messages".to_owned());
             }
-            (0, _) => state.under_way.truncate(fitting(under_way)),
+            (0, _) => state.in_flight.truncate(fitting(in_flight)),
             _ => state.queue.truncate(fitting(queued)),
         }
-        left_out += queued + under_way - state.queue.len() - state.under_way.len();
+        left_out += queued + in_flight - state.queue.len() - state.in_flight.len();
     }
 }
 
-impl From<Subscription> for MovedSubscription {
+impl From<Subscription> for WireSubscription {
     fn from(Subscription { filter, qos, no_local, retain_as_published, subscription_id, .. }: Subscription) -> Self {
-        MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id }
+        WireSubscription { filter, qos, no_local, retain_as_published, subscription_id }
     }
 }
 
-impl From<MovedSubscription> for Subscription {
+impl From<WireSubscription> for Subscription {
     fn from(
-        MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id }: MovedSubscription,
+        WireSubscription { filter, qos, no_local, retain_as_published, subscription_id }: WireSubscription,
     ) -> Self {
         Subscription { filter, qos, no_local, retain_as_published, subscription_id, retained: None }
     }
@@ -224,7 +224,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use rollcall_session::{DeliveryMark, SessionMarks, SessionState, StoredDelivery, StoredUnderWay};
+    use rollcall_session::{DeliveryMetadata, SessionMessageMetadata, SessionState, StoredDelivery, StoredInFlight};
     use rollcall_types::{LogIndex, Message, MessageProperties};
     use std::sync::Arc;
 
@@ -246,14 +246,14 @@ mod tests {
     }
 
     fn state(queue: Vec<StoredDelivery>) -> SessionState {
-        let under_way = vec![StoredUnderWay { sequence: 4, delivery: None }];
-        SessionState { expiry_s: 60, queue, under_way, next_sequence: 5, received: Vec::new() }
+        let in_flight = vec![StoredInFlight { sequence: 4, delivery: None }];
+        SessionState { expiry_s: 60, queue, in_flight, next_sequence: 5, received: Vec::new() }
     }
 
     /// Nodes of two releases speak with each other.
     #[test]
     fn version_1_is_read_and_written_as_ever() {
-        let wanted = || MovedSubscription {
+        let wanted = || WireSubscription {
             filter: "f".to_owned(),
             qos: QoS::AtLeastOnce,
             no_local: false,
@@ -261,34 +261,39 @@ mod tests {
             subscription_id: None,
         };
         let client_id = || "c".to_owned();
-        let sought = Seek {
+        let sought = LocateSessionRequest {
             client_id: client_id(),
             username: "u".to_owned(),
             partition: PartitionId(300),
-            last: Epoch(1),
-            to: Epoch(2),
+            previous_epoch: Epoch(1),
+            new_epoch: Epoch(2),
         };
         let place = FeedPosition { index: LogIndex(4), ordinal: 5 };
-        let requests: [(Request, &[u8]); 11] = [
-            (Request::Flush { to: NodeId(3) }, &[1, 1, 3]),
-            (Request::Discard { client_id: "c".to_owned(), epoch: Epoch(1) }, &[1, 3, 1, b'c', 1]),
-            (Request::Held { client_id: client_id() }, &[1, 4, 1, b'c']),
+        let requests: [(PeerRequest, &[u8]); 11] = [
+            (PeerRequest::Flush { to: NodeId(3) }, &[1, 1, 3]),
+            (PeerRequest::DiscardSession { client_id: "c".to_owned(), epoch: Epoch(1) }, &[1, 3, 1, b'c', 1]),
+            (PeerRequest::GetSession { client_id: client_id() }, &[1, 4, 1, b'c']),
             (
-                Request::Subscribe { client_id: client_id(), epoch: Epoch(1), wanted: wanted() },
+                PeerRequest::Subscribe { client_id: client_id(), epoch: Epoch(1), subscription: wanted() },
                 &[1, 5, 1, b'c', 1, 1, b'f', 1, 0, 1, 0],
             ),
             (
-                Request::Unsubscribe { client_id: client_id(), epoch: Epoch(1), filter: "f".to_owned() },
+                PeerRequest::Unsubscribe { client_id: client_id(), epoch: Epoch(1), filter: "f".to_owned() },
                 &[1, 6, 1, b'c', 1, 1, b'f'],
             ),
-            (Request::End { client_id: client_id(), up_to: Epoch(1) }, &[1, 7, 1, b'c', 1]),
+            (PeerRequest::EndSession { client_id: client_id(), up_to: Epoch(1) }, &[1, 7, 1, b'c', 1]),
             (
-                Request::Interests { prefix: client_id(), after: String::new(), most: 300, with_members: true },
+                PeerRequest::ListInterests {
+                    prefix: client_id(),
+                    after: String::new(),
+                    limit: 300,
+                    with_members: true,
+                },
                 &[1, 8, 1, b'c', 0, 172, 2, 1],
             ),
-            (Request::Seek(sought), &[1, 9, 1, b'c', 1, b'u', 172, 2, 1, 2]),
+            (PeerRequest::LocateSession(sought), &[1, 9, 1, b'c', 1, b'u', 172, 2, 1, 2]),
             (
-                Request::Copy {
+                PeerRequest::ExportSession {
                     client_id: client_id(),
                     epoch: Epoch(1),
                     to: Epoch(2),
@@ -296,22 +301,22 @@ mod tests {
                 },
                 &[1, 10, 1, b'c', 1, 2, 1, 3, 4, 5],
             ),
-            (Request::Confirm { client_id: client_id(), to: Epoch(2) }, &[1, 11, 1, b'c', 2]),
-            (Request::Refusals { text: client_id(), most: 300 }, &[1, 12, 1, b'c', 172, 2]),
+            (PeerRequest::ConfirmHandover { client_id: client_id(), to: Epoch(2) }, &[1, 11, 1, b'c', 2]),
+            (PeerRequest::ListRefusals { text: client_id(), limit: 300 }, &[1, 12, 1, b'c', 172, 2]),
         ];
         for (request, bytes) in requests {
             assert_eq!(encode(&request).unwrap(), bytes);
-            assert_eq!(decode::<Request>(bytes).unwrap(), request);
+            assert_eq!(decode::<PeerRequest>(bytes).unwrap(), request);
         }
-        let found = MovedSubscription {
+        let found = WireSubscription {
             filter: "f".to_owned(),
             qos: QoS::ExactlyOnce,
             no_local: true,
             retain_as_published: false,
             subscription_id: NonZeroU32::new(9),
         };
-        let member = MemberHere { client_id: ClientId::new("c").unwrap(), connected: true, lag: 300 };
-        let interest = InterestHere { filter: "f".to_owned(), subscriptions: 1, members: vec![member] };
+        let member = LocalMember { client_id: ClientId::new("c").unwrap(), connected: true, lag: 300 };
+        let interest = LocalInterest { filter: "f".to_owned(), subscriptions: 1, members: vec![member] };
         let refusal = Refusal {
             at_ms: 300,
             times: 3,
@@ -321,51 +326,57 @@ mod tests {
             cause: "k".to_owned(),
             why: "w".to_owned(),
         };
-        let mark = DeliveryMark { id: 300, group: Some("g".into()) };
-        let marks = SessionMarks { queue: vec![mark], under_way: vec![DeliveryMark::default()] };
-        let replies: [(Reply, &[u8]); 16] = [
-            (Reply::None, &[1, 0]),
-            (Reply::Held { epoch: Epoch(1), subscriptions: vec![found] }, &[1, 5, 1, 1, 1, b'f', 2, 1, 0, 1, 9]),
-            (Reply::Flushed, &[1, 2]),
+        let mark = DeliveryMetadata { id: 300, group: Some("g".into()) };
+        let marks = SessionMessageMetadata { queue: vec![mark], in_flight: vec![DeliveryMetadata::default()] };
+        let replies: [(PeerReply, &[u8]); 16] = [
+            (PeerReply::None, &[1, 0]),
+            (PeerReply::Session { epoch: Epoch(1), subscriptions: vec![found] }, &[1, 5, 1, 1, 1, b'f', 2, 1, 0, 1, 9]),
+            (PeerReply::Flushed, &[1, 2]),
             (
-                Reply::Copied(Box::new(Copied { state: state(vec![message(1)]), marks: SessionMarks::default() })),
+                PeerReply::Exported(Box::new(ExportedSession {
+                    state: state(vec![message(1)]),
+                    metadata: SessionMessageMetadata::default(),
+                })),
                 &[1, 8, 60, 1, 1, b't', 1, 7, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 1, 172, 2, 1, 4, 0, 5, 0, 0, 0],
             ),
-            (Reply::Unavailable, &[1, 4]),
-            (Reply::Held { epoch: Epoch(300), subscriptions: vec![wanted()] }, &[1, 5, 172, 2, 1, 1, b'f', 1, 0, 1, 0]),
-            (Reply::Done(Done::Yes { changed: true }), &[1, 6, 0, 1]),
-            (Reply::Done(Done::NotConnected), &[1, 6, 1]),
-            (Reply::Done(Done::NoSession), &[1, 6, 2]),
-            (Reply::Done(Done::NotSubscribed), &[1, 6, 3]),
-            (Reply::Done(Done::NotAuthorized), &[1, 6, 4]),
-            (Reply::Done(Done::LimitReached), &[1, 6, 5]),
-            (Reply::Done(Done::NotNow { may_have_happened: true }), &[1, 6, 6, 1]),
+            (PeerReply::Unavailable, &[1, 4]),
             (
-                Reply::Interests { interests: vec![interest], more: true },
+                PeerReply::Session { epoch: Epoch(300), subscriptions: vec![wanted()] },
+                &[1, 5, 172, 2, 1, 1, b'f', 1, 0, 1, 0],
+            ),
+            (PeerReply::ChangeResult(SessionChangeResult::Applied { changed: true }), &[1, 6, 0, 1]),
+            (PeerReply::ChangeResult(SessionChangeResult::NotConnected), &[1, 6, 1]),
+            (PeerReply::ChangeResult(SessionChangeResult::NoSession), &[1, 6, 2]),
+            (PeerReply::ChangeResult(SessionChangeResult::NotSubscribed), &[1, 6, 3]),
+            (PeerReply::ChangeResult(SessionChangeResult::NotAuthorized), &[1, 6, 4]),
+            (PeerReply::ChangeResult(SessionChangeResult::LimitReached), &[1, 6, 5]),
+            (PeerReply::ChangeResult(SessionChangeResult::Unavailable { may_have_happened: true }), &[1, 6, 6, 1]),
+            (
+                PeerReply::Interests { interests: vec![interest], has_more: true },
                 &[1, 7, 1, 1, b'f', 1, 1, 1, b'c', 1, 172, 2, 1],
             ),
             (
-                Reply::Copied(Box::new(Copied { state: state(Vec::new()), marks })),
+                PeerReply::Exported(Box::new(ExportedSession { state: state(Vec::new()), metadata: marks })),
                 &[1, 8, 60, 0, 1, 4, 0, 5, 0, 1, 172, 2, 1, 1, b'g', 1, 0, 0],
             ),
-            (Reply::Refusals(vec![refusal]), &[1, 9, 1, 172, 2, 3, 1, b'a', 1, 1, b'c', 0, 1, b'k', 1, b'w']),
+            (PeerReply::Refusals(vec![refusal]), &[1, 9, 1, 172, 2, 3, 1, b'a', 1, 1, b'c', 0, 1, b'k', 1, b'w']),
         ];
         for (reply, bytes) in replies {
             assert_eq!(encode(&reply).unwrap(), bytes);
-            assert_eq!(decode::<Reply>(bytes).unwrap(), reply);
+            assert_eq!(decode::<PeerReply>(bytes).unwrap(), reply);
         }
-        assert!(decode::<Request>(&[2, 1, 3]).unwrap_err().contains("version 2"));
-        assert!(decode::<Request>(&[]).is_err() && decode::<Request>(&[1, 77]).is_err());
+        assert!(decode::<PeerRequest>(&[2, 1, 3]).unwrap_err().contains("version 2"));
+        assert!(decode::<PeerRequest>(&[]).is_err() && decode::<PeerRequest>(&[1, 77]).is_err());
     }
 
     #[test]
     fn a_session_that_is_too_large_loses_its_newest_messages() {
         let large = state(vec![message(1024 * 1024); 20]);
-        let copied = Copied { state: large.clone(), marks: SessionMarks::default() };
+        let copied = ExportedSession { state: large.clone(), metadata: SessionMessageMetadata::default() };
         let (bytes, left_out) = encode_session(copied).unwrap();
         assert!(bytes.len() <= SESSION_BYTES_MAX && (1..10).contains(&left_out), "{left_out}");
-        let Reply::Copied(moved) = decode(&bytes).unwrap() else { panic!("no session") };
+        let PeerReply::Exported(moved) = decode(&bytes).unwrap() else { panic!("no session") };
         assert_eq!(moved.state.queue[..], large.queue[..20 - left_out]);
-        assert_eq!(moved.state.under_way, large.under_way);
+        assert_eq!(moved.state.in_flight, large.in_flight);
     }
 }

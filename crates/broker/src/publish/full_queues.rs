@@ -1,13 +1,13 @@
 //! Implements the queue policy `reject`: checks before delivery that a message fits into its subscribers' queues.
 
 use crate::{
-    config::BrokerConfig, inboxes::Inboxes, publish::point_to_point::target, resources::Resources,
+    config::BrokerConfig, inboxes::Inboxes, publish::point_to_point::target_client, resources::Resources,
     subscriptions::Subscriptions,
 };
 use futures_util::future::join_all;
 use rollcall_contracts::{InboxLog, NodeDelivery, PeerPublisher};
-use rollcall_inbox::{Answer, Fill, FillQuery, FillTarget, Query, counted_bytes};
-use rollcall_types::{ClientId, Home, InboxGroup, Message, QoS};
+use rollcall_inbox::{FillLevel, FillQuery, FillTarget, InboxQueryResponse, Query, counted_bytes};
+use rollcall_types::{ClientId, Destination, InboxGroup, Message, QoS};
 use std::sync::Arc;
 
 /// Checks whether a message fits into the queues of all its subscribers.
@@ -30,24 +30,24 @@ impl QueueCheck {
 
     /// Returns whether a subscriber's queue is full, checking all inboxes and this node's clean sessions. Returns
     /// `None` if an inbox group does not respond.
-    pub(super) async fn finds_full_queue(&self, publisher: &ClientId, message: &Message) -> Option<bool> {
+    pub(super) async fn is_any_full(&self, publisher: &ClientId, message: &Message) -> Option<bool> {
         let bytes = counted_bytes(message);
-        let (mut here, _) = self.subscriptions.wanted(message, None, &NodeDelivery::plain());
+        let (mut here, _) = self.subscriptions.matching_sessions(message, None, &NodeDelivery::plain());
         here.retain(|wanted| wanted.qos > QoS::AtMostOnce && !wanted.session.has_inbox());
         if here.iter().any(|wanted| wanted.session.is_full(bytes as usize, self.config.queue_limits())) {
             return Some(true);
         }
-        let Some(log) = self.inboxes.inbox_log().filter(|log| log.has_format_7()) else { return Some(false) };
+        let Some(log) = self.inboxes.bootstrapped_log().filter(|log| log.has_format_7()) else { return Some(false) };
         if let Some(routes_known) = self.peers.inbox_routes_pending() {
             routes_known.await.then_some(())?;
         }
         // Each check is a list of queues, at least one of which must have space.
         let mut checks: Vec<Vec<(InboxGroup, FillTarget)>> = Vec::new();
-        if let Some(client_id) = target(&message.topic).and_then(|id| ClientId::new(id).ok()) {
+        if let Some(client_id) = target_client(&message.topic).and_then(|id| ClientId::new(id).ok()) {
             checks.push(vec![(log.group_of(&client_id), FillTarget::Client(client_id))]);
         }
         // Unlike `spread`, this does not advance the round robin of shared subscriptions.
-        for (group, to) in self.peers.spread_about(&message.topic, publisher).inboxes {
+        for (group, to) in self.peers.plan_event_fan_out(&message.topic, publisher).inboxes {
             checks.extend(to.plain.then(|| vec![(group, FillTarget::Topic(message.topic.clone()))]));
             checks.extend(to.shared.iter().filter_map(|filter| self.member_queues(filter)));
         }
@@ -67,10 +67,10 @@ impl QueueCheck {
     /// only the delivery shows whether that member has space.
     fn member_queues(&self, filter: &Arc<str>) -> Option<Vec<(InboxGroup, FillTarget)>> {
         let queue = |(home, _)| match home {
-            Home::Inboxes(group) => Some((group, FillTarget::Shared(filter.clone()))),
-            Home::Here | Home::Peer(_) => None,
+            Destination::Inboxes(group) => Some((group, FillTarget::Shared(filter.clone()))),
+            Destination::Local | Destination::Peer(_) => None,
         };
-        let queues: Vec<_> = self.peers.member_homes(filter).into_iter().map(queue).collect::<Option<_>>()?;
+        let queues: Vec<_> = self.peers.member_destinations(filter).into_iter().map(queue).collect::<Option<_>>()?;
         (!queues.is_empty()).then_some(queues)
     }
 }
@@ -79,8 +79,8 @@ impl QueueCheck {
 /// limits.
 async fn is_full(log: &dyn InboxLog, group: InboxGroup, query: FillQuery) -> Option<bool> {
     let query = Query::Fill(Box::new(query));
-    if log.peek(group, &query) == Some(Answer::Fill(Fill::Low)) {
+    if log.query_local(group, &query) == Some(InboxQueryResponse::Fill(FillLevel::Low)) {
         return Some(false);
     }
-    Some(log.query(group, query).await.ok()?.1 == Answer::Fill(Fill::Full))
+    Some(log.query(group, query).await.ok()?.1 == InboxQueryResponse::Fill(FillLevel::Full))
 }

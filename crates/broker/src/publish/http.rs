@@ -1,49 +1,49 @@
 //! The entry point of the publish path for HTTP callers.
 
 use crate::{
-    delivery::verdict::Published,
+    delivery::outcome::PublishProgress,
     metrics::DropReason,
     permissions::Permissions,
-    publish::{Publisher, origin::WithoutConnection},
+    publish::{Publisher, origin::ConnectionlessOrigin},
 };
-use rollcall_contracts::{HttpPublisher, PublishError, PublishTaken};
-use rollcall_session::PublishVerdict;
+use rollcall_contracts::{HttpPublisher, PublishAccepted, PublishError};
+use rollcall_session::PublishOutcome;
 use rollcall_types::Message;
 use std::sync::Arc;
 
 impl Publisher {
     /// Authorizes and publishes the message of an HTTP caller, and waits for the outcome.
-    pub(crate) async fn publish_without_connection(
+    pub(crate) async fn publish_from_http(
         self: &Arc<Self>,
         from: HttpPublisher,
         message: Message,
-    ) -> Result<PublishTaken, PublishError> {
+    ) -> Result<PublishAccepted, PublishError> {
         let incarnation = self.lease.serving().ok_or(PublishError::NotServing)?;
-        self.metrics.received(message.qos);
+        self.metrics.record_received(message.qos);
         if !self.admission.may_publish(&from.account, from.client_id.as_str(), &message, from.source) {
-            self.metrics.dropped(DropReason::NotAuthorized);
+            self.metrics.record_dropped(DropReason::NotAuthorized);
             return Err(PublishError::NotAuthorized);
         }
         self.admission.charge(1).map_err(|refusal| {
-            self.metrics.dropped(DropReason::OverQuota);
+            self.metrics.record_dropped(DropReason::OverQuota);
             PublishError::Quota(refusal)
         })?;
-        let origin = WithoutConnection { incarnation, client_id: from.client_id };
+        let origin = ConnectionlessOrigin { incarnation, client_id: from.client_id };
         let verdict = match self.check_queues(&origin, &Arc::new(message), true) {
-            Published::Now(verdict) => verdict,
+            PublishProgress::Complete(verdict) => verdict,
             // Runs as a task, so that a caller that disconnects cannot leave a message retained but undelivered.
-            published => self.publish_tasks.spawn(published.verdict()).await.unwrap_or(PublishVerdict::Failed),
+            published => self.publish_tasks.spawn(published.outcome()).await.unwrap_or(PublishOutcome::Failed),
         };
         match verdict {
-            PublishVerdict::Accepted { matched } => Ok(PublishTaken { matched }),
-            PublishVerdict::NoReceiver => Ok(PublishTaken { matched: false }),
-            PublishVerdict::RetainedLimit => Err(PublishError::RetainedLimit),
-            PublishVerdict::QueueFull { .. } => Err(PublishError::QueueFull),
-            PublishVerdict::Unavailable { may_have_happened } => Err(PublishError::Unavailable { may_have_happened }),
-            PublishVerdict::Failed => Err(PublishError::Unavailable { may_have_happened: true }),
+            PublishOutcome::Accepted { matched } => Ok(PublishAccepted { matched }),
+            PublishOutcome::NoReceiver => Ok(PublishAccepted { matched: false }),
+            PublishOutcome::RetainedLimit => Err(PublishError::RetainedLimit),
+            PublishOutcome::QueueFull { .. } => Err(PublishError::QueueFull),
+            PublishOutcome::Unavailable { may_have_happened } => Err(PublishError::Unavailable { may_have_happened }),
+            PublishOutcome::Failed => Err(PublishError::Unavailable { may_have_happened: true }),
             // Authorization and quota were checked above, so these outcomes do not occur.
-            PublishVerdict::NotAuthorized => Err(PublishError::NotAuthorized),
-            PublishVerdict::OverQuota { .. } => Err(PublishError::Unavailable { may_have_happened: false }),
+            PublishOutcome::NotAuthorized => Err(PublishError::NotAuthorized),
+            PublishOutcome::OverQuota { .. } => Err(PublishError::Unavailable { may_have_happened: false }),
         }
     }
 }

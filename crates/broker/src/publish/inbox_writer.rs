@@ -4,11 +4,11 @@
 //! identifier. The other groups ingest it from there, so it reaches all of them exactly once, or none.
 
 use crate::{
-    client_session::{backpressure::wait_for_pressure, inbox_link::InboxLink},
+    client_session::{backpressure::delay_for_pressure, inbox_link::InboxLink},
     connection::Connection,
     delivery::{
+        outcome::{DeliveryResult, PublishOutcomeFuture, PublishProgress, require_lease},
         shared::SharedDispatcher,
-        verdict::{LaterVerdict, Published, Taken, taken_under_lease},
     },
     inboxes::Inboxes,
     metrics::Metrics,
@@ -16,16 +16,16 @@ use crate::{
     resources::Resources,
 };
 use futures_util::future::{BoxFuture, OptionFuture};
-use rollcall_contracts::{LeaseGate, Unserved};
+use rollcall_contracts::{LeaseGate, UnservedGroup};
 use rollcall_inbox::{Operation, Outcome, Publish, Recipients};
-use rollcall_session::{Order, PublishVerdict};
-use rollcall_types::{Home, InboxGroup, Message};
+use rollcall_session::{CloseReason, PublishOutcome};
+use rollcall_types::{Destination, InboxGroup, Message};
 use std::{num::NonZeroU16, sync::Arc};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// The inbox groups that have subscribers for a message, with the recipients in each.
-pub(crate) type Wanting = Vec<(InboxGroup, Recipients)>;
+pub(crate) type TargetGroups = Vec<(InboxGroup, Recipients)>;
 
 /// Commits published messages to the inbox groups.
 pub(crate) struct InboxWriter {
@@ -48,16 +48,16 @@ impl InboxWriter {
     }
 
     /// Proposes the message to each group immediately. The future resolves when all groups have committed it.
-    pub(crate) fn write_to_inboxes(
+    pub(crate) fn write_message(
         self: &Arc<Self>,
         from: &impl Origin,
         message: &Arc<Message>,
         id: u64,
-        wanting: Wanting,
-    ) -> BoxFuture<'static, Taken> {
+        wanting: TargetGroups,
+    ) -> BoxFuture<'static, DeliveryResult> {
         let (incarnation, client_hash) = (from.incarnation(), from.client_hash());
         let propose = |(group, to)| {
-            let publish = Publish { message: message.clone(), publisher: from.publisher(), id, to };
+            let publish = Publish { message: message.clone(), publisher: from.connection_id(), id, to };
             (group, self.inboxes.propose_publish(group, incarnation, publish))
         };
         let proposals: Vec<_> = wanting.into_iter().map(propose).collect();
@@ -65,96 +65,97 @@ impl InboxWriter {
         Box::pin(async move {
             let (mut pressure, mut taken) = (0, Ok(()));
             for (group, proposed) in proposals {
-                let Some(Ok(Outcome::Queued(queued))) = proposed.await else { return Err(PublishVerdict::Failed) };
+                let Some(Ok(Outcome::Queued(queued))) = proposed.await else { return Err(PublishOutcome::Failed) };
                 pressure = pressure.max(queued.pressure);
                 for shared in queued.unserved {
-                    let unserved = Unserved { group: shared, tried: [Home::Inboxes(group)].into(), client_hash };
-                    taken = taken.and(Box::pin(this.shared.dispatch_for_publisher(&message, unserved)).await);
+                    let unserved =
+                        UnservedGroup { group: shared, tried: [Destination::Inboxes(group)].into(), client_hash };
+                    taken = taken.and(Box::pin(this.shared.redispatch_or_reject(&message, unserved)).await);
                 }
             }
-            this.ease_inboxes(began, pressure).await;
-            taken.and(taken_under_lease(&*this.lease, incarnation))
+            this.apply_backpressure(began, pressure).await;
+            taken.and(require_lease(&*this.lease, incarnation))
         })
     }
 
     /// Delays the acknowledgement to slow the publisher down before an inbox is full.
-    async fn ease_inboxes(&self, began: Instant, pressure: u32) {
+    async fn apply_backpressure(&self, began: Instant, pressure: u32) {
         if pressure > 0 {
             self.metrics.acknowledgements_delayed.increment(1);
-            Box::pin(sleep_until(began + wait_for_pressure(pressure))).await;
+            Box::pin(sleep_until(began + delay_for_pressure(pressure))).await;
         }
     }
 
     /// Commits a QoS 2 message with its packet identifier. The sessions without an inbox must receive the message
     /// first, because it is never dispatched again after the commit.
-    pub(super) fn accept(
+    pub(super) fn commit_qos_2(
         self: &Arc<Self>,
         (from, packet_id): (Arc<Connection>, NonZeroU16),
         (message, id): (Arc<Message>, u64),
-        mut others: Wanting,
-        direct: Published,
-    ) -> Published {
+        mut other_groups: TargetGroups,
+        direct: PublishProgress,
+    ) -> PublishProgress {
         let Some(link) = from.session.inbox.as_deref() else { return direct };
-        let publish = (!others.is_empty()).then(|| {
-            let own = others.iter().position(|(group, _)| *group == link.group.id);
-            let to = own.map(|own| others.remove(own).1).unwrap_or_default();
+        let publish = (!other_groups.is_empty()).then(|| {
+            let own = other_groups.iter().position(|(group, _)| *group == link.group.id);
+            let to = own.map(|own| other_groups.remove(own).1).unwrap_or_default();
             Publish { message: message.clone(), publisher: Some((from.client_id.clone(), from.epoch)), id, to }
         });
         let now = self.lease.now();
-        let others_here = others.iter().filter_map(|(group, _)| self.inboxes.groups.get(group));
+        let others_here = other_groups.iter().filter_map(|(group, _)| self.inboxes.groups.get(group));
         let probed: Vec<_> =
-            others_here.filter(|other| other.probe.is_due(message.payload.len(), now)).cloned().collect();
-        let accept = Operation::Accept { attachment: link.attachment, packet_id, publish, others };
-        let proposed = self.propose_in_turn(link, accept, direct);
+            others_here.filter(|other| other.probe.should_probe(message.payload.len(), now)).cloned().collect();
+        let accept = Operation::Accept { attachment: link.attachment, packet_id, publish, other_groups };
+        let proposed = self.propose_in_order(link, accept, direct);
         let (this, began) = (self.clone(), Instant::now());
-        let all = Box::pin(async move {
+        let deliveries = Box::pin(async move {
             let outcome = proposed.await;
             if let Ok(Outcome::Queued(queued)) = &outcome {
                 let mut pressure = queued.pressure;
                 for other in probed {
-                    let asked = other.probe.ask(&*other.link.log, other.link.id, &message.topic, began, now);
+                    let asked = other.probe.query_pressure(&*other.link.log, other.link.id, &message.topic, began, now);
                     pressure = pressure.max(Box::pin(asked).await);
                 }
-                this.ease_inboxes(began, pressure).await;
+                this.apply_backpressure(began, pressure).await;
                 return Ok(());
             }
             match outcome {
                 // Nothing was proposed.
-                Err(rejected @ PublishVerdict::QueueFull { .. }) => return Err(rejected),
+                Err(rejected @ PublishOutcome::QueueFull { .. }) => return Err(rejected),
                 // Disconnect instead of refusing: a refusal would free a packet identifier that the inbox may have
                 // recorded.
-                Err(_) => from.order(Order::NodeLost),
-                Ok(_) => from.order(Order::Takeover),
+                Err(_) => from.request_close(CloseReason::NodeLost),
+                Ok(_) => from.request_close(CloseReason::Takeover),
             };
-            Err(PublishVerdict::Failed)
+            Err(PublishOutcome::Failed)
         });
-        Published::Later(LaterVerdict { matched: true, all })
+        PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
     }
 
     /// Proposes the operation after the client's earlier messages, once `direct` is accepted. The client's in-flight
     /// limit bounds the number of waiting proposals.
-    fn propose_in_turn(
+    fn propose_in_order(
         &self,
         link: &InboxLink,
         accept: Operation,
-        direct: Published,
-    ) -> BoxFuture<'static, Result<Outcome, PublishVerdict>> {
-        let mut accepting = link.accepting.lock();
+        direct: PublishProgress,
+    ) -> BoxFuture<'static, Result<Outcome, PublishOutcome>> {
+        let mut accepting = link.qos_2_proposed.lock();
         let earlier = accepting.take().filter(|earlier| !earlier.is_cancelled());
-        if earlier.is_none() && matches!(direct, Published::Now(PublishVerdict::Accepted { .. })) {
+        if earlier.is_none() && matches!(direct, PublishProgress::Complete(PublishOutcome::Accepted { .. })) {
             let proposed = link.propose(accept);
-            return Box::pin(async move { proposed.await.or(Err(PublishVerdict::Failed)) });
+            return Box::pin(async move { proposed.await.or(Err(PublishOutcome::Failed)) });
         }
         let turn = accepting.insert(CancellationToken::new()).clone().drop_guard();
         let (group, incarnation) = (link.group.clone(), link.incarnation);
         let task = self.publish_tasks.spawn(async move {
-            let verdict = direct.verdict().await;
+            let verdict = direct.outcome().await;
             OptionFuture::from(earlier.map(CancellationToken::cancelled_owned)).await;
-            let PublishVerdict::Accepted { .. } = verdict else { return Err(verdict) };
+            let PublishOutcome::Accepted { .. } = verdict else { return Err(verdict) };
             let proposed = group.log.propose(group.id, incarnation, accept);
             drop(turn);
-            proposed.await.or(Err(PublishVerdict::Failed))
+            proposed.await.or(Err(PublishOutcome::Failed))
         });
-        Box::pin(async move { task.await.unwrap_or(Err(PublishVerdict::Failed)) })
+        Box::pin(async move { task.await.unwrap_or(Err(PublishOutcome::Failed)) })
     }
 }

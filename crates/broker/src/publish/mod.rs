@@ -17,29 +17,29 @@ pub(crate) mod point_to_point;
 pub(crate) mod rate_wait;
 
 use crate::{
-    client_session::backpressure::Slow,
+    client_session::backpressure::Backpressure,
     config::BrokerConfig,
     connection::Connection,
     delivery::{
-        Delivered, Eased, LocalDelivery,
-        shared::{SharedDispatcher, not_here},
-        verdict::{BeforeDelivery, LaterVerdict, Published, REJECTED_LATE, taken_under_lease},
+        BackpressureWait, DeliverySummary, LocalDelivery,
+        outcome::{PreDispatchFuture, PublishOutcomeFuture, PublishProgress, REJECTED_LATE, require_lease},
+        shared::{SharedDispatcher, unserved_locally},
     },
-    inboxes::{Inboxes, write::ROOM_WITHIN},
+    inboxes::{Inboxes, write::CAPACITY_TIMEOUT},
     metrics::{DropReason, Metrics},
     permissions::Permissions,
     publish::{
         full_queues::QueueCheck,
         inbox_writer::InboxWriter,
-        origin::{Client, Origin},
-        point_to_point::{PointToPoint, target},
-        rate_wait::wait_ms,
+        origin::{MqttOrigin, Origin},
+        point_to_point::{PointToPoint, target_client},
+        rate_wait::retry_delay_ms,
     },
     resources::Resources,
     retained::Retained,
 };
 use rollcall_contracts::{Admission, FanOut, LeaseGate, PeerAcks, PeerPublisher, PendingAcks};
-use rollcall_session::{ClientLimit, PublishVerdict, Receipt};
+use rollcall_session::{ClientLimit, PublishOutcome, Receipt};
 use rollcall_types::{Incarnation, Message, QoS, QueuePolicy};
 use std::{
     hash::{BuildHasher as _, RandomState},
@@ -53,11 +53,11 @@ use std::{
 use tokio_util::task::TaskTracker;
 
 /// The result of delivering a publish to this node's sessions.
-struct TakenHere {
+struct LocalResult {
     matched: bool,
     unserved: Vec<Arc<str>>,
     client_hash: u64,
-    eased: Option<Eased>,
+    backpressure: Option<BackpressureWait>,
     is_rejected: bool,
 }
 
@@ -77,7 +77,7 @@ pub struct Publisher {
     queue_check: Arc<QueueCheck>,
     point_to_point: Arc<PointToPoint>,
     /// Starts at a random value, so that the message ids of different nodes do not collide.
-    next_message: AtomicU64,
+    next_message_id: AtomicU64,
     /// Queues the MQTT 3 publishers that wait for quota.
     rate_waiters: tokio::sync::Mutex<()>,
 }
@@ -108,72 +108,77 @@ impl Publisher {
             inbox_writer: inbox_writer.clone(),
             queue_check: queue_check.clone(),
             point_to_point: point_to_point.clone(),
-            next_message: AtomicU64::new(RandomState::new().hash_one(())),
+            next_message_id: AtomicU64::new(RandomState::new().hash_one(())),
             rate_waiters: tokio::sync::Mutex::default(),
         })
     }
 
-    /// Runs the publish path for an MQTT client without blocking. Unless the result is [`Published::First`], this
+    /// Runs the publish path for an MQTT client without blocking. Unless the result is [`PublishProgress::Preparing`], this
     /// node's sessions have queued an accepted message on return.
     pub fn publish(
         self: &Arc<Self>,
         from: &Arc<Connection>,
         message: &Arc<Message>,
         receipt: Option<Receipt>,
-    ) -> Published {
+    ) -> PublishProgress {
         if let Err(verdict) = self.authorize(from, message) {
-            return Published::Now(verdict);
+            return PublishProgress::Complete(verdict);
         }
-        self.check_queues(&Client(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
+        self.check_queues(&MqttOrigin(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
     }
 
     /// Resumes at step 2 for a message that was already authorized, without counting or charging it again. Call it
-    /// after [`Publisher::room_to_publish`], or to retry after a temporary failure.
-    pub fn publish_again(
+    /// after [`Publisher::wait_for_quota`], or to retry after a temporary failure.
+    pub fn publish_authorized(
         self: &Arc<Self>,
         from: &Arc<Connection>,
         message: &Arc<Message>,
         receipt: Option<Receipt>,
-    ) -> Published {
-        self.check_queues(&Client(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
+    ) -> PublishProgress {
+        self.check_queues(&MqttOrigin(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
     }
 
     /// Step 1: Counts the message, checks the client's permission and charges the rate limits.
-    fn authorize(&self, from: &Connection, message: &Message) -> Result<(), PublishVerdict> {
-        self.metrics.received(message.qos);
+    fn authorize(&self, from: &Connection, message: &Message) -> Result<(), PublishOutcome> {
+        self.metrics.record_received(message.qos);
         if !self.admission.may_publish(&from.account, from.client_id.as_str(), message, from.source) {
-            self.metrics.dropped(DropReason::NotAuthorized);
-            return Err(PublishVerdict::NotAuthorized);
+            self.metrics.record_dropped(DropReason::NotAuthorized);
+            return Err(PublishOutcome::NotAuthorized);
         }
         // The client's limit is checked first, so that a client above it uses none of the instance's quota.
-        let most = self.config.client_messages_per_second;
-        if most > 0
-            && let Err(retry_after_ms) = from.rate.lock().take(most, self.lease.now())
+        let max = self.config.client_messages_per_second;
+        if max > 0
+            && let Err(retry_after_ms) = from.rate.lock().try_acquire(max, self.lease.now())
         {
-            self.metrics.limited("client_messages_per_second");
-            return Err(PublishVerdict::OverQuota { retry_after_ms });
+            self.metrics.record_limit_hit("client_messages_per_second");
+            return Err(PublishOutcome::OverQuota { retry_after_ms });
         }
         self.admission.charge(1).map_err(|refusal| {
-            from.rate.lock().give_back();
-            PublishVerdict::OverQuota { retry_after_ms: wait_ms(refusal) }
+            from.rate.lock().refund();
+            PublishOutcome::OverQuota { retry_after_ms: retry_delay_ms(refusal) }
         })
     }
 
     /// Step 2: Under the policy `reject`, checks that the message fits, so that a rejected message reaches no
     /// subscriber.
-    fn check_queues<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>, acknowledged: bool) -> Published {
+    fn check_queues<O: Origin>(
+        self: &Arc<Self>,
+        from: &O,
+        message: &Arc<Message>,
+        acknowledged: bool,
+    ) -> PublishProgress {
         if self.config.queue_policy != QueuePolicy::Reject || message.qos == QoS::AtMostOnce {
             return self.dispatch(from, message, acknowledged);
         }
         let (this, from, message) = (self.clone(), from.clone(), message.clone());
-        Published::First(BeforeDelivery(Box::pin(async move {
-            match this.queue_check.finds_full_queue(from.client_id(), &message).await {
+        PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
+            match this.queue_check.is_any_full(from.client_id(), &message).await {
                 Some(false) => this.dispatch(&from, &message, acknowledged),
                 Some(true) => {
-                    this.metrics.limited("queue_full");
-                    Published::Now(PublishVerdict::QueueFull { may_have_happened: false })
+                    this.metrics.record_limit_hit("queue_full");
+                    PublishProgress::Complete(PublishOutcome::QueueFull { may_have_happened: false })
                 }
-                None => Published::Now(PublishVerdict::Unavailable { may_have_happened: false }),
+                None => PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false }),
             }
         })))
     }
@@ -185,15 +190,15 @@ impl Publisher {
         from: &O,
         message: &Arc<Message>,
         acknowledged: bool,
-    ) -> Published {
+    ) -> PublishProgress {
         if message.qos > QoS::AtMostOnce
             && let Some(known) = self.peers.inbox_routes_pending()
         {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
-            return Published::First(BeforeDelivery(Box::pin(async move {
+            return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
                 match known.await {
                     true => this.retain_and_route(&from, &message, acknowledged),
-                    false => Published::Now(PublishVerdict::Unavailable { may_have_happened: false }),
+                    false => PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false }),
                 }
             })));
         }
@@ -206,133 +211,151 @@ impl Publisher {
         from: &O,
         message: &Arc<Message>,
         acknowledged: bool,
-    ) -> Published {
-        if target(&message.topic).is_some() || (message.retain && acknowledged) {
+    ) -> PublishProgress {
+        if target_client(&message.topic).is_some() || (message.retain && acknowledged) {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
-            return Published::First(BeforeDelivery(Box::pin(
-                async move { this.commit_then_route(&from, &message).await },
-            )));
+            return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
+                this.commit_then_route(&from, &message).await
+            })));
         }
         if message.retain {
-            self.retained.retain_soon(message);
+            self.retained.store_in_background(message);
         }
         self.route(from, message)
     }
 
     /// Runs the part of step 4 that must wait. A retained message is committed before it is routed, so that no
     /// subscriber receives a message that the store refuses.
-    async fn commit_then_route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> Published {
-        let mut slow = Slow::default();
-        let sent = match target(&message.topic) {
+    async fn commit_then_route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
+        let mut slow = Backpressure::default();
+        let sent = match target_client(&message.topic) {
             None => None,
             Some(client) => match self.point_to_point.send_to_client(client, message, &mut slow).await {
-                PublishVerdict::Accepted { .. } => Some(true),
-                PublishVerdict::NoReceiver => Some(false),
-                verdict => return Published::Now(verdict),
+                PublishOutcome::Accepted { .. } => Some(true),
+                PublishOutcome::NoReceiver => Some(false),
+                verdict => return PublishProgress::Complete(verdict),
             },
         };
         if message.retain
-            && let Err(verdict) = self.retained.retain(message).await
+            && let Err(verdict) = self.retained.store_message(message).await
         {
-            return Published::Now(verdict);
+            return PublishProgress::Complete(verdict);
         }
         let spread = self.route(from, message);
         match sent {
             None => spread,
-            Some(reached) => self.merge_direct_result(spread, reached, self.delivery.eased(slow)).await,
+            Some(reached) => self.merge_direct_result(spread, reached, self.delivery.backpressure_wait(slow)).await,
         }
     }
 
     /// Combines the outcome of a point-to-point delivery with the outcome of routing the same message to subscribers.
-    async fn merge_direct_result(&self, mut spread: Published, reached: bool, eased: Option<Eased>) -> Published {
-        while let Published::First(first) = spread {
+    async fn merge_direct_result(
+        &self,
+        mut spread: PublishProgress,
+        reached: bool,
+        eased: Option<BackpressureWait>,
+    ) -> PublishProgress {
+        while let PublishProgress::Preparing(first) = spread {
             spread = first.await;
         }
         match (spread, eased) {
-            (Published::Now(PublishVerdict::Accepted { matched }), None) if reached || matched => {
-                Published::Now(PublishVerdict::Accepted { matched: true })
+            (PublishProgress::Complete(PublishOutcome::Accepted { matched }), None) if reached || matched => {
+                PublishProgress::Complete(PublishOutcome::Accepted { matched: true })
             }
-            (Published::Now(PublishVerdict::Accepted { .. }), None) => Published::Now(PublishVerdict::NoReceiver),
-            (Published::Now(verdict), None) => Published::Now(verdict),
+            (PublishProgress::Complete(PublishOutcome::Accepted { .. }), None) => {
+                PublishProgress::Complete(PublishOutcome::NoReceiver)
+            }
+            (PublishProgress::Complete(verdict), None) => PublishProgress::Complete(verdict),
             (spread, eased) => {
-                let all = Box::pin(async move {
+                let deliveries = Box::pin(async move {
                     if let Some(eased) = eased {
                         eased.await;
                     }
-                    match spread.verdict().await {
-                        PublishVerdict::Accepted { .. } => Ok(()),
+                    match spread.outcome().await {
+                        PublishOutcome::Accepted { .. } => Ok(()),
                         verdict => Err(verdict),
                     }
                 });
-                Published::Later(LaterVerdict { matched: true, all })
+                PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
             }
         }
     }
 
     /// Step 5: Routes the message to all subscribers. If the queue to a peer or an inbox group is full, it first waits
     /// for capacity, which slows the publisher down.
-    fn route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> Published {
-        let mut spread = self.peers.spread(&message.topic, message.qos, from.client_hash());
+    fn route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
+        let mut spread = self.peers.plan_fan_out(&message.topic, message.qos, from.client_hash());
         if message.qos == QoS::ExactlyOnce {
-            spread = spread.of_message(self.next_message.fetch_add(1, Ordering::Relaxed).max(1));
+            spread = spread.with_message_id(self.next_message_id.fetch_add(1, Ordering::Relaxed).max(1));
         }
-        let noted = from.to_note().and_then(|packet_id| Some((from.connection()?.clone(), packet_id)));
+        let noted = from.packet_id_to_record().and_then(|packet_id| Some((from.connection()?.clone(), packet_id)));
         if spread.inboxes.is_empty() && noted.is_none() {
             return self.route_to_nodes(from, message, spread);
         }
-        let (wanting, id) = (std::mem::take(&mut spread.inboxes), spread.here.id);
+        let (wanting, id) = (std::mem::take(&mut spread.inboxes), spread.local.id);
         let room = match &noted {
             // The ended session cannot record the packet identifier. The client will resend the message.
-            Some((connection, _)) if connection.session.is_over() => return Published::Now(PublishVerdict::Failed),
-            Some((connection, _)) => self.inboxes.inbox_room(connection.session.inbox.iter().map(|link| link.group.id)),
-            None => self.inboxes.inbox_room(wanting.iter().map(|(group, _)| *group)),
+            Some((connection, _)) if connection.session.has_ended() => {
+                return PublishProgress::Complete(PublishOutcome::Failed);
+            }
+            Some((connection, _)) => {
+                self.inboxes.wait_for_capacity(connection.session.inbox.iter().map(|link| link.group.id))
+            }
+            None => self.inboxes.wait_for_capacity(wanting.iter().map(|(group, _)| *group)),
         };
         if let Some(room) = room {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());
-            return Published::First(BeforeDelivery(Box::pin(async move {
-                match tokio::time::timeout(ROOM_WITHIN, room).await {
+            return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
+                match tokio::time::timeout(CAPACITY_TIMEOUT, room).await {
                     Ok(()) => this.route(&from, &message),
-                    Err(_) => Published::Now(PublishVerdict::Failed),
+                    Err(_) => PublishProgress::Complete(PublishOutcome::Failed),
                 }
             })));
         }
         let Some(noted) = noted else {
             // Write to the inboxes first: a concurrent change of a subscription to QoS 0 either waits for this write or
             // is seen by `route_to_nodes`.
-            let written = self.inbox_writer.write_to_inboxes(from, message, id, wanting);
-            return self.route_to_nodes(from, message, spread).and(written);
+            let written = self.inbox_writer.write_message(from, message, id, wanting);
+            return self.route_to_nodes(from, message, spread).also_wait_for(written);
         };
         let direct = self.route_to_nodes(from, message, spread);
         let (this, message) = (self.clone(), message.clone());
-        direct.then(move |direct| this.inbox_writer.accept(noted, (message, id), wanting, direct))
+        direct.after_dispatch(move |direct| this.inbox_writer.commit_qos_2(noted, (message, id), wanting, direct))
     }
 
     /// Delivers the message to the sessions that receive it without an inbox, on this node and on the others.
-    fn route_to_nodes<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>, spread: FanOut) -> Published {
+    fn route_to_nodes<O: Origin>(
+        self: &Arc<Self>,
+        from: &O,
+        message: &Arc<Message>,
+        spread: FanOut,
+    ) -> PublishProgress {
         let (client_hash, session) = (from.client_hash(), from.connection().map(|connection| &*connection.session));
-        let mut slow = Slow::default();
-        let Delivered { matched, unserved } = self.delivery.deliver(message, session, &spread.here, &mut slow);
+        let mut slow = Backpressure::default();
+        let DeliverySummary { matched, unserved } = self.delivery.deliver(message, session, &spread.local, &mut slow);
         let matched = matched || !spread.peers.is_empty();
         if message.qos == QoS::AtMostOnce {
             self.peers.publish_to_peers(message.clone(), spread.peers);
-            return Published::Now(PublishVerdict::Accepted { matched });
+            return PublishProgress::Complete(PublishOutcome::Accepted { matched });
         }
-        let (is_rejected, eased) = (slow.is_rejected, self.delivery.eased(slow));
+        let (is_rejected, backpressure) = (slow.is_rejected, self.delivery.backpressure_wait(slow));
         // Fast path for the usual case on a single node: step 6 has no other node to wait for.
-        if unserved.is_empty() && !is_rejected && self.peers.concerns_nobody(&spread) {
-            return match eased {
-                None => Published::Now(self.verdict_under_lease(from.incarnation(), matched)),
-                Some(eased) => self.accepted_once_eased(eased, matched, from.incarnation()),
+        if unserved.is_empty() && !is_rejected && self.peers.has_no_remote_targets(&spread) {
+            return match backpressure {
+                None => PublishProgress::Complete(self.accept_if_lease_valid(from.incarnation(), matched)),
+                Some(backpressure) => self.accept_after_backpressure(backpressure, matched, from.incarnation()),
             };
         }
         let mut queued = self.peers.clone().publish(message.clone(), spread);
         let (this, message, incarnation) = (self.clone(), message.clone(), from.incarnation());
-        let here = TakenHere { matched, unserved, client_hash, eased, is_rejected };
+        let here = LocalResult { matched, unserved, client_hash, backpressure, is_rejected };
         let follow = move |charge: PendingAcks| this.acknowledge(charge, here, message, incarnation);
         // The peer queues usually have capacity, so poll once before allocating a future.
         match Pin::new(&mut queued).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(charge) => follow(charge),
-            Poll::Pending => Published::First(BeforeDelivery(Box::pin(async move { follow(queued.await) }))),
+            Poll::Pending => {
+                PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move { follow(queued.await) })))
+            }
         }
     }
 
@@ -341,71 +364,76 @@ impl Publisher {
     fn acknowledge(
         self: Arc<Self>,
         charge: PendingAcks,
-        here: TakenHere,
+        here: LocalResult,
         message: Arc<Message>,
         incarnation: Incarnation,
-    ) -> Published {
-        let TakenHere { matched, unserved, client_hash, eased, is_rejected } = here;
+    ) -> PublishProgress {
+        let LocalResult { matched, unserved, client_hash, backpressure, is_rejected } = here;
         // This includes nodes that subscribed after the fan-out was planned.
         let matched = matched || charge.nodes > 0;
-        if charge.nodes == 0 && unserved.is_empty() && eased.is_none() && !is_rejected {
-            return Published::Now(self.verdict_under_lease(incarnation, matched));
+        if charge.nodes == 0 && unserved.is_empty() && backpressure.is_none() && !is_rejected {
+            return PublishProgress::Complete(self.accept_if_lease_valid(incarnation, matched));
         }
-        let all = Box::pin(async move {
-            let PeerAcks { unserved: elsewhere, rejected } = charge.taken.await;
+        let deliveries = Box::pin(async move {
+            let PeerAcks { unserved: elsewhere, rejected } = charge.acks.await;
             let mut taken = if is_rejected || rejected { Err(REJECTED_LATE) } else { Ok(()) };
-            let here = unserved.into_iter().map(|group| not_here(group, client_hash));
+            let here = unserved.into_iter().map(|group| unserved_locally(group, client_hash));
             for one in here.chain(elsewhere) {
                 // Boxed, because few messages need this future and it would enlarge the future of every publish.
-                taken = taken.and(Box::pin(self.shared.dispatch_for_publisher(&message, one)).await);
+                taken = taken.and(Box::pin(self.shared.redispatch_or_reject(&message, one)).await);
             }
-            if let Some(eased) = eased {
-                eased.await;
+            if let Some(backpressure) = backpressure {
+                backpressure.await;
             }
-            taken.and(taken_under_lease(&*self.lease, incarnation))
+            taken.and(require_lease(&*self.lease, incarnation))
         });
-        Published::Later(LaterVerdict { matched, all })
+        PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries })
     }
 
     /// Accepts the publish only while this node holds its lease. Without the lease the other nodes may have fenced it,
     /// so neither their acknowledgements nor the absence of subscribers can be trusted.
-    fn verdict_under_lease(&self, incarnation: Incarnation, matched: bool) -> PublishVerdict {
+    fn accept_if_lease_valid(&self, incarnation: Incarnation, matched: bool) -> PublishOutcome {
         let holds = self.lease.may_serve(incarnation);
-        if holds { PublishVerdict::Accepted { matched } } else { PublishVerdict::Failed }
+        if holds { PublishOutcome::Accepted { matched } } else { PublishOutcome::Failed }
     }
 
     /// Accepts the publish after the backpressure from this node's slow consumers has ended.
-    fn accepted_once_eased(self: &Arc<Self>, eased: Eased, matched: bool, incarnation: Incarnation) -> Published {
+    fn accept_after_backpressure(
+        self: &Arc<Self>,
+        eased: BackpressureWait,
+        matched: bool,
+        incarnation: Incarnation,
+    ) -> PublishProgress {
         let this = self.clone();
-        let all = Box::pin(async move {
+        let deliveries = Box::pin(async move {
             eased.await;
-            taken_under_lease(&*this.lease, incarnation)
+            require_lease(&*this.lease, incarnation)
         });
-        Published::Later(LaterVerdict { matched, all })
+        PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries })
     }
 
     /// Records the outcome of a publish that finished after its connection closed, so that the session can respond when
     /// the client reconnects. Only QoS 2 needs this, because a QoS 1 message is simply resent.
-    pub fn settle_late(&self, from: &Connection, receipt: Receipt, verdict: PublishVerdict) {
+    pub fn record_late_outcome(&self, from: &Connection, receipt: Receipt, verdict: PublishOutcome) {
         if receipt.exactly_once {
-            let accepted = matches!(verdict, PublishVerdict::Accepted { .. } | PublishVerdict::NoReceiver);
-            from.session.settle_late(receipt.packet_id, accepted);
+            let accepted = matches!(verdict, PublishOutcome::Accepted { .. } | PublishOutcome::NoReceiver);
+            from.session.finish_late_dispatch(receipt.packet_id, accepted);
         }
     }
 
     /// Counts a message that was dropped for exceeding the quota. Messages of MQTT 3 clients that wait for quota are
     /// not counted.
-    pub fn dropped_over_quota(&self) {
-        self.metrics.dropped(DropReason::OverQuota);
+    pub fn count_dropped_over_quota(&self) {
+        self.metrics.record_dropped(DropReason::OverQuota);
     }
 
     /// Counts a per-client limit that a connection's state machine found exceeded.
-    pub fn limit_reached(&self, limit: ClientLimit) {
-        self.metrics.limited(limit.name());
+    pub fn count_limit_reached(&self, limit: ClientLimit) {
+        self.metrics.record_limit_hit(limit.name());
     }
 
     /// Counts a message that was dropped because it exceeds the subscriber's maximum packet size.
-    pub fn dropped_too_large(&self) {
-        self.metrics.dropped(DropReason::TooLarge);
+    pub fn count_dropped_too_large(&self) {
+        self.metrics.record_dropped(DropReason::TooLarge);
     }
 }

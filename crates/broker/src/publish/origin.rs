@@ -23,21 +23,21 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
     }
 
     /// Returns the packet identifier of a QoS 2 message if the publisher's inbox must record it.
-    fn to_note(&self) -> Option<NonZeroU16> {
+    fn packet_id_to_record(&self) -> Option<NonZeroU16> {
         None
     }
 
     /// Returns the client id and epoch by which inbox groups identify the publisher's connection.
-    fn publisher(&self) -> Option<(ClientId, Epoch)> {
+    fn connection_id(&self) -> Option<(ClientId, Epoch)> {
         self.connection().map(|connection| (connection.client_id.clone(), connection.epoch))
     }
 }
 
 /// An MQTT publisher: its connection and the receipt of its PUBLISH packet.
 #[derive(Clone)]
-pub(crate) struct Client(pub(crate) Arc<Connection>, pub(crate) Option<Receipt>);
+pub(crate) struct MqttOrigin(pub(crate) Arc<Connection>, pub(crate) Option<Receipt>);
 
-impl Origin for Client {
+impl Origin for MqttOrigin {
     fn connection(&self) -> Option<&Arc<Connection>> {
         Some(&self.0)
     }
@@ -50,19 +50,19 @@ impl Origin for Client {
         &self.0.client_id
     }
 
-    fn to_note(&self) -> Option<NonZeroU16> {
+    fn packet_id_to_record(&self) -> Option<NonZeroU16> {
         self.1.filter(|receipt| receipt.exactly_once && self.0.session.has_inbox()).map(|receipt| receipt.packet_id)
     }
 }
 
 /// A publisher that has no MQTT connection.
 #[derive(Clone)]
-pub(crate) struct WithoutConnection {
+pub(crate) struct ConnectionlessOrigin {
     pub(crate) incarnation: Incarnation,
     pub(crate) client_id: ClientId,
 }
 
-impl Origin for WithoutConnection {
+impl Origin for ConnectionlessOrigin {
     fn connection(&self) -> Option<&Arc<Connection>> {
         None
     }

@@ -3,22 +3,22 @@
 //! usual.
 
 use crate::{
-    client_session::backpressure::Slow,
+    client_session::backpressure::Backpressure,
     connection::{Connection, registry::Registry},
     delivery::LocalDelivery,
     metrics::{DropReason, Metrics},
     resources::Resources,
 };
 use rollcall_contracts::{CallError, LeaseGate, OwnerLinks, PresenceStore};
-use rollcall_session::{Delivery, PublishVerdict};
+use rollcall_session::{Delivery, PublishOutcome};
 use rollcall_types::{ClientId, Epoch, Message};
 use std::sync::Arc;
 
 /// The topic level that marks a point-to-point message.
-const MARK: &str = "p2p";
+const P2P_LEVEL: &str = "p2p";
 /// Number of recent message numbers that a connection remembers, to detect a resend by another node after a lost
 /// response.
-const NUMBERS_KEPT: usize = 64;
+const DEDUPLICATION_WINDOW: usize = 64;
 
 /// Sends a message to one client, on any node.
 pub struct PointToPoint {
@@ -44,21 +44,26 @@ impl PointToPoint {
 
     /// Sends the message to the client's connection. A client that is offline or disconnecting receives nothing. A
     /// congested client on this node is recorded in `slow`.
-    pub(super) async fn send_to_client(&self, client: &str, message: &Arc<Message>, slow: &mut Slow) -> PublishVerdict {
+    pub(super) async fn send_to_client(
+        &self,
+        client: &str,
+        message: &Arc<Message>,
+        slow: &mut Backpressure,
+    ) -> PublishOutcome {
         let Ok(client_id) = ClientId::new(client) else { return self.no_receiver() };
         let Ok(status) = self.store.status(client_id.clone()).await else { return self.unreachable() };
         let (true, Some(epoch)) = (status.online, status.epoch) else { return self.no_receiver() };
         let here = self.connection_of_epoch(&client_id, epoch);
         if let Some(connection) = here.filter(|connection| self.queue_to(connection, message, slow)) {
-            return if is_kept(&connection, message).await {
-                PublishVerdict::Accepted { matched: true }
+            return if wait_for_commit(&connection, message).await {
+                PublishOutcome::Accepted { matched: true }
             } else {
-                self.in_doubt()
+                self.outcome_unknown()
             };
         }
         let (Some(node), Some(owners)) = (status.node, self.owners.as_ref()) else { return self.no_receiver() };
         match owners.deliver_to_owner(&node, &client_id, epoch, message.clone()).await {
-            Ok(true) => PublishVerdict::Accepted { matched: true },
+            Ok(true) => PublishOutcome::Accepted { matched: true },
             Ok(false) => self.no_receiver(),
             Err(error) => {
                 tracing::debug!(node = %node.0, %error, "a point-to-point message did not reach the client's node");
@@ -68,7 +73,7 @@ impl PointToPoint {
                 match self.store.status(client_id).await {
                     // The target connection ended in the meantime.
                     Ok(now) if (now.online, now.epoch) != (true, Some(epoch)) => self.no_receiver(),
-                    Ok(_) | Err(_) => self.in_doubt(),
+                    Ok(_) | Err(_) => self.outcome_unknown(),
                 }
             }
         }
@@ -76,7 +81,7 @@ impl PointToPoint {
 
     /// Queues the message for the local connection with this epoch, and returns true on success. A message whose
     /// `number` was already seen is not queued again.
-    pub async fn deliver_to_client(
+    pub async fn deliver_locally(
         &self,
         client_id: &ClientId,
         epoch: Epoch,
@@ -84,21 +89,21 @@ impl PointToPoint {
         number: Option<u64>,
     ) -> bool {
         let Some(connection) = self.connection_of_epoch(client_id, epoch) else { return false };
-        self.queue_once(&connection, message, number) && is_kept(&connection, message).await
+        self.queue_once(&connection, message, number) && wait_for_commit(&connection, message).await
     }
 
     fn queue_once(&self, connection: &Connection, message: &Arc<Message>, number: Option<u64>) -> bool {
-        let take = || self.queue_to(connection, message, &mut Slow::default());
+        let take = || self.queue_to(connection, message, &mut Backpressure::default());
         let Some(number) = number else { return take() };
         // The lock is held until the message is queued, because a duplicate may arrive concurrently.
-        let mut taken = connection.taken_by_number.lock();
+        let mut taken = connection.recent_message_ids.lock();
         let taken = taken.get_or_insert_default();
         if taken.contains(&number) {
             return true;
         }
         let is_taken = take();
         if is_taken {
-            taken.truncate(NUMBERS_KEPT - 1);
+            taken.truncate(DEDUPLICATION_WINDOW - 1);
             taken.push_front(number);
         }
         is_taken
@@ -108,38 +113,43 @@ impl PointToPoint {
         self.registry.connection_of(client_id).filter(|connection| connection.epoch == epoch)
     }
 
-    fn queue_to(&self, connection: &Connection, message: &Arc<Message>, slow: &mut Slow) -> bool {
+    fn queue_to(&self, connection: &Connection, message: &Arc<Message>, slow: &mut Backpressure) -> bool {
         let now = self.lease.now();
-        self.delivery.queue(&connection.session, Delivery::new(message.clone(), message.qos, now), now, slow)
+        self.delivery.charge_and_enqueue(
+            &connection.session,
+            Delivery::new(message.clone(), message.qos, now),
+            now,
+            slow,
+        )
     }
 
-    fn no_receiver(&self) -> PublishVerdict {
-        self.metrics.dropped(DropReason::NoReceiver);
-        PublishVerdict::NoReceiver
+    fn no_receiver(&self) -> PublishOutcome {
+        self.metrics.record_dropped(DropReason::NoReceiver);
+        PublishOutcome::NoReceiver
     }
 
-    fn unreachable(&self) -> PublishVerdict {
-        self.metrics.dropped(DropReason::NoReceiver);
-        PublishVerdict::Unavailable { may_have_happened: false }
+    fn unreachable(&self) -> PublishOutcome {
+        self.metrics.record_dropped(DropReason::NoReceiver);
+        PublishOutcome::Unavailable { may_have_happened: false }
     }
 
     /// Returns the outcome for a message that the client may or may not have received.
-    fn in_doubt(&self) -> PublishVerdict {
-        self.metrics.dropped(DropReason::NoReceiver);
-        PublishVerdict::Failed
+    fn outcome_unknown(&self) -> PublishOutcome {
+        self.metrics.record_dropped(DropReason::NoReceiver);
+        PublishOutcome::Failed
     }
 }
 
 /// Returns the client id in a point-to-point topic: everything after the `p2p` level, including slashes.
-pub(crate) fn target(topic: &str) -> Option<&str> {
+pub(crate) fn target_client(topic: &str) -> Option<&str> {
     let (first, rest) = topic.split_once('/')?;
     let (mark, client) = rest.split_once('/')?;
-    (mark == MARK && !first.is_empty() && !first.starts_with('$') && !client.is_empty()).then_some(client)
+    (mark == P2P_LEVEL && !first.is_empty() && !first.starts_with('$') && !client.is_empty()).then_some(client)
 }
 
 /// Waits for the commit if the message went to the connection's inbox. Returns false if the commit failed.
-async fn is_kept(connection: &Connection, message: &Message) -> bool {
-    match connection.session.reads_from_inbox(message.qos).then(|| connection.committed()).flatten() {
+async fn wait_for_commit(connection: &Connection, message: &Message) -> bool {
+    match connection.session.reads_from_inbox(message.qos).then(|| connection.wait_committed()).flatten() {
         Some(committed) => committed.await,
         None => true,
     }
@@ -151,10 +161,10 @@ mod tests {
 
     #[test]
     fn only_topics_of_the_form_first_p2p_client_name_a_client() {
-        assert_eq!(target("a/p2p/client"), Some("client"));
-        assert_eq!(target("a/p2p/c/with/slashes"), Some("c/with/slashes"));
+        assert_eq!(target_client("a/p2p/client"), Some("client"));
+        assert_eq!(target_client("a/p2p/c/with/slashes"), Some("c/with/slashes"));
         for other in ["a/p2p", "a/p2p/", "/p2p/c", "p2p/c", "a/b/p2p/c", "a/P2P/c", "$x/p2p/c", "a"] {
-            assert_eq!(target(other), None, "{other}");
+            assert_eq!(target_client(other), None, "{other}");
         }
     }
 }

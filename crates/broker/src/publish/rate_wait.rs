@@ -6,7 +6,7 @@
 //! burst.
 
 use crate::{connection::Connection, publish::Publisher};
-use rollcall_contracts::QueryRefusal;
+use rollcall_contracts::QuotaRefusal;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Mutex, time::sleep};
 
@@ -14,15 +14,15 @@ use tokio::{sync::Mutex, time::sleep};
 pub(crate) const NO_GRANT_RETRY_MS: u64 = 1_000;
 
 /// Number of times that the first waiter may lose the quota to other clients. After that it proceeds and incurs a debt.
-const OVERTAKEN_MAX: u32 = 8;
+const FAILED_CHARGES_MAX: u32 = 8;
 
 impl Publisher {
     /// Waits for quota and charges it, for a message that [`Publisher::publish`] refused with `retry_after_ms`. The
-    /// caller then passes the message to [`Publisher::publish_again`]. The future may be dropped at any time.
-    pub async fn room_to_publish(self: Arc<Self>, from: Arc<Connection>, retry_after_ms: u64) {
+    /// caller then passes the message to [`Publisher::publish_authorized`]. The future may be dropped at any time.
+    pub async fn wait_for_quota(self: Arc<Self>, from: Arc<Connection>, retry_after_ms: u64) {
         let mut first_wait_ms = Some(retry_after_ms);
         loop {
-            let taken = from.rate.lock().take(self.config.client_messages_per_second, self.lease.now());
+            let taken = from.rate.lock().try_acquire(self.config.client_messages_per_second, self.lease.now());
             match taken {
                 Ok(()) => break,
                 Err(wait_ms) => {
@@ -32,16 +32,17 @@ impl Publisher {
             }
         }
         let admission = &self.admission;
-        in_line(&self.rate_waiters, first_wait_ms, || admission.charge(1), || admission.owe(1)).await;
+        charge_in_order(&self.rate_waiters, first_wait_ms, || admission.charge(1), || admission.charge_with_debt(1))
+            .await;
     }
 }
 
 /// Waits to be first in the queue, then retries until `charge` succeeds. If the queue is empty, it sleeps for
 /// `first_wait_ms` before the first attempt.
-pub(crate) async fn in_line(
+pub(crate) async fn charge_in_order(
     line: &Mutex<()>,
     first_wait_ms: Option<u64>,
-    charge: impl Fn() -> Result<(), QueryRefusal>,
+    charge: impl Fn() -> Result<(), QuotaRefusal>,
     owe: impl Fn(),
 ) {
     let _first = match line.try_lock() {
@@ -57,9 +58,9 @@ pub(crate) async fn in_line(
     loop {
         let wait_ms = match charge() {
             Ok(()) => return,
-            Err(QueryRefusal::NoGrant) => NO_GRANT_RETRY_MS,
-            Err(QueryRefusal::OverQuota { .. }) if overtaken >= OVERTAKEN_MAX => return owe(),
-            Err(QueryRefusal::OverQuota { retry_after_ms }) => {
+            Err(QuotaRefusal::NoGrant) => NO_GRANT_RETRY_MS,
+            Err(QuotaRefusal::OverQuota { .. }) if overtaken >= FAILED_CHARGES_MAX => return owe(),
+            Err(QuotaRefusal::OverQuota { retry_after_ms }) => {
                 overtaken += 1;
                 retry_after_ms
             }
@@ -69,10 +70,10 @@ pub(crate) async fn in_line(
 }
 
 /// Returns the retry delay for a quota refusal.
-pub(crate) fn wait_ms(refusal: QueryRefusal) -> u64 {
+pub(crate) fn retry_delay_ms(refusal: QuotaRefusal) -> u64 {
     match refusal {
-        QueryRefusal::OverQuota { retry_after_ms } => retry_after_ms.max(1),
-        QueryRefusal::NoGrant => NO_GRANT_RETRY_MS,
+        QuotaRefusal::OverQuota { retry_after_ms } => retry_after_ms.max(1),
+        QuotaRefusal::NoGrant => NO_GRANT_RETRY_MS,
     }
 }
 
@@ -92,13 +93,14 @@ mod tests {
             let due_ms = EVERY_MS * (admitted.get() + 1);
             let passed_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             if passed_ms < due_ms {
-                return Err(QueryRefusal::OverQuota { retry_after_ms: due_ms - passed_ms });
+                return Err(QuotaRefusal::OverQuota { retry_after_ms: due_ms - passed_ms });
             }
             admitted.set(admitted.get() + 1);
             Ok(())
         };
         let line = Mutex::new(());
-        let waiting = (0..WAITING).map(|_| in_line(&line, Some(EVERY_MS), charge, || panic!("nobody is overtaken")));
+        let waiting =
+            (0..WAITING).map(|_| charge_in_order(&line, Some(EVERY_MS), charge, || panic!("nobody is overtaken")));
         futures_util::future::join_all(waiting).await;
         assert!(asked.get() <= 3 * WAITING, "{} times", asked.get());
     }
@@ -109,9 +111,9 @@ mod tests {
         let owed = Cell::new(0);
         let charge = || {
             refused.set(refused.get() + 1);
-            Err(if refused.get() == 1 { QueryRefusal::NoGrant } else { QueryRefusal::OverQuota { retry_after_ms: 1 } })
+            Err(if refused.get() == 1 { QuotaRefusal::NoGrant } else { QuotaRefusal::OverQuota { retry_after_ms: 1 } })
         };
-        in_line(&Mutex::new(()), None, charge, || owed.set(owed.get() + 1)).await;
-        assert_eq!((refused.get(), owed.get()), (2 + OVERTAKEN_MAX, 1));
+        charge_in_order(&Mutex::new(()), None, charge, || owed.set(owed.get() + 1)).await;
+        assert_eq!((refused.get(), owed.get()), (2 + FAILED_CHARGES_MAX, 1));
     }
 }

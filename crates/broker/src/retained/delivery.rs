@@ -2,15 +2,15 @@
 //!
 //! If a client's queue is full or a partition does not respond, the read slot goes to the next client. A retry reads
 //! the store again, so a client never receives an older message of a topic after a newer one. Live messages wait at
-//! most [`HELD_BACK_MAX`].
+//! most [`HOLD_BACK_TIMEOUT`].
 
 use crate::{
-    client_session::{Over, retained_first::OfferedRetained},
+    client_session::{SessionClosed, retained_order::RetainedOfferResult},
     connection::Connection,
     metrics::DropReason,
     retained::Retained,
 };
-use rollcall_contracts::{RetainedPage, RetainedPlace};
+use rollcall_contracts::{RetainedPage, RetainedPosition};
 use rollcall_session::Delivery;
 use rollcall_types::{Message, QoS};
 use std::{
@@ -27,26 +27,26 @@ use tokio::{
 };
 
 /// Maximum number of pages that are read concurrently.
-const AT_ONCE_MAX: usize = 64;
+const READ_CONCURRENCY: usize = 64;
 /// Maximum number of waiting requests per connection. Further requests are dropped and counted.
-const OF_CONNECTION_MAX: usize = 16_384;
+const REQUESTS_PER_CONNECTION_MAX: usize = 16_384;
 /// Maximum time that a session's live messages are held back, measured from its SUBSCRIBE.
-const HELD_BACK_MAX: Duration = Duration::from_millis(1000);
+const HOLD_BACK_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Maximum number of sessions whose live messages are held back. Above it, the longest-waiting session is released.
 const HELD_BACK_SESSIONS_MAX: usize = 262_144;
-const READ_WITHIN: Duration = Duration::from_secs(1);
+const PAGE_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// A request that makes no progress for this long is abandoned.
-const GIVEN_UP_AFTER: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// A retained message older than this is no longer expected to arrive as a live message too.
-const LIVE_WITHIN: Duration = Duration::from_millis(100);
+const LIVE_DELIVERY_WINDOW: Duration = Duration::from_millis(100);
 /// Allowance for the time between the commit of a retained message and its routing. A message that was stored up to
 /// this long before a subscription may still reach that subscription live.
-const ON_ITS_WAY: Duration = Duration::from_millis(20);
+const ROUTING_ALLOWANCE: Duration = Duration::from_millis(20);
 /// Initial delay before a retry after a failed read or a full queue. It doubles until the request makes progress.
-const PAUSE: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(640);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(640);
 
-pub(crate) enum Asked {
+pub(crate) enum SchedulerCommand {
     /// Sends the matching retained messages to a new subscription.
     RetainedRequest(Box<RetainedRequest>),
     /// Starts the timeout for a session whose live messages are now held back.
@@ -60,43 +60,43 @@ pub(crate) struct RetainedRequest {
     qos: QoS,
     subscription_id: Option<NonZeroU32>,
     /// The position at which the next page starts.
-    pub(super) next: RetainedPlace,
-    asked: Instant,
+    pub(super) next: RetainedPosition,
+    created_at: Instant,
     /// The time at which the request started to wait for a message that may also arrive live.
-    expects_live: Option<Instant>,
+    awaiting_live_since: Option<Instant>,
     /// The last time at which the client was sent a message or an empty page was read. Initially the time of the
     /// SUBACK.
-    progress: Instant,
-    pause: Duration,
+    last_progress_at: Instant,
+    retry_delay: Duration,
     _permit: OwnedSemaphorePermit,
 }
 
 /// The scheduler's next action after an attempt to read and queue one page.
-enum After {
-    Again(Box<RetainedRequest>),
-    Rest(Box<RetainedRequest>),
+enum PageOutcome {
+    NextPage(Box<RetainedRequest>),
+    RetryLater(Box<RetainedRequest>),
     /// All messages were sent, or the request was cancelled or abandoned.
-    Over(Box<RetainedRequest>),
+    Finished(Box<RetainedRequest>),
 }
 
 /// The active and the waiting requests for retained messages.
 #[derive(Default)]
 struct Scheduler {
     /// The requests that wait behind each connection's active request, by connection number.
-    behind: HashMap<u64, VecDeque<Box<RetainedRequest>>>,
+    waiting_by_connection: HashMap<u64, VecDeque<Box<RetainedRequest>>>,
     ready: VecDeque<Box<RetainedRequest>>,
     held_back: VecDeque<(Instant, Arc<Connection>)>,
-    reading: JoinSet<After>,
-    resting: JoinSet<Box<RetainedRequest>>,
+    reading: JoinSet<PageOutcome>,
+    backing_off: JoinSet<Box<RetainedRequest>>,
 }
 
 impl Retained {
     /// Sends retained messages to new subscriptions for as long as it is polled. Only the first call has any effect.
-    pub async fn answer_retained(self: Arc<Self>) {
-        let Some(mut waiting) = self.waiting.lock().take() else { return };
+    pub async fn run(self: Arc<Self>) {
+        let Some(mut waiting) = self.command_receiver.lock().take() else { return };
         let mut scheduler = Scheduler::default();
         loop {
-            while scheduler.reading.len() < AT_ONCE_MAX
+            while scheduler.reading.len() < READ_CONCURRENCY
                 && let Some(request) = scheduler.ready.pop_front()
             {
                 scheduler.reading.spawn(self.clone().serve_page(request));
@@ -104,101 +104,101 @@ impl Retained {
             let released_at = scheduler.held_back.front().map(|(at, _)| *at);
             tokio::select! {
                 asked = waiting.recv() => match asked {
-                    Some(Asked::RetainedRequest(request)) => self.schedule_request(&mut scheduler, request),
-                    Some(Asked::HeldBack(connection)) => {
-                        scheduler.held_back.push_back((Instant::now() + HELD_BACK_MAX, connection));
+                    Some(SchedulerCommand::RetainedRequest(request)) => self.schedule_request(&mut scheduler, request),
+                    Some(SchedulerCommand::HeldBack(connection)) => {
+                        scheduler.held_back.push_back((Instant::now() + HOLD_BACK_TIMEOUT, connection));
                         if scheduler.held_back.len() > HELD_BACK_SESSIONS_MAX {
-                            self.release_first(&mut scheduler, Duration::ZERO);
+                            self.release_oldest_session(&mut scheduler, Duration::ZERO);
                         }
                     }
                     None => return,
                 },
                 Some(after) = scheduler.reading.join_next(), if !scheduler.reading.is_empty() => match after {
-                    Ok(After::Again(request)) => scheduler.ready.push_back(request),
-                    Ok(After::Rest(request)) => {
-                        scheduler.resting.spawn(self.clone().rest(request));
+                    Ok(PageOutcome::NextPage(request)) => scheduler.ready.push_back(request),
+                    Ok(PageOutcome::RetryLater(request)) => {
+                        scheduler.backing_off.spawn(self.clone().back_off(request));
                     }
-                    Ok(After::Over(request)) => self.next_of_connection(&mut scheduler, &request),
+                    Ok(PageOutcome::Finished(request)) => self.finish_request(&mut scheduler, &request),
                     Err(_panicked) => {}
                 },
-                Some(request) = scheduler.resting.join_next(), if !scheduler.resting.is_empty() => {
+                Some(request) = scheduler.backing_off.join_next(), if !scheduler.backing_off.is_empty() => {
                     scheduler.ready.extend(request);
                 }
-                () = passed(released_at) => self.release_first(&mut scheduler, HELD_BACK_MAX),
+                () = sleep_until_deadline(released_at) => self.release_oldest_session(&mut scheduler, HOLD_BACK_TIMEOUT),
             }
         }
     }
 
     fn schedule_request(&self, scheduler: &mut Scheduler, request: Box<RetainedRequest>) {
-        match scheduler.behind.get_mut(&request.connection.number) {
-            Some(behind) if behind.len() >= OF_CONNECTION_MAX => {
-                self.metrics.dropped(DropReason::RetainedUnavailable);
-                self.let_go(&request.connection);
+        match scheduler.waiting_by_connection.get_mut(&request.connection.number) {
+            Some(behind) if behind.len() >= REQUESTS_PER_CONNECTION_MAX => {
+                self.metrics.record_dropped(DropReason::RetainedUnavailable);
+                self.release_live_messages(&request.connection);
             }
             Some(behind) => behind.push_back(request),
             None => {
-                scheduler.behind.insert(request.connection.number, VecDeque::new());
+                scheduler.waiting_by_connection.insert(request.connection.number, VecDeque::new());
                 scheduler.ready.push_back(request);
             }
         }
     }
 
     /// Releases the finished request's hold on live messages, and starts the connection's next request.
-    fn next_of_connection(&self, scheduler: &mut Scheduler, served: &RetainedRequest) {
+    fn finish_request(&self, scheduler: &mut Scheduler, served: &RetainedRequest) {
         if let Some(link) = served.connection.session.inbox.as_ref().filter(|_| served.qos > QoS::AtMostOnce) {
-            link.end_copies(&served.filter);
+            link.end_retained_copy(&served.filter);
         }
-        self.let_go(&served.connection);
+        self.release_live_messages(&served.connection);
         let number = served.connection.number;
-        match scheduler.behind.get_mut(&number).and_then(VecDeque::pop_front) {
+        match scheduler.waiting_by_connection.get_mut(&number).and_then(VecDeque::pop_front) {
             Some(mut next) => {
                 // Time spent behind the previous request is not a stall, so a slow client that keeps reading is not
                 // abandoned.
-                next.progress = next.progress.max(served.progress);
+                next.last_progress_at = next.last_progress_at.max(served.last_progress_at);
                 scheduler.ready.push_back(next);
             }
             None => {
-                scheduler.behind.remove(&number);
+                scheduler.waiting_by_connection.remove(&number);
             }
         }
     }
 
     /// Takes the longest-waiting session, and releases its live messages if they were held for at least `longest`.
-    fn release_first(&self, scheduler: &mut Scheduler, longest: Duration) {
+    fn release_oldest_session(&self, scheduler: &mut Scheduler, longest: Duration) {
         let Some((_, connection)) = scheduler.held_back.pop_front() else { return };
-        let dropped = connection.session.let_go_after(longest, self.config.queue_limits(), self.lease.now());
-        (0..dropped).for_each(|_| self.metrics.dropped(DropReason::QueueFull));
+        let dropped = connection.session.release_overdue_holds(longest, self.config.queue_limits(), self.lease.now());
+        (0..dropped).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
     }
 
-    async fn serve_page(self: Arc<Self>, request: Box<RetainedRequest>) -> After {
-        let Some(store) = self.store.as_ref() else { return After::Over(request) };
+    async fn serve_page(self: Arc<Self>, request: Box<RetainedRequest>) -> PageOutcome {
+        let Some(store) = self.store.as_ref() else { return PageOutcome::Finished(request) };
         let session = request.connection.session.clone();
         if self.is_cancelled(&request) {
-            session.end_reading();
-            return After::Over(request);
+            session.end_retained_read();
+            return PageOutcome::Finished(request);
         }
-        if !self.has_room_for_retained(&request) {
-            return self.rest_or_give_up(request);
+        if !self.has_queue_capacity(&request) {
+            return self.retry_or_abandon(request);
         }
-        session.read_retained();
-        let after = match timeout(READ_WITHIN, store.matching(&request.filter, request.next.clone())).await {
+        session.begin_retained_read();
+        let after = match timeout(PAGE_READ_TIMEOUT, store.matching(&request.filter, request.next.clone())).await {
             Ok(Ok(page)) => self.queue_page(page, request).await,
             Ok(Err(error)) => {
                 tracing::debug!(%error, "cannot read retained messages; will retry");
-                self.rest_or_give_up(request)
+                self.retry_or_abandon(request)
             }
-            Err(_elapsed) => self.rest_or_give_up(request),
+            Err(_elapsed) => self.retry_or_abandon(request),
         };
         // While a live message is expected, keep tracking superseded topics until the page is read again.
-        if !matches!(&after, After::Rest(request) if request.expects_live.is_some()) {
-            session.end_reading();
+        if !matches!(&after, PageOutcome::RetryLater(request) if request.awaiting_live_since.is_some()) {
+            session.end_retained_read();
         }
         after
     }
 
-    async fn queue_page(&self, page: RetainedPage, mut request: Box<RetainedRequest>) -> After {
+    async fn queue_page(&self, page: RetainedPage, mut request: Box<RetainedRequest>) -> PageOutcome {
         if page.messages.is_empty() {
-            request.progresses();
+            request.record_progress();
         }
         let mut recent = page.recent.into_iter().peekable();
         let mut kept_ago = |place| recent.next_if(|(recent, _)| *recent == place).map(|(_, ago)| ago);
@@ -211,52 +211,52 @@ impl Retained {
         while let Some((message, kept_ago)) = messages.get(done) {
             // The page may hold messages that were published after the subscription ended.
             if self.is_cancelled(&request) {
-                return After::Over(request);
+                return PageOutcome::Finished(request);
             }
             let copies = messages[done..].iter().take_while(|(message, _)| is_copied(message)).count();
             let taken = match copies {
-                0 => self.queue_retained(&mut request, message, *kept_ago).map(usize::from),
+                0 => self.queue_message(&mut request, message, *kept_ago).map(usize::from),
                 _ => request.copy_to_inbox(&messages[done..done + copies]).await,
             };
             match taken {
                 Ok(0) => {
                     if let Some((last, _)) = messages[..done].last() {
-                        request.next = RetainedPlace::behind(request.next.partition, &last.topic);
+                        request.next = RetainedPosition::after_topic(request.next.partition, &last.topic);
                     }
-                    return if copies > 0 { self.rest_or_give_up(request) } else { After::Rest(request) };
+                    return if copies > 0 { self.retry_or_abandon(request) } else { PageOutcome::RetryLater(request) };
                 }
                 Ok(taken) => {
-                    request.progresses();
+                    request.record_progress();
                     done += taken;
                 }
-                Err(Over) => return After::Over(request),
+                Err(SessionClosed) => return PageOutcome::Finished(request),
             }
         }
         match page.next {
             Some(next) => {
                 request.next = next;
-                After::Again(request)
+                PageOutcome::NextPage(request)
             }
-            None => After::Over(request),
+            None => PageOutcome::Finished(request),
         }
     }
 
     /// Queues or skips one retained message. Returns false if the caller must retry, because the queue is full or the
     /// message may still arrive live.
-    fn queue_retained(
+    fn queue_message(
         &self,
         request: &mut RetainedRequest,
         message: &Arc<Message>,
         kept_ago: Option<Duration>,
-    ) -> Result<bool, Over> {
-        if !self.has_room_for_retained(request) {
+    ) -> Result<bool, SessionClosed> {
+        if !self.has_queue_capacity(request) {
             return Ok(false);
         }
         if let Some(kept_ago) = kept_ago {
-            if request.connection.session.is_overtaken(&message.topic) {
+            if request.connection.session.is_superseded(&message.topic) {
                 return Ok(true);
             }
-            if request.expects_live(kept_ago) {
+            if request.should_await_live(kept_ago) {
                 return Ok(false);
             }
         }
@@ -268,44 +268,47 @@ impl Retained {
         let delivery = Delivery {
             retain: true,
             subscription_ids: request.subscription_id.into_iter().collect(),
-            kept: session.is_heavy().then(|| self.delivery.memory.weigh(message).keep()),
+            memory_charge: session
+                .is_memory_charged()
+                .then(|| self.delivery.memory.charge_message(message).charge_delivery()),
             ..Delivery::new(message.clone(), qos, now)
         };
         Ok(match session.deliver_retained(delivery, self.config.queue_limits(), now)? {
-            OfferedRetained::Queued => {
-                self.metrics.sent(qos);
+            RetainedOfferResult::Queued => {
+                self.metrics.record_sent(qos);
                 true
             }
-            OfferedRetained::Overtaken => true,
-            OfferedRetained::NotNow => false,
+            RetainedOfferResult::Superseded => true,
+            RetainedOfferResult::RetryLater => false,
         })
     }
 
     /// Returns true if the connection has lost its session or the subscription was removed (MQTT-3.10.4-2).
     pub(crate) fn is_cancelled(&self, RetainedRequest { connection, filter, .. }: &RetainedRequest) -> bool {
-        !connection.session.is_held_by(connection.number) || !self.subscriptions.contains(&connection.session, filter)
+        !connection.session.is_attached_to(connection.number)
+            || !self.subscriptions.contains(&connection.session, filter)
     }
 
-    pub(crate) fn has_room_for_retained(&self, request: &RetainedRequest) -> bool {
+    pub(crate) fn has_queue_capacity(&self, request: &RetainedRequest) -> bool {
         let session = &request.connection.session;
-        session.has_room_for_retained(self.config.queue_limits())
-            && !(session.is_heavy() && self.delivery.is_memory_full())
+        session.has_capacity_for_retained(self.config.queue_limits())
+            && !(session.is_memory_charged() && self.delivery.is_memory_full())
     }
 
-    fn rest_or_give_up(&self, request: Box<RetainedRequest>) -> After {
-        if request.is_given_up() {
-            self.metrics.dropped(DropReason::RetainedUnavailable);
-            return After::Over(request);
+    fn retry_or_abandon(&self, request: Box<RetainedRequest>) -> PageOutcome {
+        if request.has_stalled() {
+            self.metrics.record_dropped(DropReason::RetainedUnavailable);
+            return PageOutcome::Finished(request);
         }
-        After::Rest(request)
+        PageOutcome::RetryLater(request)
     }
 
     /// Waits with exponential backoff until the queue has capacity, or the request is cancelled or has stalled.
-    async fn rest(self: Arc<Self>, mut request: Box<RetainedRequest>) -> Box<RetainedRequest> {
+    async fn back_off(self: Arc<Self>, mut request: Box<RetainedRequest>) -> Box<RetainedRequest> {
         loop {
-            sleep(request.pause).await;
-            request.pause = (2 * request.pause).min(PAUSE_MAX);
-            if self.has_room_for_retained(&request) || self.is_cancelled(&request) || request.is_given_up() {
+            sleep(request.retry_delay).await;
+            request.retry_delay = (2 * request.retry_delay).min(RETRY_DELAY_MAX);
+            if self.has_queue_capacity(&request) || self.is_cancelled(&request) || request.has_stalled() {
                 return request;
             }
         }
@@ -319,7 +322,7 @@ impl RetainedRequest {
         filter: String,
         qos: QoS,
         subscription_id: Option<NonZeroU32>,
-        next: RetainedPlace,
+        next: RetainedPosition,
     ) -> Self {
         RetainedRequest {
             connection,
@@ -327,36 +330,37 @@ impl RetainedRequest {
             qos,
             subscription_id,
             next,
-            asked: Instant::now(),
-            expects_live: None,
-            progress: Instant::now(),
-            pause: PAUSE,
+            created_at: Instant::now(),
+            awaiting_live_since: None,
+            last_progress_at: Instant::now(),
+            retry_delay: RETRY_DELAY,
             _permit: permit,
         }
     }
 
-    fn progresses(&mut self) {
-        (self.progress, self.pause, self.expects_live) = (Instant::now(), PAUSE, None);
+    fn record_progress(&mut self) {
+        (self.last_progress_at, self.retry_delay, self.awaiting_live_since) = (Instant::now(), RETRY_DELAY, None);
     }
 
     /// Returns true if a message of this age may still arrive live, so that it must be checked again later. A publish
     /// is routed and acknowledged shortly after the message is stored.
-    pub(super) fn expects_live(&mut self, kept_ago: Duration) -> bool {
-        let may_come = kept_ago < LIVE_WITHIN && kept_ago <= self.asked.elapsed() + ON_ITS_WAY;
+    pub(super) fn should_await_live(&mut self, kept_ago: Duration) -> bool {
+        let may_come = kept_ago < LIVE_DELIVERY_WINDOW && kept_ago <= self.created_at.elapsed() + ROUTING_ALLOWANCE;
         // The wait is bounded even for a topic that is published to continuously.
-        let expects = may_come && self.expects_live.get_or_insert_with(Instant::now).elapsed() < LIVE_WITHIN;
+        let expects =
+            may_come && self.awaiting_live_since.get_or_insert_with(Instant::now).elapsed() < LIVE_DELIVERY_WINDOW;
         if expects {
-            self.pause = PAUSE;
+            self.retry_delay = RETRY_DELAY;
         }
         expects
     }
 
-    fn is_given_up(&self) -> bool {
-        self.progress.elapsed() >= GIVEN_UP_AFTER
+    fn has_stalled(&self) -> bool {
+        self.last_progress_at.elapsed() >= STALL_TIMEOUT
     }
 }
 
-async fn passed(at: Option<Instant>) {
+async fn sleep_until_deadline(at: Option<Instant>) {
     match at {
         Some(at) => sleep_until(at).await,
         None => pending().await,

@@ -16,11 +16,11 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 /// Maximum wait for the feed to deliver a committed claim. It is shorter than the requesting node's timeout.
-const CLAIM_SEEN_WITHIN: Duration = Duration::from_millis(1000);
-const PAUSE: Duration = Duration::from_millis(10);
+const CLAIM_WAIT_TIMEOUT: Duration = Duration::from_millis(1000);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Marks a session as being fetched from another node until this guard is dropped.
-pub(crate) struct Arriving {
+pub(crate) struct SessionFetchGuard {
     tracker: Arc<ClaimTracker>,
     client_id: ClientId,
 }
@@ -30,9 +30,9 @@ pub struct ClaimTracker {
     lease: Arc<dyn LeaseGate>,
     sessions: Arc<Sessions>,
     /// The epoch of the latest claim seen in each partition's feed.
-    last: Mutex<BTreeMap<PartitionId, Epoch>>,
+    latest_epochs: Mutex<BTreeMap<PartitionId, Epoch>>,
     /// Claims whose sessions are being fetched; one per client at most.
-    arriving: Mutex<HashMap<ClientId, Epoch>>,
+    fetching: Mutex<HashMap<ClientId, Epoch>>,
 }
 
 impl ClaimTracker {
@@ -40,15 +40,15 @@ impl ClaimTracker {
         Arc::new(ClaimTracker {
             lease: resources.lease.clone(),
             sessions: sessions.clone(),
-            last: Mutex::default(),
-            arriving: Mutex::default(),
+            latest_epochs: Mutex::default(),
+            fetching: Mutex::default(),
         })
     }
 
     /// Returns true if the feed has delivered this claim and no session fetch for it is in progress.
     fn is_settled(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
-        self.last.lock().get(&partition).is_none_or(|last| *last >= epoch)
-            && self.arriving.lock().get(client_id) != Some(&epoch)
+        self.latest_epochs.lock().get(&partition).is_none_or(|last| *last >= epoch)
+            && self.fetching.lock().get(client_id) != Some(&epoch)
     }
 
     /// Handles a feed entry; only claims matter. Call in feed order. Never blocks.
@@ -58,38 +58,38 @@ impl ClaimTracker {
         }
         if let Some(facts) = entry.facts.as_ref().filter(|facts| !facts.clean_start())
             && let (Some(after), Some(serving)) = (facts.prev_epoch(), self.lease.serving())
-            && let Some(session) = self.sessions.session_at_hand(&entry.client_id)
+            && let Some(session) = self.sessions.find_cached(&entry.client_id)
             && *session.username == *facts.username()
         {
-            session.claimed(after, entry.epoch, serving);
+            session.record_later_claim(after, entry.epoch, serving);
         }
-        let mut last = self.last.lock();
+        let mut last = self.latest_epochs.lock();
         let last = last.entry(partition).or_default();
         *last = entry.epoch.max(*last);
     }
 
     /// Waits until the feed has delivered the claim and no session fetch for it is in progress. Returns false on
     /// timeout.
-    pub(crate) async fn knows_claim(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
-        let until = Instant::now() + CLAIM_SEEN_WITHIN;
+    pub(crate) async fn wait_until_settled(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
+        let until = Instant::now() + CLAIM_WAIT_TIMEOUT;
         while !self.is_settled(partition, client_id, epoch) {
             if Instant::now() >= until {
                 return false;
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
         true
     }
 
     /// Records that this node has started to fetch the client's session for this claim.
-    pub(crate) fn arriving(self: &Arc<Self>, client_id: &ClientId, epoch: Epoch) -> Arriving {
-        self.arriving.lock().insert(client_id.clone(), epoch);
-        Arriving { tracker: self.clone(), client_id: client_id.clone() }
+    pub(crate) fn begin_fetch(self: &Arc<Self>, client_id: &ClientId, epoch: Epoch) -> SessionFetchGuard {
+        self.fetching.lock().insert(client_id.clone(), epoch);
+        SessionFetchGuard { tracker: self.clone(), client_id: client_id.clone() }
     }
 }
 
-impl Drop for Arriving {
+impl Drop for SessionFetchGuard {
     fn drop(&mut self) {
-        self.tracker.arriving.lock().remove(&self.client_id);
+        self.tracker.fetching.lock().remove(&self.client_id);
     }
 }

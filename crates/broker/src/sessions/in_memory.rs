@@ -1,29 +1,29 @@
 //! An in-memory store for offline sessions. They are lost when the node stops.
 
-use crate::sessions::store::{DetachedSession, NotKept, SessionStore, SessionsUnavailable};
+use crate::sessions::store::{DetachedSession, SessionNotStored, SessionStore, SessionsUnavailable};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use rollcall_types::{BootTime, ClientId};
 use std::collections::{BTreeMap, HashMap};
 
 /// Maximum stored sessions. Above it, a session ends with its connection.
-const KEPT_MAX: usize = 1_000_000;
+const STORED_SESSIONS_MAX: usize = 1_000_000;
 
 /// A [`SessionStore`] in this node's memory.
 #[derive(Debug, Default)]
-pub struct MemorySessions(Mutex<Kept>);
+pub struct MemorySessions(Mutex<SessionIndex>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct SessionIndex {
     by_client: HashMap<ClientId, (BootTime, DetachedSession)>,
     /// Keyed by expiry time and session number.
-    by_end: BTreeMap<(BootTime, u64), ClientId>,
+    by_expiry: BTreeMap<(BootTime, u64), ClientId>,
 }
 
-impl Kept {
+impl SessionIndex {
     fn take(&mut self, client_id: &ClientId) -> Option<DetachedSession> {
         let (until, session) = self.by_client.remove(client_id)?;
-        self.by_end.remove(&(until, session.number()));
+        self.by_expiry.remove(&(until, session.number()));
         if self.by_client.is_empty() {
             // Free the memory, because many clients may have been offline at the same time.
             self.by_client.shrink_to_fit();
@@ -34,23 +34,23 @@ impl Kept {
 
 #[async_trait]
 impl SessionStore for MemorySessions {
-    fn keep(&self, session: &DetachedSession, until: BootTime) -> Result<Option<DetachedSession>, NotKept> {
+    fn insert(&self, session: &DetachedSession, until: BootTime) -> Result<Option<DetachedSession>, SessionNotStored> {
         let mut kept = self.0.lock();
         let is_there = kept.by_client.contains_key(session.client_id());
-        if !is_there && kept.by_client.len() >= KEPT_MAX {
-            return Err(NotKept);
+        if !is_there && kept.by_client.len() >= STORED_SESSIONS_MAX {
+            return Err(SessionNotStored);
         }
         let earlier = kept.take(session.client_id()).filter(|earlier| earlier != session);
-        kept.by_end.insert((until, session.number()), session.client_id().clone());
+        kept.by_expiry.insert((until, session.number()), session.client_id().clone());
         kept.by_client.insert(session.client_id().clone(), (until, session.clone()));
         Ok(earlier)
     }
 
     async fn find(&self, client_id: &ClientId) -> Result<Option<DetachedSession>, SessionsUnavailable> {
-        Ok(self.at_hand(client_id))
+        Ok(self.find_cached(client_id))
     }
 
-    fn at_hand(&self, client_id: &ClientId) -> Option<DetachedSession> {
+    fn find_cached(&self, client_id: &ClientId) -> Option<DetachedSession> {
         self.0.lock().by_client.get(client_id).map(|(_, session)| session.clone())
     }
 
@@ -65,11 +65,11 @@ impl SessionStore for MemorySessions {
         self.0.lock().take(client_id)
     }
 
-    fn take_due(&self, now: BootTime, most: usize) -> Vec<DetachedSession> {
+    fn take_expired(&self, now: BootTime, max: usize) -> Vec<DetachedSession> {
         let mut kept = self.0.lock();
         let mut due = Vec::new();
-        while due.len() < most
-            && let Some((&(until, _), client_id)) = kept.by_end.first_key_value()
+        while due.len() < max
+            && let Some((&(until, _), client_id)) = kept.by_expiry.first_key_value()
             && until <= now
         {
             let client_id = client_id.clone();

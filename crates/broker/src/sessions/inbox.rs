@@ -3,7 +3,7 @@
 use crate::{client_session::ClientSession, sessions::Sessions};
 use futures_util::future::{BoxFuture, FutureExt, OptionFuture};
 use rollcall_inbox::Operation;
-use rollcall_session::Order;
+use rollcall_session::CloseReason;
 use rollcall_types::ClientId;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -21,11 +21,11 @@ impl Sessions {
     /// Ends the session on this node and detaches it from its inbox; if `ends` is set, also deletes the inbox. The
     /// returned future resolves when the detach proposal completes, and may be dropped. Returns `None` if the session
     /// has no inbox or has already ended.
-    pub(crate) fn leave_inbox(&self, session: &Arc<ClientSession>, ends: bool) -> Option<BoxFuture<'static, ()>> {
+    pub(crate) fn detach_from_inbox(&self, session: &Arc<ClientSession>, ends: bool) -> Option<BoxFuture<'static, ()>> {
         let (link, detach) = (session.inbox.as_ref()?, session.close_inbox(ends)?);
         self.inboxes.groups.get(&link.group.id)?.sessions.lock().remove(&link.attachment);
         let ends = matches!(detach, Operation::Detach { expiry_s: 0, .. });
-        let accepting = link.accepting.lock().clone().filter(|accepting| !accepting.is_cancelled());
+        let accepting = link.qos_2_proposed.lock().clone().filter(|accepting| !accepting.is_cancelled());
         let detached = match accepting {
             None => link.propose(detach).map(drop).boxed(),
             // A QoS 2 message that some subscribers already have must be recorded before the client can resend it.
@@ -46,22 +46,22 @@ impl Sessions {
                 later.map(drop).boxed()
             }
         };
-        let subscriptions = self.forget_session(session);
-        self.limits.count_subscriptions();
+        let subscriptions = self.unregister(session);
+        self.limits.update_subscription_gauge();
         if ends {
-            self.session_events.subscriptions_ended(session, subscriptions);
+            self.session_events.report_session_end(session, subscriptions);
         }
         Some(detached)
     }
 
     /// Closes the session and its connection after a newer connection has attached to the inbox, or the inbox was
     /// deleted.
-    pub(crate) fn inbox_lost(&self, session: &Arc<ClientSession>) {
+    pub(crate) fn handle_inbox_lost(&self, session: &Arc<ClientSession>) {
         // End the session first, so that a CONNECT that has not registered its connection yet sees that it has ended.
-        drop(self.leave_inbox(session, false));
+        drop(self.detach_from_inbox(session, false));
         let connection = self.registry.connection_of(&session.client_id);
         if let Some(connection) = connection.filter(|connection| connection.session.number == session.number) {
-            connection.order(Order::Takeover);
+            connection.request_close(CloseReason::Takeover);
         }
     }
 }

@@ -7,7 +7,7 @@ pub(crate) mod inbox;
 pub(crate) mod store;
 
 use crate::{
-    client_session::{AfterConnection, ClientSession, Served, SessionIdentity},
+    client_session::{ClientSession, DetachOutcome, SessionClaim, SessionIdentity},
     connection::{Connection, registry::Registry},
     delivery::shared::SharedDispatcher,
     inboxes::Inboxes,
@@ -15,12 +15,12 @@ use crate::{
     resources::Resources,
     session_events::SessionEvents,
     sessions::store::{DetachedSession, SessionStore, SessionsUnavailable},
-    subscriptions::{Granted, Subscriptions},
+    subscriptions::{GrantedSubscription, Subscriptions},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, LeaseGate, SubscriptionChange};
 use rollcall_inbox::Operation;
-use rollcall_session::{ConnectRequest, LinkTerms};
+use rollcall_session::{AttachParams, ConnectRequest};
 use rollcall_types::{BootTime, ClientId, Incarnation};
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -28,7 +28,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 /// Maximum sessions that one sweep ends. The next sweep continues with the rest.
 const SWEEP_MAX: usize = 10_000;
 /// Number of sessions ended before yielding to other tasks.
-const ENDED_AT_ONCE: usize = 256;
+const END_BATCH: usize = 256;
 
 /// The session parameters of a CONNECT.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub(crate) struct SessionRequest {
     pub(crate) username: Arc<str>,
     pub(crate) identity: SessionIdentity,
     pub(crate) clean_start: bool,
-    pub(crate) terms: LinkTerms,
+    pub(crate) attach_params: AttachParams,
 }
 
 /// Creates, resumes, stores and ends the sessions of this node.
@@ -79,15 +79,12 @@ impl Sessions {
         })
     }
 
-    fn session_at_hand(&self, client_id: &ClientId) -> Option<Arc<ClientSession>> {
-        self.registry.session(client_id).or_else(|| self.detached.at_hand(client_id).map(|kept| kept.0))
+    fn find_cached(&self, client_id: &ClientId) -> Option<Arc<ClientSession>> {
+        self.registry.session(client_id).or_else(|| self.detached.find_cached(client_id).map(|kept| kept.0))
     }
 
     /// Returns the client's session on this node, whether connected or offline.
-    pub(crate) async fn held_or_kept(
-        &self,
-        client_id: &ClientId,
-    ) -> Result<Option<Arc<ClientSession>>, SessionsUnavailable> {
+    pub(crate) async fn find(&self, client_id: &ClientId) -> Result<Option<Arc<ClientSession>>, SessionsUnavailable> {
         match self.registry.session(client_id) {
             Some(held) => Ok(Some(held)),
             None => Ok(self.detached.find(client_id).await?.map(|kept| kept.0)),
@@ -96,35 +93,35 @@ impl Sessions {
 
     /// Attaches a connection with a granted claim to the session `resume`, or else to a new session that replaces any
     /// existing one. The flag is true if the session was resumed.
-    pub(crate) fn session_for(
+    pub(crate) fn resume_or_create(
         &self,
         request: SessionRequest,
         resume: Option<Arc<ClientSession>>,
         connection: u64,
-        served: Served,
+        served: SessionClaim,
     ) -> (Arc<ClientSession>, bool) {
         let now = self.lease.now();
         if let Some(session) = resume
-            && self.resume(&session, request.terms, connection, served)
+            && self.resume(&session, request.attach_params, connection, served)
         {
             session.set_identity(request.identity);
             return (session, true);
         }
         let number = self.registry.next_number();
         let session = Arc::new(ClientSession::new(number, request.client_id, request.username));
-        session.attach(connection, served, request.terms, now);
+        session.attach(connection, served, request.attach_params, now);
         session.set_identity(request.identity);
         let held = self.registry.put_session(&session);
         let kept = self.detached.discard(&session.client_id).map(|kept| kept.0);
         for earlier in held.into_iter().chain(kept) {
-            self.end_session(&earlier);
+            self.end(&earlier);
         }
         (session, false)
     }
 
     /// Attaches a connection to an existing session. Returns false if the session has ended or expired.
-    fn resume(&self, session: &Arc<ClientSession>, terms: LinkTerms, connection: u64, served: Served) -> bool {
-        let place = session.place.lock();
+    fn resume(&self, session: &Arc<ClientSession>, terms: AttachParams, connection: u64, served: SessionClaim) -> bool {
+        let place = session.location_lock.lock();
         if !session.attach(connection, served, terms, self.lease.now()) {
             return false;
         }
@@ -132,90 +129,90 @@ impl Sessions {
         self.detached.remove(&DetachedSession(session.clone()));
         drop(place);
         if let Some(other) = other {
-            self.end_session(&other);
+            self.end(&other);
         }
-        self.subscriptions.came_or_went(session);
+        self.subscriptions.announce_online_change(session);
         true
     }
 
     /// Detaches a closed connection from its session, which then ends or stays offline.
-    pub(crate) fn leave_session(&self, connection: &Connection) {
+    pub(crate) fn detach_connection(&self, connection: &Connection) {
         let session = &connection.session;
         if session.has_inbox() {
-            return drop(self.leave_inbox(session, false));
+            return drop(self.detach_from_inbox(session, false));
         }
-        let place = session.place.lock();
+        let place = session.location_lock.lock();
         match session.detach(connection.number, self.lease.now()) {
-            AfterConnection::HeldByAnother => {}
-            AfterConnection::Ends => {
+            DetachOutcome::TakenOver => {}
+            DetachOutcome::Ends => {
                 drop(place);
-                self.end_session(session);
+                self.end(session);
             }
-            AfterConnection::KeptUntil(until) => {
-                let is_kept = self.put_away(session, until);
+            DetachOutcome::OfflineUntil(until) => {
+                let is_kept = self.store_offline(session, until);
                 drop(place);
-                self.subscriptions.came_or_went(session);
+                self.subscriptions.announce_online_change(session);
                 if !is_kept {
                     tracing::warn!("cannot store an offline session; the session was ended");
-                    self.end_session(session);
+                    self.end(session);
                 }
             }
         }
     }
 
     /// Moves a session from the registry to the offline store. Returns false if the store rejects it. The caller must
-    /// hold [`ClientSession::place`], because a connection may resume the session at any time.
-    pub(crate) fn put_away(&self, session: &Arc<ClientSession>, until: BootTime) -> bool {
-        let Ok(earlier) = self.detached.keep(&DetachedSession(session.clone()), until) else { return false };
+    /// hold [`ClientSession::location_lock`], because a connection may resume the session at any time.
+    pub(crate) fn store_offline(&self, session: &Arc<ClientSession>, until: BootTime) -> bool {
+        let Ok(earlier) = self.detached.insert(&DetachedSession(session.clone()), until) else { return false };
         self.registry.remove_session(session);
         if let Some(earlier) = earlier {
-            self.end_session(&earlier.0);
+            self.end(&earlier.0);
         }
         true
     }
 
     /// Ends a session, removes its subscriptions and passes its pending shared subscription messages to other members.
-    pub(crate) fn end_session(&self, session: &Arc<ClientSession>) {
+    pub(crate) fn end(&self, session: &Arc<ClientSession>) {
         if session.has_inbox() {
-            return drop(self.leave_inbox(session, true));
+            return drop(self.detach_from_inbox(session, true));
         }
         let orphans = session.end();
-        let subscriptions = self.forget_session(session);
-        self.session_events.subscriptions_ended(session, subscriptions);
-        self.limits.count_subscriptions();
-        self.shared.deliver_again(orphans);
+        let subscriptions = self.unregister(session);
+        self.session_events.report_session_end(session, subscriptions);
+        self.limits.update_subscription_gauge();
+        self.shared.redeliver_orphans(orphans);
     }
 
     /// Removes an ended or moved session from the store, the subscription table and the registry. Returns the number of
     /// its subscriptions.
-    pub(crate) fn forget_session(&self, session: &Arc<ClientSession>) -> usize {
+    pub(crate) fn unregister(&self, session: &Arc<ClientSession>) -> usize {
         self.detached.remove(&DetachedSession(session.clone()));
         let subscriptions = self.subscriptions.remove_all(session);
         self.registry.remove_session(session);
         subscriptions
     }
 
-    /// Ends expired offline sessions, at most [`SWEEP_MAX`] per call. Call it about once per second.
-    pub fn sweep_sessions(&self) {
+    /// Ends expired offline sessions, at most `SWEEP_MAX` per call. Call it about once per second.
+    pub fn end_expired(&self) {
         let now = self.lease.now();
-        for DetachedSession(session) in self.detached.take_due(now, SWEEP_MAX) {
+        for DetachedSession(session) in self.detached.take_expired(now, SWEEP_MAX) {
             // Skip a session that was resumed in the meantime.
-            if let Some(orphans) = session.end_if_due(now) {
+            if let Some(orphans) = session.end_if_expired(now) {
                 let subscriptions = self.subscriptions.remove_all(&session);
-                self.session_events.subscriptions_ended(&session, subscriptions);
-                self.shared.deliver_again(orphans);
+                self.session_events.report_session_end(&session, subscriptions);
+                self.shared.redeliver_orphans(orphans);
             }
         }
-        self.limits.count_subscriptions();
+        self.limits.update_subscription_gauge();
     }
 
     /// Ends the offline sessions from earlier incarnations when a serving term begins. While this node had no lease,
     /// other nodes acknowledged messages that those sessions never received.
-    pub async fn end_earlier_sessions(&self, serving: Incarnation) {
-        let away = self.subscriptions.sessions_away();
+    pub async fn end_from_earlier_terms(&self, serving: Incarnation) {
+        let away = self.subscriptions.offline_sessions();
         for (place, session) in away.iter().filter(|session| session.incarnation() < serving).enumerate() {
-            self.end_session(session);
-            if place % ENDED_AT_ONCE == ENDED_AT_ONCE - 1 {
+            self.end(session);
+            if place % END_BATCH == END_BATCH - 1 {
                 tokio::task::yield_now().await;
             }
         }
@@ -223,13 +220,13 @@ impl Sessions {
 
     /// Counts the offline sessions in this node's memory and in the inbox groups that this node leads.
     #[must_use]
-    pub fn sessions_kept(&self) -> usize {
-        self.detached.count() + self.inboxes.sessions_away()
+    pub fn offline_count(&self) -> usize {
+        self.detached.count() + self.inboxes.offline_session_count()
     }
 
     /// Removes a subscription from the table and the inbox, and queues its event. Returns false if the table did not
     /// contain it.
-    pub(crate) fn take_subscription(&self, connection: &Connection, filter: &str, user: &[(String, String)]) -> bool {
+    pub(crate) fn unsubscribe(&self, connection: &Connection, filter: &str, user: &[(String, String)]) -> bool {
         let removed = self.remove_from_table(connection, filter, user);
         if let Some(link) = &connection.session.inbox {
             drop(link.propose(Operation::Unsubscribe(link.attachment, vec![filter.to_owned()])));
@@ -242,27 +239,33 @@ impl Sessions {
         connection: &Connection,
         filter: &str,
         user: &[(String, String)],
-    ) -> Option<Granted> {
+    ) -> Option<GrantedSubscription> {
         let granted = self.subscriptions.remove(connection, filter)?;
-        self.session_events.subscription_changed(connection, SubscriptionChange::Unsubscribed, filter, granted, user);
+        self.session_events.report_subscription_change(
+            connection,
+            SubscriptionChange::Unsubscribed,
+            filter,
+            granted,
+            user,
+        );
         Some(granted)
     }
 
     /// Counts the client ids whose claim is held by a connection on this node.
     #[must_use]
-    pub fn sessions_online(&self) -> usize {
-        self.registry.online()
+    pub fn online_count(&self) -> usize {
+        self.registry.online_count()
     }
 }
 
 impl SessionRequest {
-    pub(crate) fn of(request: &ConnectRequest, account: &Arc<Account>, source: IpAddr) -> Self {
+    pub(crate) fn from_connect(request: &ConnectRequest, account: &Arc<Account>, source: IpAddr) -> Self {
         SessionRequest {
             client_id: request.client_id.clone(),
             username: Arc::from(&*account.username),
             identity: SessionIdentity { account: account.clone(), source },
             clean_start: request.clean_start,
-            terms: request.link_terms(),
+            attach_params: request.attach_params(),
         }
     }
 }

@@ -42,7 +42,7 @@ impl fmt::Debug for DetachedSession {
 
 /// The store cannot accept the session, so the session and its subscriptions end with the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct NotKept;
+pub struct SessionNotStored;
 
 /// The store cannot currently determine whether the session exists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,7 +53,7 @@ pub struct SessionsUnavailable;
 pub trait SessionStore: Send + Sync + 'static {
     /// Stores a session until `until`, or updates its expiry if it is already stored. Returns any other session of the
     /// same client, which the caller ends. Never blocks. On error, the store is unchanged.
-    fn keep(&self, session: &DetachedSession, until: BootTime) -> Result<Option<DetachedSession>, NotKept>;
+    fn insert(&self, session: &DetachedSession, until: BootTime) -> Result<Option<DetachedSession>, SessionNotStored>;
 
     /// Looks up a client's session. A CONNECT waits for the result to resume the session or check its owner, and so
     /// does a request from another node.
@@ -64,7 +64,7 @@ pub trait SessionStore: Send + Sync + 'static {
 
     /// Looks up a session without blocking; `None` does not prove that it is absent. The broker uses this to record
     /// later claims. Without it, a client loses its session when a CONNECT on another node fails.
-    fn at_hand(&self, _client_id: &ClientId) -> Option<DetachedSession> {
+    fn find_cached(&self, _client_id: &ClientId) -> Option<DetachedSession> {
         None
     }
 
@@ -75,7 +75,7 @@ pub trait SessionStore: Send + Sync + 'static {
     fn discard(&self, client_id: &ClientId) -> Option<DetachedSession>;
 
     /// Removes and returns expired sessions, earliest first, up to the given limit.
-    fn take_due(&self, now: BootTime, most: usize) -> Vec<DetachedSession>;
+    fn take_expired(&self, now: BootTime, most: usize) -> Vec<DetachedSession>;
 
     /// Returns all sessions, so that they can be checked after users or policies change. Never blocks.
     fn all(&self) -> Vec<DetachedSession>;

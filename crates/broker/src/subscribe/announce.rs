@@ -2,8 +2,8 @@
 //! the SUBACK reaches the subscriber.
 
 use crate::{connection::Connection, subscribe::SubscribeHandler};
-use rollcall_contracts::Announced;
-use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer};
+use rollcall_contracts::RoutePropagation;
+use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult};
 use std::{
     fmt,
     pin::Pin,
@@ -13,84 +13,84 @@ use std::{
 };
 
 /// Timeout of a SUBSCRIBE's wait for the other nodes, in lease durations. An unresponsive node is fenced sooner.
-const LEASES_PER_SUBSCRIBE: u64 = 3;
+const ANNOUNCE_TIMEOUT_LEASES: u64 = 3;
 
 /// The immediate or pending result of a SUBSCRIBE.
 #[derive(Debug)]
-pub enum Subscribed {
+pub enum SubscribeProgress {
     /// The results are final.
-    Now(Vec<SubscribeAnswer>),
+    Now(Vec<SubscribeResult>),
     /// The results are pending, usually until the other nodes know the subscriptions. The caller must not handle the
     /// client's later packets before this resolves.
-    Later(LaterAnswers),
+    Later(PendingSubscribeResults),
 }
 
 /// Resolves to the results of a SUBSCRIBE once the other nodes know of it, or after a timeout. Dropping it does not
 /// remove subscriptions that were already added.
-pub struct LaterAnswers(pub(super) Pin<Box<dyn Future<Output = Vec<SubscribeAnswer>> + Send>>);
+pub struct PendingSubscribeResults(pub(super) Pin<Box<dyn Future<Output = Vec<SubscribeResult>> + Send>>);
 
 impl SubscribeHandler {
     /// Delays the results until the other nodes know the granted subscriptions. This includes filters that already
     /// existed, because their announcement may still be in flight.
-    pub(super) fn announced(
+    pub(super) fn respond_after_announcement(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
-        answers: Vec<SubscribeAnswer>,
-        written: Option<Announced>,
-    ) -> Subscribed {
-        if !answers.iter().any(|answer| matches!(answer, SubscribeAnswer::Granted { .. })) {
-            return Subscribed::Now(answers);
+        answers: Vec<SubscribeResult>,
+        written: Option<RoutePropagation>,
+    ) -> SubscribeProgress {
+        if !answers.iter().any(|answer| matches!(answer, SubscribeResult::Granted { .. })) {
+            return SubscribeProgress::Now(answers);
         }
-        let known: Announced = match (self.subscriptions.announce(), written) {
-            (None, None) => return Subscribed::Now(answers),
+        let known: RoutePropagation = match (self.subscriptions.announce(), written) {
+            (None, None) => return SubscribeProgress::Now(answers),
             (Some(known), None) | (None, Some(known)) => known,
             (Some(known), Some(written)) => Box::pin(async move { written.await && known.await }),
         };
-        let within = Duration::from_millis(self.lease.lease_ms().saturating_mul(LEASES_PER_SUBSCRIBE));
+        let within = Duration::from_millis(self.lease.lease_ms().saturating_mul(ANNOUNCE_TIMEOUT_LEASES));
         let (this, connection) = (self.clone(), connection.clone());
         let filters: Vec<String> = filters.iter().map(|(requested, _)| requested.filter.clone()).collect();
-        Subscribed::Later(LaterAnswers(Box::pin(async move {
+        SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
             match tokio::time::timeout(within, known).await {
                 Ok(true) => answers,
-                Ok(false) | Err(_) => this.take_back(&connection, &filters, answers),
+                Ok(false) | Err(_) => this.roll_back(&connection, &filters, answers),
             }
         })))
     }
 
     /// Refuses every filter and removes the newly added ones, after an announcement that did not reach every node.
-    fn take_back(
+    fn roll_back(
         &self,
         connection: &Connection,
         filters: &[String],
-        answers: Vec<SubscribeAnswer>,
-    ) -> Vec<SubscribeAnswer> {
+        answers: Vec<SubscribeResult>,
+    ) -> Vec<SubscribeResult> {
         tracing::warn!("refused a SUBSCRIBE because it could not be announced to every node");
         tracing::debug!(client_id = %connection.client_id, "refused this client's SUBSCRIBE");
-        let taken_back = |(filter, answer): (&String, SubscribeAnswer)| match answer {
-            SubscribeAnswer::Granted { is_new, .. } => {
+        let taken_back = |(filter, answer): (&String, SubscribeResult)| match answer {
+            SubscribeResult::Granted { is_new, .. } => {
                 if is_new {
-                    self.sessions.take_subscription(connection, filter, &[]);
+                    self.sessions.unsubscribe(connection, filter, &[]);
                 }
-                SubscribeAnswer::Refused(ReasonCode::UnspecifiedError)
+                SubscribeResult::Refused(ReasonCode::UnspecifiedError)
             }
-            refused @ SubscribeAnswer::Refused(_) => refused,
+            refused @ SubscribeResult::Refused(_) => refused,
         };
         let answers = filters.iter().zip(answers).map(taken_back).collect();
-        self.limits.count_subscriptions();
+        self.limits.update_subscription_gauge();
         answers
     }
 }
 
-impl Future for LaterAnswers {
-    type Output = Vec<SubscribeAnswer>;
+impl Future for PendingSubscribeResults {
+    type Output = Vec<SubscribeResult>;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Vec<SubscribeAnswer>> {
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Vec<SubscribeResult>> {
         self.0.as_mut().poll(cx)
     }
 }
 
-impl fmt::Debug for LaterAnswers {
+impl fmt::Debug for PendingSubscribeResults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PendingSubscribeResults")
     }

@@ -9,7 +9,7 @@ use crate::{
 };
 use futures_util::future::{OptionFuture, join_all};
 use rollcall_contracts::{Admission, InboxLog, PeerPublisher, PresenceStore};
-use rollcall_inbox::{Answer, Query, Reader};
+use rollcall_inbox::{InboxQueryResponse, Query, Reader};
 use rollcall_types::{ClientId, InboxGroup, LogIndex};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
@@ -20,7 +20,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Number of members per query when a group is searched for sessions of deleted users.
-const MEMBERS_PAGE: u32 = 64;
+const MEMBER_PAGE_SIZE: u32 = 64;
 
 /// Waits for the cleanup of an ended shared subscription.
 pub(crate) struct ShareCleanup {
@@ -44,8 +44,8 @@ impl ShareCleanup {
 
     /// Waits until no messages remain from ended shared subscriptions with these filters, or until [`CLEANUP_TIMEOUT`]
     /// passes.
-    pub(super) async fn await_ended_shares(&self, connection: &Connection, filters: &[Arc<str>]) {
-        let Some(log) = self.inboxes.inbox_log().map(Arc::as_ref) else { return };
+    pub(super) async fn wait_until_done(&self, connection: &Connection, filters: &[Arc<str>]) {
+        let Some(log) = self.inboxes.bootstrapped_log().map(Arc::as_ref) else { return };
         let cleanup = async {
             if !connection.session.has_inbox() {
                 retry(|| self.delete_replaced_inbox(connection)).await;
@@ -55,7 +55,7 @@ impl ShareCleanup {
                     let purge = |group| retry(move || self.delete_members_of_deleted_users(log, group, filter));
                     join_all(log.groups().into_iter().map(purge)).await;
                 }
-                self.await_dropped_or_owned(log, filter).await;
+                self.wait_for_parked_messages(log, filter).await;
             }
         };
         let _ = timeout(CLEANUP_TIMEOUT, cleanup).await;
@@ -64,9 +64,9 @@ impl ShareCleanup {
     /// Deletes the client's previous inbox. It may still exist, because a clean start without session expiry does not
     /// attach.
     async fn delete_replaced_inbox(&self, connection: &Connection) -> Option<()> {
-        let previous = self.inboxes.session_in_inbox(&connection.client_id).await.ok()?;
+        let previous = self.inboxes.find_session(&connection.client_id).await.ok()?;
         if let Some(previous) = previous.filter(|previous| previous.epoch < connection.epoch) {
-            self.inboxes.delete_in_inbox(&connection.client_id, previous.epoch).await.ok()?;
+            self.inboxes.delete_session(&connection.client_id, previous.epoch).await.ok()?;
         }
         Some(())
     }
@@ -74,11 +74,16 @@ impl ShareCleanup {
     /// Deletes one page of members that belong to deleted users. Returns `Some` once no member is left or a member of
     /// an existing user is found, and `None` if the caller must call again.
     async fn delete_members_of_deleted_users(&self, log: &dyn InboxLog, group: InboxGroup, filter: &str) -> Option<()> {
-        let query = Query::Filters { prefix: filter.to_owned(), after: String::new(), most: 1, members: MEMBERS_PAGE };
-        let (_, Answer::Filters(found)) = log.query(group, query).await.ok()? else { return None };
+        let query = Query::Filters {
+            prefix: filter.to_owned(),
+            after: String::new(),
+            limit: 1,
+            member_limit: MEMBER_PAGE_SIZE,
+        };
+        let (_, InboxQueryResponse::Filters(found)) = log.query(group, query).await.ok()? else { return None };
         let Some(found) = found.into_iter().find(|one| one.filter == filter) else { return Some(()) };
         for member in found.members {
-            if !self.delete_if_of_deleted_user(&member.client_id).await? {
+            if !self.delete_if_user_deleted(&member.client_id).await? {
                 return Some(());
             }
         }
@@ -86,19 +91,19 @@ impl ShareCleanup {
     }
 
     /// Deletes the session if its user was deleted. Returns false if both the session and its user exist.
-    async fn delete_if_of_deleted_user(&self, client_id: &ClientId) -> Option<bool> {
-        let Some(session) = self.inboxes.session_in_inbox(client_id).await.ok()? else { return Some(true) };
-        if !self.admission.is_of_deleted_user(&session) {
+    async fn delete_if_user_deleted(&self, client_id: &ClientId) -> Option<bool> {
+        let Some(session) = self.inboxes.find_session(client_id).await.ok()? else { return Some(true) };
+        if !self.admission.belongs_to_deleted_user(&session) {
             return Some(false);
         }
         // Free the client id first: after a failure, only the remaining inbox shows that work is left.
         self.store.record_session_expiry(client_id, session.epoch, 0).ok()?.await.ok()?;
-        self.inboxes.delete_in_inbox(client_id, session.epoch).await.ok().map(|_| true)
+        self.inboxes.delete_session(client_id, session.epoch).await.ok().map(|_| true)
     }
 
     /// Waits until the filter has no parked messages, or has a member to receive them. Only the group leaders drop
     /// parked messages.
-    async fn await_dropped_or_owned(&self, log: &dyn InboxLog, filter: &Arc<str>) {
+    async fn wait_for_parked_messages(&self, log: &dyn InboxLog, filter: &Arc<str>) {
         let groups = log.groups();
         let parked = || join_all(groups.iter().map(|&group| retry(move || has_parked(log, group, filter))));
         let first = parked().await;
@@ -108,12 +113,12 @@ impl ShareCleanup {
         let dropped = retry(|| async { parked().await.iter().all(|(_, has_parked)| !has_parked).then_some(()) });
         let owned = async {
             // Wait for current routes first, because older ones may still list the member that left.
-            let board = self.subscriptions.route_board();
+            let board = self.subscriptions.route_announcer();
             let known = |(&group, &(index, _)): (&InboxGroup, &(LogIndex, bool))| {
-                OptionFuture::from(board.as_ref().map(|board| board.inbox_routes_known(group, index)))
+                OptionFuture::from(board.as_ref().map(|board| board.wait_for_inbox_routes(group, index)))
             };
             join_all(groups.iter().zip(&first).map(known)).await;
-            retry(|| async { (!self.peers.member_homes(filter).is_empty()).then_some(()) }).await;
+            retry(|| async { (!self.peers.member_destinations(filter).is_empty()).then_some(()) }).await;
         };
         tokio::select! {
             () = dropped => {}
@@ -123,8 +128,10 @@ impl ShareCleanup {
 }
 
 async fn has_parked(log: &dyn InboxLog, group: InboxGroup, filter: &Arc<str>) -> Option<(LogIndex, bool)> {
-    match log.query(group, Query::Numbers(vec![Reader::Parked(filter.clone())])).await {
-        Ok((index, Answer::Numbers(numbers))) => Some((index, numbers.iter().any(|range| !range.is_empty()))),
+    match log.query(group, Query::NumberRanges(vec![Reader::Parked(filter.clone())])).await {
+        Ok((index, InboxQueryResponse::NumberRanges(numbers))) => {
+            Some((index, numbers.iter().any(|range| !range.is_empty())))
+        }
         _ => None,
     }
 }

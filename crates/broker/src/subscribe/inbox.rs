@@ -1,9 +1,9 @@
 //! Writes the subscriptions of a persistent session to its inbox group before the SUBACK is sent.
 
 use crate::{connection::Connection, subscribe::SubscribeHandler, subscriptions::PathChange};
-use rollcall_contracts::Announced;
-use rollcall_inbox::{RetainedBookmark, Subscription};
-use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer};
+use rollcall_contracts::RoutePropagation;
+use rollcall_inbox::{RetainedOffset, Subscription};
+use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult};
 use rollcall_types::QoS;
 use std::{num::NonZeroU32, sync::Arc};
 
@@ -15,17 +15,17 @@ impl SubscribeHandler {
         connection: &Connection,
         subscription_id: Option<NonZeroU32>,
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
-        answers: &[SubscribeAnswer],
+        answers: &[SubscribeResult],
         paths: PathChange,
-    ) -> Option<Announced> {
+    ) -> Option<RoutePropagation> {
         let link = connection.session.inbox.as_ref()?;
         let mut granted = Vec::new();
         for ((requested, _), answer) in filters.iter().zip(answers) {
-            let SubscribeAnswer::Granted { qos, .. } = *answer else { continue };
+            let SubscribeResult::Granted { qos, .. } = *answer else { continue };
             let RequestedSubscription { filter, no_local, retain_as_published, .. } = requested.clone();
-            let retained = (qos > QoS::AtMostOnce && requested.gets_retained(answer)).then(RetainedBookmark::default);
+            let retained = (qos > QoS::AtMostOnce && requested.gets_retained(answer)).then(RetainedOffset::default);
             if retained.is_some() {
-                link.begin_copies(&filter);
+                link.begin_retained_copy(&filter);
             }
             granted.push(Subscription { filter, qos, no_local, retain_as_published, subscription_id, retained });
         }
@@ -36,6 +36,6 @@ impl SubscribeHandler {
         if paths.into_inbox || paths.out_of_inbox {
             return Some(self.subscribe_with_path_change(connection.session.clone(), granted, paths));
         }
-        Some(self.inboxes.subscribe_inbox(link, granted))
+        Some(self.inboxes.subscribe(link, granted))
     }
 }

@@ -15,25 +15,27 @@ use crate::{
     metrics::Metrics,
     peers::PeerClient,
     permissions::Permissions,
-    publish::rate_wait::{in_line, wait_ms},
+    publish::rate_wait::{charge_in_order, retry_delay_ms},
     resources::Resources,
     session_events::SessionEvents,
     sessions::Sessions,
     subscribe::{
-        announce::{LaterAnswers, Subscribed},
+        announce::{PendingSubscribeResults, SubscribeProgress},
         ended_shares::ShareCleanup,
     },
-    subscriptions::{Entered, Granted, Most, NotAdded, PathChange, Subscriptions},
+    subscriptions::{
+        AddSubscriptionError, AddedSubscription, GrantedSubscription, PathChange, SubscriptionLimits, Subscriptions,
+    },
 };
-use rollcall_contracts::{Admission, CapacityLimit, LeaseGate, Rated, SubscriptionChange};
+use rollcall_contracts::{Admission, CapacityLimit, LeaseGate, RateLimitedPacket, SubscriptionChange};
 use rollcall_routing::split_shared;
-use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer, UnsubscribeAnswer};
+use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult, UnsubscribeResult};
 use std::{num::NonZeroU32, sync::Arc};
 use tokio_util::task::TaskTracker;
 
 /// The error for an UNSUBSCRIBE that exceeds the rate limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct OverRate {
+pub struct UnsubscribeRateLimited {
     /// Always at least 1.
     pub retry_after_ms: u64,
 }
@@ -86,10 +88,10 @@ impl SubscribeHandler {
     }
 
     /// Waits for quota and charges it, for an UNSUBSCRIBE that [`SubscribeHandler::unsubscribe`] refused. The caller
-    /// then calls [`SubscribeHandler::unsubscribe_again`].
-    pub async fn room_to_unsubscribe(self: Arc<Self>, retry_after_ms: u64) {
-        let admit = || self.admission.admit(Rated::Unsubscribes);
-        in_line(&self.rate_waiters, Some(retry_after_ms), admit, || {}).await;
+    /// then calls [`SubscribeHandler::unsubscribe_admitted`].
+    pub async fn wait_for_unsubscribe_quota(self: Arc<Self>, retry_after_ms: u64) {
+        let admit = || self.admission.admit(RateLimitedPacket::Unsubscribes);
+        charge_in_order(&self.rate_waiters, Some(retry_after_ms), admit, || {}).await;
     }
 
     /// Adds the subscriptions and announces them to the other nodes. Returns one result per filter, in order. A filter
@@ -100,23 +102,23 @@ impl SubscribeHandler {
         subscription_id: Option<NonZeroU32>,
         user: &[(String, String)],
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
-    ) -> Subscribed {
-        self.limits.ask(CapacityLimit::Subscriptions, filters.len());
-        if self.admission.admit(Rated::Subscribes).is_err() {
+    ) -> SubscribeProgress {
+        self.limits.record_demand(CapacityLimit::Subscriptions, filters.len());
+        if self.admission.admit(RateLimitedPacket::Subscribes).is_err() {
             let refuse =
-                |(_, refused): &(_, Option<_>)| SubscribeAnswer::Refused(refused.unwrap_or(ReasonCode::QuotaExceeded));
-            return Subscribed::Now(filters.iter().map(refuse).collect());
+                |(_, refused): &(_, Option<_>)| SubscribeResult::Refused(refused.unwrap_or(ReasonCode::QuotaExceeded));
+            return SubscribeProgress::Now(filters.iter().map(refuse).collect());
         }
         let joined = self.shares_to_join(connection, filters);
         if joined.is_empty() {
             return self.add_subscriptions(connection, subscription_id, user, filters);
         }
         let (this, connection, user, filters) = (self.clone(), connection.clone(), user.to_vec(), filters.to_vec());
-        Subscribed::Later(LaterAnswers(Box::pin(async move {
-            this.share_cleanup.await_ended_shares(&connection, &joined).await;
+        SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
+            this.share_cleanup.wait_until_done(&connection, &joined).await;
             match this.add_subscriptions(&connection, subscription_id, &user, &filters) {
-                Subscribed::Now(answers) => answers,
-                Subscribed::Later(answers) => answers.await,
+                SubscribeProgress::Now(answers) => answers,
+                SubscribeProgress::Later(answers) => answers.await,
             }
         })))
     }
@@ -130,9 +132,9 @@ impl SubscribeHandler {
         let joins = |(requested, refused): &&(RequestedSubscription, Option<ReasonCode>)| {
             refused.is_none()
                 && split_shared(&requested.filter).is_some()
-                && self.inboxes.inbox_log().is_some_and(|log| log.has_format_7())
+                && self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7())
                 && !self.subscriptions.contains(&connection.session, &requested.filter)
-                && self.refuse_subscription(connection, requested).is_none()
+                && self.refusal_code(connection, requested).is_none()
         };
         filters.iter().filter(joins).map(|(requested, _)| requested.filter.as_str().into()).collect()
     }
@@ -143,34 +145,35 @@ impl SubscribeHandler {
         subscription_id: Option<NonZeroU32>,
         user: &[(String, String)],
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
-    ) -> Subscribed {
+    ) -> SubscribeProgress {
         let access_version = self.admission.access_version();
-        let most = Most { of_client: self.config.client_filters, in_all: self.limits.subscriptions_here_max() };
+        let max =
+            SubscriptionLimits { per_client: self.config.client_filters, total: self.limits.local_subscriptions_max() };
         let mut paths = PathChange::default();
         let answer = |(requested, refused): &(RequestedSubscription, Option<ReasonCode>)| {
-            let refused = refused.or_else(|| self.refuse_subscription(connection, requested));
+            let refused = refused.or_else(|| self.refusal_code(connection, requested));
             if let Some(code) = refused {
-                return SubscribeAnswer::Refused(code);
+                return SubscribeResult::Refused(code);
             }
-            match self.subscriptions.add(connection, requested, subscription_id, most) {
-                Ok(Entered { is_new, path }) => {
+            match self.subscriptions.add(connection, requested, subscription_id, max) {
+                Ok(AddedSubscription { is_new, path }) => {
                     paths.into_inbox |= path.into_inbox;
                     paths.out_of_inbox |= path.out_of_inbox;
-                    let granted = Granted { qos: requested.qos, subscription_id };
+                    let granted = GrantedSubscription { qos: requested.qos, subscription_id };
                     let filter = requested.filter.as_str();
-                    self.session_events.subscription_changed(
+                    self.session_events.report_subscription_change(
                         connection,
                         SubscriptionChange::Subscribed,
                         filter,
                         granted,
                         user,
                     );
-                    SubscribeAnswer::Granted { qos: requested.qos, is_new }
+                    SubscribeResult::Granted { qos: requested.qos, is_new }
                 }
-                Err(NotAdded::NotHeld) => SubscribeAnswer::Refused(ReasonCode::UnspecifiedError),
-                Err(NotAdded::TooMany(limit)) => {
-                    self.metrics.limited(limit);
-                    SubscribeAnswer::Refused(ReasonCode::QuotaExceeded)
+                Err(AddSubscriptionError::NotAttached) => SubscribeResult::Refused(ReasonCode::UnspecifiedError),
+                Err(AddSubscriptionError::LimitReached(limit)) => {
+                    self.metrics.record_limit_hit(limit);
+                    SubscribeResult::Refused(ReasonCode::QuotaExceeded)
                 }
             }
         };
@@ -180,15 +183,14 @@ impl SubscribeHandler {
         if self.admission.access_version() != access_version {
             self.access.recheck(connection);
             // A subscription that was revoked before the write has just been written to the inbox, so remove it again.
-            for (requested, _) in filters
-                .iter()
-                .filter(|(one, _)| written.is_some() && self.refuse_subscription(connection, one).is_some())
+            for (requested, _) in
+                filters.iter().filter(|(one, _)| written.is_some() && self.refusal_code(connection, one).is_some())
             {
-                self.sessions.take_subscription(connection, &requested.filter, &[]);
+                self.sessions.unsubscribe(connection, &requested.filter, &[]);
             }
         }
-        self.limits.count_subscriptions();
-        self.announced(connection, filters, answers, written)
+        self.limits.update_subscription_gauge();
+        self.respond_after_announcement(connection, filters, answers, written)
     }
 
     /// Removes the subscriptions and returns one result per filter. Fails without changing anything if the UNSUBSCRIBE
@@ -198,41 +200,41 @@ impl SubscribeHandler {
         connection: &Arc<Connection>,
         filters: &[String],
         user: &[(String, String)],
-    ) -> Result<Vec<UnsubscribeAnswer>, OverRate> {
-        let over = |refusal| OverRate { retry_after_ms: wait_ms(refusal) };
-        self.admission.admit(Rated::Unsubscribes).map_err(over)?;
-        Ok(self.unsubscribe_again(connection, filters, user))
+    ) -> Result<Vec<UnsubscribeResult>, UnsubscribeRateLimited> {
+        let over = |refusal| UnsubscribeRateLimited { retry_after_ms: retry_delay_ms(refusal) };
+        self.admission.admit(RateLimitedPacket::Unsubscribes).map_err(over)?;
+        Ok(self.unsubscribe_admitted(connection, filters, user))
     }
 
     /// Removes the subscriptions without charging the rate limit. Call it after
-    /// [`SubscribeHandler::room_to_unsubscribe`].
-    pub fn unsubscribe_again(
+    /// [`SubscribeHandler::wait_for_unsubscribe_quota`].
+    pub fn unsubscribe_admitted(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
         filters: &[String],
         user: &[(String, String)],
-    ) -> Vec<UnsubscribeAnswer> {
+    ) -> Vec<UnsubscribeResult> {
         let mut out_of_inbox = false;
         let remove = |filter: &String| match self.sessions.remove_from_table(connection, filter, user) {
-            Some(Granted { qos, .. }) => {
+            Some(GrantedSubscription { qos, .. }) => {
                 out_of_inbox |=
                     connection.session.reads_from_inbox(qos) && connection.session.may_overlap_qos_0(filter);
-                UnsubscribeAnswer::Removed
+                UnsubscribeResult::Removed
             }
-            None => UnsubscribeAnswer::NoneThere,
+            None => UnsubscribeResult::NotSubscribed,
         };
         let answers = filters.iter().map(remove).collect();
         self.write_unsubscribe(&connection.session, filters.to_vec(), out_of_inbox);
-        self.limits.count_subscriptions();
+        self.limits.update_subscription_gauge();
         answers
     }
 
-    fn refuse_subscription(&self, connection: &Connection, requested: &RequestedSubscription) -> Option<ReasonCode> {
+    fn refusal_code(&self, connection: &Connection, requested: &RequestedSubscription) -> Option<ReasonCode> {
         if self.config.refused_filter == Some(requested.filter.as_str()) {
             return Some(ReasonCode::UnspecifiedError);
         }
         let client_id = &connection.client_id;
-        let allowed = self.admission.may_read(
+        let allowed = self.admission.may_subscribe(
             &connection.account,
             client_id,
             &requested.filter,

@@ -5,12 +5,12 @@
 //! closes the old path. No message is lost, but one that is published during the change may arrive on both paths.
 
 use crate::{
-    client_session::ClientSession, inboxes::write::FLUSH_TIMEOUT, peers::wire::Request, subscribe::SubscribeHandler,
-    subscriptions::PathChange,
+    client_session::ClientSession, inboxes::write::FLUSH_TIMEOUT, peers::wire::PeerRequest,
+    subscribe::SubscribeHandler, subscriptions::PathChange,
 };
 use futures_util::future::{OptionFuture, join_all};
-use rollcall_contracts::{Announced, InboxLog};
-use rollcall_inbox::{Answer, Operation, Query, Reader, Subscription};
+use rollcall_contracts::{InboxLog, RoutePropagation};
+use rollcall_inbox::{InboxQueryResponse, Operation, Query, Reader, Subscription};
 use rollcall_types::InboxGroup;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
@@ -27,7 +27,7 @@ impl SubscribeHandler {
         session: Arc<ClientSession>,
         mut subscriptions: Vec<Subscription>,
         paths: PathChange,
-    ) -> Announced {
+    ) -> RoutePropagation {
         let this = self.clone();
         let task = self.session_tasks.spawn(async move {
             let link = session.inbox.as_deref()?;
@@ -37,7 +37,7 @@ impl SubscribeHandler {
             // A policy change or an operator may have removed a subscription in the meantime.
             subscriptions.retain(|one| this.subscriptions.contains(&session, &one.filter));
             let filters: Vec<String> = subscriptions.iter().map(|one| one.filter.clone()).collect();
-            let written = this.inboxes.subscribe_inbox(link, subscriptions);
+            let written = this.inboxes.subscribe(link, subscriptions);
             let removed: Vec<String> =
                 filters.iter().filter(|filter| !this.subscriptions.contains(&session, filter)).cloned().collect();
             if !removed.is_empty() {
@@ -45,8 +45,8 @@ impl SubscribeHandler {
             }
             let is_known = written.await;
             if paths.into_inbox {
-                this.peer_client.ask_other_nodes(|me| Request::Flush { to: me }, FLUSH_TIMEOUT).await;
-                this.subscriptions.settle(&session, &filters);
+                this.peer_client.broadcast(|me| PeerRequest::Flush { to: me }, FLUSH_TIMEOUT).await;
+                this.subscriptions.finish_switch_to_inbox(&session, &filters);
             }
             Some(is_known)
         });
@@ -65,7 +65,7 @@ impl SubscribeHandler {
         if !out_of_inbox {
             return drop(link.propose(Operation::Unsubscribe(link.attachment, filters)));
         }
-        let proposed = link.unsubscribing.lock().insert(CancellationToken::new()).clone().drop_guard();
+        let proposed = link.unsubscribe_proposed.lock().insert(CancellationToken::new()).clone().drop_guard();
         let (this, session) = (self.clone(), session.clone());
         self.session_tasks.spawn(async move {
             let Some(link) = &session.inbox else { return };
@@ -81,10 +81,10 @@ impl SubscribeHandler {
         let flushed = async {
             OptionFuture::from(self.subscriptions.announce()).await;
             tokio::join!(
-                self.inboxes.flush_inbox_writes(),
-                self.peer_client.ask_other_nodes(|_| Request::FlushInboxWrites, FLUSH_TIMEOUT)
+                self.inboxes.flush_writes(),
+                self.peer_client.broadcast(|_| PeerRequest::FlushInboxWrites, FLUSH_TIMEOUT)
             );
-            let log = self.inboxes.inbox_log().filter(|log| log.has_format_7())?.as_ref();
+            let log = self.inboxes.bootstrapped_log().filter(|log| log.has_format_7())?.as_ref();
             Some(join_all(log.groups().into_iter().map(|source| flush_relay(log, source, group))).await)
         };
         let _ = timeout(FLUSH_TIMEOUT, flushed).await;
@@ -93,8 +93,8 @@ impl SubscribeHandler {
 
 /// Waits until `target` has ingested the QoS 2 messages that `source` currently holds for it.
 async fn flush_relay(log: &dyn InboxLog, source: InboxGroup, target: InboxGroup) -> Option<()> {
-    let waiting = async || match log.query(source, Query::Numbers(vec![Reader::Group(target)])).await {
-        Ok((_, Answer::Numbers(mut numbers))) => numbers.pop(),
+    let waiting = async || match log.query(source, Query::NumberRanges(vec![Reader::Group(target)])).await {
+        Ok((_, InboxQueryResponse::NumberRanges(mut numbers))) => numbers.pop(),
         _ => None,
     };
     let mut numbers = waiting().await?;

@@ -4,7 +4,7 @@ use crate::{
     client_session::ClientSession,
     subscriptions::{
         Subscriptions,
-        options::{InInbox, Options},
+        options::{InboxSwitch, SubscriptionOptions},
     },
 };
 use rollcall_contracts::{EVENTS_ROOT, NodeDelivery, client_of_event};
@@ -14,7 +14,7 @@ use std::{cell::LazyCell, num::NonZeroU32, sync::Arc};
 
 /// A session that should receive a message. Its matching non-shared subscriptions are merged into one entry, and each
 /// shared subscription has its own.
-pub(crate) struct Wanted {
+pub(crate) struct MatchedSession {
     pub(crate) session: Arc<ClientSession>,
     pub(crate) qos: QoS,
     pub(crate) retain_as_published: bool,
@@ -23,9 +23,9 @@ pub(crate) struct Wanted {
     pub(crate) group: Option<Arc<str>>,
 }
 
-impl Wanted {
-    fn by(session: &Arc<ClientSession>, options: &Options, group: Option<Arc<str>>) -> Self {
-        Wanted {
+impl MatchedSession {
+    fn new(session: &Arc<ClientSession>, options: &SubscriptionOptions, group: Option<Arc<str>>) -> Self {
+        MatchedSession {
             session: session.clone(),
             qos: options.matched_qos(),
             retain_as_published: options.retain_as_published,
@@ -39,29 +39,29 @@ impl Subscriptions {
     /// Returns the matching sessions that `part` selects: each non-shared subscriber once, ordered by session number,
     /// then one member per shared subscription. For an event, the member is chosen by the event's client id. The flag
     /// is true if any subscription matched, even one that No Local excludes.
-    pub(crate) fn wanted(
+    pub(crate) fn matching_sessions(
         &self,
         message: &Message,
         from: Option<&ClientSession>,
         part: &NodeDelivery,
-    ) -> (Vec<Wanted>, bool) {
+    ) -> (Vec<MatchedSession>, bool) {
         let topic = message.topic.as_str();
         let about = LazyCell::new(|| affinity_of(message));
         let inner = self.inner.read();
         let mut matched = false;
-        let mut matches: Vec<(&Arc<ClientSession>, &Options)> = Vec::new();
+        let mut matches: Vec<(&Arc<ClientSession>, &SubscriptionOptions)> = Vec::new();
         if part.plain {
             inner.table.for_each_match(topic, |subscriber, options| {
                 matched = true;
                 let own = options.no_local && from.is_some_and(|from| from.number == subscriber.0.number);
-                let is_pending = options.in_inbox == InInbox::Adding && message.qos > QoS::AtMostOnce;
+                let is_pending = options.inbox_switch == InboxSwitch::Adding && message.qos > QoS::AtMostOnce;
                 if !own && !is_pending {
                     matches.push((&subscriber.0, options));
                 }
             });
         }
         matches.sort_by_key(|(session, _)| session.number);
-        let mut wanted: Vec<Wanted> = Vec::with_capacity(matches.len());
+        let mut wanted: Vec<MatchedSession> = Vec::with_capacity(matches.len());
         for (session, options) in matches {
             match wanted.last_mut() {
                 Some(last) if last.session.number == session.number => {
@@ -69,18 +69,19 @@ impl Subscriptions {
                     last.retain_as_published |= options.retain_as_published;
                     last.subscription_ids.extend(options.subscription_id);
                 }
-                _ => wanted.push(Wanted::by(session, options, None)),
+                _ => wanted.push(MatchedSession::new(session, options, None)),
             }
         }
         if part.groups.is_empty() && part.except.is_none() {
             return (wanted, matched);
         }
         inner.shared.for_each_match(topic, |group, ()| {
-            if let Some(name) = inner.groups.name(*group).filter(|name| part.serves(name))
-                && let Some((session, options)) = inner.groups.choose_for(*group, message.qos, *about, part.client_hash)
+            if let Some(name) = inner.groups.name(*group).filter(|name| part.includes_group(name))
+                && let Some((session, options)) =
+                    inner.groups.choose_by_affinity(*group, message.qos, *about, part.client_hash)
             {
                 matched = true;
-                wanted.push(Wanted::by(session, options, Some(name.clone())));
+                wanted.push(MatchedSession::new(session, options, Some(name.clone())));
             }
         });
         (wanted, matched)
@@ -96,10 +97,16 @@ impl Subscriptions {
     }
 
     /// Chooses a member of a shared subscription after `tried` other members could not accept the message.
-    pub(crate) fn member(&self, group: &Arc<str>, qos: QoS, client_hash: u64, tried: usize) -> Option<Wanted> {
+    pub(crate) fn choose_member(
+        &self,
+        group: &Arc<str>,
+        qos: QoS,
+        client_hash: u64,
+        tried: usize,
+    ) -> Option<MatchedSession> {
         let inner = self.inner.read();
         let (session, options) = inner.groups.choose(inner.groups.number(group)?, qos, client_hash, tried)?;
-        Some(Wanted::by(session, options, Some(group.clone())))
+        Some(MatchedSession::new(session, options, Some(group.clone())))
     }
 }
 

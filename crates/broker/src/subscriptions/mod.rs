@@ -8,15 +8,15 @@ pub(crate) mod shared;
 use crate::{
     client_session::ClientSession,
     connection::Connection,
-    peers::wire::MovedSubscription,
+    peers::wire::WireSubscription,
     subscriptions::{
-        options::{InInbox, Options},
-        shared::{Groups, Joined},
+        options::{InboxSwitch, SubscriptionOptions},
+        shared::{JoinOutcome, SharedGroups},
     },
 };
 use parking_lot::RwLock;
-use rollcall_contracts::{Announced, RouteBoard};
-use rollcall_routing::{Added, Strategy, SubscriptionTable, split_shared};
+use rollcall_contracts::{RouteAnnouncer, RoutePropagation};
+use rollcall_routing::{AddOutcome, Strategy, SubscriptionTable, split_shared};
 use rollcall_session::RequestedSubscription;
 use rollcall_types::QoS;
 use std::{
@@ -35,14 +35,14 @@ pub(crate) struct Subscriptions {
 
 /// Announces routes to the other nodes. Called under the subscription lock, to keep changes in order.
 #[derive(Default)]
-struct Routes(Option<Arc<dyn RouteBoard>>);
+struct Routes(Option<Arc<dyn RouteAnnouncer>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    table: SubscriptionTable<Subscriber, Options>,
+    table: SubscriptionTable<Subscriber, SubscriptionOptions>,
     /// The filter of each shared subscription, keyed by group number.
     shared: SubscriptionTable<u64, ()>,
-    groups: Groups,
+    groups: SharedGroups,
 }
 
 /// A session as a key in the subscription table, compared by session number.
@@ -50,15 +50,15 @@ struct Inner {
 struct Subscriber(Arc<ClientSession>);
 
 #[derive(Clone, Copy)]
-pub(crate) struct Most {
+pub(crate) struct SubscriptionLimits {
     /// 0 means no limit.
-    pub(crate) of_client: usize,
-    pub(crate) in_all: usize,
+    pub(crate) per_client: usize,
+    pub(crate) total: usize,
 }
 
 /// The effect of adding or replacing one subscription.
 #[derive(Clone, Copy)]
-pub(crate) struct Entered {
+pub(crate) struct AddedSubscription {
     pub(crate) is_new: bool,
     pub(crate) path: PathChange,
 }
@@ -66,43 +66,49 @@ pub(crate) struct Entered {
 /// Indicates whether a subscription change may switch QoS 1 and 2 messages between direct delivery and the inbox.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct PathChange {
-    /// If true, the caller must call [`Subscriptions::settle`] once the inbox has the subscription.
+    /// If true, the caller must call [`Subscriptions::finish_switch_to_inbox`] once the inbox has the subscription.
     pub(crate) into_inbox: bool,
     pub(crate) out_of_inbox: bool,
 }
 
-pub(crate) enum NotAdded {
+pub(crate) enum AddSubscriptionError {
     /// The connection is no longer attached to its session.
-    NotHeld,
+    NotAttached,
     /// The named limit is reached.
-    TooMany(&'static str),
+    LimitReached(&'static str),
 }
 
 /// The QoS and Subscription Identifier of an existing subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Granted {
+pub(crate) struct GrantedSubscription {
     pub(crate) qos: QoS,
     pub(crate) subscription_id: Option<NonZeroU32>,
 }
 
 impl Subscriptions {
-    pub(crate) fn new(strategy: Strategy, routes: Option<Arc<dyn RouteBoard>>) -> Self {
-        let groups = Groups::new(strategy);
+    pub(crate) fn new(strategy: Strategy, routes: Option<Arc<dyn RouteAnnouncer>>) -> Self {
+        let groups = SharedGroups::new(strategy);
         Subscriptions { inner: RwLock::new(Inner { groups, ..Inner::default() }), routes: Routes(routes) }
     }
 
     /// Returns a future that resolves when the other nodes know all current routes, or `None` if there is nothing to
     /// wait for.
-    pub(crate) fn announce(&self) -> Option<Announced> {
+    pub(crate) fn announce(&self) -> Option<RoutePropagation> {
         self.routes.0.as_ref()?.announce()
     }
 
-    pub(crate) fn route_board(&self) -> Option<Arc<dyn RouteBoard>> {
+    pub(crate) fn route_announcer(&self) -> Option<Arc<dyn RouteAnnouncer>> {
         self.routes.0.clone()
     }
 
     /// Adds or replaces a subscription and announces its route. Returns true if the subscription is new.
-    fn enter(&self, inner: &mut Inner, session: &Arc<ClientSession>, filter: &str, options: Options) -> bool {
+    fn add_locked(
+        &self,
+        inner: &mut Inner,
+        session: &Arc<ClientSession>,
+        filter: &str,
+        options: SubscriptionOptions,
+    ) -> bool {
         let before = inner.uses_inbox(session, filter);
         let qos_0_only = session.reads_from_inbox(options.matched_qos());
         if let Some(link) = session.inbox.as_ref().filter(|_| !qos_0_only && split_shared(filter).is_none()) {
@@ -119,31 +125,43 @@ impl Subscriptions {
     }
 
     /// Removes a subscription and announces the removal of its route.
-    fn take(&self, inner: &mut Inner, session: &Arc<ClientSession>, filter: &str) -> Option<Granted> {
+    fn remove_locked(
+        &self,
+        inner: &mut Inner,
+        session: &Arc<ClientSession>,
+        filter: &str,
+    ) -> Option<GrantedSubscription> {
         let options = inner.options(session, filter)?;
         inner.remove(session, filter);
         self.routes.announce_change(&inner.groups, filter, false, session.reads_from_inbox(options.matched_qos()));
-        Some(Granted { qos: options.qos, subscription_id: options.subscription_id })
+        Some(GrantedSubscription { qos: options.qos, subscription_id: options.subscription_id })
     }
 
     /// Records that the inbox now receives the QoS 1 and 2 messages of these subscriptions.
-    pub(crate) fn settle(&self, session: &Arc<ClientSession>, filters: &[String]) {
+    pub(crate) fn finish_switch_to_inbox(&self, session: &Arc<ClientSession>, filters: &[String]) {
         let mut inner = self.inner.write();
         for filter in filters {
-            if let Some(options) = inner.options(session, filter).filter(|one| one.in_inbox != InInbox::Settled) {
-                self.enter(&mut inner, session, filter, Options { in_inbox: InInbox::Settled, ..options });
+            if let Some(options) =
+                inner.options(session, filter).filter(|one| one.inbox_switch != InboxSwitch::NotPending)
+            {
+                self.add_locked(
+                    &mut inner,
+                    session,
+                    filter,
+                    SubscriptionOptions { inbox_switch: InboxSwitch::NotPending, ..options },
+                );
             }
         }
     }
 
     /// Returns the offline in-memory sessions that have at least one subscription.
-    pub(crate) fn sessions_away(&self) -> Vec<Arc<ClientSession>> {
+    pub(crate) fn offline_sessions(&self) -> Vec<Arc<ClientSession>> {
         let inner = self.inner.read();
         let own = inner.table.sessions().map(|subscriber| subscriber.0.clone());
         let mut away: Vec<Arc<ClientSession>> = own.collect();
-        away.extend(inner.groups.all().map(|(_, member)| member.clone()));
+        away.extend(inner.groups.all_members().map(|(_, member)| member.clone()));
         drop(inner);
-        away.retain(|session| !session.is_held() && !session.has_inbox());
+        away.retain(|session| !session.is_connected() && !session.has_inbox());
         away.sort_unstable_by_key(|session| session.number);
         away.dedup_by_key(|session| session.number);
         away
@@ -151,9 +169,9 @@ impl Subscriptions {
 
     /// Removes a subscription from an offline session. Returns false if the session is connected or has no such
     /// subscription.
-    pub(crate) fn remove_away(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
+    pub(crate) fn remove_if_offline(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
         let mut inner = self.inner.write();
-        !session.is_held() && self.take(&mut inner, session, filter).is_some()
+        !session.is_connected() && self.remove_locked(&mut inner, session, filter).is_some()
     }
 
     /// Returns true if the session is subscribed to exactly this filter.
@@ -172,50 +190,50 @@ impl Subscriptions {
         connection: &Connection,
         requested: &RequestedSubscription,
         subscription_id: Option<NonZeroU32>,
-        most: Most,
-    ) -> Result<Entered, NotAdded> {
+        max: SubscriptionLimits,
+    ) -> Result<AddedSubscription, AddSubscriptionError> {
         let session = &connection.session;
         let filter = requested.filter.as_str();
         let subscriber = Subscriber(session.clone());
         let mut inner = self.inner.write();
         // Check under the table lock, so that a session that ends concurrently leaves no subscription behind.
-        if !session.is_held_by(connection.number) {
-            return Err(NotAdded::NotHeld);
+        if !session.is_attached_to(connection.number) {
+            return Err(AddSubscriptionError::NotAttached);
         }
         let shared = inner.groups.filters_of(session.number);
         let count = inner.table.count_of(&subscriber) + shared.len();
         let has = inner.table.has(&subscriber, filter) || shared.iter().any(|present| **present == *filter);
-        if most.of_client > 0 && count >= most.of_client && !has {
-            return Err(NotAdded::TooMany("client_filters"));
+        if max.per_client > 0 && count >= max.per_client && !has {
+            return Err(AddSubscriptionError::LimitReached("client_filters"));
         }
-        if inner.table.len() + inner.groups.len() >= most.in_all && !has {
-            return Err(NotAdded::TooMany("subscriptions"));
+        if inner.table.len() + inner.groups.len() >= max.total && !has {
+            return Err(AddSubscriptionError::LimitReached("subscriptions"));
         }
         let RequestedSubscription { qos, no_local, retain_as_published, .. } = *requested;
         let (used_inbox, uses_inbox) = (inner.uses_inbox(session, filter), session.reads_from_inbox(qos));
-        let in_inbox = match used_inbox {
-            Some(false) if uses_inbox => InInbox::Upgrading,
-            None if uses_inbox && session.may_overlap_qos_0(filter) => InInbox::Adding,
-            _ => InInbox::Settled,
+        let inbox_switch = match used_inbox {
+            Some(false) if uses_inbox => InboxSwitch::Upgrading,
+            None if uses_inbox && session.may_overlap_qos_0(filter) => InboxSwitch::Adding,
+            _ => InboxSwitch::NotPending,
         };
-        let options = Options { qos, no_local, retain_as_published, subscription_id, in_inbox };
+        let options = SubscriptionOptions { qos, no_local, retain_as_published, subscription_id, inbox_switch };
         let path = PathChange {
-            into_inbox: in_inbox != InInbox::Settled,
+            into_inbox: inbox_switch != InboxSwitch::NotPending,
             out_of_inbox: used_inbox == Some(true) && !uses_inbox,
         };
-        Ok(Entered { is_new: self.enter(&mut inner, session, filter, options), path })
+        Ok(AddedSubscription { is_new: self.add_locked(&mut inner, session, filter, options), path })
     }
 
     /// Removes a subscription and returns its granted options, or `None` if nothing was removed.
-    pub(crate) fn remove(&self, connection: &Connection, filter: &str) -> Option<Granted> {
+    pub(crate) fn remove(&self, connection: &Connection, filter: &str) -> Option<GrantedSubscription> {
         let mut inner = self.inner.write();
         // A connection whose session was taken over must not change the subscriptions.
-        let held = connection.session.is_held_by(connection.number);
-        held.then(|| self.take(&mut inner, &connection.session, filter))?
+        let held = connection.session.is_attached_to(connection.number);
+        held.then(|| self.remove_locked(&mut inner, &connection.session, filter))?
     }
 
     /// Returns a session's subscriptions in the form sent to other nodes.
-    pub(crate) fn of(&self, session: &Arc<ClientSession>) -> Vec<MovedSubscription> {
+    pub(crate) fn export(&self, session: &Arc<ClientSession>) -> Vec<WireSubscription> {
         let inner = self.inner.read();
         let subscriber = Subscriber(session.clone());
         let own = inner.table.filters_of(&subscriber).filter_map(|filter| {
@@ -223,27 +241,27 @@ impl Subscriptions {
             Some((filter, options))
         });
         let shared = inner.groups.options_of(session.number).map(|(filter, options)| (filter.to_owned(), *options));
-        own.chain(shared).map(|(filter, options)| options.moved(filter)).collect()
+        own.chain(shared).map(|(filter, options)| options.into_wire(filter)).collect()
     }
 
     /// Adds the subscriptions that a session had on another node.
-    pub(crate) fn add_moved(&self, session: &Arc<ClientSession>, moved: Vec<MovedSubscription>) {
+    pub(crate) fn import(&self, session: &Arc<ClientSession>, moved: Vec<WireSubscription>) {
         let mut inner = self.inner.write();
         for one in moved {
-            let options = Options {
+            let options = SubscriptionOptions {
                 qos: one.qos,
                 no_local: one.no_local,
                 retain_as_published: one.retain_as_published,
                 subscription_id: one.subscription_id,
-                in_inbox: InInbox::Settled,
+                inbox_switch: InboxSwitch::NotPending,
             };
-            self.enter(&mut inner, session, &one.filter, options);
+            self.add_locked(&mut inner, session, &one.filter, options);
         }
     }
 
     /// Announces the session's shared subscriptions again after it connects or disconnects, because other nodes prefer
     /// connected members.
-    pub(crate) fn came_or_went(&self, session: &ClientSession) {
+    pub(crate) fn announce_online_change(&self, session: &ClientSession) {
         if self.inner.read().groups.filters_of(session.number).is_empty() {
             return;
         }
@@ -274,41 +292,41 @@ impl Subscriptions {
         inner.table.remove_all(&subscriber);
         let shared = inner.groups.filters_of(session.number).to_vec();
         for filter in &shared {
-            self.take(&mut inner, session, filter);
+            self.remove_locked(&mut inner, session, filter);
         }
         plain.len() + shared.len()
     }
 
     /// Returns one page of the routes announced to the other nodes.
-    pub(crate) fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)> {
-        self.routes.0.as_ref().map(|routes| routes.announced_routes(prefix, after, most)).unwrap_or_default()
+    pub(crate) fn announced_routes(&self, prefix: &str, after: &str, max: usize) -> Vec<(String, u32)> {
+        self.routes.0.as_ref().map(|routes| routes.announced_routes(prefix, after, max)).unwrap_or_default()
     }
 
     /// Returns the members of one shared subscription, up to the given limit.
-    pub(crate) fn members_of(&self, whole: &str, most: usize) -> Vec<Arc<ClientSession>> {
-        self.inner.read().groups.sessions_of(whole).take(most).cloned().collect()
+    pub(crate) fn members_of(&self, whole: &str, max: usize) -> Vec<Arc<ClientSession>> {
+        self.inner.read().groups.sessions_of(whole).take(max).cloned().collect()
     }
 
     /// Returns the members of all shared subscriptions, each with its full filter.
     pub(crate) fn members(&self) -> Vec<(Arc<str>, Arc<ClientSession>)> {
-        self.inner.read().groups.all().map(|(group, member)| (group.clone(), member.clone())).collect()
+        self.inner.read().groups.all_members().map(|(group, member)| (group.clone(), member.clone())).collect()
     }
 }
 
-impl Options {
-    fn moved(self, filter: String) -> MovedSubscription {
-        let Options { qos, no_local, retain_as_published, subscription_id, .. } = self;
-        MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id }
+impl SubscriptionOptions {
+    fn into_wire(self, filter: String) -> WireSubscription {
+        let SubscriptionOptions { qos, no_local, retain_as_published, subscription_id, .. } = self;
+        WireSubscription { filter, qos, no_local, retain_as_published, subscription_id }
     }
 }
 
 impl Routes {
     /// For a shared subscription the current members are announced, not the change.
-    fn announce_change(&self, groups: &Groups, filter: &str, added: bool, qos_0_only: bool) {
+    fn announce_change(&self, groups: &SharedGroups, filter: &str, added: bool, qos_0_only: bool) {
         let Some(routes) = self.0.as_ref() else { return };
         if split_shared(filter).is_some() {
-            let (count, away, with_inbox) = groups.members(filter);
-            routes.members(filter, count, away, with_inbox);
+            let (count, away, with_inbox) = groups.member_counts(filter);
+            routes.set_member_count(filter, count, away, with_inbox);
         } else if added {
             routes.route_added(filter, qos_0_only);
         } else {
@@ -325,15 +343,15 @@ impl fmt::Debug for Routes {
 
 impl Inner {
     /// Returns true if the subscription is new.
-    fn add(&mut self, session: &Arc<ClientSession>, filter: &str, options: Options) -> bool {
+    fn add(&mut self, session: &Arc<ClientSession>, filter: &str, options: SubscriptionOptions) -> bool {
         let Some((_, bare)) = split_shared(filter) else {
-            return self.table.add(Subscriber(session.clone()), filter, options) == Added::New;
+            return self.table.add(Subscriber(session.clone()), filter, options) == AddOutcome::New;
         };
-        let Joined { group, is_first, is_new } = self.groups.join(session, filter, options);
-        if is_first {
+        let JoinOutcome { group, is_new_group, is_new_member } = self.groups.join(session, filter, options);
+        if is_new_group {
             self.shared.add(group, bare, ());
         }
-        is_new
+        is_new_member
     }
 
     /// Returns whether the subscription's QoS 1 and 2 messages come from the inbox, or `None` if the subscription does
@@ -342,7 +360,7 @@ impl Inner {
         self.options(session, filter).map(|options| session.reads_from_inbox(options.matched_qos()))
     }
 
-    fn options(&self, session: &Arc<ClientSession>, filter: &str) -> Option<Options> {
+    fn options(&self, session: &Arc<ClientSession>, filter: &str) -> Option<SubscriptionOptions> {
         if split_shared(filter).is_some() {
             self.groups.options_of(session.number).find(|(whole, _)| *whole == filter).map(|(_, options)| *options)
         } else {

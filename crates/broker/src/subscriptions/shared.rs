@@ -1,6 +1,6 @@
 //! Stores the local members of shared subscriptions and chooses the member that receives a message.
 
-use crate::{client_session::ClientSession, subscriptions::options::Options};
+use crate::{client_session::ClientSession, subscriptions::options::SubscriptionOptions};
 use rollcall_routing::{Affinity, Strategy};
 use rollcall_types::QoS;
 use std::{
@@ -14,68 +14,73 @@ use std::{
 
 /// All shared subscription groups with members on this node.
 #[derive(Debug, Default)]
-pub(crate) struct Groups {
-    by_number: HashMap<u64, Group>,
+pub(crate) struct SharedGroups {
+    by_number: HashMap<u64, SharedGroup>,
     /// Maps the full `$share/group/filter` string to the group number.
     by_name: HashMap<Arc<str>, u64>,
     /// Maps a session number to the full filters of the session's shared subscriptions.
-    of_session: HashMap<u64, Vec<Arc<str>>>,
-    next: u64,
+    by_session: HashMap<u64, Vec<Arc<str>>>,
+    last_number: u64,
     /// Total number of members in all groups.
     count: usize,
     strategy: Strategy,
     /// The source of randomness for the random strategy. Clients cannot predict its output.
-    chance: RandomState,
+    random_state: RandomState,
 }
 
 /// One shared subscription, identified by its group name and filter.
 #[derive(Debug)]
-struct Group {
+struct SharedGroup {
     name: Arc<str>,
-    members: Vec<(Arc<ClientSession>, Options)>,
-    turn: AtomicUsize,
+    members: Vec<(Arc<ClientSession>, SubscriptionOptions)>,
+    round_robin_counter: AtomicUsize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Joined {
+pub(crate) struct JoinOutcome {
     pub(crate) group: u64,
     /// The group is new, so the caller must add its filter to the match table.
-    pub(crate) is_first: bool,
-    pub(crate) is_new: bool,
+    pub(crate) is_new_group: bool,
+    pub(crate) is_new_member: bool,
 }
 
-impl Groups {
+impl SharedGroups {
     pub(crate) fn new(strategy: Strategy) -> Self {
-        Groups { strategy, ..Groups::default() }
+        SharedGroups { strategy, ..SharedGroups::default() }
     }
 
-    pub(crate) fn join(&mut self, session: &Arc<ClientSession>, whole: &str, options: Options) -> Joined {
-        let (number, is_first) = match self.by_name.get(whole) {
+    pub(crate) fn join(
+        &mut self,
+        session: &Arc<ClientSession>,
+        whole: &str,
+        options: SubscriptionOptions,
+    ) -> JoinOutcome {
+        let (number, is_new_group) = match self.by_name.get(whole) {
             Some(number) => (*number, false),
             None => {
-                self.next += 1;
-                self.by_name.insert(Arc::from(whole), self.next);
-                (self.next, true)
+                self.last_number += 1;
+                self.by_name.insert(Arc::from(whole), self.last_number);
+                (self.last_number, true)
             }
         };
-        let group = self.by_number.entry(number).or_insert_with(|| Group {
+        let group = self.by_number.entry(number).or_insert_with(|| SharedGroup {
             name: Arc::from(whole),
             members: Vec::new(),
-            turn: AtomicUsize::new(0),
+            round_robin_counter: AtomicUsize::new(0),
         });
-        let is_new = match group.members.iter_mut().find(|(member, _)| member.number == session.number) {
+        let is_new_member = match group.members.iter_mut().find(|(member, _)| member.number == session.number) {
             Some((_, present)) => {
                 *present = options;
                 false
             }
             None => {
                 group.members.push((session.clone(), options));
-                self.of_session.entry(session.number).or_default().push(group.name.clone());
+                self.by_session.entry(session.number).or_default().push(group.name.clone());
                 self.count += 1;
                 true
             }
         };
-        Joined { group: number, is_first, is_new }
+        JoinOutcome { group: number, is_new_group, is_new_member }
     }
 
     /// Removes a member. Returns `None` if the session was not a member, and the group's number if the group is now
@@ -86,10 +91,10 @@ impl Groups {
         let place = group.members.iter().position(|(member, _)| member.number == session)?;
         group.members.remove(place);
         self.count -= 1;
-        if let Some(filters) = self.of_session.get_mut(&session) {
+        if let Some(filters) = self.by_session.get_mut(&session) {
             filters.retain(|present| **present != *whole);
             if filters.is_empty() {
-                self.of_session.remove(&session);
+                self.by_session.remove(&session);
             }
         }
         if !group.members.is_empty() {
@@ -101,11 +106,11 @@ impl Groups {
     }
 
     pub(crate) fn filters_of(&self, session: u64) -> &[Arc<str>] {
-        self.of_session.get(&session).map_or(&[], Vec::as_slice)
+        self.by_session.get(&session).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the full filters of a session's shared subscriptions, with their options.
-    pub(crate) fn options_of(&self, session: u64) -> impl Iterator<Item = (&str, &Options)> {
+    pub(crate) fn options_of(&self, session: u64) -> impl Iterator<Item = (&str, &SubscriptionOptions)> {
         self.filters_of(session).iter().filter_map(move |whole| {
             let group = self.by_number.get(self.by_name.get(whole)?)?;
             let (_, options) = group.members.iter().find(|(member, _)| member.number == session)?;
@@ -119,7 +124,7 @@ impl Groups {
     }
 
     /// Returns the members of all groups, each with its group's full filter.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ClientSession>)> {
+    pub(crate) fn all_members(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ClientSession>)> {
         self.by_number.values().flat_map(|group| group.members.iter().map(|(member, _)| (&group.name, member)))
     }
 
@@ -140,11 +145,11 @@ impl Groups {
     /// Returns three values for a group: the number of connected members (or of offline members if none is connected),
     /// whether those members are offline, and the number of members that read from an inbox, which are counted
     /// separately.
-    pub(crate) fn members(&self, whole: &str) -> (u32, bool, u32) {
+    pub(crate) fn member_counts(&self, whole: &str) -> (u32, bool, u32) {
         let (mut held, mut away, mut with_inbox) = (0, 0, 0);
         let group = self.by_name.get(whole).and_then(|number| self.by_number.get(number));
         for (member, options) in group.iter().flat_map(|group| &group.members) {
-            match member.is_held() {
+            match member.is_connected() {
                 _ if member.reads_from_inbox(options.matched_qos()) => with_inbox += 1,
                 true => held += 1,
                 false => away += 1,
@@ -155,17 +160,18 @@ impl Groups {
 
     /// Chooses the member that receives all events about one client, preferring connected members. Without an affinity,
     /// uses the configured strategy.
-    pub(crate) fn choose_for(
+    pub(crate) fn choose_by_affinity(
         &self,
         group: u64,
         qos: QoS,
         about: Option<Affinity>,
         client_hash: u64,
-    ) -> Option<&(Arc<ClientSession>, Options)> {
+    ) -> Option<&(Arc<ClientSession>, SubscriptionOptions)> {
         let Some(of) = about else { return self.choose(group, qos, client_hash, 0) };
-        let members = self.by_number.get(&group)?.members.iter().filter(|one| gets_directly(one, qos));
-        let drawn = |(member, _): &&(Arc<ClientSession>, Options)| of.to(member.client_id.as_str().as_bytes());
-        let held = members.clone().filter(|(member, _)| member.is_held()).max_by_key(drawn);
+        let members = self.by_number.get(&group)?.members.iter().filter(|one| receives_directly(one, qos));
+        let drawn =
+            |(member, _): &&(Arc<ClientSession>, SubscriptionOptions)| of.score(member.client_id.as_str().as_bytes());
+        let held = members.clone().filter(|(member, _)| member.is_connected()).max_by_key(drawn);
         held.or_else(|| members.max_by_key(drawn))
     }
 
@@ -178,37 +184,37 @@ impl Groups {
         qos: QoS,
         client_hash: u64,
         tried: usize,
-    ) -> Option<&(Arc<ClientSession>, Options)> {
+    ) -> Option<&(Arc<ClientSession>, SubscriptionOptions)> {
         let group = self.by_number.get(&group)?;
         let count = group.members.len();
-        let turn = || group.turn.fetch_add(1, Ordering::Relaxed);
+        let turn = || group.round_robin_counter.fetch_add(1, Ordering::Relaxed);
         let first = match self.strategy {
             Strategy::RoundRobin => turn(),
-            Strategy::Random => place(self.chance.hash_one(turn()), count),
+            Strategy::Random => index_among(self.random_state.hash_one(turn()), count),
             Strategy::HashOfClient => {
                 // Choose only among connected members, because the publisher's node counted only those.
-                let held = group.members.iter().filter(|one| one.0.is_held() && gets_directly(one, qos));
+                let held = group.members.iter().filter(|one| one.0.is_connected() && receives_directly(one, qos));
                 let among = held.clone().count();
-                let chosen = place(client_hash.wrapping_add(u64::try_from(tried).unwrap_or(0)), among);
+                let chosen = index_among(client_hash.wrapping_add(u64::try_from(tried).unwrap_or(0)), among);
                 if let Some(member) = held.clone().nth(chosen) {
                     return Some(member);
                 }
-                place(client_hash, count)
+                index_among(client_hash, count)
             }
         };
         let in_turn = |step: usize| &group.members[first.wrapping_add(step) % count];
-        let mut members = (0..count).map(in_turn).filter(|one| gets_directly(one, qos));
-        members.clone().find(|(member, _)| member.is_held()).or_else(|| members.next())
+        let mut members = (0..count).map(in_turn).filter(|one| receives_directly(one, qos));
+        members.clone().find(|(member, _)| member.is_connected()).or_else(|| members.next())
     }
 }
 
 /// Returns true if this node delivers messages of this QoS to the member. Otherwise the member's inbox group does.
-fn gets_directly((member, options): &(Arc<ClientSession>, Options), qos: QoS) -> bool {
+fn receives_directly((member, options): &(Arc<ClientSession>, SubscriptionOptions), qos: QoS) -> bool {
     !member.reads_from_inbox(options.matched_qos().min(qos))
 }
 
 /// Maps a number to an index below `among`.
-fn place(number: u64, among: usize) -> usize {
+fn index_among(number: u64, among: usize) -> usize {
     let among = u64::try_from(among).unwrap_or(u64::MAX).max(1);
     usize::try_from(number % among).unwrap_or(0)
 }

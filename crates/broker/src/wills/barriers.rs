@@ -12,18 +12,18 @@ use std::sync::Arc;
 impl Wills {
     /// Sends the marker and returns when no later message can overtake the will. The will must already be in its
     /// inboxes or, at QoS 0, queued for the other nodes.
-    pub(super) async fn order_behind_will(&self, client_id: &ClientId, topic: &str, qos: QoS) {
-        if self.inboxes.inbox_log().is_none()
-            || (qos > QoS::AtMostOnce && self.peers.spread_about(topic, client_id).inboxes.is_empty())
+    pub(super) async fn send_ordering_marker(&self, client_id: &ClientId, topic: &str, qos: QoS) {
+        if self.inboxes.bootstrapped_log().is_none()
+            || (qos > QoS::AtMostOnce && self.peers.plan_event_fan_out(topic, client_id).inboxes.is_empty())
         {
             return;
         }
         let properties = MessageProperties::default();
         let marker = Message { topic: topic.to_owned(), payload: Vec::new(), qos, retain: false, properties };
         self.delivery.place_barriers(&marker);
-        let nodes = self.peers.spread(topic, QoS::AtMostOnce, 0).peers.into_iter().filter(|(_, part)| part.plain);
+        let nodes = self.peers.plan_fan_out(topic, QoS::AtMostOnce, 0).peers.into_iter().filter(|(_, part)| part.plain);
         let peers = nodes.map(|(node, _)| (node, NodeDelivery::none())).collect();
-        let spread = FanOut { here: NodeDelivery::none(), peers, inboxes: Vec::new(), view: None };
-        self.peers.clone().publish(Arc::new(marker), spread).await.taken.await;
+        let spread = FanOut { local: NodeDelivery::none(), peers, inboxes: Vec::new(), routes_version: None };
+        self.peers.clone().publish(Arc::new(marker), spread).await.acks.await;
     }
 }

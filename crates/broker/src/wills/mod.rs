@@ -2,27 +2,27 @@
 //! the feed too.
 
 pub(crate) mod barriers;
-pub(crate) mod displaced;
+pub(crate) mod pending;
 pub(crate) mod permission;
-pub(crate) mod untaken;
+pub(crate) mod takeover;
 
 use crate::{
-    client_session::backpressure::Slow,
+    client_session::backpressure::Backpressure,
     delivery::{
         LocalDelivery,
-        shared::{SharedDispatcher, not_here},
+        shared::{SharedDispatcher, unserved_locally},
     },
-    events::taken::plain,
+    events::ingest::non_shared_recipients,
     inboxes::Inboxes,
     metrics::Metrics,
     publish::Publisher,
     resources::Resources,
     retained::Retained,
     sessions::claim_updates::ClaimTracker,
-    wills::untaken::UntakenWills,
+    wills::pending::PendingWills,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Admission, LeaseGate, NodeDelivery, PeerPublisher, PresenceStore, Unserved};
+use rollcall_contracts::{Admission, LeaseGate, NodeDelivery, PeerPublisher, PresenceStore, UnservedGroup};
 use rollcall_inbox::Publish;
 use rollcall_routing::hash_of_client;
 use rollcall_types::{ClientId, Message, QoS};
@@ -48,9 +48,9 @@ pub struct Wills {
     retained: Arc<Retained>,
     publisher: Arc<Publisher>,
     /// Clients whose will this node is publishing after a takeover.
-    under_way: Mutex<HashSet<ClientId>>,
-    one_is_out: Notify,
-    untaken: UntakenWills,
+    in_flight: Mutex<HashSet<ClientId>>,
+    will_published: Notify,
+    pending: PendingWills,
 }
 
 impl Wills {
@@ -76,38 +76,43 @@ impl Wills {
             claims: claims.clone(),
             retained: retained.clone(),
             publisher: publisher.clone(),
-            under_way: Mutex::default(),
-            one_is_out: Notify::default(),
-            untaken: UntakenWills::default(),
+            in_flight: Mutex::default(),
+            will_published: Notify::default(),
+            pending: PendingWills::default(),
         })
     }
 
     /// Builds the message with which an inbox group delivers a will to its non-shared subscribers.
     #[must_use]
-    pub fn will_to_take(client_id: &ClientId, will: &Message) -> Publish {
-        // Use the same id as `will_due`, because a session that is moving into an inbox may receive the will on both
+    pub fn message_for_inboxes(client_id: &ClientId, will: &Message) -> Publish {
+        // Use the same id as `deliver_due`, because a session that is moving into an inbox may receive the will on both
         // paths.
         let id = if will.qos == QoS::ExactlyOnce { hash_of_client(client_id.as_str()).max(1) } else { 0 };
-        Publish { message: Arc::new(will.clone()), publisher: None, id, to: plain() }
+        Publish { message: Arc::new(will.clone()), publisher: None, id, to: non_shared_recipients() }
     }
 
     /// Delivers a due will to this node's non-shared subscribers. If `for_all` is true, this node also does the work
     /// that is needed once per cluster: it retains the will and dispatches it to shared subscriptions.
-    pub fn will_due(&self, client_id: &ClientId, message: &Arc<Message>, for_all: bool) {
+    pub fn deliver_due(&self, client_id: &ClientId, message: &Arc<Message>, for_all: bool) {
         let client_hash = hash_of_client(client_id.as_str());
         // All nodes derive the same message id without coordination. A client has only one will at a time.
         let id = client_hash.max(1);
         if !for_all {
-            self.delivery.deliver(message, None, &NodeDelivery { id, ..NodeDelivery::plain() }, &mut Slow::default());
+            self.delivery.deliver(
+                message,
+                None,
+                &NodeDelivery { id, ..NodeDelivery::plain() },
+                &mut Backpressure::default(),
+            );
             return;
         }
         if message.retain {
-            self.retained.retain_soon(message);
+            self.retained.store_in_background(message);
         }
-        let spread = self.peers.spread(&message.topic, message.qos, client_hash).of_message(id);
-        let unserved = self.delivery.deliver(message, None, &spread.here, &mut Slow::default()).unserved;
+        let spread = self.peers.plan_fan_out(&message.topic, message.qos, client_hash).with_message_id(id);
+        let unserved = self.delivery.deliver(message, None, &spread.local, &mut Backpressure::default()).unserved;
         for group in unserved {
-            self.shared.adopt(message, not_here(group, client_hash));
+            self.shared.enqueue_orphan(message, unserved_locally(group, client_hash));
         }
         let peers = spread.peers.into_iter().filter(|(_, part)| !part.groups.is_empty());
         if message.qos == QoS::AtMostOnce {
@@ -116,7 +121,7 @@ impl Wills {
         }
         let in_inboxes = spread.inboxes.into_iter().flat_map(|(_, recipients)| recipients.shared);
         for group in peers.flat_map(|(_, part)| part.groups).chain(in_inboxes) {
-            self.shared.adopt(message, Unserved { group, tried: BTreeSet::new(), client_hash });
+            self.shared.enqueue_orphan(message, UnservedGroup { group, tried: BTreeSet::new(), client_hash });
         }
     }
 }

@@ -2,8 +2,8 @@
 //! will.
 
 use crate::{client_session::SessionIdentity, metrics::DropReason, permissions::Permissions, wills::Wills};
-use rollcall_cluster::{DecidedBy, OwnRules};
-use rollcall_contracts::{Account, Asked};
+use rollcall_cluster::{CredentialRules, DecidedBy};
+use rollcall_contracts::{Account, PermissionRequest};
 use rollcall_presence::{set_will_owner, split_will_owner};
 use rollcall_types::{ClientId, Message, Will};
 use serde::{Deserialize, Serialize};
@@ -22,13 +22,7 @@ struct WillOwner<'a> {
 impl Wills {
     /// Adds the owner's identity to the will of an authorized CONNECT, so that the will can be checked again when it is
     /// due.
-    pub(crate) fn will_to_store(
-        &self,
-        mut will: Will,
-        client_id: &ClientId,
-        account: &Account,
-        source: IpAddr,
-    ) -> Will {
+    pub(crate) fn attach_owner(&self, mut will: Will, client_id: &ClientId, account: &Account, source: IpAddr) -> Will {
         if !self.store.stores_will_owners() {
             return will;
         }
@@ -36,9 +30,14 @@ impl Wills {
         // A token's rules never change, so only their decision on this will is stored.
         if account.own_rules.is_some() {
             let Message { topic, qos, retain, .. } = &will.message;
-            let request = Asked { qos: *qos, retain: *retain, ..Asked::publish(client_id.as_str(), topic, source) };
-            account.superuser |= self.admission.explain(&account, &request).by == DecidedBy::OwnRules.name();
-            account.own_rules = OwnRules::compile(&[]).ok().map(Arc::new);
+            let request = PermissionRequest {
+                qos: *qos,
+                retain: *retain,
+                ..PermissionRequest::publish(client_id.as_str(), topic, source)
+            };
+            account.superuser |=
+                self.admission.explain(&account, &request).decided_by == DecidedBy::CredentialRules.name();
+            account.own_rules = CredentialRules::compile(&[]).ok().map(Arc::new);
         }
         let identity = SessionIdentity { account: Arc::new(account), source };
         let owner = WillOwner {
@@ -53,7 +52,7 @@ impl Wills {
     /// Returns the message of a due will, unless its user was deleted or may no longer publish it. A will that was
     /// stored without an owner is always returned.
     #[must_use]
-    pub fn authorized_will(&self, client_id: &ClientId, will: &Will) -> Option<Message> {
+    pub fn message_if_authorized(&self, client_id: &ClientId, will: &Will) -> Option<Message> {
         let (message, owner) = split_will_owner(will);
         let is_revoked = owner.and_then(|owner| {
             let WillOwner { access_version, username, identity } = postcard::from_bytes(&owner).ok()?;
@@ -66,9 +65,9 @@ impl Wills {
         (is_revoked != Some(true)).then_some(message)
     }
 
-    /// Counts a will that [`Wills::authorized_will`] rejected. One node calls it for each will.
-    pub fn count_unauthorized_will(&self, client_id: &ClientId) {
+    /// Counts a will that [`Wills::message_if_authorized`] rejected. One node calls it for each will.
+    pub fn count_unauthorized(&self, client_id: &ClientId) {
         tracing::debug!(%client_id, "dropped a will that is no longer authorized");
-        self.metrics.dropped(DropReason::NotAuthorized);
+        self.metrics.record_dropped(DropReason::NotAuthorized);
     }
 }

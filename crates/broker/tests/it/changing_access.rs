@@ -1,7 +1,7 @@
 //! Users, policies and block rules change while clients are connected, or away.
 
 use crate::world::{World, deliveries, message_at, now, requested, topics};
-use rollcall_session::{ConnectRequest, Order, PublishVerdict, ReasonCode, SubscribeAnswer};
+use rollcall_session::{CloseReason, ConnectRequest, PublishOutcome, ReasonCode, SubscribeResult};
 use rollcall_types::{DisconnectReason, Message, QoS, Will};
 use std::sync::atomic::Ordering;
 use tokio::task::JoinSet;
@@ -17,22 +17,22 @@ async fn a_subscription_that_is_allowed_no_more_is_taken_away_and_told() {
     let (reader, writer, watcher) = (world.connect("r").await, world.connect("w").await, world.connect("e").await);
     world.subscribe(&watcher, "$events/session_unsubscribed");
     let mut telling = JoinSet::new();
-    telling.spawn(world.broker.events.clone().publish_session_events());
+    telling.spawn(world.broker.events.clone().run());
     for filter in ["t", "u", "$share/g/t"] {
         world.subscribe_at(&reader, filter, QoS::AtLeastOnce);
     }
     forbid(&world, "t");
-    world.broker.access.access_changed().await;
-    assert_eq!(reader.connection().ordered(), None, "it stays connected");
+    world.broker.access.recheck_all().await;
+    assert_eq!(reader.connection().close_reason(), None, "it stays connected");
     for topic in ["t", "u"] {
         let verdict = world.publish(writer.connection(), &message_at(topic, QoS::AtMostOnce));
         let expected =
-            if topic == "t" { PublishVerdict::NotAuthorized } else { PublishVerdict::Accepted { matched: true } };
+            if topic == "t" { PublishOutcome::NotAuthorized } else { PublishOutcome::Accepted { matched: true } };
         assert_eq!(verdict, expected, "{topic}");
     }
     assert_eq!(topics(reader.connection()), ["u"]);
     let refused = now(world.broker.subscriber.subscribe(reader.connection(), None, &[], &[(requested("t"), None)]));
-    assert_eq!(refused, [SubscribeAnswer::Refused(ReasonCode::NotAuthorized)]);
+    assert_eq!(refused, [SubscribeResult::Refused(ReasonCode::NotAuthorized)]);
     let told = crate::world::arrived(watcher.connection(), 2).await;
     let mut told: Vec<String> =
         told.into_iter().map(|one| String::from_utf8(one.message.payload.clone()).unwrap()).collect();
@@ -49,11 +49,11 @@ async fn a_subscription_that_is_allowed_no_more_is_taken_away_and_told() {
 async fn who_may_be_connected_no_more_is_closed() {
     let world = World::default();
     let held = world.connect("a").await;
-    world.broker.access.access_changed().await;
-    assert_eq!(held.connection().ordered(), None);
+    world.broker.access.recheck_all().await;
+    assert_eq!(held.connection().close_reason(), None);
     world.admission.denied.store(true, Ordering::SeqCst);
-    world.broker.access.access_changed().await;
-    assert_eq!(held.connection().ordered(), Some(Order::NotAuthorized));
+    world.broker.access.recheck_all().await;
+    assert_eq!(held.connection().close_reason(), Some(CloseReason::NotAuthorized));
     assert!(!held.connection().may_send(), "nothing but the close");
 }
 
@@ -65,12 +65,12 @@ async fn the_connections_of_a_deleted_user_are_closed_and_its_sessions_end() {
     world.subscribe_at(&away, "t", QoS::AtLeastOnce);
     away.release(DisconnectReason::ConnectionLost);
     world.connect_for("not subscribed", true, 100).await.release(DisconnectReason::ConnectionLost);
-    assert_eq!(world.broker.sessions.sessions_kept(), 2);
+    assert_eq!(world.broker.sessions.offline_count(), 2);
     world.store.expects_offline_expiry.store(true, Ordering::SeqCst);
     *world.admission.deleted.lock().unwrap() = Some("user0".to_owned());
-    world.broker.access.access_changed().await;
-    assert_eq!(held.connection().ordered(), Some(Order::NotAuthorized));
-    assert_eq!(world.broker.sessions.sessions_kept(), 0);
+    world.broker.access.recheck_all().await;
+    assert_eq!(held.connection().close_reason(), Some(CloseReason::NotAuthorized));
+    assert_eq!(world.broker.sessions.offline_count(), 0);
     let mut freed: Vec<_> = world
         .store
         .session_expiries
@@ -82,7 +82,7 @@ async fn the_connections_of_a_deleted_user_are_closed_and_its_sessions_end() {
     freed.sort();
     assert_eq!(freed, ["a", "b", "not subscribed", "w"].map(|id| (id.to_owned(), 0)));
     let verdict = world.publish(writer.connection(), &message_at("t", QoS::AtMostOnce));
-    assert_eq!(verdict, PublishVerdict::Accepted { matched: false });
+    assert_eq!(verdict, PublishOutcome::Accepted { matched: false });
 }
 
 #[tokio::test]
@@ -95,7 +95,7 @@ async fn a_session_away_loses_what_it_may_read_no_more() {
     }
     away.release(DisconnectReason::ConnectionLost);
     forbid(&world, "+");
-    world.broker.access.access_changed().await;
+    world.broker.access.recheck_all().await;
     for topic in ["t", "v"] {
         world.publish(writer.connection(), &message_at(topic, QoS::AtLeastOnce));
     }
@@ -118,7 +118,7 @@ async fn a_due_will_is_checked_again_unless_this_node_has_older_rules_or_it_has_
     let request = ConnectRequest { will: Some(given.clone()), ..crate::world::request("a") };
     let _held = world.broker.connector.connect(request, crate::world::peer()).await.unwrap();
     let claim = world.store.asked.lock().unwrap().pop().unwrap();
-    let published = |will: &Will| world.broker.wills.authorized_will(&claim.client_id, will);
+    let published = |will: &Will| world.broker.wills.message_if_authorized(&claim.client_id, will);
     let stored = claim.will.as_ref().unwrap();
     assert_eq!(published(stored).as_ref(), Some(&given.message));
     forbid(&world, "t");

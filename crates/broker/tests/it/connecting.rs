@@ -1,10 +1,10 @@
 //! The way of a CONNECT: admission, turn, claim, and whether it is still so.
 
 use crate::world::{World, id, next, poll};
-use rollcall_broker::{BrokerConfig, ToConnection};
-use rollcall_contracts::{AuthError, ClaimError, ConnectionEnding, EndingKind, Rated};
-use rollcall_presence::Displaced;
-use rollcall_session::{ConnectRefusal, ConnectRequest, Order};
+use rollcall_broker::{BrokerConfig, ConnectionCommand};
+use rollcall_contracts::{AuthError, ClaimEndListener, ClaimEndReason, ClaimError, RateLimitedPacket};
+use rollcall_presence::ReplacedClaim;
+use rollcall_session::{CloseReason, ConnectRefusal, ConnectRequest};
 use rollcall_types::{DisconnectReason, Epoch, Incarnation, NodeId, Owner};
 use std::{sync::atomic::Ordering, task::Poll};
 
@@ -13,14 +13,14 @@ async fn a_connect_claims_and_its_end_releases_with_the_epoch_and_reason() {
     let world = World::default();
     let held = world.connect("a").await;
     assert!(held.connection().may_send());
-    assert_eq!(world.broker.sessions.sessions_online(), 1);
+    assert_eq!(world.broker.sessions.online_count(), 1);
     let asked = world.store.asked.lock().unwrap()[0].clone();
     assert_eq!((asked.client_id, asked.username.as_str(), asked.bind_account), (id("a"), "user0", true));
     assert_eq!((asked.peer.as_str(), asked.keep_alive_s), ("10.0.0.1:4711", 60));
     let epoch = held.connection().epoch();
     held.release(DisconnectReason::KeepaliveTimeout);
     assert_eq!(world.store.released(), vec![(epoch, DisconnectReason::KeepaliveTimeout)]);
-    assert_eq!(world.broker.sessions.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.online_count(), 0);
 }
 
 #[tokio::test]
@@ -59,14 +59,14 @@ async fn each_refusal_names_its_cause() {
     }
     world.lease.lose();
     assert_eq!(world.refused("a").await, ConnectRefusal::NotServing);
-    assert_eq!(world.broker.sessions.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.online_count(), 0);
     assert_eq!(world.store.released(), vec![], "nothing was granted, nothing is owed");
 }
 
 #[tokio::test]
 async fn b_127_a_connect_over_the_rate_costs_no_authentication_and_no_claim() {
     let world = World::default();
-    world.admission.over_rate.lock().unwrap().insert(Rated::Connects);
+    world.admission.over_rate.lock().unwrap().insert(RateLimitedPacket::Connects);
     assert_eq!(world.refused("a").await, ConnectRefusal::RateExceeded);
     assert_eq!(world.admission.authenticated.load(Ordering::SeqCst), 0);
     assert_eq!(world.store.asked(), 0);
@@ -97,7 +97,7 @@ async fn who_knows_but_the_id_of_a_client_cannot_keep_it_out() {
 async fn an_address_that_failed_too_often_uses_up_no_rate_of_the_others() {
     let world = World::default();
     world.admission.blocked.store(true, Ordering::SeqCst);
-    world.admission.over_rate.lock().unwrap().insert(Rated::Connects);
+    world.admission.over_rate.lock().unwrap().insert(RateLimitedPacket::Connects);
     *world.admission.auth_error.lock().unwrap() = Some(AuthError::TooManyFailures { retry_after_s: 1 });
     assert_eq!(world.refused("a").await, ConnectRefusal::TooManyFailures, "the rate was not asked");
     *world.admission.auth_error.lock().unwrap() = None;
@@ -110,13 +110,13 @@ async fn b_130_two_clients_of_one_id_stop_displacing_each_other_and_the_last_sta
     let world = World::new(BrokerConfig { client_takeovers_per_minute: 2, ..BrokerConfig::default() });
     let first = world.connect("a").await;
     let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
-    *world.store.displaced.lock().unwrap() = Some(Displaced { owner, epoch: Epoch(1) });
+    *world.store.displaced.lock().unwrap() = Some(ReplacedClaim { owner, epoch: Epoch(1) });
     let second = world.connect("a").await;
     let third = world.connect("a").await;
-    assert_eq!([&first, &second].map(|held| held.connection().ordered()), [Some(Order::Takeover); 2]);
+    assert_eq!([&first, &second].map(|held| held.connection().close_reason()), [Some(CloseReason::Takeover); 2]);
     assert_eq!(world.refused("a").await, ConnectRefusal::Flapping);
     assert_eq!(world.store.asked(), 3, "no claim for the one refused");
-    assert_eq!(third.connection().ordered(), None, "who has the id keeps it");
+    assert_eq!(third.connection().close_reason(), None, "who has the id keeps it");
     drop(world.connect("b").await);
     world.lease.pass(60_000);
     drop(world.connect("a").await);
@@ -163,7 +163,7 @@ async fn a_lease_lost_while_the_claim_waits_gives_nothing_but_the_close_and_a_re
     assert_eq!(refused, ConnectRefusal::LeaseLost);
     assert_eq!(refused.reason_code(), None, "not a word");
     assert_eq!(world.store.released(), vec![(Epoch(1), DisconnectReason::NodeLost)]);
-    assert_eq!(world.broker.sessions.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.online_count(), 0);
 }
 
 #[tokio::test]
@@ -195,7 +195,7 @@ async fn connects_of_one_id_queue_up_and_each_takes_over_from_the_one_before() {
     let (first, _other) = (first.await.unwrap(), other.await.unwrap());
     assert_eq!(next(first.connection()), None);
     let second = second.await.unwrap();
-    assert_eq!(next(first.connection()), Some(ToConnection::End(Order::Takeover)));
+    assert_eq!(next(first.connection()), Some(ConnectionCommand::Close(CloseReason::Takeover)));
     assert!(second.connection().epoch() > first.connection().epoch());
     assert!(second.connection().may_send() && !first.connection().may_send());
 }
@@ -248,7 +248,7 @@ async fn a_client_that_goes_away_while_its_claim_waits_gives_up_the_claim_and_th
     world.store.answer();
     let held = second.await.unwrap();
     assert_eq!(held.connection().epoch(), Epoch(2));
-    assert_eq!(world.broker.sessions.sessions_online(), 1);
+    assert_eq!(world.broker.sessions.online_count(), 1);
 }
 
 #[tokio::test]
@@ -284,11 +284,11 @@ async fn a_claim_ended_before_its_answer_arrives_is_no_connection() {
     let mut connecting = world.connecting("a");
     assert!(poll(&mut connecting).is_pending());
     // The feed runs ahead of the answer: another node took the id.
-    world.broker.connections.claim_ended(&id("a"), Epoch(1), EndingKind::Takeover);
+    world.broker.connections.claim_ended(&id("a"), Epoch(1), ClaimEndReason::Takeover);
     world.store.answer();
     assert_eq!(connecting.await.unwrap_err(), ConnectRefusal::Displaced);
     assert_eq!(world.store.released(), vec![], "its claim is over already");
-    assert_eq!(world.broker.sessions.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.online_count(), 0);
     // What was noted does not outlive the turn.
     let held = world.connect("a").await;
     assert!(held.connection().may_send());

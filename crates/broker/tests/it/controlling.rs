@@ -3,11 +3,12 @@
 use crate::world::{World, arrived, id, message_at, next, topics};
 use async_trait::async_trait;
 use bytes::Bytes;
-use rollcall_broker::{Broker, Extensions, ToConnection};
+use rollcall_broker::{Broker, ConnectionCommand, Extensions};
 use rollcall_contracts::{
-    CallError, ClientControl, ControlError, DeliveryTarget, HeldSubscription, SessionLinks, StatusAnswer, StatusError,
+    CallError, ClientControl, ControlError, DeliveryTarget, OnlineStatus, SessionLinks, SessionSubscription,
+    StatusError,
 };
-use rollcall_session::Order;
+use rollcall_session::CloseReason;
 use rollcall_types::{DisconnectReason, Epoch, LogIndex, NodeId, PartitionId, QoS};
 use std::{num::NonZeroU32, sync::Arc, time::Duration};
 
@@ -16,17 +17,17 @@ struct Straight(Vec<Option<Arc<Broker>>>);
 
 #[async_trait]
 impl SessionLinks for Straight {
-    fn me(&self) -> NodeId {
+    fn local_node_id(&self) -> NodeId {
         NodeId(99)
     }
 
-    fn others(&self) -> Vec<NodeId> {
+    fn live_peers(&self) -> Vec<NodeId> {
         (0..self.0.len() as u64).map(NodeId).collect()
     }
 
-    async fn ask(&self, node: NodeId, request: Bytes, _: Duration) -> Result<Bytes, CallError> {
+    async fn send_request(&self, node: NodeId, request: Bytes, _: Duration) -> Result<Bytes, CallError> {
         match &self.0[usize::try_from(node.0).unwrap()] {
-            Some(broker) => broker.peer_server.answer_handover(&request).await.map_err(CallError::Refused),
+            Some(broker) => broker.peer_server.handle_request(&request).await.map_err(CallError::Refused),
             None => Err(CallError::Unknown("no answer".to_owned())),
         }
     }
@@ -42,12 +43,12 @@ fn asked(others: Vec<Option<Arc<Broker>>>) -> World {
 /// What the record of the client says at this node.
 fn on_record(world: &World, epoch: Epoch) {
     let answer =
-        StatusAnswer { online: true, partition: PartitionId(0), index: LogIndex(1), epoch: Some(epoch), node: None };
+        OnlineStatus { online: true, partition: PartitionId(0), index: LogIndex(1), epoch: Some(epoch), node: None };
     *world.store.status.lock().unwrap() = Some(Ok(answer));
 }
 
-fn wanted(filter: &str) -> HeldSubscription {
-    HeldSubscription {
+fn wanted(filter: &str) -> SessionSubscription {
+    SessionSubscription {
         filter: filter.into(),
         qos: QoS::AtLeastOnce,
         no_local: false,
@@ -133,7 +134,7 @@ async fn the_session_of_the_latest_claim_counts_and_a_silent_node_might_have_it(
     late.subscribe(&second, "late");
     let world = asked(vec![Some(late.broker.clone()), Some(early.broker.clone()), None]);
     on_record(&world, second.connection().epoch());
-    let filter = |subscriptions: &[HeldSubscription]| subscriptions[0].filter.clone();
+    let filter = |subscriptions: &[SessionSubscription]| subscriptions[0].filter.clone();
     assert_eq!(filter(&world.broker.clients.subscriptions_of(&id("c")).await.unwrap()), "late");
     let world = asked(vec![Some(early.broker.clone()), None]);
     on_record(&world, second.connection().epoch());
@@ -145,7 +146,7 @@ async fn the_session_of_the_latest_claim_counts_and_a_silent_node_might_have_it(
     *world.store.status.lock().unwrap() = Some(Err(StatusError::NoQuorum));
     assert_eq!(
         world.broker.clients.subscriptions_of(&id("c")).await,
-        Err(ControlError::NoAnswer(StatusError::NoQuorum))
+        Err(ControlError::LookupFailed(StatusError::NoQuorum))
     );
 }
 
@@ -159,9 +160,9 @@ async fn a_kick_ends_the_session_too_where_that_is_asked_for() {
     assert_eq!(world.broker.clients.kick(&id("c"), false).await, Err(ControlError::NotConnected));
     assert_eq!(next(held.connection()), None);
     assert_eq!(world.broker.clients.kick(&id("c"), true).await, Ok(()));
-    assert_eq!(next(held.connection()), Some(ToConnection::End(Order::Kick)));
+    assert_eq!(next(held.connection()), Some(ConnectionCommand::Close(CloseReason::Kick)));
     held.release(DisconnectReason::Kicked);
-    assert_eq!(there.broker.sessions.sessions_kept(), 0);
+    assert_eq!(there.broker.sessions.offline_count(), 0);
     assert_eq!(world.broker.clients.kick(&id("c"), true).await, Err(ControlError::NotConnected), "it is over");
     let back = there.connect_for("c", false, 60).await;
     assert!(!back.session_present());
@@ -184,7 +185,7 @@ async fn what_is_retained_comes_with_a_subscription_that_an_operator_makes() {
     store.kept.lock().unwrap().push(message_at("a", QoS::AtLeastOnce));
     let world = World::with(Extensions { retained: Some(store), ..Extensions::default() });
     let mut answering = tokio::task::JoinSet::new();
-    answering.spawn(world.broker.retained.clone().answer_retained());
+    answering.spawn(world.broker.retained.clone().run());
     let held = world.connect("c").await;
     assert_eq!(world.broker.clients.clone().subscribe_client(&id("c"), wanted("a")).await, Ok(true));
     let retained = arrived(held.connection(), 1).await;

@@ -55,7 +55,7 @@ proptest! {
                         }
                     }
                 }
-                prop_assert_eq!(world.broker.sessions.sessions_online(), current.len());
+                prop_assert_eq!(world.broker.sessions.online_count(), current.len());
                 for (client, all) in &held {
                     for one in all {
                         let is_current = current.get(client) == Some(&one.connection().epoch().0);
@@ -64,7 +64,7 @@ proptest! {
                 }
             }
             held.clear();
-            prop_assert_eq!(world.broker.sessions.sessions_online(), 0);
+            prop_assert_eq!(world.broker.sessions.online_count(), 0);
             Ok(())
         })?;
     }
@@ -74,12 +74,12 @@ proptest! {
 async fn b_010_sockets_sockets_before_connack_and_sessions_are_counted_apart() {
     let world = World::default();
     let counts =
-        || (world.broker.sockets.count(), world.broker.sockets.pending(), world.broker.sessions.sessions_online());
+        || (world.broker.sockets.count(), world.broker.sockets.pending(), world.broker.sessions.online_count());
     let mut a = world.broker.sockets.open();
     let b = world.broker.sockets.open();
     assert_eq!(counts(), (2, 2, 0));
     let held = world.connect("a").await;
-    a.admitted();
+    a.mark_admitted();
     assert_eq!(counts(), (2, 1, 1));
     drop(b);
     assert_eq!(counts(), (1, 0, 1));
@@ -93,9 +93,9 @@ async fn b_129_acceptance_waits_for_sockets_before_connack() {
     let world = World::default();
     let mut a = world.broker.sockets.open();
     let b = world.broker.sockets.open();
-    let mut waiting = Box::pin(world.broker.sockets.pending_at_most(0));
+    let mut waiting = Box::pin(world.broker.sockets.limit_pending(0));
     assert!(crate::world::poll(&mut waiting).is_pending());
-    a.admitted();
+    a.mark_admitted();
     assert!(crate::world::poll(&mut waiting).is_pending());
     drop(b);
     waiting.await;

@@ -1,8 +1,8 @@
 //! A planned stop, and the end of a lease.
 
 use crate::world::{World, next, poll};
-use rollcall_broker::{BrokerConfig, DrainReport, HeldClaim, OpenSocket, ToConnection};
-use rollcall_session::{ConnectRefusal, Order};
+use rollcall_broker::{BrokerConfig, ConnectionCommand, DrainReport, HeldClaim, OpenSocket};
+use rollcall_session::{CloseReason, ConnectRefusal};
 use rollcall_types::DisconnectReason;
 use std::{sync::Arc, sync::atomic::Ordering, time::Duration};
 
@@ -11,7 +11,7 @@ async fn clients(world: &World, count: usize) -> Vec<(OpenSocket, HeldClaim)> {
     for number in 0..count {
         let mut socket = world.broker.sockets.open();
         let held = world.connect(&number.to_string()).await;
-        socket.admitted();
+        socket.mark_admitted();
         clients.push((socket, held));
     }
     clients
@@ -27,13 +27,13 @@ async fn b_131_a_drain_closes_in_waves_and_waits_for_the_sockets_and_the_release
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
             runtime.block_on(world.broker.drainer.drain(
                 Duration::from_millis(1200),
-                Order::Moved,
+                CloseReason::Moved,
                 Some("n2:1883".into()),
             ))
         })
     };
     let notified = |clients: &[(OpenSocket, HeldClaim)]| {
-        clients.iter().filter(|(_, held)| held.connection().ordered() == Some(Order::Moved)).count()
+        clients.iter().filter(|(_, held)| held.connection().close_reason() == Some(CloseReason::Moved)).count()
     };
     let mut waves = vec![];
     while notified(&clients) < 9 {
@@ -44,13 +44,13 @@ async fn b_131_a_drain_closes_in_waves_and_waits_for_the_sockets_and_the_release
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
     assert_eq!(waves, vec![3, 6], "three at a time, not all at once");
-    assert_eq!(world.broker.drainer.elsewhere().as_deref(), Some("n2:1883"));
+    assert_eq!(world.broker.drainer.server_reference().as_deref(), Some("n2:1883"));
     assert_eq!(world.refused("late").await, ConnectRefusal::ShuttingDown);
     for (socket, held) in clients {
         held.release(DisconnectReason::ServerShutdown);
         drop(socket);
     }
-    assert_eq!(draining.await.unwrap(), DrainReport { notified: 9, left: 0, released: true });
+    assert_eq!(draining.await.unwrap(), DrainReport { notified: 9, still_open: 0, all_released: true });
     assert_eq!(world.store.released().len(), 9);
 }
 
@@ -59,9 +59,13 @@ async fn a_drain_ends_at_its_budget_even_if_a_socket_does_not_close() {
     let world = World::default();
     let clients = clients(&world, 1).await;
     world.store.all_released.store(false, Ordering::SeqCst);
-    let report = world.broker.drainer.drain(Duration::from_millis(60), Order::Shutdown, None).await;
-    assert_eq!(report, DrainReport { notified: 1, left: 1, released: false });
-    assert_eq!(next(clients[0].1.connection()), Some(ToConnection::End(Order::NodeLost)), "patience is over");
+    let report = world.broker.drainer.drain(Duration::from_millis(60), CloseReason::Shutdown, None).await;
+    assert_eq!(report, DrainReport { notified: 1, still_open: 1, all_released: false });
+    assert_eq!(
+        next(clients[0].1.connection()),
+        Some(ConnectionCommand::Close(CloseReason::NodeLost)),
+        "patience is over"
+    );
 }
 
 #[tokio::test]
@@ -71,13 +75,13 @@ async fn a_connect_under_way_when_the_drain_begins_is_refused_and_released() {
     let mut connecting = world.connecting("a");
     assert!(poll(&mut connecting).is_pending());
     let socket = world.broker.sockets.open();
-    let mut draining = Box::pin(world.broker.drainer.drain(Duration::from_secs(5), Order::Shutdown, None));
+    let mut draining = Box::pin(world.broker.drainer.drain(Duration::from_secs(5), CloseReason::Shutdown, None));
     assert!(poll(&mut draining).is_pending());
     world.store.answer();
     assert_eq!(connecting.await.unwrap_err(), ConnectRefusal::ShuttingDown);
     assert_eq!(world.store.released().len(), 1);
     drop(socket);
-    assert_eq!(draining.await.left, 0);
+    assert_eq!(draining.await.still_open, 0);
 }
 
 #[tokio::test]
@@ -90,13 +94,13 @@ async fn the_end_of_the_lease_closes_every_connection_without_a_word() {
     assert!(clients.iter().all(|(_, held)| !held.connection().may_send()), "even before anybody is told");
     world.broker.drainer.close_all(DisconnectReason::NodeLost);
     for (_, held) in &clients {
-        assert_eq!(next(held.connection()), Some(ToConnection::End(Order::NodeLost)));
+        assert_eq!(next(held.connection()), Some(ConnectionCommand::Close(CloseReason::NodeLost)));
         assert!(!held.connection().has_lease(), "no farewell either");
     }
-    signal.closing().await;
-    assert!(!world.broker.drainer.all_closed(Duration::from_millis(5)).await);
+    signal.wait().await;
+    assert!(!world.broker.drainer.wait_all_closed(Duration::from_millis(5)).await);
     drop(clients);
-    assert!(world.broker.drainer.all_closed(Duration::from_millis(500)).await);
+    assert!(world.broker.drainer.wait_all_closed(Duration::from_millis(500)).await);
     world.lease.begin_next();
     world.connect("0").await;
 }
@@ -107,5 +111,5 @@ async fn a_lost_lease_silences_a_farewell_that_was_ordered_before() {
     let clients = clients(&world, 1).await;
     world.broker.drainer.close_all(DisconnectReason::ServerShutdown);
     world.broker.drainer.close_all(DisconnectReason::NodeLost);
-    assert_eq!(next(clients[0].1.connection()), Some(ToConnection::End(Order::NodeLost)));
+    assert_eq!(next(clients[0].1.connection()), Some(ConnectionCommand::Close(CloseReason::NodeLost)));
 }

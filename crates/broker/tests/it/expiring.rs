@@ -1,8 +1,8 @@
 //! Credentials that expire while their connection is open.
 
 use crate::world::World;
-use rollcall_broker::{HeldClaim, ToConnection};
-use rollcall_session::Order;
+use rollcall_broker::{ConnectionCommand, HeldClaim};
+use rollcall_session::CloseReason;
 use rollcall_types::DisconnectReason;
 use std::{
     future::poll_fn,
@@ -20,11 +20,11 @@ fn in_ms(ms: u64) -> Option<u64> {
 /// The broker's clock of credentials, until it is dropped.
 fn running(world: &World) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.spawn(world.broker.connector.clone().end_expired());
+    tasks.spawn(world.broker.connector.clone().watch_credential_expiry());
     tasks
 }
 
-async fn ended(held: &HeldClaim) -> ToConnection {
+async fn ended(held: &HeldClaim) -> ConnectionCommand {
     timeout(WITHIN, poll_fn(|cx| held.connection().poll_next(cx, true))).await.unwrap()
 }
 
@@ -37,8 +37,8 @@ async fn a_connection_ends_when_its_credentials_do() {
     let later = world.connect("later").await;
     *world.admission.expires_at_ms.lock().unwrap() = in_ms(40);
     let short = world.connect("short").await;
-    assert_eq!(ended(&short).await, ToConnection::End(Order::AuthenticationExpired));
-    assert_eq!((later.connection().ordered(), lasting.connection().ordered()), (None, None));
+    assert_eq!(ended(&short).await, ConnectionCommand::Close(CloseReason::AuthenticationExpired));
+    assert_eq!((later.connection().close_reason(), lasting.connection().close_reason()), (None, None));
     short.release(DisconnectReason::AuthenticationExpired);
 }
 
@@ -48,5 +48,5 @@ async fn credentials_that_are_over_at_once_end_the_connection_too() {
     let _running = running(&world);
     *world.admission.expires_at_ms.lock().unwrap() = Some(1);
     let held = world.connect("late").await;
-    assert_eq!(ended(&held).await, ToConnection::End(Order::AuthenticationExpired));
+    assert_eq!(ended(&held).await, ConnectionCommand::Close(CloseReason::AuthenticationExpired));
 }

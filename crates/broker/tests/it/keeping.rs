@@ -1,9 +1,9 @@
 //! Sessions that outlive their connections on one node, and shared subscriptions.
 
 use crate::world::{World, id, message_at, next, publishes, topics};
-use rollcall_broker::ToConnection;
+use rollcall_broker::ConnectionCommand;
 use rollcall_contracts::DeliveryTarget;
-use rollcall_session::{Order, Outgoing, Packet};
+use rollcall_session::{CloseReason, Outgoing, Packet};
 use rollcall_types::{DisconnectReason, Epoch, Incarnation, QoS};
 
 #[tokio::test]
@@ -12,17 +12,17 @@ async fn a_session_is_kept_for_its_expiry_and_takes_messages_meanwhile() {
     let first = world.connect_for("a", true, 100).await;
     world.subscribe_at(&first, "t", QoS::ExactlyOnce);
     first.release(DisconnectReason::ConnectionLost);
-    assert_eq!(world.broker.sessions.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.online_count(), 0);
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
         world.broker.delivery.deliver_local(message_at("t", qos));
     }
     world.lease.pass(99_000);
-    world.broker.sessions.sweep_sessions();
+    world.broker.sessions.end_expired();
     let second = world.connect_for("a", false, 100).await;
     assert!(second.session_present());
     let got: Vec<_> = publishes(second.connection()).iter().map(|publish| publish.delivery.qos).collect();
     assert_eq!(got, [QoS::AtLeastOnce, QoS::ExactlyOnce], "QoS 0 is not kept");
-    assert_eq!(world.broker.sessions.sessions_kept(), 0, "it is held again");
+    assert_eq!(world.broker.sessions.offline_count(), 0, "it is held again");
     second.release(DisconnectReason::Normal);
     world.lease.pass(100_000);
     // Whether the sweep came by or not.
@@ -30,8 +30,8 @@ async fn a_session_is_kept_for_its_expiry_and_takes_messages_meanwhile() {
     assert!(!third.session_present());
     third.release(DisconnectReason::Normal);
     world.lease.pass(100_000);
-    world.broker.sessions.sweep_sessions();
-    assert_eq!(world.broker.sessions.sessions_kept(), 0);
+    world.broker.sessions.end_expired();
+    assert_eq!(world.broker.sessions.offline_count(), 0);
 }
 
 #[tokio::test]
@@ -46,10 +46,10 @@ async fn a_session_does_not_outlive_the_term_that_served_it() {
     assert!(!anew.session_present(), "messages were acknowledged without it");
     world.subscribe_at(&anew, "t", QoS::AtLeastOnce);
     anew.release(DisconnectReason::ConnectionLost);
-    world.broker.sessions.end_earlier_sessions(Incarnation(2)).await;
-    assert_eq!(world.broker.sessions.sessions_kept(), 1);
-    world.broker.sessions.end_earlier_sessions(Incarnation(3)).await;
-    assert_eq!(world.broker.sessions.sessions_kept(), 0);
+    world.broker.sessions.end_from_earlier_terms(Incarnation(2)).await;
+    assert_eq!(world.broker.sessions.offline_count(), 1);
+    world.broker.sessions.end_from_earlier_terms(Incarnation(3)).await;
+    assert_eq!(world.broker.sessions.offline_count(), 0);
 }
 
 #[tokio::test]
@@ -62,15 +62,15 @@ async fn a_session_that_ended_leaves_no_subscription_behind() {
         world.subscribe_at(&held, "$share/g/t", QoS::AtLeastOnce);
         held.release(DisconnectReason::ConnectionLost);
         world.lease.pass(1000);
-        world.broker.sessions.sweep_sessions();
+        world.broker.sessions.end_expired();
         let verdict = world.publish(writer.connection(), &message_at("t", QoS::AtLeastOnce));
         let kept = expiry_s == 100;
-        assert_eq!(verdict, rollcall_session::PublishVerdict::Accepted { matched: kept }, "{expiry_s}");
+        assert_eq!(verdict, rollcall_session::PublishOutcome::Accepted { matched: kept }, "{expiry_s}");
     }
     // A clean start discards the last one.
     world.connect_for("a", true, 0).await.release(DisconnectReason::Normal);
     let verdict = world.publish(writer.connection(), &message_at("t", QoS::AtLeastOnce));
-    assert_eq!(verdict, rollcall_session::PublishVerdict::Accepted { matched: false });
+    assert_eq!(verdict, rollcall_session::PublishOutcome::Accepted { matched: false });
 }
 
 #[tokio::test]
@@ -83,7 +83,7 @@ async fn b_051_a_session_of_expiry_zero_ends_at_a_takeover() {
     world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
     assert_eq!(topics(new.connection()), [""; 0]);
     old.release(DisconnectReason::Takeovered);
-    assert_eq!(world.broker.sessions.sessions_online(), 1);
+    assert_eq!(world.broker.sessions.online_count(), 1);
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn a_takeover_hands_over_what_waits_and_what_is_under_way_whoever_ends_fir
         world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
         let new = world.connect_for("a", false, 100).await;
         assert!(new.session_present());
-        assert_eq!(next(old.connection()), Some(ToConnection::End(Order::Takeover)));
+        assert_eq!(next(old.connection()), Some(ConnectionCommand::Close(CloseReason::Takeover)));
         let old_connection = old.connection().clone();
         if old_ends_first {
             old.release(DisconnectReason::Takeovered);
@@ -188,7 +188,7 @@ async fn what_a_member_leaves_unacknowledged_when_its_session_ends_goes_to_anoth
     for _ in 0..3 {
         world.broker.delivery.deliver_local(message_at("t", QoS::AtLeastOnce));
     }
-    let Some(ToConnection::Send(Outgoing::Publish(publish))) = next(first.connection()) else { panic!() };
+    let Some(ConnectionCommand::Send(Outgoing::Publish(publish))) = next(first.connection()) else { panic!() };
     let second = world.connect_for("second", true, 0).await;
     world.subscribe_at(&second, "$share/g/t", QoS::AtLeastOnce);
     let acknowledged = Packet::PubAck(publish.packet_id.unwrap());

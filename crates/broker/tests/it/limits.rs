@@ -3,11 +3,11 @@
 use crate::world::{World, deliveries, message, message_at, next, now, peer, poll, request, requested, topics};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use rollcall_broker::BrokerConfig;
-use rollcall_broker::OverRate;
-use rollcall_contracts::Rated;
-use rollcall_presence::Displaced;
+use rollcall_broker::UnsubscribeRateLimited;
+use rollcall_contracts::RateLimitedPacket;
+use rollcall_presence::ReplacedClaim;
 use rollcall_session::{
-    ClientLimit, ConnectRefusal, ConnectRequest, PublishVerdict, ReasonCode, SubscribeAnswer, UnsubscribeAnswer,
+    ClientLimit, ConnectRefusal, ConnectRequest, PublishOutcome, ReasonCode, SubscribeResult, UnsubscribeResult,
 };
 use rollcall_types::{DisconnectReason, Epoch, Incarnation, Message, NodeId, Owner, QoS, Will};
 use std::sync::{Arc, atomic::Ordering};
@@ -33,8 +33,8 @@ fn a_client_that_publishes_too_much_is_over_quota_and_takes_nothing_from_others(
     let config = BrokerConfig { client_messages_per_second: 2, ..BrokerConfig::default() };
     let metrics = metrics_after(config, async |world| {
         let (a, b) = (world.connect("a").await, world.connect("b").await);
-        let over = PublishVerdict::OverQuota { retry_after_ms: 500 };
-        let passed = PublishVerdict::Accepted { matched: false };
+        let over = PublishOutcome::OverQuota { retry_after_ms: 500 };
+        let passed = PublishOutcome::Accepted { matched: false };
         for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
             assert_eq!(world.publish(a.connection(), &message_at("t", qos)), passed);
         }
@@ -58,7 +58,7 @@ fn a_filter_too_many_is_refused_with_0x97() {
         world.subscribe(&a, "t");
         world.subscribe(&a, "t");
         let answers = now(world.broker.subscriber.subscribe(a.connection(), None, &[], &[(requested("u"), None)]));
-        assert_eq!(answers, [SubscribeAnswer::Refused(ReasonCode::QuotaExceeded)]);
+        assert_eq!(answers, [SubscribeResult::Refused(ReasonCode::QuotaExceeded)]);
     });
     assert_counted(&metrics, "client_filters", 1);
 }
@@ -120,7 +120,7 @@ fn connects_and_takeovers_of_one_id_are_counted_apart() {
         BrokerConfig { client_connects_per_minute: 3, client_takeovers_per_minute: 1, ..BrokerConfig::default() };
     let metrics = metrics_after(config, async |world| {
         let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
-        *world.store.displaced.lock().unwrap() = Some(Displaced { owner, epoch: Epoch(1) });
+        *world.store.displaced.lock().unwrap() = Some(ReplacedClaim { owner, epoch: Epoch(1) });
         let _taken = world.connect("a").await;
         for _ in 0..4 {
             assert_eq!(world.refused("a").await, ConnectRefusal::Flapping);
@@ -134,7 +134,7 @@ fn connects_and_takeovers_of_one_id_are_counted_apart() {
 fn limits_that_the_machine_of_a_connection_finds_reached_are_counted_by_name() {
     let metrics = metrics_after(BrokerConfig::default(), async |world| {
         for limit in ClientLimit::ALL {
-            world.broker.publisher.limit_reached(limit);
+            world.broker.publisher.count_limit_reached(limit);
         }
     });
     for limit in ClientLimit::ALL {
@@ -157,7 +157,7 @@ fn one_connection_too_many_is_refused_and_a_newer_one_of_a_client_that_is_there_
         let _c = world.connect("c").await;
         world.broker.limits.set_shares(1, usize::MAX);
         assert_eq!(world.refused("d").await, ConnectRefusal::TooManyConnections);
-        assert_eq!(world.broker.sessions.sessions_online(), 2, "those that are there stay");
+        assert_eq!(world.broker.sessions.online_count(), 2, "those that are there stay");
     });
     assert_counted(&metrics, "connections", 2);
 }
@@ -180,7 +180,7 @@ fn of_connections_that_come_at_once_no_more_get_in_than_there_is_room_for() {
         assert_eq!((held.len(), refused), (2, vec![ConnectRefusal::TooManyConnections]));
         let released = world.store.released();
         assert!(matches!(released[..], [(_, DisconnectReason::QuotaExceeded)]), "its claim is over: {released:?}");
-        assert_eq!(world.broker.sessions.sessions_kept(), 0);
+        assert_eq!(world.broker.sessions.offline_count(), 0);
     });
     assert_counted(&metrics, "connections", 1);
 }
@@ -196,10 +196,10 @@ fn one_subscription_too_many_on_this_node_is_refused_with_0x97_whoever_makes_it(
         for filter in ["u", "$share/g/u"] {
             let answers =
                 now(world.broker.subscriber.subscribe(b.connection(), None, &[], &[(requested(filter), None)]));
-            assert_eq!(answers, [SubscribeAnswer::Refused(ReasonCode::QuotaExceeded)]);
+            assert_eq!(answers, [SubscribeResult::Refused(ReasonCode::QuotaExceeded)]);
         }
         let gone = world.broker.subscriber.unsubscribe(b.connection(), &["$share/g/t".to_owned()], &[]);
-        assert_eq!(gone, Ok(vec![UnsubscribeAnswer::Removed]));
+        assert_eq!(gone, Ok(vec![UnsubscribeResult::Removed]));
         world.subscribe(&a, "u");
     });
     assert_counted(&metrics, "subscriptions", 2);
@@ -208,7 +208,7 @@ fn one_subscription_too_many_on_this_node_is_refused_with_0x97_whoever_makes_it(
 #[tokio::test]
 async fn over_its_rate_a_connect_with_a_will_is_refused_and_one_without_is_not() {
     let world = World::default();
-    world.admission.over_rate.lock().unwrap().insert(Rated::WillConnects);
+    world.admission.over_rate.lock().unwrap().insert(RateLimitedPacket::WillConnects);
     let will = Will { message: (*message("t")).clone(), delay_s: 0 };
     let with_will = ConnectRequest { will: Some(will), ..request("a") };
     let refusal = world.broker.connector.connect(with_will, peer()).await.unwrap_err();
@@ -222,13 +222,14 @@ async fn over_their_rates_nothing_is_subscribed_and_nothing_unsubscribed() {
     let world = World::default();
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
-    *world.admission.over_rate.lock().unwrap() = [Rated::Subscribes, Rated::Unsubscribes].into();
+    *world.admission.over_rate.lock().unwrap() =
+        [RateLimitedPacket::Subscribes, RateLimitedPacket::Unsubscribes].into();
     let filters = [(requested("u"), None), (requested("v"), Some(ReasonCode::TopicFilterInvalid))];
     let answers = now(world.broker.subscriber.subscribe(a.connection(), None, &[], &filters));
-    let refused = |code| SubscribeAnswer::Refused(code);
+    let refused = |code| SubscribeResult::Refused(code);
     assert_eq!(answers, [refused(ReasonCode::QuotaExceeded), refused(ReasonCode::TopicFilterInvalid)]);
     let over = world.broker.subscriber.unsubscribe(a.connection(), &["t".to_owned()], &[]);
-    assert_eq!(over, Err(OverRate { retry_after_ms: 1_000 }));
+    assert_eq!(over, Err(UnsubscribeRateLimited { retry_after_ms: 1_000 }));
     world.publish(a.connection(), &message("t"));
     assert_eq!(deliveries(a.connection()).len(), 1, "it is still subscribed");
 }

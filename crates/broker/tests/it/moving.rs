@@ -7,12 +7,12 @@ use crate::{
     world::{World, deliveries, id, message_at, next, poll, topics},
 };
 use async_trait::async_trait;
-use rollcall_broker::{Extensions, HeldClaim, ToConnection};
+use rollcall_broker::{ConnectionCommand, Extensions, HeldClaim};
 use rollcall_contracts::{DeliveryTarget, EventProgress, NodeDelivery};
-use rollcall_presence::Displaced;
+use rollcall_presence::ReplacedClaim;
 use rollcall_session::{
-    ConnectRefusal, ConnectRequest, Effect, Event, Order, Packet, Publish, PublishVerdict, ReasonCode, Receipt,
-    RequestedSubscription, SubscribeAnswer,
+    CloseReason, ConnectRefusal, ConnectRequest, Effect, Event, Packet, Publish, PublishOutcome, ReasonCode, Receipt,
+    RequestedSubscription, SubscribeResult,
 };
 use rollcall_types::{BootTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, Owner, PartitionId, QoS};
 use std::{
@@ -26,7 +26,7 @@ fn subscribe_shared(world: &World, held: &HeldClaim) {
     let requested = RequestedSubscription { qos: QoS::AtLeastOnce, ..crate::world::requested("$share/g/s") };
     let answers =
         crate::world::now(world.broker.subscriber.subscribe(held.connection(), None, &[], &[(requested, None)]));
-    assert!(matches!(answers[..], [SubscribeAnswer::Granted { .. }]), "{answers:?}");
+    assert!(matches!(answers[..], [SubscribeResult::Granted { .. }]), "{answers:?}");
 }
 
 #[tokio::test]
@@ -44,8 +44,8 @@ async fn a_session_comes_with_its_queue_and_its_subscriptions() {
     pair.new.broker.delivery.deliver_local(message_at("a", QoS::AtLeastOnce));
     pair.new.broker.delivery.deliver_local(message_at("s", QoS::AtLeastOnce));
     assert_eq!(topics(moved.connection()), ["a", "s"]);
-    assert_eq!(pair.old.broker.sessions.sessions_kept(), 0);
-    assert_eq!(pair.new.broker.sessions.sessions_kept(), 0);
+    assert_eq!(pair.old.broker.sessions.offline_count(), 0);
+    assert_eq!(pair.new.broker.sessions.offline_count(), 0);
     let back = pair.old.connect_for("c", false, 60).await;
     assert!(!back.session_present(), "nothing stays behind");
 }
@@ -57,7 +57,11 @@ async fn what_is_under_way_is_sent_again_under_its_identifier() {
     pair.old.broker.delivery.deliver_local(message_at("a", QoS::ExactlyOnce));
     let first = crate::world::publishes(held.connection());
     let moved = pair.new.connect_for("c", false, 60).await;
-    assert_eq!(next(held.connection()), Some(ToConnection::End(Order::Takeover)), "its connection has to leave");
+    assert_eq!(
+        next(held.connection()),
+        Some(ConnectionCommand::Close(CloseReason::Takeover)),
+        "its connection has to leave"
+    );
     held.release(DisconnectReason::Takeovered);
     assert!(moved.session_present());
     let again = crate::world::publishes(moved.connection());
@@ -122,7 +126,7 @@ async fn a_session_of_an_earlier_claim_does_not_come() {
     let anew = pair.new.connect_for("c", false, 60).await;
     assert!(!anew.session_present());
     assert!(deliveries(anew.connection()).is_empty());
-    assert_eq!(pair.old.broker.sessions.sessions_kept(), 1);
+    assert_eq!(pair.old.broker.sessions.offline_count(), 1);
 }
 
 #[tokio::test]
@@ -136,14 +140,14 @@ async fn a_client_whose_node_does_not_answer_is_told_to_try_again_and_has_lost_n
     assert_eq!(refusal, ConnectRefusal::SessionsUnavailable);
     assert_eq!(refusal.reason_code(), Some(ReasonCode::ServerUnavailable));
     assert_eq!(pair.new.store.released(), vec![(Epoch(100), DisconnectReason::ConnectionLost)]);
-    assert_eq!(pair.new.broker.sessions.sessions_kept(), 0);
+    assert_eq!(pair.new.broker.sessions.offline_count(), 0);
     // The claim that served nobody is the last one on record.
     pair.links.silent.store(false, Ordering::SeqCst);
     pair.tells_claim(Epoch(100), epoch);
     let moved = pair.new.connect_for("c", false, 60).await;
     assert!(moved.session_present());
     assert_eq!(topics(moved.connection()), ["a"]);
-    assert_eq!(pair.old.broker.sessions.sessions_kept(), 0);
+    assert_eq!(pair.old.broker.sessions.offline_count(), 0);
 }
 
 /// The others wait for it no more, so what they acknowledge may be missing there.
@@ -160,7 +164,7 @@ async fn a_node_without_a_lease_gives_no_session_away() {
 #[tokio::test]
 async fn a_drain_waits_for_the_sessions_that_go_along() {
     let (pair, held) = Pair::of_two().await;
-    let mut draining = Box::pin(pair.old.broker.drainer.drain(Duration::from_secs(10), Order::Shutdown, None));
+    let mut draining = Box::pin(pair.old.broker.drainer.drain(Duration::from_secs(10), CloseReason::Shutdown, None));
     assert!(poll(&mut draining).is_pending());
     held.release(DisconnectReason::ServerShutdown);
     assert!(poll(&mut draining).is_pending(), "its client may come for it");
@@ -177,7 +181,7 @@ async fn a_session_stays_where_it_is_until_its_new_place_is_known() {
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     held.release(DisconnectReason::ConnectionLost);
     assert_eq!(pair.refused().await, ConnectRefusal::SessionsUnavailable);
-    assert_eq!((pair.old.broker.sessions.sessions_kept(), pair.new.broker.sessions.sessions_kept()), (1, 0));
+    assert_eq!((pair.old.broker.sessions.offline_count(), pair.new.broker.sessions.offline_count()), (1, 0));
 }
 
 #[tokio::test]
@@ -210,7 +214,7 @@ async fn an_answer_that_is_lost_is_asked_for_again() {
     assert!(moved.session_present());
     assert_eq!(topics(moved.connection()), ["a"]);
     assert_eq!(pair.links.lost.lock().unwrap().len(), 0);
-    assert_eq!(pair.old.broker.sessions.sessions_kept(), 0, "it has heard, though nobody knows");
+    assert_eq!(pair.old.broker.sessions.offline_count(), 0, "it has heard, though nobody knows");
 }
 
 #[tokio::test]
@@ -222,7 +226,7 @@ async fn a_session_that_could_not_be_brought_is_still_at_its_node() {
     *pair.links.lost.lock().unwrap() = vec![COPY; 3];
     assert_eq!(pair.refused().await, ConnectRefusal::SessionsUnavailable);
     pair.old.broker.delivery.deliver_local(message_at("a", QoS::AtLeastOnce));
-    assert_eq!(pair.old.broker.sessions.sessions_kept(), 1);
+    assert_eq!(pair.old.broker.sessions.offline_count(), 1);
     // The client goes back, and the record says that it was elsewhere last.
     pair.tells_claim(Epoch(100), epoch);
     pair.old.store.elsewhere.lock().unwrap().insert(id("c"), Epoch(100));
@@ -310,7 +314,7 @@ async fn a_session_moves_when_it_is_known_what_became_of_its_clients_messages() 
     held.release(DisconnectReason::ConnectionLost);
     assert_eq!(pair.refused().await, ConnectRefusal::SessionsUnavailable, "it may be handed on, or not");
     let receipt = Receipt { packet_id: NonZeroU16::new(5).unwrap(), exactly_once: true };
-    pair.old.broker.publisher.settle_late(&connection, receipt, PublishVerdict::Failed);
+    pair.old.broker.publisher.record_late_outcome(&connection, receipt, PublishOutcome::Failed);
     pair.tells_claim(Epoch(100), connection.epoch());
     let moved = pair.new.connect_for("c", false, 60).await;
     assert!(moved.session_present());
@@ -327,8 +331,8 @@ struct Progress {
 
 #[async_trait]
 impl EventProgress for Progress {
-    fn begun(&self) -> Vec<(PartitionId, FeedPosition)> {
-        vec![(PartitionId(3), FeedPosition::behind(LogIndex(7)))]
+    fn start_positions(&self) -> Vec<(PartitionId, FeedPosition)> {
+        vec![(PartitionId(3), FeedPosition::end_of_entry(LogIndex(7)))]
     }
 
     async fn wait_delivered(&self, until: &[(PartitionId, FeedPosition)]) {
@@ -350,11 +354,11 @@ async fn events_that_the_new_node_tells_no_more_come_from_the_old_one() {
             tokio::task::yield_now().await;
         }
         // The old node is behind, and comes to what the new one has passed only now.
-        pair.old.broker.events.deliver_event("$events/client_connected", &id("car"), "{}".to_owned());
+        pair.old.broker.events.deliver("$events/client_connected", &id("car"), "{}".to_owned());
         old.may_tell.notify_one();
     };
     let (moved, ()) = tokio::join!(pair.new.connect_for("c", false, 60), telling);
-    assert_eq!(*old.asked.lock().unwrap(), new.begun());
+    assert_eq!(*old.asked.lock().unwrap(), new.start_positions());
     assert_eq!(topics(moved.connection()), ["$events/client_connected"]);
 }
 
@@ -363,14 +367,14 @@ async fn a_clean_start_elsewhere_ends_the_session_of_the_connection_it_displaces
     let (pair, held) = Pair::of_two().await;
     pair.old.subscribe_at(&held, "a", QoS::AtLeastOnce);
     let owner = Owner { node: OLD, incarnation: Incarnation(1) };
-    *pair.new.store.displaced.lock().unwrap() = Some(Displaced { owner, epoch: held.connection().epoch() });
+    *pair.new.store.displaced.lock().unwrap() = Some(ReplacedClaim { owner, epoch: held.connection().epoch() });
     let anew = pair.new.connect_for("c", true, 60).await;
     assert!(!anew.session_present());
     let ended = std::future::poll_fn(|cx| held.connection().poll_next(cx, true));
     let ended = tokio::time::timeout(Duration::from_secs(10), ended).await.unwrap();
-    assert_eq!(ended, ToConnection::End(Order::Takeover));
+    assert_eq!(ended, ConnectionCommand::Close(CloseReason::Takeover));
     held.release(DisconnectReason::Takeovered);
-    assert_eq!(pair.old.broker.sessions.sessions_kept(), 0);
+    assert_eq!(pair.old.broker.sessions.offline_count(), 0);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_broker::{Broker, Extensions, HeldClaim};
 use rollcall_contracts::{CallError, DeliveryTarget, SessionLinks};
-use rollcall_presence::{FeedEntry, Transition, UnpackedFacts};
+use rollcall_presence::{FeedEntry, Transition, UnpackedConnectionDetails};
 use rollcall_session::{ConnectRefusal, ConnectRequest};
 use rollcall_types::{ClusterTime, Epoch, FeedPosition, Incarnation, NodeId, Owner, PartitionId, Protocol, QoS};
 use std::{
@@ -41,21 +41,21 @@ pub(crate) struct Direct {
 
 #[async_trait]
 impl SessionLinks for Direct {
-    fn me(&self) -> NodeId {
+    fn local_node_id(&self) -> NodeId {
         NodeId(99)
     }
 
-    fn others(&self) -> Vec<NodeId> {
+    fn live_peers(&self) -> Vec<NodeId> {
         if self.fenced.load(Ordering::SeqCst) { Vec::new() } else { vec![OLD] }
     }
 
-    async fn ask(&self, node: NodeId, request: Bytes, _: Duration) -> Result<Bytes, CallError> {
+    async fn send_request(&self, node: NodeId, request: Bytes, _: Duration) -> Result<Bytes, CallError> {
         let silence = Err(CallError::Unknown("no answer".to_owned()));
         if self.silent.load(Ordering::SeqCst) {
             return silence;
         }
         assert_eq!(node, OLD);
-        let answer = self.old.peer_server.answer_handover(&request).await.map_err(CallError::Refused);
+        let answer = self.old.peer_server.handle_request(&request).await.map_err(CallError::Refused);
         let mut lost = self.lost.lock().unwrap();
         match lost.iter().position(|kind| *kind == request[1]) {
             Some(place) => {
@@ -141,7 +141,7 @@ impl Pair {
     /// The feed tells the old node of the claim that the new one made, which is the last on record from now on.
     pub(crate) fn tells_claim(&self, epoch: Epoch, after: Epoch) {
         self.new.store.elsewhere.lock().unwrap().insert(id("c"), epoch);
-        let facts = UnpackedFacts {
+        let facts = UnpackedConnectionDetails {
             connected_at: ClusterTime(0),
             prev_epoch: Some(after),
             username: "user0".into(),

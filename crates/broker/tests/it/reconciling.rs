@@ -1,8 +1,8 @@
 //! Sockets against claims: what stays wrong for the grace is put right, what is only late is left alone.
 
 use crate::world::{World, id, next, poll};
-use rollcall_broker::{BrokerConfig, Reconciled, ToConnection};
-use rollcall_session::Order;
+use rollcall_broker::{BrokerConfig, ConnectionCommand, ReconcileReport};
+use rollcall_session::CloseReason;
 use rollcall_types::{DisconnectReason, Epoch};
 
 fn world() -> World {
@@ -13,7 +13,7 @@ fn world() -> World {
 async fn a_claim_without_a_socket_is_released_after_the_grace() {
     let world = world();
     let claims = || vec![(id("ghost"), Epoch(7))];
-    let waits = Reconciled { mismatched: 1, ..Reconciled::default() };
+    let waits = ReconcileReport { mismatched: 1, ..ReconcileReport::default() };
     assert_eq!(world.broker.reconciler.reconcile(claims()), waits);
     world.lease.pass(50_000);
     assert_eq!(world.broker.reconciler.reconcile(claims()), waits);
@@ -30,7 +30,7 @@ async fn a_socket_whose_epoch_is_not_current_is_closed_after_the_grace() {
     assert_eq!(next(held.connection()), None);
     world.lease.pass(100_000);
     assert_eq!(world.broker.reconciler.reconcile(vec![]).closed, 1);
-    assert_eq!(next(held.connection()), Some(ToConnection::End(Order::Takeover)));
+    assert_eq!(next(held.connection()), Some(ConnectionCommand::Close(CloseReason::Takeover)));
 }
 
 #[tokio::test]
@@ -38,10 +38,10 @@ async fn what_agrees_or_agrees_again_within_the_grace_is_left_alone() {
     let world = world();
     let held = world.connect("a").await;
     let claims = || vec![(id("a"), held.connection().epoch())];
-    assert_eq!(world.broker.reconciler.reconcile(claims()), Reconciled::default());
+    assert_eq!(world.broker.reconciler.reconcile(claims()), ReconcileReport::default());
     world.broker.reconciler.reconcile(vec![]);
     world.lease.pass(60_000);
-    assert_eq!(world.broker.reconciler.reconcile(claims()), Reconciled::default(), "the replica caught up");
+    assert_eq!(world.broker.reconciler.reconcile(claims()), ReconcileReport::default(), "the replica caught up");
     world.broker.reconciler.reconcile(vec![]);
     world.lease.pass(60_000);
     assert_eq!(world.broker.reconciler.reconcile(vec![]).closed, 0, "the grace began anew");
@@ -55,7 +55,7 @@ async fn a_claim_whose_connect_is_still_under_way_is_no_ghost() {
     let mut connecting = world.connecting("a");
     assert!(poll(&mut connecting).is_pending());
     for _ in 0..3 {
-        assert_eq!(world.broker.reconciler.reconcile(vec![(id("a"), Epoch(1))]), Reconciled::default());
+        assert_eq!(world.broker.reconciler.reconcile(vec![(id("a"), Epoch(1))]), ReconcileReport::default());
         world.lease.pass(100_000);
     }
 }

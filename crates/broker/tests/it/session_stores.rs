@@ -5,7 +5,8 @@ use crate::world::{World, message_at, topics};
 use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_broker::{
-    Broker, BrokerConfig, DetachedSession, Extensions, MemorySessions, NotKept, SessionStore, SessionsUnavailable,
+    Broker, BrokerConfig, DetachedSession, Extensions, MemorySessions, SessionNotStored, SessionStore,
+    SessionsUnavailable,
 };
 use rollcall_contracts::{CallError, DeliveryTarget, SessionLinks};
 use rollcall_session::{ConnectRefusal, ConnectRequest, ReasonCode};
@@ -39,9 +40,9 @@ impl Watched {
 
 #[async_trait]
 impl SessionStore for Watched {
-    fn keep(&self, session: &DetachedSession, until: BootTime) -> Result<Option<DetachedSession>, NotKept> {
+    fn insert(&self, session: &DetachedSession, until: BootTime) -> Result<Option<DetachedSession>, SessionNotStored> {
         self.note("keep");
-        if self.is_full.load(Ordering::SeqCst) { Err(NotKept) } else { self.sessions.keep(session, until) }
+        if self.is_full.load(Ordering::SeqCst) { Err(SessionNotStored) } else { self.sessions.insert(session, until) }
     }
 
     async fn find(&self, client_id: &ClientId) -> Result<Option<DetachedSession>, SessionsUnavailable> {
@@ -62,9 +63,9 @@ impl SessionStore for Watched {
         self.sessions.discard(client_id)
     }
 
-    fn take_due(&self, now: BootTime, most: usize) -> Vec<DetachedSession> {
+    fn take_expired(&self, now: BootTime, most: usize) -> Vec<DetachedSession> {
         self.note("take due");
-        self.sessions.take_due(now, most)
+        self.sessions.take_expired(now, most)
     }
 
     fn all(&self) -> Vec<DetachedSession> {
@@ -105,7 +106,7 @@ async fn a_session_is_in_the_store_exactly_while_no_connection_holds_it() {
     next.release(DisconnectReason::ConnectionLost);
     assert_eq!((sessions.asked(), sessions.count()), (vec!["keep"], 1));
     world.lease.pass(60_000);
-    world.broker.sessions.sweep_sessions();
+    world.broker.sessions.end_expired();
     assert_eq!((sessions.asked(), sessions.count()), (vec!["take due"], 0));
     // One that ends with its connection.
     world.connect_for("a", true, 0).await.release(DisconnectReason::Normal);
@@ -141,7 +142,7 @@ async fn a_session_that_cannot_be_kept_ends_with_its_connection() {
     held.release(DisconnectReason::ConnectionLost);
     let other = world.connect("w").await;
     let verdict = world.publish(other.connection(), &message_at("t", QoS::AtLeastOnce));
-    assert_eq!(verdict, rollcall_session::PublishVerdict::Accepted { matched: false });
+    assert_eq!(verdict, rollcall_session::PublishOutcome::Accepted { matched: false });
     assert!(!world.connect_for("a", false, 60).await.session_present());
 }
 
@@ -149,16 +150,16 @@ struct To(Arc<Broker>);
 
 #[async_trait]
 impl SessionLinks for To {
-    fn me(&self) -> NodeId {
+    fn local_node_id(&self) -> NodeId {
         NodeId(99)
     }
 
-    fn others(&self) -> Vec<NodeId> {
+    fn live_peers(&self) -> Vec<NodeId> {
         vec![NodeId(1)]
     }
 
-    async fn ask(&self, _: NodeId, request: Bytes, _: Duration) -> Result<Bytes, CallError> {
-        self.0.peer_server.answer_handover(&request).await.map_err(CallError::Refused)
+    async fn send_request(&self, _: NodeId, request: Bytes, _: Duration) -> Result<Bytes, CallError> {
+        self.0.peer_server.handle_request(&request).await.map_err(CallError::Refused)
     }
 
     async fn flush(&self, _: NodeId) {}
@@ -183,5 +184,5 @@ async fn a_session_that_another_node_cannot_read_is_not_replaced_by_an_empty_one
     let moved = new.connect_for("c", false, 60).await;
     assert!(moved.session_present());
     assert_eq!(topics(moved.connection()), ["t"]);
-    assert_eq!((sessions.count(), new.broker.sessions.sessions_kept()), (0, 0));
+    assert_eq!((sessions.count(), new.broker.sessions.offline_count()), (0, 0));
 }

@@ -1,9 +1,9 @@
 //! One owner per client id, and nobody's end touches another's connection.
 
 use crate::world::{World, id, next, poll};
-use rollcall_broker::ToConnection;
-use rollcall_contracts::{ConnectionEnding, EndingKind};
-use rollcall_session::Order;
+use rollcall_broker::ConnectionCommand;
+use rollcall_contracts::{ClaimEndListener, ClaimEndReason};
+use rollcall_session::CloseReason;
 use rollcall_types::{DisconnectReason, Epoch};
 
 #[tokio::test]
@@ -11,11 +11,11 @@ async fn b_062_b_081_the_old_connection_is_told_at_once_and_the_new_one_serves()
     let world = World::default();
     let old = world.connect("a").await;
     let new = world.connect("a").await;
-    assert_eq!(next(old.connection()), Some(ToConnection::End(Order::Takeover)));
+    assert_eq!(next(old.connection()), Some(ConnectionCommand::Close(CloseReason::Takeover)));
     assert!(!old.connection().may_send() && old.connection().has_lease(), "only the farewell is left");
     assert!(new.connection().may_send());
     assert_eq!(next(new.connection()), None, "it is not told to step down by itself");
-    assert_eq!(world.broker.sessions.sessions_online(), 1);
+    assert_eq!(world.broker.sessions.online_count(), 1);
 }
 
 #[tokio::test]
@@ -27,18 +27,18 @@ async fn b_078_b_083_b_089_the_end_of_the_old_connection_does_not_touch_the_new_
     world.subscribe(&new, "t");
     let old_epoch = old.connection().epoch();
     old.release(DisconnectReason::Takeovered);
-    assert_eq!(world.broker.sessions.sessions_online(), 1);
+    assert_eq!(world.broker.sessions.online_count(), 1);
     assert!(new.connection().may_send());
     assert_eq!(world.store.released(), vec![], "the old claim is over in the log: nothing to release");
     // A late word about the old epoch changes nothing either.
-    world.broker.connections.claim_ended(&id("a"), old_epoch, EndingKind::Takeover);
-    world.broker.connections.claim_ended(&id("a"), old_epoch, EndingKind::Kicked);
+    world.broker.connections.claim_ended(&id("a"), old_epoch, ClaimEndReason::Takeover);
+    world.broker.connections.claim_ended(&id("a"), old_epoch, ClaimEndReason::Kicked);
     assert_eq!(next(new.connection()), None);
     let verdict = world.publish(new.connection(), &crate::world::message("t"));
-    assert_eq!(verdict, rollcall_session::PublishVerdict::Accepted { matched: true });
-    assert!(matches!(next(new.connection()), Some(ToConnection::Send(_))));
+    assert_eq!(verdict, rollcall_session::PublishOutcome::Accepted { matched: true });
+    assert!(matches!(next(new.connection()), Some(ConnectionCommand::Send(_))));
     new.release(DisconnectReason::Normal);
-    assert_eq!(world.broker.sessions.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.online_count(), 0);
 }
 
 #[tokio::test]
@@ -51,21 +51,21 @@ async fn b_091_the_store_may_tell_of_the_takeover_before_or_after_the_new_claim_
         let mut connecting = world.connecting("a");
         assert!(poll(&mut connecting).is_pending());
         if store_first {
-            world.broker.connections.claim_ended(&id("a"), old_epoch, EndingKind::Takeover);
-            assert_eq!(next(old.connection()), Some(ToConnection::End(Order::Takeover)));
+            world.broker.connections.claim_ended(&id("a"), old_epoch, ClaimEndReason::Takeover);
+            assert_eq!(next(old.connection()), Some(ConnectionCommand::Close(CloseReason::Takeover)));
         } else {
             assert_eq!(next(old.connection()), None, "not before the claim is committed");
         }
         world.store.answer();
         let new = connecting.await.unwrap();
         if !store_first {
-            world.broker.connections.claim_ended(&id("a"), old_epoch, EndingKind::Takeover);
+            world.broker.connections.claim_ended(&id("a"), old_epoch, ClaimEndReason::Takeover);
         }
-        assert_eq!(next(old.connection()), Some(ToConnection::End(Order::Takeover)));
+        assert_eq!(next(old.connection()), Some(ConnectionCommand::Close(CloseReason::Takeover)));
         old.release(DisconnectReason::Takeovered);
         assert!(new.connection().may_send());
         assert_eq!(next(new.connection()), None);
-        assert_eq!(world.broker.sessions.sessions_online(), 1);
+        assert_eq!(world.broker.sessions.online_count(), 1);
         assert_eq!(world.store.released(), vec![]);
     }
 }
@@ -83,16 +83,16 @@ async fn the_old_connection_may_be_gone_before_the_new_claim_is_answered() {
     world.store.answer();
     let new = connecting.await.unwrap();
     assert!(new.connection().may_send());
-    assert_eq!(world.broker.sessions.sessions_online(), 1);
+    assert_eq!(world.broker.sessions.online_count(), 1);
 }
 
 #[tokio::test]
 async fn a_takeover_elsewhere_a_kick_and_a_lost_node_are_told_each_in_its_way() {
     let world = World::default();
     for (kind, order) in [
-        (EndingKind::Takeover, Order::Takeover),
-        (EndingKind::Kicked, Order::Kick),
-        (EndingKind::NodeLost, Order::NodeLost),
+        (ClaimEndReason::Takeover, CloseReason::Takeover),
+        (ClaimEndReason::Kicked, CloseReason::Kick),
+        (ClaimEndReason::NodeLost, CloseReason::NodeLost),
     ] {
         let held = world.connect("a").await;
         let epoch = held.connection().epoch();
@@ -101,7 +101,7 @@ async fn a_takeover_elsewhere_a_kick_and_a_lost_node_are_told_each_in_its_way() 
         assert_eq!(next(held.connection()), None, "another client, an earlier epoch");
         world.broker.connections.claim_ended(&id("a"), epoch, kind);
         assert!(!held.connection().may_send());
-        assert_eq!(next(held.connection()), Some(ToConnection::End(order)));
+        assert_eq!(next(held.connection()), Some(ConnectionCommand::Close(order)));
         held.release(DisconnectReason::Kicked);
     }
     assert_eq!(world.store.released(), vec![], "claims ended by others are not released");
@@ -116,8 +116,8 @@ async fn the_end_of_a_later_claim_ends_a_connection_that_had_not_heard_of_its_ow
     world.store.hold();
     let mut connecting = world.connecting("a");
     assert!(poll(&mut connecting).is_pending());
-    world.broker.connections.claim_ended(&id("a"), later, EndingKind::Kicked);
-    assert_eq!(next(held.connection()), Some(ToConnection::End(Order::Takeover)));
+    world.broker.connections.claim_ended(&id("a"), later, ClaimEndReason::Kicked);
+    assert_eq!(next(held.connection()), Some(ConnectionCommand::Close(CloseReason::Takeover)));
     assert!(!held.connection().may_send());
     world.store.answer();
     assert_eq!(connecting.await.unwrap_err(), rollcall_session::ConnectRefusal::Displaced);

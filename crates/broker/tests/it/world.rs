@@ -2,13 +2,13 @@
 
 use crate::fakes::{FakeAdmission, FakeLease, FakePeers, FakeStore};
 use rollcall_broker::{
-    Broker, BrokerConfig, Connection, Connections, Dependencies, Extensions, HeldClaim, MemorySessions, Published,
-    SessionStore, Subscribed, ToConnection,
+    Broker, BrokerConfig, Connection, ConnectionCommand, Connections, Dependencies, Extensions, HeldClaim,
+    MemorySessions, PublishProgress, SessionStore, SubscribeProgress,
 };
-use rollcall_contracts::StatusAnswer;
+use rollcall_contracts::OnlineStatus;
 use rollcall_session::{
-    ConnectRefusal, ConnectRequest, Delivery, Outgoing, OutgoingPublish, PublishVerdict, RequestedSubscription,
-    RetainHandling, SubscribeAnswer,
+    ConnectRefusal, ConnectRequest, Delivery, Outgoing, OutgoingPublish, PublishOutcome, RequestedSubscription,
+    RetainHandling, SubscribeResult,
 };
 use rollcall_types::{ClientId, Epoch, LogIndex, Message, MessageProperties, NodeName, PartitionId, Protocol, QoS};
 use std::{
@@ -83,13 +83,13 @@ impl World {
     pub(crate) fn subscribe(&self, held: &HeldClaim, filter: &str) {
         let requested = requested(filter);
         let answers = now(self.broker.subscriber.subscribe(held.connection(), None, &[], &[(requested, None)]));
-        assert!(matches!(answers[..], [SubscribeAnswer::Granted { .. }]), "{answers:?}");
+        assert!(matches!(answers[..], [SubscribeResult::Granted { .. }]), "{answers:?}");
     }
 
     pub(crate) fn subscribe_at(&self, held: &HeldClaim, filter: &str, qos: QoS) {
         let requested = RequestedSubscription { qos, ..requested(filter) };
         let answers = now(self.broker.subscriber.subscribe(held.connection(), None, &[], &[(requested, None)]));
-        assert!(matches!(answers[..], [SubscribeAnswer::Granted { .. }]), "{answers:?}");
+        assert!(matches!(answers[..], [SubscribeResult::Granted { .. }]), "{answers:?}");
     }
 
     /// A CONNECT whose session is kept for so many seconds.
@@ -105,18 +105,18 @@ impl World {
     }
 
     /// A publish that needs no other node's answer.
-    pub(crate) fn publish(&self, from: &Arc<Connection>, message: &Arc<Message>) -> PublishVerdict {
+    pub(crate) fn publish(&self, from: &Arc<Connection>, message: &Arc<Message>) -> PublishOutcome {
         match self.broker.publisher.publish(from, message, None) {
-            Published::Now(verdict) => verdict,
-            Published::Later(_) | Published::First(_) => panic!("nobody is waited for"),
+            PublishProgress::Complete(verdict) => verdict,
+            PublishProgress::Pending(_) | PublishProgress::Preparing(_) => panic!("nobody is waited for"),
         }
     }
 
     /// Subscribes and asks for what is retained, as the machine of a connection does.
     pub(crate) fn subscribe_for_retained(&self, held: &HeldClaim, id: Option<NonZeroU32>, filter: &str) {
         let answers = now(self.broker.subscriber.subscribe(held.connection(), id, &[], &[(requested(filter), None)]));
-        assert!(matches!(answers[..], [SubscribeAnswer::Granted { .. }]), "{answers:?}");
-        self.broker.retained.send_retained(held.connection(), id, vec![requested(filter)]);
+        assert!(matches!(answers[..], [SubscribeResult::Granted { .. }]), "{answers:?}");
+        self.broker.retained.send_matching(held.connection(), id, vec![requested(filter)]);
     }
 }
 
@@ -172,10 +172,10 @@ pub(crate) fn message(topic: &str) -> Arc<Message> {
 }
 
 /// The answers to a SUBSCRIBE that no other node has to know of.
-pub(crate) fn now(subscribed: Subscribed) -> Vec<SubscribeAnswer> {
+pub(crate) fn now(subscribed: SubscribeProgress) -> Vec<SubscribeResult> {
     match subscribed {
-        Subscribed::Now(answers) => answers,
-        Subscribed::Later(_) => panic!("nobody is waited for"),
+        SubscribeProgress::Now(answers) => answers,
+        SubscribeProgress::Later(_) => panic!("nobody is waited for"),
     }
 }
 
@@ -185,7 +185,7 @@ pub(crate) fn poll<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
 }
 
 /// What waits for a connection now.
-pub(crate) fn next(connection: &Connection) -> Option<ToConnection> {
+pub(crate) fn next(connection: &Connection) -> Option<ConnectionCommand> {
     match connection.poll_next(&mut Context::from_waker(Waker::noop()), true) {
         Poll::Ready(next) => Some(next),
         Poll::Pending => None,
@@ -199,7 +199,7 @@ pub(crate) fn message_at(topic: &str, qos: QoS) -> Arc<Message> {
 /// The PUBLISH packets that wait for a connection now.
 pub(crate) fn publishes(connection: &Connection) -> Vec<OutgoingPublish> {
     std::iter::from_fn(|| match next(connection) {
-        Some(ToConnection::Send(Outgoing::Publish(publish))) => Some(publish),
+        Some(ConnectionCommand::Send(Outgoing::Publish(publish))) => Some(publish),
         _ => None,
     })
     .collect()
@@ -223,15 +223,15 @@ pub(crate) async fn arrived(connection: &Connection, count: usize) -> Vec<Delive
         assert!(tokio::time::Instant::now() < within, "only {} of {count} messages", all.len());
         let one = std::future::poll_fn(|cx| connection.poll_next(cx, true));
         match tokio::time::timeout_at(within, one).await {
-            Ok(ToConnection::Send(Outgoing::Publish(publish))) => all.push(publish.delivery),
+            Ok(ConnectionCommand::Send(Outgoing::Publish(publish))) => all.push(publish.delivery),
             other => panic!("{other:?}"),
         }
     }
     all
 }
 
-pub(crate) fn status(online: bool, epoch: u64, node: &str) -> StatusAnswer {
-    StatusAnswer {
+pub(crate) fn status(online: bool, epoch: u64, node: &str) -> OnlineStatus {
+    OnlineStatus {
         online,
         partition: PartitionId(0),
         index: LogIndex(9),

@@ -47,7 +47,7 @@ pub struct HttpConnection {
     body: Vec<u8>,
     /// Fires at or before the current deadline and is reset only when it fires, so most requests need no timer
     /// operation.
-    alarm: Pin<Box<Sleep>>,
+    timer: Pin<Box<Sleep>>,
     usable: bool,
 }
 
@@ -63,7 +63,7 @@ impl HttpConnection {
             stream,
             buffer: vec![0; BUFFER_BYTES],
             body: Vec::new(),
-            alarm: Box::pin(sleep_until(deadline.into())),
+            timer: Box::pin(sleep_until(deadline.into())),
             usable: true,
         })
     }
@@ -160,11 +160,11 @@ impl HttpConnection {
             tokio::select! {
                 biased;
                 read = self.stream.read(&mut self.buffer[filled..]) => return read.map_err(ExchangeError::Broken),
-                () = &mut self.alarm => {
+                () = &mut self.timer => {
                     if Instant::now() >= deadline {
                         return Err(ExchangeError::Timeout);
                     }
-                    self.alarm.as_mut().reset(deadline.into());
+                    self.timer.as_mut().reset(deadline.into());
                 }
             }
         }

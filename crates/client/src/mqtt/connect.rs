@@ -84,7 +84,7 @@ impl Connect {
 
     /// Sets the clean flag and, in MQTT 5, a Session Expiry Interval, so that the session can outlive the connection.
     #[must_use]
-    pub fn lasting(mut self, clean: bool) -> Self {
+    pub fn persistent(mut self, clean: bool) -> Self {
         self.clean = clean;
         if self.version == Version::V5 {
             // Session Expiry Interval: two minutes.

@@ -17,7 +17,7 @@ use tokio::{
 };
 
 /// The time limit for sending DISCONNECT and waiting for the broker to close. The broker may be down already.
-const FAREWELL: Duration = Duration::from_secs(1);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size limit for an MQTT 5 CONNACK, which may include a Reason String.
 const CONNACK_BYTES_MAX: usize = 16 * 1024;
 
@@ -44,7 +44,7 @@ impl ConnectError {
     /// Returns true if a retry may succeed: the broker did not respond, or it reported a temporary condition. The
     /// temporary codes are 3 in MQTT 3.1.1, and Server unavailable, Server busy, Quota exceeded and Connection rate
     /// exceeded in MQTT 5.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         match self {
             ConnectError::Tcp(_) | ConnectError::Closed | ConnectError::Timeout => true,
             ConnectError::Refused(code) => matches!(code, 3 | 0x88 | 0x89 | 0x97 | 0x9f),
@@ -102,15 +102,15 @@ impl MqttConnection {
     /// Keeps the connection alive with pings and ignores incoming packets. When `leave` completes, sends DISCONNECT and
     /// returns true. Returns false if the broker closes the connection first.
     pub async fn hold(mut self, leave: impl Future<Output = ()>) -> bool {
-        let stayed = self.stay(leave).await;
+        let stayed = self.keep_alive_until(leave).await;
         if stayed {
-            self.leave().await;
+            self.disconnect().await;
         }
         stayed
     }
 
     /// Like [`Self::hold`], but sends no DISCONNECT. The connection is still open if the result is true.
-    pub async fn stay(&mut self, until: impl Future<Output = ()>) -> bool {
+    pub async fn keep_alive_until(&mut self, until: impl Future<Output = ()>) -> bool {
         let mut ignored = [0_u8; 512];
         // Ping after three quarters of the keep-alive, so that a delayed ping still arrives in time. With a keep-alive
         // of zero, the interval is an unused placeholder.
@@ -143,7 +143,7 @@ impl MqttConnection {
 
     /// Sends DISCONNECT and shuts down the stream. Waits briefly for the broker to close, so that a TCP reset does not
     /// discard the packet.
-    pub async fn leave(mut self) {
+    pub async fn disconnect(mut self) {
         let farewell = async {
             self.stream.write_all(&DISCONNECT).await?;
             self.stream.shutdown().await?;
@@ -152,7 +152,7 @@ impl MqttConnection {
             Ok::<(), io::Error>(())
         };
         // The broker may have closed the connection first, which needs no handling.
-        let _ = timeout(FAREWELL, farewell).await;
+        let _ = timeout(DISCONNECT_TIMEOUT, farewell).await;
     }
 }
 
@@ -334,7 +334,7 @@ mod tests {
             .await;
             let connect = Connect { version: Version::V5, level: 5, ..connect() };
             let opened = MqttConnection::open(server.address, None, &connect, soon()).await;
-            let actual = opened.as_ref().err().map(|error| (error.name(), error.may_pass()));
+            let actual = opened.as_ref().err().map(|error| (error.name(), error.is_retryable()));
             assert_eq!(actual, refused.map(|(name, may_pass)| (name.to_owned(), may_pass)));
         }
     }

@@ -88,7 +88,7 @@ fn size(identifier: u8, rest: &[u8]) -> Option<usize> {
 #[must_use]
 pub fn of(packet: &Packet) -> &[u8] {
     let listed = || {
-        let rest = packet.body.get(place(packet)?..)?;
+        let rest = packet.body.get(list_offset(packet)?..)?;
         let (length, used) = read_variable(rest)?;
         rest.get(used..used + length)
     };
@@ -97,7 +97,7 @@ pub fn of(packet: &Packet) -> &[u8] {
 
 /// Replaces the packet's property list. An omitted reason code is written as 0.
 pub fn put(packet: &mut Packet, list: &[u8]) {
-    let Some(place) = place(packet) else { return };
+    let Some(place) = list_offset(packet) else { return };
     if packet.body.len() < place {
         packet.body.resize(place, 0);
     }
@@ -107,7 +107,7 @@ pub fn put(packet: &mut Packet, list: &[u8]) {
 }
 
 /// Returns the offset of the property list in the packet's body.
-fn place(packet: &Packet) -> Option<usize> {
+fn list_offset(packet: &Packet) -> Option<usize> {
     Some(match packet.kind() {
         // The list follows the protocol name "MQTT", the level, the flags and the keep-alive.
         kind::CONNECT => 10,

@@ -3,7 +3,9 @@
 //!
 //! The id of an authority or a certificate is the hex-encoded SHA-256 hash of its DER encoding.
 
-use crate::{AccessState, ClusterOutcome, ClusterRefusal, ClusterState, Condition, ManagedChange, state::too_many};
+use crate::{
+    AccessState, ClusterOutcome, ClusterRefusal, ClusterState, Condition, ManagedChange, state::limit_reached,
+};
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
@@ -98,7 +100,7 @@ impl AccessState {
 
     /// Returns true if both the certificate and its authority are active, so that a device may connect with it.
     #[must_use]
-    pub fn certificate_counts(&self, id: &str) -> bool {
+    pub fn is_certificate_trusted(&self, id: &str) -> bool {
         self.certificates.get(id).is_some_and(|certificate| {
             certificate.state == CertificateState::Active
                 && self.authorities.get(&certificate.authority).is_some_and(|authority| authority.active)
@@ -112,7 +114,7 @@ impl ClusterState {
     /// Rejects the deletion of a revoked certificate until it expires, because a node with just-in-time registration
     /// would register it again as a new device. The proposer must check this: the state machine accepts such a
     /// deletion, and its rules cannot change.
-    pub fn condition_of(&self, only_if: Condition, change: &ManagedChange) -> Result<Condition, ClusterRefusal> {
+    pub fn precondition_for(&self, only_if: Condition, change: &ManagedChange) -> Result<Condition, ClusterRefusal> {
         let ManagedChange::DeleteCertificate { id } = change else { return Ok(only_if) };
         let Some(certificate) = self.access.certificates.get(id) else { return Ok(only_if) };
         let expired = certificate.not_after_s.saturating_mul(1_000) <= self.real_now().0;
@@ -135,10 +137,10 @@ impl ClusterState {
             return Ok(ClusterOutcome::Unchanged);
         }
         if known.len() >= AUTHORITIES_MAX {
-            return Err(too_many(AUTHORITIES_MAX));
+            return Err(limit_reached(AUTHORITIES_MAX));
         }
         known.insert(id, Authority { registered_at: now, changed_at: now, ..authority });
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
     pub(crate) fn set_authority_active(&mut self, id: &str, active: bool) -> Result<ClusterOutcome, ClusterRefusal> {
@@ -148,7 +150,7 @@ impl ClusterState {
             return Ok(ClusterOutcome::Unchanged);
         }
         (authority.active, authority.changed_at) = (active, now);
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
     /// Deletes an authority, unless it signed a registered certificate.
@@ -160,7 +162,7 @@ impl ClusterState {
             return Err(ClusterRefusal::AuthorityInUse);
         }
         self.access.authorities.remove(id);
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
     pub(crate) fn register_certificate(
@@ -175,12 +177,12 @@ impl ClusterState {
             return Err(ClusterRefusal::UnknownAuthority);
         }
         if self.access.certificates.len() >= DEVICE_CERTIFICATES_MAX {
-            return Err(too_many(DEVICE_CERTIFICATES_MAX));
+            return Err(limit_reached(DEVICE_CERTIFICATES_MAX));
         }
         let now = self.real_now();
         let certificate = DeviceCertificate { registered_at: now, changed_at: now, ..certificate };
         self.access.certificates.insert(id, certificate);
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
     /// Sets the state of a certificate. A revocation cannot be undone.
@@ -198,11 +200,11 @@ impl ClusterState {
             return Err(ClusterRefusal::CertificateRevoked);
         }
         (certificate.state, certificate.changed_at) = (state, now);
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
     pub(crate) fn delete_certificate(&mut self, id: &str) -> Result<ClusterOutcome, ClusterRefusal> {
         self.access.certificates.remove(id).ok_or(ClusterRefusal::UnknownCertificate)?;
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 }

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::Xxh3;
 pub const CONDITION_TAGS_MAX: usize = 16;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Managed {
+pub struct ManagedRequest {
     pub by: Actor,
     /// A random request id. It detects the retry of a proposal whose outcome was unknown.
     pub request: u64,
@@ -74,7 +74,7 @@ pub enum ManagedChange {
     /// Writes only an audit record, for an action that does not change this state. It is recorded before the action
     /// runs.
     Note {
-        deed: Deed,
+        deed: AuditAction,
         object: String,
         /// A description of the action. It must not contain secrets.
         detail: String,
@@ -119,7 +119,7 @@ pub enum ManagedChange {
 /// An operator action that is audited here but carried out elsewhere. This type is stored: add variants only at the
 /// end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Deed {
+pub enum AuditAction {
     /// Closes a client's connection.
     KickClient,
     /// Closes a client's connection and deletes its session.
@@ -131,18 +131,18 @@ pub enum Deed {
     SetLogLevel,
 }
 
-impl Deed {
+impl AuditAction {
     /// Returns the name used in the audit log.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Deed::KickClient => "kick_client",
-            Deed::DeleteSession => "delete_session",
-            Deed::Subscribe => "subscribe",
-            Deed::Unsubscribe => "unsubscribe",
-            Deed::DeleteRetained => "delete_retained",
-            Deed::TakeBackup => "take_backup",
-            Deed::SetLogLevel => "set_log_level",
+            AuditAction::KickClient => "kick_client",
+            AuditAction::DeleteSession => "delete_session",
+            AuditAction::Subscribe => "subscribe",
+            AuditAction::Unsubscribe => "unsubscribe",
+            AuditAction::DeleteRetained => "delete_retained",
+            AuditAction::TakeBackup => "take_backup",
+            AuditAction::SetLogLevel => "set_log_level",
         }
     }
 }
@@ -150,7 +150,7 @@ impl Deed {
 /// The length at which the texts of a [`ManagedChange::Note`] are truncated. All replicas must use the same value.
 pub const NOTE_BYTES_MAX: usize = 256;
 
-fn cut(text: &str) -> String {
+fn truncate_note(text: &str) -> String {
     text[..text.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()
 }
 
@@ -169,7 +169,7 @@ impl ManagedChange {
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {
-            ManagedChange::Note { deed: Deed::TakeBackup, .. } => 3,
+            ManagedChange::Note { deed: AuditAction::TakeBackup, .. } => 3,
             _ => 2,
         }
     }
@@ -226,7 +226,7 @@ impl ManagedChange {
             | ManagedChange::SetCertificateState { id, .. }
             | ManagedChange::DeleteCertificate { id } => id.clone(),
             ManagedChange::Leave { node } | ManagedChange::Drain { node, .. } => node.to_string(),
-            ManagedChange::Note { object, .. } => cut(object),
+            ManagedChange::Note { object, .. } => truncate_note(object),
         }
     }
 
@@ -246,7 +246,7 @@ impl ManagedChange {
             ManagedChange::MovePolicy { to, .. } => format!("to place {to}"),
             ManagedChange::PutBlockRule(rule) => format!("{} {:?}", rule.kind.name(), rule.include),
             ManagedChange::AddToken(token) => format!("role {} {:?}", token.role.name(), token.remark),
-            ManagedChange::Note { detail, .. } => cut(detail),
+            ManagedChange::Note { detail, .. } => truncate_note(detail),
             ManagedChange::RegisterAuthority { authority, .. } => format!("{:?}", authority.common_name),
             ManagedChange::SetAuthorityActive { active, .. } => if *active { "ACTIVE" } else { "INACTIVE" }.to_owned(),
             ManagedChange::RegisterCertificate { certificate, .. } => {
@@ -269,11 +269,11 @@ impl ManagedChange {
 
 /// Computes an object's tag: a 64-bit hash with which a precondition identifies one version of the object, like an
 /// ETag. Fields are hashed one by one, because the result must be equal on all members and in all releases.
-struct Tag(Xxh3);
+struct TagHasher(Xxh3);
 
-impl Tag {
+impl TagHasher {
     fn new(kind: &str) -> Self {
-        Tag(Xxh3::new()).text(kind)
+        TagHasher(Xxh3::new()).text(kind)
     }
 
     fn bytes(mut self, bytes: &[u8]) -> Self {
@@ -287,14 +287,14 @@ impl Tag {
     }
 
     fn texts<'t>(self, texts: impl IntoIterator<Item = &'t str>) -> Self {
-        texts.into_iter().fold(self.text("["), Tag::text).text("]")
+        texts.into_iter().fold(self.text("["), TagHasher::text).text("]")
     }
 
     fn optional(self, text: Option<&str>) -> Self {
         self.texts(text)
     }
 
-    fn end(self) -> u64 {
+    fn finish(self) -> u64 {
         self.0.digest()
     }
 }
@@ -302,7 +302,7 @@ impl Tag {
 impl User {
     #[must_use]
     pub fn tag(&self) -> u64 {
-        Tag::new("user").text(&self.username).text(&self.password_hash).text(self.role.name()).end()
+        TagHasher::new("user").text(&self.username).text(&self.password_hash).text(self.role.name()).finish()
     }
 }
 
@@ -311,7 +311,7 @@ impl Policy {
     #[must_use]
     pub fn tag(&self) -> u64 {
         let actions: Vec<u8> = self.actions.iter().map(|action| *action as u8).collect();
-        Tag::new("policy")
+        TagHasher::new("policy")
             .text(&self.name)
             .bytes(&[self.effect as u8, u8::from(self.retain)])
             .bytes(&actions)
@@ -320,35 +320,35 @@ impl Policy {
             .optional(self.username.as_deref())
             .optional(self.ip.as_deref())
             .bytes(&self.qos)
-            .end()
+            .finish()
     }
 }
 
 impl BlockRule {
     #[must_use]
     pub fn tag(&self) -> u64 {
-        Tag::new("block_rule")
+        TagHasher::new("block_rule")
             .text(&self.name)
             .text(self.kind.name())
             .text(&self.include)
             .texts(self.excludes.iter().map(String::as_str))
             .bytes(&self.expires_at.map_or([0; 8], |at| at.0.to_le_bytes()))
             .text(&self.remark)
-            .end()
+            .finish()
     }
 }
 
 impl ApiToken {
     #[must_use]
     pub fn tag(&self) -> u64 {
-        Tag::new("token").text(&self.id).end()
+        TagHasher::new("token").text(&self.id).finish()
     }
 }
 
 impl Authority {
     #[must_use]
     pub fn tag(&self) -> u64 {
-        Tag::new("authority").bytes(&self.der).bytes(&[u8::from(self.active)]).end()
+        TagHasher::new("authority").bytes(&self.der).bytes(&[u8::from(self.active)]).finish()
     }
 }
 
@@ -356,7 +356,8 @@ impl DeviceCertificate {
     /// The certificate's contents are not hashed, because its id already covers them.
     #[must_use]
     pub fn tag(&self) -> u64 {
-        let certificate = Tag::new("certificate").text(&self.serial).text(&self.authority).text(self.state.name());
-        certificate.optional(self.client_id.as_deref()).end()
+        let certificate =
+            TagHasher::new("certificate").text(&self.serial).text(&self.authority).text(self.state.name());
+        certificate.optional(self.client_id.as_deref()).finish()
     }
 }

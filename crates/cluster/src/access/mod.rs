@@ -1,17 +1,18 @@
 //! Access control state other than users and policies, such as block rules, tokens and the audit log. This module also
 //! applies changes from the management API.
 
-pub(crate) mod account;
 pub(crate) mod api_token;
 pub(crate) mod audit;
 pub(crate) mod certificates;
 pub(crate) mod deleted_users;
 pub(crate) mod managed;
 pub(crate) mod scram_keys;
+pub(crate) mod user;
 
 use crate::{
     AUDIT_RECORDS_MAX, Actor, ApiToken, AuditRecord, Authority, BlockRule, ClusterOutcome, ClusterRefusal,
-    ClusterState, Condition, DeviceCertificate, Managed, ManagedChange, Policy, Role, ScramKeys, User, state::too_many,
+    ClusterState, Condition, DeviceCertificate, ManagedChange, ManagedRequest, Policy, Role, ScramKeys, User,
+    state::limit_reached,
 };
 use rollcall_types::{ClusterTime, NodeId};
 use serde::{Deserialize, Serialize};
@@ -65,14 +66,20 @@ impl AccessState {
     }
 
     /// Removes expired block rules and tokens. Returns true if any were removed.
-    fn forget_expired(&mut self, now: ClusterTime) -> bool {
+    fn remove_expired(&mut self, now: ClusterTime) -> bool {
         let before = self.block_rules.len() + self.tokens.len();
         self.block_rules.retain(|_, rule| !rule.is_expired(now));
         self.tokens.retain(|_, token| !token.is_expired(now));
         self.block_rules.len() + self.tokens.len() < before
     }
 
-    pub(crate) fn record(&mut self, at: ClusterTime, by: Actor, request: u64, (action, object, detail): Described) {
+    pub(crate) fn append_audit_record(
+        &mut self,
+        at: ClusterTime,
+        by: Actor,
+        request: u64,
+        (action, object, detail): AuditSummary,
+    ) {
         self.audited += 1;
         let number = self.audited;
         self.audit.push_back(AuditRecord { number, at, by, action: action.to_owned(), object, detail, request });
@@ -83,7 +90,7 @@ impl AccessState {
 }
 
 /// The action, object and detail of an audit record.
-pub(crate) type Described = (&'static str, String, String);
+pub(crate) type AuditSummary = (&'static str, String, String);
 
 impl ClusterState {
     #[must_use]
@@ -99,31 +106,31 @@ impl ClusterState {
 
     /// Removes the block rules and tokens that have expired in both real time and cluster time. Both are required,
     /// because a wall clock that jumped ahead may be set back.
-    pub(crate) fn forget_expired(&mut self) {
-        if self.access.forget_expired(self.real_now().min(self.time)) {
+    pub(crate) fn remove_expired(&mut self) {
+        if self.access.remove_expired(self.real_now().min(self.time)) {
             self.access_revision += 1;
         }
     }
 
-    pub(crate) fn manage(&mut self, managed: Managed) -> Result<ClusterOutcome, ClusterRefusal> {
-        let Managed { by, request, only_if, change } = managed;
-        self.not_restoring()?;
+    pub(crate) fn apply_managed_request(&mut self, managed: ManagedRequest) -> Result<ClusterOutcome, ClusterRefusal> {
+        let ManagedRequest { by, request, only_if, change } = managed;
+        self.ensure_not_restoring()?;
         // The proposer retried after an unknown outcome, and the first attempt was applied.
         if self.access.audit.iter().rev().any(|record| record.request == request && record.by == by) {
             return Ok(ClusterOutcome::Done);
         }
-        if !self.holds(&only_if, &change) {
+        if !self.is_condition_met(&only_if, &change) {
             return Err(ClusterRefusal::ConditionFailed);
         }
         let described = (change.action(), change.object(), change.detail());
-        let outcome = self.managed(change)?;
+        let outcome = self.apply_managed_change(change)?;
         if outcome == ClusterOutcome::Done {
-            self.access.record(self.real_now(), by, request, described);
+            self.access.append_audit_record(self.real_now(), by, request, described);
         }
         Ok(outcome)
     }
 
-    fn holds(&self, condition: &Condition, change: &ManagedChange) -> bool {
+    fn is_condition_met(&self, condition: &Condition, change: &ManagedChange) -> bool {
         let tag = self.tag_of(change);
         match condition {
             Condition::Always => true,
@@ -160,14 +167,14 @@ impl ClusterState {
         }
     }
 
-    fn managed(&mut self, change: ManagedChange) -> Result<ClusterOutcome, ClusterRefusal> {
+    fn apply_managed_change(&mut self, change: ManagedChange) -> Result<ClusterOutcome, ClusterRefusal> {
         match change {
             ManagedChange::PutUser(user) => {
-                self.keeps_an_admin(&user.username, Some(user.role))?;
+                self.ensure_admin_remains(&user.username, Some(user.role))?;
                 self.put_user(user)
             }
             ManagedChange::SetUserRole { username, role } => {
-                self.keeps_an_admin(&username, Some(role))?;
+                self.ensure_admin_remains(&username, Some(role))?;
                 let user = self.users.get(&username).ok_or(ClusterRefusal::UnknownUser)?;
                 self.put_user(User { role, ..user.clone() })
             }
@@ -176,7 +183,7 @@ impl ClusterState {
                 self.put_user(User { password_hash: password_hash.0, ..user.clone() })
             }
             ManagedChange::DeleteUser { username } => {
-                self.keeps_an_admin(&username, None)?;
+                self.ensure_admin_remains(&username, None)?;
                 self.delete_user(&username)
             }
             ManagedChange::PutPolicy(policy) => self.put_policy(*policy),
@@ -185,12 +192,12 @@ impl ClusterState {
             ManagedChange::PutBlockRule(rule) => self.put_block_rule(*rule),
             ManagedChange::DeleteBlockRule { name } => {
                 self.access.block_rules.remove(&name).ok_or(ClusterRefusal::UnknownBlockRule)?;
-                Ok(self.access_changed())
+                Ok(self.bump_access_revision())
             }
             ManagedChange::AddToken(token) => self.add_token(*token),
             ManagedChange::DeleteToken { id } => {
                 self.access.tokens.remove(&id).ok_or(ClusterRefusal::UnknownToken)?;
-                Ok(self.access_changed())
+                Ok(self.bump_access_revision())
             }
             ManagedChange::Leave { node } => self.leave(node),
             ManagedChange::Note { .. } => Ok(ClusterOutcome::Done),
@@ -220,7 +227,10 @@ impl ClusterState {
             return Ok(ClusterOutcome::Unchanged);
         }
         let serves = |(other, member): (&NodeId, &crate::Member)| {
-            *other != node && member.alive().is_some() && !member.leaving && !self.access.draining.contains(other)
+            *other != node
+                && member.live_incarnation().is_some()
+                && !member.leaving
+                && !self.access.draining.contains(other)
         };
         if !self.members.iter().any(serves) {
             return Err(ClusterRefusal::LastMember);
@@ -236,7 +246,7 @@ impl ClusterState {
 
     /// Rejects deleting or demoting the last administrator, which would lock operators out. A cluster without an
     /// administrator is not affected.
-    fn keeps_an_admin(&self, username: &str, role: Option<Role>) -> Result<(), ClusterRefusal> {
+    fn ensure_admin_remains(&self, username: &str, role: Option<Role>) -> Result<(), ClusterRefusal> {
         let is_admin = |user: &User| user.role == Role::Admin;
         let was_admin = self.users.get(username).is_some_and(is_admin);
         let others = || self.users.values().any(|user| is_admin(user) && user.username != username);
@@ -246,11 +256,11 @@ impl ClusterState {
     fn put_block_rule(&mut self, rule: BlockRule) -> Result<ClusterOutcome, ClusterRefusal> {
         match self.access.block_rules.get(&rule.name) {
             Some(present) if *present == rule => return Ok(ClusterOutcome::Unchanged),
-            None if self.access.block_rules.len() >= BLOCK_RULES_MAX => return Err(too_many(BLOCK_RULES_MAX)),
+            None if self.access.block_rules.len() >= BLOCK_RULES_MAX => return Err(limit_reached(BLOCK_RULES_MAX)),
             _ => {}
         }
         self.access.block_rules.insert(rule.name.clone(), rule);
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
     fn add_token(&mut self, token: ApiToken) -> Result<ClusterOutcome, ClusterRefusal> {
@@ -258,10 +268,10 @@ impl ClusterState {
             Some(present) if *present == token => return Ok(ClusterOutcome::Unchanged),
             // Ids are random, so this is a collision. The existing token must not be replaced.
             Some(_) => return Err(ClusterRefusal::ConditionFailed),
-            None if self.access.tokens.len() >= TOKENS_MAX => return Err(too_many(TOKENS_MAX)),
+            None if self.access.tokens.len() >= TOKENS_MAX => return Err(limit_reached(TOKENS_MAX)),
             None => {}
         }
         self.access.tokens.insert(token.id.clone(), token);
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 }

@@ -48,11 +48,11 @@ impl ClusterState {
             return Ok(ClusterOutcome::Unchanged);
         }
         self.access.scram_keys.insert(username, keys);
-        Ok(self.access_changed())
+        Ok(self.bump_access_revision())
     }
 
     /// Removes the keys of a user that was deleted or whose password changed.
-    pub(crate) fn forget_scram_keys(&mut self, username: &str) {
+    pub(crate) fn remove_scram_keys(&mut self, username: &str) {
         self.access.scram_keys.remove(username);
     }
 }

@@ -3,10 +3,10 @@
 
 #![allow(clippy::unwrap_used)]
 
-use super::{ALL, Watch, of_state, of_step};
+use super::{ALL, InvariantChecker, check_state, check_transition};
 use crate::{
-    ClusterChange, ClusterCommand, ClusterState, DirectoryId, Effect, Founding, FoundingMember, NodeAddresses, Policy,
-    RetainCondition, Role, User,
+    BootstrapMember, ClusterBootstrap, ClusterChange, ClusterCommand, ClusterState, DirectoryId, Effect, NodeAddresses,
+    Policy, RetainCondition, Role, User,
 };
 use rollcall_types::{ClusterTime, Incarnation, LogIndex, NodeId, NodeName, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,13 +18,13 @@ fn apply(state: &mut ClusterState, change: ClusterChange) {
 
 /// Three members, of which one has served twice; a user and a policy; a partition on its way; a node that has left.
 fn sound() -> ClusterState {
-    let member = |id: u64, of: u8| FoundingMember {
+    let member = |id: u64, of: u8| BootstrapMember {
         id: NodeId(id),
         name: NodeName(format!("n{id}")),
         directory: DirectoryId([of; 16]),
         addresses: NodeAddresses::default(),
     };
-    let founding = Founding {
+    let founding = ClusterBootstrap {
         cluster_id: "0".repeat(32),
         name: "main".to_owned(),
         partitions: 1,
@@ -71,26 +71,26 @@ fn names(violations: &[super::Violation]) -> BTreeSet<&'static str> {
 /// The promises broken, by the functions over one state and by the watch.
 fn broken_state(spoil: Spoil) -> BTreeSet<&'static str> {
     let mut state = sound();
-    assert_eq!(of_state(&state), []);
+    assert_eq!(check_state(&state), []);
     spoil(&mut state);
-    let found = names(&of_state(&state));
-    assert_eq!(names(&Watch::default().look(&state)), found);
+    let found = names(&check_state(&state));
+    assert_eq!(names(&InvariantChecker::default().check(&state)), found);
     found
 }
 
 /// The promises broken by a step from a sound state to a spoilt one.
 fn broken_step(spoil: Spoil) -> BTreeSet<&'static str> {
     let before = sound();
-    let mut watch = Watch::default();
-    assert_eq!(watch.look(&before), []);
+    let mut watch = InvariantChecker::default();
+    assert_eq!(watch.check(&before), []);
     let mut after = before.clone();
     apply(&mut after, ClusterChange::DeleteUser { username: "root".to_owned() });
-    assert_eq!(of_step(&before, &after), []);
-    assert_eq!(watch.clone().look(&after), []);
+    assert_eq!(check_transition(&before, &after), []);
+    assert_eq!(watch.clone().check(&after), []);
     spoil(&mut after);
-    let found = names(&of_step(&before, &after));
-    assert!(names(&watch.look(&after)).is_superset(&found));
-    assert_eq!(names(&watch.look(&after)), BTreeSet::new(), "nothing was applied since");
+    let found = names(&check_transition(&before, &after));
+    assert!(names(&watch.check(&after)).is_superset(&found));
+    assert_eq!(names(&watch.check(&after)), BTreeSet::new(), "nothing was applied since");
     found
 }
 
@@ -166,8 +166,8 @@ fn every_promise_is_in_the_list_of_names() {
     let all = spoilt.iter().flat_map(|spoil| {
         let mut after = before.clone();
         spoil(&mut after);
-        let mut found = of_state(&after);
-        found.extend(of_step(&before, &after));
+        let mut found = check_state(&after);
+        found.extend(check_transition(&before, &after));
         names(&found)
     });
     assert_eq!(all.collect::<BTreeSet<_>>(), BTreeSet::from(ALL));

@@ -13,13 +13,13 @@
 //! 5. An acknowledgement specifies the lease duration that it grants, and the node uses that duration.
 
 mod node;
-mod signs;
+mod peer_liveness;
 mod table;
 mod terms;
 
 pub use node::NodeLease;
-pub use signs::{SignsOfLife, UNHEARD_MS_MAX};
-pub use table::{LeaseTable, Received, Reception, Silent};
+pub use peer_liveness::{PeerLiveness, UNRESPONSIVE_GRACE_MS};
+pub use table::{ActiveSilence, LeaseDecision, LeaseTable, ReceivedHeartbeat};
 pub use terms::{
     CLOCK_GRANULARITY_MS, CLOCK_RATE_ERROR_PER_MILLE, LEASE_MS_MAX, LEASE_MS_MIN, LeaseTerms, LeaseTermsError,
     MARGIN_MS_MAX,

@@ -8,11 +8,11 @@ use rollcall_types::{BootTime, Incarnation};
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct NodeLease {
     terms: LeaseTerms,
-    serving: Option<Serving>,
+    current: Option<IncarnationLease>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Serving {
+struct IncarnationLease {
     incarnation: Incarnation,
     /// `None` until the first acknowledgement.
     valid_until: Option<BootTime>,
@@ -23,28 +23,28 @@ impl NodeLease {
     /// Creates the lease of a node without an incarnation. `terms` apply until an acknowledgement specifies others.
     #[must_use]
     pub fn new(terms: LeaseTerms) -> Self {
-        NodeLease { terms, serving: None }
+        NodeLease { terms, current: None }
     }
 
     /// Starts an incarnation that the cluster group has assigned. It may not serve until its first heartbeat is
     /// acknowledged. Does nothing unless the incarnation is newer than the current one.
-    pub fn started(&mut self, incarnation: Incarnation) {
-        if self.serving.is_none_or(|serving| incarnation > serving.incarnation) {
-            self.serving = Some(Serving { incarnation, valid_until: None, expired: false });
+    pub fn start_incarnation(&mut self, incarnation: Incarnation) {
+        if self.current.is_none_or(|serving| incarnation > serving.incarnation) {
+            self.current = Some(IncarnationLease { incarnation, valid_until: None, expired: false });
         }
     }
 
     /// Extends the lease after the leader acknowledged the heartbeat sent at `sent_at`. Returns true if the incarnation
     /// may serve at `now`. An expired lease is never renewed, even if this call is the first to detect the expiry.
-    pub fn acknowledged(
+    pub fn record_acknowledgement(
         &mut self,
         incarnation: Incarnation,
         sent_at: BootTime,
         terms: LeaseTerms,
         now: BootTime,
     ) -> bool {
-        self.observe(now);
-        if let Some(serving) = &mut self.serving
+        self.check_expired(now);
+        if let Some(serving) = &mut self.current
             && serving.incarnation == incarnation
             && !serving.expired
         {
@@ -52,14 +52,14 @@ impl NodeLease {
             let until = sent_at.plus_ms(terms.lease_ms());
             serving.valid_until = Some(serving.valid_until.map_or(until, |known| known.max(until)));
         }
-        self.observe(now);
+        self.check_expired(now);
         self.may_serve(incarnation, now)
     }
 
     /// Marks the lease as permanently expired if its end has passed, and returns true if it is expired. A lease does
     /// not time out before its first acknowledgement.
-    pub fn observe(&mut self, now: BootTime) -> bool {
-        let Some(serving) = &mut self.serving else { return false };
+    pub fn check_expired(&mut self, now: BootTime) -> bool {
+        let Some(serving) = &mut self.current else { return false };
         if serving.valid_until.is_some_and(|until| now >= until) {
             serving.expired = true;
         }
@@ -67,15 +67,15 @@ impl NodeLease {
     }
 
     /// Ends the lease early, because the cluster retired the incarnation or the node is stopping.
-    pub fn give_up(&mut self) {
-        if let Some(serving) = &mut self.serving {
+    pub fn revoke(&mut self) {
+        if let Some(serving) = &mut self.current {
             serving.expired = true;
         }
     }
 
     #[must_use]
     pub fn may_serve(&self, incarnation: Incarnation, now: BootTime) -> bool {
-        self.serving.is_some_and(|serving| serving.incarnation == incarnation)
+        self.current.is_some_and(|serving| serving.incarnation == incarnation)
             && self.valid_until().is_some_and(|until| now < until)
     }
 
@@ -83,12 +83,12 @@ impl NodeLease {
     /// `None` before the first acknowledgement and after expiry.
     #[must_use]
     pub fn valid_until(&self) -> Option<BootTime> {
-        self.serving.filter(|serving| !serving.expired).and_then(|serving| serving.valid_until)
+        self.current.filter(|serving| !serving.expired).and_then(|serving| serving.valid_until)
     }
 
     #[must_use]
     pub fn incarnation(&self) -> Option<Incarnation> {
-        self.serving.map(|serving| serving.incarnation)
+        self.current.map(|serving| serving.incarnation)
     }
 
     /// Returns the lease terms from the last acknowledgement.

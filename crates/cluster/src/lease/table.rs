@@ -6,8 +6,8 @@
 //! leader knows how long the silence has lasted. The node's heartbeats are acknowledged again only after the log
 //! records the end of the silence.
 
-use super::{LeaseTerms, SignsOfLife};
-use crate::{ClusterChange, ClusterState, LivenessChange, Process};
+use super::{LeaseTerms, PeerLiveness};
+use crate::{ClusterChange, ClusterState, LivenessChange, ProcessIdentity};
 use rollcall_types::{BootTime, Incarnation, LogIndex, NodeId, Owner};
 use std::collections::BTreeMap;
 
@@ -16,13 +16,13 @@ use std::collections::BTreeMap;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct LeaseTable {
     /// The ongoing silences that the log records.
-    silent: BTreeMap<NodeId, Silent>,
-    leading: Option<Leading>,
+    silences: BTreeMap<NodeId, ActiveSilence>,
+    leader_state: Option<LeaderState>,
 }
 
 /// An ongoing period without heartbeats from a node, as measured locally. Its length is never overestimated.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Silent {
+pub struct ActiveSilence {
     pub incarnation: Incarnation,
     /// The sequence number of this silence within the incarnation.
     pub number: u64,
@@ -30,54 +30,62 @@ pub struct Silent {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Leading {
+struct LeaderState {
     /// When this node became leader. Until then, an earlier leader may have acknowledged heartbeats unknown to this
     /// one.
-    began: BootTime,
-    heard: BTreeMap<NodeId, Heard>,
+    elected_at: BootTime,
+    heartbeats: BTreeMap<NodeId, HeartbeatState>,
     /// The log index of a lease change that some node may not use yet, and when this leader first saw the change.
-    unsettled: Option<(LogIndex, BootTime)>,
+    pending_lease_change: Option<(LogIndex, BootTime)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Heard {
+struct HeartbeatState {
     incarnation: Incarnation,
-    at: BootTime,
+    last_seen_at: BootTime,
     /// The number of the last silence that was proposed. It may be committed at any time.
-    doubted: u64,
+    proposed_silence: u64,
     /// True once the lease has expired. Later heartbeats do not reset it, because the retirement may be in flight.
-    over: bool,
+    expired: bool,
     /// True if a heartbeat has arrived in this leader's term.
-    beats: bool,
+    has_heartbeat: bool,
     /// The node's configured lease duration, or 0 if it does not report one.
-    wanted_ms: u32,
+    configured_lease_ms: u32,
     /// The process identity that the node reported.
-    process: Option<Process>,
+    process: Option<ProcessIdentity>,
 }
 
-impl Heard {
-    fn new(incarnation: Incarnation, at: BootTime) -> Self {
-        Heard { incarnation, at, doubted: 0, over: false, beats: false, wanted_ms: 0, process: None }
+impl HeartbeatState {
+    fn new(incarnation: Incarnation, last_seen_at: BootTime) -> Self {
+        HeartbeatState {
+            incarnation,
+            last_seen_at,
+            proposed_silence: 0,
+            expired: false,
+            has_heartbeat: false,
+            configured_lease_ms: 0,
+            process: None,
+        }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Received {
+pub struct ReceivedHeartbeat {
     pub owner: Owner,
     pub at: BootTime,
     /// The node's configured lease duration, or 0 if it does not report one.
-    pub wanted_ms: u32,
+    pub configured_lease_ms: u32,
     /// The sending process, or `None` if the node does not report it.
-    pub process: Option<Process>,
+    pub process: Option<ProcessIdentity>,
 }
 
 /// How the leader must respond to a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reception {
+pub enum LeaseDecision {
     /// Acknowledge the heartbeat and grant a lease with these terms.
     Acknowledged(LeaseTerms),
     /// First commit the end of the silence with this number ([`LivenessChange::Heard`]).
-    Silent(u64),
+    MustEndSilence(u64),
     Retired,
     /// Do not acknowledge the heartbeat.
     Refused,
@@ -87,40 +95,42 @@ impl LeaseTable {
     /// Records that this node now leads the cluster group. Call it once per term, even if this node also led the
     /// previous term.
     pub fn became_leader(&mut self, now: BootTime) {
-        self.leading = Some(Leading { began: now, heard: BTreeMap::new(), unsettled: None });
+        self.leader_state =
+            Some(LeaderState { elected_at: now, heartbeats: BTreeMap::new(), pending_lease_change: None });
     }
 
     pub fn stepped_down(&mut self) {
-        self.leading = None;
+        self.leader_state = None;
     }
 
     /// Records a heartbeat and returns how to respond. Call it after a quorum round that began after the heartbeat
     /// arrived, with the state that the round confirmed. Late and duplicate heartbeats are harmless.
     #[must_use]
-    pub fn heartbeat(&mut self, received: Received, state: &ClusterState) -> Reception {
-        let Received { owner: owner @ Owner { node, incarnation }, at, wanted_ms, process } = received;
+    pub fn heartbeat(&mut self, received: ReceivedHeartbeat, state: &ClusterState) -> LeaseDecision {
+        let ReceivedHeartbeat { owner: owner @ Owner { node, incarnation }, at, configured_lease_ms, process } =
+            received;
         let last = state.last_incarnation(node);
         if incarnation < last || (incarnation == last && !state.is_alive(owner)) {
-            return Reception::Retired;
+            return LeaseDecision::Retired;
         }
-        let (Some(leading), Ok(terms)) = (&mut self.leading, LeaseTerms::new(state.granted_lease_ms())) else {
-            return Reception::Refused;
+        let (Some(leading), Ok(terms)) = (&mut self.leader_state, LeaseTerms::new(state.granted_lease_ms())) else {
+            return LeaseDecision::Refused;
         };
-        let at = at.max(leading.began);
-        let new = Heard::new(incarnation, at);
-        let known = leading.heard.entry(node).or_insert(new);
+        let at = at.max(leading.elected_at);
+        let new = HeartbeatState::new(incarnation, at);
+        let known = leading.heartbeats.entry(node).or_insert(new);
         if incarnation > known.incarnation {
             *known = new;
         }
-        if incarnation > last || incarnation < known.incarnation || known.over {
-            return Reception::Refused;
+        if incarnation > last || incarnation < known.incarnation || known.expired {
+            return LeaseDecision::Refused;
         }
-        known.at = known.at.max(at);
-        (known.beats, known.wanted_ms, known.process) = (true, wanted_ms, process);
+        known.last_seen_at = known.last_seen_at.max(at);
+        (known.has_heartbeat, known.configured_lease_ms, known.process) = (true, configured_lease_ms, process);
         let silence = state.silence_of(owner);
-        match silence.number().max(known.doubted) {
-            number if number > silence.ended => Reception::Silent(number),
-            _ => Reception::Acknowledged(terms),
+        match silence.number().max(known.proposed_silence) {
+            number if number > silence.ended => LeaseDecision::MustEndSilence(number),
+            _ => LeaseDecision::Acknowledged(terms),
         }
     }
 
@@ -140,67 +150,71 @@ impl LeaseTable {
         state: &ClusterState,
         earlier_release: Option<LeaseTerms>,
     ) -> Vec<ClusterChange> {
-        self.meet_silences(now, state);
-        let Some(leading) = &mut self.leading else { return Vec::new() };
+        self.sync_silences(now, state);
+        let Some(leading) = &mut self.leader_state else { return Vec::new() };
         let longest = earlier_release.map_or(0, LeaseTerms::lease_ms).max(state.longest_lease_ms().into());
         let Ok(terms) = LeaseTerms::new(u32::try_from(longest).unwrap_or(u32::MAX)) else { return Vec::new() };
         let may_note = earlier_release.is_none();
         let mut heard = BTreeMap::new();
         let mut found = Vec::new();
         for (node, incarnation) in state.alive_incarnations() {
-            let unheard = Heard::new(incarnation, now);
-            let known = leading.heard.get(&node).filter(|known| known.incarnation >= incarnation);
+            let unheard = HeartbeatState::new(incarnation, now);
+            let known = leading.heartbeats.get(&node).filter(|known| known.incarnation >= incarnation);
             let mut known = known.copied().unwrap_or(unheard);
             // A heartbeat from a later incarnation means that the state lags and will catch up soon.
             if known.incarnation == incarnation {
                 let owner = Owner { node, incarnation };
-                let noted = self.silent.get(&node);
+                let noted = self.silences.get(&node);
                 // This leader has acknowledged no heartbeat since then. If the log records a silence, no other leader
                 // has either.
-                let since = noted.map_or(known.at, |silent| silent.since.min(known.at));
+                let since = noted.map_or(known.last_seen_at, |silent| silent.since.min(known.last_seen_at));
                 let silent_ms = now.since(since);
-                known.over |= silent_ms >= terms.retire_after_ms();
-                if known.over {
+                known.expired |= silent_ms >= terms.retire_after_ms();
+                if known.expired {
                     found.push(ClusterChange::Retire { node, up_to: incarnation });
-                } else if noted.is_none() && silent_ms >= terms.silent_after_ms() && may_note {
-                    known.doubted = state.silence_of(owner).ended + 1;
+                } else if noted.is_none() && silent_ms >= terms.unresponsive_after_ms() && may_note {
+                    known.proposed_silence = state.silence_of(owner).ended + 1;
                     let silent_ms = u32::try_from(silent_ms).unwrap_or(u32::MAX);
-                    found.push(note(LivenessChange::Silent { owner, number: known.doubted, silent_ms }));
+                    found.push(liveness_change(LivenessChange::Silent {
+                        owner,
+                        number: known.proposed_silence,
+                        silent_ms,
+                    }));
                 } else if let Some(process) = known.process.filter(|_| may_note && state.process_of(owner).is_none()) {
-                    found.push(note(LivenessChange::Identify { owner, process }));
+                    found.push(liveness_change(LivenessChange::Identify { owner, process }));
                 }
             }
             heard.insert(node, known);
         }
-        leading.heard = heard;
+        leading.heartbeats = heard;
         if may_note {
-            found.extend(leading.lease_change(now, terms, state).map(note));
+            found.extend(leading.next_lease_change(now, terms, state).map(liveness_change));
         }
         found
     }
 
-    fn meet_silences(&mut self, now: BootTime, state: &ClusterState) {
+    fn sync_silences(&mut self, now: BootTime, state: &ClusterState) {
         let mut silent = BTreeMap::new();
         for (node, incarnation) in state.alive_incarnations() {
             let silence = state.silence_of(Owner { node, incarnation });
             let Some(noted_ms) = silence.noted_ms else { continue };
             let number = silence.number();
             let known =
-                self.silent.get(&node).filter(|known| (known.incarnation, known.number) == (incarnation, number));
+                self.silences.get(&node).filter(|known| (known.incarnation, known.number) == (incarnation, number));
             let since = known.map_or(BootTime(now.0.saturating_sub(noted_ms.into())), |known| known.since);
-            silent.insert(node, Silent { incarnation, number, since });
+            silent.insert(node, ActiveSilence { incarnation, number, since });
         }
-        self.silent = silent;
+        self.silences = silent;
     }
 
     #[must_use]
-    pub fn silences(&self) -> &BTreeMap<NodeId, Silent> {
-        &self.silent
+    pub fn silences(&self) -> &BTreeMap<NodeId, ActiveSilence> {
+        &self.silences
     }
 
     /// Merges another node's start time for a silence. That node may have seen the log entry earlier.
-    pub fn record_silence(&mut self, node: NodeId, silent: Silent) {
-        if let Some(known) = self.silent.get_mut(&node)
+    pub fn record_silence(&mut self, node: NodeId, silent: ActiveSilence) {
+        if let Some(known) = self.silences.get_mut(&node)
             && (known.incarnation, known.number) == (silent.incarnation, silent.number)
         {
             known.since = known.since.min(silent.since);
@@ -211,51 +225,59 @@ impl LeaseTable {
     /// leaders apply until the node sends this leader a heartbeat. Without any report, for example after all nodes
     /// restarted, the duration is `u32::MAX`.
     #[must_use]
-    pub fn unheard(
+    pub fn unresponsive(
         &self,
         now: BootTime,
         terms: LeaseTerms,
         state: &ClusterState,
-        signs: &SignsOfLife,
+        signs: &PeerLiveness,
     ) -> Vec<(Owner, u32)> {
         let silent = state.alive_incarnations().filter_map(|(node, incarnation)| {
             let owner = Owner { node, incarnation };
-            let known = self.leading.as_ref()?.heard.get(&node).filter(|known| known.incarnation >= incarnation);
+            let known =
+                self.leader_state.as_ref()?.heartbeats.get(&node).filter(|known| known.incarnation >= incarnation);
             let heard_at = match known {
-                Some(known) if known.beats => Some(known.at),
-                _ => signs.last_of(owner).map(|reported| known.map_or(reported, |known| known.at.min(reported))),
+                Some(known) if known.has_heartbeat => Some(known.last_seen_at),
+                _ => signs
+                    .last_seen(owner)
+                    .map(|reported| known.map_or(reported, |known| known.last_seen_at.min(reported))),
             };
             let silent_ms = heard_at.map_or(u64::MAX, |at| now.since(at));
-            (silent_ms >= terms.silent_after_ms()).then(|| (owner, u32::try_from(silent_ms).unwrap_or(u32::MAX)))
+            (silent_ms >= terms.unresponsive_after_ms()).then(|| (owner, u32::try_from(silent_ms).unwrap_or(u32::MAX)))
         });
         silent.collect()
     }
 
     /// Returns when this leader last saw the node in the current term.
     #[must_use]
-    pub fn heard_at(&self, node: NodeId) -> Option<BootTime> {
-        Some(self.leading.as_ref()?.heard.get(&node)?.at)
+    pub fn last_seen_at(&self, node: NodeId) -> Option<BootTime> {
+        Some(self.leader_state.as_ref()?.heartbeats.get(&node)?.last_seen_at)
     }
 }
 
-impl Leading {
+impl LeaderState {
     /// Returns the next change to the lease duration, if one is due. A change settles once every lease with the old
     /// duration has expired or been renewed with the new one. A new change starts only when all live nodes are
     /// configured with the same new duration.
-    fn lease_change(&mut self, now: BootTime, longest: LeaseTerms, state: &ClusterState) -> Option<LivenessChange> {
-        if let Some(changed_at) = state.unsettled_lease() {
-            let known = self.unsettled.filter(|(known, _)| *known == changed_at);
-            let (_, met_at) = *self.unsettled.insert(known.unwrap_or((changed_at, now)));
+    fn next_lease_change(
+        &mut self,
+        now: BootTime,
+        longest: LeaseTerms,
+        state: &ClusterState,
+    ) -> Option<LivenessChange> {
+        if let Some(changed_at) = state.pending_lease_change() {
+            let known = self.pending_lease_change.filter(|(known, _)| *known == changed_at);
+            let (_, met_at) = *self.pending_lease_change.insert(known.unwrap_or((changed_at, now)));
             let settled = now.since(met_at) >= longest.retire_after_ms();
             return settled.then_some(LivenessChange::SettleLease { changed_at });
         }
-        let mut wanted = self.heard.values().map(|known| known.wanted_ms);
+        let mut wanted = self.heartbeats.values().map(|known| known.configured_lease_ms);
         let lease_ms = wanted.next().filter(|first| wanted.all(|other| other == *first))?;
         let is_new = lease_ms != state.granted_lease_ms() && LeaseTerms::new(lease_ms).is_ok();
         is_new.then_some(LivenessChange::SetLease { lease_ms })
     }
 }
 
-fn note(change: LivenessChange) -> ClusterChange {
+fn liveness_change(change: LivenessChange) -> ClusterChange {
     ClusterChange::Liveness(Box::new(change))
 }

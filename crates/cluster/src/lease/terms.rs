@@ -11,11 +11,11 @@ pub const CLOCK_RATE_ERROR_PER_MILLE: u64 = 10;
 /// The maximum rounding error from reading two clocks in whole milliseconds.
 pub const CLOCK_GRANULARITY_MS: u64 = 2;
 
-const MARGIN_FRACTION: u64 = 5;
-const HEARTBEAT_FRACTION: u64 = 10;
-const TICK_FRACTION: u64 = 40;
+const MARGIN_DIVISOR: u64 = 5;
+const HEARTBEATS_PER_LEASE: u64 = 10;
+const TICKS_PER_LEASE: u64 = 40;
 const TICK_MS_MAX: u64 = 100;
-const SILENT_FRACTION: u64 = 4;
+const UNRESPONSIVE_DIVISOR: u64 = 4;
 
 /// A validated lease duration and the timings derived from it. The cluster state ([`crate::Liveness`]) determines which
 /// duration is in effect.
@@ -47,7 +47,7 @@ impl LeaseTerms {
     /// [`MARGIN_MS_MAX`]. It covers clock drift and the time that a node needs to close its sockets.
     #[must_use]
     pub fn margin_ms(self) -> u64 {
-        (self.lease_ms() / MARGIN_FRACTION).min(MARGIN_MS_MAX)
+        (self.lease_ms() / MARGIN_DIVISOR).min(MARGIN_MS_MAX)
     }
 
     /// Returns how long after receiving a node's last heartbeat the leader may retire its incarnation.
@@ -65,18 +65,18 @@ impl LeaseTerms {
 
     #[must_use]
     pub fn heartbeat_interval_ms(self) -> u64 {
-        self.lease_ms() / HEARTBEAT_FRACTION
+        self.lease_ms() / HEARTBEATS_PER_LEASE
     }
 
     #[must_use]
     pub fn tick_interval_ms(self) -> u64 {
-        (self.lease_ms() / TICK_FRACTION).min(TICK_MS_MAX)
+        (self.lease_ms() / TICKS_PER_LEASE).min(TICK_MS_MAX)
     }
 
     /// Returns how long the leader waits for a heartbeat before it records a silence in the cluster group's log. By
     /// then two heartbeats are missing.
     #[must_use]
-    pub fn silent_after_ms(self) -> u64 {
-        self.lease_ms() / SILENT_FRACTION
+    pub fn unresponsive_after_ms(self) -> u64 {
+        self.lease_ms() / UNRESPONSIVE_DIVISOR
     }
 }

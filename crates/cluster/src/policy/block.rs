@@ -2,7 +2,7 @@
 
 use super::network::Network;
 use super::pattern::TextPattern;
-use super::variable::Values;
+use super::variable::VariableValues;
 use super::{PATTERN_BYTES_MAX, PolicyError};
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
@@ -57,20 +57,20 @@ impl BlockRule {
     /// any rule.
     pub fn validate(&self) -> Result<(), PolicyError> {
         if self.name.is_empty() || self.name.len() > PATTERN_BYTES_MAX || self.remark.len() > PATTERN_BYTES_MAX {
-            return Err(PolicyError::Name);
+            return Err(PolicyError::InvalidName);
         }
-        Compiled::of(self).map(|_| ())
+        CompiledBlockRule::compile(self).map(|_| ())
     }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct CompiledBlocks {
+pub struct CompiledBlockRules {
     /// Indexed by [`BlockKind`].
-    rules: [Vec<Compiled>; 3],
+    rules: [Vec<CompiledBlockRule>; 3],
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Compiled {
+struct CompiledBlockRule {
     name: Box<str>,
     include: Matcher,
     excludes: Vec<Matcher>,
@@ -82,19 +82,19 @@ enum Matcher {
     Pattern(TextPattern),
     Network(Network),
     /// Replaces a pattern that another release stored and this one cannot parse, so that the rule fails closed.
-    Everybody,
+    MatchAll,
 }
 
-impl CompiledBlocks {
+impl CompiledBlockRules {
     /// Compiles the rules. A rule that fails to compile was stored by another release. Its intended targets are
     /// unknown, so it blocks every client.
     #[must_use]
     pub fn new<'r>(rules: impl IntoIterator<Item = &'r BlockRule>) -> Self {
-        let mut compiled = CompiledBlocks::default();
+        let mut compiled = CompiledBlockRules::default();
         for rule in rules {
-            let ready = Compiled::of(rule).unwrap_or_else(|_| Compiled {
+            let ready = CompiledBlockRule::compile(rule).unwrap_or_else(|_| CompiledBlockRule {
                 name: rule.name.as_str().into(),
-                include: Matcher::Everybody,
+                include: Matcher::MatchAll,
                 excludes: Vec::new(),
                 expires_at: rule.expires_at,
             });
@@ -110,7 +110,13 @@ impl CompiledBlocks {
 
     /// Returns the name of the rule that blocks this client at `now`, if any. Does not allocate.
     #[must_use]
-    pub fn blocking(&self, client_id: Option<&str>, username: &str, ip: IpAddr, now: ClusterTime) -> Option<&str> {
+    pub fn find_blocking_rule(
+        &self,
+        client_id: Option<&str>,
+        username: &str,
+        ip: IpAddr,
+        now: ClusterTime,
+    ) -> Option<&str> {
         let [of_clients, of_users, of_addresses] = &self.rules;
         let by_client = client_id.and_then(|id| of_clients.iter().find(|rule| rule.blocks_text(id, now)));
         let by_user = || of_users.iter().find(|rule| rule.blocks_text(username, now));
@@ -119,8 +125,8 @@ impl CompiledBlocks {
     }
 }
 
-impl Compiled {
-    fn of(rule: &BlockRule) -> Result<Self, PolicyError> {
+impl CompiledBlockRule {
+    fn compile(rule: &BlockRule) -> Result<Self, PolicyError> {
         if rule.excludes.len() > BLOCK_EXCLUDES_MAX {
             return Err(PolicyError::TooManyExcludes);
         }
@@ -128,7 +134,7 @@ impl Compiled {
             BlockKind::ClientId | BlockKind::Username => TextPattern::glob(text).map(Matcher::Pattern),
             BlockKind::Address => Network::parse(text).map(Matcher::Network),
         };
-        Ok(Compiled {
+        Ok(CompiledBlockRule {
             name: rule.name.as_str().into(),
             include: matcher(&rule.include)?,
             excludes: rule.excludes.iter().map(matcher).collect::<Result<_, _>>()?,
@@ -136,28 +142,28 @@ impl Compiled {
         })
     }
 
-    fn is_over(&self, now: ClusterTime) -> bool {
+    fn is_expired(&self, now: ClusterTime) -> bool {
         self.expires_at.is_some_and(|at| now >= at)
     }
 
     fn blocks_text(&self, text: &str, now: ClusterTime) -> bool {
         let matches = |matcher: &Matcher| match matcher {
             Matcher::Pattern(pattern) => {
-                pattern.matches(text, Values { client_id: "", username: "", certificate: None })
+                pattern.matches(text, VariableValues { client_id: "", username: "", certificate: None })
             }
             Matcher::Network(_) => false,
-            Matcher::Everybody => true,
+            Matcher::MatchAll => true,
         };
-        !self.is_over(now) && matches(&self.include) && !self.excludes.iter().any(matches)
+        !self.is_expired(now) && matches(&self.include) && !self.excludes.iter().any(matches)
     }
 
     fn blocks_address(&self, ip: IpAddr, now: ClusterTime) -> bool {
         let matches = |matcher: &Matcher| match matcher {
             Matcher::Network(network) => network.contains(ip),
             Matcher::Pattern(_) => false,
-            Matcher::Everybody => true,
+            Matcher::MatchAll => true,
         };
-        !self.is_over(now) && matches(&self.include) && !self.excludes.iter().any(matches)
+        !self.is_expired(now) && matches(&self.include) && !self.excludes.iter().any(matches)
     }
 }
 
@@ -179,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_rule_blocks_whom_it_names_until_it_expires() {
-        let compiled = CompiledBlocks::new(&[
+        let compiled = CompiledBlockRules::new(&[
             rule("ids", BlockKind::ClientId, "bad?-*", &["bad1-good*"], None),
             rule("users", BlockKind::Username, "mallory", &[], Some(1_000)),
             rule("net", BlockKind::Address, "192.0.2.0/24", &["192.0.2.9"], None),
@@ -199,20 +205,20 @@ mod tests {
             (Some("c"), "u", there(9), 0, None),
             (None, "", here, 0, None),
         ] {
-            let blocking = compiled.blocking(client_id, username, ip, ClusterTime(at));
+            let blocking = compiled.find_blocking_rule(client_id, username, ip, ClusterTime(at));
             assert_eq!(blocking, expected, "{client_id:?} {username} {ip} {at}");
         }
     }
 
     #[test]
     fn a_variable_is_none_in_a_block_rule_and_what_cannot_be_read_blocks_everybody() {
-        let literal = CompiledBlocks::new(&[rule("v", BlockKind::ClientId, "${ClientId}", &[], None)]);
+        let literal = CompiledBlockRules::new(&[rule("v", BlockKind::ClientId, "${ClientId}", &[], None)]);
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        assert_eq!(literal.blocking(Some("c"), "", here, ClusterTime(0)), None);
-        assert_eq!(literal.blocking(Some("${ClientId}"), "", here, ClusterTime(0)), Some("v"));
+        assert_eq!(literal.find_blocking_rule(Some("c"), "", here, ClusterTime(0)), None);
+        assert_eq!(literal.find_blocking_rule(Some("${ClientId}"), "", here, ClusterTime(0)), Some("v"));
         let unreadable = rule("u", BlockKind::Address, "nowhere", &[], None);
         assert!(unreadable.validate().is_err());
-        let unreadable = CompiledBlocks::new(&[unreadable]);
-        assert_eq!(unreadable.blocking(None, "", here, ClusterTime(0)), Some("u"));
+        let unreadable = CompiledBlockRules::new(&[unreadable]);
+        assert_eq!(unreadable.find_blocking_rule(None, "", here, ClusterTime(0)), Some("u"));
     }
 }

@@ -1,9 +1,9 @@
 //! Policies compiled for fast authorization decisions.
 
 use super::rule::Rule;
-use super::variable::Values;
+use super::variable::VariableValues;
 use super::{Action, Effect, Policy, PolicyError};
-use super::{index::Index, request::Request};
+use super::{index::RuleIndex, request::AccessRequest};
 use crate::Role;
 
 /// The name of [`Policy::default_policy`]. It also names the built-in equivalent in older clusters that store no
@@ -28,7 +28,7 @@ pub enum DecidedBy {
     /// The user is a superuser, so policies do not apply.
     Superuser,
     /// A rule that came with the credentials.
-    OwnRules,
+    CredentialRules,
     /// A policy of the cluster.
     Policy,
     /// [`Policy::default_policy`], either stored or implied in an older cluster that has no policies.
@@ -44,7 +44,7 @@ impl DecidedBy {
         match self {
             DecidedBy::ReservedTopics => "reserved_topics",
             DecidedBy::Superuser => "superuser",
-            DecidedBy::OwnRules => "own_rules",
+            DecidedBy::CredentialRules => "own_rules",
             DecidedBy::Policy => "policy",
             DecidedBy::BuiltIn => "default_policy",
             DecidedBy::Default => "default_effect",
@@ -56,47 +56,47 @@ impl DecidedBy {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CompiledPolicies {
     rules: Vec<Rule>,
-    index: Index,
+    index: RuleIndex,
     default_effect: Effect,
-    built_in: bool,
-    problems: Vec<(String, PolicyError)>,
+    uses_implicit_default: bool,
+    compile_errors: Vec<(String, PolicyError)>,
 }
 
 impl CompiledPolicies {
     /// Compiles the stored policy list. An empty list without the end marker implies [`Policy::default_policy`].
     ///
     /// A policy that fails to compile was stored by another release and fails closed: an allow policy allows nothing,
-    /// and a deny policy denies all requests for its actions. [`CompiledPolicies::problems`] lists such policies.
+    /// and a deny policy denies all requests for its actions. [`CompiledPolicies::compile_errors`] lists such policies.
     #[must_use]
     pub fn new(policies: &[Policy], default_effect: Effect) -> Self {
         let mut rules = Vec::new();
-        let mut problems = Vec::new();
-        for policy in policies.iter().filter(|policy| !policy.ends_list()) {
+        let mut compile_errors = Vec::new();
+        for policy in policies.iter().filter(|policy| !policy.is_end_marker()) {
             match Rule::compile(policy) {
                 Ok(rule) => rules.push(rule),
                 Err(error) => {
-                    problems.push((policy.name.clone(), error));
+                    compile_errors.push((policy.name.clone(), error));
                     if policy.effect == Effect::Deny {
-                        rules.push(Rule::denying_everything(policy));
+                        rules.push(Rule::deny_all(policy));
                     }
                 }
             }
         }
-        let index = Index::of(&rules);
-        CompiledPolicies { rules, index, default_effect, built_in: policies.is_empty(), problems }
+        let index = RuleIndex::build(&rules);
+        CompiledPolicies { rules, index, default_effect, uses_implicit_default: policies.is_empty(), compile_errors }
     }
 
     /// Returns the name and the error of each policy that failed to compile.
     #[must_use]
-    pub fn problems(&self) -> &[(String, PolicyError)] {
-        &self.problems
+    pub fn compile_errors(&self) -> &[(String, PolicyError)] {
+        &self.compile_errors
     }
 
     /// Authorizes a request. Allocates only if a wildcard subscription is checked against a deny rule with resources.
     #[must_use]
-    pub fn decide<'p>(&'p self, request: &Request<'p>) -> Decision<'p> {
+    pub fn decide<'p>(&'p self, request: &AccessRequest<'p>) -> Decision<'p> {
         let topic = match request.action {
-            Action::Sub => without_share(request.resource),
+            Action::Sub => strip_share_prefix(request.resource),
             Action::Pub | Action::Connect => request.resource,
         };
         if request.action == Action::Pub && is_reserved(topic) {
@@ -106,26 +106,26 @@ impl CompiledPolicies {
             return Decision { allowed: true, by: DecidedBy::Superuser, rule: None };
         }
         let client_id = request.client_id.unwrap_or("");
-        let values = Values { client_id, username: request.username, certificate: request.certificate };
+        let values = VariableValues { client_id, username: request.username, certificate: request.certificate };
         let as_anyone = request.action == Action::Connect && request.client_id.is_none();
         let decides = |rule: &&Rule| match as_anyone {
-            true => rule.decides_for_account(request.username, request.ip, values),
+            true => rule.matches_without_client_id(request.username, request.ip, values),
             false => rule.matches(request, topic, values),
         };
-        if let Some(own) = request.own_rules
+        if let Some(own) = request.credential_rules
             && let Some(rule) = own.rules.iter().find(decides)
         {
-            return decision(rule, DecidedBy::OwnRules);
+            return decision(rule, DecidedBy::CredentialRules);
         }
-        if self.built_in {
-            return by_default_policy(request, topic);
+        if self.uses_implicit_default {
+            return evaluate_default_policy(request, topic);
         }
         let candidates = match as_anyone {
-            true => self.index.candidates_of_account(request),
+            true => self.index.candidates_without_client_id(request),
             false => self.index.candidates(request, client_id, topic),
         };
         match candidates.filter_map(|place| self.rules.get(place)).find(decides) {
-            Some(rule) if rule.is_default => by_default_policy(request, topic),
+            Some(rule) if rule.is_default => evaluate_default_policy(request, topic),
             Some(rule) => decision(rule, DecidedBy::Policy),
             None => self.default_decision(),
         }
@@ -136,8 +136,8 @@ impl CompiledPolicies {
     }
 }
 
-fn by_default_policy<'p>(request: &Request<'p>, topic: &str) -> Decision<'p> {
-    if request.own_rules.is_some() && request.action != Action::Connect {
+fn evaluate_default_policy<'p>(request: &AccessRequest<'p>, topic: &str) -> Decision<'p> {
+    if request.credential_rules.is_some() && request.action != Action::Connect {
         return Decision { allowed: false, by: DecidedBy::Default, rule: None };
     }
     let allowed = request.action == Action::Connect || !is_reserved(topic) || request.role >= Role::Viewer;
@@ -149,7 +149,7 @@ fn decision(rule: &Rule, by: DecidedBy) -> Decision<'_> {
 }
 
 /// Removes the `$share/{name}/` prefix from a shared subscription's filter (MQTT 5.0, 4.8.2).
-fn without_share(filter: &str) -> &str {
+fn strip_share_prefix(filter: &str) -> &str {
     let inner = filter.strip_prefix("$share/").and_then(|rest| rest.split_once('/'));
     inner.map_or(filter, |(_, inner)| inner)
 }

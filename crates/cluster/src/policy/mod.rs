@@ -7,20 +7,20 @@
 
 mod block;
 mod compiled;
+mod credentials;
 mod index;
 mod network;
-mod own;
 mod pattern;
 mod request;
 mod rule;
 mod topic;
 mod variable;
 
-pub use block::{BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CompiledBlocks};
+pub use block::{BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CompiledBlockRules};
 pub use compiled::{CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, RESERVED_TOPICS};
+pub use credentials::{AclClaim, CertificateFields, CredentialRules};
 pub use network::Network;
-pub use own::{AclClaim, CertificateFields, OwnRules};
-pub use request::Request;
+pub use request::AccessRequest;
 
 use serde::{Deserialize, Serialize};
 
@@ -92,7 +92,7 @@ pub enum RetainCondition {
 }
 
 impl RetainCondition {
-    fn admits(self, retain: bool) -> bool {
+    fn matches(self, retain: bool) -> bool {
         match self {
             RetainCondition::Retained => retain,
             RetainCondition::NotRetained => !retain,
@@ -119,7 +119,7 @@ impl TryFrom<u8> for RetainCondition {
             1 => Ok(RetainCondition::Retained),
             2 => Ok(RetainCondition::NotRetained),
             3 => Ok(RetainCondition::Both),
-            _ => Err(PolicyError::Retain(number)),
+            _ => Err(PolicyError::InvalidRetain(number)),
         }
     }
 }
@@ -127,7 +127,7 @@ impl TryFrom<u8> for RetainCondition {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PolicyError {
     #[error("the policy name must be 1 to {PATTERN_BYTES_MAX} bytes long")]
-    Name,
+    InvalidName,
     #[error("a policy needs at least one action: connect, pub or sub")]
     NoAction,
     #[error("a policy can have at most {RESOURCES_MAX} resources")]
@@ -141,11 +141,11 @@ pub enum PolicyError {
     )]
     UnknownVariable(String),
     #[error("in the resource {0:?}, + must be a whole level and # the whole last level")]
-    Wildcard(String),
+    MisplacedWildcard(String),
     #[error("{0:?} is neither an address nor a CIDR block")]
-    Address(String),
+    InvalidAddress(String),
     #[error("qos must be 0, 1 or 2, not {0}")]
-    Qos(u8),
+    InvalidQos(u8),
     /// The QoS list is empty, so the policy would match no message.
     #[error("qos must list at least one of 0, 1 and 2")]
     NoQos,
@@ -154,7 +154,7 @@ pub enum PolicyError {
     #[error("a block rule can have at most {} excludes", block::BLOCK_EXCLUDES_MAX)]
     TooManyExcludes,
     #[error("retain must be 1 (retained only), 2 (not retained only) or 3 (both), not {0}")]
-    Retain(u8),
+    InvalidRetain(u8),
 }
 
 impl Policy {
@@ -191,14 +191,14 @@ impl Policy {
     /// Returns the policy list of a new cluster: the configured policies or the default policy, followed by the end
     /// marker.
     #[must_use]
-    pub fn first_list(configured: Vec<Policy>) -> Vec<Policy> {
+    pub fn initial_list(configured: Vec<Policy>) -> Vec<Policy> {
         let mut list = if configured.is_empty() { vec![Policy::default_policy()] } else { configured };
         list.push(Policy::end_of_list());
         list
     }
 
     /// Returns true for [`Policy::end_of_list`], the only policy without a name and actions.
-    pub(crate) fn ends_list(&self) -> bool {
+    pub(crate) fn is_end_marker(&self) -> bool {
         self.name.is_empty() && self.actions.is_empty()
     }
 

@@ -12,28 +12,28 @@ pub struct Network {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Block {
+pub(super) struct Netmask {
     mask: u128,
     v4: bool,
 }
 
-impl Block {
+impl Netmask {
     /// Returns the network with this mask that contains the address, or `None` if the address family differs.
-    pub(super) fn of(self, address: IpAddr) -> Option<Network> {
+    pub(super) fn network_of(self, address: IpAddr) -> Option<Network> {
         let address = address.to_canonical();
-        let Block { mask, v4 } = self;
+        let Netmask { mask, v4 } = self;
         (v4 == address.is_ipv4()).then(|| Network { bits: bits_of(address).0 & mask, mask, v4 })
     }
 }
 
 impl Network {
-    pub(super) fn block(self) -> Block {
-        Block { mask: self.mask, v4: self.v4 }
+    pub(super) fn netmask(self) -> Netmask {
+        Netmask { mask: self.mask, v4: self.v4 }
     }
 
     /// Parses a CIDR block such as `192.0.2.0/24`, or a single address such as `192.0.2.1`.
     pub fn parse(text: &str) -> Result<Self, PolicyError> {
-        let wrong = || PolicyError::Address(text.to_owned());
+        let wrong = || PolicyError::InvalidAddress(text.to_owned());
         let (address, prefix) = match text.split_once('/') {
             Some((address, prefix)) => (address, Some(prefix)),
             None => (text, None),
@@ -55,7 +55,7 @@ impl Network {
     /// Returns true if the address is in the block. An IPv4-mapped IPv6 address is treated as IPv4.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.block().of(address) == Some(*self)
+        self.netmask().network_of(address) == Some(*self)
     }
 }
 
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn what_is_no_block_is_refused() {
         for text in ["", "10.0.0.0/33", "10.0.0.0/-1", "10.0.0.0/", "10.0.0.0/+8", "10.0.0", "::/129", "lab.example"] {
-            assert_eq!(Network::parse(text), Err(PolicyError::Address(text.to_owned())), "{text}");
+            assert_eq!(Network::parse(text), Err(PolicyError::InvalidAddress(text.to_owned())), "{text}");
         }
     }
 }

@@ -1,17 +1,17 @@
 //! Client id and user name patterns, and the parser and matcher that topic patterns also use.
 
-use super::variable::{Values, Variable};
+use super::variable::{Variable, VariableValues};
 use super::{PATTERN_BYTES_MAX, PolicyError};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Part {
+pub(super) enum PatternToken {
     Literal(Box<str>),
     /// Matches a value from the request literally, even if the value contains wildcards.
     Variable(Variable),
     /// Matches any sequence of characters.
     Star,
-    One,
-    Level,
+    AnyChar,
+    AnyLevel,
 }
 
 /// The syntax that a pattern supports in addition to literals and `*`.
@@ -26,7 +26,7 @@ pub(super) enum Syntax {
 }
 
 /// Splits a pattern into tokens. For a topic pattern, the caller must first strip a trailing `#`.
-pub(super) fn parse(pattern: &str, syntax: Syntax) -> Result<Vec<Part>, PolicyError> {
+pub(super) fn parse(pattern: &str, syntax: Syntax) -> Result<Vec<PatternToken>, PolicyError> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(PolicyError::PatternLength);
     }
@@ -38,27 +38,27 @@ pub(super) fn parse(pattern: &str, syntax: Syntax) -> Result<Vec<Part>, PolicyEr
         let (part, taken) = if let Some(inside) = variable {
             let unknown = || PolicyError::UnknownVariable(pattern.to_owned());
             let (name, _) = inside.split_once('}').ok_or_else(unknown)?;
-            (Part::Variable(Variable::parse(name).ok_or_else(unknown)?), name.len() + "${}".len())
+            (PatternToken::Variable(Variable::parse(name).ok_or_else(unknown)?), name.len() + "${}".len())
         } else if first == '*' {
-            (Part::Star, 1)
+            (PatternToken::Star, 1)
         } else if first == '?' && syntax == Syntax::Glob {
-            (Part::One, 1)
+            (PatternToken::AnyChar, 1)
         } else if first == '+' && syntax == Syntax::Topic {
             let before = &pattern[..pattern.len() - rest.len()];
             let whole = (before.is_empty() || before.ends_with('/')) && (rest.len() == 1 || rest[1..].starts_with('/'));
             if !whole {
-                return Err(PolicyError::Wildcard(pattern.to_owned()));
+                return Err(PolicyError::MisplacedWildcard(pattern.to_owned()));
             }
-            (Part::Level, 1)
+            (PatternToken::AnyLevel, 1)
         } else if first == '#' && syntax == Syntax::Topic {
-            return Err(PolicyError::Wildcard(pattern.to_owned()));
+            return Err(PolicyError::MisplacedWildcard(pattern.to_owned()));
         } else {
             literal.push(first);
             rest = &rest[first.len_utf8()..];
             continue;
         };
         push_literal(&mut parts, &mut literal);
-        if part != Part::Star || parts.last() != Some(&Part::Star) {
+        if part != PatternToken::Star || parts.last() != Some(&PatternToken::Star) {
             parts.push(part);
         }
         rest = &rest[taken..];
@@ -67,9 +67,9 @@ pub(super) fn parse(pattern: &str, syntax: Syntax) -> Result<Vec<Part>, PolicyEr
     Ok(parts)
 }
 
-fn push_literal(parts: &mut Vec<Part>, literal: &mut String) {
+fn push_literal(parts: &mut Vec<PatternToken>, literal: &mut String) {
     if !literal.is_empty() {
-        parts.push(Part::Literal(std::mem::take(literal).into()));
+        parts.push(PatternToken::Literal(std::mem::take(literal).into()));
     }
 }
 
@@ -78,7 +78,13 @@ fn push_literal(parts: &mut Vec<Part>, literal: &mut String) {
 ///
 /// If the text is a topic filter, its `+` and `#` never equal a literal. Only a token that is at least as general
 /// matches them.
-pub(super) fn matches(parts: &[Part], below: bool, text: &str, values: Values<'_>, syntax: Syntax) -> bool {
+pub(super) fn matches(
+    parts: &[PatternToken],
+    below: bool,
+    text: &str,
+    values: VariableValues<'_>,
+    syntax: Syntax,
+) -> bool {
     let text = text.as_bytes();
     let (mut part, mut at) = (0, 0);
     // The backtracking point: the token after the last star, and the offset up to which that star currently matches.
@@ -89,17 +95,17 @@ pub(super) fn matches(parts: &[Part], below: bool, text: &str, values: Values<'_
         let step = match parts.get(part) {
             None if rest.is_empty() || (below && rest.starts_with(b"/")) => return true,
             None => None,
-            Some(Part::Star) => {
+            Some(PatternToken::Star) => {
                 if part + 1 == parts.len() {
                     return true;
                 }
                 star = Some((part + 1, at));
                 Some(0)
             }
-            Some(Part::Level) => level_of(rest),
-            Some(Part::Literal(literal)) => rest.starts_with(literal.as_bytes()).then_some(literal.len()),
-            Some(Part::One) => one_character(rest),
-            Some(Part::Variable(variable)) => values.of(*variable).map(str::as_bytes).and_then(|value| {
+            Some(PatternToken::AnyLevel) => level_len(rest),
+            Some(PatternToken::Literal(literal)) => rest.starts_with(literal.as_bytes()).then_some(literal.len()),
+            Some(PatternToken::AnyChar) => char_len(rest),
+            Some(PatternToken::Variable(variable)) => values.resolve(*variable).map(str::as_bytes).and_then(|value| {
                 let usable = syntax != Syntax::Topic || !value.iter().any(|b| matches!(b, b'+' | b'#'));
                 (usable && rest.starts_with(value)).then_some(value.len())
             }),
@@ -121,13 +127,13 @@ pub(super) fn matches(parts: &[Part], below: bool, text: &str, values: Values<'_
 
 /// Returns the length of the topic level at the start of `rest`, or `None` if it contains `#`, which spans several
 /// levels.
-fn level_of(rest: &[u8]) -> Option<usize> {
+fn level_len(rest: &[u8]) -> Option<usize> {
     let length = rest.iter().position(|b| *b == b'/').unwrap_or(rest.len());
     (!rest[..length].contains(&b'#')).then_some(length)
 }
 
 /// Returns the length of the UTF-8 character at the start of `rest`.
-fn one_character(rest: &[u8]) -> Option<usize> {
+fn char_len(rest: &[u8]) -> Option<usize> {
     let first = rest.first()?;
     Some(match first.leading_ones() {
         0 | 1 => 1,
@@ -138,7 +144,7 @@ fn one_character(rest: &[u8]) -> Option<usize> {
 /// A client id or user name pattern, made of literals, variables and `*`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct TextPattern {
-    parts: Vec<Part>,
+    parts: Vec<PatternToken>,
 }
 
 impl TextPattern {
@@ -149,7 +155,7 @@ impl TextPattern {
         Ok(TextPattern { parts: parse(pattern, Syntax::Text)? })
     }
 
-    pub(super) fn matches(&self, text: &str, values: Values<'_>) -> bool {
+    pub(super) fn matches(&self, text: &str, values: VariableValues<'_>) -> bool {
         matches(&self.parts, false, text, values, Syntax::Text)
     }
 
@@ -161,26 +167,26 @@ impl TextPattern {
         Ok(TextPattern { parts: parse(pattern, Syntax::Glob)? })
     }
 
-    pub(super) fn is_any(&self) -> bool {
-        self.parts == [Part::Star]
+    pub(super) fn matches_everything(&self) -> bool {
+        self.parts == [PatternToken::Star]
     }
 
-    pub(super) fn exact(&self) -> Option<&str> {
+    pub(super) fn as_literal(&self) -> Option<&str> {
         match self.parts.as_slice() {
-            [Part::Literal(text)] => Some(text),
+            [PatternToken::Literal(text)] => Some(text),
             _ => None,
         }
     }
 
-    pub(super) fn beginning(&self) -> Option<&str> {
+    pub(super) fn literal_prefix(&self) -> Option<&str> {
         match self.parts.first() {
-            Some(Part::Literal(text)) => Some(text),
+            Some(PatternToken::Literal(text)) => Some(text),
             _ => None,
         }
     }
 
     pub(super) fn needs_client_id(&self) -> bool {
-        self.parts.iter().any(|part| matches!(part, Part::Variable(variable) if variable.is_of_client_id()))
+        self.parts.iter().any(|part| matches!(part, PatternToken::Variable(variable) if variable.uses_client_id()))
     }
 }
 
@@ -190,7 +196,7 @@ mod tests {
     use super::*;
 
     fn matched(pattern: &str, text: &str) -> bool {
-        let values = Values { client_id: "c*1", username: "u1", certificate: None };
+        let values = VariableValues { client_id: "c*1", username: "u1", certificate: None };
         TextPattern::parse(pattern).unwrap().matches(text, values)
     }
 

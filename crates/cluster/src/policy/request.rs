@@ -1,13 +1,13 @@
 //! The input to an authorization check.
 
-use super::{Action, CertificateFields, OwnRules};
+use super::{Action, CertificateFields, CredentialRules};
 use crate::Role;
 use rollcall_types::QoS;
 use std::net::IpAddr;
 
 /// A connect, publish or subscribe to authorize.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Request<'a> {
+pub struct AccessRequest<'a> {
     pub action: Action,
     /// The topic of a publish or the filter of a subscription, including any `$share/…` prefix. It must be valid in
     /// MQTT. It is empty for `connect`.
@@ -26,6 +26,6 @@ pub struct Request<'a> {
     pub retain: bool,
     /// True if policies do not apply to the user.
     pub superuser: bool,
-    pub own_rules: Option<&'a OwnRules>,
+    pub credential_rules: Option<&'a CredentialRules>,
     pub certificate: Option<&'a CertificateFields>,
 }

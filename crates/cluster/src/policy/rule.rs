@@ -2,9 +2,9 @@
 
 use super::network::Network;
 use super::pattern::TextPattern;
-use super::request::Request;
+use super::request::AccessRequest;
 use super::topic::TopicPattern;
-use super::variable::Values;
+use super::variable::VariableValues;
 use super::{Action, Effect, PATTERN_BYTES_MAX, Policy, PolicyError, RESOURCES_MAX, RetainCondition};
 use std::net::IpAddr;
 
@@ -27,7 +27,7 @@ pub(super) struct Rule {
 impl Rule {
     pub(super) fn compile(policy: &Policy) -> Result<Self, PolicyError> {
         if policy.name.is_empty() || policy.name.len() > PATTERN_BYTES_MAX {
-            return Err(PolicyError::Name);
+            return Err(PolicyError::InvalidName);
         }
         if policy.actions.is_empty() {
             return Err(PolicyError::NoAction);
@@ -40,13 +40,13 @@ impl Rule {
         }
         let mut qos = [false; 3];
         for level in &policy.qos {
-            *qos.get_mut(usize::from(*level)).ok_or(PolicyError::Qos(*level))? = true;
+            *qos.get_mut(usize::from(*level)).ok_or(PolicyError::InvalidQos(*level))? = true;
         }
         Ok(Rule {
             name: policy.name.as_str().into(),
             effect: policy.effect,
             is_default: *policy == Policy::default_policy(),
-            actions: actions_of(policy),
+            actions: action_flags(policy),
             username: policy.username.as_deref().map(TextPattern::parse).transpose()?,
             client_id: policy.client_id.as_deref().map(TextPattern::parse).transpose()?,
             network: policy.ip.as_deref().map(Network::parse).transpose()?,
@@ -56,12 +56,12 @@ impl Rule {
         })
     }
 
-    pub(super) fn denying_everything(policy: &Policy) -> Self {
+    pub(super) fn deny_all(policy: &Policy) -> Self {
         Rule {
             name: policy.name.as_str().into(),
             effect: Effect::Deny,
             is_default: false,
-            actions: actions_of(policy),
+            actions: action_flags(policy),
             username: None,
             client_id: None,
             network: None,
@@ -71,7 +71,7 @@ impl Rule {
         }
     }
 
-    pub(super) fn matches(&self, request: &Request<'_>, topic: &str, values: Values<'_>) -> bool {
+    pub(super) fn matches(&self, request: &AccessRequest<'_>, topic: &str, values: VariableValues<'_>) -> bool {
         self.actions[request.action as usize]
             && self.username.as_ref().is_none_or(|pattern| pattern.matches(request.username, values))
             && self.client_id.as_ref().is_none_or(|pattern| pattern.matches(values.client_id, values))
@@ -79,13 +79,13 @@ impl Rule {
             && (request.action == Action::Connect || self.matches_message(request, topic, values))
     }
 
-    fn matches_message(&self, request: &Request<'_>, topic: &str, values: Values<'_>) -> bool {
+    fn matches_message(&self, request: &AccessRequest<'_>, topic: &str, values: VariableValues<'_>) -> bool {
         let for_topic = |pattern: &TopicPattern| match self.effect {
             Effect::Allow => pattern.covers(topic, values),
-            Effect::Deny => pattern.touches(topic, values),
+            Effect::Deny => pattern.overlaps(topic, values),
         };
         self.qos[request.qos as usize]
-            && (request.action == Action::Sub || self.retain.admits(request.retain))
+            && (request.action == Action::Sub || self.retain.matches(request.retain))
             && match self.resources.as_slice() {
                 [] => self.is_default || self.effect == Effect::Deny || !topic.starts_with('$'),
                 patterns => patterns.iter().any(for_topic),
@@ -94,16 +94,16 @@ impl Rule {
 
     /// Returns true if the rule matches a connect request without a client id: it allows some client id, or denies all
     /// of them. A user name pattern that refers to the client id cannot be evaluated and never matches.
-    pub(super) fn decides_for_account(&self, username: &str, ip: IpAddr, values: Values<'_>) -> bool {
+    pub(super) fn matches_without_client_id(&self, username: &str, ip: IpAddr, values: VariableValues<'_>) -> bool {
         let for_account = |pattern: &TextPattern| !pattern.needs_client_id() && pattern.matches(username, values);
         self.actions[Action::Connect as usize]
             && self.username.as_ref().is_none_or(for_account)
             && self.network.is_none_or(|network| network.contains(ip))
-            && (self.effect == Effect::Allow || self.client_id.as_ref().is_none_or(TextPattern::is_any))
+            && (self.effect == Effect::Allow || self.client_id.as_ref().is_none_or(TextPattern::matches_everything))
     }
 }
 
-fn actions_of(policy: &Policy) -> [bool; 3] {
+fn action_flags(policy: &Policy) -> [bool; 3] {
     let mut actions = [false; 3];
     policy.actions.iter().for_each(|action| actions[*action as usize] = true);
     actions

@@ -1,12 +1,12 @@
 //! Topic patterns, and the checks whether a pattern fully covers or only overlaps a topic or filter.
 
 use super::PolicyError;
-use super::pattern::{self, Part, Syntax};
-use super::variable::Values;
+use super::pattern::{self, PatternToken, Syntax};
+use super::variable::VariableValues;
 
 /// The prefix that all topics matching a pattern share.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Beginning<'a> {
+pub(super) enum TopicPrefix<'a> {
     /// A literal first level.
     Level(&'a str),
     /// The request's client id, which may span several levels or be only a part of the first level.
@@ -18,9 +18,9 @@ pub(super) enum Beginning<'a> {
 /// A parsed entry of a policy's `resources`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct TopicPattern {
-    parts: Vec<Part>,
+    parts: Vec<PatternToken>,
     /// True if the pattern ends in `/#` or `/*`, so that it matches the parent level and everything below it.
-    below: bool,
+    includes_subtree: bool,
 }
 
 impl TopicPattern {
@@ -29,24 +29,24 @@ impl TopicPattern {
             return Err(PolicyError::PatternLength);
         }
         if resource == "#" {
-            return Ok(TopicPattern { parts: vec![Part::Star], below: false });
+            return Ok(TopicPattern { parts: vec![PatternToken::Star], includes_subtree: false });
         }
         let (above, below) = match resource.strip_suffix("/#").or_else(|| resource.strip_suffix("/*")) {
             Some(above) => (above, true),
             None => (resource, false),
         };
-        Ok(TopicPattern { parts: pattern::parse(above, Syntax::Topic)?, below })
+        Ok(TopicPattern { parts: pattern::parse(above, Syntax::Topic)?, includes_subtree: below })
     }
 
-    pub(super) fn beginning(&self) -> Option<Beginning<'_>> {
+    pub(super) fn prefix(&self) -> Option<TopicPrefix<'_>> {
         match self.parts.as_slice() {
-            [Part::Literal(text), rest @ ..] => match text.split_once('/') {
-                Some((first, _)) => Some(Beginning::Level(first)),
-                None if rest.is_empty() => Some(Beginning::Level(text)),
+            [PatternToken::Literal(text), rest @ ..] => match text.split_once('/') {
+                Some((first, _)) => Some(TopicPrefix::Level(first)),
+                None if rest.is_empty() => Some(TopicPrefix::Level(text)),
                 None => None,
             },
-            [Part::Variable(variable), ..] if variable.is_client_id() => Some(Beginning::ClientId),
-            [Part::Variable(variable), ..] if variable.is_username() => Some(Beginning::Username),
+            [PatternToken::Variable(variable), ..] if variable.is_whole_client_id() => Some(TopicPrefix::ClientId),
+            [PatternToken::Variable(variable), ..] if variable.is_whole_username() => Some(TopicPrefix::Username),
             _ => None,
         }
     }
@@ -55,11 +55,16 @@ impl TopicPattern {
     ///
     /// A topic that starts with `$` is covered only by a pattern that starts with a literal, not with a wildcard or a
     /// value chosen by the client. A pattern with a `+` after a `*` can give a false negative.
-    pub(super) fn covers(&self, filter: &str, values: Values<'_>) -> bool {
-        if filter.starts_with('$') && matches!(self.parts.first(), Some(Part::Star | Part::Level | Part::Variable(_))) {
+    pub(super) fn covers(&self, filter: &str, values: VariableValues<'_>) -> bool {
+        if filter.starts_with('$')
+            && matches!(
+                self.parts.first(),
+                Some(PatternToken::Star | PatternToken::AnyLevel | PatternToken::Variable(_))
+            )
+        {
             return false;
         }
-        let matches = |text: &str| pattern::matches(&self.parts, self.below, text, values, Syntax::Topic);
+        let matches = |text: &str| pattern::matches(&self.parts, self.includes_subtree, text, values, Syntax::Topic);
         match filter {
             // Every topic has a first level, which may be empty.
             "#" => matches("+") && matches("+/#"),
@@ -70,11 +75,11 @@ impl TopicPattern {
     }
 
     /// Returns true if some topic matches both this pattern and the topic or filter.
-    pub(super) fn touches(&self, filter: &str, values: Values<'_>) -> bool {
+    pub(super) fn overlaps(&self, filter: &str, values: VariableValues<'_>) -> bool {
         if filter.bytes().any(|b| matches!(b, b'+' | b'#')) {
-            Reading::of(self, values).is_some_and(|reading| reading.touches(filter))
+            OverlapAutomaton::build(self, values).is_some_and(|reading| reading.overlaps(filter))
         } else {
-            pattern::matches(&self.parts, self.below, filter, values, Syntax::Topic)
+            pattern::matches(&self.parts, self.includes_subtree, filter, values, Syntax::Topic)
         }
     }
 }
@@ -82,40 +87,40 @@ impl TopicPattern {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Step {
     Byte(u8),
-    AnyRun,
-    LevelRun,
+    AnyBytes,
+    AnyBytesInLevel,
 }
 
 /// A nondeterministic automaton that runs a pattern against a wildcard filter. It allocates, which is acceptable
 /// because wildcard subscriptions are rarely checked against a deny rule.
-struct Reading {
+struct OverlapAutomaton {
     steps: Vec<Step>,
-    below: bool,
+    includes_subtree: bool,
     /// The reachable states: one per step, one for the end of the pattern, and one for the levels below the end.
     reached: Vec<bool>,
 }
 
-impl Reading {
+impl OverlapAutomaton {
     /// Builds the automaton. Returns `None` if a variable has no value, because such a pattern matches nothing.
-    fn of(pattern: &TopicPattern, values: Values<'_>) -> Option<Self> {
+    fn build(pattern: &TopicPattern, values: VariableValues<'_>) -> Option<Self> {
         let mut steps = Vec::new();
         for part in &pattern.parts {
             match part {
-                Part::Literal(text) => steps.extend(text.bytes().map(Step::Byte)),
-                Part::Variable(variable) => steps.extend(values.of(*variable)?.bytes().map(Step::Byte)),
+                PatternToken::Literal(text) => steps.extend(text.bytes().map(Step::Byte)),
+                PatternToken::Variable(variable) => steps.extend(values.resolve(*variable)?.bytes().map(Step::Byte)),
                 // Topic patterns never contain a single-character wildcard.
-                Part::Star | Part::One => steps.push(Step::AnyRun),
-                Part::Level => steps.push(Step::LevelRun),
+                PatternToken::Star | PatternToken::AnyChar => steps.push(Step::AnyBytes),
+                PatternToken::AnyLevel => steps.push(Step::AnyBytesInLevel),
             }
         }
         let mut reached = vec![false; steps.len() + 2];
         reached[0] = true;
-        let mut reading = Reading { steps, below: pattern.below, reached };
-        reading.skip_empty_runs();
+        let mut reading = OverlapAutomaton { steps, includes_subtree: pattern.includes_subtree, reached };
+        reading.skip_empty_wildcards();
         Some(reading)
     }
 
-    fn touches(mut self, filter: &str) -> bool {
+    fn overlaps(mut self, filter: &str) -> bool {
         // Topics cannot contain wildcard characters, so a variable value with one makes the pattern match nothing.
         if self.steps.iter().any(|step| matches!(step, Step::Byte(b'+' | b'#'))) {
             return false;
@@ -138,60 +143,60 @@ impl Reading {
         };
         for (place, level) in above.split('/').enumerate() {
             if place > 0 {
-                self.read(b'/');
+                self.consume_byte(b'/');
             }
             if level == "+" {
-                self.read_any_level();
+                self.consume_any_level();
             } else {
-                level.bytes().for_each(|byte| self.read(byte));
+                level.bytes().for_each(|byte| self.consume_byte(byte));
             }
         }
-        if self.at_end() {
+        if self.is_accepting() {
             return true;
         }
         if everything_below {
             // From any reachable state, some topic leads to the end of the pattern.
-            self.read(b'/');
+            self.consume_byte(b'/');
             return self.reached.contains(&true);
         }
         false
     }
 
-    fn end(&self) -> usize {
+    fn end_state(&self) -> usize {
         self.steps.len()
     }
 
-    fn at_end(&self) -> bool {
-        self.reached[self.end()] || self.reached[self.end() + 1]
+    fn is_accepting(&self) -> bool {
+        self.reached[self.end_state()] || self.reached[self.end_state() + 1]
     }
 
     /// Marks the states after reachable wildcards as reachable, because a wildcard can match zero bytes.
-    fn skip_empty_runs(&mut self) {
+    fn skip_empty_wildcards(&mut self) {
         for (place, step) in self.steps.iter().enumerate() {
-            if self.reached[place] && matches!(step, Step::AnyRun | Step::LevelRun) {
+            if self.reached[place] && matches!(step, Step::AnyBytes | Step::AnyBytesInLevel) {
                 self.reached[place + 1] = true;
             }
         }
     }
 
-    fn read(&mut self, byte: u8) {
+    fn consume_byte(&mut self, byte: u8) {
         let mut next = vec![false; self.reached.len()];
         for (place, step) in self.steps.iter().enumerate().filter(|(place, _)| self.reached[*place]) {
             match step {
                 Step::Byte(expected) if *expected == byte => next[place + 1] = true,
-                Step::AnyRun => next[place] = true,
-                Step::LevelRun if byte != b'/' => next[place] = true,
+                Step::AnyBytes => next[place] = true,
+                Step::AnyBytesInLevel if byte != b'/' => next[place] = true,
                 _ => {}
             }
         }
-        let end = self.end();
-        next[end + 1] = self.reached[end + 1] || (self.below && self.reached[end] && byte == b'/');
+        let end = self.end_state();
+        next[end + 1] = self.reached[end + 1] || (self.includes_subtree && self.reached[end] && byte == b'/');
         self.reached = next;
-        self.skip_empty_runs();
+        self.skip_empty_wildcards();
     }
 
     /// Consumes any sequence of characters except `/`. Transitions only go forward, so one pass reaches all states.
-    fn read_any_level(&mut self) {
+    fn consume_any_level(&mut self) {
         for place in 0..self.steps.len() {
             let passes = !matches!(self.steps[place], Step::Byte(b'/'));
             if self.reached[place] && passes {
@@ -206,14 +211,14 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    const VALUES: Values<'static> = Values { client_id: "VIN1", username: "u1", certificate: None };
+    const VALUES: VariableValues<'static> = VariableValues { client_id: "VIN1", username: "u1", certificate: None };
 
     fn covers(resource: &str, filter: &str) -> bool {
         TopicPattern::parse(resource).unwrap().covers(filter, VALUES)
     }
 
     fn touches(resource: &str, filter: &str) -> bool {
-        TopicPattern::parse(resource).unwrap().touches(filter, VALUES)
+        TopicPattern::parse(resource).unwrap().overlaps(filter, VALUES)
     }
 
     #[test]
@@ -238,13 +243,13 @@ mod tests {
         assert!(!covers("+/x", "$SYS/x"));
         assert!(covers("$events/#", "$events/client_connected"));
         assert!(covers("$events/*", "$events/#"));
-        let any = Values { client_id: "$SYS", username: "", certificate: None };
+        let any = VariableValues { client_id: "$SYS", username: "", certificate: None };
         assert!(!TopicPattern::parse("${ClientId}/#").unwrap().covers("$SYS/#", any));
     }
 
     #[test]
     fn a_client_id_with_a_wildcard_opens_nothing() {
-        let plus = Values { client_id: "+", username: "#", certificate: None };
+        let plus = VariableValues { client_id: "+", username: "#", certificate: None };
         assert!(!TopicPattern::parse("home/${ClientId}").unwrap().covers("home/+", plus));
         assert!(!TopicPattern::parse("home/${Username}").unwrap().covers("home/#", plus));
     }
@@ -268,7 +273,11 @@ mod tests {
     #[test]
     fn misplaced_wildcards_are_refused() {
         for resource in ["a+", "a/+b", "a/#/b", "a#", "#a", "*+"] {
-            assert_eq!(TopicPattern::parse(resource), Err(PolicyError::Wildcard(resource.to_owned())), "{resource}");
+            assert_eq!(
+                TopicPattern::parse(resource),
+                Err(PolicyError::MisplacedWildcard(resource.to_owned())),
+                "{resource}"
+            );
         }
     }
 }

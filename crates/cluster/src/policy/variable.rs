@@ -28,7 +28,7 @@ enum Field {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Values<'a> {
+pub(super) struct VariableValues<'a> {
     pub(super) client_id: &'a str,
     pub(super) username: &'a str,
     pub(super) certificate: Option<&'a CertificateFields>,
@@ -44,9 +44,9 @@ impl Variable {
                 let arguments = arguments.strip_suffix(')')?;
                 let (from, to) = match arguments.split_once(',') {
                     None => (arguments, None),
-                    Some((from, to)) => (from, Some(offset(to.trim())?)),
+                    Some((from, to)) => (from, Some(parse_offset(to.trim())?)),
                 };
-                (name, offset(from.trim())?, to)
+                (name, parse_offset(from.trim())?, to)
             }
         };
         if to.is_some_and(|to| to < from) {
@@ -68,28 +68,28 @@ impl Variable {
         Some(Variable { field, from, to })
     }
 
-    pub(super) fn is_of_client_id(self) -> bool {
+    pub(super) fn uses_client_id(self) -> bool {
         self.field == Field::ClientId
     }
 
-    pub(super) fn is_client_id(self) -> bool {
+    pub(super) fn is_whole_client_id(self) -> bool {
         self == Variable { field: Field::ClientId, from: 0, to: None }
     }
 
-    pub(super) fn is_username(self) -> bool {
+    pub(super) fn is_whole_username(self) -> bool {
         self == Variable { field: Field::Username, from: 0, to: None }
     }
 }
 
-fn offset(digits: &str) -> Option<u32> {
+fn parse_offset(digits: &str) -> Option<u32> {
     let is_number = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
     digits.parse().ok().filter(|number| is_number && *number <= OFFSET_MAX)
 }
 
-impl<'a> Values<'a> {
+impl<'a> VariableValues<'a> {
     /// Returns the variable's value. Returns `None` if the request lacks the field or the substring is out of range;
     /// the pattern then matches nothing.
-    pub(super) fn of(&self, variable: Variable) -> Option<&'a str> {
+    pub(super) fn resolve(&self, variable: Variable) -> Option<&'a str> {
         let of_certificate = |field: fn(&CertificateFields) -> Option<&str>| self.certificate.and_then(field);
         let value = match variable.field {
             Field::ClientId => Some(self.client_id),
@@ -121,14 +121,14 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn value<'a>(text: &str, values: &Values<'a>) -> Option<&'a str> {
-        values.of(Variable::parse(text).unwrap())
+    fn value<'a>(text: &str, values: &VariableValues<'a>) -> Option<&'a str> {
+        values.resolve(Variable::parse(text).unwrap())
     }
 
     #[test]
     fn a_variable_is_a_field_or_a_part_of_it() {
         let certificate = CertificateFields { common_name: Some("VIN7".into()), ..CertificateFields::default() };
-        let values = Values { client_id: "büs-42", username: "", certificate: Some(&certificate) };
+        let values = VariableValues { client_id: "büs-42", username: "", certificate: Some(&certificate) };
         for (text, expected) in [
             ("ClientId", Some("büs-42")),
             ("clientid", Some("büs-42")),
@@ -145,7 +145,7 @@ mod tests {
         ] {
             assert_eq!(value(text, &values), expected, "{text}");
         }
-        let without = Values { certificate: None, ..values };
+        let without = VariableValues { certificate: None, ..values };
         assert_eq!(value("Certificate.Subject.CommonName", &without), None);
     }
 

@@ -29,7 +29,7 @@ fn saved() -> SavedClocks {
 /// A replica that starts from its log and its saved clock.
 fn restarted(now: &MachineTime) -> ClusterClock {
     let mut clock = ClusterClock::new(LAST_ENTRY, START, ClusterTime(now.wall_ms));
-    clock.merge(saved().readings[&GroupId(1)].after(saved().downtime(now)), START);
+    clock.merge(saved().readings[&GroupId(1)].after_downtime(saved().downtime(now)), START);
     clock
 }
 
@@ -40,7 +40,7 @@ fn rebooted(wall_ms: u64) -> ClusterClock {
 /// The seconds since the clocks were saved, for a leader with this voter.
 fn seconds_counted(mut leader: ClusterClock, voter: ClusterClock) -> u64 {
     leader.merge(voter.reading(START), START);
-    leader.lead(2, START);
+    leader.became_leader(2, START);
     (leader.at(START).0 + 500 - SAVED.0) / 1000
 }
 
@@ -49,7 +49,7 @@ fn the_wall_clock_counts_only_until_the_first_entry() {
     let mut clock = ClusterClock::new(ClusterTime(0), BootTime(100), ClusterTime(9_000_000));
     assert_eq!(clock.at(BootTime(150)), ClusterTime(9_000_050));
     // The leader's wall clock was an hour behind: this node's own does not matter.
-    clock.applied(ClusterTime(5_400_000), BootTime(200));
+    clock.record_applied(ClusterTime(5_400_000), BootTime(200));
     assert_eq!(clock.at(BootTime(250)), ClusterTime(5_400_050));
 }
 
@@ -62,9 +62,9 @@ fn a_restart_goes_on_from_the_last_applied_time() {
 #[test]
 fn entries_that_arrive_late_do_not_set_the_clock_back() {
     let mut clock = ClusterClock::new(ClusterTime(1_000), BootTime(0), ClusterTime(0));
-    clock.applied(ClusterTime(1_050), BootTime(90));
+    clock.record_applied(ClusterTime(1_050), BootTime(90));
     assert_eq!(clock.at(BootTime(90)), ClusterTime(1_090));
-    clock.applied(ClusterTime(2_000), BootTime(100));
+    clock.record_applied(ClusterTime(2_000), BootTime(100));
     assert_eq!(clock.at(BootTime(110)), ClusterTime(2_010));
 }
 
@@ -112,12 +112,12 @@ fn a_machine_without_a_boot_id_does_not_trust_its_boot_clock() {
 #[test]
 fn a_replica_that_is_ahead_of_a_later_era_goes_back_and_moves_no_peer() {
     let mut leader = rebooted(WALL_MS + YEAR_MS);
-    leader.lead(2, START);
+    leader.became_leader(2, START);
     let time = leader.at(START);
     let mut returning = restarted(&machine("first", HOUR_MS, WALL_MS));
     leader.merge(returning.reading(START), START);
     returning.merge(leader.reading(START), START);
-    returning.lead(3, START);
+    returning.became_leader(3, START);
     assert_eq!(leader.at(START), time);
     assert!((time.0 - 1..=time.0).contains(&returning.at(START).0));
 }
@@ -125,7 +125,7 @@ fn a_replica_that_is_ahead_of_a_later_era_goes_back_and_moves_no_peer() {
 #[test]
 fn the_wall_clock_of_a_replica_with_an_empty_log_reaches_no_peer() {
     let mut empty = ClusterClock::new(ClusterTime(0), START, ClusterTime(WALL_MS + YEAR_MS));
-    empty.lead(1, START);
+    empty.became_leader(1, START);
     assert_eq!(empty.reading(START), ClockReading::default());
 }
 
@@ -157,7 +157,7 @@ fn clocks_are_saved_when_one_is_set_and_otherwise_once_a_minute() {
 
 #[test]
 fn readings_and_saved_clocks_keep_their_bytes() {
-    let estimated = synchronized(1, SAVED).after(Downtime::Estimated(300));
+    let estimated = synchronized(1, SAVED).after_downtime(Downtime::Estimated(300));
     hold("clock-readings", &[("synchronized", synchronized(1, SAVED)), ("after a reboot", estimated)]);
     hold("saved-clocks", &[("one group", saved())]);
 }
@@ -171,7 +171,7 @@ proptest! {
         let (mut now, mut last, mut applied) = (0, ClusterTime(0), ClusterTime(0));
         for (elapsed, time) in steps {
             now += elapsed;
-            clock.applied(ClusterTime(time), BootTime(now));
+            clock.record_applied(ClusterTime(time), BootTime(now));
             applied = applied.max(ClusterTime(time));
             let read = clock.at(BootTime(now));
             prop_assert!(read >= last && read >= applied);

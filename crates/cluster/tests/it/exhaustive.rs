@@ -6,8 +6,8 @@
 
 use crate::notation::directory;
 use rollcall_cluster::{
-    ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, ClusterState, Founding, FoundingMember, LeaseTable,
-    LeaseTerms, LivenessChange, NodeAddresses, NodeLease, Received, Reception,
+    BootstrapMember, ClusterBootstrap, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, ClusterState,
+    LeaseDecision, LeaseTable, LeaseTerms, LivenessChange, NodeAddresses, NodeLease, ReceivedHeartbeat,
 };
 use rollcall_types::{BootTime, ClusterTime, Incarnation, LogIndex, NodeId, NodeName, Owner, PartitionId};
 use stateright::{Checker, HasDiscoveries, Model, Property};
@@ -133,7 +133,7 @@ impl Moment {
 
     /// The node has nothing to serve and no acknowledgement to wait for.
     fn needs_incarnation(&self) -> bool {
-        self.lease.incarnation().is_none() || self.lease.clone().observe(boot(self.now))
+        self.lease.incarnation().is_none() || self.lease.clone().check_expired(boot(self.now))
     }
 
     fn tick(&mut self, who: usize) {
@@ -161,13 +161,13 @@ impl World {
     fn founded(&self) -> ClusterState {
         let name = NodeName("n1".to_owned());
         let addresses = NodeAddresses::default();
-        let founding = Founding {
+        let founding = ClusterBootstrap {
             cluster_id: "c".to_owned(),
             name: "lab".to_owned(),
             partitions: 1,
             replicas: 1,
             lease_ms: LEASE_MS,
-            members: vec![FoundingMember { id: NODE, name, directory: directory(1), addresses }],
+            members: vec![BootstrapMember { id: NODE, name, directory: directory(1), addresses }],
             placement: [(PartitionId(0), vec![NODE])].into(),
             users: Vec::new(),
             policies: Vec::new(),
@@ -221,16 +221,18 @@ impl World {
             return;
         }
         let owner = Owner { node: NODE, incarnation };
-        let received = Received { owner, at: boot(at), wanted_ms: self.wanted_ms, process: None };
+        let received = ReceivedHeartbeat { owner, at: boot(at), configured_lease_ms: self.wanted_ms, process: None };
         let reception = moment.leaders[by].table.heartbeat(received, &moment.cluster);
         let lease_ms = match (reception, self.shells) {
-            (Reception::Acknowledged(_), Shells::GrantBeforeTheChange) => self.wanted_ms.into(),
-            (Reception::Acknowledged(terms), _) => terms.lease_ms(),
-            (Reception::Refused, Shells::AcknowledgeWhatIsOver) if moment.cluster.is_alive(owner) => LEASE_MS.into(),
-            (Reception::Silent(_), Shells::AcknowledgeWhatIsSilent) => LEASE_MS.into(),
+            (LeaseDecision::Acknowledged(_), Shells::GrantBeforeTheChange) => self.wanted_ms.into(),
+            (LeaseDecision::Acknowledged(terms), _) => terms.lease_ms(),
+            (LeaseDecision::Refused, Shells::AcknowledgeWhatIsOver) if moment.cluster.is_alive(owner) => {
+                LEASE_MS.into()
+            }
+            (LeaseDecision::MustEndSilence(_), Shells::AcknowledgeWhatIsSilent) => LEASE_MS.into(),
             // It knows nothing of what the log says since.
-            (Reception::Silent(_), Shells::AcknowledgeWhenDeposed) if !leads => LEASE_MS.into(),
-            (Reception::Silent(number), _) if leads => {
+            (LeaseDecision::MustEndSilence(_), Shells::AcknowledgeWhenDeposed) if !leads => LEASE_MS.into(),
+            (LeaseDecision::MustEndSilence(number), _) if leads => {
                 moment.apply(ClusterChange::Liveness(Box::new(LivenessChange::Heard { owner, number })));
                 moment.heartbeats.push(heartbeat);
                 return;
@@ -257,7 +259,7 @@ impl World {
         match outcome {
             ClusterOutcome::Registered { incarnation } => {
                 moment.knows = incarnation;
-                moment.lease.started(incarnation);
+                moment.lease.start_incarnation(incarnation);
             }
             ClusterOutcome::Refused(ClusterRefusal::NotTheLast { last }) => moment.knows = moment.knows.max(last),
             other => panic!("{other:?}"),
@@ -350,7 +352,7 @@ impl Model for World {
                 let acknowledged = moment.heartbeats.remove(which);
                 let Heartbeat::Acknowledged { incarnation, sent_at, lease_ms } = acknowledged else { return None };
                 let terms = LeaseTerms::new(u32::try_from(lease_ms).unwrap()).unwrap();
-                moment.lease.acknowledged(incarnation, boot(sent_at), terms, boot(moment.now));
+                moment.lease.record_acknowledgement(incarnation, boot(sent_at), terms, boot(moment.now));
             }
             Step::Elect { who, with_entries } => self.elect(&mut moment, who, with_entries),
             Step::CommitProposal(which) => {
@@ -369,7 +371,7 @@ impl Model for World {
         moment.heartbeats.sort();
         moment.registrations.sort();
         // Nothing that happens later depends on a clock's reading that has passed unnoticed.
-        moment.lease.observe(boot(moment.now));
+        moment.lease.check_expired(boot(moment.now));
         Some(moment)
     }
 

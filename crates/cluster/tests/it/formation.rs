@@ -3,7 +3,9 @@
 use crate::notation::{check, directory, number, value};
 use proptest::prelude::*;
 use rollcall_cluster::formation::{decide, seeds_hash};
-use rollcall_cluster::{Formation, FormedCluster, FoundingPlan, Hello, KnownMember, NodeAddresses, SeedAnswer};
+use rollcall_cluster::{
+    BootstrapDecision, BootstrapPlan, FormedCluster, Hello, KnownMember, NodeAddresses, SeedResponse,
+};
 use rollcall_types::{NodeId, NodeName};
 use std::collections::BTreeMap;
 
@@ -42,14 +44,14 @@ fn described(words: &[&str], known: &BTreeMap<String, Hello>) -> Hello {
     hello
 }
 
-fn told(decision: Formation) -> String {
+fn told(decision: BootstrapDecision) -> String {
     match decision {
-        Formation::Wait(reason) => format!("wait: {reason}"),
-        Formation::Conflict(sentence) => format!("conflict: {sentence}"),
-        Formation::JoinExisting { cluster_id, node } => {
+        BootstrapDecision::Wait(reason) => format!("wait: {reason}"),
+        BootstrapDecision::Conflict(sentence) => format!("conflict: {sentence}"),
+        BootstrapDecision::JoinExisting { cluster_id, node } => {
             format!("join {cluster_id} as {}", node.map_or("a new member".to_owned(), |node| format!("node {node}")))
         }
-        Formation::Found(plan) => {
+        BootstrapDecision::Bootstrap(plan) => {
             let members: Vec<String> = plan.members.iter().map(|m| format!("{} = {}", m.id, m.name)).collect();
             let replicas = plan.placement.values().map(Vec::len).max().unwrap();
             format!(
@@ -76,18 +78,21 @@ fn an_empty_node_founds_joins_or_waits() {
     check("formation.txt", |line| {
         let (me, heard) = line.split_once(" hears").unwrap();
         let seeds = heard.split_whitespace().enumerate();
-        let answers: Vec<SeedAnswer> = seeds
-            .map(|(place, label)| SeedAnswer { seed: format!("s{}:7400", place + 1), hello: known.get(label).cloned() })
+        let answers: Vec<SeedResponse> = seeds
+            .map(|(place, label)| SeedResponse {
+                seed: format!("s{}:7400", place + 1),
+                hello: known.get(label).cloned(),
+            })
             .collect();
         told(decide(&known[me], &answers))
     });
 }
 
-fn plan_of(mine: &Hello, others: &[Hello]) -> FoundingPlan {
-    let answers: Vec<SeedAnswer> =
-        others.iter().map(|h| SeedAnswer { seed: h.name.0.clone(), hello: Some(h.clone()) }).collect();
+fn plan_of(mine: &Hello, others: &[Hello]) -> BootstrapPlan {
+    let answers: Vec<SeedResponse> =
+        others.iter().map(|h| SeedResponse { seed: h.name.0.clone(), hello: Some(h.clone()) }).collect();
     match decide(mine, &answers) {
-        Formation::Found(plan) => plan,
+        BootstrapDecision::Bootstrap(plan) => plan,
         other => panic!("{other:?}"),
     }
 }

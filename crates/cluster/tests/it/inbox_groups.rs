@@ -30,23 +30,23 @@ fn place(replicas: &[NodeId]) -> ClusterChange {
 
 fn confirm(group: GroupId, replicas: &[NodeId]) -> ClusterChange {
     let replicas = replicas.to_vec();
-    match group.as_inboxes() {
+    match group.as_inbox_group() {
         Some(group) => ClusterChange::ConfirmInboxes { group, replicas },
         None => ClusterChange::ConfirmPlacement { partition: PARTITION, replicas },
     }
 }
 
 fn both() -> [GroupId; 2] {
-    [GroupId::partition(PARTITION), GroupId::inboxes(INBOXES)]
+    [GroupId::partition(PARTITION), GroupId::inbox_group(INBOXES)]
 }
 
 #[test]
 fn nothing_is_founded_unless_every_member_was_asked() {
     let mut cluster = two_members();
     assert_eq!(cluster.apply(ClusterChange::FoundInboxes { asked: [OLD].into() }), ClusterOutcome::Unchanged);
-    assert!(!cluster.state.hosts(GroupId::inboxes(INBOXES), OLD));
+    assert!(!cluster.state.hosts(GroupId::inbox_group(INBOXES), OLD));
     assert_eq!(cluster.apply(found()), ClusterOutcome::Done);
-    assert!(cluster.state.hosts(GroupId::inboxes(INBOXES), OLD));
+    assert!(cluster.state.hosts(GroupId::inbox_group(INBOXES), OLD));
     assert_eq!(cluster.state.format_version_in_use(), 6);
 }
 
@@ -56,9 +56,9 @@ fn only_first_voters_may_begin_a_log_and_nobody_once_there_is_one() {
     cluster.apply(found());
     cluster.apply(place(&[NEW]));
     assert_eq!(cluster.apply(found()), ClusterOutcome::Unchanged);
-    assert_eq!(cluster.state.first_voters(INBOXES), [OLD]);
-    cluster.apply(confirm(GroupId::inboxes(INBOXES), &[NEW]));
-    assert_eq!(cluster.state.first_voters(INBOXES), []);
+    assert_eq!(cluster.state.initial_voters(INBOXES), [OLD]);
+    cluster.apply(confirm(GroupId::inbox_group(INBOXES), &[NEW]));
+    assert_eq!(cluster.state.initial_voters(INBOXES), []);
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn inbox_groups_on_the_same_nodes_have_one_leader_and_partitions_keep_their_own(
         assert_eq!(cluster.apply(ClusterChange::SetPlacement { partition, replicas }), ClusterOutcome::Done);
     }
     let leader = |group| cluster.state.preferred_leaders(group)[0];
-    assert_eq!([0, 1, 2].map(|group| leader(GroupId::inboxes(InboxGroup(group)))), [OLD, NEW, NEW]);
+    assert_eq!([0, 1, 2].map(|group| leader(GroupId::inbox_group(InboxGroup(group)))), [OLD, NEW, NEW]);
     assert_eq!([0, 1, 2].map(|partition| leader(GroupId::partition(PartitionId(partition)))), [OLD, NEW, OLD]);
 }
 

@@ -3,9 +3,9 @@
 use crate::notation::directory;
 use proptest::prelude::*;
 use rollcall_cluster::{
-    CLOCK_RATE_ERROR_PER_MILLE, ClusterChange, ClusterCommand, ClusterOutcome, ClusterState, Founding, FoundingMember,
-    LEASE_MS_MAX, LEASE_MS_MIN, LeaseTable, LeaseTerms, LivenessChange, NodeAddresses, NodeLease, Received, Reception,
-    invariants,
+    BootstrapMember, CLOCK_RATE_ERROR_PER_MILLE, ClusterBootstrap, ClusterChange, ClusterCommand, ClusterOutcome,
+    ClusterState, LEASE_MS_MAX, LEASE_MS_MIN, LeaseDecision, LeaseTable, LeaseTerms, LivenessChange, NodeAddresses,
+    NodeLease, ReceivedHeartbeat, invariants,
 };
 use rollcall_types::{BootTime, ClusterTime, Incarnation, LogIndex, NodeId, NodeName, Owner, PartitionId};
 
@@ -28,13 +28,13 @@ struct World {
 
 impl World {
     fn new(lease_ms: u32, nodes: u64) -> World {
-        let member = |id: u64| FoundingMember {
+        let member = |id: u64| BootstrapMember {
             id: NodeId(id),
             name: NodeName(format!("n{id}")),
             directory: directory(u8::try_from(id).unwrap()),
             addresses: NodeAddresses::default(),
         };
-        let founding = Founding {
+        let founding = ClusterBootstrap {
             cluster_id: "c".to_owned(),
             name: "lab".to_owned(),
             partitions: 1,
@@ -67,12 +67,13 @@ impl World {
         assert_eq!(outcome, ClusterOutcome::Registered { incarnation: Incarnation(after.0 + 1) });
     }
 
-    fn beat(&mut self, owner: Owner, at: u64) -> Reception {
+    fn beat(&mut self, owner: Owner, at: u64) -> LeaseDecision {
         self.beat_wanting(owner, at, 0)
     }
 
-    fn beat_wanting(&mut self, owner: Owner, at: u64, wanted_ms: u32) -> Reception {
-        self.table.heartbeat(Received { owner, at: BootTime(at), wanted_ms, process: None }, &self.state)
+    fn beat_wanting(&mut self, owner: Owner, at: u64, configured_lease_ms: u32) -> LeaseDecision {
+        self.table
+            .heartbeat(ReceivedHeartbeat { owner, at: BootTime(at), configured_lease_ms, process: None }, &self.state)
     }
 
     /// What the leader finds at this time, without getting it into the log.
@@ -106,15 +107,15 @@ impl World {
 fn a_silent_node_is_retired_one_lease_and_margin_after_its_last_heartbeat() {
     let mut world = World::new(5_000, 1);
     assert_eq!(world.ticked(0, 1_000), None);
-    assert_eq!(world.beat(OWNER, 1_000), Reception::Acknowledged(terms(5_000)));
+    assert_eq!(world.beat(OWNER, 1_000), LeaseDecision::Acknowledged(terms(5_000)));
     assert_eq!(world.ticked(1_100, 60_000), Some(6_500));
-    assert_eq!(world.beat(OWNER, 6_600), Reception::Retired);
+    assert_eq!(world.beat(OWNER, 6_600), LeaseDecision::Retired);
 }
 
 #[test]
 fn a_new_leader_goes_on_with_the_wait_of_the_one_before() {
     let mut world = World::new(5_000, 1);
-    assert_eq!(world.beat(OWNER, 1_000), Reception::Acknowledged(terms(5_000)));
+    assert_eq!(world.beat(OWNER, 1_000), LeaseDecision::Acknowledged(terms(5_000)));
     assert_eq!(world.ticked(1_100, 4_000), None);
     assert!(world.state.silence_of(OWNER).noted_ms == Some(1_300));
     // One leader after the other, each for a moment.
@@ -140,7 +141,7 @@ fn a_new_leader_that_finds_nothing_in_the_log_waits_before_it_retires_anyone() {
 #[test]
 fn a_leader_that_stood_still_counts_the_time_that_passed() {
     let mut world = World::new(5_000, 1);
-    assert_eq!(world.beat(OWNER, 100), Reception::Acknowledged(terms(5_000)));
+    assert_eq!(world.beat(OWNER, 100), LeaseDecision::Acknowledged(terms(5_000)));
     assert_eq!(world.ticked(100, 1_000), None);
     assert_eq!(world.look(5_600), [RETIRED], "nobody acknowledged anything meanwhile");
 }
@@ -148,15 +149,15 @@ fn a_leader_that_stood_still_counts_the_time_that_passed() {
 #[test]
 fn a_silent_node_is_acknowledged_once_the_log_says_that_it_was_heard() {
     let mut world = World::new(5_000, 1);
-    assert_eq!(world.beat(OWNER, 0), Reception::Acknowledged(terms(5_000)));
+    assert_eq!(world.beat(OWNER, 0), LeaseDecision::Acknowledged(terms(5_000)));
     let found = world.look(1_250);
     let silent = LivenessChange::Silent { owner: OWNER, number: 1, silent_ms: 1_250 };
     assert_eq!(found, [ClusterChange::Liveness(Box::new(silent))]);
     // It is on its way into the log, and may get there at any time.
-    assert_eq!(world.beat(OWNER, 1_300), Reception::Silent(1));
+    assert_eq!(world.beat(OWNER, 1_300), LeaseDecision::MustEndSilence(1));
     let heard = || ClusterChange::Liveness(Box::new(LivenessChange::Heard { owner: OWNER, number: 1 }));
     assert_eq!(world.apply(heard()), ClusterOutcome::Done);
-    assert_eq!(world.beat(OWNER, 1_300), Reception::Acknowledged(terms(5_000)));
+    assert_eq!(world.beat(OWNER, 1_300), LeaseDecision::Acknowledged(terms(5_000)));
     // What comes late says nothing about now.
     assert_eq!(world.apply(found[0].clone()), ClusterOutcome::Unchanged);
     assert_eq!(world.ticked(1_400, 2_400), None);
@@ -165,9 +166,9 @@ fn a_silent_node_is_acknowledged_once_the_log_says_that_it_was_heard() {
     let mut world = World::new(5_000, 1);
     assert_eq!(world.ticked(0, 2_000), None);
     world.elect(2_000);
-    assert_eq!(world.beat(OWNER, 2_100), Reception::Silent(1));
+    assert_eq!(world.beat(OWNER, 2_100), LeaseDecision::MustEndSilence(1));
     assert_eq!(world.apply(heard()), ClusterOutcome::Done);
-    assert_eq!(world.beat(OWNER, 2_100), Reception::Acknowledged(terms(5_000)));
+    assert_eq!(world.beat(OWNER, 2_100), LeaseDecision::Acknowledged(terms(5_000)));
     assert_eq!(world.ticked(2_200, 60_000), Some(7_600));
 }
 
@@ -177,15 +178,15 @@ fn what_was_found_over_is_not_acknowledged_any_more() {
     assert_eq!(world.look(0), []);
     assert_eq!(world.look(5_500), [RETIRED]);
     // Its retirement may be under way: an acknowledgement now would let it serve beyond.
-    assert_eq!(world.beat(OWNER, 5_550), Reception::Refused);
+    assert_eq!(world.beat(OWNER, 5_550), LeaseDecision::Refused);
     assert_eq!(world.look(5_600), [RETIRED]);
     // The next incarnation is another matter.
     world.apply(RETIRED);
     world.register(NODE);
     let second = Owner { incarnation: Incarnation(2), ..OWNER };
-    assert_eq!(world.beat(second, 5_650), Reception::Acknowledged(terms(5_000)));
+    assert_eq!(world.beat(second, 5_650), LeaseDecision::Acknowledged(terms(5_000)));
     assert_eq!(world.look(5_700), []);
-    assert_eq!(world.beat(OWNER, 5_700), Reception::Retired);
+    assert_eq!(world.beat(OWNER, 5_700), LeaseDecision::Retired);
     assert_eq!(world.ticked(5_700, 60_000), Some(11_200));
 }
 
@@ -194,7 +195,7 @@ fn a_heartbeat_from_before_the_term_counts_from_its_beginning() {
     let mut world = World::new(5_000, 1);
     world.elect(1_000);
     // Another leader may have acknowledged a later one.
-    assert_eq!(world.beat(OWNER, 200), Reception::Acknowledged(terms(5_000)));
+    assert_eq!(world.beat(OWNER, 200), LeaseDecision::Acknowledged(terms(5_000)));
     assert_ne!(world.look(6_499), [RETIRED]);
     assert_eq!(world.look(6_500), [RETIRED]);
 }
@@ -204,16 +205,16 @@ fn a_longer_lease_is_judged_by_before_anybody_has_it_and_a_shorter_one_when_nobo
     let mut world = World::new(3_000, 2);
     let other = Owner { node: NodeId(2), incarnation: FIRST };
     // One file was changed; the other one comes later.
-    assert_eq!(world.beat_wanting(OWNER, 100, 15_000), Reception::Acknowledged(terms(3_000)));
-    assert_eq!(world.beat_wanting(other, 100, 3_000), Reception::Acknowledged(terms(3_000)));
+    assert_eq!(world.beat_wanting(OWNER, 100, 15_000), LeaseDecision::Acknowledged(terms(3_000)));
+    assert_eq!(world.beat_wanting(other, 100, 3_000), LeaseDecision::Acknowledged(terms(3_000)));
     assert_eq!(world.look(200), []);
-    assert_eq!(world.beat_wanting(other, 300, 15_000), Reception::Acknowledged(terms(3_000)));
+    assert_eq!(world.beat_wanting(other, 300, 15_000), LeaseDecision::Acknowledged(terms(3_000)));
     let set = |lease_ms| ClusterChange::Liveness(Box::new(LivenessChange::SetLease { lease_ms }));
     assert_eq!(world.look(400), [set(15_000)]);
     world.apply(set(15_000));
     assert_eq!((world.state.granted_lease_ms(), world.state.longest_lease_ms()), (15_000, 15_000));
-    assert_eq!(world.beat_wanting(OWNER, 500, 15_000), Reception::Acknowledged(terms(15_000)));
-    assert_eq!(world.beat_wanting(other, 500, 15_000), Reception::Acknowledged(terms(15_000)));
+    assert_eq!(world.beat_wanting(OWNER, 500, 15_000), LeaseDecision::Acknowledged(terms(15_000)));
+    assert_eq!(world.beat_wanting(other, 500, 15_000), LeaseDecision::Acknowledged(terms(15_000)));
     // And back: whoever was granted the longer one may hold it for as long as it lasts.
     for owner in [OWNER, other] {
         _ = world.beat_wanting(owner, 600, 4_000);
@@ -224,7 +225,7 @@ fn a_longer_lease_is_judged_by_before_anybody_has_it_and_a_shorter_one_when_nobo
     let mut settled_at = None;
     for now in (800..40_000).step_by(100) {
         for owner in [OWNER, other] {
-            assert_eq!(world.beat_wanting(owner, now, 4_000), Reception::Acknowledged(terms(4_000)));
+            assert_eq!(world.beat_wanting(owner, now, 4_000), LeaseDecision::Acknowledged(terms(4_000)));
         }
         for change in world.look(now) {
             world.apply(change);
@@ -238,7 +239,7 @@ fn a_longer_lease_is_judged_by_before_anybody_has_it_and_a_shorter_one_when_nobo
 fn while_members_of_an_earlier_release_serve_nothing_is_noted_and_their_files_count() {
     let mut world = World::new(3_000, 1);
     world.earlier_release = Some(terms(15_000));
-    assert_eq!(world.beat_wanting(OWNER, 0, 4_000), Reception::Acknowledged(terms(3_000)));
+    assert_eq!(world.beat_wanting(OWNER, 0, 4_000), LeaseDecision::Acknowledged(terms(3_000)));
     assert_eq!(world.look(15_499), []);
     assert_eq!(world.look(15_500), [RETIRED]);
 }
@@ -247,13 +248,13 @@ fn while_members_of_an_earlier_release_serve_nothing_is_noted_and_their_files_co
 fn a_lease_runs_from_the_sending_of_the_last_acknowledged_heartbeat() {
     let mut lease = NodeLease::new(terms(5_000));
     assert_eq!((lease.incarnation(), lease.valid_until()), (None, None));
-    lease.started(FIRST);
+    lease.start_incarnation(FIRST);
     assert!(!lease.may_serve(FIRST, BootTime(0)), "not before the first acknowledgement");
-    assert!(!lease.observe(BootTime(90_000)), "nor is there a lease to run out");
-    assert!(lease.acknowledged(FIRST, BootTime(1_000), terms(5_000), BootTime(1_800)));
+    assert!(!lease.check_expired(BootTime(90_000)), "nor is there a lease to run out");
+    assert!(lease.record_acknowledgement(FIRST, BootTime(1_000), terms(5_000), BootTime(1_800)));
     assert_eq!(lease.valid_until(), Some(BootTime(6_000)));
     assert!(
-        lease.acknowledged(FIRST, BootTime(500), terms(5_000), BootTime(1_900)),
+        lease.record_acknowledgement(FIRST, BootTime(500), terms(5_000), BootTime(1_900)),
         "a late acknowledgement shortens nothing"
     );
     assert_eq!(lease.valid_until(), Some(BootTime(6_000)));
@@ -265,26 +266,29 @@ fn a_lease_runs_from_the_sending_of_the_last_acknowledged_heartbeat() {
 #[test]
 fn an_expired_incarnation_never_revives() {
     let mut lease = NodeLease::new(terms(5_000));
-    lease.started(FIRST);
-    assert!(lease.acknowledged(FIRST, BootTime(0), terms(5_000), BootTime(10)));
+    lease.start_incarnation(FIRST);
+    assert!(lease.record_acknowledgement(FIRST, BootTime(0), terms(5_000), BootTime(10)));
     // The machine was suspended; the first thing it handles afterwards is an acknowledgement.
-    assert!(!lease.acknowledged(FIRST, BootTime(4_999), terms(5_000), BootTime(5_000)));
-    assert!(!lease.acknowledged(FIRST, BootTime(5_100), terms(5_000), BootTime(5_200)));
+    assert!(!lease.record_acknowledgement(FIRST, BootTime(4_999), terms(5_000), BootTime(5_000)));
+    assert!(!lease.record_acknowledgement(FIRST, BootTime(5_100), terms(5_000), BootTime(5_200)));
     assert_eq!(lease.valid_until(), None);
-    lease.started(FIRST);
-    assert!(!lease.acknowledged(FIRST, BootTime(5_300), terms(5_000), BootTime(5_400)), "not even when started again");
-    lease.started(Incarnation(2));
-    assert!(lease.acknowledged(Incarnation(2), BootTime(5_500), terms(5_000), BootTime(5_600)));
-    lease.give_up();
-    assert!(!lease.acknowledged(Incarnation(2), BootTime(5_700), terms(5_000), BootTime(5_800)));
+    lease.start_incarnation(FIRST);
+    assert!(
+        !lease.record_acknowledgement(FIRST, BootTime(5_300), terms(5_000), BootTime(5_400)),
+        "not even when started again"
+    );
+    lease.start_incarnation(Incarnation(2));
+    assert!(lease.record_acknowledgement(Incarnation(2), BootTime(5_500), terms(5_000), BootTime(5_600)));
+    lease.revoke();
+    assert!(!lease.record_acknowledgement(Incarnation(2), BootTime(5_700), terms(5_000), BootTime(5_800)));
 }
 
 #[test]
 fn an_acknowledgement_that_arrives_after_its_own_lease_starts_nothing() {
     let mut lease = NodeLease::new(terms(5_000));
-    lease.started(FIRST);
-    assert!(!lease.acknowledged(FIRST, BootTime(0), terms(5_000), BootTime(5_000)));
-    assert!(!lease.acknowledged(FIRST, BootTime(4_000), terms(5_000), BootTime(5_100)), "it was over before");
+    lease.start_incarnation(FIRST);
+    assert!(!lease.record_acknowledgement(FIRST, BootTime(0), terms(5_000), BootTime(5_000)));
+    assert!(!lease.record_acknowledgement(FIRST, BootTime(4_000), terms(5_000), BootTime(5_100)), "it was over before");
 }
 
 #[test]
@@ -301,8 +305,8 @@ proptest! {
         prop_assert_eq!(invariants::detection_is_bounded(terms), []);
         prop_assert!(terms.closing_ms() * 3 >= terms.margin_ms(), "closing sockets has its part of the margin");
         prop_assert!(terms.heartbeat_interval_ms() * 5 <= terms.lease_ms());
-        prop_assert!(terms.tick_interval_ms() * 4 <= terms.silent_after_ms() && terms.tick_interval_ms() > 0);
-        prop_assert!(terms.heartbeat_interval_ms() * 2 < terms.silent_after_ms());
+        prop_assert!(terms.tick_interval_ms() * 4 <= terms.unresponsive_after_ms() && terms.tick_interval_ms() > 0);
+        prop_assert!(terms.heartbeat_interval_ms() * 2 < terms.unresponsive_after_ms());
     }
 }
 
@@ -366,7 +370,7 @@ proptest! {
         let mut tables = [LeaseTable::default(), LeaseTable::default()];
         let mut leader = 0;
         let mut lease = NodeLease::new(terms(lease_ms));
-        lease.started(FIRST);
+        lease.start_incarnation(FIRST);
         let (mut lease_end, mut retired_at) = (None, None);
         while !happenings.is_empty() {
             let (now, happening) = happenings.remove(0);
@@ -392,20 +396,20 @@ proptest! {
                     }
                 }
                 Happening::Received { sent_us, answer_us } => {
-                    let received = Received { owner: OWNER, at: read(leader), wanted_ms: lease_ms, process: None };
+                    let received = ReceivedHeartbeat { owner: OWNER, at: read(leader), configured_lease_ms: lease_ms, process: None };
                     let mut reception = tables[leader].heartbeat(received, &world.state);
-                    if let Reception::Silent(number) = reception {
+                    if let LeaseDecision::MustEndSilence(number) = reception {
                         let heard = LivenessChange::Heard { owner: OWNER, number };
                         world.apply(ClusterChange::Liveness(Box::new(heard)));
                         reception = tables[leader].heartbeat(received, &world.state);
                     }
-                    if reception == Reception::Acknowledged(terms(lease_ms)) {
+                    if reception == LeaseDecision::Acknowledged(terms(lease_ms)) {
                         happenings.push((now + answer_us, Happening::Acknowledged { sent_us }));
                         happenings.sort();
                     }
                 }
                 Happening::Acknowledged { sent_us } => {
-                    lease.acknowledged(FIRST, node_clock.read(sent_us), terms(lease_ms), node_clock.read(now));
+                    lease.record_acknowledgement(FIRST, node_clock.read(sent_us), terms(lease_ms), node_clock.read(now));
                     lease_end = lease.valid_until().map(|until| node_clock.reaches(until)).or(lease_end);
                 }
             }

@@ -3,8 +3,8 @@
 
 use crate::{access::Cluster, notation::directory};
 use rollcall_cluster::{
-    ClusterChange, ClusterOutcome, ClusterRefusal, Introduction, LivenessChange, NodeAddresses, Objection, Process,
-    Registration,
+    ClusterChange, ClusterOutcome, ClusterRefusal, LivenessChange, NodeAddresses, ProcessIdentity, Registration,
+    RejoinRejection, RejoinRequest,
 };
 use rollcall_test_stored_bytes::hold_in;
 use rollcall_types::{GroupId, Incarnation, LogIndex, NodeId, Owner};
@@ -22,7 +22,7 @@ fn registration(after: u64, number: u64, place: u64) -> LivenessChange {
         directory: directory(1),
         addresses: NodeAddresses::default(),
         after: Incarnation(after),
-        process: Process { number, place, starts: number },
+        process: ProcessIdentity { number, place, starts: number },
     })
 }
 
@@ -55,7 +55,10 @@ fn every_change_of_format_4_is_read_and_written_as_ever() {
         ("a silence", change(LivenessChange::Silent { owner, number: 2, silent_ms: 1_250 })),
         ("its end", change(LivenessChange::Heard { owner, number: 2 })),
         ("a registration", change(registration(6, 8, u64::MAX))),
-        ("a process", change(LivenessChange::Identify { owner, process: Process { number: 8, place: 1, starts: 2 } })),
+        (
+            "a process",
+            change(LivenessChange::Identify { owner, process: ProcessIdentity { number: 8, place: 1, starts: 2 } }),
+        ),
         ("a predecessor", change(LivenessChange::Succeed { cluster_id: "00ff".to_owned() })),
     ];
     for (_, change) in &changes {
@@ -74,9 +77,9 @@ fn every_change_of_format_4_is_read_and_written_as_ever() {
 }
 
 /// As node 1 comes back with the directory that it has registered with.
-fn introduction(cluster: &Cluster, process: Process) -> Introduction {
-    Introduction {
-        cluster_id: cluster.state.facts().unwrap().cluster_id.clone(),
+fn introduction(cluster: &Cluster, process: ProcessIdentity) -> RejoinRequest {
+    RejoinRequest {
+        cluster_id: cluster.state.settings().unwrap().cluster_id.clone(),
         node: NODE,
         directory: directory(1),
         process,
@@ -88,21 +91,25 @@ fn introduction(cluster: &Cluster, process: Process) -> Introduction {
 fn a_process_must_not_take_part_whose_directory_is_a_copy_or_an_old_one() {
     let mut cluster = Cluster::new();
     cluster.apply(change(registration(0, 5, 10)));
-    let objection = |introduction: &Introduction, heard_ms, matched: u64| {
-        introduction.objection(&cluster.state, |_| heard_ms, &[(GroupId::CLUSTER, matched)].into())
+    let objection = |introduction: &RejoinRequest, heard_ms, matched: u64| {
+        introduction.rejection(&cluster.state, |_| heard_ms, &[(GroupId::CLUSTER, matched)].into())
     };
-    let process = |number, place, starts| introduction(&cluster, Process { number, place, starts });
+    let process = |number, place, starts| introduction(&cluster, ProcessIdentity { number, place, starts });
     assert_eq!(objection(&process(6, 10, 6), Some(0), 7), None, "started again where it was");
-    assert_eq!(objection(&process(6, 11, 6), Some(300), 7), Some(Objection::InUse { heard_ms: 300 }));
+    assert_eq!(objection(&process(6, 11, 6), Some(300), 7), Some(RejoinRejection::InUse { heard_ms: 300 }));
     assert_eq!(objection(&process(6, 11, 6), Some(4_000), 7), None, "nobody has heard of the other for a lease");
     assert_eq!(objection(&process(6, 11, 6), None, 7), None, "nobody knows");
-    assert_eq!(objection(&process(6, 11, 5), Some(4_000), 7), Some(Objection::OldDirectory));
-    assert_eq!(objection(&process(6, 10, 6), Some(0), 8), Some(Objection::OldDirectory), "it once had another entry");
+    assert_eq!(objection(&process(6, 11, 5), Some(4_000), 7), Some(RejoinRejection::OldDirectory));
+    assert_eq!(
+        objection(&process(6, 10, 6), Some(0), 8),
+        Some(RejoinRejection::OldDirectory),
+        "it once had another entry"
+    );
     assert_eq!(objection(&process(5, 10, 5), Some(0), 7), None, "the process itself asks again");
-    let other = Introduction { cluster_id: "00ff".to_owned(), ..process(6, 10, 6) };
+    let other = RejoinRequest { cluster_id: "00ff".to_owned(), ..process(6, 10, 6) };
     assert_eq!(objection(&other, None, 0), None, "some cluster of that name");
     cluster.apply(change(LivenessChange::Succeed { cluster_id: "00ff".to_owned() }));
-    let cluster_id = cluster.state.facts().unwrap().cluster_id.clone();
-    let remade = Some(Objection::Remade { cluster_id });
-    assert_eq!(other.objection(&cluster.state, |_| None, &BTreeMap::new()), remade);
+    let cluster_id = cluster.state.settings().unwrap().cluster_id.clone();
+    let remade = Some(RejoinRejection::Remade { cluster_id });
+    assert_eq!(other.rejection(&cluster.state, |_| None, &BTreeMap::new()), remade);
 }

@@ -3,15 +3,15 @@
 use proptest::prelude::*;
 use rollcall_cluster::{
     planner::initial_placement,
-    rebalance::{Layout, Standing},
+    rebalance::{Layout, PlacementNode},
 };
 use rollcall_types::{NodeId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 type Placement = BTreeMap<PartitionId, Vec<NodeId>>;
 
-fn staying() -> Standing {
-    Standing { zone: None, may_receive: true, must_leave: false }
+fn staying() -> PlacementNode {
+    PlacementNode { zone: None, may_receive: true, must_leave: false }
 }
 
 fn ids(count: u64) -> Vec<NodeId> {
@@ -19,10 +19,15 @@ fn ids(count: u64) -> Vec<NodeId> {
 }
 
 /// Carries out all moves; returns the placement and how many replicas were given a new place.
-fn settle(nodes: &BTreeMap<NodeId, Standing>, mut placement: Placement, wanted: u8) -> (Placement, usize) {
+fn settle(
+    nodes: &BTreeMap<NodeId, PlacementNode>,
+    mut placement: Placement,
+    replication_factor: u8,
+) -> (Placement, usize) {
     let mut given = 0;
     for _ in 0..10_000 {
-        let layout = Layout { nodes: nodes.clone(), placement: &placement, wanted, busy: BTreeSet::new() };
+        let layout =
+            Layout { nodes: nodes.clone(), placement: &placement, replication_factor, moving: BTreeSet::new() };
         let Some((partition, next)) = layout.next_move() else { return (placement, given) };
         let before = &placement[&partition];
         let distinct: BTreeSet<&NodeId> = next.iter().collect();
@@ -36,7 +41,7 @@ fn settle(nodes: &BTreeMap<NodeId, Standing>, mut placement: Placement, wanted: 
     panic!("the moves do not end");
 }
 
-fn counts(nodes: &BTreeMap<NodeId, Standing>, held: impl Iterator<Item = NodeId>) -> Vec<usize> {
+fn counts(nodes: &BTreeMap<NodeId, PlacementNode>, held: impl Iterator<Item = NodeId>) -> Vec<usize> {
     let mut counts: BTreeMap<NodeId, usize> =
         nodes.iter().filter(|(_, s)| s.may_receive && !s.must_leave).map(|(node, _)| (*node, 0)).collect();
     held.for_each(|node| *counts.entry(node).or_default() += 1);
@@ -55,7 +60,7 @@ proptest! {
         before in 1_u64..8, joined in 0_u64..5, leave in proptest::collection::btree_set(1_u64..12, 0..4),
         partitions in 1_u16..20, wanted in 1_u8..6,
     ) {
-        let mut nodes: BTreeMap<NodeId, Standing> =
+        let mut nodes: BTreeMap<NodeId, PlacementNode> =
             ids(before + joined).into_iter().map(|node| (node, staying())).collect();
         for node in leave {
             if let Some(standing) = nodes.get_mut(&NodeId(node)) {
@@ -76,10 +81,10 @@ proptest! {
     }
 
     #[test]
-    fn a_balanced_cluster_is_left_alone(count in 1_u64..9, partitions in 1_u16..30, wanted in 1_u8..6) {
+    fn a_balanced_cluster_is_left_alone(count in 1_u64..9, partitions in 1_u16..30, replication_factor in 1_u8..6) {
         let nodes = ids(count).into_iter().map(|node| (node, staying())).collect();
-        let placement = initial_placement(&ids(count), partitions, wanted);
-        let layout = Layout { nodes, placement: &placement, wanted, busy: BTreeSet::new() };
+        let placement = initial_placement(&ids(count), partitions, replication_factor);
+        let layout = Layout { nodes, placement: &placement, replication_factor, moving: BTreeSet::new() };
         prop_assert_eq!(layout.next_move(), None);
     }
 
@@ -87,8 +92,8 @@ proptest! {
     fn no_two_replicas_share_a_zone_where_there_are_enough(
         zones in proptest::collection::vec(0_u8..4, 3..10), partitions in 1_u16..16,
     ) {
-        let nodes: BTreeMap<NodeId, Standing> = (1..).map(NodeId).zip(&zones).map(|(node, zone)| {
-            (node, Standing { zone: Some(format!("z{zone}")), ..staying() })
+        let nodes: BTreeMap<NodeId, PlacementNode> = (1..).map(NodeId).zip(&zones).map(|(node, zone)| {
+            (node, PlacementNode { zone: Some(format!("z{zone}")), ..staying() })
         }).collect();
         let distinct = zones.iter().collect::<BTreeSet<_>>().len();
         let placement = initial_placement(&ids(zones.len() as u64), partitions, 3);
@@ -102,15 +107,15 @@ proptest! {
 
 #[test]
 fn a_fourth_node_takes_no_more_than_its_share() {
-    let nodes: BTreeMap<NodeId, Standing> = ids(4).into_iter().map(|node| (node, staying())).collect();
+    let nodes: BTreeMap<NodeId, PlacementNode> = ids(4).into_iter().map(|node| (node, staying())).collect();
     let (placement, given) = settle(&nodes, initial_placement(&ids(3), 8, 3), 3);
     assert_eq!(given, 6, "8 * 3 replicas over 4 nodes are 6 for each: {placement:?}");
 }
 
 #[test]
 fn a_replaced_node_hands_all_it_held_to_its_successor() {
-    let mut nodes: BTreeMap<NodeId, Standing> = ids(4).into_iter().map(|node| (node, staying())).collect();
-    nodes.insert(NodeId(2), Standing { must_leave: true, ..Standing::default() });
+    let mut nodes: BTreeMap<NodeId, PlacementNode> = ids(4).into_iter().map(|node| (node, staying())).collect();
+    nodes.insert(NodeId(2), PlacementNode { must_leave: true, ..PlacementNode::default() });
     let before = initial_placement(&ids(3), 6, 3);
     let (placement, given) = settle(&nodes, before.clone(), 3);
     assert_eq!(given, 6);
@@ -122,8 +127,8 @@ fn a_replaced_node_hands_all_it_held_to_its_successor() {
 
 #[test]
 fn a_dead_node_keeps_its_replicas_and_is_given_none() {
-    let mut nodes: BTreeMap<NodeId, Standing> = ids(4).into_iter().map(|node| (node, staying())).collect();
-    nodes.insert(NodeId(3), Standing::default());
+    let mut nodes: BTreeMap<NodeId, PlacementNode> = ids(4).into_iter().map(|node| (node, staying())).collect();
+    nodes.insert(NodeId(3), PlacementNode::default());
     let before = initial_placement(&ids(3), 6, 3);
     let (placement, _) = settle(&nodes, before, 3);
     assert!(placement.values().all(|set| set.contains(&NodeId(3))));
@@ -131,26 +136,27 @@ fn a_dead_node_keeps_its_replicas_and_is_given_none() {
 
 #[test]
 fn a_partition_on_its_way_is_changed_only_for_what_leaves() {
-    let mut nodes: BTreeMap<NodeId, Standing> = ids(4).into_iter().map(|node| (node, staying())).collect();
+    let mut nodes: BTreeMap<NodeId, PlacementNode> = ids(4).into_iter().map(|node| (node, staying())).collect();
     let placement = initial_placement(&ids(3), 2, 3);
     let busy: BTreeSet<PartitionId> = placement.keys().copied().collect();
-    let plan = |nodes: &BTreeMap<NodeId, Standing>| {
-        Layout { nodes: nodes.clone(), placement: &placement, wanted: 3, busy: busy.clone() }.next_move()
+    let plan = |nodes: &BTreeMap<NodeId, PlacementNode>| {
+        Layout { nodes: nodes.clone(), placement: &placement, replication_factor: 3, moving: busy.clone() }.next_move()
     };
     assert_eq!(plan(&nodes), None);
-    nodes.insert(NodeId(1), Standing { must_leave: true, ..Standing::default() });
+    nodes.insert(NodeId(1), PlacementNode { must_leave: true, ..PlacementNode::default() });
     assert!(plan(&nodes).is_some_and(|(_, set)| !set.contains(&NodeId(1)) && set.contains(&NodeId(4))));
 }
 
 #[test]
 fn moves_to_a_member_that_leaves_are_redirected_at_the_limit_and_no_other_move_begins() {
-    let mut nodes: BTreeMap<NodeId, Standing> = ids(5).into_iter().map(|node| (node, staying())).collect();
-    nodes.insert(NodeId(4), Standing { must_leave: true, ..Standing::default() });
+    let mut nodes: BTreeMap<NodeId, PlacementNode> = ids(5).into_iter().map(|node| (node, staying())).collect();
+    nodes.insert(NodeId(4), PlacementNode { must_leave: true, ..PlacementNode::default() });
     let with_leaver = vec![NodeId(1), NodeId(2), NodeId(4)];
     let mut placement: Placement = (0..3).map(|partition| (PartitionId(partition), with_leaver.clone())).collect();
     let busy = BTreeSet::from([PartitionId(1), PartitionId(2)]);
     let plan = |placement: &Placement, moves_max| {
-        Layout { nodes: nodes.clone(), placement, wanted: 3, busy: busy.clone() }.next_move_within(moves_max)
+        Layout { nodes: nodes.clone(), placement, replication_factor: 3, moving: busy.clone() }
+            .next_move_with_limit(moves_max)
     };
     for expected in &busy {
         let (partition, replicas) = plan(&placement, 2).unwrap();

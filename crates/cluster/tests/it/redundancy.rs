@@ -33,9 +33,9 @@ fn a_new_member_waits_for_missing_replicas_and_former_members_but_not_for_balanc
     let mut cluster = Cluster::wanting_replicas(3, 1, Vec::new());
     assert_eq!(missing(&cluster, 2, &[&[1]]), Some(MissingRedundancy::StateBehind));
     (2..=3).for_each(|number| add(&mut cluster, number));
-    assert_eq!(missing(&cluster, 3, &[&[1, 2, 3]]), Some(MissingRedundancy::Replica(PARTITION)));
+    assert_eq!(missing(&cluster, 3, &[&[1, 2, 3]]), Some(MissingRedundancy::UnderReplicated(PARTITION)));
     place(&mut cluster, &[1, 2, 3]);
-    assert_eq!(missing(&cluster, 3, &[&[1, 2, 3]]), Some(MissingRedundancy::Replica(PARTITION)));
+    assert_eq!(missing(&cluster, 3, &[&[1, 2, 3]]), Some(MissingRedundancy::UnderReplicated(PARTITION)));
     confirm(&mut cluster, &[1, 2, 3]);
     assert_eq!(missing(&cluster, 3, &[&[1, 2]]), Some(MissingRedundancy::ClusterVoters));
     assert_eq!(missing(&cluster, 3, &[&[1, 2], &[1, 2, 3]]), Some(MissingRedundancy::ClusterVoters));

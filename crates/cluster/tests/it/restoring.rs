@@ -6,7 +6,7 @@ use crate::{
     stored_v2::{authority, certificate},
 };
 use rollcall_cluster::{
-    CertificateState, ClusterChange, ClusterOutcome, ClusterRefusal, Deed, ManagedChange, NodeAddresses, Policy,
+    AuditAction, CertificateState, ClusterChange, ClusterOutcome, ClusterRefusal, ManagedChange, NodeAddresses, Policy,
     RestoreStep, RestoredItem, Role, ScramKeys,
 };
 use rollcall_test_stored_bytes::hold_in;
@@ -79,7 +79,7 @@ fn items() -> Vec<RestoredItem> {
             certificate: Box::new(certificate(CertificateState::Active)),
         },
     );
-    old.state.into_restored().collect()
+    old.state.into_restore_items().collect()
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn nothing_counts_before_the_end_and_nobody_serves_until_then() {
     assert_eq!(names, ["first", "second"]);
     assert_eq!(state.user("dev").unwrap().role, Role::Client);
     let access = state.access();
-    assert!(access.scram_keys("dev").is_some() && access.certificate_counts("c1"));
+    assert!(access.scram_keys("dev").is_some() && access.is_certificate_trusted("c1"));
     assert!(access.block_rules().contains_key("b") && access.tokens().contains_key("t"));
     let last: Vec<_> = access.audit().iter().rev().take(2).map(|record| (record.number, &*record.action)).collect();
     assert_eq!(last, [(10, "restore"), (9, "register_certificate")]);
@@ -130,7 +130,7 @@ fn a_cluster_of_another_shape_or_with_accounts_of_its_own_takes_nothing_over() {
     let mut cluster = Cluster::new();
     let shape = ClusterRefusal::OtherPartitions { present: 1, wanted: 2 };
     assert_eq!(cluster.apply(begin(BACKUP, 2)), refused(shape));
-    let note = ManagedChange::Note { deed: Deed::TakeBackup, object: String::new(), detail: String::new() };
+    let note = ManagedChange::Note { deed: AuditAction::TakeBackup, object: String::new(), detail: String::new() };
     cluster.always(1, note);
     cluster.always(2, ManagedChange::PutUser(user("dev", Role::Client)));
     assert_eq!(cluster.apply(begin(BACKUP, 1)), refused(ClusterRefusal::NotEmpty));
@@ -185,7 +185,7 @@ fn every_step_is_read_and_written_as_ever() {
     for (_, step) in steps {
         assert_eq!(step.format_version(), 3);
     }
-    let note = ManagedChange::Note { deed: Deed::TakeBackup, object: String::new(), detail: String::new() };
+    let note = ManagedChange::Note { deed: AuditAction::TakeBackup, object: String::new(), detail: String::new() };
     assert_eq!(note.format_version(), 3);
     hold_in(3, "backup-note", &[("a backup is taken", note)]);
     let mut cluster = Cluster::new();

@@ -4,9 +4,9 @@
 
 use crate::notation::directory;
 use rollcall_cluster::{
-    Action, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, ClusterState, Effect, FormedCluster,
-    Founding, FoundingError, FoundingMember, Hello, KnownMember, NodeAddresses, Policy, RetainCondition, Role, User,
-    invariants,
+    Action, BootstrapError, BootstrapMember, ClusterBootstrap, ClusterChange, ClusterCommand, ClusterOutcome,
+    ClusterRefusal, ClusterState, Effect, FormedCluster, Hello, KnownMember, NodeAddresses, Policy, RetainCondition,
+    Role, User, invariants,
 };
 use rollcall_test_stored_bytes::{decode, encode, hold, hold_variants, stored};
 use rollcall_types::{ClusterTime, Incarnation, LogIndex, NodeId, NodeName, PartitionId};
@@ -58,8 +58,8 @@ fn bare_policy(name: &str, retain: RetainCondition) -> Policy {
     }
 }
 
-fn founding() -> Founding {
-    let members = (1..=3).map(|id| FoundingMember {
+fn founding() -> ClusterBootstrap {
+    let members = (1..=3).map(|id| BootstrapMember {
         id: NodeId(id),
         name: name(&format!("n{id}")),
         directory: directory(u8::try_from(id).unwrap()),
@@ -70,7 +70,7 @@ fn founding() -> Founding {
         (PartitionId(1), vec![NodeId(2), NodeId(3)]),
         (PartitionId(2), vec![NodeId(3), NodeId(1)]),
     ]);
-    Founding {
+    ClusterBootstrap {
         cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
         name: "main".to_owned(),
         partitions: 3,
@@ -186,22 +186,22 @@ fn every_outcome_of_format_1_is_read_and_written_as_ever() {
         ClusterOutcome::Restoring { .. } => "outcome: of format 2",
     });
     let foundings = vec![
-        FoundingError::MemberCount,
-        FoundingError::Empty,
-        FoundingError::MembersNotDistinct,
-        FoundingError::Placement(PartitionId(300)),
-        FoundingError::Access,
+        BootstrapError::MemberCount,
+        BootstrapError::Empty,
+        BootstrapError::MembersNotDistinct,
+        BootstrapError::Placement(PartitionId(300)),
+        BootstrapError::Access,
     ];
     hold_variants("founding-error", foundings, |error| match error {
-        FoundingError::MemberCount => "founding error: number of members",
-        FoundingError::Empty => "founding error: no partitions or replicas",
-        FoundingError::MembersNotDistinct => "founding error: members are not distinct",
-        FoundingError::Placement(_) => "founding error: a placement",
-        FoundingError::Access => "founding error: users or policies",
+        BootstrapError::MemberCount => "founding error: number of members",
+        BootstrapError::Empty => "founding error: no partitions or replicas",
+        BootstrapError::MembersNotDistinct => "founding error: members are not distinct",
+        BootstrapError::Placement(_) => "founding error: a placement",
+        BootstrapError::Access => "founding error: users or policies",
     });
     let refusals = vec![
         ClusterRefusal::NotFormed,
-        ClusterRefusal::InvalidFounding(FoundingError::Access),
+        ClusterRefusal::InvalidFounding(BootstrapError::Access),
         ClusterRefusal::UnknownMember { node },
         ClusterRefusal::NotTheLast { last: incarnation },
         ClusterRefusal::StillAlive { incarnation },
@@ -321,7 +321,7 @@ fn a_log_of_format_1_is_applied_as_ever_and_makes_the_snapshot_of_format_1() {
     for ((index, (what, _)), bytes) in (10..).zip(&log).zip(stored("log", &written)) {
         let outcome = state.apply(LogIndex(index), decode(&bytes));
         assert_eq!(matches!(outcome, ClusterOutcome::Refused(_)), what.starts_with("refused"), "{what}: {outcome:?}");
-        assert_eq!(invariants::of_state(&state), []);
+        assert_eq!(invariants::check_state(&state), []);
         outcomes.push((*what, outcome));
     }
     hold("log-outcomes", &outcomes);
@@ -331,9 +331,9 @@ fn a_log_of_format_1_is_applied_as_ever_and_makes_the_snapshot_of_format_1() {
 
 /// Or the snapshot would not show what it is to show.
 fn every_part_holds_something(state: &ClusterState) {
-    assert!(state.facts().is_some() && state.has_departed(NodeId(2)));
+    assert!(state.settings().is_some() && state.has_departed(NodeId(2)));
     assert!(state.members().values().any(|member| member.leaving));
-    assert!(state.members().values().any(|member| member.alive().is_some()));
+    assert!(state.members().values().any(|member| member.live_incarnation().is_some()));
     assert_eq!(state.moving().len(), 1);
     assert_eq!(state.users().len(), 2);
     let policies: Vec<_> = state.policies().iter().map(|policy| policy.name.as_str()).collect();

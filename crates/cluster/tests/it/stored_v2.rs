@@ -3,8 +3,8 @@
 
 use crate::access::{Cluster, block, by, token, user};
 use rollcall_cluster::{
-    Authority, CertificateState, ClusterChange, ClusterOutcome, ClusterRefusal, Condition, Deed, DeviceCertificate,
-    Managed, ManagedChange, NodeAddresses, PasswordHash, Policy, Role, ScramKeys,
+    AuditAction, Authority, CertificateState, ClusterChange, ClusterOutcome, ClusterRefusal, Condition,
+    DeviceCertificate, ManagedChange, ManagedRequest, NodeAddresses, PasswordHash, Policy, Role, ScramKeys,
 };
 use rollcall_test_stored_bytes::hold_in;
 use rollcall_types::{ClusterTime, Incarnation, NodeId, NodeName};
@@ -44,7 +44,7 @@ fn policy() -> Policy {
     serde_json::from_str(r#"{"name":"p","effect":"allow","actions":["pub"],"resources":["up/${ClientId}"]}"#).unwrap()
 }
 
-fn note(deed: Deed, object: &str, detail: &str) -> ManagedChange {
+fn note(deed: AuditAction, object: &str, detail: &str) -> ManagedChange {
     ManagedChange::Note { deed, object: object.to_owned(), detail: detail.to_owned() }
 }
 
@@ -107,26 +107,26 @@ fn changes() -> Vec<(&'static str, Condition, ManagedChange)> {
 #[test]
 fn every_note_of_what_is_done_elsewhere_is_read_and_written_as_ever() {
     let notes = [
-        ("a kick", note(Deed::KickClient, "c", "")),
-        ("a deleted session", note(Deed::DeleteSession, "c", "")),
-        ("a subscription", note(Deed::Subscribe, "c", "f")),
-        ("the end of a subscription", note(Deed::Unsubscribe, "c", "f")),
-        ("a deleted retained message", note(Deed::DeleteRetained, "t", "")),
+        ("a kick", note(AuditAction::KickClient, "c", "")),
+        ("a deleted session", note(AuditAction::DeleteSession, "c", "")),
+        ("a subscription", note(AuditAction::Subscribe, "c", "f")),
+        ("the end of a subscription", note(AuditAction::Unsubscribe, "c", "f")),
+        ("a deleted retained message", note(AuditAction::DeleteRetained, "t", "")),
         ("a member is drained", ManagedChange::Drain { node: NodeId(300), drain: true }),
         ("a member serves again", ManagedChange::Drain { node: NodeId(300), drain: false }),
     ];
     let managed = |(what, change)| {
         let only_if = Condition::Always;
-        (what, ClusterChange::Manage(Box::new(Managed { by: by("root"), request: 300, only_if, change })))
+        (what, ClusterChange::Manage(Box::new(ManagedRequest { by: by("root"), request: 300, only_if, change })))
     };
     hold_in(2, "note", &notes.map(managed));
-    hold_in(2, "note-log-level", &[managed(("what a node logs", note(Deed::SetLogLevel, "n1", "info")))]);
+    hold_in(2, "note-log-level", &[managed(("what a node logs", note(AuditAction::SetLogLevel, "n1", "info")))]);
 }
 
 #[test]
 fn every_change_of_format_2_is_read_and_written_as_ever() {
     let managed = |(what, only_if, change)| {
-        let change = ClusterChange::Manage(Box::new(Managed { by: by("root"), request: 300, only_if, change }));
+        let change = ClusterChange::Manage(Box::new(ManagedRequest { by: by("root"), request: 300, only_if, change }));
         assert_eq!(change.format_version(), 2);
         (what, change)
     };
@@ -189,7 +189,7 @@ fn what_the_state_holds_about_access_is_read_and_written_as_ever() {
                 ManagedChange::PutBlockRule(_) => ManagedChange::PutBlockRule(Box::new(block("b", Some(300_000)))),
                 other => other,
             };
-            let managed = Managed { by: by("root"), request, only_if, change };
+            let managed = ManagedRequest { by: by("root"), request, only_if, change };
             assert_eq!(cluster.apply(ClusterChange::Manage(Box::new(managed))), ClusterOutcome::Done, "{what}");
         }
     }

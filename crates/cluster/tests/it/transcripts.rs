@@ -2,8 +2,9 @@
 
 use crate::notation::{check, directory, number, value};
 use rollcall_cluster::{
-    Action, ClusterChange, ClusterCommand, ClusterOutcome, ClusterState, Effect, Formation, Founding, Hello, Member,
-    NodeAddresses, Policy, RetainCondition, Role, SeedAnswer, User, formation, invariants, rebalance::Layout,
+    Action, BootstrapDecision, ClusterBootstrap, ClusterChange, ClusterCommand, ClusterOutcome, ClusterState, Effect,
+    Hello, Member, NodeAddresses, Policy, RetainCondition, Role, SeedResponse, User, formation, invariants,
+    rebalance::Layout,
 };
 use rollcall_types::{ClusterTime, Incarnation, LogIndex, NodeId, NodeName, PartitionId};
 use std::fmt::Write;
@@ -13,7 +14,7 @@ fn addresses(name: &str) -> NodeAddresses {
 }
 
 /// `form NAME partitions=… replicas=… n1=1 n2=2 …` (name=directory)
-fn founding(words: &[&str]) -> Founding {
+fn founding(words: &[&str]) -> ClusterBootstrap {
     let nodes: Vec<(&str, u8)> =
         words.iter().filter_map(|w| w.split_once('=')).filter_map(|(n, d)| Some((n, d.parse().ok()?))).collect();
     let nodes = nodes.into_iter().filter(|(name, _)| !["partitions", "replicas"].contains(name));
@@ -32,10 +33,10 @@ fn founding(words: &[&str]) -> Founding {
     let mut hellos: Vec<Hello> = nodes.map(hello).collect();
     let count = u16::try_from(hellos.len()).unwrap();
     hellos.iter_mut().for_each(|hello| hello.expect_nodes = count);
-    let answers: Vec<SeedAnswer> =
-        hellos.iter().map(|h| SeedAnswer { seed: h.name.0.clone(), hello: Some(h.clone()) }).collect();
-    let Formation::Found(plan) = formation::decide(&hellos[0], &answers) else { panic!("no plan") };
-    Founding::new(plan, vec![user("user0", Role::Client, "a")], Vec::new(), 604_800)
+    let answers: Vec<SeedResponse> =
+        hellos.iter().map(|h| SeedResponse { seed: h.name.0.clone(), hello: Some(h.clone()) }).collect();
+    let BootstrapDecision::Bootstrap(plan) = formation::decide(&hellos[0], &answers) else { panic!("no plan") };
+    ClusterBootstrap::new(plan, vec![user("user0", Role::Client, "a")], Vec::new(), 604_800)
 }
 
 fn user(name: &str, role: Role, hash: &str) -> User {
@@ -119,7 +120,7 @@ fn shown(state: &ClusterState, what: &str) -> String {
     match what {
         "members" => {
             for (node, member) in state.members() {
-                let alive = member.alive().map_or("none".to_owned(), |alive| alive.to_string());
+                let alive = member.live_incarnation().map_or("none".to_owned(), |alive| alive.to_string());
                 let Incarnation(last) = member.incarnation;
                 let leaving = if member.leaving { ", leaving" } else { "" };
                 let Member { name, addresses, .. } = member;
@@ -138,7 +139,7 @@ fn shown(state: &ClusterState, what: &str) -> String {
                 writeln!(text, "partition {partition} from: {}", ids.join(" ")).unwrap();
             }
         }
-        "move" => match Layout::of(state).next_move() {
+        "move" => match Layout::from_state(state).next_move() {
             Some((partition, replicas)) => {
                 let ids: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
                 writeln!(text, "place {partition} {}", ids.join(" ")).unwrap();
@@ -174,8 +175,8 @@ fn run(file: &str) {
         let before = state.clone();
         let command = ClusterCommand { at: ClusterTime(index * 1_000), change: change(words[0], &words[1..]) };
         let outcome = state.apply(LogIndex(index), command);
-        assert_eq!(invariants::of_state(&state), [], "after {line}");
-        assert_eq!(invariants::of_step(&before, &state), [], "after {line}");
+        assert_eq!(invariants::check_state(&state), [], "after {line}");
+        assert_eq!(invariants::check_transition(&before, &state), [], "after {line}");
         if matches!(outcome, ClusterOutcome::Refused(_) | ClusterOutcome::Unchanged) {
             let mut unmoved = before;
             unmoved.apply(

@@ -1,7 +1,7 @@
 //! An authenticated user: its name, its role and the other attributes that came with its credentials.
 
 use crate::{ClientCertificate, FINGERPRINT_BYTES};
-use rollcall_cluster::{CertificateFields, OwnRules};
+use rollcall_cluster::{CertificateFields, CredentialRules};
 use rollcall_types::ClusterTime;
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub struct Account {
     pub superuser: bool,
     /// Precompiled rules from the credentials (a token's ACL claim). They are evaluated before the cluster's policies,
     /// and the first match decides.
-    pub own_rules: Option<Arc<OwnRules>>,
+    pub own_rules: Option<Arc<CredentialRules>>,
     /// Fields of the verified client certificate, used for policy variables and client id binding.
     pub certificate: Option<Arc<CertificateFields>>,
     /// Fingerprint of the registered certificate that authenticated the user, if any. The connection is closed when
@@ -74,7 +74,7 @@ impl Account {
     }
 
     #[must_use]
-    pub fn of_user(username: impl Into<String>, role: Role) -> Self {
+    pub fn stored_user(username: impl Into<String>, role: Role) -> Self {
         Account { origin: AccountOrigin::StoredUser, ..Account::new(username, role) }
     }
 

@@ -9,7 +9,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 /// The unverified credentials from a client's CONNECT packet.
 #[derive(Clone, Copy)]
-pub struct Presented<'a> {
+pub struct PresentedCredentials<'a> {
     /// Assigned by the broker if the client sent an empty id.
     pub client_id: &'a str,
     pub username: Option<&'a str>,
@@ -23,16 +23,16 @@ pub struct Presented<'a> {
     pub user_properties: &'a [(String, String)],
 }
 
-impl fmt::Debug for Presented<'_> {
+impl fmt::Debug for PresentedCredentials<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The username is omitted because it may be a token.
         f.debug_struct("PresentedCredentials").field("client_id", &self.client_id).finish_non_exhaustive()
     }
 }
 
-/// The decision of one authenticator. Every result except `NotMine` ends the authentication chain.
+/// The decision of one authenticator. Every result except `NotApplicable` ends the authentication chain.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum AuthenticationResult {
     /// The client is authenticated as this user.
     Accepted(Arc<Account>),
     /// The authenticator handles this kind of credentials, and they are invalid.
@@ -40,23 +40,23 @@ pub enum Verdict {
     /// The credentials were valid but have expired. This does not count as a guessing attempt.
     Expired,
     /// The authenticator does not handle this kind of credentials, so the next one is tried.
-    NotMine,
+    NotApplicable,
 }
 
 /// The authenticator cannot decide at the moment. The chain stops, and the client is told to retry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the authenticator is temporarily unavailable")]
-pub struct CannotSay;
+pub struct AuthenticatorUnavailable;
 
 /// The status of an authenticator. Contains no secrets.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AuthenticatorHealth {
     /// The authenticator has not fetched any keys yet, so it cannot authenticate clients.
-    pub waits: bool,
+    pub waiting_for_keys: bool,
     /// Time since the keys were fetched.
     pub keys_age: Option<Duration>,
     /// The error of the last attempt and its age; `None` if the last attempt succeeded.
-    pub fault: Option<(String, Duration)>,
+    pub last_error: Option<(String, Duration)>,
 }
 
 /// An entry of the authentication chain, for display to operators.
@@ -67,7 +67,7 @@ pub struct ConfiguredAuthenticator {
     /// One of `password`, `token`, `certificate` and `service`.
     pub kind: &'static str,
     /// `None` for an entry that only checks the stored users.
-    pub asked: Option<Arc<dyn Authenticator>>,
+    pub authenticator: Option<Arc<dyn Authenticator>>,
 }
 
 /// Verifies one kind of client credentials.
@@ -77,7 +77,10 @@ pub trait Authenticator: Send + Sync + 'static {
     fn name(&self) -> &'static str;
 
     /// Verifies the credentials. The caller sets the timeout and may cancel the call at any time.
-    async fn authenticate(&self, presented: &Presented<'_>) -> Result<Verdict, CannotSay>;
+    async fn authenticate(
+        &self,
+        presented: &PresentedCredentials<'_>,
+    ) -> Result<AuthenticationResult, AuthenticatorUnavailable>;
 
     fn health(&self) -> AuthenticatorHealth {
         AuthenticatorHealth::default()

@@ -6,9 +6,9 @@ use rollcall_types::ClusterTime;
 use std::fmt;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct AskedChange {
+pub struct AccessChangeRequest {
     /// Name of the user that requests the change.
-    pub by: String,
+    pub requested_by: String,
     /// The requester's network address.
     pub source: String,
     /// The precondition for applying the change.
@@ -25,7 +25,7 @@ pub struct ChangeUnavailable;
 pub struct IssuedToken {
     pub id: String,
     /// The complete token, as its holder sends it.
-    pub presented: String,
+    pub plaintext: String,
     /// The hash of the token's secret. The secret itself is not stored.
     pub secret_hash: [u8; TOKEN_HASH_BYTES],
 }
@@ -56,12 +56,12 @@ impl fmt::Debug for HashedPassword {
 pub trait AccessControl: Send + Sync + 'static {
     /// Calls the closure with this node's copy of the state, which may lack recent changes made through other nodes.
     /// The closure blocks updates, so it must return quickly. Returns false if the cluster is not formed yet.
-    fn look(&self, look: &mut dyn FnMut(&ClusterState)) -> bool;
+    fn inspect_state(&self, look: &mut dyn FnMut(&ClusterState)) -> bool;
 
     fn now(&self) -> ClusterTime;
 
     /// Submits the change to the cluster group's leader and waits until this node has applied it.
-    async fn change(&self, asked: AskedChange) -> Result<ClusterOutcome, ChangeUnavailable>;
+    async fn change(&self, asked: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable>;
 
     /// Computes the stored form of a password. Fails if the hash cannot be computed at the moment.
     async fn hash_password(&self, password: String) -> Result<HashedPassword, ChangeUnavailable>;

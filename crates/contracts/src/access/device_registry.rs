@@ -1,6 +1,6 @@
 //! The interface through which authenticators look up and register device certificates.
 
-use crate::{CannotSay, FINGERPRINT_BYTES};
+use crate::{AuthenticatorUnavailable, FINGERPRINT_BYTES};
 use async_trait::async_trait;
 use rollcall_cluster::DeviceCertificate;
 
@@ -16,10 +16,13 @@ pub enum CertificateOutcome {
 #[async_trait]
 pub trait DeviceRegistry: Send + Sync + 'static {
     /// Looks up a certificate in this node's copy of the registry. Fails if this node has not caught up.
-    fn device(&self, fingerprint: &[u8; FINGERPRINT_BYTES]) -> Result<Option<DeviceCertificate>, CannotSay>;
+    fn device(
+        &self,
+        fingerprint: &[u8; FINGERPRINT_BYTES],
+    ) -> Result<Option<DeviceCertificate>, AuthenticatorUnavailable>;
 
     /// Returns true if both the certificate and its CA are active. Fails if this node has not caught up.
-    fn counts(&self, fingerprint: &[u8; FINGERPRINT_BYTES]) -> Result<bool, CannotSay>;
+    fn is_certificate_active(&self, fingerprint: &[u8; FINGERPRINT_BYTES]) -> Result<bool, AuthenticatorUnavailable>;
 
     /// Registers a certificate and waits until this node has applied the change. Returns false if the certificate was
     /// already registered, and fails if the registration was not confirmed.
@@ -27,7 +30,7 @@ pub trait DeviceRegistry: Send + Sync + 'static {
         &self,
         fingerprint: &[u8; FINGERPRINT_BYTES],
         device: DeviceCertificate,
-    ) -> Result<bool, CannotSay>;
+    ) -> Result<bool, AuthenticatorUnavailable>;
 
     /// Publishes a certificate event. Never blocks.
     fn publish_event(

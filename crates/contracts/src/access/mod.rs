@@ -8,7 +8,7 @@ pub(crate) mod device_registry;
 pub(crate) mod enhanced;
 pub(crate) mod refusals;
 
-use crate::{Account, AccountOrigin, Presented};
+use crate::{Account, AccountOrigin, PresentedCredentials};
 use async_trait::async_trait;
 use rollcall_cluster::Action;
 use rollcall_types::{ClusterTime, QoS};
@@ -19,7 +19,7 @@ pub type SourceAddress = IpAddr;
 
 /// Returns the name that a login attempt is counted under: the username, or the client id if there is no username.
 #[must_use]
-pub fn name_tried<'a>(username: Option<&'a str>, client_id: &'a str) -> &'a str {
+pub fn attempted_name<'a>(username: Option<&'a str>, client_id: &'a str) -> &'a str {
     username.filter(|username| !username.is_empty()).unwrap_or(client_id)
 }
 
@@ -54,7 +54,7 @@ pub enum ConnectPermission {
 
 /// Why the instance's quota rejects a query or a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum QueryRefusal {
+pub enum QuotaRefusal {
     OverQuota {
         /// At least 1.
         retry_after_ms: u64,
@@ -65,32 +65,37 @@ pub enum QueryRefusal {
 
 /// The packet types that have their own instance-wide rate limit, separate from the message rate.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
-pub enum Rated {
+pub enum RateLimitedPacket {
     Connects,
-    /// CONNECT packets that carry a will. Each also counts towards [`Rated::Connects`].
+    /// CONNECT packets that carry a will. Each also counts towards [`RateLimitedPacket::Connects`].
     WillConnects,
     Subscribes,
     Unsubscribes,
 }
 
-impl Rated {
-    pub const ALL: [Rated; 4] = [Rated::Connects, Rated::WillConnects, Rated::Subscribes, Rated::Unsubscribes];
+impl RateLimitedPacket {
+    pub const ALL: [RateLimitedPacket; 4] = [
+        RateLimitedPacket::Connects,
+        RateLimitedPacket::WillConnects,
+        RateLimitedPacket::Subscribes,
+        RateLimitedPacket::Unsubscribes,
+    ];
 
     /// Returns the label value that metrics use for this limit.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Rated::Connects => "connects",
-            Rated::WillConnects => "will_connects",
-            Rated::Subscribes => "subscribes",
-            Rated::Unsubscribes => "unsubscribes",
+            RateLimitedPacket::Connects => "connects",
+            RateLimitedPacket::WillConnects => "will_connects",
+            RateLimitedPacket::Subscribes => "subscribes",
+            RateLimitedPacket::Unsubscribes => "unsubscribes",
         }
     }
 }
 
 /// An action to be authorized.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Asked<'a> {
+pub struct PermissionRequest<'a> {
     pub action: Action,
     /// May be `None` only for a connect, where it means any client id.
     pub client_id: Option<&'a str>,
@@ -103,22 +108,37 @@ pub struct Asked<'a> {
     pub source: SourceAddress,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> PermissionRequest<'a> {
     #[must_use]
     pub fn connect(client_id: Option<&'a str>, source: SourceAddress) -> Self {
-        Asked { action: Action::Connect, client_id, resource: "", qos: QoS::AtMostOnce, retain: false, source }
+        PermissionRequest {
+            action: Action::Connect,
+            client_id,
+            resource: "",
+            qos: QoS::AtMostOnce,
+            retain: false,
+            source,
+        }
     }
 
     /// Creates a request to publish with QoS 0 and without RETAIN.
     #[must_use]
     pub fn publish(client_id: &'a str, topic: &'a str, source: SourceAddress) -> Self {
-        Asked { action: Action::Pub, resource: topic, ..Asked::connect(Some(client_id), source) }
+        PermissionRequest {
+            action: Action::Pub,
+            resource: topic,
+            ..PermissionRequest::connect(Some(client_id), source)
+        }
     }
 
     /// Creates a request to subscribe with QoS 0.
     #[must_use]
     pub fn subscribe(client_id: &'a str, filter: &'a str, source: SourceAddress) -> Self {
-        Asked { action: Action::Sub, resource: filter, ..Asked::connect(Some(client_id), source) }
+        PermissionRequest {
+            action: Action::Sub,
+            resource: filter,
+            ..PermissionRequest::connect(Some(client_id), source)
+        }
     }
 }
 
@@ -128,7 +148,7 @@ pub struct Explanation {
     pub allowed: bool,
     /// The kind of rule that decided: `block_rule`, `client_id_binding`, `conformance_profile`, or the name of a
     /// [`rollcall_cluster::DecidedBy`] value.
-    pub by: &'static str,
+    pub decided_by: &'static str,
     /// The name of the deciding rule, if it has one.
     pub rule: Option<String>,
 }
@@ -148,7 +168,7 @@ pub trait Admission: Send + Sync + 'static {
     ) -> Result<Arc<Account>, AuthError>;
 
     /// Verifies the credentials of an MQTT CONNECT by trying the authenticators in order.
-    async fn authenticate_mqtt(&self, presented: &Presented<'_>) -> Result<Arc<Account>, AuthError>;
+    async fn authenticate_mqtt(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError>;
 
     /// Checks whether the user may connect with this client id from this address. Without a client id, a connect rule
     /// that matches the user and address must allow it, and no earlier rule that applies to all client ids may deny it.
@@ -158,20 +178,20 @@ pub trait Admission: Send + Sync + 'static {
     fn authenticate_bearer(&self, authorization: &[u8], source: SourceAddress) -> Result<Arc<Account>, AuthError>;
 
     /// Returns true if policies and client id binding allow the action. Block rules also apply to a connect.
-    fn may(&self, account: &Account, asked: &Asked<'_>) -> bool;
+    fn is_action_allowed(&self, account: &Account, asked: &PermissionRequest<'_>) -> bool;
 
-    /// Returns the decision of [`Admission::may`] and the rule that made it.
-    fn explain(&self, account: &Account, asked: &Asked<'_>) -> Explanation;
+    /// Returns the decision of [`Admission::is_action_allowed`] and the rule that made it.
+    fn explain(&self, account: &Account, asked: &PermissionRequest<'_>) -> Explanation;
 
     /// Returns false if the user no longer exists, such as a stored user that was deleted after it connected.
-    fn is_known(&self, account: &Account) -> bool;
+    fn account_exists(&self, account: &Account) -> bool;
 
     /// Returns when a stored user with this name was last deleted, according to this node's state.
     fn last_deletion(&self, _username: &str) -> Option<ClusterTime> {
         None
     }
 
-    /// Returns true for a stored user whose deletion is recorded. Unlike [`Admission::is_known`], this never mistakes a
+    /// Returns true for a stored user whose deletion is recorded. Unlike [`Admission::account_exists`], this never mistakes a
     /// new user for a deleted one on a lagging node.
     fn is_deleted(&self, account: &Account) -> bool {
         account.origin == AccountOrigin::StoredUser && self.last_deletion(&account.username) > account.created_after
@@ -182,17 +202,17 @@ pub trait Admission: Send + Sync + 'static {
     fn access_version(&self) -> u64;
 
     /// Charges `n` units to the instance's quota. A query or a QoS 0 publish costs one unit. Never blocks.
-    fn charge(&self, n: u32) -> Result<(), QueryRefusal>;
+    fn charge(&self, n: u32) -> Result<(), QuotaRefusal>;
 
     /// Returns the current limit for a single charge. A larger charge exceeds one second's quota and would never
     /// succeed.
-    fn charged_at_once_max(&self) -> u32 {
+    fn max_single_charge(&self) -> u32 {
         u32::MAX
     }
 
     /// Charges `n` units for work that was already accepted and cannot be refused. Units above the quota become debt,
     /// and no new work is admitted until the debt is paid. Never blocks.
-    fn owe(&self, n: u32);
+    fn charge_with_debt(&self, n: u32);
 
     /// Returns true if the source address must wait after too many failed authentications, for this name or in total.
     /// Credentials that were verified earlier are still accepted; all others are rejected without being checked.
@@ -201,7 +221,7 @@ pub trait Admission: Send + Sync + 'static {
     }
 
     /// Charges one packet to the rate limit of its type. Never blocks.
-    fn admit(&self, packet: Rated) -> Result<(), QueryRefusal>;
+    fn admit(&self, packet: RateLimitedPacket) -> Result<(), QuotaRefusal>;
 
     /// Returns true if a claim or takeover must be refused when another user holds the client id.
     fn bind_account(&self) -> bool;

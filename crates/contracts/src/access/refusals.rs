@@ -5,7 +5,7 @@ use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of refusal records that a node retains.
-pub const REFUSALS_KEPT: usize = 1000;
+pub const REFUSAL_HISTORY_MAX: usize = 1000;
 
 /// A connection that closed before CONNACK, or several consecutive similar ones.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -28,16 +28,16 @@ pub struct Refusal {
 
 /// Refusals from all nodes, newest first.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct RefusalsFound {
+pub struct RefusalSearchResult {
     /// Each refusal with the node that recorded it; `None` means the local node.
     pub refusals: Vec<(Option<NodeId>, Refusal)>,
     /// The refusals of these nodes are missing because the nodes did not respond.
-    pub silent: Vec<NodeId>,
+    pub unresponsive_nodes: Vec<NodeId>,
 }
 
 /// Searches the refusal records of all nodes.
 #[async_trait]
 pub trait Refusals: Send + Sync + 'static {
     /// Returns the newest refusals whose client id, username or address contains `text`, up to the given limit.
-    async fn refusals(&self, text: &str, most: usize) -> RefusalsFound;
+    async fn refusals(&self, text: &str, most: usize) -> RefusalSearchResult;
 }

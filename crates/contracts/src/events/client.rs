@@ -1,7 +1,7 @@
 //! The public JSON format of client events. Each event is built from one entry of a partition's feed, and has the same
 //! format in every protocol.
 
-use rollcall_presence::{ConnectionFacts, FeedEntry, Transition};
+use rollcall_presence::{ConnectionDetails, FeedEntry, Transition};
 use rollcall_types::{DisconnectReason, NodeName, PartitionId};
 use serde::Serialize;
 
@@ -17,7 +17,7 @@ pub struct ClientEvent<'a> {
     partition: PartitionId,
     entry: &'a FeedEntry,
     /// `None` for a connect event.
-    ended: Option<DisconnectReason>,
+    disconnect_reason: Option<DisconnectReason>,
     node: Option<&'a str>,
 }
 
@@ -45,24 +45,28 @@ impl<'a> ClientEvent<'a> {
     /// Builds the event for a feed entry; returns `None` for a will entry. The caller supplies the name of the owner's
     /// node, or `None` if that node has left the cluster.
     #[must_use]
-    pub fn of(partition: PartitionId, entry: &'a FeedEntry, node: Option<&'a NodeName>) -> Option<ClientEvent<'a>> {
-        let ended = match entry.transition {
+    pub fn from_entry(
+        partition: PartitionId,
+        entry: &'a FeedEntry,
+        node: Option<&'a NodeName>,
+    ) -> Option<ClientEvent<'a>> {
+        let disconnect_reason = match entry.transition {
             Transition::Connected => None,
             Transition::Disconnected(reason) => Some(reason),
             Transition::WillDue(_) => return None,
         };
-        Some(ClientEvent { partition, entry, ended, node: node.map(|name| name.0.as_str()) })
+        Some(ClientEvent { partition, entry, disconnect_reason, node: node.map(|name| name.0.as_str()) })
     }
 
     #[must_use]
     pub fn kind(&self) -> EventKind {
-        if self.ended.is_none() { EventKind::Connected } else { EventKind::Disconnected }
+        if self.disconnect_reason.is_none() { EventKind::Connected } else { EventKind::Disconnected }
     }
 
     /// Returns true if the client is online after the event's log entry is applied. This includes a disconnect by
     /// takeover, because the same log entry also starts the new connection.
-    fn leaves_online(&self) -> bool {
-        matches!(self.ended, None | Some(DisconnectReason::Takeovered | DisconnectReason::Discarded))
+    fn is_online_after(&self) -> bool {
+        matches!(self.disconnect_reason, None | Some(DisconnectReason::Takeovered | DisconnectReason::Discarded))
     }
 
     #[must_use]
@@ -71,24 +75,24 @@ impl<'a> ClientEvent<'a> {
         let fields = Fields {
             event: self.kind().name(),
             clientid: entry.client_id.as_str(),
-            username: facts.map(ConnectionFacts::username).filter(|username| !username.is_empty()),
-            reason: self.ended.map(DisconnectReason::name),
+            username: facts.map(ConnectionDetails::username).filter(|username| !username.is_empty()),
+            reason: self.disconnect_reason.map(DisconnectReason::name),
             node: self.node,
-            peername: facts.map(ConnectionFacts::peer),
+            peername: facts.map(ConnectionDetails::peer),
             proto_ver: facts.map(|facts| facts.protocol().level()),
-            clean_start: facts.map(ConnectionFacts::clean_start),
-            keepalive: facts.map(ConnectionFacts::keep_alive_s),
-            expiry_interval: facts.map(ConnectionFacts::session_expiry_s),
+            clean_start: facts.map(ConnectionDetails::clean_start),
+            keepalive: facts.map(ConnectionDetails::keep_alive_s),
+            expiry_interval: facts.map(ConnectionDetails::session_expiry_s),
             connected_at: connected_at(entry, facts),
-            disconnected_at: self.ended.map(|_| entry.at.0),
+            disconnected_at: self.disconnect_reason.map(|_| entry.at.0),
             timestamp: entry.at.0,
             epoch: entry.epoch.0,
-            prev_epoch: facts.and_then(ConnectionFacts::prev_epoch).map(|epoch| epoch.0),
+            prev_epoch: facts.and_then(ConnectionDetails::prev_epoch).map(|epoch| epoch.0),
             partition: self.partition.0,
             index: entry.position.index.0,
             ordinal: entry.position.ordinal,
-            online: self.leaves_online(),
-            synthetic: self.ended == Some(DisconnectReason::NodeLost),
+            online: self.is_online_after(),
+            synthetic: self.disconnect_reason == Some(DisconnectReason::NodeLost),
         };
         // Serializing plain values cannot fail.
         serde_json::to_string(&fields).unwrap_or_default()
@@ -96,7 +100,7 @@ impl<'a> ClientEvent<'a> {
 }
 
 /// Returns the connect time from the claim. For a connect event, falls back to the time of the feed entry.
-fn connected_at(entry: &FeedEntry, facts: Option<&ConnectionFacts>) -> Option<u64> {
+fn connected_at(entry: &FeedEntry, facts: Option<&ConnectionDetails>) -> Option<u64> {
     let own = (entry.transition == Transition::Connected).then_some(entry.at.0);
     facts.map(|facts| facts.connected_at().0).or(own)
 }
@@ -137,14 +141,14 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use rollcall_presence::UnpackedFacts;
+    use rollcall_presence::UnpackedConnectionDetails;
     use rollcall_types::{
         ClientId, ClusterTime, Epoch, FeedPosition, Incarnation, LogIndex, Message, MessageProperties, NodeId, Owner,
         Protocol, QoS, Will,
     };
 
     fn entry(transition: Transition) -> FeedEntry {
-        let facts = UnpackedFacts {
+        let facts = UnpackedConnectionDetails {
             connected_at: ClusterTime(1_717_651_184_811),
             prev_epoch: Some(Epoch(41)),
             username: "sample_user".into(),
@@ -168,7 +172,7 @@ mod tests {
 
     fn json(entry: &FeedEntry, node: Option<&str>) -> String {
         let node = node.map(|name| NodeName(name.to_owned()));
-        ClientEvent::of(PartitionId(3), entry, node.as_ref()).unwrap().to_json()
+        ClientEvent::from_entry(PartitionId(3), entry, node.as_ref()).unwrap().to_json()
     }
 
     #[test]
@@ -181,7 +185,7 @@ mod tests {
             r#""index":70000,"ordinal":2,"online":true,"synthetic":false}"#,
         );
         assert_eq!(json(&entry, Some("n1")), expected);
-        let event = ClientEvent::of(PartitionId(3), &entry, None).unwrap();
+        let event = ClientEvent::from_entry(PartitionId(3), &entry, None).unwrap();
         assert_eq!(event.kind().topic(), "$events/client_connected");
     }
 
@@ -196,7 +200,7 @@ mod tests {
             r#""online":false,"synthetic":false}"#,
         );
         assert_eq!(json(&entry, Some("n1")), expected);
-        let event = ClientEvent::of(PartitionId(3), &entry, None).unwrap();
+        let event = ClientEvent::from_entry(PartitionId(3), &entry, None).unwrap();
         assert_eq!(event.kind().topic(), "$events/client_disconnected");
     }
 
@@ -215,8 +219,8 @@ mod tests {
         let mut first = entry(Transition::Connected);
         first.facts = None;
         assert!(json(&first, None).contains(r#""connected_at":1717651184811"#));
-        let named = UnpackedFacts::from(entry(Transition::Connected).facts.unwrap());
-        first.facts = Some(UnpackedFacts { username: "".into(), ..named }.into());
+        let named = UnpackedConnectionDetails::from(entry(Transition::Connected).facts.unwrap());
+        first.facts = Some(UnpackedConnectionDetails { username: "".into(), ..named }.into());
         assert!(json(&first, None).contains(r#""username":null"#));
     }
 
@@ -257,6 +261,6 @@ mod tests {
             properties: MessageProperties::default(),
         };
         let entry = entry(Transition::WillDue(Box::new(Will { message, delay_s: 0 })));
-        assert!(ClientEvent::of(PartitionId(3), &entry, None).is_none());
+        assert!(ClientEvent::from_entry(PartitionId(3), &entry, None).is_none());
     }
 }

@@ -27,19 +27,19 @@ struct Fields<'a> {
     event: &'static str,
     node: &'a str,
     partition: Option<u16>,
-    from: Option<Place>,
-    to: Option<Place>,
+    from: Option<JsonPosition>,
+    to: Option<JsonPosition>,
 }
 
 #[derive(Serialize)]
-struct Place {
+struct JsonPosition {
     index: u64,
     ordinal: u32,
 }
 
-impl From<FeedPosition> for Place {
+impl From<FeedPosition> for JsonPosition {
     fn from(position: FeedPosition) -> Self {
-        Place { index: position.index.0, ordinal: position.ordinal }
+        JsonPosition { index: position.index.0, ordinal: position.ordinal }
     }
 }
 
@@ -52,7 +52,7 @@ impl EventsGap<'_> {
             event: "events.gap",
             node: self.node,
             partition: self.missing.map(|missing| missing.partition.0),
-            from: self.missing.and_then(|missing| missing.from).map(Place::from),
+            from: self.missing.and_then(|missing| missing.from).map(JsonPosition::from),
             to: self.missing.map(|missing| missing.to.into()),
         };
         // Serializing plain values cannot fail.

@@ -28,7 +28,7 @@ fn written() -> BTreeMap<String, BTreeSet<String>> {
             transition,
             facts: None,
         };
-        ClientEvent::of(PartitionId(0), &entry, None).unwrap().to_json()
+        ClientEvent::from_entry(PartitionId(0), &entry, None).unwrap().to_json()
     };
     let session = |change| {
         let event = SessionEvent {
@@ -40,7 +40,7 @@ fn written() -> BTreeMap<String, BTreeSet<String>> {
             filter: "f",
             qos: QoS::AtMostOnce,
             subscription_id: None,
-            user: &[],
+            user_properties: &[],
             epoch: Epoch(1),
             claim: None,
             at_ms: 1,

@@ -9,7 +9,7 @@ use rollcall_types::{FeedPosition, PartitionId};
 pub trait EventProgress: Send + Sync + 'static {
     /// Returns a position in each partition's feed. Every later event will be delivered to the subscriptions that
     /// existed on this node before the call.
-    fn begun(&self) -> Vec<(PartitionId, FeedPosition)>;
+    fn start_positions(&self) -> Vec<(PartitionId, FeedPosition)>;
 
     /// Waits until this node has delivered every event up to these positions. The caller sets the timeout.
     async fn wait_delivered(&self, until: &[(PartitionId, FeedPosition)]);

@@ -1,7 +1,7 @@
 //! The public JSON formats of session events: subscribe, unsubscribe, session end and queue overflow. Connect and
 //! disconnect events are in `client.rs`.
 
-use crate::ClaimKnown;
+use crate::LocalClaimInfo;
 use rollcall_types::{ClientId, Epoch, QoS};
 use serde::{Deserialize, Serialize};
 use std::{net::IpAddr, num::NonZeroU32};
@@ -33,11 +33,11 @@ pub struct SessionEvent<'a> {
     pub qos: QoS,
     pub subscription_id: Option<NonZeroU32>,
     /// User properties of the SUBSCRIBE or UNSUBSCRIBE packet.
-    pub user: &'a [(String, String)],
+    pub user_properties: &'a [(String, String)],
     /// Epoch of the connection that sent the packet.
     pub epoch: Epoch,
     /// Locally known details of that connection's claim.
-    pub claim: Option<ClaimKnown>,
+    pub claim: Option<LocalClaimInfo>,
     /// Wall clock of the client's node, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
@@ -63,7 +63,7 @@ impl SessionEnded<'_> {
 
     #[must_use]
     pub fn to_json(&self) -> String {
-        let fields = EndFields {
+        let fields = SessionEndedFields {
             event: "session.ended",
             clientid: self.client_id.as_str(),
             username: (!self.username.is_empty()).then_some(self.username),
@@ -136,7 +136,7 @@ impl SessionEvent<'_> {
     pub fn to_json(&self) -> String {
         let subscribed = self.change == SubscriptionChange::Subscribed;
         let subscription_identifier = self.subscription_id.filter(|_| subscribed).map(NonZeroU32::get);
-        let properties = || Properties { subscription_identifier, user_properties: self.user };
+        let properties = || Properties { subscription_identifier, user_properties: self.user_properties };
         let fields = Fields {
             event: self.change.name(),
             clientid: self.client_id.as_str(),
@@ -168,10 +168,10 @@ impl SessionEvent<'_> {
 #[must_use]
 pub fn client_of_event(json: &[u8]) -> Option<ClientId> {
     #[derive(Deserialize)]
-    struct About {
+    struct EventClientId {
         clientid: String,
     }
-    serde_json::from_slice::<About>(json).ok().and_then(|about| ClientId::new(&about.clientid).ok())
+    serde_json::from_slice::<EventClientId>(json).ok().and_then(|about| ClientId::new(&about.clientid).ok())
 }
 
 #[derive(Serialize)]
@@ -197,7 +197,7 @@ struct Fields<'a> {
 }
 
 #[derive(Serialize)]
-struct EndFields<'a> {
+struct SessionEndedFields<'a> {
     event: &'static str,
     clientid: &'a str,
     /// `null` for an anonymous client.
@@ -235,10 +235,10 @@ mod tests {
             filter: "a/\"ü\"/#",
             qos: QoS::AtLeastOnce,
             subscription_id: id,
-            user: &id.map(|_| ("site".to_owned(), "lab".to_owned())).into_iter().collect::<Vec<_>>(),
+            user_properties: &id.map(|_| ("site".to_owned(), "lab".to_owned())).into_iter().collect::<Vec<_>>(),
             epoch: Epoch(42),
             // Known where there is a replica.
-            claim: Some(ClaimKnown {
+            claim: Some(LocalClaimInfo {
                 partition: PartitionId(3),
                 connected_at: id.map(|_| ClusterTime(1_717_651_184_000)),
             }),

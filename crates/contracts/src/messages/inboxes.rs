@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
-use rollcall_inbox::{Answer, Ask, Changed, Housekeeping, InboxState, Operation, Outcome, Page, Query};
+use rollcall_inbox::{
+    ChangedAttachments, InboxMaintenance, InboxQueryResponse, InboxReadRequest, InboxState, Operation, Outcome, Page,
+    Query,
+};
 use rollcall_types::{ClientId, ClusterTime, InboxGroup, Incarnation, LogIndex, Message};
 
 /// Gives any node access to all inbox groups of the cluster.
@@ -14,7 +17,7 @@ pub trait InboxLog: Send + Sync + 'static {
     fn groups(&self) -> Vec<InboxGroup>;
 
     /// Returns true if this node knows that the inbox groups have been bootstrapped.
-    fn is_founded(&self) -> bool;
+    fn is_bootstrapped(&self) -> bool;
 
     /// Returns true if the cluster has adopted format 7, so the steps and queries of that format may be used.
     fn has_format_7(&self) -> bool;
@@ -24,45 +27,50 @@ pub trait InboxLog: Send + Sync + 'static {
 
     /// Queues an operation after this node's earlier operations for the group. Never blocks. The operation is retried
     /// until it is applied (exactly once) or the incarnation ends, even if the caller drops the future.
-    fn propose(&self, group: InboxGroup, incarnation: Incarnation, operation: Operation) -> Proposed;
+    fn propose(&self, group: InboxGroup, incarnation: Incarnation, operation: Operation) -> PendingOutcome;
 
     /// Returns a future to await if the group's proposal queue is full, or `None` if it has capacity. Call this before
     /// proposing a message or a new connection.
-    fn room(&self, group: InboxGroup) -> Option<Room>;
+    fn wait_for_capacity(&self, group: InboxGroup) -> Option<CapacityWait>;
 
     /// Proposes a maintenance step once, with a deadline. Needs no lease. A step that ingests from a feed is applied
     /// only while this node is the leader.
-    async fn housekeep(&self, group: InboxGroup, step: Housekeeping) -> Result<Outcome, InboxError>;
+    async fn propose_maintenance(&self, group: InboxGroup, step: InboxMaintenance) -> Result<Outcome, InboxError>;
 
     /// Reads from a replica that has applied the entry `at_least`, with a deadline. The response size is limited, so
     /// the result may cover only the first requests, but always at least one.
-    async fn read(&self, group: InboxGroup, at_least: LogIndex, asks: Vec<Ask>) -> Result<Vec<Fetched>, InboxError>;
+    async fn read(
+        &self,
+        group: InboxGroup,
+        at_least: LogIndex,
+        asks: Vec<InboxReadRequest>,
+    ) -> Result<Vec<FetchedPage>, InboxError>;
 
     /// Waits up to a few seconds for a change after the given entry that affects this node's connections.
-    async fn changed(&self, group: InboxGroup, after: LogIndex) -> Result<Changed, InboxError>;
+    async fn wait_for_changes(&self, group: InboxGroup, after: LogIndex) -> Result<ChangedAttachments, InboxError>;
 
     /// Runs a linearizable query, and returns the response with the log index at which it was read.
-    async fn query(&self, group: InboxGroup, query: Query) -> Result<(LogIndex, Answer), InboxError>;
+    async fn query(&self, group: InboxGroup, query: Query) -> Result<(LogIndex, InboxQueryResponse), InboxError>;
 
     /// Queries the local replica, which may be slightly stale. Returns `None` if there is no local replica or it lags.
-    fn peek(&self, group: InboxGroup, query: &Query) -> Option<Answer>;
+    fn query_local(&self, group: InboxGroup, query: &Query) -> Option<InboxQueryResponse>;
 
     /// Waits until all operations that this node has proposed so far are applied, or its incarnation ends.
     async fn flush(&self);
 
     /// Calls the closure with the group's state and time if this node is the leader. The closure must return quickly.
-    fn look_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime));
+    fn inspect_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime));
 }
 
 /// The future outcome of a proposed operation. After `NotServing` the operation may have been applied. `Unavailable`
 /// means that it is too large for a log entry.
-pub type Proposed = BoxFuture<'static, Result<Outcome, InboxError>>;
+pub type PendingOutcome = BoxFuture<'static, Result<Outcome, InboxError>>;
 
 /// Resolves when the proposal queue has capacity again, or the incarnation ends.
-pub type Room = BoxFuture<'static, ()>;
+pub type CapacityWait = BoxFuture<'static, ()>;
 
 /// A page of an inbox with its message contents; `None` if the reader no longer exists.
-pub type Fetched = Option<Page<Arc<Message>>>;
+pub type FetchedPage = Option<Page<Arc<Message>>>;
 
 /// Why a request to an inbox group failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,19 +6,19 @@ use rollcall_types::{ClientId, InboxGroup, NodeId};
 
 pub const INTERESTS_PER_PAGE_MAX: usize = 1000;
 /// Maximum number of members of one shared subscription that a node or an inbox group lists.
-pub const GROUP_MEMBERS_NAMED_MAX: usize = 100;
+pub const LISTED_MEMBERS_MAX: usize = 100;
 
 /// Lists the subscribed filters of all nodes through any one node.
 #[async_trait]
 pub trait Interests: Send + Sync + 'static {
     /// Returns the next page of filters in sorted order, each with the nodes that have subscribers. Fails only if the
     /// local node cannot respond.
-    async fn interests(&self, question: InterestQuestion) -> Result<InterestPage, ControlError>;
+    async fn interests(&self, question: InterestQuery) -> Result<InterestPage, ControlError>;
 }
 
 /// Selects a page of subscribed filters.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct InterestQuestion {
+pub struct InterestQuery {
     /// Only filters with this prefix are returned. Shared filters start with `$share/`.
     pub prefix: String,
     /// The page starts after this filter; empty for the first page.
@@ -37,9 +37,9 @@ pub struct InterestPage {
     /// The filter after which the next page starts; `None` on the last page. May be set on an empty page.
     pub next: Option<String>,
     /// The subscriptions of these nodes are missing because the nodes did not respond.
-    pub silent: Vec<NodeId>,
+    pub unresponsive_nodes: Vec<NodeId>,
     /// The offline sessions of these inbox groups are missing because the groups did not respond.
-    pub silent_groups: Vec<InboxGroup>,
+    pub unresponsive_groups: Vec<InboxGroup>,
 }
 
 /// A topic filter and its subscribers.
@@ -48,19 +48,19 @@ pub struct Interest {
     /// The full filter, including any `$share/…` prefix.
     pub filter: String,
     /// The nodes where subscribers are connected or were last connected. A node may appear more than once.
-    pub at: Vec<InterestAt>,
+    pub nodes: Vec<NodeInterest>,
     /// True if the shared subscription may have more members than are listed.
     pub more_members: bool,
 }
 
 /// The subscribers of one filter on one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct InterestAt {
+pub struct NodeInterest {
     /// `None` means the local node.
     pub node: Option<NodeId>,
     /// Number of subscriptions. For a shared filter, only connected members count if there are any.
     pub subscriptions: u32,
-    /// The members of a shared subscription, if requested; at most [`GROUP_MEMBERS_NAMED_MAX`].
+    /// The members of a shared subscription, if requested; at most [`LISTED_MEMBERS_MAX`].
     pub members: Vec<InterestedMember>,
 }
 

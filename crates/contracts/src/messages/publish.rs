@@ -1,10 +1,10 @@
 //! Interfaces for forwarding messages between the brokers of different nodes.
 
-use crate::{Announced, CallError, KeepAliveError};
+use crate::{CallError, KeepAliveError, RoutePropagation};
 use async_trait::async_trait;
 use futures_util::future::{Either, Ready, ready};
 use rollcall_inbox::Recipients;
-use rollcall_types::{ClientId, Epoch, Home, InboxGroup, Message, NodeId, NodeName, QoS};
+use rollcall_types::{ClientId, Destination, Epoch, InboxGroup, Message, NodeId, NodeName, QoS};
 use std::{collections::BTreeSet, fmt, pin::Pin, sync::Arc, time::Duration};
 
 /// Selects the subscribers that one node delivers a message to. A shared group is identified by its full filter,
@@ -27,7 +27,7 @@ pub struct NodeDelivery {
 impl NodeDelivery {
     /// Selects all non-shared subscribers and all shared groups.
     #[must_use]
-    pub const fn whole() -> Self {
+    pub const fn all_subscribers() -> Self {
         NodeDelivery { plain: true, groups: Vec::new(), except: Some(Vec::new()), client_hash: 0, id: 0 }
     }
 
@@ -46,7 +46,7 @@ impl NodeDelivery {
 
     /// Returns true if the node must deliver to this shared group.
     #[must_use]
-    pub fn serves(&self, group: &str) -> bool {
+    pub fn includes_group(&self, group: &str) -> bool {
         let is = |named: &Arc<str>| **named == *group;
         self.groups.iter().any(is) || self.except.as_ref().is_some_and(|except| !except.iter().any(is))
     }
@@ -56,28 +56,28 @@ impl NodeDelivery {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FanOut {
     /// The subscribers that the local node delivers to.
-    pub here: NodeDelivery,
+    pub local: NodeDelivery,
     /// The other nodes that must receive the message.
     pub peers: Vec<(NodeId, NodeDelivery)>,
     /// The inbox groups with matching subscriptions, in ascending order. The broker proposes the message to them
-    /// itself; [`PeerPublisher::publish`] and [`PeerPublisher::concerns_nobody`] ignore them.
+    /// itself; [`PeerPublisher::publish`] and [`PeerPublisher::has_no_remote_targets`] ignore them.
     pub inboxes: Vec<(InboxGroup, Recipients)>,
     /// The version of the routing table used for this decision. Nodes that subscribe between that version and
     /// enqueueing also receive the message. With `None`, the destinations are final.
-    pub view: Option<u64>,
+    pub routes_version: Option<u64>,
 }
 
 impl FanOut {
     /// Creates a fan-out that delivers only on this node.
     #[must_use]
-    pub const fn here() -> Self {
-        FanOut { here: NodeDelivery::whole(), peers: Vec::new(), inboxes: Vec::new(), view: None }
+    pub const fn local_only() -> Self {
+        FanOut { local: NodeDelivery::all_subscribers(), peers: Vec::new(), inboxes: Vec::new(), routes_version: None }
     }
 
     /// Sets the message id for the local node and all peers.
     #[must_use]
-    pub fn of_message(mut self, id: u64) -> Self {
-        self.here.id = id;
+    pub fn with_message_id(mut self, id: u64) -> Self {
+        self.local.id = id;
         self.peers.iter_mut().for_each(|(_, part)| part.id = id);
         self
     }
@@ -85,11 +85,11 @@ impl FanOut {
 
 /// A shared group in which no member has accepted the message yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Unserved {
+pub struct UnservedGroup {
     /// The group's full filter.
     pub group: Arc<str>,
     /// The destinations that have already failed to deliver the message.
-    pub tried: BTreeSet<Home>,
+    pub tried: BTreeSet<Destination>,
     /// See [`NodeDelivery::client_hash`].
     pub client_hash: u64,
 }
@@ -99,23 +99,23 @@ pub struct Unserved {
 pub trait PeerPublisher: Send + Sync + 'static {
     /// Computes the destinations of a message, using all routes announced before this call. `client_hash` is the
     /// publisher's hash (see [`NodeDelivery`]). QoS 0 messages are never routed to inbox groups.
-    fn spread(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut;
+    fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut;
 
     /// Computes the destinations of a QoS 1 or 2 event about one client. All nodes that know the same members choose
     /// the same node for a shared group, so the group receives that client's events in order.
-    fn spread_about(&self, topic: &str, about: &ClientId) -> FanOut;
+    fn plan_event_fan_out(&self, topic: &str, about: &ClientId) -> FanOut;
 
     /// Chooses another destination for a QoS 1 or 2 message that no member accepted; `None` if none is left.
-    fn choose_again(&self, unserved: &Unserved) -> Option<Home>;
+    fn choose_next_destination(&self, unserved: &UnservedGroup) -> Option<Destination>;
 
     /// Returns the destinations that have QoS 1 or 2 members of this shared group, and whether each has a connected
     /// member.
-    fn member_homes(&self, shared: &str) -> Vec<(Home, bool)>;
+    fn member_destinations(&self, shared: &str) -> Vec<(Destination, bool)>;
 
     /// Returns `None` if this node has caught up with the routes of all inbox groups in its serving term. Otherwise the
     /// caller must await the future before routing a QoS 1 or 2 message; it resolves to false on timeout. Await it only
     /// once, because a node without a serving term catches up again on every call.
-    fn inbox_routes_pending(&self) -> Option<Announced>;
+    fn inbox_routes_pending(&self) -> Option<RoutePropagation>;
 
     /// Sends a QoS 0 message to the given peers, in order per peer. Never blocks: if a peer's queue is full, the
     /// message is dropped and counted.
@@ -123,17 +123,17 @@ pub trait PeerPublisher: Send + Sync + 'static {
 
     /// Sends a QoS 1 or 2 message. Resolves once the message is queued for every peer in the fan-out and for peers that
     /// subscribed in the meantime; this wait is the publisher's backpressure. To preserve order, the caller must await
-    /// it before sending the publisher's next message. The caller acknowledges the message once [`PendingAcks::taken`]
+    /// it before sending the publisher's next message. The caller acknowledges the message once [`PendingAcks::acks`]
     /// resolves.
-    fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> Queueing;
+    fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> EnqueueFuture;
 
     /// Returns true if the fan-out includes no other node and no node has subscribed since it was computed. The caller
     /// can then skip [`publish`](PeerPublisher::publish).
-    fn concerns_nobody(&self, spread: &FanOut) -> bool;
+    fn has_no_remote_targets(&self, spread: &FanOut) -> bool;
 }
 
 /// Resolves when the message is queued for every peer, which is usually immediate.
-pub type Queueing = Either<Ready<PendingAcks>, Pin<Box<dyn Future<Output = PendingAcks> + Send>>>;
+pub type EnqueueFuture = Either<Ready<PendingAcks>, Pin<Box<dyn Future<Output = PendingAcks> + Send>>>;
 
 /// The outstanding acknowledgements for a message that was queued for other nodes.
 #[must_use = "the publisher must be acknowledged only after the peers have accepted the message"]
@@ -143,26 +143,26 @@ pub struct PendingAcks {
     /// Resolves when each peer has accepted the message or is no longer live, so the lease of an unresponsive peer
     /// bounds the wait. Check this node's lease afterwards: if it expired, the other nodes may have treated this node
     /// as dead.
-    pub taken: Pin<Box<dyn Future<Output = PeerAcks> + Send>>,
+    pub acks: Pin<Box<dyn Future<Output = PeerAcks> + Send>>,
 }
 
 /// The combined responses of the other nodes to a message.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PeerAcks {
     /// The shared groups for which the chosen node did not deliver the message.
-    pub unserved: Vec<Unserved>,
-    /// True if any peer reported [`PartTaken::rejected`].
+    pub unserved: Vec<UnservedGroup>,
+    /// True if any peer reported [`LocalDeliveryOutcome::rejected`].
     pub rejected: bool,
 }
 
 impl PendingAcks {
     /// Returns a value for a message that goes to no other node.
     pub fn none() -> Self {
-        PendingAcks { nodes: 0, taken: Box::pin(ready(PeerAcks::default())) }
+        PendingAcks { nodes: 0, acks: Box::pin(ready(PeerAcks::default())) }
     }
 
     /// Wraps the value in a future that is already complete.
-    pub fn queued(self) -> Queueing {
+    pub fn into_ready(self) -> EnqueueFuture {
         Either::Left(ready(self))
     }
 }
@@ -198,12 +198,12 @@ pub trait OwnerLinks: Send + Sync + 'static {
 
 /// The result of delivering a message to the selected subscribers on one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct PartTaken {
+pub struct LocalDeliveryOutcome {
     /// The requested shared groups in which no local member accepted the message. Empty for QoS 0, which is not
     /// retried.
     pub unserved: Vec<Arc<str>>,
     /// How long to delay the publisher's acknowledgement, because a QoS 1 or 2 subscriber is slow.
-    pub wait: Option<Duration>,
+    pub ack_delay: Option<Duration>,
     /// A queue was full, and the queue policy is `reject`.
     pub rejected: bool,
 }
@@ -215,5 +215,5 @@ pub trait DeliveryTarget: Send + Sync + 'static {
     fn deliver_local(&self, message: Arc<Message>) -> Option<Duration>;
 
     /// Delivers to the local subscribers that `part` selects; other nodes deliver to the rest. Never blocks.
-    fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> PartTaken;
+    fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> LocalDeliveryOutcome;
 }

@@ -11,29 +11,29 @@ use std::{sync::Arc, time::Duration};
 pub trait RetainedStore: Send + Sync + 'static {
     /// Stores the message under its topic, or clears the topic if the payload is empty. Returns once a quorum has
     /// committed the change. This node's messages to one topic are applied in call order.
-    async fn keep(&self, message: Arc<Message>) -> Result<(), RetainError>;
+    async fn store_message(&self, message: Arc<Message>) -> Result<(), RetainError>;
 
-    /// Like [`Self::keep`], but does not wait for the commit. Never blocks. Fails if the message cannot be queued.
-    fn keep_soon(&self, message: Arc<Message>) -> Result<(), RetainError>;
+    /// Like [`Self::store_message`], but does not wait for the commit. Never blocks. Fails if the message cannot be queued.
+    fn store_in_background(&self, message: Arc<Message>) -> Result<(), RetainError>;
 
     /// Returns the next page of messages that match a valid filter, reading the partitions in turn. The read of each
     /// partition is linearizable, or the call fails.
-    async fn matching(&self, filter: &str, from: RetainedPlace) -> Result<RetainedPage, RetainedReadError>;
+    async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError>;
 }
 
 /// The position at which a page starts. The default is the start of the store.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct RetainedPlace {
+pub struct RetainedPosition {
     pub partition: PartitionId,
     /// The position within the partition; `None` for its start.
     pub within: Option<RetainedCursor>,
 }
 
-impl RetainedPlace {
+impl RetainedPosition {
     /// Returns the position after this topic, for a caller that consumed only the first part of a page.
     #[must_use]
-    pub fn behind(partition: PartitionId, topic: &str) -> Self {
-        RetainedPlace { partition, within: Some(RetainedCursor::behind(topic)) }
+    pub fn after_topic(partition: PartitionId, topic: &str) -> Self {
+        RetainedPosition { partition, within: Some(RetainedCursor::after(topic)) }
     }
 }
 
@@ -42,7 +42,7 @@ pub struct RetainedPage {
     /// The messages, with RETAIN set and their remaining expiry. Limited in count and bytes; may be empty.
     pub messages: Vec<Message>,
     /// Where the next page starts; `None` on the last page.
-    pub next: Option<RetainedPlace>,
+    pub next: Option<RetainedPosition>,
     /// The index and age of each message in this page that was stored very recently, in index order.
     pub recent: Vec<(usize, Duration)>,
 }

@@ -5,10 +5,10 @@ use rollcall_types::{InboxGroup, LogIndex};
 use std::pin::Pin;
 
 /// Resolves once every other live node has received the earlier route announcements; false if a node is unreachable.
-pub type Announced = Pin<Box<dyn Future<Output = bool> + Send>>;
+pub type RoutePropagation = Pin<Box<dyn Future<Output = bool> + Send>>;
 
 /// Announces the filters of this node's subscribers to the other nodes over the mesh.
-pub trait RouteBoard: Send + Sync + 'static {
+pub trait RouteAnnouncer: Send + Sync + 'static {
     /// Counts a new non-shared subscription to this filter. Never blocks. Changes to one filter are announced in call
     /// order. `qos_0_only` means that the subscriber receives QoS 1 and 2 messages through an inbox.
     fn route_added(&self, filter: &str, qos_0_only: bool);
@@ -19,7 +19,7 @@ pub trait RouteBoard: Send + Sync + 'static {
     /// Sets the member count of a shared group, identified by its full filter `$share/group/filter`. `count` is the
     /// number of connected members; if none is connected, it is the total and `away` is true. Connected members that
     /// receive only QoS 0 messages on this node are counted separately.
-    fn members(&self, group: &str, count: u32, away: bool, qos_0_only: u32);
+    fn set_member_count(&self, group: &str, count: u32, away: bool, qos_0_only: u32);
 
     /// Returns a sorted page of the announced routes that start with `prefix` and follow `after` (empty for the first
     /// page). Each route comes with its number of subscriptions, including the QoS 0-only ones.
@@ -27,11 +27,11 @@ pub trait RouteBoard: Send + Sync + 'static {
 
     /// Returns a future that resolves once messages accepted by any other node reach the subscriptions announced before
     /// this call; `None` if there is no other node. An unresponsive node is awaited until its lease expires.
-    fn announce(&self) -> Option<Announced>;
+    fn announce(&self) -> Option<RoutePropagation>;
 
     /// Resolves to true once every node with a lease, including this one, has applied the group's routes up to this
     /// entry. An unresponsive node is awaited until it is no longer live. Resolves to false on timeout.
-    fn inbox_routes_known(&self, group: InboxGroup, index: LogIndex) -> Announced;
+    fn wait_for_inbox_routes(&self, group: InboxGroup, index: LogIndex) -> RoutePropagation;
 }
 
 /// Receives the route changes that this node reads from the inbox groups.
@@ -43,8 +43,8 @@ pub trait InboxRouteSink: Send + Sync + 'static {
 /// Reports how far the nodes have applied the routes of the inbox groups.
 pub trait InboxRouteProgress: Send + Sync + 'static {
     /// Implements `PeerPublisher::inbox_routes_pending`.
-    fn pending(&self) -> Option<Announced>;
+    fn pending(&self) -> Option<RoutePropagation>;
 
-    /// Implements [`RouteBoard::inbox_routes_known`].
-    fn known(&self, group: InboxGroup, index: LogIndex) -> Announced;
+    /// Implements [`RouteAnnouncer::wait_for_inbox_routes`].
+    fn wait_until_applied(&self, group: InboxGroup, index: LogIndex) -> RoutePropagation;
 }

@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 #[async_trait]
 pub trait PresenceFeeds: Send + Sync + 'static {
     /// Describes the cluster's feeds; `None` until this node knows them.
-    fn feeds(&self) -> Option<FeedsKnown>;
+    fn feeds(&self) -> Option<FeedMetadata>;
 
     /// Returns the entries after the given positions (one per partition, in partition order), waiting up to the timeout
     /// for the first entry. `limit` is an approximate total over all partitions.
@@ -21,14 +21,14 @@ pub trait PresenceFeeds: Send + Sync + 'static {
 
     /// Returns, for each partition in order, a position that covers everything committed before this call. Needs a
     /// quorum.
-    async fn confirm(&self) -> Vec<Result<FeedPosition, StatusError>>;
+    async fn committed_positions(&self) -> Vec<Result<FeedPosition, StatusError>>;
 
     /// Returns the name of a node that feed entries refer to.
     fn name_of(&self, node: NodeId) -> Option<NodeName>;
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FeedsKnown {
+pub struct FeedMetadata {
     /// Identifies the log history. Positions from a different history are invalid.
     pub history: String,
     /// Number of partitions.
@@ -43,7 +43,7 @@ pub struct FeedBatch {
     /// For each partition, the position reached after these entries. Never earlier than the requested position.
     pub through: Vec<FeedPosition>,
     /// Partitions that could not be read. Their positions are unchanged, so no entries are skipped.
-    pub unread: Vec<PartitionId>,
+    pub unavailable: Vec<PartitionId>,
 }
 
 /// Why a feed read failed.

@@ -1,7 +1,7 @@
 //! The interface of the replicated presence store for the broker and the HTTP gateway.
 
 use async_trait::async_trait;
-use rollcall_presence::{ClaimDetails, ClientFacts, Displaced};
+use rollcall_presence::{ClaimDetails, ClientSummary, ReplacedClaim};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, LogIndex, NodeName, PartitionId};
 use std::{pin::Pin, sync::Arc, time::Instant};
 
@@ -14,7 +14,7 @@ pub trait PresenceStore: Send + Sync + 'static {
 
     /// Queues the release of a claim. Never blocks. The release is retried until it is applied or the incarnation ends,
     /// even if the caller drops the future.
-    fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> Recorded;
+    fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> RecordFuture;
 
     /// Closes a client's connection on any node. Returns true if the client was online.
     async fn kick(&self, client_id: ClientId) -> Result<bool, ClaimError>;
@@ -27,7 +27,7 @@ pub trait PresenceStore: Send + Sync + 'static {
         _client_id: &ClientId,
         _epoch: Epoch,
         _keep_alive_s: u16,
-    ) -> Result<KeepAliveRecorded, ClaimError> {
+    ) -> Result<KeepAliveFuture, ClaimError> {
         Err(ClaimError::NotServing)
     }
 
@@ -38,12 +38,12 @@ pub trait PresenceStore: Send + Sync + 'static {
         _client_id: &ClientId,
         _epoch: Epoch,
         _session_expiry_s: u32,
-    ) -> Result<Recorded, ClaimError> {
+    ) -> Result<RecordFuture, ClaimError> {
         Err(ClaimError::NotServing)
     }
 
     /// Returns the last recorded claim of a client id. Linearizable.
-    async fn last_claim(&self, _client_id: ClientId) -> Result<Option<ClientFacts>, StatusError> {
+    async fn last_claim(&self, _client_id: ClientId) -> Result<Option<ClientSummary>, StatusError> {
         Err(StatusError::NotReady)
     }
 
@@ -54,35 +54,40 @@ pub trait PresenceStore: Send + Sync + 'static {
     }
 
     /// Returns the locally known details of one of this node's claims; `None` if the cluster is not formed yet.
-    fn claim_known(&self, _client_id: &ClientId, _epoch: Epoch) -> Option<ClaimKnown> {
+    fn local_claim_info(&self, _client_id: &ClientId, _epoch: Epoch) -> Option<LocalClaimInfo> {
         None
     }
 
     /// Returns the client's linearizable status within `status_deadline_ms`, or an error.
-    async fn status(&self, client_id: ClientId) -> Result<StatusAnswer, StatusError>;
+    async fn status(&self, client_id: ClientId) -> Result<OnlineStatus, StatusError>;
 
     /// Starts a query like [`Self::status`], for a caller with many queries in flight. The result is sent to the given
     /// receiver under `ticket`, batched with other results to save wake-ups. Returns the deadline after which the
     /// caller may ignore the result, or `None` if the store does not support batching.
-    fn ask(&self, _client_id: &ClientId, _ticket: u64, _inbox: &Arc<dyn StatusInbox>) -> Option<Instant> {
+    fn submit_status_query(
+        &self,
+        _client_id: &ClientId,
+        _ticket: u64,
+        _inbox: &Arc<dyn StatusReceiver>,
+    ) -> Option<Instant> {
         None
     }
 
     /// Waits until every release queued so far is applied. Returns false if the deadline passes first.
-    async fn released(&self, deadline: std::time::Duration) -> bool;
+    async fn wait_for_releases(&self, deadline: std::time::Duration) -> bool;
 }
 
 /// Resolves to true once the update is committed, or to false if its target no longer exists. An error means that the
 /// outcome is not known yet.
-pub type Recorded = Pin<Box<dyn Future<Output = Result<bool, ClaimError>> + Send>>;
+pub type RecordFuture = Pin<Box<dyn Future<Output = Result<bool, ClaimError>> + Send>>;
 
 /// The pending result of a keep-alive update; false if the claim had already ended.
-pub type KeepAliveRecorded = Recorded;
+pub type KeepAliveFuture = RecordFuture;
 
-/// Receives the results of [`PresenceStore::ask`].
-pub trait StatusInbox: Send + Sync + 'static {
+/// Receives the results of [`PresenceStore::submit_status_query`].
+pub trait StatusReceiver: Send + Sync + 'static {
     /// Delivers a batch of results with their tickets. Never blocks.
-    fn answers(&self, answers: Vec<(u64, Result<StatusAnswer, StatusError>)>);
+    fn deliver_results(&self, answers: Vec<(u64, Result<OnlineStatus, StatusError>)>);
 }
 
 /// A committed claim.
@@ -90,7 +95,7 @@ pub trait StatusInbox: Send + Sync + 'static {
 pub struct ClaimGranted {
     pub epoch: Epoch,
     /// The online claim that this claim replaced.
-    pub displaced: Option<Displaced>,
+    pub displaced: Option<ReplacedClaim>,
     /// The epoch at which the session started; 0 for a session that predates the inbox groups or was restored from a
     /// backup. `None` until the inbox groups are bootstrapped.
     pub session: Option<Epoch>,
@@ -98,7 +103,7 @@ pub struct ClaimGranted {
 
 /// The details of a claim that are available without contacting another node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ClaimKnown {
+pub struct LocalClaimInfo {
     pub partition: PartitionId,
     /// Cluster time of the claim; `None` if this node has no replica of the partition or has not applied the claim yet.
     pub connected_at: Option<ClusterTime>,
@@ -129,7 +134,7 @@ pub enum ClaimError {
 
 /// The linearizable result of a status query.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct StatusAnswer {
+pub struct OnlineStatus {
     pub online: bool,
     pub partition: PartitionId,
     /// The index in the partition's log at which the status was read.
@@ -154,15 +159,15 @@ pub enum StatusError {
 }
 
 /// Notifies the broker that a connection on this node has lost its claim.
-pub trait ConnectionEnding: Send + Sync + 'static {
+pub trait ClaimEndListener: Send + Sync + 'static {
     /// Reports that the client's claims up to and including `epoch` have ended. Later claims are not affected. Never
     /// blocks.
-    fn claim_ended(&self, client_id: &ClientId, epoch: Epoch, kind: EndingKind);
+    fn claim_ended(&self, client_id: &ClientId, epoch: Epoch, kind: ClaimEndReason);
 }
 
 /// Why a claim ended without a release by its owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum EndingKind {
+pub enum ClaimEndReason {
     /// A newer connection took the client id (v5: DISCONNECT 0x8E).
     Takeover,
     /// An operator closed the connection (v5: DISCONNECT 0x98).

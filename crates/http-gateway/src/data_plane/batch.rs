@@ -4,12 +4,12 @@ use crate::{
     data_plane::worker::Worker,
     error_response::Problem,
     in_runtime::InRuntime,
-    request::{body, client_id_path::checked},
-    response::{JSON, page},
+    request::{body, client_id_path::parse_client_id},
+    response::{JSON, uncached_response},
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::{QueryRefusal, StatusAnswer};
+use rollcall_contracts::{OnlineStatus, QuotaRefusal};
 use rollcall_types::ClientId;
 use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, collections::BTreeMap, pin::pin};
@@ -18,63 +18,63 @@ pub(crate) const BATCH_IDS_MAX: usize = 1000;
 pub(crate) const BATCH_BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Typical size of one JSON result without its client id. Used to preallocate the response.
-const BYTES_BESIDE_THE_ID: usize = 112;
+const RESULT_OVERHEAD_BYTES: usize = 112;
 
 /// The error detail for a batch that is too large for the quota, so that retrying it unchanged cannot succeed.
-const BEYOND_A_SECOND: &str =
+const BATCH_EXCEEDS_QUOTA_ERROR: &str =
     "the batch has more client ids than this node's share of the quota allows per second; send smaller batches";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Asked<'a> {
+struct BatchRequest<'a> {
     #[serde(borrow)]
-    client_ids: Vec<Text<'a>>,
+    client_ids: Vec<JsonString<'a>>,
 }
 
 /// A JSON string, borrowed from the request body unless it contains escapes.
 #[derive(Deserialize)]
-struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl Worker {
     pub(crate) async fn batch(&self, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-        if let Err(problem) = self.admit(request).await {
+        if let Err(problem) = self.authorize(request).await {
             // Drain a small body, so that the client can read the error before the connection closes.
             let _unread = body::ignore(request).await;
             return Err(problem);
         }
-        let _permit = self.batches.take().ok_or(Problem::TOO_MANY_BATCHES)?;
+        let _permit = self.batch_permits.try_acquire().ok_or(Problem::TOO_MANY_BATCHES)?;
         let body = body::read(request, BATCH_BODY_BYTES_MAX, Problem::BATCH_TOO_LARGE).await?;
-        let asked = asked(&body)?;
-        let client_ids = client_ids(&asked, self.client_id_bytes_max)?;
+        let asked = parse_request(&body)?;
+        let client_ids = parse_client_ids(&asked, self.client_id_bytes_max)?;
         let cost = u32::try_from(client_ids.len()).unwrap_or(u32::MAX);
-        self.parts.admission.charge(cost).map_err(|refusal| match refusal {
-            QueryRefusal::OverQuota { .. } if cost > self.parts.admission.charged_at_once_max() => {
-                Problem::from(refusal).saying(BEYOND_A_SECOND)
+        self.deps.admission.charge(cost).map_err(|refusal| match refusal {
+            QuotaRefusal::OverQuota { .. } if cost > self.deps.admission.max_single_charge() => {
+                Problem::from(refusal).with_detail(BATCH_EXCEEDS_QUOTA_ERROR)
             }
             refusal => Problem::from(refusal),
         })?;
-        let future = pin!(self.parts.questions.statuses(client_ids));
-        let answers = InRuntime { runtime: &self.parts.runtime, future }.await?;
+        let future = pin!(self.deps.queries.statuses(client_ids));
+        let answers = InRuntime { runtime: &self.deps.runtime, future }.await?;
         if answers.len() != asked.client_ids.len() {
             // Results are matched to client ids by position, so they are unusable if the counts differ.
             return Err(Problem::from(rollcall_contracts::StatusError::NoQuorum));
         }
-        Ok(answered(&asked.client_ids, &answers))
+        Ok(batch_response(&asked.client_ids, &answers))
     }
 }
 
 /// Parses the body as JSON regardless of `Content-Type`, because `curl -d` and many libraries label every body as a
 /// form.
-fn asked(body: &[u8]) -> Result<Asked<'_>, Problem> {
+fn parse_request(body: &[u8]) -> Result<BatchRequest<'_>, Problem> {
     // UTF-8 is checked once here, and not for each id.
-    let text = std::str::from_utf8(body::json(body)).map_err(|_| Problem::BAD_JSON)?;
+    let text = std::str::from_utf8(body::strip_bom(body)).map_err(|_| Problem::BAD_JSON)?;
     serde_json::from_str(text).map_err(|error| match error.classify() {
         serde_json::error::Category::Data => Problem::BAD_BATCH,
         _ => Problem::BAD_JSON,
     })
 }
 
-fn client_ids(asked: &Asked<'_>, bytes_max: usize) -> Result<Vec<ClientId>, Problem> {
+fn parse_client_ids(asked: &BatchRequest<'_>, bytes_max: usize) -> Result<Vec<ClientId>, Problem> {
     match asked.client_ids.len() {
         0 => return Err(Problem::NO_CLIENT_IDS),
         ids if ids > BATCH_IDS_MAX => return Err(Problem::TOO_MANY_CLIENT_IDS),
@@ -82,20 +82,20 @@ fn client_ids(asked: &Asked<'_>, bytes_max: usize) -> Result<Vec<ClientId>, Prob
     }
     // Collecting into a `Result` loses the size hint and would reallocate repeatedly.
     let mut ids = Vec::with_capacity(asked.client_ids.len());
-    for (place, Text(id)) in asked.client_ids.iter().enumerate() {
-        ids.push(checked(id, bytes_max).map_err(|error| Problem::from(error).at(place))?);
+    for (place, JsonString(id)) in asked.client_ids.iter().enumerate() {
+        ids.push(parse_client_id(id, bytes_max).map_err(|error| Problem::from(error).with_position(place))?);
     }
     Ok(ids)
 }
 
 /// Builds the JSON response by hand. For 1000 ids, a serializer that checks the six field names for escapes each time
 /// takes longer than the rest of the request. The suffix shared by all ids of a partition is formatted once and copied.
-fn answered(client_ids: &[Text<'_>], answers: &[StatusAnswer]) -> Response<Bytes> {
-    let ids: usize = client_ids.iter().map(|Text(client_id)| client_id.len()).sum();
-    let mut body = Vec::with_capacity(ids + answers.len() * BYTES_BESIDE_THE_ID + 16);
+fn batch_response(client_ids: &[JsonString<'_>], answers: &[OnlineStatus]) -> Response<Bytes> {
+    let ids: usize = client_ids.iter().map(|JsonString(client_id)| client_id.len()).sum();
+    let mut body = Vec::with_capacity(ids + answers.len() * RESULT_OVERHEAD_BYTES + 16);
     body.extend_from_slice(b"{\"results\":[");
     let mut ends = BTreeMap::new();
-    for (place, (Text(client_id), answer)) in client_ids.iter().zip(answers).enumerate() {
+    for (place, (JsonString(client_id), answer)) in client_ids.iter().zip(answers).enumerate() {
         body.extend_from_slice(if place == 0 { b"{\"client_id\":" } else { b",{\"client_id\":" });
         match client_id {
             // A borrowed id had no escapes in the request, so it needs none in the response.
@@ -104,22 +104,22 @@ fn answered(client_ids: &[Text<'_>], answers: &[StatusAnswer]) -> Response<Bytes
                 body.extend_from_slice(unescaped.as_bytes());
                 body.push(b'"');
             }
-            Cow::Owned(text) => push(&mut body, text),
+            Cow::Owned(text) => write_json(&mut body, text),
         }
         body.extend_from_slice(if answer.online { b",\"online\":true" } else { b",\"online\":false" });
         body.extend_from_slice(b",\"epoch\":");
-        push(&mut body, &answer.epoch.map(|epoch| epoch.0));
+        write_json(&mut body, &answer.epoch.map(|epoch| epoch.0));
         body.extend_from_slice(b",\"node\":");
-        push(&mut body, &answer.node.as_ref().filter(|_| answer.online).map(|node| node.0.as_str()));
+        write_json(&mut body, &answer.node.as_ref().filter(|_| answer.online).map(|node| node.0.as_str()));
         let (partition, index) = (answer.partition, answer.index);
         let end = || format!(r#","partition":{},"index":{}}}"#, partition.0, index.0);
         body.extend_from_slice(ends.entry((partition, index)).or_insert_with(end).as_bytes());
     }
     body.extend_from_slice(b"]}");
-    page(StatusCode::OK, JSON, Bytes::from(body))
+    uncached_response(StatusCode::OK, JSON, Bytes::from(body))
 }
 
-fn push(body: &mut Vec<u8>, value: &(impl Serialize + ?Sized)) {
+fn write_json(body: &mut Vec<u8>, value: &(impl Serialize + ?Sized)) {
     // Serializing strings and numbers into memory cannot fail.
     drop(serde_json::to_writer(body, value));
 }

@@ -9,7 +9,7 @@ use crate::{
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::{KnownClient, PresenceAnswer, StatusError};
+use rollcall_contracts::{KnownClient, PresenceQueryResult, StatusError};
 use rollcall_types::ClientId;
 use serde::Serialize;
 use std::pin::pin;
@@ -22,20 +22,20 @@ pub(crate) struct ClientView<'a> {
     epoch: Option<u64>,
     node: Option<&'a str>,
     since: Option<u64>,
-    last_disconnect: Option<Ended>,
+    last_disconnect: Option<LastDisconnect>,
     username: Option<&'a str>,
     protocol_version: Option<u8>,
     keep_alive: Option<u16>,
 }
 
 #[derive(Serialize)]
-struct Ended {
+struct LastDisconnect {
     at: u64,
     reason: &'static str,
 }
 
 #[derive(Serialize)]
-struct Presence<'a> {
+struct PresenceResponse<'a> {
     #[serde(flatten)]
     client: ClientView<'a>,
     partition: u16,
@@ -45,7 +45,7 @@ struct Presence<'a> {
 }
 
 impl<'a> ClientView<'a> {
-    pub(crate) fn of(client: &'a KnownClient) -> ClientView<'a> {
+    pub(crate) fn new(client: &'a KnownClient) -> ClientView<'a> {
         let facts = &client.facts;
         ClientView {
             client_id: facts.client_id.as_str(),
@@ -53,7 +53,9 @@ impl<'a> ClientView<'a> {
             epoch: Some(facts.epoch.0),
             node: client.node.as_ref().filter(|_| facts.online()).map(|node| node.0.as_str()),
             since: Some(facts.since.0),
-            last_disconnect: client.last_end.map(|end| Ended { at: end.at.0, reason: end.reason.name() }),
+            last_disconnect: client
+                .last_disconnect
+                .map(|end| LastDisconnect { at: end.at.0, reason: end.reason.name() }),
             username: Some(&*facts.username).filter(|username| !username.is_empty()),
             protocol_version: Some(facts.protocol.level()),
             keep_alive: Some(facts.keep_alive_s),
@@ -64,35 +66,35 @@ impl<'a> ClientView<'a> {
 impl Worker {
     pub(crate) async fn presence(&self, request: &mut Request) -> Result<Response<Bytes>, Problem> {
         body::ignore(request).await?;
-        self.admit(request).await?;
+        self.authorize(request).await?;
         let segment = presence_segment(request.path()).unwrap_or_default();
         let client_id = decode_segment(segment, self.client_id_bytes_max)?;
-        self.parts.admission.charge(1)?;
-        let answer = self.known(client_id.clone()).await?;
-        Ok(self.shown(&client_id, &answer))
+        self.deps.admission.charge(1)?;
+        let answer = self.query_presence(client_id.clone()).await?;
+        Ok(self.presence_response(&client_id, &answer))
     }
 
     /// Returns a client's details for the management API, where an unknown client gets 404.
-    pub(crate) async fn presence_for_manager(&self, client_id: ClientId) -> Result<Response<Bytes>, Problem> {
-        let answer = self.known(client_id.clone()).await?;
+    pub(crate) async fn presence_for_management(&self, client_id: ClientId) -> Result<Response<Bytes>, Problem> {
+        let answer = self.query_presence(client_id.clone()).await?;
         if answer.client.is_none() {
             return Err(Problem::NO_SUCH_CLIENT);
         }
-        Ok(self.shown(&client_id, &answer))
+        Ok(self.presence_response(&client_id, &answer))
     }
 
-    async fn known(&self, client_id: ClientId) -> Result<PresenceAnswer, StatusError> {
-        let future = pin!(self.parts.questions.presence(client_id));
-        InRuntime { runtime: &self.parts.runtime, future }.await
+    async fn query_presence(&self, client_id: ClientId) -> Result<PresenceQueryResult, StatusError> {
+        let future = pin!(self.deps.queries.presence(client_id));
+        InRuntime { runtime: &self.deps.runtime, future }.await
     }
 
-    fn shown(&self, client_id: &ClientId, answer: &PresenceAnswer) -> Response<Bytes> {
+    fn presence_response(&self, client_id: &ClientId, answer: &PresenceQueryResult) -> Response<Bytes> {
         let client = match &answer.client {
-            Some(client) => ClientView::of(client),
+            Some(client) => ClientView::new(client),
             None => ClientView { client_id: client_id.as_str(), ..ClientView::default() },
         };
         let half_open_bound_ms = client.keep_alive.filter(|_| client.online).and_then(half_open_bound_ms);
-        let view = Presence {
+        let view = PresenceResponse {
             client,
             partition: answer.partition.0,
             index: answer.index.0,

@@ -7,12 +7,12 @@ use crate::{
     in_runtime::InRuntime,
     metrics::LIMITED_TOTAL,
     request::{
-        authentication::{self, own_client_id, source_address},
+        authentication::{self, certificate_client_id, source_address},
         body,
         client_id_path::{BadClientId, percent_decoded},
-        connection_number::unnamed,
+        connection_number::default_client_id,
     },
-    response::page,
+    response::uncached_response,
 };
 use actix_http::{
     Request, Response, StatusCode,
@@ -30,15 +30,15 @@ const MESSAGE_ID: HeaderName = HeaderName::from_static("x-message-id");
 const MATCHED: HeaderName = HeaderName::from_static("rollcall-matched");
 
 /// The parts of a publish request that are known before its body is read.
-struct Announced {
-    from: HttpPublisher,
+struct PublishHead {
+    publisher: HttpPublisher,
     topic: String,
     parameters: PublishParameters,
 }
 
 impl Worker {
     pub(crate) async fn publish(&self, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-        let announced = match self.announced(request).await {
+        let announced = match self.check_publish_head(request).await {
             Ok(announced) => announced,
             Err(problem) => {
                 // Drain a small body, so that the client can read the error before the connection closes.
@@ -46,58 +46,61 @@ impl Worker {
                 return Err(problem);
             }
         };
-        let most = self.changes.publish.payload_bytes_max;
+        let max = self.write_limits.publish.payload_bytes_max;
         let declared = body::declared_length(request.head().headers());
-        let weight = declared.map_or(most, |length| usize::try_from(length).unwrap_or(usize::MAX).min(most));
-        let _permits =
-            self.changes.payloads.take_many(weight.max(MESSAGE_BYTES_MIN)).ok_or(Problem::TOO_MANY_PUBLISHES)?;
-        let payload = body::read(request, most, Problem::PAYLOAD_TOO_LARGE).await.inspect_err(|problem| {
+        let weight = declared.map_or(max, |length| usize::try_from(length).unwrap_or(usize::MAX).min(max));
+        let _permits = self
+            .write_limits
+            .payload_permits
+            .try_acquire_many(weight.max(MESSAGE_BYTES_MIN))
+            .ok_or(Problem::TOO_MANY_PUBLISHES)?;
+        let payload = body::read(request, max, Problem::PAYLOAD_TOO_LARGE).await.inspect_err(|problem| {
             if *problem == Problem::PAYLOAD_TOO_LARGE {
-                limited("payload_bytes_max");
+                record_limit_hit("payload_bytes_max");
             }
         })?;
-        let Announced { from, topic, parameters } = announced;
+        let PublishHead { publisher, topic, parameters } = announced;
         let PublishParameters { qos, retain, properties, .. } = parameters;
         let message = Message { topic, payload, qos, retain, properties };
-        let future = pin!(self.parts.data_plane.clone().publish(from, message));
-        let taken = InRuntime { runtime: &self.parts.runtime, future }.await?;
-        Ok(answered(taken.matched))
+        let future = pin!(self.deps.data_plane.clone().publish(publisher, message));
+        let taken = InRuntime { runtime: &self.deps.runtime, future }.await?;
+        Ok(publish_response(taken.matched))
     }
 
     /// Authenticates the publisher and validates the topic and parameters, before the body is read. The broker runs its
     /// own checks later.
-    async fn announced(&self, request: &Request) -> Result<Announced, Problem> {
-        let account = authentication::account(&self.parts, request).await?;
-        let topic = topic(topic_segment(request.path()).unwrap_or_default(), self.changes.publish)?;
-        let parameters = PublishParameters::of(request.uri().query(), self.client_id_bytes_max)?;
+    async fn check_publish_head(&self, request: &Request) -> Result<PublishHead, Problem> {
+        let account = authentication::authenticate(&self.deps, request).await?;
+        let topic = decode_topic(topic_segment(request.path()).unwrap_or_default(), self.write_limits.publish)?;
+        let parameters = PublishParameters::parse(request.uri().query(), self.client_id_bytes_max)?;
         let client_id = match &parameters.client_id {
             Some(client_id) => client_id.clone(),
             None => {
-                let own = own_client_id(request).and_then(|name| ClientId::new(name).ok());
-                own.map_or_else(|| ClientId::new(&unnamed(request)), Ok).map_err(|_| BadClientId::TooLong)?
+                let own = certificate_client_id(request).and_then(|name| ClientId::new(name).ok());
+                own.map_or_else(|| ClientId::new(&default_client_id(request)), Ok).map_err(|_| BadClientId::TooLong)?
             }
         };
-        self.may_connect_as(&account, &client_id, request)?;
-        let from = HttpPublisher { account, client_id, source: source_address(request) };
-        Ok(Announced { from, topic, parameters })
+        self.check_connect_permission(&account, &client_id, request)?;
+        let publisher = HttpPublisher { account, client_id, source: source_address(request) };
+        Ok(PublishHead { publisher, topic, parameters })
     }
 }
 
 /// Percent-decodes a topic exactly once and validates it. A `+` is not decoded to a space, so it is rejected as a
 /// wildcard.
-fn topic(raw: &str, limits: PublishLimits) -> Result<String, Problem> {
+fn decode_topic(raw: &str, limits: PublishLimits) -> Result<String, Problem> {
     let topic = percent_decoded(raw, false).map_err(|error| match error {
         BadClientId::NotUtf8 => Problem::bad_topic("the topic is not valid UTF-8"),
         _ => {
             Problem::bad_topic("the topic has an invalid percent-escape: % must be followed by two hexadecimal digits")
         }
     })?;
-    check(&topic, limits)?;
+    validate_topic(&topic, limits)?;
     Ok(topic.into_owned())
 }
 
 /// Checks that the topic is a valid MQTT topic name within the configured limits.
-pub(crate) fn check(topic: &str, limits: PublishLimits) -> Result<(), Problem> {
+pub(crate) fn validate_topic(topic: &str, limits: PublishLimits) -> Result<(), Problem> {
     check_topic_name(topic).map_err(|error| {
         Problem::bad_topic(match error {
             TopicNameError::Empty => "the topic is empty",
@@ -107,23 +110,23 @@ pub(crate) fn check(topic: &str, limits: PublishLimits) -> Result<(), Problem> {
         })
     })?;
     if limits.topic_bytes_max > 0 && topic.len() > limits.topic_bytes_max {
-        limited("topic_bytes_max");
+        record_limit_hit("topic_bytes_max");
         return Err(Problem::bad_topic("the topic is longer than topic_bytes_max"));
     }
     if limits.topic_levels_max > 0 && topic_levels(topic) > limits.topic_levels_max {
-        limited("topic_levels_max");
+        record_limit_hit("topic_levels_max");
         return Err(Problem::bad_topic("the topic has more levels than topic_levels_max"));
     }
     Ok(())
 }
 
-fn limited(kind: &'static str) {
+fn record_limit_hit(kind: &'static str) {
     metrics::counter!(LIMITED_TOTAL, "kind" => kind).increment(1);
 }
 
 /// Builds the success response, which has only headers.
-fn answered(matched: bool) -> Response<Bytes> {
-    let mut response = page(StatusCode::OK, "", Bytes::new());
+fn publish_response(matched: bool) -> Response<Bytes> {
+    let mut response = uncached_response(StatusCode::OK, "", Bytes::new());
     let headers = response.headers_mut();
     headers.remove(CONTENT_TYPE);
     // Hex digits are always a valid header value.

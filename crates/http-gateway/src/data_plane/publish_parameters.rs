@@ -1,14 +1,14 @@
 //! Parses the query parameters of an HTTP publish, which correspond to the flags and properties of an MQTT PUBLISH.
 
 use crate::request::{
-    client_id_path::{checked, percent_decoded, percent_decoded_bytes},
+    client_id_path::{parse_client_id, percent_decoded, percent_decoded_bytes},
     parameters::{BadParameter, Parameters, pairs},
 };
 use rollcall_types::{ClientId, MessageProperties, QoS, check_topic_name};
 use std::collections::BTreeMap;
 
 /// The single-valued text parameters. `username` is accepted but ignored, because the credentials determine the user.
-const KNOWN: &[&str] = &[
+const KNOWN_PARAMETERS: &[&str] = &[
     "qos",
     "retained",
     "client_id",
@@ -21,16 +21,16 @@ const KNOWN: &[&str] = &[
 /// This parameter's value may be arbitrary bytes.
 const CORRELATION_DATA: &str = "CorrelationData";
 /// The prefix of `UserProp.N.Key` and `UserProp.N.Value`.
-const USER_PROPERTY: &str = "UserProp.";
+const USER_PROPERTY_PREFIX: &str = "UserProp.";
 /// Maximum number of digits of `N` in `UserProp.N.Key`.
 const USER_PROPERTY_DIGITS_MAX: usize = 9;
 
-const UNKNOWN: &str = "unknown query parameter; valid parameters are qos, retained, client_id, username, ResponseTopic, \
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are qos, retained, client_id, username, ResponseTopic, \
  CorrelationData, ContentType, PayloadFormatIndicator, MessageExpiryInterval, UserProp.N.Key and \
  UserProp.N.Value";
-const USER_PROPERTY_NAME: &str =
+const USER_PROPERTY_NAME_ERROR: &str =
     "a user property must be named UserProp.N.Key or UserProp.N.Value, where N has at most 9 digits";
-const USER_PROPERTY_VALUE: &str =
+const USER_PROPERTY_VALUE_ERROR: &str =
     "UserProp.N.Key and UserProp.N.Value must each appear exactly once and be valid UTF-8 without U+0000";
 
 /// The options of a publish request, without its topic and payload.
@@ -43,44 +43,44 @@ pub(crate) struct PublishParameters {
 }
 
 impl PublishParameters {
-    pub(crate) fn of(query: Option<&str>, client_id_bytes_max: usize) -> Result<PublishParameters, BadParameter> {
-        let is_refused = |name: &str| name != CORRELATION_DATA && !name.starts_with(USER_PROPERTY);
-        let given = Parameters::with(query, KNOWN, is_refused).map_err(|error| match error {
-            BadParameter::Unknown => BadParameter::Value(UNKNOWN),
+    pub(crate) fn parse(query: Option<&str>, client_id_bytes_max: usize) -> Result<PublishParameters, BadParameter> {
+        let is_refused = |name: &str| name != CORRELATION_DATA && !name.starts_with(USER_PROPERTY_PREFIX);
+        let given = Parameters::parse_with(query, KNOWN_PARAMETERS, is_refused).map_err(|error| match error {
+            BadParameter::Unknown => BadParameter::Invalid(UNKNOWN_PARAMETER_ERROR),
             error => error,
         })?;
         let qos = match given.get("qos") {
             Some("0") => QoS::AtMostOnce,
             None | Some("1") => QoS::AtLeastOnce,
             Some("2") => QoS::ExactlyOnce,
-            Some(_) => return Err(BadParameter::Value("qos must be 0, 1 or 2")),
+            Some(_) => return Err(BadParameter::Invalid("qos must be 0, 1 or 2")),
         };
         let retain = match given.get("retained") {
             None | Some("false") => false,
             Some("true") => true,
-            Some(_) => return Err(BadParameter::Value("retained must be true or false")),
+            Some(_) => return Err(BadParameter::Invalid("retained must be true or false")),
         };
-        let client_id = given.get("client_id").map(|text| checked(text, client_id_bytes_max));
+        let client_id = given.get("client_id").map(|text| parse_client_id(text, client_id_bytes_max));
         let client_id = client_id.transpose().map_err(BadParameter::ClientId)?;
-        Ok(PublishParameters { qos, retain, client_id, properties: properties(query, &given)? })
+        Ok(PublishParameters { qos, retain, client_id, properties: parse_properties(query, &given)? })
     }
 }
 
-fn properties(query: Option<&str>, given: &Parameters<'_>) -> Result<MessageProperties, BadParameter> {
+fn parse_properties(query: Option<&str>, given: &Parameters<'_>) -> Result<MessageProperties, BadParameter> {
     let utf8_payload = match given.get("PayloadFormatIndicator") {
         None | Some("0") => false,
         Some("1") => true,
-        Some(_) => return Err(BadParameter::Value("PayloadFormatIndicator must be 0, or 1 for a UTF-8 payload")),
+        Some(_) => return Err(BadParameter::Invalid("PayloadFormatIndicator must be 0, or 1 for a UTF-8 payload")),
     };
     let expiry = "MessageExpiryInterval must be a whole number of seconds from 0 to 4294967295";
     let expiry_s = given.number("MessageExpiryInterval", 0..=u64::from(u32::MAX), expiry)?;
     let content_type = given.get("ContentType").map(str::to_owned);
     if content_type.as_deref().is_some_and(has_null) {
-        return Err(BadParameter::Value("ContentType contains U+0000"));
+        return Err(BadParameter::Invalid("ContentType contains U+0000"));
     }
     let response_topic = given.get("ResponseTopic").map(str::to_owned);
     if response_topic.as_deref().is_some_and(|topic| check_topic_name(topic).is_err()) {
-        return Err(BadParameter::Value("ResponseTopic must be a valid topic name, without wildcards or U+0000"));
+        return Err(BadParameter::Invalid("ResponseTopic must be a valid topic name, without wildcards or U+0000"));
     }
     Ok(MessageProperties {
         utf8_payload,
@@ -93,7 +93,7 @@ fn properties(query: Option<&str>, given: &Parameters<'_>) -> Result<MessageProp
 }
 
 fn correlation_data(query: Option<&str>) -> Result<Option<Vec<u8>>, BadParameter> {
-    let bad = BadParameter::Value(
+    let bad = BadParameter::Invalid(
         "CorrelationData has an invalid percent-escape: % must be followed by two hexadecimal digits",
     );
     let mut data = None;
@@ -108,26 +108,26 @@ fn correlation_data(query: Option<&str>) -> Result<Option<Vec<u8>>, BadParameter
 
 /// Returns the user properties sorted by their number `N`, regardless of their order in the query string.
 fn user_properties(query: Option<&str>) -> Result<Vec<(String, String)>, BadParameter> {
-    let bad = |sentence| BadParameter::Value(sentence);
+    let bad = |sentence| BadParameter::Invalid(sentence);
     let mut found: BTreeMap<u32, (Option<String>, Option<String>)> = BTreeMap::new();
     for (name, value) in pairs(query) {
-        let Some(rest) = name.strip_prefix(USER_PROPERTY) else { continue };
-        let (number, part) = rest.split_once('.').ok_or(bad(USER_PROPERTY_NAME))?;
+        let Some(rest) = name.strip_prefix(USER_PROPERTY_PREFIX) else { continue };
+        let (number, part) = rest.split_once('.').ok_or(bad(USER_PROPERTY_NAME_ERROR))?;
         let is_number = number.len() <= USER_PROPERTY_DIGITS_MAX && number.bytes().all(|byte| byte.is_ascii_digit());
-        let number = number.parse().ok().filter(|_| is_number).ok_or(bad(USER_PROPERTY_NAME))?;
+        let number = number.parse().ok().filter(|_| is_number).ok_or(bad(USER_PROPERTY_NAME_ERROR))?;
         let (key, text) = found.entry(number).or_default();
         let place = match part {
             "Key" => key,
             "Value" => text,
-            _ => return Err(bad(USER_PROPERTY_NAME)),
+            _ => return Err(bad(USER_PROPERTY_NAME_ERROR)),
         };
-        let value = percent_decoded(value, true).map_err(|_| bad(USER_PROPERTY_VALUE))?;
+        let value = percent_decoded(value, true).map_err(|_| bad(USER_PROPERTY_VALUE_ERROR))?;
         if has_null(&value) || place.replace(value.into_owned()).is_some() {
-            return Err(bad(USER_PROPERTY_VALUE));
+            return Err(bad(USER_PROPERTY_VALUE_ERROR));
         }
     }
     let both = |(key, value): (Option<String>, Option<String>)| Some((key?, value?));
-    found.into_values().map(|parts| both(parts).ok_or(bad(USER_PROPERTY_VALUE))).collect()
+    found.into_values().map(|parts| both(parts).ok_or(bad(USER_PROPERTY_VALUE_ERROR))).collect()
 }
 
 pub(crate) fn has_null(text: &str) -> bool {
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     fn of(query: &str) -> Result<PublishParameters, BadParameter> {
-        PublishParameters::of(Some(query), 100)
+        PublishParameters::parse(Some(query), 100)
     }
 
     #[test]
@@ -152,7 +152,7 @@ mod tests {
             client_id: None,
             properties: MessageProperties::default(),
         };
-        assert_eq!(PublishParameters::of(None, 100), Ok(bare.clone()));
+        assert_eq!(PublishParameters::parse(None, 100), Ok(bare.clone()));
         assert_eq!(of("username=x&qos=1&retained=false&PayloadFormatIndicator=0"), Ok(bare));
     }
 
@@ -208,7 +208,7 @@ mod tests {
             ("retain=true", "retained"),
         ] {
             match of(query) {
-                Err(BadParameter::Value(sentence)) => assert!(sentence.contains(name), "{query}: {sentence}"),
+                Err(BadParameter::Invalid(sentence)) => assert!(sentence.contains(name), "{query}: {sentence}"),
                 other => panic!("{query}: {other:?}"),
             }
         }

@@ -32,7 +32,7 @@ pub(crate) const ROUTES: [Route; 7] =
     [Route::Status, Route::Batch, Route::Presence, Route::Clients, Route::Events, Route::Publish, Route::KeepAlive];
 
 impl Route {
-    pub(crate) fn of(path: &str) -> Option<Route> {
+    pub(crate) fn from_path(path: &str) -> Option<Route> {
         if status_segment(path).is_some() {
             return Some(Route::Status);
         }
@@ -55,12 +55,12 @@ impl Route {
     }
 
     /// Returns true if the endpoint changes state. Its 503 responses then include `may_have_happened`.
-    pub(crate) fn changes(self) -> bool {
+    pub(crate) fn is_write(self) -> bool {
         matches!(self, Route::Publish | Route::KeepAlive)
     }
 
     /// Returns true if the endpoint's handler serves this method. OPTIONS is handled separately for all endpoints.
-    pub(crate) fn takes(self, method: &Method) -> bool {
+    pub(crate) fn handles_method(self, method: &Method) -> bool {
         *method != Method::OPTIONS && self.methods().split(", ").any(|name| name == method.as_str())
     }
 }
@@ -68,20 +68,20 @@ impl Route {
 /// Returns the percent-encoded id in `/client-id/{client-id}/status`, or `None` for any other path. The id must be a
 /// single segment, so an unencoded slash does not match.
 pub(crate) fn status_segment(path: &str) -> Option<&str> {
-    between(path, "/client-id/", "/status")
+    segment_between(path, "/client-id/", "/status")
 }
 
 /// Returns the percent-encoded id in `/clients/{client-id}/presence`.
 pub(crate) fn presence_segment(path: &str) -> Option<&str> {
-    between(path, "/clients/", "/presence")
+    segment_between(path, "/clients/", "/presence")
 }
 
 /// Returns the percent-encoded topic in `/topics/{topic}`, which must be a single segment.
 pub(crate) fn topic_segment(path: &str) -> Option<&str> {
-    between(path, "/topics/", "")
+    segment_between(path, "/topics/", "")
 }
 
-fn between<'a>(path: &'a str, before: &str, behind: &str) -> Option<&'a str> {
+fn segment_between<'a>(path: &'a str, before: &str, behind: &str) -> Option<&'a str> {
     let segment = path.strip_prefix(before)?.strip_suffix(behind)?;
     (!segment.contains('/')).then_some(segment)
 }
@@ -92,13 +92,16 @@ mod tests {
 
     #[test]
     fn what_a_refusal_names_is_what_is_taken() {
-        let of = |path| Route::of(path).map(|route| [Method::GET, Method::HEAD, Method::POST].map(|m| route.takes(&m)));
+        let of = |path| {
+            Route::from_path(path)
+                .map(|route| [Method::GET, Method::HEAD, Method::POST].map(|m| route.handles_method(&m)))
+        };
         assert_eq!(of("/presence/events"), Some([true, true, false]));
         assert_eq!(of("/clients/a/presence"), Some([true, true, false]));
         assert_eq!(of("/client-id/a/status"), Some([true, true, true]));
         assert_eq!(of("/topics/a%2Fb"), Some([false, false, true]));
         assert_eq!(of("/keep-alive"), Some([false, false, true]));
         assert_eq!(of("/nothing"), None);
-        assert!(!Route::Status.takes(&Method::OPTIONS) && !Route::Status.takes(&Method::PUT));
+        assert!(!Route::Status.handles_method(&Method::OPTIONS) && !Route::Status.handles_method(&Method::PUT));
     }
 }

@@ -3,7 +3,7 @@
 use crate::{
     data_plane::{
         route::status_segment,
-        wait::{Wait, wait},
+        wait::{LongPoll, parse_long_poll},
         worker::Worker,
     },
     error_response::Problem,
@@ -15,7 +15,7 @@ use actix_http::{
     header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue},
 };
 use bytes::Bytes;
-use rollcall_contracts::StatusAnswer;
+use rollcall_contracts::OnlineStatus;
 use std::pin::pin;
 
 const ONLINE: &[u8] = br#"{"online":true}"#;
@@ -29,31 +29,31 @@ const NODE: HeaderName = HeaderName::from_static("rollcall-node");
 impl Worker {
     pub(crate) async fn status(&self, request: &mut Request, waited: &mut bool) -> Result<Response<Bytes>, Problem> {
         body::ignore(request).await?;
-        let account = authentication::account(&self.parts, request).await?;
+        let account = authentication::authenticate(&self.deps, request).await?;
         let segment = status_segment(request.path()).unwrap_or_default();
         let client_id = decode_segment(segment, self.client_id_bytes_max)?;
         let query = request.uri().query();
         let connecting_as = query_client_id(query, self.client_id_bytes_max)?;
-        let wait = wait(query)?;
-        self.may_ask(&account, connecting_as.as_ref(), request)?;
-        let Some(Wait { online, within }) = wait else {
-            self.parts.admission.charge(1)?;
-            return Ok(answered(&self.batcher.status(client_id).await?));
+        let wait = parse_long_poll(query)?;
+        self.check_query_permission(&account, connecting_as.as_ref(), request)?;
+        let Some(LongPoll { online, timeout }) = wait else {
+            self.deps.admission.charge(1)?;
+            return Ok(status_response(&self.batcher.status(client_id).await?));
         };
         *waited = true;
-        let _permit = self.waits.take().ok_or_else(|| self.questions.no_place_to_wait())?;
-        self.parts.admission.charge(1)?;
-        let _waiting = self.questions.waiting();
-        let future = pin!(self.parts.questions.status_when(client_id, online, within));
-        let answer = InRuntime { runtime: &self.parts.runtime, future }.await?;
+        let _permit = self.long_poll_permits.try_acquire().ok_or_else(|| self.request_metrics.reject_long_poll())?;
+        self.deps.admission.charge(1)?;
+        let _waiting = self.request_metrics.track_long_poll();
+        let future = pin!(self.deps.queries.wait_for_status(client_id, online, timeout));
+        let answer = InRuntime { runtime: &self.deps.runtime, future }.await?;
         // Authorize again, because credentials and policies may have changed during the long poll.
-        let account = authentication::account(&self.parts, request).await?;
-        self.may_ask(&account, connecting_as.as_ref(), request)?;
-        Ok(answered(&answer))
+        let account = authentication::authenticate(&self.deps, request).await?;
+        self.check_query_permission(&account, connecting_as.as_ref(), request)?;
+        Ok(status_response(&answer))
     }
 }
 
-fn answered(answer: &StatusAnswer) -> Response<Bytes> {
+fn status_response(answer: &OnlineStatus) -> Response<Bytes> {
     let body = Bytes::from_static(if answer.online { ONLINE } else { OFFLINE });
     let mut response = Response::with_body(StatusCode::OK, body);
     let headers = response.headers_mut();

@@ -3,7 +3,7 @@
 //! its own thread.
 
 use actix_web::rt;
-use rollcall_contracts::{PresenceStore, StatusAnswer, StatusError, StatusInbox};
+use rollcall_contracts::{OnlineStatus, PresenceStore, StatusError, StatusReceiver};
 use rollcall_types::ClientId;
 use std::{
     cell::{Cell, RefCell},
@@ -15,29 +15,29 @@ use std::{
 use tokio::sync::{mpsc, oneshot};
 
 /// Interval at which pending queries are checked for expired deadlines.
-const SWEEP_EVERY: Duration = Duration::from_millis(20);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of result batches queued for the worker.
-const MESSAGES_MAX: usize = 65_536;
+const CHANNEL_CAPACITY: usize = 65_536;
 
-type Answer = Result<StatusAnswer, StatusError>;
-type Answers = Vec<(u64, Answer)>;
-type Waiting = Rc<RefCell<HashMap<u64, (Instant, oneshot::Sender<Answer>)>>>;
+type StatusResult = Result<OnlineStatus, StatusError>;
+type ResultBatch = Vec<(u64, StatusResult)>;
+type PendingQueries = Rc<RefCell<HashMap<u64, (Instant, oneshot::Sender<StatusResult>)>>>;
 
 /// Tracks the in-flight status queries of one worker.
 pub(crate) struct StatusBatcher {
     presence: Arc<dyn PresenceStore>,
-    inbox: Arc<dyn StatusInbox>,
-    waiting: Waiting,
-    next: Cell<u64>,
-    handing_out: rt::task::JoinHandle<()>,
+    inbox: Arc<dyn StatusReceiver>,
+    pending: PendingQueries,
+    next_ticket: Cell<u64>,
+    dispatch_task: rt::task::JoinHandle<()>,
 }
 
 /// Sends results from any thread to the worker. Each message completes pending queries, so the number of connections
 /// bounds the queue length.
-struct Inbox(mpsc::Sender<Answers>);
+struct ResultSender(mpsc::Sender<ResultBatch>);
 
-impl StatusInbox for Inbox {
-    fn answers(&self, answers: Answers) {
+impl StatusReceiver for ResultSender {
+    fn deliver_results(&self, answers: ResultBatch) {
         // Sending fails if the worker has exited, which ends its requests, or if it is stalled, in which case its
         // requests time out.
         let _ = self.0.try_send(answers);
@@ -47,25 +47,31 @@ impl StatusInbox for Inbox {
 impl StatusBatcher {
     /// Creates a batcher and spawns its dispatch task on the current worker thread.
     pub(crate) fn open(presence: Arc<dyn PresenceStore>) -> StatusBatcher {
-        let (inbox, answers) = mpsc::channel(MESSAGES_MAX);
-        let waiting = Waiting::default();
-        let handing_out = rt::spawn(hand_out(Rc::clone(&waiting), answers));
-        StatusBatcher { presence, inbox: Arc::new(Inbox(inbox)), waiting, next: Cell::new(0), handing_out }
+        let (inbox, answers) = mpsc::channel(CHANNEL_CAPACITY);
+        let pending = PendingQueries::default();
+        let dispatch_task = rt::spawn(dispatch_results(Rc::clone(&pending), answers));
+        StatusBatcher {
+            presence,
+            inbox: Arc::new(ResultSender(inbox)),
+            pending,
+            next_ticket: Cell::new(0),
+            dispatch_task,
+        }
     }
 
     /// Returns the client's status from a linearizable read.
-    pub(crate) async fn status(&self, client_id: ClientId) -> Answer {
-        let ticket = self.next.get();
-        self.next.set(ticket.wrapping_add(1));
+    pub(crate) async fn status(&self, client_id: ClientId) -> StatusResult {
+        let ticket = self.next_ticket.get();
+        self.next_ticket.set(ticket.wrapping_add(1));
         let (reply, answer) = oneshot::channel();
-        // Register the query first, because the result may arrive before `ask` returns.
+        // Register the query first, because the result may arrive before `submit_status_query` returns.
         let far = Instant::now() + Duration::from_secs(60);
-        self.waiting.borrow_mut().insert(ticket, (far, reply));
-        let _entry = Entry { waiting: &self.waiting, ticket };
-        match self.presence.ask(&client_id, ticket, &self.inbox) {
+        self.pending.borrow_mut().insert(ticket, (far, reply));
+        let _entry = PendingQueryGuard { pending: &self.pending, ticket };
+        match self.presence.submit_status_query(&client_id, ticket, &self.inbox) {
             None => self.presence.status(client_id).await,
             Some(until) => {
-                if let Some((deadline, _)) = self.waiting.borrow_mut().get_mut(&ticket) {
+                if let Some((deadline, _)) = self.pending.borrow_mut().get_mut(&ticket) {
                     *deadline = until;
                 }
                 answer.await.unwrap_or(Err(StatusError::NotReady))
@@ -76,24 +82,24 @@ impl StatusBatcher {
 
 impl Drop for StatusBatcher {
     fn drop(&mut self) {
-        self.handing_out.abort();
+        self.dispatch_task.abort();
     }
 }
 
 /// Removes a pending query when its request completes or is cancelled.
-struct Entry<'a> {
-    waiting: &'a Waiting,
+struct PendingQueryGuard<'a> {
+    pending: &'a PendingQueries,
     ticket: u64,
 }
 
-impl Drop for Entry<'_> {
+impl Drop for PendingQueryGuard<'_> {
     fn drop(&mut self) {
-        self.waiting.borrow_mut().remove(&self.ticket);
+        self.pending.borrow_mut().remove(&self.ticket);
     }
 }
 
-async fn hand_out(waiting: Waiting, mut answers: mpsc::Receiver<Answers>) {
-    let mut sweep = tokio::time::interval(SWEEP_EVERY);
+async fn dispatch_results(waiting: PendingQueries, mut answers: mpsc::Receiver<ResultBatch>) {
+    let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
     sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -128,11 +134,11 @@ mod tests {
     use super::*;
     use async_trait::async_trait;
     use parking_lot::Mutex;
-    use rollcall_contracts::{ClaimError, ClaimGranted, Recorded};
+    use rollcall_contracts::{ClaimError, ClaimGranted, RecordFuture};
     use rollcall_presence::ClaimDetails;
     use rollcall_types::{DisconnectReason, Epoch, LogIndex, PartitionId};
 
-    type Asked = (u64, Arc<dyn StatusInbox>);
+    type Asked = (u64, Arc<dyn StatusReceiver>);
 
     /// Keeps what it is asked; the test answers.
     #[derive(Default)]
@@ -146,26 +152,26 @@ mod tests {
         async fn claim(&self, _: ClaimDetails) -> Result<ClaimGranted, ClaimError> {
             Err(ClaimError::NotServing)
         }
-        fn release(&self, _: ClientId, _: Epoch, _: DisconnectReason) -> Recorded {
+        fn release(&self, _: ClientId, _: Epoch, _: DisconnectReason) -> RecordFuture {
             Box::pin(std::future::ready(Err(ClaimError::NotServing)))
         }
         async fn kick(&self, _: ClientId) -> Result<bool, ClaimError> {
             Err(ClaimError::NotServing)
         }
-        async fn status(&self, _: ClientId) -> Answer {
+        async fn status(&self, _: ClientId) -> StatusResult {
             Err(StatusError::NotReady)
         }
-        fn ask(&self, _: &ClientId, ticket: u64, inbox: &Arc<dyn StatusInbox>) -> Option<Instant> {
+        fn submit_status_query(&self, _: &ClientId, ticket: u64, inbox: &Arc<dyn StatusReceiver>) -> Option<Instant> {
             self.asked.lock().push((ticket, Arc::clone(inbox)));
             Some(Instant::now() + self.patience)
         }
-        async fn released(&self, _: Duration) -> bool {
+        async fn wait_for_releases(&self, _: Duration) -> bool {
             true
         }
     }
 
-    fn answer(index: u64) -> StatusAnswer {
-        StatusAnswer { online: true, partition: PartitionId(0), index: LogIndex(index), epoch: None, node: None }
+    fn answer(index: u64) -> OnlineStatus {
+        OnlineStatus { online: true, partition: PartitionId(0), index: LogIndex(index), epoch: None, node: None }
     }
 
     fn on_a_worker<F: Future<Output = ()>>(test: F) {
@@ -184,11 +190,11 @@ mod tests {
                 }
                 let asked = std::mem::take(&mut *store.asked.lock());
                 let answers = asked.iter().rev().map(|(ticket, _)| (*ticket, Ok(answer(*ticket + 100)))).collect();
-                asked[0].1.answers(answers);
+                asked[0].1.deliver_results(answers);
             };
             let (first, second, ()) = tokio::join!(batcher.status(id.clone()), batcher.status(id), answering);
             assert_eq!((first.unwrap().index, second.unwrap().index), (LogIndex(100), LogIndex(101)));
-            assert!(batcher.waiting.borrow().is_empty());
+            assert!(batcher.pending.borrow().is_empty());
         });
     }
 
@@ -199,8 +205,8 @@ mod tests {
             let batcher = StatusBatcher::open(store.clone());
             assert_eq!(batcher.status(ClientId::new("a").unwrap()).await, Err(StatusError::NoQuorum));
             let (ticket, inbox) = store.asked.lock().pop().unwrap();
-            inbox.answers(vec![(ticket, Ok(answer(1)))]);
-            assert!(batcher.waiting.borrow().is_empty());
+            inbox.deliver_results(vec![(ticket, Ok(answer(1)))]);
+            assert!(batcher.pending.borrow().is_empty());
         });
     }
 
@@ -211,7 +217,7 @@ mod tests {
             let batcher = StatusBatcher::open(store);
             let given_up = tokio::time::timeout(Duration::from_millis(1), batcher.status(ClientId::new("a").unwrap()));
             assert!(given_up.await.is_err());
-            assert!(batcher.waiting.borrow().is_empty());
+            assert!(batcher.pending.borrow().is_empty());
         });
     }
 }

@@ -13,17 +13,17 @@ use crate::{
     },
     error_response::{Problem, options},
     events::{
-        access::{may_query, may_read_all},
-        streams::Streams,
+        access::{check_presence_access, may_read_all},
+        streams::StreamPool,
     },
-    metrics::{QuestionMetrics, StatusMetrics},
+    metrics::{RequestMetrics, StatusMetrics},
     permits::Permits,
     request::{
-        authentication::{self, own_client_id, source_address},
+        authentication::{self, certificate_client_id, source_address},
         body,
-        connection_number::unnamed,
+        connection_number::default_client_id,
         parameters::query_client_id,
-        proxies::name_client,
+        proxies::apply_forwarded_for,
     },
 };
 use actix_http::{ConnectionType, Method, Request, Response};
@@ -44,66 +44,70 @@ use std::{
 use tracing::Instrument as _;
 
 /// Maximum number of batch queries in flight, including those whose body is still being read. Further ones get 503.
-const BATCHES_AT_ONCE_MAX: usize = 256;
+const BATCH_CONCURRENCY: usize = 256;
 /// Maximum number of list requests in flight. Further ones get 503.
-const LISTS_AT_ONCE_MAX: usize = 64;
+const LIST_CONCURRENCY: usize = 64;
 /// Maximum number of keep-alive changes in flight. Further ones get 503.
-const KEEP_ALIVES_AT_ONCE_MAX: usize = 1024;
+const KEEP_ALIVE_CONCURRENCY: usize = 1024;
 /// Maximum total size of in-flight payloads, raised to the maximum payload size if that is larger. Further publishes
 /// get 503.
-const PAYLOAD_BYTES_AT_ONCE_MAX: usize = 64 << 20;
+const IN_FLIGHT_PAYLOAD_BYTES_MAX: usize = 64 << 20;
 
 /// Creates one [`DataPlaneService`] per worker.
 #[derive(Clone)]
 pub(crate) struct WorkerFactory {
-    parts: Arc<OnceLock<Dependencies>>,
+    deps: Arc<OnceLock<Dependencies>>,
     /// Proxies whose `X-Forwarded-For` header is trusted.
     pub(crate) proxies: Arc<[Network]>,
     client_id_bytes_max: usize,
     cluster: Arc<str>,
-    batches: Permits,
-    lists: Permits,
-    waits: Permits,
-    streams: Streams,
+    batch_permits: Permits,
+    list_permits: Permits,
+    long_poll_permits: Permits,
+    streams: StreamPool,
     heartbeat: Duration,
-    changes: Changes,
+    write_limits: WriteLimits,
 }
 
 impl WorkerFactory {
-    pub(crate) fn new(config: &GatewayConfig, parts: Arc<OnceLock<Dependencies>>) -> WorkerFactory {
+    pub(crate) fn new(config: &GatewayConfig, deps: Arc<OnceLock<Dependencies>>) -> WorkerFactory {
         WorkerFactory {
-            parts,
+            deps,
             proxies: Arc::clone(&config.proxies),
             client_id_bytes_max: config.client_id_bytes_max,
             cluster: config.cluster.as_str().into(),
-            batches: Permits::new(BATCHES_AT_ONCE_MAX),
-            lists: Permits::new(LISTS_AT_ONCE_MAX),
-            waits: Permits::new(if config.waits_max == 0 { usize::MAX } else { config.waits_max }),
-            streams: Streams::new(config.streams_max),
+            batch_permits: Permits::new(BATCH_CONCURRENCY),
+            list_permits: Permits::new(LIST_CONCURRENCY),
+            long_poll_permits: Permits::new(if config.long_polls_max == 0 {
+                usize::MAX
+            } else {
+                config.long_polls_max
+            }),
+            streams: StreamPool::new(config.streams_max),
             heartbeat: config.stream_heartbeat,
-            changes: Changes::new(config),
+            write_limits: WriteLimits::new(config),
         }
     }
 }
 
 /// Limits for the publish and keep-alive endpoints.
 #[derive(Clone)]
-pub(crate) struct Changes {
+pub(crate) struct WriteLimits {
     pub(crate) publish: PublishLimits,
     pub(crate) keep_alive_max_s: u16,
     /// One permit per byte of in-flight payload.
-    pub(crate) payloads: Permits,
+    pub(crate) payload_permits: Permits,
     /// One permit per in-flight keep-alive change.
-    pub(crate) keep_alives: Permits,
+    pub(crate) keep_alive_permits: Permits,
 }
 
-impl Changes {
-    fn new(config: &GatewayConfig) -> Changes {
-        Changes {
+impl WriteLimits {
+    fn new(config: &GatewayConfig) -> WriteLimits {
+        WriteLimits {
             publish: config.publish,
             keep_alive_max_s: config.keep_alive_max_s,
-            payloads: Permits::new(PAYLOAD_BYTES_AT_ONCE_MAX.max(config.publish.payload_bytes_max)),
-            keep_alives: Permits::new(KEEP_ALIVES_AT_ONCE_MAX),
+            payload_permits: Permits::new(IN_FLIGHT_PAYLOAD_BYTES_MAX.max(config.publish.payload_bytes_max)),
+            keep_alive_permits: Permits::new(KEEP_ALIVE_CONCURRENCY),
         }
     }
 }
@@ -128,23 +132,23 @@ pub(crate) struct DataPlaneService(Rc<WorkerThread>);
 pub(crate) struct WorkerThread {
     pub(crate) factory: WorkerFactory,
     worker: OnceCell<Worker>,
-    metrics: StatusMetrics,
-    questions: QuestionMetrics,
+    status_metrics: StatusMetrics,
+    request_metrics: RequestMetrics,
 }
 
 /// The services and limits that one thread's request handlers use.
 pub(crate) struct Worker {
-    pub(crate) parts: Dependencies,
+    pub(crate) deps: Dependencies,
     pub(crate) client_id_bytes_max: usize,
-    pub(crate) cluster: Arc<str>,
-    pub(crate) batches: Permits,
-    pub(crate) lists: Permits,
-    pub(crate) waits: Permits,
-    pub(crate) streams: Streams,
+    pub(crate) cluster_name: Arc<str>,
+    pub(crate) batch_permits: Permits,
+    pub(crate) list_permits: Permits,
+    pub(crate) long_poll_permits: Permits,
+    pub(crate) streams: StreamPool,
     /// Heartbeat interval of event streams.
     pub(crate) heartbeat: Duration,
-    pub(crate) changes: Changes,
-    pub(crate) questions: QuestionMetrics,
+    pub(crate) write_limits: WriteLimits,
+    pub(crate) request_metrics: RequestMetrics,
     pub(crate) batcher: StatusBatcher,
 }
 
@@ -158,7 +162,7 @@ impl Service<Request> for DataPlaneService {
     }
 
     fn call(&self, mut request: Request) -> Self::Future {
-        name_client(&mut request, &self.0.factory.proxies);
+        apply_forwarded_for(&mut request, &self.0.factory.proxies);
         let worker = Rc::clone(&self.0);
         Box::pin(async move { Ok(worker.respond(&mut request).await) })
     }
@@ -169,49 +173,49 @@ impl WorkerThread {
         WorkerThread {
             factory: factory.clone(),
             worker: OnceCell::new(),
-            metrics: StatusMetrics::new(),
-            questions: QuestionMetrics::new(),
+            status_metrics: StatusMetrics::new(),
+            request_metrics: RequestMetrics::new(),
         }
     }
 
     /// Returns this thread's worker, or a 503 error while the node is starting.
     pub(crate) fn worker(&self) -> Result<&Worker, Problem> {
-        let parts = self.factory.parts.get().ok_or(StatusError::NotReady)?;
+        let parts = self.factory.deps.get().ok_or(StatusError::NotReady)?;
         Ok(self.worker.get_or_init(|| Worker::new(&self.factory, parts)))
     }
 
     async fn respond(&self, request: &mut Request) -> Response<Body> {
         let began = Instant::now();
-        let Some(route) = Route::of(request.path()) else {
-            return whole(match (request.method(), request.path()) {
+        let Some(route) = Route::from_path(request.path()) else {
+            return into_buffered(match (request.method(), request.path()) {
                 (&Method::OPTIONS, "*") => options(STATUS_METHODS),
-                _ => Problem::NO_SUCH_QUESTION.response(),
+                _ => Problem::NO_SUCH_ENDPOINT.response(),
             });
         };
         let mut waited = false;
-        let mut response = if route.takes(request.method()) {
+        let mut response = if route.handles_method(request.method()) {
             let answer = match self.worker() {
-                Ok(worker) => worker.answer(route, request, &mut waited).await,
+                Ok(worker) => worker.dispatch(route, request, &mut waited).await,
                 Err(starting) => {
                     // Drain a small body, so that the client can read the error before the connection closes.
                     let _unread = body::ignore(request).await;
                     Err(starting)
                 }
             };
-            answer.unwrap_or_else(|problem| whole(problem.on(route).response()))
+            answer.unwrap_or_else(|problem| into_buffered(problem.for_route(route).response()))
         } else if *request.method() == Method::OPTIONS {
-            whole(options(route.methods()))
+            into_buffered(options(route.methods()))
         } else {
-            whole(Problem::method_not_allowed(route.methods()).response())
+            into_buffered(Problem::method_not_allowed(route.methods()).response())
         };
         if request.head().connection_type() == ConnectionType::Upgrade {
             // Upgrades are not supported, and actix cannot reuse a connection that requested one.
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
         match route {
-            Route::Status if waited => self.questions.wait_answered(response.status()),
-            Route::Status => self.metrics.answered(response.status(), began),
-            _ => self.questions.answered(route, response.status(), began),
+            Route::Status if waited => self.request_metrics.record_long_poll_response(response.status()),
+            Route::Status => self.status_metrics.record_response(response.status(), began),
+            _ => self.request_metrics.record_response(route, response.status(), began),
         }
         response
     }
@@ -221,21 +225,26 @@ impl Worker {
     /// Must be called on the worker's own thread, which runs an actix system.
     fn new(factory: &WorkerFactory, parts: &Dependencies) -> Worker {
         Worker {
-            parts: parts.clone(),
+            deps: parts.clone(),
             client_id_bytes_max: factory.client_id_bytes_max,
-            cluster: Arc::clone(&factory.cluster),
-            batches: factory.batches.clone(),
-            lists: factory.lists.clone(),
-            waits: factory.waits.clone(),
+            cluster_name: Arc::clone(&factory.cluster),
+            batch_permits: factory.batch_permits.clone(),
+            list_permits: factory.list_permits.clone(),
+            long_poll_permits: factory.long_poll_permits.clone(),
             streams: factory.streams.clone(),
             heartbeat: factory.heartbeat,
-            changes: factory.changes.clone(),
-            questions: QuestionMetrics::new(),
+            write_limits: factory.write_limits.clone(),
+            request_metrics: RequestMetrics::new(),
             batcher: StatusBatcher::open(Arc::clone(&parts.presence)),
         }
     }
 
-    async fn answer(&self, route: Route, request: &mut Request, waited: &mut bool) -> Result<Response<Body>, Problem> {
+    async fn dispatch(
+        &self,
+        route: Route,
+        request: &mut Request,
+        waited: &mut bool,
+    ) -> Result<Response<Body>, Problem> {
         match route {
             Route::Status => {
                 let span = trace::begin(
@@ -243,55 +252,55 @@ impl Worker {
                     || tracing::info_span!(target: trace::TRACE, "status query", otel.kind = "server"),
                 );
                 let answer = self.status(request, waited).instrument(span).await;
-                answer.map(whole)
+                answer.map(into_buffered)
             }
-            Route::Batch => self.batch(request).await.map(whole),
-            Route::Presence => self.presence(request).await.map(whole),
-            Route::Clients => self.clients(request).await.map(whole),
+            Route::Batch => self.batch(request).await.map(into_buffered),
+            Route::Presence => self.presence(request).await.map(into_buffered),
+            Route::Clients => self.clients(request).await.map(into_buffered),
             Route::Events => self.events(request).await,
-            Route::Publish => self.publish(request).await.map(whole),
-            Route::KeepAlive => self.keep_alive(request).await.map(whole),
+            Route::Publish => self.publish(request).await.map(into_buffered),
+            Route::KeepAlive => self.keep_alive(request).await.map(into_buffered),
         }
     }
 
     /// Authenticates the caller and checks the permission that every query needs.
-    pub(crate) async fn admit(&self, request: &Request) -> Result<Arc<Account>, Problem> {
-        let account = authentication::account(&self.parts, request).await?;
+    pub(crate) async fn authorize(&self, request: &Request) -> Result<Arc<Account>, Problem> {
+        let account = authentication::authenticate(&self.deps, request).await?;
         let connecting_as = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
-        self.may_ask(&account, connecting_as.as_ref(), request)?;
+        self.check_query_permission(&account, connecting_as.as_ref(), request)?;
         Ok(account)
     }
 
-    /// Like `admit`, but also requires the permission to read data about all clients.
-    pub(crate) async fn admit_to_all(&self, request: &Request) -> Result<(), Problem> {
-        let account = self.admit(request).await?;
+    /// Like `authorize`, but also requires the permission to read data about all clients.
+    pub(crate) async fn authorize_read_all(&self, request: &Request) -> Result<(), Problem> {
+        let account = self.authorize(request).await?;
         let named = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
-        let named = named.as_ref().map(ClientId::as_str).or(own_client_id(request)).map(str::to_owned);
-        let client_id = named.unwrap_or_else(|| unnamed(request));
-        match may_read_all(&self.parts, &account, &client_id, source_address(request)) {
+        let named = named.as_ref().map(ClientId::as_str).or(certificate_client_id(request)).map(str::to_owned);
+        let client_id = named.unwrap_or_else(|| default_client_id(request));
+        match may_read_all(&self.deps, &account, &client_id, source_address(request)) {
             true => Ok(()),
-            false => Err(Problem::FORBIDDEN_EVERYBODY),
+            false => Err(Problem::FORBIDDEN_READ_ALL),
         }
     }
 
-    pub(crate) fn may_ask(
+    pub(crate) fn check_query_permission(
         &self,
         account: &Account,
         connecting_as: Option<&ClientId>,
         request: &Request,
     ) -> Result<(), Problem> {
-        let connecting_as = connecting_as.map(ClientId::as_str).or_else(|| own_client_id(request));
-        may_query(&self.parts, account, connecting_as, source_address(request))
+        let connecting_as = connecting_as.map(ClientId::as_str).or_else(|| certificate_client_id(request));
+        check_presence_access(&self.deps, account, connecting_as, source_address(request))
     }
 
     /// Checks that the user may connect with this client id. Publishing requires this for every role.
-    pub(crate) fn may_connect_as(
+    pub(crate) fn check_connect_permission(
         &self,
         account: &Account,
         client_id: &ClientId,
         request: &Request,
     ) -> Result<(), Problem> {
-        match self.parts.admission.may_connect(account, Some(client_id.as_str()), source_address(request)) {
+        match self.deps.admission.may_connect(account, Some(client_id.as_str()), source_address(request)) {
             ConnectPermission::Allowed => Ok(()),
             ConnectPermission::Denied | ConnectPermission::Blocked => Err(Problem::FORBIDDEN),
         }
@@ -303,6 +312,6 @@ fn traceparent(request: &Request) -> Option<&str> {
     request.head().headers().get("traceparent").and_then(|value| value.to_str().ok())
 }
 
-pub(crate) fn whole(response: Response<Bytes>) -> Response<Body> {
-    response.map_body(|_, bytes| Body::Whole(bytes))
+pub(crate) fn into_buffered(response: Response<Bytes>) -> Response<Body> {
+    response.map_body(|_, bytes| Body::Buffered(bytes))
 }

@@ -7,14 +7,14 @@ use crate::{
     config::Dependencies,
     error_response::Problem,
     request::{
-        authentication::{Credentials, is_blocked, own_client_id},
-        connection_number::unnamed,
+        authentication::{Credentials, certificate_client_id, is_blocked},
+        connection_number::default_client_id,
         parameters::query_client_id,
     },
 };
 use actix_http::{Request, StatusCode};
 use rollcall_cluster::DecidedBy;
-use rollcall_contracts::{Account, Asked, ConnectPermission, Role, SourceAddress};
+use rollcall_contracts::{Account, ConnectPermission, PermissionRequest, Role, SourceAddress};
 use rollcall_types::ClientId;
 use std::time::{Duration, Instant};
 
@@ -23,19 +23,22 @@ const ALL_EVENTS: &str = "$events/#";
 
 /// Returns true if the user may read data about all clients. Policies are evaluated with `client_id`.
 pub(crate) fn may_read_all(parts: &Dependencies, account: &Account, client_id: &str, source: SourceAddress) -> bool {
-    account.role >= Role::Viewer || parts.admission.may(account, &Asked::subscribe(client_id, ALL_EVENTS, source))
+    account.role >= Role::Viewer
+        || parts.admission.is_action_allowed(account, &PermissionRequest::subscribe(client_id, ALL_EVENTS, source))
 }
 
 /// Checks that the user may query presence. The user needs the permission to connect, or role `viewer` and no rule that
 /// denies connecting. Viewers can read the same data through the management API.
-pub(crate) fn may_query(
+pub(crate) fn check_presence_access(
     parts: &Dependencies,
     account: &Account,
     client_id: Option<&str>,
     source: SourceAddress,
 ) -> Result<(), Problem> {
-    let no_rule_matches =
-        || parts.admission.explain(account, &Asked::connect(client_id, source)).by == DecidedBy::Default.name();
+    let no_rule_matches = || {
+        parts.admission.explain(account, &PermissionRequest::connect(client_id, source)).decided_by
+            == DecidedBy::Default.name()
+    };
     match parts.admission.may_connect(account, client_id, source) {
         ConnectPermission::Allowed => Ok(()),
         ConnectPermission::Denied if account.role >= Role::Viewer && no_rule_matches() => Ok(()),
@@ -45,22 +48,22 @@ pub(crate) fn may_query(
 
 /// The credentials and scope of an event stream's reader, kept to authorize the reader again.
 pub(crate) struct StreamReader {
-    parts: Dependencies,
+    deps: Dependencies,
     credentials: Credentials,
-    reads: Reads,
+    scope: ReadScope,
     /// Interval for authorizing again while the access rules are unchanged, because credentials and block rules can
     /// expire.
-    every: Duration,
-    looked: Instant,
+    recheck_interval: Duration,
+    checked_at: Instant,
     /// The version of users, policies, block rules and tokens at the last check.
-    version: u64,
+    access_version: u64,
 }
 
-enum Reads {
+enum ReadScope {
     /// The stream was opened through the management API.
-    AsManager,
-    One(ClientId),
-    All {
+    Management,
+    OneClient(ClientId),
+    AllClients {
         /// The client id for the connect permission check, if known.
         connecting_as: Option<String>,
         /// The client id for the subscribe permission check.
@@ -71,56 +74,63 @@ enum Reads {
 impl StreamReader {
     /// Creates the reader for a data plane request, without authorizing it. Fails if the `client_id` parameter is
     /// invalid.
-    pub(crate) fn of_data_plane(
+    pub(crate) fn for_data_plane(
         parts: &Dependencies,
         request: &Request,
         client_id_bytes_max: usize,
         every: Duration,
     ) -> Result<Self, Problem> {
         let reads = match query_client_id(request.uri().query(), client_id_bytes_max)? {
-            Some(client_id) => Reads::One(client_id),
+            Some(client_id) => ReadScope::OneClient(client_id),
             None => {
-                let connecting_as = own_client_id(request).map(str::to_owned);
-                let client_id = connecting_as.clone().unwrap_or_else(|| unnamed(request));
-                Reads::All { connecting_as, client_id }
+                let connecting_as = certificate_client_id(request).map(str::to_owned);
+                let client_id = connecting_as.clone().unwrap_or_else(|| default_client_id(request));
+                ReadScope::AllClients { connecting_as, client_id }
             }
         };
         Ok(StreamReader::new(parts, request, reads, every))
     }
 
     /// Creates the reader for a management API request that is already authorized.
-    pub(crate) fn of_manager(parts: &Dependencies, request: &Request, every: Duration) -> Self {
-        StreamReader::new(parts, request, Reads::AsManager, every)
+    pub(crate) fn for_management(parts: &Dependencies, request: &Request, every: Duration) -> Self {
+        StreamReader::new(parts, request, ReadScope::Management, every)
     }
 
-    fn new(parts: &Dependencies, request: &Request, reads: Reads, every: Duration) -> Self {
-        let version = parts.admission.access_version();
-        let credentials = Credentials::of(request);
-        StreamReader { parts: parts.clone(), credentials, reads, every, looked: Instant::now(), version }
+    fn new(parts: &Dependencies, request: &Request, scope: ReadScope, recheck_interval: Duration) -> Self {
+        let access_version = parts.admission.access_version();
+        let credentials = Credentials::from_request(request);
+        StreamReader {
+            deps: parts.clone(),
+            credentials,
+            scope,
+            recheck_interval,
+            checked_at: Instant::now(),
+            access_version,
+        }
     }
 
     /// Checks that the reader may read the stream. Fails if access is denied or authentication is unavailable.
-    pub(crate) async fn look(&self) -> Result<(), Problem> {
-        let StreamReader { parts, credentials, .. } = self;
+    pub(crate) async fn authorize(&self) -> Result<(), Problem> {
+        let StreamReader { deps, credentials, .. } = self;
         let source = credentials.source;
-        match &self.reads {
-            Reads::AsManager => {
-                let account = credentials.manager(parts).await?;
+        match &self.scope {
+            ReadScope::Management => {
+                let account = credentials.authenticate_management(deps).await?;
                 match account.role {
-                    _ if is_blocked(parts, &account, source) => Err(Problem::BLOCKED),
+                    _ if is_blocked(deps, &account, source) => Err(Problem::BLOCKED),
                     Role::Client => Err(Problem::ROLE_TOO_LOW),
                     Role::Viewer | Role::Operator | Role::Admin => Ok(()),
                 }
             }
-            Reads::One(client_id) => {
-                may_query(parts, &*credentials.account(parts).await?, Some(client_id.as_str()), source)
+            ReadScope::OneClient(client_id) => {
+                check_presence_access(deps, &*credentials.authenticate(deps).await?, Some(client_id.as_str()), source)
             }
-            Reads::All { connecting_as, client_id } => {
-                let account = credentials.account(parts).await?;
-                may_query(parts, &account, connecting_as.as_deref(), source)?;
-                match may_read_all(parts, &account, client_id, source) {
+            ReadScope::AllClients { connecting_as, client_id } => {
+                let account = credentials.authenticate(deps).await?;
+                check_presence_access(deps, &account, connecting_as.as_deref(), source)?;
+                match may_read_all(deps, &account, client_id, source) {
                     true => Ok(()),
-                    false => Err(Problem::FORBIDDEN_EVERYBODY),
+                    false => Err(Problem::FORBIDDEN_READ_ALL),
                 }
             }
         }
@@ -128,13 +138,13 @@ impl StreamReader {
 
     /// Returns false if the reader has lost access. Skips the check while the rules are unchanged and the last check is
     /// recent.
-    pub(crate) async fn still_may(&mut self) -> bool {
-        let (version, now) = (self.parts.admission.access_version(), Instant::now());
-        if version == self.version && now.saturating_duration_since(self.looked) < self.every {
+    pub(crate) async fn is_still_authorized(&mut self) -> bool {
+        let (version, now) = (self.deps.admission.access_version(), Instant::now());
+        if version == self.access_version && now.saturating_duration_since(self.checked_at) < self.recheck_interval {
             return true;
         }
-        (self.version, self.looked) = (version, now);
+        (self.access_version, self.checked_at) = (version, now);
         // The stream continues while authorisation is unavailable.
-        !matches!(self.look().await, Err(no) if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&no.status))
+        !matches!(self.authorize().await, Err(no) if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&no.status))
     }
 }

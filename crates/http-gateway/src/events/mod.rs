@@ -14,14 +14,14 @@ use crate::{
     error_response::Problem,
     events::{
         access::StreamReader,
-        json::{KINDS, name},
-        stream::{EventFilter, EventStream, Following},
-        token::{BadToken, Tokens},
+        json::{EVENT_KINDS, kind_name},
+        stream::{EventFilter, EventStream, StreamContext},
+        token::{BadToken, TokenCodec},
     },
     in_runtime::InRuntime,
     request::{
         body,
-        client_id_path::checked,
+        client_id_path::parse_client_id,
         parameters::{BadParameter, Parameters},
     },
 };
@@ -38,9 +38,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-const KNOWN: &[&str] = &["client_id", "prefix", "kinds", "from"];
-const UNKNOWN: &str = "unknown query parameter; valid parameters are client_id, prefix, kinds and from";
-const KINDS_ARE: &str = "kinds must be a comma-separated list of client_connected and client_disconnected";
+const KNOWN_PARAMETERS: &[&str] = &["client_id", "prefix", "kinds", "from"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are client_id, prefix, kinds and from";
+const KINDS_ERROR: &str = "kinds must be a comma-separated list of client_connected and client_disconnected";
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// Tells nginx and compatible proxies to forward each event without buffering.
@@ -49,9 +49,9 @@ const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 impl Worker {
     pub(crate) async fn events(&self, request: &mut Request) -> Result<Response<Body>, Problem> {
         body::ignore(request).await?;
-        let (most, every) = (self.client_id_bytes_max, self.heartbeat);
-        let reader = StreamReader::of_data_plane(&self.parts, request, most, every)?;
-        reader.look().await?;
+        let (max, every) = (self.client_id_bytes_max, self.heartbeat);
+        let reader = StreamReader::for_data_plane(&self.deps, request, max, every)?;
+        reader.authorize().await?;
         self.event_stream(request, reader, true).await
     }
 
@@ -62,30 +62,32 @@ impl Worker {
         reader: StreamReader,
         is_charged: bool,
     ) -> Result<Response<Body>, Problem> {
-        let parameters = Parameters::of(request.uri().query(), KNOWN, true).map_err(|error| match error {
-            BadParameter::Unknown => BadParameter::Value(UNKNOWN),
-            other => other,
-        })?;
-        let filter = filter(&parameters, self.client_id_bytes_max)?;
-        let feeds = Arc::clone(&self.parts.feeds);
-        let tokens = Tokens::of(&feeds.feeds().ok_or(StatusError::NotReady)?);
-        let from = token(request, &parameters)?.map(|token| tokens.read(token)).transpose()?;
-        let leaving = self.parts.leaving.clone();
-        if *leaving.borrow() {
+        let parameters =
+            Parameters::parse(request.uri().query(), KNOWN_PARAMETERS, true).map_err(|error| match error {
+                BadParameter::Unknown => BadParameter::Invalid(UNKNOWN_PARAMETER_ERROR),
+                other => other,
+            })?;
+        let filter = parse_filter(&parameters, self.client_id_bytes_max)?;
+        let feeds = Arc::clone(&self.deps.feeds);
+        let tokens = TokenCodec::new(&feeds.feeds().ok_or(StatusError::NotReady)?);
+        let from = resume_token(request, &parameters)?.map(|token| tokens.decode(token)).transpose()?;
+        let shutting_down = self.deps.shutting_down.clone();
+        if *shutting_down.borrow() {
             return Err(Problem::from(StatusError::NotReady));
         }
-        let place = self.streams.take(Instant::now()).ok_or(Problem::TOO_MANY_STREAMS)?;
+        let slot = self.streams.try_acquire(Instant::now()).ok_or(Problem::TOO_MANY_STREAMS)?;
         if is_charged {
-            self.parts.admission.charge(1)?;
+            self.deps.admission.charge(1)?;
         }
         let from = {
-            let future = pin!(beginning(&*feeds, from));
-            InRuntime { runtime: &self.parts.runtime, future }.await?
+            let future = pin!(start_positions(&*feeds, from));
+            InRuntime { runtime: &self.deps.runtime, future }.await?
         };
-        let following = Following { feeds, tokens, filter, from, heartbeat: self.heartbeat, leaving, place, reader };
+        let following =
+            StreamContext { feeds, tokens, filter, from, heartbeat: self.heartbeat, shutting_down, slot, reader };
         let body = match *request.method() {
-            Method::HEAD => Body::Whole(Bytes::new()),
-            _ => Body::Events(Box::new(EventStream::new(following, self.parts.runtime.clone()))),
+            Method::HEAD => Body::Buffered(Bytes::new()),
+            _ => Body::Events(Box::new(EventStream::new(following, self.deps.runtime.clone()))),
         };
         let mut response = Response::with_body(StatusCode::OK, body);
         if request.version() < Version::HTTP_11 {
@@ -103,7 +105,7 @@ impl Worker {
 
 /// Returns the request's resume token. `Last-Event-ID` overrides `from`, because a reconnecting browser repeats its
 /// original URL.
-fn token<'a>(request: &'a Request, parameters: &'a Parameters<'_>) -> Result<Option<&'a str>, Problem> {
+fn resume_token<'a>(request: &'a Request, parameters: &'a Parameters<'_>) -> Result<Option<&'a str>, Problem> {
     match request.head().headers().get(LAST_EVENT_ID).map(HeaderValue::as_bytes) {
         // The SSE standard treats an empty id as no id.
         None | Some(b"") => Ok(parameters.get("from")),
@@ -111,14 +113,14 @@ fn token<'a>(request: &'a Request, parameters: &'a Parameters<'_>) -> Result<Opt
     }
 }
 
-fn filter(parameters: &Parameters<'_>, client_id_bytes_max: usize) -> Result<EventFilter, BadParameter> {
-    let client_id = parameters.get("client_id").map(|text| checked(text, client_id_bytes_max));
+fn parse_filter(parameters: &Parameters<'_>, client_id_bytes_max: usize) -> Result<EventFilter, BadParameter> {
+    let client_id = parameters.get("client_id").map(|text| parse_client_id(text, client_id_bytes_max));
     let kinds = match parameters.get("kinds") {
         None => Vec::new(),
         Some(list) => {
-            let kind = |text: &str| KINDS.into_iter().find(|known| name(*known) == text);
+            let kind = |text: &str| EVENT_KINDS.into_iter().find(|known| kind_name(*known) == text);
             let kinds: Option<_> = list.split(',').map(kind).collect();
-            kinds.ok_or(BadParameter::Value(KINDS_ARE))?
+            kinds.ok_or(BadParameter::Invalid(KINDS_ERROR))?
         }
     };
     Ok(EventFilter {
@@ -131,8 +133,11 @@ fn filter(parameters: &Parameters<'_>, client_id_bytes_max: usize) -> Result<Eve
 /// Returns the stream's start position in each partition, after a quorum has confirmed each partition's current
 /// position. Without a token, the stream starts after all committed entries. With a token, it starts at the token's
 /// positions, provided that all later entries are still retained.
-async fn beginning(feeds: &dyn PresenceFeeds, from: Option<Vec<FeedPosition>>) -> Result<Vec<FeedPosition>, Problem> {
-    let now: Vec<FeedPosition> = feeds.confirm().await.into_iter().collect::<Result<_, StatusError>>()?;
+async fn start_positions(
+    feeds: &dyn PresenceFeeds,
+    from: Option<Vec<FeedPosition>>,
+) -> Result<Vec<FeedPosition>, Problem> {
+    let now: Vec<FeedPosition> = feeds.committed_positions().await.into_iter().collect::<Result<_, StatusError>>()?;
     let Some(from) = from else { return Ok(now) };
     if from.len() != now.len() {
         return Err(Problem::from(StatusError::NotReady));

@@ -3,14 +3,14 @@
 //!
 //! An idle stream must mean that nothing happened. The stream therefore periodically reads each partition's
 //! quorum-confirmed position, and sends a `position` event once it has sent everything up to there. If a quorum does
-//! not respond, the stream sends `stalled` and ends after a timeout.
+//! not respond, the stream sends `stalled_since` and ends after a timeout.
 
 use crate::events::{
     access::StreamReader,
     json,
-    streams::StreamPlace,
-    text::{End, EventText},
-    token::Tokens,
+    streams::StreamSlot,
+    text::{EndReason, SseBuffer},
+    token::TokenCodec,
 };
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
@@ -26,15 +26,15 @@ use std::{
 use tokio::{runtime::Handle, sync::watch};
 
 /// Approximate number of feed entries per read. An event is about 500 bytes, and the write buffer holds 32 KiB.
-const ENTRIES_AT_ONCE: usize = 64;
+const READ_BATCH_ENTRIES: usize = 64;
 /// How long a stream may stay stalled before the server ends it.
-pub(crate) const STALLED_FOR: Duration = Duration::from_secs(10);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying after a quorum did not respond.
-const CONFIRM_AGAIN: Duration = Duration::from_secs(1);
+const CONFIRM_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often to check whether the reader has reached the quorum's position.
-const CATCHING_UP: Duration = Duration::from_millis(100);
+const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-type Confirming = BoxFuture<'static, Vec<Result<FeedPosition, StatusError>>>;
+type ConfirmFuture = BoxFuture<'static, Vec<Result<FeedPosition, StatusError>>>;
 
 /// Selects the events that a stream sends.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -46,27 +46,27 @@ pub(crate) struct EventFilter {
 }
 
 impl EventFilter {
-    fn wants_client(&self, client_id: &ClientId) -> bool {
+    fn matches_client(&self, client_id: &ClientId) -> bool {
         self.client_id.as_ref().is_none_or(|wanted| wanted == client_id) && client_id.as_str().starts_with(&self.prefix)
     }
 
-    fn wants_kind(&self, kind: EventKind) -> bool {
+    fn matches_kind(&self, kind: EventKind) -> bool {
         self.kinds.is_empty() || self.kinds.contains(&kind)
     }
 }
 
 /// The settings and resources of one event stream.
-pub(crate) struct Following {
+pub(crate) struct StreamContext {
     pub(crate) feeds: Arc<dyn PresenceFeeds>,
-    pub(crate) tokens: Tokens,
+    pub(crate) tokens: TokenCodec,
     pub(crate) filter: EventFilter,
     /// The start position in each partition.
     pub(crate) from: Vec<FeedPosition>,
     /// Interval between `position` events.
     pub(crate) heartbeat: Duration,
     /// Becomes `true` when the reader must reconnect to another node.
-    pub(crate) leaving: watch::Receiver<bool>,
-    pub(crate) place: StreamPlace,
+    pub(crate) shutting_down: watch::Receiver<bool>,
+    pub(crate) slot: StreamSlot,
     pub(crate) reader: StreamReader,
 }
 
@@ -78,10 +78,10 @@ pub(crate) struct EventStream {
 }
 
 impl EventStream {
-    pub(crate) fn new(following: Following, runtime: Handle) -> EventStream {
-        let follower = Follower::new(following);
+    pub(crate) fn new(following: StreamContext, runtime: Handle) -> EventStream {
+        let follower = StreamState::new(following);
         let chunks = stream::unfold(follower, |mut follower| async move {
-            let chunk = follower.chunk().await?;
+            let chunk = follower.next_chunk().await?;
             Some((chunk, follower))
         });
         EventStream { chunks: Box::pin(chunks), runtime }
@@ -93,49 +93,49 @@ impl EventStream {
     }
 }
 
-struct Follower {
-    following: Following,
+struct StreamState {
+    context: StreamContext,
     /// For each partition, the position up to which all entries were sent or filtered out.
     cursors: Vec<FeedPosition>,
-    moved: Vec<Instant>,
-    text: EventText,
-    confirming: Option<Confirming>,
+    cursor_moved_at: Vec<Instant>,
+    buffer: SseBuffer,
+    confirm_in_flight: Option<ConfirmFuture>,
     /// When to read the quorum-confirmed positions next.
     confirm_at: Instant,
     /// The quorum-confirmed positions and when they arrived. Cleared once the cursors reach them.
     confirmed: Option<(Instant, Vec<FeedPosition>)>,
     /// When the stream stalled, meaning that it can no longer be confirmed as complete.
-    stalled: Option<Instant>,
-    over: bool,
+    stalled_since: Option<Instant>,
+    ended: bool,
 }
 
-enum Next {
-    Leaving,
+enum StreamInput {
+    ShuttingDown,
     Confirmed(Vec<Result<FeedPosition, StatusError>>),
     Batch(Result<FeedBatch, FeedError>),
 }
 
-impl Follower {
-    fn new(following: Following) -> Follower {
+impl StreamState {
+    fn new(context: StreamContext) -> StreamState {
         let now = Instant::now();
-        let mut follower = Follower {
-            cursors: following.from.clone(),
-            moved: vec![now; following.from.len()],
-            text: EventText::default(),
-            confirming: None,
-            confirm_at: now + following.heartbeat,
+        let mut follower = StreamState {
+            cursors: context.from.clone(),
+            cursor_moved_at: vec![now; context.from.len()],
+            buffer: SseBuffer::default(),
+            confirm_in_flight: None,
+            confirm_at: now + context.heartbeat,
             confirmed: None,
-            stalled: None,
-            over: false,
-            following,
+            stalled_since: None,
+            ended: false,
+            context,
         };
-        follower.text.retry();
+        follower.buffer.write_retry();
         follower.send_position();
         follower
     }
 
     fn token(&self) -> String {
-        self.following.tokens.written(&self.cursors)
+        self.context.tokens.encode(&self.cursors)
     }
 
     fn send_position(&mut self) {
@@ -145,120 +145,121 @@ impl Follower {
             _ => cursor.index.0.saturating_sub(1),
         };
         let through: Vec<u64> = self.cursors.iter().map(complete).collect();
-        self.text.position(&self.token(), &through);
+        self.buffer.write_position(&self.token(), &through);
     }
 
-    fn end(&mut self, end: End) {
-        self.text.end(&self.token(), end);
-        self.following.place.ends(end.name());
-        self.over = true;
+    fn end(&mut self, end: EndReason) {
+        self.buffer.write_end(&self.token(), end);
+        self.context.slot.set_end_reason(end.name());
+        self.ended = true;
     }
 
     /// Returns the next chunk of the response, or `None` when the stream has ended.
-    async fn chunk(&mut self) -> Option<Bytes> {
+    async fn next_chunk(&mut self) -> Option<Bytes> {
         loop {
-            if !self.text.is_empty() {
-                return Some(self.text.take());
+            if !self.buffer.is_empty() {
+                return Some(self.buffer.take());
             }
-            if self.over {
+            if self.ended {
                 return None;
             }
-            if !self.following.place.is_read(Instant::now()) {
-                self.end(End::TooSlow);
+            if !self.context.slot.touch(Instant::now()) {
+                self.end(EndReason::TooSlow);
                 continue;
             }
-            let next = self.next().await;
+            let next = self.next_input().await;
             // Checked before anything is sent, so a reader that resumes from its last id misses nothing.
-            if !self.following.reader.still_may().await {
-                self.end(End::NotAuthorized);
+            if !self.context.reader.is_still_authorized().await {
+                self.end(EndReason::NotAuthorized);
                 continue;
             }
             match next {
-                Next::Leaving => self.end(End::ShuttingDown),
-                Next::Confirmed(answers) => self.heard(answers, Instant::now()),
-                Next::Batch(Ok(batch)) => self.read(batch, Instant::now()),
-                Next::Batch(Err(FeedError::Gone(partition))) => {
-                    self.text.gap(partition.0);
-                    self.following.place.ends("gap");
-                    self.over = true;
+                StreamInput::ShuttingDown => self.end(EndReason::ShuttingDown),
+                StreamInput::Confirmed(answers) => self.on_confirmation(answers, Instant::now()),
+                StreamInput::Batch(Ok(batch)) => self.on_batch(batch, Instant::now()),
+                StreamInput::Batch(Err(FeedError::Gone(partition))) => {
+                    self.buffer.write_gap(partition.0);
+                    self.context.slot.set_end_reason("gap");
+                    self.ended = true;
                 }
-                Next::Batch(Err(FeedError::NotReady)) => self.end(End::ShuttingDown),
+                StreamInput::Batch(Err(FeedError::NotReady)) => self.end(EndReason::ShuttingDown),
             }
         }
     }
 
     /// Waits for a shutdown, a quorum confirmation or feed entries, whichever comes first.
-    async fn next(&mut self) -> Next {
+    async fn next_input(&mut self) -> StreamInput {
         let now = Instant::now();
-        if self.confirming.is_none() && self.confirmed.is_none() && now >= self.confirm_at {
-            let feeds = Arc::clone(&self.following.feeds);
-            self.confirming = Some(async move { feeds.confirm().await }.boxed());
+        if self.confirm_in_flight.is_none() && self.confirmed.is_none() && now >= self.confirm_at {
+            let feeds = Arc::clone(&self.context.feeds);
+            self.confirm_in_flight = Some(async move { feeds.committed_positions().await }.boxed());
         }
-        let within = match (&self.confirmed, &self.confirming) {
-            (Some(_), _) => CATCHING_UP,
-            (None, Some(_)) => self.following.heartbeat,
+        let within = match (&self.confirmed, &self.confirm_in_flight) {
+            (Some(_), _) => CATCH_UP_CHECK_INTERVAL,
+            (None, Some(_)) => self.context.heartbeat,
             (None, None) => self.confirm_at.saturating_duration_since(now),
         };
-        let Follower { following: Following { feeds, leaving, .. }, cursors, confirming, .. } = self;
+        let StreamState { context: StreamContext { feeds, shutting_down, .. }, cursors, confirm_in_flight, .. } = self;
         let left = async {
             // If the sender was dropped, no shutdown signal can arrive.
-            if leaving.wait_for(|leaving| *leaving).await.is_err() {
+            if shutting_down.wait_for(|shutting_down| *shutting_down).await.is_err() {
                 std::future::pending::<()>().await;
             }
         };
         let answered = async {
-            match confirming.as_mut() {
-                Some(confirming) => confirming.await,
+            match confirm_in_flight.as_mut() {
+                Some(confirm_in_flight) => confirm_in_flight.await,
                 None => std::future::pending().await,
             }
         };
         let next = tokio::select! {
             biased;
-            () = left => Next::Leaving,
-            answers = answered => Next::Confirmed(answers),
-            batch = feeds.next(cursors, ENTRIES_AT_ONCE, within) => Next::Batch(batch),
+            () = left => StreamInput::ShuttingDown,
+            answers = answered => StreamInput::Confirmed(answers),
+            batch = feeds.next(cursors, READ_BATCH_ENTRIES, within) => StreamInput::Batch(batch),
         };
-        if matches!(next, Next::Confirmed(_)) {
-            self.confirming = None;
+        if matches!(next, StreamInput::Confirmed(_)) {
+            self.confirm_in_flight = None;
         }
         next
     }
 
     /// Handles the result of reading each partition's quorum-confirmed position.
-    fn heard(&mut self, answers: Vec<Result<FeedPosition, StatusError>>, now: Instant) {
+    fn on_confirmation(&mut self, answers: Vec<Result<FeedPosition, StatusError>>, now: Instant) {
         let unknown: Vec<u16> = (0..).zip(&answers).filter(|(_, answer)| answer.is_err()).map(|(p, _)| p).collect();
         let positions: Vec<FeedPosition> = answers.into_iter().flatten().collect();
         if unknown.is_empty() && positions.len() == self.cursors.len() {
             self.confirmed = Some((now, positions));
-            self.look_how_far(now);
+            self.check_progress(now);
         } else {
-            self.confirm_at = now + CONFIRM_AGAIN;
+            self.confirm_at = now + CONFIRM_RETRY_DELAY;
             self.stall(&unknown, now);
         }
     }
 
-    fn read(&mut self, batch: FeedBatch, now: Instant) {
+    fn on_batch(&mut self, batch: FeedBatch, now: Instant) {
         let mut sent = 0;
         for (partition, entry) in &batch.entries {
-            if self.moved_to(usize::from(partition.0), entry.position, now) && self.send_entry(*partition, entry) {
+            if self.advance_cursor(usize::from(partition.0), entry.position, now) && self.send_entry(*partition, entry)
+            {
                 sent += 1;
             }
         }
-        self.following.place.sent(sent);
+        self.context.slot.record_events_sent(sent);
         for (place, position) in batch.through.into_iter().enumerate() {
-            self.moved_to(place, position, now);
+            self.advance_cursor(place, position, now);
         }
-        self.look_how_far(now);
-        if !batch.unread.is_empty() {
-            let unread: Vec<u16> = batch.unread.iter().map(|partition| partition.0).collect();
+        self.check_progress(now);
+        if !batch.unavailable.is_empty() {
+            let unread: Vec<u16> = batch.unavailable.iter().map(|partition| partition.0).collect();
             self.stall(&unread, now);
         }
     }
 
     /// Advances a partition's cursor and returns true if it moved. A cursor never moves back, so no entry is sent
     /// twice.
-    fn moved_to(&mut self, place: usize, position: FeedPosition, now: Instant) -> bool {
-        match (self.cursors.get_mut(place), self.moved.get_mut(place)) {
+    fn advance_cursor(&mut self, place: usize, position: FeedPosition, now: Instant) -> bool {
+        match (self.cursors.get_mut(place), self.cursor_moved_at.get_mut(place)) {
             (Some(cursor), Some(moved)) if position > *cursor => {
                 *cursor = position;
                 *moved = now;
@@ -270,47 +271,48 @@ impl Follower {
 
     /// Sends the entry's event if it matches the filter. Returns true if an event was sent.
     fn send_entry(&mut self, partition: PartitionId, entry: &FeedEntry) -> bool {
-        let Following { feeds, filter, .. } = &self.following;
-        if !filter.wants_client(&entry.client_id) {
+        let StreamContext { feeds, filter, .. } = &self.context;
+        if !filter.matches_client(&entry.client_id) {
             return false;
         }
-        let event = json::event(&**feeds, partition, entry, |kind| filter.wants_kind(kind));
+        let event = json::entry_to_event(&**feeds, partition, entry, |kind| filter.matches_kind(kind));
         let Some((kind, data)) = event else { return false };
         let token = self.token();
-        self.text.event(Some(&token), kind, &data);
+        self.buffer.write_event(Some(&token), kind, &data);
         true
     }
 
     /// Sends a `position` event once all cursors have reached the quorum-confirmed positions. Reports a stall if a
     /// lagging cursor stops moving.
-    fn look_how_far(&mut self, now: Instant) {
+    fn check_progress(&mut self, now: Instant) {
         let Some((since, positions)) = &self.confirmed else { return };
         let is_behind = |place: &usize| self.cursors[*place] < positions[*place];
         let behind: Vec<usize> = (0..self.cursors.len().min(positions.len())).filter(is_behind).collect();
         if behind.is_empty() {
             self.confirmed = None;
-            self.confirm_at = now + self.following.heartbeat;
-            self.stalled = None;
+            self.confirm_at = now + self.context.heartbeat;
+            self.stalled_since = None;
             self.send_position();
             return;
         }
-        let stands = |place: &usize| now.duration_since(self.moved[*place].max(*since)) >= CONFIRM_AGAIN * 2;
+        let stands =
+            |place: &usize| now.duration_since(self.cursor_moved_at[*place].max(*since)) >= CONFIRM_RETRY_DELAY * 2;
         let standing: Vec<u16> = behind.into_iter().filter(stands).filter_map(|p| u16::try_from(p).ok()).collect();
         if !standing.is_empty() {
             self.stall(&standing, now);
         }
     }
 
-    /// Sends one `stalled` event for partitions that may have unsent events, and ends the stream if the stall lasts for
-    /// `STALLED_FOR`.
+    /// Sends one `stalled_since` event for partitions that may have unsent events, and ends the stream if the stall lasts for
+    /// `STALL_TIMEOUT`.
     fn stall(&mut self, partitions: &[u16], now: Instant) {
-        match self.stalled {
+        match self.stalled_since {
             None => {
-                self.stalled = Some(now);
-                self.text.stalled(partitions);
-                self.confirm_at = self.confirm_at.min(now + CONFIRM_AGAIN);
+                self.stalled_since = Some(now);
+                self.buffer.write_stalled(partitions);
+                self.confirm_at = self.confirm_at.min(now + CONFIRM_RETRY_DELAY);
             }
-            Some(since) if now.duration_since(since) >= STALLED_FOR && !self.over => self.end(End::NoQuorum),
+            Some(since) if now.duration_since(since) >= STALL_TIMEOUT && !self.ended => self.end(EndReason::NoQuorum),
             Some(_) => {}
         }
     }

@@ -18,95 +18,95 @@ const STREAMS_ENDED_TOTAL: &str = "rollcall_event_streams_ended_total";
 /// Events sent on streams.
 const EVENTS_TOTAL: &str = "rollcall_event_stream_events_total";
 /// The limit's key in `[limits]`.
-const LIMIT: &str = "event_streams";
+const LIMIT_KEY: &str = "event_streams";
 
 /// A stream that has not been polled for this long, even for a heartbeat, may lose its slot.
-const UNREAD_FOR: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pool of slots for this node's event streams.
 #[derive(Clone)]
-pub(crate) struct Streams(Arc<Shared>);
+pub(crate) struct StreamPool(Arc<Shared>);
 
 struct Shared {
-    most: usize,
-    places: Mutex<Places>,
+    limit: usize,
+    slots: Mutex<Slots>,
     open: Gauge,
     refused: Counter,
     events: Counter,
 }
 
 #[derive(Default)]
-struct Places {
-    next: u64,
+struct Slots {
+    next_id: u64,
     /// The time at which each slot's stream was last polled.
-    taken: BTreeMap<u64, Instant>,
+    last_polled: BTreeMap<u64, Instant>,
 }
 
 /// One stream's slot in the pool, released on drop.
-pub(crate) struct StreamPlace {
-    streams: Streams,
-    number: u64,
-    reason: &'static str,
+pub(crate) struct StreamSlot {
+    pool: StreamPool,
+    id: u64,
+    end_reason: &'static str,
 }
 
-impl Streams {
-    /// Creates a pool with `most` slots; 0 means unlimited.
-    pub(crate) fn new(most: usize) -> Streams {
+impl StreamPool {
+    /// Creates a pool with `limit` slots; 0 means unlimited.
+    pub(crate) fn new(max: usize) -> StreamPool {
         describe_gauge!(STREAMS, "streams of presence events that are open now");
         describe_counter!(STREAMS_ENDED_TOTAL, "streams of presence events that have ended, by reason");
         describe_counter!(EVENTS_TOTAL, "presence events sent on streams");
-        Streams(Arc::new(Shared {
-            most: if most == 0 { usize::MAX } else { most },
-            places: Mutex::default(),
+        StreamPool(Arc::new(Shared {
+            limit: if max == 0 { usize::MAX } else { max },
+            slots: Mutex::default(),
             open: gauge!(STREAMS),
-            refused: counter!("rollcall_quota_limited_total", "kind" => LIMIT),
+            refused: counter!("rollcall_quota_limited_total", "kind" => LIMIT_KEY),
             events: counter!(EVENTS_TOTAL),
         }))
     }
 
     /// Returns a free slot, or evicts an idle stream and returns its slot. Returns `None` if all streams are active.
-    pub(crate) fn take(&self, now: Instant) -> Option<StreamPlace> {
-        let mut places = self.0.places.lock();
-        if places.taken.len() >= self.0.most {
-            let unread = places.taken.iter().min_by_key(|(_, asked)| **asked);
-            let unread = unread.filter(|(_, asked)| now.saturating_duration_since(**asked) >= UNREAD_FOR);
-            let Some(number) = unread.map(|(number, _)| *number) else {
+    pub(crate) fn try_acquire(&self, now: Instant) -> Option<StreamSlot> {
+        let mut places = self.0.slots.lock();
+        if places.last_polled.len() >= self.0.limit {
+            let unread = places.last_polled.iter().min_by_key(|(_, asked)| **asked);
+            let unread = unread.filter(|(_, asked)| now.saturating_duration_since(**asked) >= IDLE_TIMEOUT);
+            let Some(id) = unread.map(|(id, _)| *id) else {
                 self.0.refused.increment(1);
                 return None;
             };
-            places.taken.remove(&number);
+            places.last_polled.remove(&id);
         }
-        let number = places.next;
-        places.next += 1;
-        places.taken.insert(number, now);
+        let id = places.next_id;
+        places.next_id += 1;
+        places.last_polled.insert(id, now);
         self.0.open.increment(1);
-        Some(StreamPlace { streams: self.clone(), number, reason: "reader_gone" })
+        Some(StreamSlot { pool: self.clone(), id, end_reason: "reader_gone" })
     }
 }
 
-impl StreamPlace {
+impl StreamSlot {
     /// Records that the stream was polled. Returns `false` if the stream has been evicted.
-    pub(crate) fn is_read(&self, now: Instant) -> bool {
-        let mut places = self.streams.0.places.lock();
-        let place = places.taken.get_mut(&self.number);
+    pub(crate) fn touch(&self, now: Instant) -> bool {
+        let mut places = self.pool.0.slots.lock();
+        let place = places.last_polled.get_mut(&self.id);
         place.map(|asked| *asked = now).is_some()
     }
 
-    pub(crate) fn sent(&self, events: u64) {
-        self.streams.0.events.increment(events);
+    pub(crate) fn record_events_sent(&self, events: u64) {
+        self.pool.0.events.increment(events);
     }
 
     /// Sets the reason that the metrics report when the stream ends. The default is `reader_gone`.
-    pub(crate) fn ends(&mut self, reason: &'static str) {
-        self.reason = reason;
+    pub(crate) fn set_end_reason(&mut self, reason: &'static str) {
+        self.end_reason = reason;
     }
 }
 
-impl Drop for StreamPlace {
+impl Drop for StreamSlot {
     fn drop(&mut self) {
-        self.streams.0.places.lock().taken.remove(&self.number);
-        self.streams.0.open.decrement(1);
-        counter!(STREAMS_ENDED_TOTAL, "reason" => self.reason).increment(1);
+        self.pool.0.slots.lock().last_polled.remove(&self.id);
+        self.pool.0.open.decrement(1);
+        counter!(STREAMS_ENDED_TOTAL, "reason" => self.end_reason).increment(1);
     }
 }
 
@@ -118,24 +118,24 @@ mod tests {
 
     #[test]
     fn the_place_of_a_stream_that_nobody_reads_goes_to_one_who_asks() {
-        let streams = Streams::new(2);
+        let streams = StreamPool::new(2);
         let begin = Instant::now();
-        let (first, second) = (streams.take(begin).unwrap(), streams.take(begin).unwrap());
-        let later = begin + UNREAD_FOR - Duration::from_millis(1);
-        assert!(streams.take(later).is_none());
-        assert!(first.is_read(later));
-        let third = streams.take(begin + UNREAD_FOR).unwrap();
-        assert!(!second.is_read(later) && first.is_read(later), "the one that is read keeps its place");
+        let (first, second) = (streams.try_acquire(begin).unwrap(), streams.try_acquire(begin).unwrap());
+        let later = begin + IDLE_TIMEOUT - Duration::from_millis(1);
+        assert!(streams.try_acquire(later).is_none());
+        assert!(first.touch(later));
+        let third = streams.try_acquire(begin + IDLE_TIMEOUT).unwrap();
+        assert!(!second.touch(later) && first.touch(later), "the one that is read keeps its place");
         drop(second);
-        assert!(streams.take(begin + UNREAD_FOR).is_none(), "its place was another's already");
+        assert!(streams.try_acquire(begin + IDLE_TIMEOUT).is_none(), "its place was another's already");
         drop(third);
-        assert!(streams.take(begin + UNREAD_FOR).is_some());
+        assert!(streams.try_acquire(begin + IDLE_TIMEOUT).is_some());
     }
 
     #[test]
     fn zero_is_no_bound() {
-        let streams = Streams::new(0);
-        let open: Vec<_> = (0..100).map_while(|_| streams.take(Instant::now())).collect();
+        let streams = StreamPool::new(0);
+        let open: Vec<_> = (0..100).map_while(|_| streams.try_acquire(Instant::now())).collect();
         assert_eq!(open.len(), 100);
     }
 }

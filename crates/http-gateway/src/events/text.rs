@@ -16,31 +16,31 @@ const GAP: &str = "gap";
 const END: &str = "end";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum End {
+pub(crate) enum EndReason {
     ShuttingDown,
     NoQuorum,
     TooSlow,
     NotAuthorized,
 }
 
-impl End {
+impl EndReason {
     pub(crate) fn name(self) -> &'static str {
         match self {
-            End::ShuttingDown => "shutting_down",
-            End::NoQuorum => "no_quorum",
-            End::TooSlow => "too_slow",
-            End::NotAuthorized => "not_authorized",
+            EndReason::ShuttingDown => "shutting_down",
+            EndReason::NoQuorum => "no_quorum",
+            EndReason::TooSlow => "too_slow",
+            EndReason::NotAuthorized => "not_authorized",
         }
     }
 
     fn detail(self) -> &'static str {
         match self {
-            End::ShuttingDown => "this node is shutting down; resume from this id on another node",
-            End::NoQuorum => "this node cannot read all partitions; resume from this id on another node",
-            End::TooSlow => {
+            EndReason::ShuttingDown => "this node is shutting down; resume from this id on another node",
+            EndReason::NoQuorum => "this node cannot read all partitions; resume from this id on another node",
+            EndReason::TooSlow => {
                 "the stream was not read for too long and another reader needed its slot; resume from this id"
             }
-            End::NotAuthorized => {
+            EndReason::NotAuthorized => {
                 "the user is no longer authorized to read this stream, or the credentials are no longer valid"
             }
         }
@@ -48,33 +48,33 @@ impl End {
 }
 
 #[derive(Serialize)]
-struct Through<'a> {
+struct PositionData<'a> {
     through: &'a [u64],
 }
 
 #[derive(Serialize)]
-struct Stalled<'a> {
+struct StalledData<'a> {
     partitions: &'a [u16],
 }
 
 #[derive(Serialize)]
-struct Gap {
+struct GapData {
     code: &'static str,
     partition: u16,
     detail: &'static str,
 }
 
 #[derive(Serialize)]
-struct Ended {
+struct EndData {
     reason: &'static str,
     detail: &'static str,
 }
 
 /// A buffer of encoded server-sent events.
 #[derive(Default)]
-pub(crate) struct EventText(BytesMut);
+pub(crate) struct SseBuffer(BytesMut);
 
-impl EventText {
+impl SseBuffer {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -83,13 +83,13 @@ impl EventText {
         self.0.split().freeze()
     }
 
-    /// Writes the `retry` field, which starts every stream.
-    pub(crate) fn retry(&mut self) {
+    /// Writes the `write_retry` field, which starts every stream.
+    pub(crate) fn write_retry(&mut self) {
         self.0.put_slice(format!("retry: {RETRY_MS}\n").as_bytes());
     }
 
     /// Writes one event. `data` must not contain line breaks, which holds for compact JSON.
-    pub(crate) fn event(&mut self, id: Option<&str>, kind: &str, data: &str) {
+    pub(crate) fn write_event(&mut self, id: Option<&str>, kind: &str, data: &str) {
         for (name, value) in [("id", id), ("event", Some(kind)), ("data", Some(data))] {
             let Some(value) = value else { continue };
             self.0.put_slice(name.as_bytes());
@@ -100,29 +100,29 @@ impl EventText {
         self.0.put_u8(b'\n');
     }
 
-    fn json(&mut self, id: Option<&str>, kind: &str, data: &impl Serialize) {
+    fn write_json_event(&mut self, id: Option<&str>, kind: &str, data: &impl Serialize) {
         // Serializing numbers and static strings cannot fail.
-        self.event(id, kind, &serde_json::to_string(data).unwrap_or_default());
+        self.write_event(id, kind, &serde_json::to_string(data).unwrap_or_default());
     }
 
-    /// Writes a `position` event. `through` holds, for each partition, the log index up to which all events were sent.
-    pub(crate) fn position(&mut self, id: &str, through: &[u64]) {
-        self.json(Some(id), POSITION, &Through { through });
+    /// Writes a `write_position` event. `through` holds, for each partition, the log index up to which all events were sent.
+    pub(crate) fn write_position(&mut self, id: &str, through: &[u64]) {
+        self.write_json_event(Some(id), POSITION, &PositionData { through });
     }
 
-    pub(crate) fn stalled(&mut self, partitions: &[u16]) {
-        self.json(None, STALLED, &Stalled { partitions });
+    pub(crate) fn write_stalled(&mut self, partitions: &[u16]) {
+        self.write_json_event(None, STALLED, &StalledData { partitions });
     }
 
-    /// Writes a `gap` event. Its empty id makes a client that reconnects automatically start without a resume token.
-    pub(crate) fn gap(&mut self, partition: u16) {
+    /// Writes a `write_gap` event. Its empty id makes a client that reconnects automatically start without a resume token.
+    pub(crate) fn write_gap(&mut self, partition: u16) {
         let detail = "events after the last id are no longer retained; query the current state again and start a new \
              stream";
-        self.json(Some(""), GAP, &Gap { code: "position_gone", partition, detail });
+        self.write_json_event(Some(""), GAP, &GapData { code: "position_gone", partition, detail });
     }
 
-    pub(crate) fn end(&mut self, id: &str, end: End) {
-        self.json(Some(id), END, &Ended { reason: end.name(), detail: end.detail() });
+    pub(crate) fn write_end(&mut self, id: &str, end: EndReason) {
+        self.write_json_event(Some(id), END, &EndData { reason: end.name(), detail: end.detail() });
     }
 }
 
@@ -132,13 +132,13 @@ mod tests {
 
     #[test]
     fn every_event_is_lines_and_an_empty_one() {
-        let mut text = EventText::default();
-        text.retry();
-        text.position("AQ", &[7, 9]);
-        text.event(Some("AR"), "client_connected", "{}");
-        text.stalled(&[1]);
-        text.end("AR", End::NoQuorum);
-        text.gap(3);
+        let mut text = SseBuffer::default();
+        text.write_retry();
+        text.write_position("AQ", &[7, 9]);
+        text.write_event(Some("AR"), "client_connected", "{}");
+        text.write_stalled(&[1]);
+        text.write_end("AR", EndReason::NoQuorum);
+        text.write_gap(3);
         let expected = concat!(
             "retry: 1000\n",
             "id: AQ\nevent: position\ndata: {\"through\":[7,9]}\n\n",

@@ -5,14 +5,14 @@
 //! token of another history, which can never be resumed.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use rollcall_contracts::FeedsKnown;
+use rollcall_contracts::FeedMetadata;
 use rollcall_types::{FeedPosition, LogIndex};
 use sha2::{Digest, Sha256};
 
 /// The version of the token format.
 const VERSION: u8 = 1;
 const HISTORY_BYTES: usize = 8;
-const CHECK_BYTES: usize = 4;
+const CHECKSUM_BYTES: usize = 4;
 
 /// The reason why a resume token was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,40 +25,40 @@ pub(crate) enum BadToken {
 
 /// Encodes and decodes the resume tokens of one event history.
 #[derive(Clone, Debug)]
-pub(crate) struct Tokens {
+pub(crate) struct TokenCodec {
     history: [u8; HISTORY_BYTES],
     partitions: usize,
 }
 
-impl Tokens {
-    pub(crate) fn of(known: &FeedsKnown) -> Tokens {
+impl TokenCodec {
+    pub(crate) fn new(known: &FeedMetadata) -> TokenCodec {
         let digest = Sha256::new()
             .chain_update(known.partitions.to_le_bytes())
             .chain_update(known.history.as_bytes())
             .finalize();
-        Tokens { history: std::array::from_fn(|place| digest[place]), partitions: usize::from(known.partitions) }
+        TokenCodec { history: std::array::from_fn(|place| digest[place]), partitions: usize::from(known.partitions) }
     }
 
     /// Encodes one position per partition, in partition order.
-    pub(crate) fn written(&self, positions: &[FeedPosition]) -> String {
-        let mut bytes = Vec::with_capacity(1 + HISTORY_BYTES + 8 * positions.len() + CHECK_BYTES);
+    pub(crate) fn encode(&self, positions: &[FeedPosition]) -> String {
+        let mut bytes = Vec::with_capacity(1 + HISTORY_BYTES + 8 * positions.len() + CHECKSUM_BYTES);
         bytes.push(VERSION);
         bytes.extend_from_slice(&self.history);
         for position in positions {
-            push_number(&mut bytes, position.index.0);
+            write_varint(&mut bytes, position.index.0);
             // The usual ordinal is `u32::MAX` (the end of a log entry). Adding 1 wraps it to 0, which has the shortest
             // encoding.
-            push_number(&mut bytes, u64::from(position.ordinal.wrapping_add(1)));
+            write_varint(&mut bytes, u64::from(position.ordinal.wrapping_add(1)));
         }
-        let check = check(&bytes);
+        let check = checksum(&bytes);
         bytes.extend_from_slice(&check);
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    pub(crate) fn read(&self, text: &str) -> Result<Vec<FeedPosition>, BadToken> {
+    pub(crate) fn decode(&self, text: &str) -> Result<Vec<FeedPosition>, BadToken> {
         let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| BadToken::Malformed)?;
-        let (said, found) = bytes.split_last_chunk::<CHECK_BYTES>().ok_or(BadToken::Malformed)?;
-        if *found != check(said) {
+        let (said, found) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(BadToken::Malformed)?;
+        if *found != checksum(said) {
             return Err(BadToken::Malformed);
         }
         let (&[version], rest) = said.split_first_chunk::<1>().ok_or(BadToken::Malformed)?;
@@ -71,21 +71,21 @@ impl Tokens {
         }
         let mut positions = Vec::with_capacity(self.partitions);
         for _ in 0..self.partitions {
-            let index = take_number(&mut rest).ok_or(BadToken::Malformed)?;
-            let ordinal = take_number(&mut rest).and_then(|n| u32::try_from(n).ok()).ok_or(BadToken::Malformed)?;
+            let index = read_varint(&mut rest).ok_or(BadToken::Malformed)?;
+            let ordinal = read_varint(&mut rest).and_then(|n| u32::try_from(n).ok()).ok_or(BadToken::Malformed)?;
             positions.push(FeedPosition { index: LogIndex(index), ordinal: ordinal.wrapping_sub(1) });
         }
         if rest.is_empty() { Ok(positions) } else { Err(BadToken::Malformed) }
     }
 }
 
-fn check(bytes: &[u8]) -> [u8; CHECK_BYTES] {
+fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let digest = Sha256::digest(bytes);
     std::array::from_fn(|place| digest[place])
 }
 
 /// Appends a LEB128 varint: seven bits per byte, lowest first, with the high bit set if more bytes follow.
-fn push_number(bytes: &mut Vec<u8>, mut number: u64) {
+fn write_varint(bytes: &mut Vec<u8>, mut number: u64) {
     loop {
         let [low, ..] = (number & 0x7f).to_le_bytes();
         number >>= 7;
@@ -97,7 +97,7 @@ fn push_number(bytes: &mut Vec<u8>, mut number: u64) {
     }
 }
 
-fn take_number(bytes: &mut &[u8]) -> Option<u64> {
+fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut number = 0_u64;
     for place in 0..10 {
         let (&byte, rest) = bytes.split_first()?;
@@ -121,8 +121,8 @@ mod tests {
     use super::*;
     use proptest::{collection::vec, prelude::any, proptest};
 
-    fn tokens(history: &str, partitions: u16) -> Tokens {
-        Tokens::of(&FeedsKnown { history: history.into(), partitions })
+    fn tokens(history: &str, partitions: u16) -> TokenCodec {
+        TokenCodec::new(&FeedMetadata { history: history.into(), partitions })
     }
 
     fn at((index, ordinal): (u64, u32)) -> FeedPosition {
@@ -134,36 +134,36 @@ mod tests {
         fn what_was_written_is_read_again(places in vec(any::<(u64, u32)>(), 1..70)) {
             let positions: Vec<_> = places.into_iter().map(at).collect();
             let tokens = tokens("h", u16::try_from(positions.len()).unwrap());
-            assert_eq!(tokens.read(&tokens.written(&positions)), Ok(positions));
+            assert_eq!(tokens.decode(&tokens.encode(&positions)), Ok(positions));
         }
 
         #[test]
         fn no_text_and_no_changed_token_is_taken(text in ".{0,60}", noise in vec(any::<u8>(), 0..60), at_bit in 0_usize..800) {
             let tokens = tokens("h", 3);
-            assert!(tokens.read(&text).is_err());
-            assert!(tokens.read(&URL_SAFE_NO_PAD.encode(&noise)).is_err());
-            let good = tokens.written(&[at((7, 0)), at((70_000, 3)), FeedPosition::behind(LogIndex(9))]);
+            assert!(tokens.decode(&text).is_err());
+            assert!(tokens.decode(&URL_SAFE_NO_PAD.encode(&noise)).is_err());
+            let good = tokens.encode(&[at((7, 0)), at((70_000, 3)), FeedPosition::end_of_entry(LogIndex(9))]);
             let mut bytes = URL_SAFE_NO_PAD.decode(&good).unwrap();
             let place = at_bit / 8 % bytes.len();
             bytes[place] ^= 1 << (at_bit % 8);
-            assert_eq!(tokens.read(&URL_SAFE_NO_PAD.encode(&bytes)), Err(BadToken::Malformed));
-            assert_eq!(tokens.read(&good[..at_bit % good.len()]), Err(BadToken::Malformed));
+            assert_eq!(tokens.decode(&URL_SAFE_NO_PAD.encode(&bytes)), Err(BadToken::Malformed));
+            assert_eq!(tokens.decode(&good[..at_bit % good.len()]), Err(BadToken::Malformed));
         }
     }
 
     #[test]
     fn a_token_of_another_history_or_of_other_partitions_is_distinguished_from_a_damaged_one() {
-        let token = tokens("one", 2).written(&[at((1, 0)), at((2, 0))]);
-        assert_eq!(tokens("two", 2).read(&token), Err(BadToken::OtherHistory));
-        assert_eq!(tokens("one", 3).read(&token), Err(BadToken::OtherHistory));
+        let token = tokens("one", 2).encode(&[at((1, 0)), at((2, 0))]);
+        assert_eq!(tokens("two", 2).decode(&token), Err(BadToken::OtherHistory));
+        assert_eq!(tokens("one", 3).decode(&token), Err(BadToken::OtherHistory));
     }
 
     #[test]
     fn a_token_stays_readable_and_short() {
-        let positions = [FeedPosition::behind(LogIndex(1_000_000)), at((300, 2))];
+        let positions = [FeedPosition::end_of_entry(LogIndex(1_000_000)), at((300, 2))];
         let tokens = tokens("0123456789abcdef", 2);
         let text = "AZXzJpyG6dGNwIQ9AKwCA-RTD5g";
-        assert_eq!(tokens.written(&positions), text);
-        assert_eq!(tokens.read(text), Ok(positions.to_vec()));
+        assert_eq!(tokens.encode(&positions), text);
+        assert_eq!(tokens.decode(text), Ok(positions.to_vec()));
     }
 }

@@ -1,14 +1,14 @@
 //! Endpoints to download a backup and to restore one into a new cluster. Both stream the file and never hold it in
 //! memory.
 
-use super::{Call, asker::Asker};
+use super::{Call, caller::Caller};
 use crate::{
     body::Body,
-    data_plane::worker::{Worker, whole},
+    data_plane::worker::{Worker, into_buffered},
     error_response::Problem,
     in_runtime::InRuntime,
     request::body,
-    response::{json, page},
+    response::{json, uncached_response},
 };
 use actix_http::{
     Method, Payload, Request, Response, StatusCode,
@@ -18,8 +18,8 @@ use actix_web::rt::time::timeout;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use rollcall_cluster::Deed;
-use rollcall_contracts::{FilePieces, PiecesCut, RestoreError};
+use rollcall_cluster::AuditAction;
+use rollcall_contracts::{ChunkStream, RestoreError, StreamTruncated};
 use serde::Serialize;
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
@@ -27,13 +27,13 @@ use utoipa::ToSchema;
 
 const CONTENT_TYPE: &str = "application/octet-stream";
 /// Sets the file name that a browser uses for the download.
-const SAVED_AS: HeaderValue = HeaderValue::from_static("attachment; filename=\"rollcall.backup\"");
+const DOWNLOAD_DISPOSITION: HeaderValue = HeaderValue::from_static("attachment; filename=\"rollcall.backup\"");
 /// Maximum number of file chunks buffered between the socket and the backup or restore task.
-const PIECES_WAITING_MAX: usize = 4;
+const BUFFERED_CHUNKS_MAX: usize = 4;
 /// Timeout for the next chunk of an upload.
-const PIECE_WITHIN: Duration = Duration::from_secs(30);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to keep discarding a rejected upload, so that the client can read the error response.
-const FORGET_WITHIN: Duration = Duration::from_secs(30);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A backup file. `docs/operating/back-up.md` describes its format.
 #[derive(ToSchema)]
@@ -59,27 +59,27 @@ struct Restored {
     queued_messages: u64,
 }
 
-pub(super) async fn answer(
+pub(super) async fn respond(
     worker: &Worker,
-    asker: Asker,
+    caller: Caller,
     request: &mut Request,
     method: &Method,
 ) -> Result<Response<Body>, Problem> {
-    let call = Call { worker, parts: &worker.parts, asker, query: None };
+    let call = Call { worker, deps: &worker.deps, caller, query: None };
     if *method == Method::POST {
-        return restore(&call, request).await.map(whole);
+        return restore(&call, request).await.map(into_buffered);
     }
     let headers_only = *request.method() == Method::HEAD;
     body::ignore(request).await?;
     if headers_only {
-        return Ok(whole(file(StatusCode::OK)));
+        return Ok(into_buffered(download_response(StatusCode::OK)));
     }
     take(&call).await
 }
 
-fn file(status: StatusCode) -> Response<Bytes> {
-    let mut response = page(status, CONTENT_TYPE, Bytes::new());
-    response.headers_mut().insert(CONTENT_DISPOSITION, SAVED_AS);
+fn download_response(status: StatusCode) -> Response<Bytes> {
+    let mut response = uncached_response(status, CONTENT_TYPE, Bytes::new());
+    response.headers_mut().insert(CONTENT_DISPOSITION, DOWNLOAD_DISPOSITION);
     response
 }
 
@@ -95,17 +95,17 @@ fn file(status: StatusCode) -> Response<Bytes> {
     )),
 )]
 pub(super) async fn take(call: &Call<'_>) -> Result<Response<Body>, Problem> {
-    call.note(Deed::TakeBackup, "", "").await?;
-    let future = pin!(call.parts.backups.take());
-    let mut pieces = InRuntime { runtime: &call.parts.runtime, future }.await?;
-    let (sender, receiver) = mpsc::channel(PIECES_WAITING_MAX);
+    call.record_audit(AuditAction::TakeBackup, "", "").await?;
+    let future = pin!(call.deps.backups.create_backup());
+    let mut pieces = InRuntime { runtime: &call.deps.runtime, future }.await?;
+    let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     // The task exits when the file is complete or the response is dropped.
-    let _task = call.parts.runtime.spawn(async move {
+    let _task = call.deps.runtime.spawn(async move {
         while let Some(piece) = pieces.next().await
             && sender.send(piece).await.is_ok()
         {}
     });
-    Ok(file(StatusCode::OK).map_body(|_, _| Body::File(receiver)))
+    Ok(download_response(StatusCode::OK).map_body(|_, _| Body::File(receiver)))
 }
 
 /// Restores a backup into a new cluster, which must have no clients, retained messages or users of its own. No node
@@ -118,30 +118,30 @@ pub(super) async fn take(call: &Call<'_>) -> Result<Response<Body>, Problem> {
 )]
 pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let mut payload = request.take_payload();
-    let (sender, receiver) = mpsc::channel(PIECES_WAITING_MAX);
-    let backups = Arc::clone(&call.parts.backups);
-    let (by, source) = (call.asker.name().to_owned(), call.asker.source().to_owned());
+    let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
+    let backups = Arc::clone(&call.deps.backups);
+    let (by, source) = (call.caller.name().to_owned(), call.caller.source().to_owned());
     let restoring =
-        call.parts.runtime.spawn(async move { backups.restore(Box::new(Arriving(receiver)), &by, &source).await });
-    send_on(&mut payload, sender).await;
+        call.deps.runtime.spawn(async move { backups.restore(Box::new(UploadStream(receiver)), &by, &source).await });
+    forward_upload(&mut payload, sender).await;
     let done = restoring.await.map_err(|_| Problem::from(RestoreError::Unavailable))?;
     let restored = match done {
         Ok(restored) => restored,
         Err(error) => {
             let forgotten = async { while let Some(Ok(_)) = payload.next().await {} };
-            let _rest = timeout(FORGET_WITHIN, forgotten).await;
+            let _rest = timeout(DISCARD_TIMEOUT, forgotten).await;
             return Err(error.into());
         }
     };
-    let rollcall_contracts::Restored { backup, cluster, accounts, clients, messages, sessions, queued_messages } =
+    let rollcall_contracts::RestoreSummary { backup, cluster, accounts, clients, messages, sessions, queued_messages } =
         restored;
     Ok(json(StatusCode::OK, &Restored { backup, cluster, accounts, clients, messages, sessions, queued_messages }))
 }
 
 /// Forwards the request body to the restore task until the body ends or fails, or the task stops reading.
-async fn send_on(payload: &mut Payload, pieces: mpsc::Sender<Result<Bytes, PiecesCut>>) {
+async fn forward_upload(payload: &mut Payload, pieces: mpsc::Sender<Result<Bytes, StreamTruncated>>) {
     loop {
-        match timeout(PIECE_WITHIN, payload.next()).await {
+        match timeout(CHUNK_TIMEOUT, payload.next()).await {
             Ok(Some(Ok(piece))) => {
                 if pieces.send(Ok(piece)).await.is_err() {
                     return;
@@ -149,7 +149,7 @@ async fn send_on(payload: &mut Payload, pieces: mpsc::Sender<Result<Bytes, Piece
             }
             Ok(None) => return,
             Ok(Some(Err(_))) | Err(_) => {
-                let _sent = pieces.send(Err(PiecesCut)).await;
+                let _sent = pieces.send(Err(StreamTruncated)).await;
                 return;
             }
         }
@@ -158,11 +158,11 @@ async fn send_on(payload: &mut Payload, pieces: mpsc::Sender<Result<Bytes, Piece
 
 /// An uploaded backup file. The stream ends without an error if its sender is dropped; the file format itself marks a
 /// complete file.
-struct Arriving(mpsc::Receiver<Result<Bytes, PiecesCut>>);
+struct UploadStream(mpsc::Receiver<Result<Bytes, StreamTruncated>>);
 
 #[async_trait]
-impl FilePieces for Arriving {
-    async fn next(&mut self) -> Option<Result<Bytes, PiecesCut>> {
+impl ChunkStream for UploadStream {
+    async fn next(&mut self) -> Option<Result<Bytes, StreamTruncated>> {
         self.0.recv().await
     }
 }

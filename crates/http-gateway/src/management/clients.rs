@@ -11,13 +11,13 @@ use crate::{
     events::access::StreamReader,
     in_runtime::InRuntime,
     request::{
-        client_id_path::checked,
+        client_id_path::parse_client_id,
         parameters::{BadParameter, Parameters},
     },
 };
 use actix_http::{Request, Response};
 use bytes::Bytes;
-use rollcall_cluster::Deed;
+use rollcall_cluster::AuditAction;
 use rollcall_contracts::ControlError;
 use rollcall_types::ClientId;
 use std::pin::pin;
@@ -25,8 +25,8 @@ use std::pin::pin;
 const KICK_PARAMETERS: &[&str] = &["delete_session"];
 
 /// Validates a client id from the request path.
-pub(super) fn named(call: &Call<'_>, text: &str) -> Result<ClientId, Problem> {
-    Ok(checked(text, call.worker.client_id_bytes_max)?)
+pub(super) fn path_client_id(call: &Call<'_>, text: &str) -> Result<ClientId, Problem> {
+    Ok(parse_client_id(text, call.worker.client_id_bytes_max)?)
 }
 
 /// Lists the clients, sorted by client id.
@@ -37,7 +37,7 @@ pub(super) fn named(call: &Call<'_>, text: &str) -> Result<ClientId, Problem> {
     responses((status = 200, description = "success", body = ClientPage)),
 )]
 pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    call.worker.clients_for_manager(call.query.as_deref()).await
+    call.worker.clients_for_management(call.query.as_deref()).await
 }
 
 /// Streams client connect and disconnect events.
@@ -48,7 +48,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     responses((status = 200, description = "a stream of server-sent events", body = String, content_type = "text/event-stream")),
 )]
 pub(super) async fn events(worker: &Worker, request: &Request) -> Result<Response<Body>, Problem> {
-    let reader = StreamReader::of_manager(&worker.parts, request, worker.heartbeat);
+    let reader = StreamReader::for_management(&worker.deps, request, worker.heartbeat);
     worker.event_stream(request, reader, false).await
 }
 
@@ -60,7 +60,7 @@ pub(super) async fn events(worker: &Worker, request: &Request) -> Result<Respons
     responses((status = 200, description = "success", body = ClientPresence)),
 )]
 pub(super) async fn get(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
-    call.worker.presence_for_manager(named(call, text)?).await
+    call.worker.presence_for_management(path_client_id(call, text)?).await
 }
 
 /// Disconnects a client, and optionally deletes its session.
@@ -71,22 +71,22 @@ pub(super) async fn get(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, 
     responses((status = 204, description = "success")),
 )]
 pub(super) async fn kick(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
-    let client_id = named(call, text)?;
-    let parameters = Parameters::of(call.query.as_deref(), KICK_PARAMETERS, true).map_err(|error| match error {
+    let client_id = path_client_id(call, text)?;
+    let parameters = Parameters::parse(call.query.as_deref(), KICK_PARAMETERS, true).map_err(|error| match error {
         BadParameter::Unknown => {
-            BadParameter::Value("unknown query parameter; the only valid parameter is delete_session")
+            BadParameter::Invalid("unknown query parameter; the only valid parameter is delete_session")
         }
         other => other,
     })?;
     let and_session = match parameters.get("delete_session") {
         None | Some("false") => false,
         Some("true") => true,
-        Some(_) => return Err(BadParameter::Value("delete_session must be true or false").into()),
+        Some(_) => return Err(BadParameter::Invalid("delete_session must be true or false").into()),
     };
-    let deed = if and_session { Deed::DeleteSession } else { Deed::KickClient };
-    call.note(deed, client_id.as_str(), "").await?;
-    let future = pin!(call.parts.clients.kick(&client_id, and_session));
-    InRuntime { runtime: &call.parts.runtime, future }.await?;
+    let deed = if and_session { AuditAction::DeleteSession } else { AuditAction::KickClient };
+    call.record_audit(deed, client_id.as_str(), "").await?;
+    let future = pin!(call.deps.clients.kick(&client_id, and_session));
+    InRuntime { runtime: &call.deps.runtime, future }.await?;
     Ok(condition::no_content())
 }
 
@@ -98,7 +98,7 @@ impl From<ControlError> for Problem {
             ControlError::NotSubscribed => Problem::NOT_SUBSCRIBED,
             ControlError::NotAuthorized => Problem::FILTER_FORBIDDEN,
             ControlError::LimitReached => Problem::SUBSCRIPTIONS_LIMIT,
-            ControlError::NoAnswer(error) => Problem::from(error),
+            ControlError::LookupFailed(error) => Problem::from(error),
             ControlError::Unavailable { may_have_happened } => Problem::not_applied(may_have_happened),
         }
     }

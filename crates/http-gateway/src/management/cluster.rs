@@ -32,9 +32,9 @@ struct Cluster {
     responses((status = 200, description = "success", body = Cluster)),
 )]
 pub(super) fn get(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let (facts, lease_ms) = call.look(|state| (state.facts().cloned(), state.granted_lease_ms()))?;
+    let (facts, lease_ms) = call.read_state(|state| (state.settings().cloned(), state.granted_lease_ms()))?;
     let facts = facts.ok_or(Problem::NO_CLUSTER_YET)?;
-    let membership = &call.parts.membership;
+    let membership = &call.deps.membership;
     let members = membership.members();
     let leader = membership.leader();
     let leader = members.iter().find(|member| Some(member.id) == leader).map(|member| member.name.0.clone());
@@ -42,13 +42,13 @@ pub(super) fn get(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         name: facts.name,
         id: facts.cluster_id,
         version: env!("CARGO_PKG_VERSION"),
-        node: membership.me().0,
+        node: membership.local_node_name().0,
         leader,
         partitions: facts.partitions,
         replicas: facts.replicas,
         lease_ms,
         formed_at: facts.formed_at.0,
-        members: members.into_iter().map(Node::of).collect(),
+        members: members.into_iter().map(Node::from_member).collect(),
     };
     Ok(json(StatusCode::OK, &cluster))
 }

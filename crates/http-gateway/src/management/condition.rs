@@ -10,8 +10,8 @@ use rollcall_cluster::{CONDITION_TAGS_MAX, Condition};
 use serde::Serialize;
 
 /// Parses the precondition of a write from `If-Match` and `If-None-Match`.
-pub(super) fn of(request: &Request) -> Result<Condition, Problem> {
-    match (value(request, &IF_MATCH)?, value(request, &IF_NONE_MATCH)?) {
+pub(super) fn from_request(request: &Request) -> Result<Condition, Problem> {
+    match (single_header(request, &IF_MATCH)?, single_header(request, &IF_NONE_MATCH)?) {
         (None, None) => Ok(Condition::Always),
         (Some("*"), None) => Ok(Condition::Present),
         (None, Some("*")) => Ok(Condition::Absent),
@@ -22,7 +22,7 @@ pub(super) fn of(request: &Request) -> Result<Condition, Problem> {
                 return Err(Problem::BAD_PRECONDITION);
             }
             // Weak ETags and ETags in a foreign format never match (RFC 9110, 13.1.1).
-            Ok(Condition::Tagged(tags.into_iter().filter_map(number).collect()))
+            Ok(Condition::Tagged(tags.into_iter().filter_map(parse_etag).collect()))
         }
         _ => Err(Problem::BAD_PRECONDITION),
     }
@@ -30,15 +30,15 @@ pub(super) fn of(request: &Request) -> Result<Condition, Problem> {
 
 /// Rejects preconditions on a resource without an ETag. Ignoring them would apply a write that the caller meant to
 /// prevent.
-pub(super) fn none(request: &Request) -> Result<(), Problem> {
+pub(super) fn reject_preconditions(request: &Request) -> Result<(), Problem> {
     let headers = request.head().headers();
     match headers.contains_key(IF_MATCH) || headers.contains_key(IF_NONE_MATCH) {
-        true => Err(Problem::NO_PRECONDITION_HERE),
+        true => Err(Problem::PRECONDITION_UNSUPPORTED),
         false => Ok(()),
     }
 }
 
-fn value<'r>(request: &'r Request, name: &HeaderName) -> Result<Option<&'r str>, Problem> {
+fn single_header<'r>(request: &'r Request, name: &HeaderName) -> Result<Option<&'r str>, Problem> {
     let mut values = request.head().headers().get_all(name);
     let first = values.next().map(|value| value.to_str().map(str::trim)).transpose();
     match (first, values.next()) {
@@ -47,16 +47,22 @@ fn value<'r>(request: &'r Request, name: &HeaderName) -> Result<Option<&'r str>,
     }
 }
 
-fn number(tag: &str) -> Option<u64> {
+fn parse_etag(tag: &str) -> Option<u64> {
     let digits = tag.strip_prefix('"')?.strip_suffix('"')?;
     let is_one = digits.len() == 16 && digits.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
     is_one.then(|| u64::from_str_radix(digits, 16).ok()).flatten()
 }
 
 /// Returns the object with its ETag, or 304 if `If-None-Match` matches.
-pub(super) fn tagged(request: &Request, status: StatusCode, tag: u64, object: &impl Serialize) -> Response<Bytes> {
-    let has_it = value(request, &IF_NONE_MATCH).ok().flatten().is_some_and(|tags| {
-        status == StatusCode::OK && tags.split(',').any(|one| number(one.trim().trim_start_matches("W/")) == Some(tag))
+pub(super) fn json_with_etag(
+    request: &Request,
+    status: StatusCode,
+    tag: u64,
+    object: &impl Serialize,
+) -> Response<Bytes> {
+    let has_it = single_header(request, &IF_NONE_MATCH).ok().flatten().is_some_and(|tags| {
+        status == StatusCode::OK
+            && tags.split(',').any(|one| parse_etag(one.trim().trim_start_matches("W/")) == Some(tag))
     });
     let mut response = match has_it {
         true => Response::with_body(StatusCode::NOT_MODIFIED, Bytes::new()),
@@ -83,7 +89,7 @@ mod tests {
         for (name, value) in headers {
             request.append_header((*name, *value));
         }
-        of(&request.finish())
+        from_request(&request.finish())
     }
 
     #[test]

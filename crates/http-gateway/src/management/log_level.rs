@@ -4,12 +4,12 @@ use super::{Call, body};
 use crate::{error_response::Problem, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::Deed;
+use rollcall_cluster::AuditAction;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 const DIRECTIVES_BYTES_MAX: usize = 1024;
-const SHAPE: &str = "the body must be {\"directives\":\"info\"}, with a log level or a list of directives such as info,rollcall_raft=debug";
+const BODY_ERROR: &str = "the body must be {\"directives\":\"info\"}, with a log level or a list of directives such as info,rollcall_raft=debug";
 
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -27,7 +27,7 @@ struct Level {
     responses((status = 200, description = "success", body = Level)),
 )]
 pub(super) fn get(call: &Call<'_>) -> Response<Bytes> {
-    json(StatusCode::OK, &Level { directives: call.parts.log_level.directives() })
+    json(StatusCode::OK, &Level { directives: call.deps.log_level.directives() })
 }
 
 /// Sets the log level of the responding node until it restarts.
@@ -38,15 +38,15 @@ pub(super) fn get(call: &Call<'_>) -> Response<Bytes> {
     responses((status = 200, description = "success", body = Level)),
 )]
 pub(super) async fn put(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let wanted: Level = body(request, SHAPE).await?;
-    let level = &call.parts.log_level;
+    let wanted: Level = body(request, BODY_ERROR).await?;
+    let level = &call.deps.log_level;
     if wanted.directives.len() > DIRECTIVES_BYTES_MAX || level.set(&wanted.directives).is_err() {
-        return Err(Problem::invalid("bad_log_level", SHAPE));
+        return Err(Problem::invalid("bad_log_level", BODY_ERROR));
     }
     // Apply the change even if the audit record fails: an operator needs more logs most when there is no quorum.
-    let node = call.parts.membership.me();
-    let recorded = call.note(Deed::SetLogLevel, &node.0, &wanted.directives).await.is_ok();
-    let (by, source) = (call.asker.name(), call.asker.source());
+    let node = call.deps.membership.local_node_name();
+    let recorded = call.record_audit(AuditAction::SetLogLevel, &node.0, &wanted.directives).await.is_ok();
+    let (by, source) = (call.caller.name(), call.caller.source());
     tracing::warn!(by, source, recorded, directives = wanted.directives, "log level changed");
     Ok(get(call))
 }

@@ -61,7 +61,7 @@ struct Leaving {
     responses((status = 200, description = "success", body = Nodes)),
 )]
 pub(super) fn nodes(call: &Call<'_>) -> Response<Bytes> {
-    json(StatusCode::OK, &Nodes { nodes: call.parts.membership.members().into_iter().map(Node::of).collect() })
+    json(StatusCode::OK, &Nodes { nodes: call.deps.membership.members().into_iter().map(Node::from_member).collect() })
 }
 
 /// Lists the partitions with their replicas and leaders.
@@ -71,7 +71,7 @@ pub(super) fn nodes(call: &Call<'_>) -> Response<Bytes> {
     responses((status = 200, description = "success", body = Partitions)),
 )]
 pub(super) fn partitions(call: &Call<'_>) -> Response<Bytes> {
-    let partitions = call.parts.membership.partitions().into_iter().map(partition).collect();
+    let partitions = call.deps.membership.partitions().into_iter().map(partition_from_view).collect();
     json(StatusCode::OK, &Partitions { partitions })
 }
 
@@ -83,8 +83,8 @@ pub(super) fn partitions(call: &Call<'_>) -> Response<Bytes> {
     responses((status = 202, description = "accepted", body = Leaving)),
 )]
 pub(super) async fn leave(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
-    let future = pin!(call.parts.membership.leave(name, call.asker.name(), call.asker.source()));
-    InRuntime { runtime: &call.parts.runtime, future }.await?;
+    let future = pin!(call.deps.membership.leave(name, call.caller.name(), call.caller.source()));
+    InRuntime { runtime: &call.deps.runtime, future }.await?;
     Ok(json(StatusCode::ACCEPTED, &Leaving { leaving: true }))
 }
 
@@ -111,8 +111,8 @@ pub(super) async fn undrain(call: &Call<'_>, name: &str) -> Result<Response<Byte
 }
 
 async fn set_draining(call: &Call<'_>, name: &str, drain: bool) -> Result<Response<Bytes>, Problem> {
-    let future = pin!(call.parts.membership.drain(name, drain, call.asker.name(), call.asker.source()));
-    InRuntime { runtime: &call.parts.runtime, future }.await.map_err(|error| match error {
+    let future = pin!(call.deps.membership.drain(name, drain, call.caller.name(), call.caller.source()));
+    InRuntime { runtime: &call.deps.runtime, future }.await.map_err(|error| match error {
         LeaveError::Refused(_) => Problem::CANNOT_DRAIN,
         other => Problem::from(other),
     })?;
@@ -120,7 +120,7 @@ async fn set_draining(call: &Call<'_>, name: &str, drain: bool) -> Result<Respon
 }
 
 impl Node {
-    pub(super) fn of(member: MemberView) -> Self {
+    pub(super) fn from_member(member: MemberView) -> Self {
         Node {
             id: member.id.0,
             name: member.name.0,
@@ -131,12 +131,12 @@ impl Node {
             leaving: member.leaving,
             draining: member.draining,
             partitions: member.partitions,
-            votes: member.votes,
+            votes: member.is_voter,
         }
     }
 }
 
-fn partition(view: PartitionView) -> Partition {
+fn partition_from_view(view: PartitionView) -> Partition {
     Partition {
         partition: view.partition.0,
         replicas: view.replicas.into_iter().map(|node| node.0).collect(),

@@ -5,8 +5,8 @@
 //! tokens and certificates requires `admin`, as do backups. Users may change their own password.
 
 pub(crate) mod access;
-mod asker;
 mod backup;
+mod caller;
 mod clients;
 mod cluster;
 mod condition;
@@ -23,13 +23,13 @@ mod schemas;
 use crate::{
     body::Body,
     config::Dependencies,
-    data_plane::worker::{Worker, WorkerThread, whole},
+    data_plane::worker::{Worker, WorkerThread, into_buffered},
     error_response::Problem,
     request::body,
 };
 use actix_http::{Method, Request, Response};
-use asker::Asker;
 use bytes::Bytes;
+use caller::Caller;
 use path::{Resource, Route};
 use serde::de::DeserializeOwned;
 
@@ -41,45 +41,45 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// Handles one request under [`PREFIX`].
 pub(crate) async fn respond(thread: &WorkerThread, request: &mut Request) -> Response<Body> {
-    match answer(thread, request).await {
+    match handle_request(thread, request).await {
         Ok(response) => response,
         Err(problem) => {
             // Drain a small body, so that the client can read the error before the connection closes.
             let _unread = body::ignore(request).await;
-            whole(problem.response())
+            into_buffered(problem.response())
         }
     }
 }
 
-async fn answer(thread: &WorkerThread, request: &mut Request) -> Result<Response<Body>, Problem> {
+async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<Response<Body>, Problem> {
     if let Some(description) = openapi::respond(request.method(), request.path()) {
         body::ignore(request).await?;
-        return Ok(whole(description));
+        return Ok(into_buffered(description));
     }
-    let (route, resource) = Route::of(request.path())?;
+    let (route, resource) = Route::from_path(request.path())?;
     let method = match request.method() {
         &Method::HEAD => Method::GET,
         method => method.clone(),
     };
-    let wanted = route.wanted_role(&method)?;
+    let wanted = route.required_role(&method)?;
     let worker = thread.worker()?;
-    let asker = Asker::of(&worker.parts, request, &resource, wanted).await?;
-    if method != Method::GET && !resource.has_tag() {
-        condition::none(request)?;
+    let caller = Caller::authorize(&worker.deps, request, &resource, wanted).await?;
+    if method != Method::GET && !resource.supports_preconditions() {
+        condition::reject_preconditions(request)?;
     }
     if resource == Resource::PresenceEvents {
         body::ignore(request).await?;
         return clients::events(worker, request).await;
     }
     if resource == Resource::Backup {
-        return backup::answer(worker, asker, request, &method).await;
+        return backup::respond(worker, caller, request, &method).await;
     }
-    let call = Call { worker, parts: &worker.parts, asker, query: request.uri().query().map(str::to_owned) };
-    call.answer(request, method, resource).await.map(whole)
+    let call = Call { worker, deps: &worker.deps, caller, query: request.uri().query().map(str::to_owned) };
+    call.dispatch(request, method, resource).await.map(into_buffered)
 }
 
 impl Call<'_> {
-    async fn answer(
+    async fn dispatch(
         &self,
         request: &mut Request,
         method: Method,
@@ -142,7 +142,7 @@ impl Call<'_> {
                 Method::DELETE => access::policies::delete(call, request, name).await,
                 _ => access::policies::get(call, request, &name),
             },
-            Resource::PolicyPlace(name) => access::policies::move_to(call, request, name).await,
+            Resource::PolicyPosition(name) => access::policies::move_to(call, request, name).await,
             Resource::Explain => access::explain::explain(call, request).await,
             Resource::BlockRules => access::block_rules::list(call),
             Resource::BlockRule(name) => match method {
@@ -189,7 +189,7 @@ pub(crate) fn routes() -> Vec<(&'static str, &'static str, String)> {
     let calls = path::ROUTES.iter().flat_map(|route| {
         let methods = route.methods.split(", ").filter(|method| *method != "HEAD");
         methods.filter_map(|method| {
-            let role = route.wanted_role(&method.parse().ok()?).ok()?;
+            let role = route.required_role(&method.parse().ok()?).ok()?;
             Some((method, route.path, format!("{role:?}").to_lowercase()))
         })
     });
@@ -199,22 +199,22 @@ pub(crate) fn routes() -> Vec<(&'static str, &'static str, String)> {
 /// The context that every management handler receives.
 struct Call<'a> {
     worker: &'a Worker,
-    parts: &'a Dependencies,
-    asker: Asker,
+    deps: &'a Dependencies,
+    caller: Caller,
     query: Option<String>,
 }
 
 impl Call<'_> {
     /// Runs a function on this node's copy of the cluster state. Returns a 503 error if the node has none yet.
-    fn look<R>(&self, mut look: impl FnMut(&rollcall_cluster::ClusterState) -> R) -> Result<R, Problem> {
+    fn read_state<R>(&self, mut look: impl FnMut(&rollcall_cluster::ClusterState) -> R) -> Result<R, Problem> {
         let mut seen = None;
-        self.parts.access.look(&mut |state| seen = Some(look(state)));
+        self.deps.access.inspect_state(&mut |state| seen = Some(look(state)));
         seen.ok_or(Problem::NO_CLUSTER_YET)
     }
 }
 
 /// Reads the request body as JSON. `sentence` is the error detail that describes the expected body.
 async fn body<T: DeserializeOwned>(request: &mut Request, sentence: &'static str) -> Result<T, Problem> {
-    let bytes = body::read(request, BODY_BYTES_MAX, Problem::CHANGE_TOO_LARGE).await?;
-    serde_json::from_slice(body::json(&bytes)).map_err(|_| Problem::bad_json(sentence))
+    let bytes = body::read(request, BODY_BYTES_MAX, Problem::JSON_BODY_TOO_LARGE).await?;
+    serde_json::from_slice(body::strip_bom(&bytes)).map_err(|_| Problem::bad_json(sentence))
 }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     error_response::{Problem, READ_METHODS},
-    response::page,
+    response::uncached_response,
 };
 use actix_http::{Method, Response, StatusCode};
 use bytes::Bytes;
@@ -27,8 +27,8 @@ use utoipa::{
 };
 
 /// The document's path, relative to [`super::PREFIX`].
-const DOCUMENT: &str = "openapi.json";
-const PAGE: &str = include_str!("openapi.html");
+const DOCUMENT_PATH: &str = "openapi.json";
+const VIEWER_HTML: &str = include_str!("openapi.html");
 
 #[derive(OpenApi)]
 #[openapi(
@@ -102,14 +102,14 @@ const PAGE: &str = include_str!("openapi.html");
         members::undrain,
     ),
     components(schemas(ProblemShape)),
-    modifiers(&Completed),
+    modifiers(&CommonFields),
 )]
 struct Description;
 
 /// Adds the parts common to all operations: security schemes, operation ids, tags, required roles and error responses.
-struct Completed;
+struct CommonFields;
 
-impl Modify for Completed {
+impl Modify for CommonFields {
     fn modify(&self, document: &mut utoipa::openapi::OpenApi) {
         let components = document.components.get_or_insert_default();
         let scheme = |scheme| SecurityScheme::Http(Http::new(scheme));
@@ -125,10 +125,10 @@ impl Modify for Completed {
                 let name = below.replace(['/', '-'], "_").replace(['{', '}'], "");
                 operation.operation_id = Some(format!("{}_{name}", method.as_str().to_ascii_lowercase()));
                 operation.tags = below.split('/').next().map(|tag| vec![tag.to_owned()]);
-                if let Some(role) = route.and_then(|route| route.wanted_role(&method).ok()) {
+                if let Some(role) = route.and_then(|route| route.required_role(&method).ok()) {
                     operation.description = Some(format!("Role `{}` or above.", format!("{role:?}").to_lowercase()));
                 }
-                for status in refusals(&method, operation) {
+                for status in error_statuses(&method, operation) {
                     let problem = Content::new(Some(Ref::from_schema_name("Problem")));
                     let refused = ResponseBuilder::new()
                         .description(status.canonical_reason().unwrap_or("refused"))
@@ -141,7 +141,7 @@ impl Modify for Completed {
 }
 
 /// Returns the error statuses that an operation can produce, derived from its method, parameters and body.
-fn refusals(method: &Method, operation: &Operation) -> Vec<StatusCode> {
+fn error_statuses(method: &Method, operation: &Operation) -> Vec<StatusCode> {
     let parameters = || {
         operation.parameters.iter().flatten().filter_map(|parameter| match parameter {
             RefOr::T(parameter) => Some(parameter),
@@ -180,17 +180,18 @@ fn operations(item: &mut PathItem) -> impl Iterator<Item = (Method, &mut Operati
     all.into_iter().filter_map(|(method, operation)| Some((method, operation.as_mut()?)))
 }
 
-static JSON: LazyLock<Bytes> = LazyLock::new(|| Bytes::from(Description::openapi().to_json().unwrap_or_default()));
+static DOCUMENT_JSON: LazyLock<Bytes> =
+    LazyLock::new(|| Bytes::from(Description::openapi().to_json().unwrap_or_default()));
 
 /// Serves the OpenAPI document or its viewer, which need no authentication. Returns `None` for any other path.
 pub(super) fn respond(method: &Method, path: &str) -> Option<Response<Bytes>> {
     let (content_type, body) = match path.strip_prefix(super::PREFIX)? {
-        "" => ("text/html; charset=utf-8", Bytes::from_static(PAGE.as_bytes())),
-        DOCUMENT => ("application/json", JSON.clone()),
+        "" => ("text/html; charset=utf-8", Bytes::from_static(VIEWER_HTML.as_bytes())),
+        DOCUMENT_PATH => ("application/json", DOCUMENT_JSON.clone()),
         _ => return None,
     };
     Some(match *method {
-        Method::GET | Method::HEAD => page(StatusCode::OK, content_type, body),
+        Method::GET | Method::HEAD => uncached_response(StatusCode::OK, content_type, body),
         _ => Problem::method_not_allowed(READ_METHODS).response(),
     })
 }
@@ -223,7 +224,7 @@ mod tests {
 
     #[test]
     fn the_description_names_its_version_and_every_operation_once() {
-        let document: serde_json::Value = serde_json::from_slice(&JSON).unwrap();
+        let document: serde_json::Value = serde_json::from_slice(&DOCUMENT_JSON).unwrap();
         assert_eq!(document["openapi"], "3.1.0");
         assert_eq!(document["info"]["version"], env!("CARGO_PKG_VERSION"));
         let mut ids = BTreeSet::new();
@@ -236,7 +237,7 @@ mod tests {
             }
         }
         // What is referred to is there.
-        let text = String::from_utf8(JSON.to_vec()).unwrap();
+        let text = String::from_utf8(DOCUMENT_JSON.to_vec()).unwrap();
         for part in text.split("\"#/components/schemas/").skip(1) {
             let name = part.split('"').next().unwrap();
             assert!(document["components"]["schemas"][name].is_object(), "no schema {name}");
@@ -246,7 +247,7 @@ mod tests {
     #[test]
     fn the_page_stands_by_itself() {
         for outside in ["http://", "https://", "src=", "@import"] {
-            assert!(!PAGE.contains(outside), "{outside}");
+            assert!(!VIEWER_HTML.contains(outside), "{outside}");
         }
         assert!(respond(&Method::GET, "/api/v1/").is_some() && respond(&Method::GET, "/api/v1/nodes").is_none());
         assert_eq!(respond(&Method::PUT, "/api/v1/openapi.json").unwrap().status(), StatusCode::METHOD_NOT_ALLOWED);

@@ -8,10 +8,10 @@ use crate::{
 use actix_http::Method;
 use rollcall_contracts::Role;
 
-const OBJECT_METHODS: &str = "GET, HEAD, PUT, DELETE";
-const MADE_METHODS: &str = "GET, HEAD, POST";
-const DELETED_METHODS: &str = "GET, HEAD, DELETE";
-const CHANGED_METHODS: &str = "GET, HEAD, PUT";
+const GET_PUT_DELETE_METHODS: &str = "GET, HEAD, PUT, DELETE";
+const GET_POST_METHODS: &str = "GET, HEAD, POST";
+const GET_DELETE_METHODS: &str = "GET, HEAD, DELETE";
+const GET_PUT_METHODS: &str = "GET, HEAD, PUT";
 const DRAIN_METHODS: &str = "POST, DELETE";
 const PUT_METHODS: &str = "PUT";
 const PUT_DELETE_METHODS: &str = "PUT, DELETE";
@@ -45,7 +45,7 @@ pub(super) enum Resource {
     UserPassword(String),
     Policies,
     Policy(String),
-    PolicyPlace(String),
+    PolicyPosition(String),
     Explain,
     BlockRules,
     BlockRule(String),
@@ -64,14 +64,14 @@ pub(super) enum Resource {
 impl Resource {
     /// Returns true if writes accept preconditions: the resource has an `ETag`, or creates objects identified by their
     /// content.
-    pub(super) fn has_tag(&self) -> bool {
+    pub(super) fn supports_preconditions(&self) -> bool {
         use Resource as R;
         matches!(
             self,
             R::User(_)
                 | R::UserPassword(_)
                 | R::Policy(_)
-                | R::PolicyPlace(_)
+                | R::PolicyPosition(_)
                 | R::BlockRule(_)
                 | R::Token(_)
                 | R::Authorities
@@ -87,16 +87,21 @@ pub(super) struct Route {
     /// The pattern, relative to [`PREFIX`]. A segment in braces is a URL-encoded parameter.
     pub(super) path: &'static str,
     pub(super) methods: &'static str,
-    reads: Role,
+    read_role: Role,
     /// The minimum role for methods other than GET and HEAD.
-    changes: Role,
+    write_role: Role,
     /// Builds the resource from up to two path parameters.
-    of: fn(String, String) -> Resource,
+    to_resource: fn(String, String) -> Resource,
 }
 
-/// Creates a route that requires role `viewer` for reads and role `changes` for writes.
-const fn route(path: &'static str, methods: &'static str, changes: Role, of: fn(String, String) -> Resource) -> Route {
-    Route { path, methods, reads: Role::Viewer, changes, of }
+/// Creates a route that requires role `viewer` for reads and role `write_role` for writes.
+const fn route(
+    path: &'static str,
+    methods: &'static str,
+    write_role: Role,
+    to_resource: fn(String, String) -> Resource,
+) -> Route {
+    Route { path, methods, read_role: Role::Viewer, write_role, to_resource }
 }
 
 /// All routes. The first match wins.
@@ -107,59 +112,59 @@ pub(super) const ROUTES: &[Route] = &[
     route("nodes/{name}/drain", DRAIN_METHODS, Role::Operator, |name, _| Resource::Drain(name)),
     route("partitions", READ_METHODS, Role::Admin, |_, _| Resource::Partitions),
     route("quota", READ_METHODS, Role::Admin, |_, _| Resource::Quota),
-    route("log-level", CHANGED_METHODS, Role::Operator, |_, _| Resource::LogLevel),
+    route("log-level", GET_PUT_METHODS, Role::Operator, |_, _| Resource::LogLevel),
     route("clients", READ_METHODS, Role::Admin, |_, _| Resource::Clients),
-    route("clients/{client_id}", DELETED_METHODS, Role::Operator, |id, _| Resource::Client(id)),
-    route("clients/{client_id}/subscriptions", MADE_METHODS, Role::Operator, |id, _| Resource::Subscriptions(id)),
+    route("clients/{client_id}", GET_DELETE_METHODS, Role::Operator, |id, _| Resource::Client(id)),
+    route("clients/{client_id}/subscriptions", GET_POST_METHODS, Role::Operator, |id, _| Resource::Subscriptions(id)),
     route("clients/{client_id}/subscriptions/{filter}", PUT_DELETE_METHODS, Role::Operator, Resource::Subscription),
     route("clients/{client_id}/will", READ_METHODS, Role::Admin, |id, _| Resource::Will(id)),
     route("presence/events", READ_METHODS, Role::Admin, |_, _| Resource::PresenceEvents),
     route("sessions", READ_METHODS, Role::Admin, |_, _| Resource::Sessions),
-    route("sessions/{client_id}", DELETED_METHODS, Role::Operator, |id, _| Resource::Session(id)),
+    route("sessions/{client_id}", GET_DELETE_METHODS, Role::Operator, |id, _| Resource::Session(id)),
     route("topics", READ_METHODS, Role::Admin, |_, _| Resource::Topics),
     route("shared-groups", READ_METHODS, Role::Admin, |_, _| Resource::SharedGroups),
     route("retained", READ_METHODS, Role::Admin, |_, _| Resource::RetainedMessages),
-    route("retained/{topic}", DELETED_METHODS, Role::Operator, |topic, _| Resource::RetainedMessage(topic)),
+    route("retained/{topic}", GET_DELETE_METHODS, Role::Operator, |topic, _| Resource::RetainedMessage(topic)),
     route("messages", POST_METHODS, Role::Operator, |_, _| Resource::Messages),
     route("users", READ_METHODS, Role::Admin, |_, _| Resource::Users),
-    route("users/{username}", OBJECT_METHODS, Role::Admin, |name, _| Resource::User(name)),
+    route("users/{username}", GET_PUT_DELETE_METHODS, Role::Admin, |name, _| Resource::User(name)),
     route("users/{username}/password", PUT_METHODS, Role::Admin, |name, _| Resource::UserPassword(name)),
     route("policies", READ_METHODS, Role::Admin, |_, _| Resource::Policies),
     // This POST is read-only, so role `viewer` is enough.
     route("policies/explain", POST_METHODS, Role::Viewer, |_, _| Resource::Explain),
-    route("policies/{name}", OBJECT_METHODS, Role::Admin, |name, _| Resource::Policy(name)),
-    route("policies/{name}/place", PUT_METHODS, Role::Admin, |name, _| Resource::PolicyPlace(name)),
+    route("policies/{name}", GET_PUT_DELETE_METHODS, Role::Admin, |name, _| Resource::Policy(name)),
+    route("policies/{name}/place", PUT_METHODS, Role::Admin, |name, _| Resource::PolicyPosition(name)),
     route("block-rules", READ_METHODS, Role::Admin, |_, _| Resource::BlockRules),
-    route("block-rules/{name}", OBJECT_METHODS, Role::Operator, |name, _| Resource::BlockRule(name)),
-    route("tokens", MADE_METHODS, Role::Admin, |_, _| Resource::Tokens),
-    route("tokens/{id}", DELETED_METHODS, Role::Admin, |id, _| Resource::Token(id)),
-    route("certificate-authorities", MADE_METHODS, Role::Admin, |_, _| Resource::Authorities),
-    route("certificate-authorities/{id}", OBJECT_METHODS, Role::Admin, |id, _| Resource::Authority(id)),
-    route("certificates", MADE_METHODS, Role::Admin, |_, _| Resource::Certificates),
-    route("certificates/{id}", OBJECT_METHODS, Role::Admin, |id, _| Resource::Certificate(id)),
+    route("block-rules/{name}", GET_PUT_DELETE_METHODS, Role::Operator, |name, _| Resource::BlockRule(name)),
+    route("tokens", GET_POST_METHODS, Role::Admin, |_, _| Resource::Tokens),
+    route("tokens/{id}", GET_DELETE_METHODS, Role::Admin, |id, _| Resource::Token(id)),
+    route("certificate-authorities", GET_POST_METHODS, Role::Admin, |_, _| Resource::Authorities),
+    route("certificate-authorities/{id}", GET_PUT_DELETE_METHODS, Role::Admin, |id, _| Resource::Authority(id)),
+    route("certificates", GET_POST_METHODS, Role::Admin, |_, _| Resource::Certificates),
+    route("certificates/{id}", GET_PUT_DELETE_METHODS, Role::Admin, |id, _| Resource::Certificate(id)),
     route("audit", READ_METHODS, Role::Admin, |_, _| Resource::Audit),
     route("refusals", READ_METHODS, Role::Admin, |_, _| Resource::Refusals),
     route("authenticators", READ_METHODS, Role::Admin, |_, _| Resource::Authenticators),
     // A backup contains password hashes, so reading it requires role `admin`.
-    Route { reads: Role::Admin, ..route("backup", MADE_METHODS, Role::Admin, |_, _| Resource::Backup) },
+    Route { read_role: Role::Admin, ..route("backup", GET_POST_METHODS, Role::Admin, |_, _| Resource::Backup) },
 ];
 
 impl Route {
     /// Returns the route and resource for a path, or a 404 error.
-    pub(super) fn of(path: &str) -> Result<(&'static Route, Resource), Problem> {
+    pub(super) fn from_path(path: &str) -> Result<(&'static Route, Resource), Problem> {
         let rest = path.strip_prefix(PREFIX).unwrap_or_default();
         for route in ROUTES {
-            if let Some(names) = route.names(rest) {
+            if let Some(names) = route.match_path(rest) {
                 let decoded = names.map(|raw| percent_decoded(raw, false).map(String::from));
                 let [Ok(first), Ok(second)] = decoded else { return Err(Problem::NO_SUCH_RESOURCE) };
-                return Ok((route, (route.of)(first, second)));
+                return Ok((route, (route.to_resource)(first, second)));
             }
         }
         Err(Problem::NO_SUCH_RESOURCE)
     }
 
     /// Returns the undecoded path parameters, or `None` if the path does not match. A parameter must not be empty.
-    fn names<'p>(&self, path: &'p str) -> Option<[&'p str; 2]> {
+    fn match_path<'p>(&self, path: &'p str) -> Option<[&'p str; 2]> {
         let mut names = [""; 2];
         let mut free = names.iter_mut();
         let mut segments = path.split('/');
@@ -179,11 +184,11 @@ impl Route {
     }
 
     /// Returns the minimum role for a method, or a 405 error if the route does not allow the method.
-    pub(super) fn wanted_role(&self, method: &Method) -> Result<Role, Problem> {
+    pub(super) fn required_role(&self, method: &Method) -> Result<Role, Problem> {
         if !self.methods.split(", ").any(|name| name == method.as_str()) {
             return Err(Problem::method_not_allowed(self.methods));
         }
-        Ok(if *method == Method::GET { self.reads } else { self.changes })
+        Ok(if *method == Method::GET { self.read_role } else { self.write_role })
     }
 }
 
@@ -227,9 +232,9 @@ mod tests {
             "log-level",
         ];
         for path in get {
-            let (route, _) = Route::of(&format!("{PREFIX}{path}")).unwrap();
-            assert_eq!(route.wanted_role(&Method::GET), Ok(Role::Viewer), "{path}");
-            assert!(route.wanted_role(&Method::PATCH).is_err(), "{path}");
+            let (route, _) = Route::from_path(&format!("{PREFIX}{path}")).unwrap();
+            assert_eq!(route.required_role(&Method::GET), Ok(Role::Viewer), "{path}");
+            assert!(route.required_role(&Method::PATCH).is_err(), "{path}");
         }
         for (method, path, role) in [
             (Method::DELETE, "nodes/n1", Role::Operator),
@@ -260,13 +265,17 @@ mod tests {
             (Method::GET, "backup", Role::Admin),
             (Method::POST, "backup", Role::Admin),
         ] {
-            assert_eq!(Route::of(&format!("{PREFIX}{path}")).unwrap().0.wanted_role(&method), Ok(role), "{path}");
+            assert_eq!(
+                Route::from_path(&format!("{PREFIX}{path}")).unwrap().0.required_role(&method),
+                Ok(role),
+                "{path}"
+            );
         }
     }
 
     #[test]
     fn names_are_decoded_once_and_what_is_no_path_is_refused() {
-        let of = |path: &str| Route::of(&format!("{PREFIX}{path}")).map(|(_, resource)| resource);
+        let of = |path: &str| Route::from_path(&format!("{PREFIX}{path}")).map(|(_, resource)| resource);
         assert_eq!(of("users/a%2Fb%20+"), Ok(Resource::User("a/b +".to_owned())));
         assert_eq!(of("policies/a%2525"), Ok(Resource::Policy("a%25".to_owned())));
         assert_eq!(of("clients/..%2F"), Ok(Resource::Client("../".to_owned())));

@@ -87,7 +87,7 @@ impl Problem {
         "bad_precondition",
         "use either If-Match (* or up to 16 quoted ETags) or If-None-Match (only * on a write), not both",
     );
-    pub(crate) const NO_PRECONDITION_HERE: Problem = Problem::new(
+    pub(crate) const PRECONDITION_UNSUPPORTED: Problem = Problem::new(
         StatusCode::BAD_REQUEST,
         "bad_precondition",
         "this resource has no ETag and does not support conditional requests; omit If-Match and If-None-Match",
@@ -95,7 +95,7 @@ impl Problem {
     pub(crate) const BLOCKED: Problem =
         Problem::new(StatusCode::FORBIDDEN, "blocked", "a block rule denies access to this user or address");
     /// Rejects a block rule that would lock out its author, who could then not delete it.
-    pub(crate) const BLOCKS_ITS_MAKER: Problem = Problem::new(
+    pub(crate) const RULE_BLOCKS_CALLER: Problem = Problem::new(
         StatusCode::CONFLICT,
         "blocks_its_maker",
         "this rule would block your own user or address; add it to excludes, or send the request as another \
@@ -114,7 +114,7 @@ impl Problem {
     /// The fallback for rejections by the cluster state machine that have no specific error.
     pub(crate) const CHANGE_REFUSED: Problem =
         Problem::new(StatusCode::CONFLICT, "refused", "the cluster rejected this change in its current state");
-    pub(crate) const CHANGE_TOO_LARGE: Problem =
+    pub(crate) const JSON_BODY_TOO_LARGE: Problem =
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", "the request body is larger than 64 KiB");
     pub(crate) const BACKUP_BUSY: Problem = Problem::new(
         StatusCode::CONFLICT,
@@ -169,11 +169,11 @@ impl From<RestoreError> for Problem {
         let conflict = |code, detail| Problem::new(StatusCode::CONFLICT, code, detail);
         match error {
             RestoreError::Busy => Problem::BACKUP_BUSY,
-            RestoreError::NoBackup => bad("the request body is not a Rollcall backup"),
-            RestoreError::Newer => {
+            RestoreError::NotABackup => bad("the request body is not a Rollcall backup"),
+            RestoreError::NewerRelease => {
                 bad("this backup was created by a newer release; restore it with that release or a later one")
             }
-            RestoreError::Cut => {
+            RestoreError::Truncated => {
                 bad("the backup is truncated. If the restore has already started, the cluster serves no clients \
                  until you send a complete copy of the same backup")
             }
@@ -181,12 +181,12 @@ impl From<RestoreError> for Problem {
                 bad("the backup is damaged: a checksum does not match. If the restore has already started, the \
                  cluster serves no clients until you send an intact copy of the same backup")
             }
-            RestoreError::OtherPartitions => conflict(
+            RestoreError::PartitionCountMismatch => conflict(
                 "other_partitions",
                 "the backup is from a cluster with a different number of partitions; create a new cluster \
                  with the same number (`partitions` in [cluster])",
             ),
-            RestoreError::NoInboxes => conflict(
+            RestoreError::NoInboxGroups => conflict(
                 "no_inboxes",
                 "the backup contains sessions, but this cluster has no inbox groups; run this release on all \
                  nodes, without `keep_way_back` in [cluster]",

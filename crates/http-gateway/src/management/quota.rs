@@ -4,7 +4,7 @@ use super::Call;
 use crate::response::json;
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::{LimitView, QuotaPart};
+use rollcall_contracts::{LimitView, NodeQuotaShare};
 use rollcall_types::NodeId;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -44,17 +44,21 @@ struct Part {
     responses((status = 200, description = "success", body = Quota)),
 )]
 pub(super) fn quota(call: &Call<'_>) -> Response<Bytes> {
-    let view = call.parts.quota.view();
-    let members = call.parts.membership.members();
+    let view = call.deps.quota.view();
+    let members = call.deps.membership.members();
     let name = |id: NodeId| members.iter().find(|member| member.id == id).map(|member| member.name.0.clone());
-    let part =
-        |part: &QuotaPart| Part { node: name(part.node), id: part.node.0, granted: part.granted, demand: part.demand };
-    let limit = |LimitView { name, limit, parts }: &LimitView| Limit {
+    let part = |part: &NodeQuotaShare| Part {
+        node: name(part.node),
+        id: part.node.0,
+        granted: part.granted,
+        demand: part.demand,
+    };
+    let limit = |LimitView { name, limit, shares }: &LimitView| Limit {
         name,
         limit: *limit,
-        granted: parts.iter().map(|part| u64::from(part.granted)).sum(),
-        demand: parts.iter().map(|part| u64::from(part.demand)).sum(),
-        nodes: parts.iter().map(part).collect(),
+        granted: shares.iter().map(|part| u64::from(part.granted)).sum(),
+        demand: shares.iter().map(|part| u64::from(part.demand)).sum(),
+        nodes: shares.iter().map(part).collect(),
     };
     let limits = view.limits.iter().map(limit).collect();
     json(StatusCode::OK, &Quota { burst_percent: view.burst_percent, limits })

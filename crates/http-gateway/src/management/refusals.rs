@@ -4,13 +4,13 @@ use super::Call;
 use crate::{error_response::Problem, in_runtime::InRuntime, request::parameters::Parameters, response::json};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::{REFUSALS_KEPT, Refusal};
+use rollcall_contracts::{REFUSAL_HISTORY_MAX, Refusal};
 use rollcall_types::NodeId;
 use serde::Serialize;
 use std::{collections::BTreeMap, pin::pin};
 use utoipa::ToSchema;
 
-const MOST: u64 = 100;
+const LIMIT_DEFAULT: u64 = 100;
 const PARAMETERS: &[&str] = &["text", "limit"];
 
 #[derive(Serialize, ToSchema)]
@@ -33,7 +33,7 @@ struct ShownRefusal {
     /// The client id from the CONNECT packet; null if no CONNECT was received.
     client_id: Option<String>,
     username: Option<String>,
-    /// One of `refused` (by the broker), `tls`, `invalid`, `connect_timeout`, `proxy_header` or `crowded_out`.
+    /// One of `refused` (by the broker), `tls`, `invalid`, `connect_timeout`, `proxy_header` or `wait_for_eviction`.
     cause: String,
     why: String,
 }
@@ -46,22 +46,22 @@ struct ShownRefusal {
     responses((status = 200, description = "success", body = Shown)),
 )]
 pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true)?;
+    let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true)?;
     let limit = parameters
-        .number("limit", 1..=REFUSALS_KEPT as u64, "limit must be an integer from 1 to 1000")?
-        .unwrap_or(MOST);
+        .number("limit", 1..=REFUSAL_HISTORY_MAX as u64, "limit must be an integer from 1 to 1000")?
+        .unwrap_or(LIMIT_DEFAULT);
     let text = parameters.get("text").unwrap_or_default();
-    let _permit = call.worker.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
-    let future = pin!(call.parts.refusals.refusals(text, usize::try_from(limit).unwrap_or(usize::MAX)));
-    let found = InRuntime { runtime: &call.parts.runtime, future }.await;
-    let membership = &call.parts.membership;
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let future = pin!(call.deps.refusals.refusals(text, usize::try_from(limit).unwrap_or(usize::MAX)));
+    let found = InRuntime { runtime: &call.deps.runtime, future }.await;
+    let membership = &call.deps.membership;
     let names: BTreeMap<NodeId, String> =
         membership.members().into_iter().map(|member| (member.id, member.name.0)).collect();
     let name = |node: NodeId| names.get(&node).cloned().unwrap_or_else(|| node.to_string());
     let shown = |(node, refusal): (Option<NodeId>, Refusal)| ShownRefusal {
         at: refusal.at_ms,
         times: refusal.times,
-        node: node.map_or_else(|| membership.me().0, name),
+        node: node.map_or_else(|| membership.local_node_name().0, name),
         address: refusal.address,
         client_id: refusal.client_id,
         username: refusal.username,
@@ -69,5 +69,5 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         why: refusal.why,
     };
     let refusals = found.refusals.into_iter().map(shown).collect();
-    Ok(json(StatusCode::OK, &Shown { refusals, unanswered: found.silent.into_iter().map(name).collect() }))
+    Ok(json(StatusCode::OK, &Shown { refusals, unanswered: found.unresponsive_nodes.into_iter().map(name).collect() }))
 }

@@ -3,40 +3,49 @@
 use crate::{
     config::Dependencies,
     in_runtime::InRuntime,
-    request::{client_certificate::ShownCertificate, parameters::query_client_id},
+    request::{client_certificate::PeerCertificate, parameters::query_client_id},
 };
 use actix_http::{
     Request,
     header::{AUTHORIZATION, HeaderValue},
 };
-use rollcall_contracts::{Account, Asked, AuthError, SourceAddress};
+use rollcall_contracts::{Account, AuthError, PermissionRequest, SourceAddress};
 use rollcall_types::{CLIENT_ID_BYTES_MAX, ClientId};
 use std::{net::Ipv4Addr, pin::pin, sync::Arc};
 
-/// The value of `by` in a [`rollcall_contracts::Explanation`] when a block rule made the decision.
+/// The value of `decided_by` in a [`rollcall_contracts::Explanation`] when a block rule made the decision.
 const BLOCK_RULE: &str = "block_rule";
 
 /// Authenticates a request. Cached credentials are accepted immediately; other passwords are hashed on another thread.
-pub(crate) async fn account(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, AuthError> {
+pub(crate) async fn authenticate(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, AuthError> {
     let certificate = certificate(request);
     // A certificate may be bound to a single client id.
-    let client_id = certificate.and_then(|_| named(request));
+    let client_id = certificate.and_then(|_| requested_client_id(request));
     let authorization = authorization(request).map(HeaderValue::as_bytes);
-    account_of(parts, authorization, certificate.map(|shown| &**shown), client_id.as_ref(), source_address(request))
-        .await
+    authenticate_credentials(
+        parts,
+        authorization,
+        certificate.map(|shown| &**shown),
+        client_id.as_ref(),
+        source_address(request),
+    )
+    .await
 }
 
 /// Authenticates a management request by its bearer token if it has one, and otherwise like any other request.
-pub(crate) async fn manager(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, AuthError> {
+pub(crate) async fn authenticate_management(
+    parts: &Dependencies,
+    request: &Request,
+) -> Result<Arc<Account>, AuthError> {
     match authorization(request).filter(|value| is_bearer(value)) {
         Some(value) => parts.admission.authenticate_bearer(value.as_bytes(), source_address(request)),
-        None => account(parts, request).await,
+        None => authenticate(parts, request).await,
     }
 }
 
 /// Returns true if a block rule matches this user or source address.
 pub(crate) fn is_blocked(parts: &Dependencies, account: &Account, source: SourceAddress) -> bool {
-    parts.admission.explain(account, &Asked::connect(None, source)).by == BLOCK_RULE
+    parts.admission.explain(account, &PermissionRequest::connect(None, source)).decided_by == BLOCK_RULE
 }
 
 pub(crate) fn source_address(request: &Request) -> SourceAddress {
@@ -45,54 +54,61 @@ pub(crate) fn source_address(request: &Request) -> SourceAddress {
 }
 
 /// Returns the certificate's common name as the client id, if the request authenticates only with a certificate.
-pub(crate) fn own_client_id(request: &Request) -> Option<&str> {
+pub(crate) fn certificate_client_id(request: &Request) -> Option<&str> {
     certificate(request).filter(|_| authorization(request).is_none())?.common_name()
 }
 
 /// A copy of a request's credentials, kept to authenticate the reader of a long-lived stream again.
 pub(crate) struct Credentials {
     authorization: Option<HeaderValue>,
-    certificate: Option<Arc<ShownCertificate>>,
+    certificate: Option<Arc<PeerCertificate>>,
     client_id: Option<ClientId>,
     pub(crate) source: SourceAddress,
 }
 
 impl Credentials {
-    pub(crate) fn of(request: &Request) -> Credentials {
+    pub(crate) fn from_request(request: &Request) -> Credentials {
         Credentials {
             authorization: authorization(request).cloned(),
             certificate: certificate(request).cloned(),
-            client_id: named(request),
+            client_id: requested_client_id(request),
             source: source_address(request),
         }
     }
 
     /// Authenticates the stored credentials for the data plane.
-    pub(crate) async fn account(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
+    pub(crate) async fn authenticate(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
         let authorization = self.authorization.as_ref().map(HeaderValue::as_bytes);
-        account_of(parts, authorization, self.certificate.as_deref(), self.client_id.as_ref(), self.source).await
+        authenticate_credentials(
+            parts,
+            authorization,
+            self.certificate.as_deref(),
+            self.client_id.as_ref(),
+            self.source,
+        )
+        .await
     }
 
     /// Authenticates the stored credentials for the management API.
-    pub(crate) async fn manager(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
+    pub(crate) async fn authenticate_management(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
         match self.authorization.as_ref().filter(|value| is_bearer(value)) {
             Some(value) => parts.admission.authenticate_bearer(value.as_bytes(), self.source),
-            None => self.account(parts).await,
+            None => self.authenticate(parts).await,
         }
     }
 }
 
 /// A user name and password take precedence over a certificate, which then only supplies fields for policies.
-async fn account_of(
+async fn authenticate_credentials(
     parts: &Dependencies,
     authorization: Option<&[u8]>,
-    certificate: Option<&ShownCertificate>,
+    certificate: Option<&PeerCertificate>,
     client_id: Option<&ClientId>,
     source: SourceAddress,
 ) -> Result<Arc<Account>, AuthError> {
-    let shown = certificate.map(ShownCertificate::admitted).transpose()?;
+    let shown = certificate.map(PeerCertificate::accepted_certificate).transpose()?;
     if let (Some(certificate), None) = (certificate, authorization) {
-        return certificate.account(parts, client_id, source).await;
+        return certificate.authenticate(parts, client_id, source).await;
     }
     let account = match authorization.and_then(|value| parts.admission.cached_basic(value)) {
         Some(account) => account,
@@ -108,12 +124,12 @@ fn authorization(request: &Request) -> Option<&HeaderValue> {
     request.head().headers().get(AUTHORIZATION)
 }
 
-fn certificate(request: &Request) -> Option<&Arc<ShownCertificate>> {
+fn certificate(request: &Request) -> Option<&Arc<PeerCertificate>> {
     request.conn_data()
 }
 
 /// Returns the `client_id` query parameter if it is present and valid. It is authorized later.
-fn named(request: &Request) -> Option<ClientId> {
+fn requested_client_id(request: &Request) -> Option<ClientId> {
     query_client_id(request.uri().query(), CLIENT_ID_BYTES_MAX).ok().flatten()
 }
 

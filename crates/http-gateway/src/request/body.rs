@@ -13,26 +13,26 @@ use std::time::Duration;
 /// Maximum size of a body that is discarded. A larger body gets 413, and the connection is closed.
 pub(crate) const IGNORED_BODY_BYTES_MAX: usize = 64 * 1024;
 /// Timeout for reading the whole body.
-const BODY_WAIT_MAX: Duration = Duration::from_secs(10);
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads and discards the request body.
 pub(crate) async fn ignore(request: &mut Request) -> Result<(), Problem> {
-    take(request, IGNORED_BODY_BYTES_MAX, Problem::BODY_TOO_LARGE, |_| {}).await
+    for_each_chunk(request, IGNORED_BODY_BYTES_MAX, Problem::BODY_TOO_LARGE, |_| {}).await
 }
 
 /// Reads the whole request body. Returns the error `too_large` if the body exceeds `bytes_max`.
 pub(crate) async fn read(request: &mut Request, bytes_max: usize, too_large: Problem) -> Result<Vec<u8>, Problem> {
     let mut body = Vec::new();
-    take(request, bytes_max, too_large, |chunk| body.extend_from_slice(chunk)).await?;
+    for_each_chunk(request, bytes_max, too_large, |chunk| body.extend_from_slice(chunk)).await?;
     Ok(body)
 }
 
 /// Strips the UTF-8 byte-order mark that a JSON file may start with (RFC 8259, 8.1).
-pub(crate) fn json(body: &[u8]) -> &[u8] {
+pub(crate) fn strip_bom(body: &[u8]) -> &[u8] {
     body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body)
 }
 
-async fn take(
+async fn for_each_chunk(
     request: &mut Request,
     bytes_max: usize,
     too_large: Problem,
@@ -64,7 +64,7 @@ async fn take(
         }
         Ok(())
     };
-    timeout(BODY_WAIT_MAX, read).await.unwrap_or(Err(Problem::BODY_TOO_SLOW))
+    timeout(BODY_TIMEOUT, read).await.unwrap_or(Err(Problem::BODY_TOO_SLOW))
 }
 
 /// Returns the value of `Content-Length`, if present and valid.

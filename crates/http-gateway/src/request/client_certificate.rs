@@ -6,7 +6,7 @@ use actix_http::Extensions;
 use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::rt::net::TcpStream;
 use parking_lot::Mutex;
-use rollcall_contracts::{Account, AuthError, ClientCertificate, Presented, SourceAddress};
+use rollcall_contracts::{Account, AuthError, ClientCertificate, PresentedCredentials, SourceAddress};
 use rollcall_tls::Certificates;
 use rollcall_types::ClientId;
 use std::{
@@ -17,23 +17,23 @@ use std::{
 };
 
 /// The client certificate of one connection, with its cached authentication result.
-pub(crate) struct ShownCertificate {
+pub(crate) struct PeerCertificate {
     /// `None` if the requested server name (SNI) requires a certificate, and the client presented none or an
     /// unacceptable one.
     certificate: Option<Arc<ClientCertificate>>,
-    found: Mutex<Option<Found>>,
+    cached: Mutex<Option<CachedAccount>>,
 }
 
 /// The result of the last successful authentication.
-struct Found {
+struct CachedAccount {
     client_id: String,
     /// The version of users, policies and certificates for which this result is valid.
-    version: u64,
+    access_version: u64,
     account: Arc<Account>,
 }
 
 /// Stores the client certificate in the connection's extensions after the TLS handshake.
-pub(crate) fn keep(certificates: &Certificates, connection: &dyn Any, of_connection: &mut Extensions) {
+pub(crate) fn store_for_connection(certificates: &Certificates, connection: &dyn Any, of_connection: &mut Extensions) {
     let Some(stream) = connection.downcast_ref::<TlsStream<TcpStream>>() else { return };
     let (_, session) = stream.get_ref();
     let certificate = match certificates.admit(session.server_name(), session.peer_certificates()) {
@@ -41,12 +41,12 @@ pub(crate) fn keep(certificates: &Certificates, connection: &dyn Any, of_connect
         Ok(admitted) => admitted.certificate,
         Err(_) => None,
     };
-    of_connection.insert(Arc::new(ShownCertificate { certificate, found: Mutex::default() }));
+    of_connection.insert(Arc::new(PeerCertificate { certificate, cached: Mutex::default() }));
 }
 
-impl ShownCertificate {
+impl PeerCertificate {
     /// Returns the certificate, or an error if the client did not present an acceptable one.
-    pub(crate) fn admitted(&self) -> Result<&Arc<ClientCertificate>, AuthError> {
+    pub(crate) fn accepted_certificate(&self) -> Result<&Arc<ClientCertificate>, AuthError> {
         self.certificate.as_ref().ok_or(AuthError::Rejected)
     }
 
@@ -56,7 +56,7 @@ impl ShownCertificate {
     }
 
     /// Authenticates with the certificate alone. The client id defaults to the certificate's common name.
-    pub(crate) async fn account(
+    pub(crate) async fn authenticate(
         &self,
         parts: &Dependencies,
         client_id: Option<&ClientId>,
@@ -64,19 +64,21 @@ impl ShownCertificate {
     ) -> Result<Arc<Account>, AuthError> {
         let client_id = client_id.map(ClientId::as_str).or(self.common_name()).unwrap_or_default();
         // Read the version first, so that a concurrent change invalidates the cached result.
-        let version = parts.admission.access_version();
-        let is_this = |found: &&Found| found.version == version && found.client_id == client_id;
-        let remembered = self.found.lock().as_ref().filter(is_this).map(|found| Arc::clone(&found.account));
+        let access_version = parts.admission.access_version();
+        let is_this = |found: &&CachedAccount| found.access_version == access_version && found.client_id == client_id;
+        let remembered = self.cached.lock().as_ref().filter(is_this).map(|found| Arc::clone(&found.account));
         let account = match remembered {
             Some(account) => account,
             None => {
-                let certificate = Some(self.admitted()?);
+                let certificate = Some(self.accepted_certificate()?);
                 let (username, password, user_properties) = (None, None, &[][..]);
-                let presented = Presented { client_id, username, password, source, certificate, user_properties };
+                let presented =
+                    PresentedCredentials { client_id, username, password, source, certificate, user_properties };
                 let future = pin!(parts.admission.authenticate_mqtt(&presented));
                 let account = InRuntime { runtime: &parts.runtime, future }.await?;
-                let found = Found { client_id: client_id.to_owned(), version, account: Arc::clone(&account) };
-                *self.found.lock() = Some(found);
+                let found =
+                    CachedAccount { client_id: client_id.to_owned(), access_version, account: Arc::clone(&account) };
+                *self.cached.lock() = Some(found);
                 account
             }
         };

@@ -18,11 +18,11 @@ pub(crate) enum BadClientId {
 
 /// Decodes a path segment into a client id. A `+` stays a `+`, because RFC 3986 gives it no special meaning.
 pub(crate) fn decode_segment(raw: &str, bytes_max: usize) -> Result<ClientId, BadClientId> {
-    checked(&percent_decoded(raw, false)?, bytes_max)
+    parse_client_id(&percent_decoded(raw, false)?, bytes_max)
 }
 
 /// Validates an already decoded client id.
-pub(crate) fn checked(text: &str, bytes_max: usize) -> Result<ClientId, BadClientId> {
+pub(crate) fn parse_client_id(text: &str, bytes_max: usize) -> Result<ClientId, BadClientId> {
     if text.len() > bytes_max {
         return Err(BadClientId::TooLong);
     }

@@ -5,14 +5,14 @@
 //! truncated, belongs to another list or comes from another cluster.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use rollcall_contracts::ClientsQuestion;
-use rollcall_presence::PagePlace;
+use rollcall_contracts::ClientListQuery;
+use rollcall_presence::PageCursor;
 use rollcall_types::ClientId;
 use sha2::{Digest, Sha256};
 
 /// The version of the cursor format.
 const VERSION: u8 = 1;
-const CHECK_BYTES: usize = 12;
+const CHECKSUM_BYTES: usize = 12;
 /// Maximum number of client id bytes in a cursor, which must fit into a request target after base64 encoding. A longer
 /// id is truncated, and the next page skips all ids that start with the truncated id.
 pub(crate) const CURSOR_ID_BYTES_MAX: usize = 32 * 1024;
@@ -22,33 +22,33 @@ pub(crate) const CURSOR_ID_BYTES_MAX: usize = 32 * 1024;
 pub(crate) struct BadCursor;
 
 /// Encodes a cursor that resumes the list after the client id `behind`.
-pub(crate) fn written(cluster: &str, question: &ClientsQuestion, behind: &ClientId) -> String {
+pub(crate) fn encode(cluster: &str, query: &ClientListQuery, behind: &ClientId) -> String {
     let id = behind.as_str();
     let after = &id[..id.floor_char_boundary(CURSOR_ID_BYTES_MAX)];
-    let place = PagePlace { after: after.to_owned(), and_all_it_begins: after.len() < id.len() };
+    let place = PageCursor { after: after.to_owned(), and_all_it_begins: after.len() < id.len() };
     let mut bytes = vec![VERSION, u8::from(place.and_all_it_begins)];
-    bytes.extend_from_slice(&check(cluster, question, &place));
+    bytes.extend_from_slice(&checksum(cluster, query, &place));
     bytes.extend_from_slice(place.after.as_bytes());
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
 /// Decodes a cursor and verifies that it belongs to this cluster and these filters.
-pub(crate) fn read(cluster: &str, question: &ClientsQuestion, text: &str) -> Result<PagePlace, BadCursor> {
+pub(crate) fn decode(cluster: &str, query: &ClientListQuery, text: &str) -> Result<PageCursor, BadCursor> {
     let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| BadCursor)?;
     let (&[version, flag], rest) = bytes.split_first_chunk::<2>().ok_or(BadCursor)?;
-    let (found, after) = rest.split_first_chunk::<CHECK_BYTES>().ok_or(BadCursor)?;
+    let (found, after) = rest.split_first_chunk::<CHECKSUM_BYTES>().ok_or(BadCursor)?;
     if version != VERSION || flag > 1 {
         return Err(BadCursor);
     }
     let after = String::from_utf8(after.to_vec()).map_err(|_| BadCursor)?;
-    let place = PagePlace { after, and_all_it_begins: flag == 1 };
-    if *found == check(cluster, question, &place) { Ok(place) } else { Err(BadCursor) }
+    let place = PageCursor { after, and_all_it_begins: flag == 1 };
+    if *found == checksum(cluster, query, &place) { Ok(place) } else { Err(BadCursor) }
 }
 
 /// Hashes the cluster name, the filters and the position, each with its length. The page size is excluded, so it may
 /// change between pages.
-fn check(cluster: &str, question: &ClientsQuestion, place: &PagePlace) -> [u8; CHECK_BYTES] {
-    let ClientsQuestion { prefix, node, username, online, since, from: _, limit: _ } = question;
+fn checksum(cluster: &str, query: &ClientListQuery, place: &PageCursor) -> [u8; CHECKSUM_BYTES] {
+    let ClientListQuery { prefix, node, username, online, since, from: _, limit: _ } = query;
     let mut hash = Sha256::new();
     let mut part = |bytes: Option<&[u8]>| {
         hash.update([u8::from(bytes.is_some())]);
@@ -76,8 +76,8 @@ mod tests {
     use proptest::{collection::vec, prelude::any, proptest};
     use rollcall_types::{ClusterTime, NodeName};
 
-    fn question() -> ClientsQuestion {
-        ClientsQuestion { prefix: "dev".into(), online: Some(true), limit: 100, ..ClientsQuestion::default() }
+    fn question() -> ClientListQuery {
+        ClientListQuery { prefix: "dev".into(), online: Some(true), limit: 100, ..ClientListQuery::default() }
     }
 
     fn id(text: &str) -> ClientId {
@@ -87,48 +87,48 @@ mod tests {
     proptest! {
         #[test]
         fn what_was_written_is_read_again(text in "[^\u{0}]{1,40}", limit in 1_usize..1000) {
-            let cursor = written("lab", &question(), &id(&text));
-            let read = read("lab", &ClientsQuestion { limit, ..question() }, &cursor);
-            assert_eq!(read, Ok(PagePlace { after: text, and_all_it_begins: false }));
+            let cursor = encode("lab", &question(), &id(&text));
+            let read = decode("lab", &ClientListQuery { limit, ..question() }, &cursor);
+            assert_eq!(read, Ok(PageCursor { after: text, and_all_it_begins: false }));
         }
 
         #[test]
         fn no_text_and_no_changed_cursor_is_taken(text in ".{0,60}", noise in vec(any::<u8>(), 0..60), at in 0_usize..80) {
-            assert_eq!(read("lab", &question(), &text), Err(BadCursor));
-            assert_eq!(read("lab", &question(), &URL_SAFE_NO_PAD.encode(&noise)), Err(BadCursor));
-            let good = written("lab", &question(), &id("device/1"));
+            assert_eq!(decode("lab", &question(), &text), Err(BadCursor));
+            assert_eq!(decode("lab", &question(), &URL_SAFE_NO_PAD.encode(&noise)), Err(BadCursor));
+            let good = encode("lab", &question(), &id("device/1"));
             let mut bytes = URL_SAFE_NO_PAD.decode(&good).unwrap();
             let place = at % bytes.len();
             bytes[place] ^= 1 << (at % 8);
-            assert_eq!(read("lab", &question(), &URL_SAFE_NO_PAD.encode(&bytes)), Err(BadCursor));
-            assert_eq!(read("lab", &question(), &good[..at % good.len()]), Err(BadCursor));
+            assert_eq!(decode("lab", &question(), &URL_SAFE_NO_PAD.encode(&bytes)), Err(BadCursor));
+            assert_eq!(decode("lab", &question(), &good[..at % good.len()]), Err(BadCursor));
         }
     }
 
     #[test]
     fn a_cursor_of_another_list_or_cluster_is_refused() {
-        let cursor = written("lab", &question(), &id("device/1"));
-        assert!(read("lab", &question(), &cursor).is_ok());
-        assert_eq!(read("other", &question(), &cursor), Err(BadCursor));
+        let cursor = encode("lab", &question(), &id("device/1"));
+        assert!(decode("lab", &question(), &cursor).is_ok());
+        assert_eq!(decode("other", &question(), &cursor), Err(BadCursor));
         let others = [
-            ClientsQuestion { prefix: "de".into(), ..question() },
-            ClientsQuestion { online: None, ..question() },
-            ClientsQuestion { online: Some(false), ..question() },
-            ClientsQuestion { username: Some(String::new()), ..question() },
-            ClientsQuestion { node: Some(NodeName("n1".into())), ..question() },
-            ClientsQuestion { since: Some(ClusterTime(0)), ..question() },
+            ClientListQuery { prefix: "de".into(), ..question() },
+            ClientListQuery { online: None, ..question() },
+            ClientListQuery { online: Some(false), ..question() },
+            ClientListQuery { username: Some(String::new()), ..question() },
+            ClientListQuery { node: Some(NodeName("n1".into())), ..question() },
+            ClientListQuery { since: Some(ClusterTime(0)), ..question() },
         ];
         for other in others {
-            assert_eq!(read("lab", &other, &cursor), Err(BadCursor), "{other:?}");
+            assert_eq!(decode("lab", &other, &cursor), Err(BadCursor), "{other:?}");
         }
     }
 
     #[test]
     fn the_cursor_of_the_longest_id_fits_into_a_request_target() {
         let long = format!("{}ä{}", "x".repeat(CURSOR_ID_BYTES_MAX - 1), "y".repeat(30_000));
-        let cursor = written("lab", &question(), &id(&long));
+        let cursor = encode("lab", &question(), &id(&long));
         assert!(cursor.len() < 50_000);
-        let place = read("lab", &question(), &cursor).unwrap();
+        let place = decode("lab", &question(), &cursor).unwrap();
         assert!(place.and_all_it_begins);
         assert_eq!(place.after, "x".repeat(CURSOR_ID_BYTES_MAX - 1), "cut between characters");
     }

@@ -5,16 +5,16 @@ use crate::{
     data_plane::{
         publish_parameters::PublishParameters,
         route::{Route, presence_segment, status_segment, topic_segment},
-        wait::wait,
+        wait::parse_long_poll,
     },
-    events::token::Tokens,
+    events::token::TokenCodec,
     request::{
         client_id_path::{BadClientId, decode_segment},
         cursor,
         parameters::query_client_id,
     },
 };
-use rollcall_contracts::{ClientsQuestion, FeedsKnown};
+use rollcall_contracts::{ClientListQuery, FeedMetadata};
 use rollcall_test_fuzzing::{Effort, Plan, Target, run, search, shape};
 use rollcall_types::ClientId;
 
@@ -72,22 +72,22 @@ fn check(input: &[u8], decode: Decode) -> Result<u64, String> {
         }
         _ => {}
     }
-    let known = FeedsKnown { partitions: 2, history: "h".to_owned() };
+    let known = FeedMetadata { partitions: 2, history: "h".to_owned() };
     let text = query.unwrap_or(path);
-    let position = Tokens::of(&known).read(text);
+    let position = TokenCodec::new(&known).decode(text);
     // As much as is known of what was not made here: it bears no check sum.
     if let Ok(positions) = &position
-        && Tokens::of(&known).written(positions) != text
+        && TokenCodec::new(&known).encode(positions) != text
     {
         return Err(format!("{text:?} is a token, and not as it is written"));
     }
-    let place = cursor::read("c", &ClientsQuestion::default(), text);
+    let place = cursor::decode("c", &ClientListQuery::default(), text);
     let outcome = (
-        Route::of(path).map(|route| format!("{route:?}")),
+        Route::from_path(path).map(|route| format!("{route:?}")),
         decoded.map(|decoded| decoded.map(|_| ()).map_err(|error| format!("{error:?}"))),
         format!("{:?}", query_client_id(query, BYTES_MAX).map(|id| id.is_some())),
-        format!("{:?}", wait(query).map(|wait| wait.is_some())),
-        format!("{:?}", PublishParameters::of(query, BYTES_MAX).map(|given| given.qos)),
+        format!("{:?}", parse_long_poll(query).map(|wait| wait.is_some())),
+        format!("{:?}", PublishParameters::parse(query, BYTES_MAX).map(|given| given.qos)),
         (position.is_ok(), place.is_ok()),
     );
     Ok(shape(outcome))

@@ -1,7 +1,7 @@
 //! Parses form-encoded query strings, in which `+` is a space. A repeated parameter must have the same value each time,
 //! so that the result does not depend on which occurrence a parser reads.
 
-use crate::request::client_id_path::{BadClientId, checked, percent_decoded};
+use crate::request::client_id_path::{BadClientId, parse_client_id, percent_decoded};
 use rollcall_types::ClientId;
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -13,7 +13,7 @@ pub(crate) enum BadParameter {
     /// This parameter appears with different values.
     Repeated(&'static str),
     /// A value is invalid. The string is the error detail.
-    Value(&'static str),
+    Invalid(&'static str),
     /// The endpoint has no parameter with this name.
     Unknown,
 }
@@ -25,16 +25,16 @@ pub(crate) struct Parameters<'a>(BTreeMap<&'static str, Cow<'a, str>>);
 impl<'a> Parameters<'a> {
     /// Parses the `known` parameters. Set `others_are_refused` if ignoring a misspelled parameter, such as a filter,
     /// would give a misleading result.
-    pub(crate) fn of(
+    pub(crate) fn parse(
         query: Option<&'a str>,
         known: &'static [&'static str],
         others_are_refused: bool,
     ) -> Result<Parameters<'a>, BadParameter> {
-        Parameters::with(query, known, |_| others_are_refused)
+        Parameters::parse_with(query, known, |_| others_are_refused)
     }
 
-    /// Like `of`, but `is_refused` decides for each unknown name whether to reject it.
-    pub(crate) fn with(
+    /// Like `parse`, but `is_refused` decides for each unknown name whether to reject it.
+    pub(crate) fn parse_with(
         query: Option<&'a str>,
         known: &'static [&'static str],
         is_refused: impl Fn(&str) -> bool,
@@ -49,7 +49,7 @@ impl<'a> Parameters<'a> {
             };
             let bad = |error| match name {
                 "client_id" => BadParameter::ClientId(error),
-                _ => BadParameter::Value("a query parameter has an invalid percent-escape or is not valid UTF-8"),
+                _ => BadParameter::Invalid("a query parameter has an invalid percent-escape or is not valid UTF-8"),
             };
             let value = percent_decoded(value, true).map_err(bad)?;
             if found.insert(name, value.clone()).is_some_and(|first| first != value) {
@@ -74,7 +74,7 @@ impl<'a> Parameters<'a> {
         // `parse` alone would accept a leading sign.
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let number = text.parse().ok().filter(|number| digits && bounds.contains(number));
-        number.map(Some).ok_or(BadParameter::Value(sentence))
+        number.map(Some).ok_or(BadParameter::Invalid(sentence))
     }
 }
 
@@ -86,9 +86,9 @@ pub(crate) fn pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
 
 /// Parses the optional query parameter `client_id`.
 pub(crate) fn query_client_id(query: Option<&str>, bytes_max: usize) -> Result<Option<ClientId>, BadParameter> {
-    let parameters = Parameters::of(query, &["client_id"], false)?;
+    let parameters = Parameters::parse(query, &["client_id"], false)?;
     let text = parameters.get("client_id");
-    text.map(|text| checked(text, bytes_max).map_err(BadParameter::ClientId)).transpose()
+    text.map(|text| parse_client_id(text, bytes_max).map_err(BadParameter::ClientId)).transpose()
 }
 
 #[cfg(test)]
@@ -101,19 +101,19 @@ mod tests {
 
     #[test]
     fn what_is_known_is_read_once_decoded() {
-        let read = Parameters::of(Some("a=x+y%2B&other=%zz&&a=x%20y%2b"), KNOWN, false).unwrap();
+        let read = Parameters::parse(Some("a=x+y%2B&other=%zz&&a=x%20y%2b"), KNOWN, false).unwrap();
         assert_eq!(read.get("a"), Some("x y+"));
         assert_eq!(read.get("client_id"), None);
-        assert_eq!(Parameters::of(Some("a"), KNOWN, true).unwrap().get("a"), Some(""));
-        assert_eq!(Parameters::of(None, KNOWN, true).unwrap().get("a"), None);
+        assert_eq!(Parameters::parse(Some("a"), KNOWN, true).unwrap().get("a"), Some(""));
+        assert_eq!(Parameters::parse(None, KNOWN, true).unwrap().get("a"), None);
     }
 
     #[test]
     fn what_is_not_understood_is_refused() {
-        let refused = |query| Parameters::of(Some(query), KNOWN, true).unwrap_err();
+        let refused = |query| Parameters::parse(Some(query), KNOWN, true).unwrap_err();
         assert_eq!(refused("a=1&a=2"), BadParameter::Repeated("a"));
         assert_eq!(refused("b=1"), BadParameter::Unknown);
-        assert!(matches!(refused("a=%2"), BadParameter::Value(_)));
+        assert!(matches!(refused("a=%2"), BadParameter::Invalid(_)));
         assert_eq!(refused("client_id=%ff"), BadParameter::ClientId(BadClientId::NotUtf8));
     }
 
@@ -121,13 +121,13 @@ mod tests {
     fn a_number_has_only_digits_and_bounds() {
         let number = |text: &str| {
             let query = format!("a={text}");
-            Parameters::of(Some(&query), KNOWN, true).unwrap().number("a", 1..=60, "1 to 60")
+            Parameters::parse(Some(&query), KNOWN, true).unwrap().number("a", 1..=60, "1 to 60")
         };
         assert_eq!(number("60"), Ok(Some(60)));
         assert_eq!(number("007"), Ok(Some(7)));
         for bad in ["", "0", "61", "%2B5", "-1", "1.5", "1e1", "99999999999999999999999"] {
-            assert_eq!(number(bad), Err(BadParameter::Value("1 to 60")), "{bad}");
+            assert_eq!(number(bad), Err(BadParameter::Invalid("1 to 60")), "{bad}");
         }
-        assert_eq!(Parameters::of(None, KNOWN, true).unwrap().number("a", 1..=60, "1 to 60"), Ok(None));
+        assert_eq!(Parameters::parse(None, KNOWN, true).unwrap().number("a", 1..=60, "1 to 60"), Ok(None));
     }
 }

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 /// Replaces the request's peer address with the client address that trusted proxies report.
-pub(crate) fn name_client(request: &mut Request, proxies: &[Network]) {
+pub(crate) fn apply_forwarded_for(request: &mut Request, proxies: &[Network]) {
     let Some(peer) = request.peer_addr().filter(|_| !proxies.is_empty()) else { return };
     // A client can put any bytes in front of the entry that its proxy appends. They must not hide that entry.
     let forwarded_for: Vec<_> =
@@ -26,7 +26,7 @@ fn client_address(peer: IpAddr, forwarded_for: &str, proxies: &[Network]) -> IpA
     let is_proxy = |address: IpAddr| proxies.iter().any(|proxy| proxy.contains(address));
     let mut address = peer;
     for entry in forwarded_for.rsplit(',') {
-        match read(entry.trim()) {
+        match parse_address(entry.trim()) {
             Some(next) if is_proxy(address) && !next.is_loopback() => address = next,
             _ => break,
         }
@@ -35,7 +35,7 @@ fn client_address(peer: IpAddr, forwarded_for: &str, proxies: &[Network]) -> IpA
 }
 
 /// Parses an IP address with an optional port.
-fn read(entry: &str) -> Option<IpAddr> {
+fn parse_address(entry: &str) -> Option<IpAddr> {
     let with_port = || entry.parse().map(|address: SocketAddr| address.ip());
     let bare = entry.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(entry);
     bare.parse().or_else(|_| with_port()).ok().map(|address: IpAddr| address.to_canonical())
@@ -56,7 +56,7 @@ mod tests {
             for line in lines {
                 request.head_mut().headers.append(FORWARDED_FOR, HeaderValue::from_bytes(line).unwrap());
             }
-            name_client(&mut request, &[Network::parse("10.0.0.0/8").unwrap()]);
+            apply_forwarded_for(&mut request, &[Network::parse("10.0.0.0/8").unwrap()]);
             request.peer_addr().unwrap().ip().to_string()
         };
         assert_eq!(client_of(&[b"caf\xe9, 203.0.113.9"]), "203.0.113.9");

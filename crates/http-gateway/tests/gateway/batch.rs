@@ -1,7 +1,7 @@
 //! `POST /client-ids/status`: all in the order asked, or a refusal that says what to mend.
 
 use crate::fakes::{AT_ONCE_MAX, Call, GOOD, Running, online, start, start_with};
-use rollcall_contracts::{ConnectPermission, QueryRefusal, StatusAnswer, StatusError};
+use rollcall_contracts::{ConnectPermission, OnlineStatus, QuotaRefusal, StatusError};
 use rollcall_http_gateway::GatewayConfig;
 
 const PATH: &str = "/client-ids/status";
@@ -14,7 +14,7 @@ fn ids(ids: &[&str]) -> String {
     serde_json::json!({ "client_ids": ids }).to_string()
 }
 
-fn answers(running: &Running, answers: &[(&str, Result<StatusAnswer, StatusError>)]) {
+fn answers(running: &Running, answers: &[(&str, Result<OnlineStatus, StatusError>)]) {
     for (id, answer) in answers {
         running.world.answers.lock().unwrap().insert((*id).to_owned(), answer.clone());
     }
@@ -23,7 +23,7 @@ fn answers(running: &Running, answers: &[(&str, Result<StatusAnswer, StatusError
 #[test]
 fn a_batch_is_answered_in_the_order_asked_with_its_doubles() {
     let running = start();
-    answers(&running, &[("b/2", Ok(online())), ("gone", Ok(StatusAnswer { online: false, ..online() }))]);
+    answers(&running, &[("b/2", Ok(online())), ("gone", Ok(OnlineStatus { online: false, ..online() }))]);
     let mut connection = running.connect();
     let answer = connection.post(PATH, &json(), &ids(&["a", "b/2", "gone", "a", "b/2"]));
     assert_eq!(answer.status_line, "HTTP/1.1 200 OK");
@@ -138,7 +138,7 @@ fn one_that_cannot_be_answered_leaves_none_answered() {
 #[test]
 fn over_quota_nothing_is_looked_up() {
     let running = start();
-    *running.world.refusal.lock().unwrap() = Some(QueryRefusal::OverQuota { retry_after_ms: 4_000 });
+    *running.world.refusal.lock().unwrap() = Some(QuotaRefusal::OverQuota { retry_after_ms: 4_000 });
     let answer = running.connect().post(PATH, &json(), &ids(&["a", "b"]));
     assert_eq!((answer.status(), answer.problem_code().as_str()), (429, "over_quota"));
     assert_eq!(answer.header("retry-after"), Some("4"));

@@ -5,8 +5,8 @@ use crate::{
     presence::listed,
     raw_http::parsed,
 };
-use rollcall_contracts::{ClientsPage, ClientsQuestion, ConnectPermission, QueryRefusal, StatusError};
-use rollcall_presence::PagePlace;
+use rollcall_contracts::{ClientListQuery, ClientsPage, ConnectPermission, QuotaRefusal, StatusError};
+use rollcall_presence::PageCursor;
 use rollcall_types::{ClientId, ClusterTime, NodeName};
 
 fn page(running: &Running, ids: &[&str], next: Option<&str>) {
@@ -14,7 +14,7 @@ fn page(running: &Running, ids: &[&str], next: Option<&str>) {
     *running.world.page.lock().unwrap() = ClientsPage { clients: ids.iter().map(|id| listed(id)).collect(), next };
 }
 
-fn asked(running: &Running) -> Vec<ClientsQuestion> {
+fn asked(running: &Running) -> Vec<ClientListQuery> {
     let calls = running.world.calls().into_iter().filter_map(|call| match call {
         Call::Clients(question) => Some(question),
         _ => None,
@@ -42,8 +42,8 @@ fn a_page_goes_on_where_the_one_before_ended_and_the_last_has_no_cursor() {
     let last = parsed(&connection.ask("GET", &format!("/clients?limit=1000&cursor={cursor}"), GOOD).body);
     assert_eq!(last["clients"].as_array().unwrap().len(), 1);
     assert!(last.as_object().unwrap().contains_key("cursor") && last["cursor"].is_null());
-    let from = Some(PagePlace { after: "bb".into(), and_all_it_begins: false });
-    assert_eq!(asked(&running), [ClientsQuestion { limit: 1000, from, ..ClientsQuestion::default() }]);
+    let from = Some(PageCursor { after: "bb".into(), and_all_it_begins: false });
+    assert_eq!(asked(&running), [ClientListQuery { limit: 1000, from, ..ClientListQuery::default() }]);
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn filters_are_handed_on_and_a_limit_is_always_there() {
     assert_eq!(connection.ask("GET", "/clients", GOOD).status(), 200);
     let target = "/clients?prefix=a%2F+b&node=n4&username=&online=false&since=17&client_id=me";
     assert_eq!(connection.ask("GET", target, GOOD).status(), 200);
-    let filtered = ClientsQuestion {
+    let filtered = ClientListQuery {
         prefix: "a/ b".into(),
         node: Some(NodeName("n4".into())),
         username: Some(String::new()),
@@ -62,7 +62,7 @@ fn filters_are_handed_on_and_a_limit_is_always_there() {
         from: None,
         limit: 100,
     };
-    assert_eq!(asked(&running), [ClientsQuestion { limit: 100, ..ClientsQuestion::default() }, filtered]);
+    assert_eq!(asked(&running), [ClientListQuery { limit: 100, ..ClientListQuery::default() }, filtered]);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_list_is_refused_like_a_query() {
     let answer = connection.ask("GET", "/clients", GOOD);
     assert_eq!((answer.status(), answer.problem_code().as_str()), (503, "no_quorum"));
     assert!(!answer.body.contains("clients"));
-    *running.world.refusal.lock().unwrap() = Some(QueryRefusal::OverQuota { retry_after_ms: 2_000 });
+    *running.world.refusal.lock().unwrap() = Some(QuotaRefusal::OverQuota { retry_after_ms: 2_000 });
     assert_eq!(connection.ask("GET", "/clients", GOOD).problem_code(), "over_quota");
     *running.world.permission.lock().unwrap() = ConnectPermission::Denied;
     assert_eq!(connection.ask("GET", "/clients", GOOD).status(), 403);

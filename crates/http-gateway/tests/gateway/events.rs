@@ -4,7 +4,7 @@ use crate::{
     fakes::{Call, GOOD, Running, World, start, start_with},
     raw_http::Connection,
 };
-use rollcall_contracts::{ConnectPermission, QueryRefusal, Role};
+use rollcall_contracts::{ConnectPermission, QuotaRefusal, Role};
 use rollcall_http_gateway::GatewayConfig;
 use rollcall_types::DisconnectReason;
 use serde_json::Value;
@@ -284,7 +284,7 @@ fn who_may_not_ask_gets_no_stream_and_what_cannot_be_confirmed_is_503() {
     *running.world.permission.lock().unwrap() = ConnectPermission::Denied;
     assert_eq!(refused(&running, PATH, ""), (403, "not_authorized".into()));
     *running.world.permission.lock().unwrap() = ConnectPermission::Allowed;
-    *running.world.refusal.lock().unwrap() = Some(QueryRefusal::OverQuota { retry_after_ms: 1_000 });
+    *running.world.refusal.lock().unwrap() = Some(QuotaRefusal::OverQuota { retry_after_ms: 1_000 });
     assert_eq!(refused(&running, PATH, ""), (429, "over_quota".into()));
     *running.world.refusal.lock().unwrap() = None;
     *running.world.feeds.without_quorum.lock().unwrap() = vec![2];

@@ -36,7 +36,7 @@ fn start() -> Secured {
     fs::write(&cert_file, issued.cert.pem()).unwrap();
     fs::write(&key_file, issued.signing_key.serialize_pem()).unwrap();
     let files = CertificateFiles { cert_file, key_file, ..CertificateFiles::default() };
-    let tls = Arc::new(Certificates::load_watching(vec![files], Duration::from_millis(20)).unwrap());
+    let tls = Arc::new(Certificates::load_with_interval(vec![files], Duration::from_millis(20)).unwrap());
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let world = World::new();
     *world.otherwise.lock().unwrap() = Ok(online());

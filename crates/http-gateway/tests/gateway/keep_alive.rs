@@ -1,7 +1,7 @@
 //! `POST /keep-alive`: the change that is asked for, and every refusal.
 
 use crate::fakes::{Call, GOOD, start, start_with};
-use rollcall_contracts::{ConnectPermission, KeepAliveError, QueryRefusal, Role, StatusError};
+use rollcall_contracts::{ConnectPermission, KeepAliveError, QuotaRefusal, Role, StatusError};
 use rollcall_http_gateway::GatewayConfig;
 
 const PATH: &str = "/keep-alive?client-id=car%2F1&interval=120";
@@ -83,10 +83,10 @@ fn what_the_broker_says_has_its_status() {
     let mut connection = running.connect();
     let refused = [
         (KeepAliveError::NotConnected, 404, "not_connected", None),
-        (KeepAliveError::Off, 409, "no_keep_alive", None),
-        (KeepAliveError::NoAnswer(StatusError::NoQuorum), 503, "no_quorum", Some(false)),
-        (KeepAliveError::NoAnswer(StatusError::Busy), 503, "busy", Some(false)),
-        (KeepAliveError::NoAnswer(StatusError::NotReady), 503, "not_ready", Some(false)),
+        (KeepAliveError::Disabled, 409, "no_keep_alive", None),
+        (KeepAliveError::LookupFailed(StatusError::NoQuorum), 503, "no_quorum", Some(false)),
+        (KeepAliveError::LookupFailed(StatusError::Busy), 503, "busy", Some(false)),
+        (KeepAliveError::LookupFailed(StatusError::NotReady), 503, "not_ready", Some(false)),
         (KeepAliveError::Unavailable { may_have_happened: false }, 503, "not_applied", Some(false)),
         (KeepAliveError::Unavailable { may_have_happened: true }, 503, "unconfirmed", Some(true)),
     ];
@@ -112,7 +112,7 @@ fn who_may_not_ask_may_not_change_and_over_quota_nothing_is_changed() {
         let answer = connection.ask(method, PATH, GOOD);
         assert_eq!((answer.status(), answer.header("allow")), (405, Some("POST, OPTIONS")), "{method}");
     }
-    *running.world.refusal.lock().unwrap() = Some(QueryRefusal::OverQuota { retry_after_ms: 2_000 });
+    *running.world.refusal.lock().unwrap() = Some(QuotaRefusal::OverQuota { retry_after_ms: 2_000 });
     let answer = connection.post(PATH, GOOD, "");
     assert_eq!((answer.status(), answer.problem_code().as_str()), (429, "over_quota"));
     assert_eq!(answer.header("retry-after"), Some("2"));

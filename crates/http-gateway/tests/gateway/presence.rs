@@ -5,7 +5,7 @@ use crate::{
     raw_http::parsed,
 };
 use rollcall_contracts::{ConnectPermission, KnownClient, ListedClient, StatusError};
-use rollcall_presence::ClientFacts;
+use rollcall_presence::ClientSummary;
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, LogIndex, NodeId, NodeName, PartitionId, Protocol,
 };
@@ -13,7 +13,7 @@ use rollcall_types::{
 const PATH: &str = "/clients/VIN0000001/presence";
 
 pub(crate) fn known(id: &str) -> KnownClient {
-    let facts = ClientFacts {
+    let facts = ClientSummary {
         client_id: ClientId::new(id).unwrap(),
         epoch: Epoch(42),
         node: Some(NodeId(1)),
@@ -23,7 +23,7 @@ pub(crate) fn known(id: &str) -> KnownClient {
         protocol: Protocol::V5,
         keep_alive_s: 60,
     };
-    KnownClient { facts, node: Some(NodeName("n1".into())), last_end: None }
+    KnownClient { facts, node: Some(NodeName("n1".into())), last_disconnect: None }
 }
 
 /// The same on a page.
@@ -53,8 +53,8 @@ fn an_offline_client_says_when_and_why_and_has_no_node() {
     let running = start();
     let mut client = known("a/b");
     client.facts =
-        ClientFacts { ended: Some(DisconnectReason::NodeLost), username: "".into(), keep_alive_s: 0, ..client.facts };
-    client.last_end = client.facts.offline();
+        ClientSummary { ended: Some(DisconnectReason::NodeLost), username: "".into(), keep_alive_s: 0, ..client.facts };
+    client.last_disconnect = client.facts.offline();
     running.world.known_clients.lock().unwrap().insert("a/b".into(), client);
     let body = parsed(&running.connect().ask("GET", "/clients/a%2Fb/presence", GOOD).body);
     let end = serde_json::json!({ "at": 1_764_000_000_123_u64, "reason": "node_lost" });

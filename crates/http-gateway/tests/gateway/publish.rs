@@ -1,7 +1,7 @@
 //! `POST /topics/{topic}`: what reaches the broker, and every refusal.
 
 use crate::fakes::{Call, GOOD, Running, start, start_with};
-use rollcall_contracts::{AuthError, ConnectPermission, PublishError, PublishTaken, QueryRefusal};
+use rollcall_contracts::{AuthError, ConnectPermission, PublishAccepted, PublishError, QuotaRefusal};
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
 use rollcall_types::{Message, MessageProperties, QoS};
 use std::collections::BTreeSet;
@@ -45,7 +45,7 @@ fn a_message_reaches_the_broker_with_its_body_as_payload() {
     let Call::MayConnect(Some(client_id)) = &calls[2] else { panic!("{calls:?}") };
     assert_eq!(calls[3], Call::Publish("user0".to_owned(), client_id.clone(), bare("home", &bytes)));
 
-    *running.world.published.lock().unwrap() = Ok(PublishTaken { matched: false });
+    *running.world.published.lock().unwrap() = Ok(PublishAccepted { matched: false });
     let answer = connection.post("/topics/home", GOOD, "");
     assert_eq!((answer.status(), answer.header("rollcall-matched")), (200, Some("false")));
     assert_eq!(published(&running)[0].2, bare("home", b""), "an empty payload is one");
@@ -194,8 +194,8 @@ fn what_the_broker_refuses_has_its_status_and_says_whether_it_may_have_happened(
     let quota = |refusal| PublishError::Quota(refusal);
     let refused = [
         (PublishError::NotAuthorized, 403, "not_authorized", None),
-        (quota(QueryRefusal::OverQuota { retry_after_ms: 7_000 }), 429, "over_quota", None),
-        (quota(QueryRefusal::NoGrant), 503, "no_quota_grant", Some(false)),
+        (quota(QuotaRefusal::OverQuota { retry_after_ms: 7_000 }), 429, "over_quota", None),
+        (quota(QuotaRefusal::NoGrant), 503, "no_quota_grant", Some(false)),
         (PublishError::RetainedLimit, 429, "retained_limit", None),
         (PublishError::NotServing, 503, "not_ready", Some(false)),
         (PublishError::Unavailable { may_have_happened: false }, 503, "not_applied", Some(false)),

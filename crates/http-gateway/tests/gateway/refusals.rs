@@ -1,7 +1,7 @@
 //! Every refusal with its status, code and headers; none of them an answer.
 
 use crate::fakes::{Call, GOOD, basic, online, start};
-use rollcall_contracts::{AuthError, ConnectPermission, QueryRefusal, StatusError};
+use rollcall_contracts::{AuthError, ConnectPermission, QuotaRefusal, StatusError};
 
 const PATH: &str = "/client-id/VIN0000001/status";
 
@@ -46,7 +46,7 @@ fn over_quota_there_is_no_look_up() {
     let running = start();
     let mut connection = running.connect();
     for (wait, header) in [(0, "1"), (1, "1"), (1_000, "1"), (16_001, "17")] {
-        *running.world.refusal.lock().unwrap() = Some(QueryRefusal::OverQuota { retry_after_ms: wait });
+        *running.world.refusal.lock().unwrap() = Some(QuotaRefusal::OverQuota { retry_after_ms: wait });
         let answer = connection.ask("GET", PATH, GOOD);
         assert_eq!((answer.status(), answer.problem_code().as_str()), (429, "over_quota"));
         assert_eq!(answer.header("retry-after"), Some(header));
@@ -84,7 +84,7 @@ fn what_cannot_be_known_now_is_503_and_never_false() {
         *running.world.otherwise.lock().unwrap() = Err(error);
         check(code);
     }
-    *running.world.refusal.lock().unwrap() = Some(QueryRefusal::NoGrant);
+    *running.world.refusal.lock().unwrap() = Some(QuotaRefusal::NoGrant);
     check("no_quota_grant");
 }
 

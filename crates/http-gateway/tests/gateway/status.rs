@@ -44,7 +44,7 @@ fn a_client_never_seen_is_offline_without_epoch_or_node() {
 #[test]
 fn an_offline_client_keeps_its_epoch_and_names_no_node() {
     let running = start();
-    *running.world.otherwise.lock().unwrap() = Ok(rollcall_contracts::StatusAnswer { online: false, ..online() });
+    *running.world.otherwise.lock().unwrap() = Ok(rollcall_contracts::OnlineStatus { online: false, ..online() });
     let answer = running.connect().ask("GET", PATH, GOOD);
     assert_eq!(answer.body, r#"{"online":false}"#);
     assert_eq!(answer.header("rollcall-epoch"), Some("9007199254740991"));

@@ -70,7 +70,7 @@ fn who_may_ask_no_more_while_it_waits_is_not_answered() {
 
 #[test]
 fn so_many_wait_and_one_more_is_told_so_while_queries_go_on() {
-    let running = start_with(GatewayConfig { waits_max: 2, ..GatewayConfig::default() });
+    let running = start_with(GatewayConfig { long_polls_max: 2, ..GatewayConfig::default() });
     let target = format!("{PATH}?wait=60&for=online");
     let held = running.runtime.block_on(running.world.held.write());
     let mut waiting = [running.connect(), running.connect()];

@@ -10,9 +10,9 @@ type PacketIds = BTreeSet<NonZeroU16>;
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(from = "PacketIds")]
-pub(crate) struct Accepted(Option<Box<PacketIds>>);
+pub(crate) struct AcceptedPacketIds(Option<Box<PacketIds>>);
 
-impl Accepted {
+impl AcceptedPacketIds {
     pub(crate) fn iter(&self) -> impl Iterator<Item = NonZeroU16> {
         self.0.iter().flat_map(|ids| ids.iter().copied())
     }
@@ -34,13 +34,13 @@ impl Accepted {
     }
 }
 
-impl From<PacketIds> for Accepted {
-    fn from(ids: PacketIds) -> Accepted {
-        Accepted((!ids.is_empty()).then(|| Box::new(ids)))
+impl From<PacketIds> for AcceptedPacketIds {
+    fn from(ids: PacketIds) -> AcceptedPacketIds {
+        AcceptedPacketIds((!ids.is_empty()).then(|| Box::new(ids)))
     }
 }
 
-impl Serialize for Accepted {
+impl Serialize for AcceptedPacketIds {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.as_deref().unwrap_or(&PacketIds::new()).serialize(serializer)
     }

@@ -15,12 +15,12 @@ pub(crate) struct Bits {
 pub(crate) struct Width(u8);
 
 impl Width {
-    fn learn(&mut self, width: u32) {
+    fn adapt(&mut self, width: u32) {
         self.0 = self.0.midpoint(width as u8);
     }
 }
 
-fn lowest(count: u32, bits: u64) -> u64 {
+fn low_bits(count: u32, bits: u64) -> u64 {
     bits & !u64::MAX.unbounded_shl(count)
 }
 
@@ -42,12 +42,12 @@ impl Bits {
         let width = u64::BITS - number.leading_zeros();
         self.len += width.saturating_sub(expected.0.into()) as usize;
         let written = width.saturating_sub(1).max(expected.0.into());
-        self.push(written + 1, lowest(written, number) << 1 | 1);
-        expected.learn(width);
+        self.push(written + 1, low_bits(written, number) << 1 | 1);
+        expected.adapt(width);
     }
 
     /// Appends the signed difference between `number` and `guess`. A small difference takes few bits.
-    pub(crate) fn push_near(&mut self, expected: &mut Width, guess: u64, number: u64) {
+    pub(crate) fn push_delta(&mut self, expected: &mut Width, guess: u64, number: u64) {
         self.push_number(expected, zigzag(guess, number));
     }
 
@@ -78,23 +78,23 @@ impl Reader<'_> {
         self.at
     }
 
-    pub(crate) fn take(&mut self, count: u32) -> u64 {
-        let bits = lowest(count, self.peek());
+    pub(crate) fn read_bits(&mut self, count: u32) -> u64 {
+        let bits = low_bits(count, self.peek());
         self.at += count as usize;
         bits
     }
 
-    pub(crate) fn take_number(&mut self, expected: &mut Width) -> u64 {
+    pub(crate) fn read_number(&mut self, expected: &mut Width) -> u64 {
         let wider = self.peek().trailing_zeros();
         self.at += wider as usize + 1;
         let written = u32::from(expected.0) + wider.saturating_sub(1);
-        let number = self.take(written) | u64::from(wider > 0) << written;
-        expected.learn(u64::BITS - number.leading_zeros());
+        let number = self.read_bits(written) | u64::from(wider > 0) << written;
+        expected.adapt(u64::BITS - number.leading_zeros());
         number
     }
 
-    pub(crate) fn take_near(&mut self, expected: &mut Width, guess: u64) -> u64 {
-        unzigzag(guess, self.take_number(expected))
+    pub(crate) fn read_delta(&mut self, expected: &mut Width, guess: u64) -> u64 {
+        unzigzag(guess, self.read_number(expected))
     }
 
     fn peek(&self) -> u64 {
@@ -123,12 +123,12 @@ mod tests {
         fn numbers_of_any_width_come_out_as_they_went_in(
             numbers in prop::collection::vec((any::<u64>(), prop_oneof![Just(0), Just(64), 0..=64_u32]), 0..200),
         ) {
-            let numbers: Vec<_> = numbers.into_iter().map(|(bits, count)| lowest(count, bits)).collect();
+            let numbers: Vec<_> = numbers.into_iter().map(|(bits, count)| low_bits(count, bits)).collect();
             let (mut bits, mut width) = (Bits::default(), Width::default());
             numbers.iter().for_each(|number| bits.push_number(&mut width, *number));
             let (mut reader, mut width) = (bits.reader(0), Width::default());
             for number in numbers {
-                prop_assert_eq!(reader.take_number(&mut width), number);
+                prop_assert_eq!(reader.read_number(&mut width), number);
             }
         }
     }

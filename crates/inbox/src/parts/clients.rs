@@ -3,12 +3,12 @@
 use rollcall_types::ClientId;
 
 use super::inbox::{Slot, Slots};
-use super::sorted::{Position, Sorted};
+use super::sorted::{Position, SortedList};
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Clients(Sorted<Slot>);
+pub(crate) struct ClientIndex(SortedList<Slot>);
 
-impl Clients {
+impl ClientIndex {
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
@@ -17,7 +17,7 @@ impl Clients {
         self.search(client_id, inboxes).ok().map(|at| self.0[at])
     }
 
-    pub(crate) fn behind(&self, client_id: Option<&ClientId>, inboxes: &Slots) -> impl Iterator<Item = Slot> {
+    pub(crate) fn iter_after(&self, client_id: Option<&ClientId>, inboxes: &Slots) -> impl Iterator<Item = Slot> {
         let (at, passed) = match client_id.map(|client_id| self.search(client_id, inboxes)) {
             Some(Ok(at)) => (at, 1),
             Some(Err(at)) => (at, 0),

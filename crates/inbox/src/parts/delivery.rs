@@ -6,12 +6,12 @@ use std::sync::Arc;
 use rollcall_types::{ClusterTime, LogIndex, Message, QoS};
 use serde::{Deserialize, Serialize};
 
-use crate::command::Direct;
+use crate::command::DirectMessage;
 use crate::contents::counted_bytes;
-use crate::query::{Item, Place};
+use crate::query::{Item, LogPosition};
 
 /// Only this many of the newest labels are searched for a duplicate.
-const LABELS_SEARCHED: usize = 16;
+const LABEL_SEARCH_LIMIT: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Delivery {
@@ -49,7 +49,7 @@ pub(crate) struct LabelList(Vec<Arc<Labels>>);
 
 impl LabelList {
     pub(crate) fn number_of(&mut self, labels: &Arc<Labels>) -> u64 {
-        let from_end = self.0.iter().rev().take(LABELS_SEARCHED).position(|known| known == labels);
+        let from_end = self.0.iter().rev().take(LABEL_SEARCH_LIMIT).position(|known| known == labels);
         if from_end.is_none() {
             self.0.push(labels.clone());
         }
@@ -63,7 +63,7 @@ impl LabelList {
 
 impl Delivery {
     /// Creates a delivery with the QoS and RETAIN flag as published. The queue that stores it assigns its number.
-    pub(crate) fn new(message: &Message, place: Place, now: ClusterTime) -> Delivery {
+    pub(crate) fn new(message: &Message, place: LogPosition, now: ClusterTime) -> Delivery {
         let expires_at = message.properties.expiry_s.map(|seconds| now.plus_ms(u64::from(seconds) * 1000));
         Delivery {
             number: 0,
@@ -77,24 +77,24 @@ impl Delivery {
         }
     }
 
-    pub(crate) fn direct(direct: &Direct, place: Place, now: ClusterTime) -> Option<Delivery> {
+    pub(crate) fn direct(direct: &DirectMessage, place: LogPosition, now: ClusterTime) -> Option<Delivery> {
         let labels = Labels::of(&direct.subscription_ids, direct.shared.as_ref());
-        Delivery::new(&direct.message, place, now).with(direct.qos, direct.retain, labels)
+        Delivery::new(&direct.message, place, now).with_options(direct.qos, direct.retain, labels)
     }
 
     /// Returns a copy with one session's delivery options; `None` for QoS 0, which is not stored in inboxes.
-    pub(crate) fn with(&self, qos: QoS, retain: bool, labels: Option<Arc<Labels>>) -> Option<Delivery> {
+    pub(crate) fn with_options(&self, qos: QoS, retain: bool, labels: Option<Arc<Labels>>) -> Option<Delivery> {
         let exactly_once = qos == QoS::ExactlyOnce;
         (qos != QoS::AtMostOnce).then_some(Delivery { exactly_once, retain, labels, ..*self })
     }
 
     /// Creates the placeholder that remains of a QoS 2 message after its PUBREC.
-    pub(crate) fn received(number: u64) -> Delivery {
+    pub(crate) fn pubrel_pending(number: u64) -> Delivery {
         Delivery { number, exactly_once: true, ..Delivery::default() }
     }
 
-    pub(crate) fn place(&self) -> Option<Place> {
-        (self.bytes > 0).then_some(Place { index: self.index, ordinal: self.ordinal })
+    pub(crate) fn log_position(&self) -> Option<LogPosition> {
+        (self.bytes > 0).then_some(LogPosition { index: self.index, ordinal: self.ordinal })
     }
 
     pub(crate) fn shared(&self) -> Option<&Arc<str>> {
@@ -103,14 +103,14 @@ impl Delivery {
 
     /// Returns true for a QoS 2 message that may have been sent. The client may hold its packet id, so the message must
     /// not expire or move to another member.
-    pub(crate) fn must_stay(&self, sent: u64) -> bool {
+    pub(crate) fn is_pinned(&self, sent: u64) -> bool {
         self.exactly_once && self.number < sent
     }
 
-    pub(crate) fn item(&self, now: ClusterTime) -> Item<Place> {
+    pub(crate) fn item(&self, now: ClusterTime) -> Item<LogPosition> {
         Item {
             number: self.number,
-            message: self.place(),
+            message: self.log_position(),
             qos: if self.exactly_once { QoS::ExactlyOnce } else { QoS::AtLeastOnce },
             retain: self.retain,
             subscription_ids: self.labels.as_ref().map(|labels| labels.subscription_ids.clone()).unwrap_or_default(),

@@ -22,16 +22,16 @@ const FLAG_BITS: u32 = 5;
 const FLAGS_FOLLOW: u64 = 0;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Dense {
+pub(crate) struct DenseQueue {
     bits: Bits,
-    trail: Trail,
+    predictor: Predictor,
     /// Allocated once a delivery has an expiry or labels, or is removed.
-    rare: Option<Box<Rare>>,
+    extras: Option<Box<Extras>>,
 }
 
 /// Predicts the next delivery from the earlier ones. The writer and the reader update it identically.
 #[derive(Clone, Debug, Default)]
-struct Trail {
+struct Predictor {
     count: u32,
     flags: u8,
     next_number: u64,
@@ -45,10 +45,10 @@ struct Trail {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Rare {
+struct Extras {
     labels: LabelList,
-    label_numbers: Series,
-    expiries: Series,
+    label_numbers: DeltaSeries,
+    expiries: DeltaSeries,
     head: Option<Box<Head>>,
 }
 
@@ -56,127 +56,127 @@ struct Rare {
 #[derive(Clone, Debug, Default)]
 struct Head {
     position: usize,
-    trail: Trail,
-    label_numbers: Series,
-    expiries: Series,
+    predictor: Predictor,
+    label_numbers: DeltaSeries,
+    expiries: DeltaSeries,
 }
 
 /// A series of numbers, each encoded as the difference from the previous one.
 #[derive(Clone, Debug, Default)]
-struct Series {
+struct DeltaSeries {
     last: u64,
     width: Width,
 }
 
-impl Dense {
+impl DenseQueue {
     pub(crate) fn len(&self) -> usize {
-        (self.trail.count - self.head().map_or(0, |head| head.trail.count)) as usize
+        (self.predictor.count - self.head().map_or(0, |head| head.predictor.count)) as usize
     }
 
     fn head(&self) -> Option<&Head> {
-        self.rare.as_ref()?.head.as_deref()
+        self.extras.as_ref()?.head.as_deref()
     }
 
     /// Takes amortized constant time: the queue is re-encoded only after more than half of it has been removed.
     pub(crate) fn pop_front(&mut self) -> Option<Delivery> {
         let mut rest = self.iter();
         let first = rest.next()?;
-        if rest.trail.count > self.trail.count / 2 {
+        if rest.predictor.count > self.predictor.count / 2 {
             *self = rest.collect();
         } else {
-            let Iter { bits, trail, label_numbers, expiries, .. } = rest;
-            let head = Head { position: bits.position(), trail, label_numbers, expiries };
-            **self.rare.get_or_insert_default().head.get_or_insert_default() = head;
+            let Iter { bits, predictor, label_numbers, expiries, .. } = rest;
+            let head = Head { position: bits.position(), predictor, label_numbers, expiries };
+            **self.extras.get_or_insert_default().head.get_or_insert_default() = head;
         }
         Some(first)
     }
 
     /// Returns true only if no delivery has an expiry or labels.
     pub(crate) fn is_plain(&self) -> bool {
-        self.rare.is_none()
+        self.extras.is_none()
     }
 
     pub(crate) fn push(&mut self, delivery: &Delivery) {
-        let Dense { bits, trail, rare } = self;
-        let flags = trail.flags_of(delivery);
-        if flags != trail.flags {
-            bits.push_number(&mut trail.ordinal_width, FLAGS_FOLLOW);
+        let DenseQueue { bits, predictor, extras } = self;
+        let flags = predictor.flags_of(delivery);
+        if flags != predictor.flags {
+            bits.push_number(&mut predictor.ordinal_width, FLAGS_FOLLOW);
             bits.push(FLAG_BITS, flags.into());
         }
-        bits.push_number(&mut trail.ordinal_width, u64::from(delivery.ordinal) + 1);
+        bits.push_number(&mut predictor.ordinal_width, u64::from(delivery.ordinal) + 1);
         if flags & SKIPS != 0 {
-            bits.push_number(&mut Width::default(), delivery.number.wrapping_sub(trail.next_number));
+            bits.push_number(&mut Width::default(), delivery.number.wrapping_sub(predictor.next_number));
         }
-        let index = trail.next_index();
-        bits.push_near(&mut trail.index_width, index, delivery.index.0);
-        bits.push_near(&mut trail.bytes_width, trail.bytes.into(), delivery.bytes.into());
+        let index = predictor.next_index();
+        bits.push_delta(&mut predictor.index_width, index, delivery.index.0);
+        bits.push_delta(&mut predictor.bytes_width, predictor.bytes.into(), delivery.bytes.into());
         if let Some(at) = delivery.expires_at {
-            rare.get_or_insert_default().expiries.push(bits, at.get());
+            extras.get_or_insert_default().expiries.push(bits, at.get());
         }
         if let Some(labels) = &delivery.labels {
-            let rare = rare.get_or_insert_default();
-            rare.label_numbers.push(bits, rare.labels.number_of(labels));
+            let extras = extras.get_or_insert_default();
+            extras.label_numbers.push(bits, extras.labels.number_of(labels));
         }
-        trail.follow(delivery, flags);
+        predictor.update(delivery, flags);
     }
 
     pub(crate) fn iter(&self) -> Iter<'_> {
-        let Head { position, trail, label_numbers, expiries } = self.head().cloned().unwrap_or_default();
-        Iter { dense: self, bits: self.bits.reader(position), trail, label_numbers, expiries }
+        let Head { position, predictor, label_numbers, expiries } = self.head().cloned().unwrap_or_default();
+        Iter { dense: self, bits: self.bits.reader(position), predictor, label_numbers, expiries }
     }
 
     fn labels(&self, number: u64) -> Option<Arc<Labels>> {
-        self.rare.as_ref()?.labels.get(number)
+        self.extras.as_ref()?.labels.get(number)
     }
 }
 
-impl FromIterator<Delivery> for Dense {
-    fn from_iter<I: IntoIterator<Item = Delivery>>(deliveries: I) -> Dense {
-        let mut dense = Dense::default();
+impl FromIterator<Delivery> for DenseQueue {
+    fn from_iter<I: IntoIterator<Item = Delivery>>(deliveries: I) -> DenseQueue {
+        let mut dense = DenseQueue::default();
         deliveries.into_iter().for_each(|delivery| dense.push(&delivery));
         dense
     }
 }
 
 pub(crate) struct Iter<'a> {
-    dense: &'a Dense,
+    dense: &'a DenseQueue,
     bits: Reader<'a>,
-    trail: Trail,
-    label_numbers: Series,
-    expiries: Series,
+    predictor: Predictor,
+    label_numbers: DeltaSeries,
+    expiries: DeltaSeries,
 }
 
 impl Iterator for Iter<'_> {
     type Item = Delivery;
 
     fn next(&mut self) -> Option<Delivery> {
-        let Iter { dense, bits, trail, label_numbers, expiries } = self;
-        if trail.count == dense.trail.count {
+        let Iter { dense, bits, predictor, label_numbers, expiries } = self;
+        if predictor.count == dense.predictor.count {
             return None;
         }
-        let (flags, ordinal) = match bits.take_number(&mut trail.ordinal_width) {
-            FLAGS_FOLLOW => (bits.take(FLAG_BITS) as u8, bits.take_number(&mut trail.ordinal_width)),
-            ordinal => (trail.flags, ordinal),
+        let (flags, ordinal) = match bits.read_number(&mut predictor.ordinal_width) {
+            FLAGS_FOLLOW => (bits.read_bits(FLAG_BITS) as u8, bits.read_number(&mut predictor.ordinal_width)),
+            ordinal => (predictor.flags, ordinal),
         };
         let has = |flag| flags & flag != 0;
-        let skipped = if has(SKIPS) { bits.take_number(&mut Width::default()) } else { 0 };
-        let index = trail.next_index();
+        let skipped = if has(SKIPS) { bits.read_number(&mut Width::default()) } else { 0 };
+        let index = predictor.next_index();
         let delivery = Delivery {
-            number: trail.next_number.wrapping_add(skipped),
-            index: LogIndex(bits.take_near(&mut trail.index_width, index)),
+            number: predictor.next_number.wrapping_add(skipped),
+            index: LogIndex(bits.read_delta(&mut predictor.index_width, index)),
             ordinal: (ordinal - 1) as u32,
-            bytes: bits.take_near(&mut trail.bytes_width, trail.bytes.into()) as u32,
-            expires_at: if has(EXPIRES) { NonZeroU64::new(expiries.take(bits)) } else { None },
-            labels: if has(LABELLED) { dense.labels(label_numbers.take(bits)) } else { None },
+            bytes: bits.read_delta(&mut predictor.bytes_width, predictor.bytes.into()) as u32,
+            expires_at: if has(EXPIRES) { NonZeroU64::new(expiries.read(bits)) } else { None },
+            labels: if has(LABELLED) { dense.labels(label_numbers.read(bits)) } else { None },
             exactly_once: has(EXACTLY_ONCE),
             retain: has(RETAIN),
         };
-        trail.follow(&delivery, flags);
+        predictor.update(&delivery, flags);
         Some(delivery)
     }
 }
 
-impl Trail {
+impl Predictor {
     fn flags_of(&self, delivery: &Delivery) -> u8 {
         let flag = |flag, is_set| if is_set { flag } else { 0 };
         flag(EXACTLY_ONCE, delivery.exactly_once)
@@ -190,7 +190,7 @@ impl Trail {
         self.index.wrapping_add(self.index_step.into())
     }
 
-    fn follow(&mut self, delivery: &Delivery, flags: u8) {
+    fn update(&mut self, delivery: &Delivery, flags: u8) {
         if self.count > 0 {
             self.index_step = u32::try_from(delivery.index.0.wrapping_sub(self.index)).unwrap_or(0);
         }
@@ -200,14 +200,14 @@ impl Trail {
     }
 }
 
-impl Series {
+impl DeltaSeries {
     fn push(&mut self, bits: &mut Bits, number: u64) {
-        bits.push_near(&mut self.width, self.last, number);
+        bits.push_delta(&mut self.width, self.last, number);
         self.last = number;
     }
 
-    fn take(&mut self, bits: &mut Reader<'_>) -> u64 {
-        self.last = bits.take_near(&mut self.width, self.last);
+    fn read(&mut self, bits: &mut Reader<'_>) -> u64 {
+        self.last = bits.read_delta(&mut self.width, self.last);
         self.last
     }
 }
@@ -223,7 +223,7 @@ mod tests {
         fn removing_from_the_front_between_pushes_leaves_the_rest(
             steps in prop::collection::vec((delivery(), any::<bool>()), 0..60),
         ) {
-            let (mut dense, mut plain) = (Dense::default(), std::collections::VecDeque::new());
+            let (mut dense, mut plain) = (DenseQueue::default(), std::collections::VecDeque::new());
             for (delivery, removes) in steps {
                 dense.push(&delivery);
                 plain.push_back(delivery);
@@ -237,7 +237,7 @@ mod tests {
 
         #[test]
         fn any_deliveries_come_out_as_they_went_in(deliveries in prop::collection::vec(delivery(), 0..60)) {
-            let dense: Dense = deliveries.iter().cloned().collect();
+            let dense: DenseQueue = deliveries.iter().cloned().collect();
             prop_assert_eq!(dense.len(), deliveries.len());
             prop_assert_eq!(dense.is_plain(), deliveries.iter().all(|one| one.expires_at.is_none() && one.labels.is_none()));
             prop_assert_eq!(dense.iter().collect::<Vec<_>>(), deliveries);

@@ -8,7 +8,7 @@ use rollcall_types::{NodeId, QoS, split_shared};
 
 use super::delivery::Labels;
 use super::inbox::Slot;
-use super::subscribed::Subscribed;
+use super::subscribed::StoredSubscription;
 use crate::query::Route;
 
 #[derive(Clone, Debug, Default)]
@@ -16,8 +16,8 @@ pub(crate) struct FilterIndex {
     pub(crate) plain: SubscriptionTable<Slot, Options>,
     /// Maps a topic to the full filters of the matching shared subscriptions.
     pub(crate) shared: SubscriptionTable<Arc<str>, ()>,
-    pub(crate) users: BTreeMap<Arc<str>, Users>,
-    pub(crate) subscriptions_away: u64,
+    pub(crate) subscribers: BTreeMap<Arc<str>, Subscribers>,
+    pub(crate) offline_subscriptions: u64,
     /// Route changes that the state has not yet moved to its change window.
     pub(crate) changes: Vec<Route>,
 }
@@ -28,30 +28,30 @@ pub(crate) struct Options {
     pub(crate) qos: QoS,
     pub(crate) no_local: bool,
     pub(crate) retain_as_published: bool,
-    pub(crate) is_copying: bool,
+    pub(crate) is_copying_retained: bool,
     pub(crate) labels: Option<Arc<Labels>>,
 }
 
 /// The subscribers of one filter.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Users {
+pub(crate) struct Subscribers {
     all: u32,
     /// The number of QoS 1 or 2 subscribers, and (next field) how many of them are connected.
     routed: u32,
     routed_connected: u32,
     /// The number of offline subscribers per last node, sorted by node.
-    pub(crate) away: Vec<(NodeId, u32)>,
+    pub(crate) offline: Vec<(NodeId, u32)>,
     pub(crate) members: Option<Box<Members>>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Members {
     pub(crate) connected: BTreeMap<Slot, Options>,
-    pub(crate) away: BTreeMap<Slot, Options>,
+    pub(crate) offline: BTreeMap<Slot, Options>,
 }
 
 /// A subscription, and the client's last node if the client is offline.
-pub(crate) type Listed<'a> = (&'a Subscribed, Option<NodeId>);
+pub(crate) type IndexedSubscription<'a> = (&'a StoredSubscription, Option<NodeId>);
 
 impl FilterIndex {
     pub(crate) fn with_seed(seed: u64) -> FilterIndex {
@@ -61,34 +61,39 @@ impl FilterIndex {
 
     /// Reuses the existing allocation of an equal filter string.
     pub(crate) fn intern(&self, filter: &mut Arc<str>) {
-        if let Some((known, _)) = self.users.get_key_value(&**filter) {
+        if let Some((known, _)) = self.subscribers.get_key_value(&**filter) {
             *filter = known.clone();
         }
     }
 
     /// Adds, changes or removes a subscription. A change is atomic, so the filter's route never disappears temporarily.
-    pub(crate) fn replace(&mut self, slot: Slot, old: Option<Listed<'_>>, new: Option<Listed<'_>>) {
-        let Some((Subscribed { filter, .. }, _)) = new.or(old) else { return };
+    pub(crate) fn replace(
+        &mut self,
+        slot: Slot,
+        old: Option<IndexedSubscription<'_>>,
+        new: Option<IndexedSubscription<'_>>,
+    ) {
+        let Some((StoredSubscription { filter, .. }, _)) = new.or(old) else { return };
         let shared = split_shared(filter).map(|(_, topics)| topics);
-        let users = self.users.entry(filter.clone()).or_insert_with(|| {
+        let users = self.subscribers.entry(filter.clone()).or_insert_with(|| {
             if let Some(topics) = shared {
                 self.shared.add(filter.clone(), topics, ());
             }
-            Users { members: shared.map(|_| Box::default()), ..Users::default() }
+            Subscribers { members: shared.map(|_| Box::default()), ..Subscribers::default() }
         });
-        let before = users.announced();
+        let before = users.route_state();
         for (listed, step) in [(old, -1), (new, 1)] {
             let Some((subscribed, away_from)) = listed else { continue };
-            users.count(subscribed.qos, away_from, step);
+            users.adjust_counts(subscribed.qos, away_from, step);
             if away_from.is_some() {
-                self.subscriptions_away = self.subscriptions_away.saturating_add_signed(step.into());
+                self.offline_subscriptions = self.offline_subscriptions.saturating_add_signed(step.into());
             }
         }
         if let Some(members) = &mut users.members {
             members.connected.remove(&slot);
-            members.away.remove(&slot);
+            members.offline.remove(&slot);
             if let Some((subscribed, away_from)) = new {
-                let among = if away_from.is_some() { &mut members.away } else { &mut members.connected };
+                let among = if away_from.is_some() { &mut members.offline } else { &mut members.connected };
                 among.insert(slot, Options::of(subscribed, Some(filter)));
             }
         } else if let Some((subscribed, _)) = new {
@@ -96,39 +101,39 @@ impl FilterIndex {
         } else {
             self.plain.remove(&slot, filter);
         }
-        if users.announced() != before {
+        if users.route_state() != before {
             self.changes.push(users.route(filter));
         }
         if users.all == 0 {
-            self.users.remove(filter);
+            self.subscribers.remove(filter);
             self.shared.remove_all(filter);
         }
     }
 
     pub(crate) fn members(&self, filter: &str) -> Option<&Members> {
-        self.users.get(filter)?.members.as_deref()
+        self.subscribers.get(filter)?.members.as_deref()
     }
 }
 
 impl Options {
-    fn of(subscribed: &Subscribed, shared: Option<&Arc<str>>) -> Options {
-        let Subscribed { qos, no_local, retain_as_published, subscription_id, .. } = *subscribed;
+    fn of(subscribed: &StoredSubscription, shared: Option<&Arc<str>>) -> Options {
+        let StoredSubscription { qos, no_local, retain_as_published, subscription_id, .. } = *subscribed;
         let labels = Labels::of(subscription_id.as_slice(), shared);
-        Options { qos, no_local, retain_as_published, is_copying: subscribed.copying.is_some(), labels }
+        Options { qos, no_local, retain_as_published, is_copying_retained: subscribed.retained_copy.is_some(), labels }
     }
 }
 
-impl Users {
+impl Subscribers {
     pub(crate) fn is_routed(&self) -> bool {
         self.routed > 0
     }
 
     pub(crate) fn route(&self, filter: &str) -> Route {
-        let (count, away) = self.announced();
-        Route { filter: filter.to_owned(), count, away }
+        let (count, offline) = self.route_state();
+        Route { filter: filter.to_owned(), count, offline }
     }
 
-    fn announced(&self) -> (u32, bool) {
+    fn route_state(&self) -> (u32, bool) {
         match (&self.members, self.routed_connected) {
             (None, _) => (self.routed.min(1), false),
             (Some(_), 0) => (self.routed, self.is_routed()),
@@ -136,7 +141,7 @@ impl Users {
         }
     }
 
-    fn count(&mut self, qos: QoS, away_from: Option<NodeId>, step: i32) {
+    fn adjust_counts(&mut self, qos: QoS, away_from: Option<NodeId>, step: i32) {
         let add = |count: &mut u32| *count = count.saturating_add_signed(step);
         add(&mut self.all);
         if qos != QoS::AtMostOnce {
@@ -146,12 +151,12 @@ impl Users {
             }
         }
         let Some(node) = away_from else { return };
-        let at = self.away.binary_search_by_key(&node, |(node, _)| *node).unwrap_or_else(|at| {
-            self.away.reserve_exact(1);
-            self.away.insert(at, (node, 0));
+        let at = self.offline.binary_search_by_key(&node, |(node, _)| *node).unwrap_or_else(|at| {
+            self.offline.reserve_exact(1);
+            self.offline.insert(at, (node, 0));
             at
         });
-        add(&mut self.away[at].1);
-        self.away.retain(|(_, count)| *count > 0);
+        add(&mut self.offline[at].1);
+        self.offline.retain(|(_, count)| *count > 0);
     }
 }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use rollcall_types::{ClientId, ClusterTime, Epoch, Incarnation, LogIndex, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::accepted::Accepted;
+use super::accepted::AcceptedPacketIds;
 use super::backlog::Backlog;
 use super::delivery::Delivery;
 use super::login::Login;
 use super::queue::Queue;
-use super::subscribed::Subscribed;
+use super::subscribed::StoredSubscription;
 use crate::command::Attachment;
 use crate::outcome::UNREPORTED_MAX;
 
@@ -30,13 +30,13 @@ pub(crate) struct Inbox {
     /// When the session expires. Valid only while the client is offline.
     pub(crate) ends_at: ClusterTime,
     /// The next time that the session or one of its messages expires. Valid only while the client is offline.
-    pub(crate) due_at: ClusterTime,
+    pub(crate) next_expiry_at: ClusterTime,
     /// Sorted by filter.
-    pub(crate) subscriptions: Box<[Subscribed]>,
+    pub(crate) subscriptions: Box<[StoredSubscription]>,
     pub(crate) queue: Queue,
     /// Earlier connections may have sent the messages below this number.
-    pub(crate) sent: u64,
-    pub(crate) accepted: Accepted,
+    pub(crate) sent_below: u64,
+    pub(crate) awaiting_pubrel: AcceptedPacketIds,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,19 +44,19 @@ pub(crate) struct Connection {
     pub(crate) attachment: Attachment,
     pub(crate) incarnation: Incarnation,
     /// When the reader last made progress, or had nothing to read.
-    pub(crate) moved_at: ClusterTime,
+    pub(crate) last_progress_at: ClusterTime,
     pub(crate) missed_events: u32,
     /// While an import is pending, the messages that matched in the meantime, with their publish ids.
-    pub(crate) set_aside: Option<Box<Backlog<u64>>>,
+    pub(crate) import_buffer: Option<Box<Backlog<u64>>>,
     /// The last entry that was recorded as a change for this connection.
     #[serde(skip)]
-    pub(crate) woken_by: Option<LogIndex>,
+    pub(crate) last_change_index: Option<LogIndex>,
 }
 
 impl Connection {
     /// Records that the entry changed this connection's inbox. Returns true on the first call for each entry.
-    pub(crate) fn wake(&mut self, index: LogIndex) -> bool {
-        self.woken_by.replace(index) != Some(index)
+    pub(crate) fn mark_changed(&mut self, index: LogIndex) -> bool {
+        self.last_change_index.replace(index) != Some(index)
     }
 }
 
@@ -71,16 +71,16 @@ impl Inbox {
             expiry_s: 0,
             connection: None,
             ends_at: ClusterTime(0),
-            due_at: ClusterTime(0),
+            next_expiry_at: ClusterTime(0),
             subscriptions: Box::default(),
             queue: Queue::default(),
-            sent: 0,
-            accepted: Accepted::default(),
+            sent_below: 0,
+            awaiting_pubrel: AcceptedPacketIds::default(),
         }
     }
 
     /// Returns the node of the last connection if the client is offline.
-    pub(crate) fn away_from(&self) -> Option<NodeId> {
+    pub(crate) fn last_node_if_offline(&self) -> Option<NodeId> {
         self.connection.is_none().then_some(self.node)
     }
 
@@ -88,32 +88,32 @@ impl Inbox {
         self.connection.is_none() && self.ends_at <= now
     }
 
-    pub(crate) fn set_aside(&self) -> Option<&Backlog<u64>> {
-        self.connection.as_ref()?.set_aside.as_deref()
+    pub(crate) fn import_buffer(&self) -> Option<&Backlog<u64>> {
+        self.connection.as_ref()?.import_buffer.as_deref()
     }
 
     /// Iterates over all deliveries. Those in the import buffer come last and are numbered as unsent.
     pub(crate) fn deliveries(&self) -> impl Iterator<Item = Delivery> {
-        let set_aside = self.set_aside().into_iter().flat_map(|backlog| backlog.iter_from(0));
+        let set_aside = self.import_buffer().into_iter().flat_map(|backlog| backlog.iter_from(0));
         self.queue.iter_from(0).chain(set_aside.map(|(one, _)| Delivery { number: u64::MAX, ..one.clone() }))
     }
 
     /// Returns the number of messages and their total bytes.
-    pub(crate) fn filled(&self) -> (u64, u64) {
-        let (messages, bytes) = self.set_aside().map_or((0, 0), |backlog| (backlog.len(), backlog.bytes()));
+    pub(crate) fn usage(&self) -> (u64, u64) {
+        let (messages, bytes) = self.import_buffer().map_or((0, 0), |backlog| (backlog.len(), backlog.bytes()));
         (self.queue.len() + messages, self.queue.bytes() + bytes)
     }
 
     /// Returns the number below which messages may have been sent, for use when the connection has not reported it.
     /// `by_count` selects the rules of format 7.
-    pub(crate) fn sent_at_most(&self, by_count: bool) -> u64 {
-        if self.connection.is_none() || self.set_aside().is_some() {
-            return self.sent;
+    pub(crate) fn sent_upper_bound(&self, by_count: bool) -> u64 {
+        if self.connection.is_none() || self.import_buffer().is_some() {
+            return self.sent_below;
         }
         if by_count {
-            return self.sent.max(self.queue.number_at(UNREPORTED_MAX as usize));
+            return self.sent_below.max(self.queue.number_at(UNREPORTED_MAX as usize));
         }
-        self.sent.max(self.queue.next().min(self.queue.first().saturating_add(UNREPORTED_MAX)))
+        self.sent_below.max(self.queue.next().min(self.queue.first().saturating_add(UNREPORTED_MAX)))
     }
 
     /// Returns the subscription's index, or the index at which to insert it.
@@ -121,14 +121,14 @@ impl Inbox {
         self.subscriptions.binary_search_by(|one| (*one.filter).cmp(filter))
     }
 
-    pub(crate) fn insert_subscription(&mut self, at: usize, new: Subscribed) {
+    pub(crate) fn insert_subscription(&mut self, at: usize, new: StoredSubscription) {
         let mut all = std::mem::take(&mut self.subscriptions).into_vec();
         all.reserve_exact(1);
         all.insert(at, new);
         self.subscriptions = all.into();
     }
 
-    pub(crate) fn remove_subscription(&mut self, at: usize) -> Subscribed {
+    pub(crate) fn remove_subscription(&mut self, at: usize) -> StoredSubscription {
         let mut all = std::mem::take(&mut self.subscriptions).into_vec();
         let old = all.remove(at);
         self.subscriptions = all.into();

@@ -7,14 +7,14 @@ use std::collections::btree_map::Entry;
 use rollcall_types::LogIndex;
 
 use super::delivery::Delivery;
-use super::sorted::{Position, Sorted};
-use crate::query::Place;
+use super::sorted::{Position, SortedList};
+use crate::query::LogPosition;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Needed {
-    blocks: Sorted<Block>,
+pub(crate) struct NeededMessages {
+    blocks: SortedList<Block>,
     /// The number of deliveries of a message beyond the first.
-    further: BTreeMap<Place, u32>,
+    extra_references: BTreeMap<LogPosition, u32>,
     deliveries: u64,
     bytes: u64,
 }
@@ -23,17 +23,17 @@ pub(crate) struct Needed {
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(8))]
 struct Block {
-    first: Place,
+    first: LogPosition,
     bits: u128,
     bytes: u64,
 }
 
-fn block_and_bit(place: Place) -> (Place, u128) {
+fn block_and_bit(place: LogPosition) -> (LogPosition, u128) {
     let offset = place.ordinal % u128::BITS;
-    (Place { ordinal: place.ordinal - offset, ..place }, 1 << offset)
+    (LogPosition { ordinal: place.ordinal - offset, ..place }, 1 << offset)
 }
 
-impl Needed {
+impl NeededMessages {
     pub(crate) fn deliveries(&self) -> u64 {
         self.deliveries
     }
@@ -43,11 +43,11 @@ impl Needed {
         self.bytes
     }
 
-    pub(crate) fn hold(&mut self, delivery: &Delivery) {
+    pub(crate) fn add_reference(&mut self, delivery: &Delivery) {
         self.deliveries += 1;
-        let Some(place) = delivery.place() else { return };
+        let Some(place) = delivery.log_position() else { return };
         // Fast path without a search: the newest message is being fanned out to many inboxes.
-        if let Some(mut last) = self.further.last_entry().filter(|last| *last.key() == place) {
+        if let Some(mut last) = self.extra_references.last_entry().filter(|last| *last.key() == place) {
             *last.get_mut() += 1;
             return;
         }
@@ -55,7 +55,7 @@ impl Needed {
         let bytes = u64::from(delivery.bytes);
         match self.search(first).map(|at| &mut self.blocks[at]) {
             Ok(block) if block.bits & bit != 0 => {
-                *self.further.entry(place).or_default() += 1;
+                *self.extra_references.entry(place).or_default() += 1;
                 return;
             }
             Ok(block) => {
@@ -67,11 +67,11 @@ impl Needed {
         self.bytes += bytes;
     }
 
-    pub(crate) fn release(&mut self, delivery: &Delivery) {
+    pub(crate) fn remove_reference(&mut self, delivery: &Delivery) {
         self.deliveries -= 1;
-        let Some(place) = delivery.place() else { return };
+        let Some(place) = delivery.log_position() else { return };
         let (first, bit) = block_and_bit(place);
-        if let Entry::Occupied(mut further) = self.further.entry(place) {
+        if let Entry::Occupied(mut further) = self.extra_references.entry(place) {
             *further.get_mut() -= 1;
             if *further.get() == 0 {
                 further.remove();
@@ -87,12 +87,12 @@ impl Needed {
         }
     }
 
-    pub(crate) fn entries(&self, from: LogIndex, most: usize) -> Vec<(LogIndex, u64)> {
+    pub(crate) fn entries(&self, from: LogIndex, max: usize) -> Vec<(LogIndex, u64)> {
         let mut entries: Vec<(LogIndex, u64)> = Vec::new();
         for block in self.blocks_from(from) {
             if let Some((_, bytes)) = entries.last_mut().filter(|(index, _)| *index == block.first.index) {
                 *bytes += block.bytes;
-            } else if entries.len() < most {
+            } else if entries.len() < max {
                 entries.push((block.first.index, block.bytes));
             } else {
                 break;
@@ -110,10 +110,10 @@ impl Needed {
     }
 
     fn blocks_from(&self, index: LogIndex) -> impl Iterator<Item = &Block> {
-        self.blocks.iter_from(self.search(Place { index, ordinal: 0 }).unwrap_or_else(|at| at))
+        self.blocks.iter_from(self.search(LogPosition { index, ordinal: 0 }).unwrap_or_else(|at| at))
     }
 
-    fn search(&self, first: Place) -> Result<Position, Position> {
+    fn search(&self, first: LogPosition) -> Result<Position, Position> {
         self.blocks.search_by(|block| block.first.cmp(&first))
     }
 }
@@ -133,9 +133,9 @@ mod tests {
             let delivery = |&(index, ordinal): &(u64, u32)| {
                 Delivery { index: LogIndex(index), ordinal, bytes: ordinal + 1, ..Delivery::default() }
             };
-            let mut needed = Needed::default();
-            places.iter().for_each(|place| needed.hold(&delivery(place)));
-            places.iter().take(released).for_each(|place| needed.release(&delivery(place)));
+            let mut needed = NeededMessages::default();
+            places.iter().for_each(|place| needed.add_reference(&delivery(place)));
+            places.iter().take(released).for_each(|place| needed.remove_reference(&delivery(place)));
 
             let mut left = BTreeMap::<LogIndex, BTreeSet<u32>>::new();
             for (index, ordinal) in places.into_iter().skip(released) {

@@ -15,7 +15,7 @@ const EXACTLY_ONCE: u8 = 1 << 6;
 const RETAIN: u8 = 1 << 7;
 
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Packed {
+pub(crate) struct PackedDeliveries {
     bytes: Vec<u8>,
     labels: LabelList,
     /// The numbers of the last delivery.
@@ -23,7 +23,7 @@ pub(crate) struct Packed {
     len: usize,
 }
 
-impl Packed {
+impl PackedDeliveries {
     fn push(&mut self, delivery: &Delivery) {
         let numbers = [
             // This value is constant while the message numbers are consecutive.
@@ -73,9 +73,9 @@ impl Packed {
     }
 }
 
-impl FromIterator<Delivery> for Packed {
-    fn from_iter<I: IntoIterator<Item = Delivery>>(deliveries: I) -> Packed {
-        let mut packed = Packed::default();
+impl FromIterator<Delivery> for PackedDeliveries {
+    fn from_iter<I: IntoIterator<Item = Delivery>>(deliveries: I) -> PackedDeliveries {
+        let mut packed = PackedDeliveries::default();
         deliveries.into_iter().for_each(|delivery| packed.push(&delivery));
         packed
     }
@@ -117,7 +117,7 @@ pub(super) mod tests {
     proptest! {
         #[test]
         fn any_deliveries_come_out_as_they_went_in(deliveries in prop::collection::vec(delivery(), 0..60)) {
-            let packed: Packed = deliveries.iter().cloned().collect();
+            let packed: PackedDeliveries = deliveries.iter().cloned().collect();
             prop_assert_eq!(packed.iter().collect::<Vec<_>>(), deliveries);
         }
     }

@@ -6,32 +6,32 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::delivery::Delivery;
-use super::dense::Dense;
-use super::packed::Packed;
+use super::dense::DenseQueue;
+use super::packed::PackedDeliveries;
 
 /// The capacity that an empty queue retains. It is small, so that an idle session holds little memory after a burst.
-const KEPT_CAPACITY: usize = 4;
+const IDLE_CAPACITY: usize = 4;
 /// Message numbers that differ by a multiple of this value have the same packet id.
 const PACKET_IDS: u64 = 65_535;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Queue {
-    form: Form,
+    storage: Storage,
     bytes: u64,
     next: u64,
 }
 
 #[derive(Clone, Debug)]
-enum Form {
-    Open(VecDeque<Delivery>),
-    Dense(Dense),
+enum Storage {
+    Unpacked(VecDeque<Delivery>),
+    Dense(DenseQueue),
 }
 
 impl Queue {
     pub(crate) fn len(&self) -> u64 {
-        match &self.form {
-            Form::Open(open) => open.len() as u64,
-            Form::Dense(dense) => dense.len() as u64,
+        match &self.storage {
+            Storage::Unpacked(open) => open.len() as u64,
+            Storage::Dense(dense) => dense.len() as u64,
         }
     }
 
@@ -53,24 +53,26 @@ impl Queue {
     }
 
     pub(crate) fn iter_from(&self, number: u64) -> impl Iterator<Item = Delivery> {
-        match &self.form {
-            Form::Open(open) => Either::Open(open.range(open.partition_point(|one| one.number < number)..).cloned()),
-            Form::Dense(dense) => Either::Dense(dense.iter().skip_while(move |one| one.number < number)),
+        match &self.storage {
+            Storage::Unpacked(open) => {
+                Either::Unpacked(open.range(open.partition_point(|one| one.number < number)..).cloned())
+            }
+            Storage::Dense(dense) => Either::Dense(dense.iter().skip_while(move |one| one.number < number)),
         }
     }
 
     /// Iterates over the deliveries that have an expiry or labels. Most packed queues have none and are not decoded.
-    pub(crate) fn iter_rare(&self) -> impl Iterator<Item = Delivery> {
-        let is_plain = matches!(&self.form, Form::Dense(dense) if dense.is_plain());
+    pub(crate) fn iter_expiring_or_labelled(&self) -> impl Iterator<Item = Delivery> {
+        let is_plain = matches!(&self.storage, Storage::Dense(dense) if dense.is_plain());
         let all = (!is_plain).then(|| self.iter_from(0)).into_iter().flatten();
         all.filter(|one| one.expires_at.is_some() || one.labels.is_some())
     }
 
     /// Returns the number of the message at this position, or [`Self::next`] past the end.
     pub(crate) fn number_at(&self, position: usize) -> u64 {
-        let number = match &self.form {
-            Form::Open(open) => open.get(position).map(|one| one.number),
-            Form::Dense(dense) => dense.iter().nth(position).map(|one| one.number),
+        let number = match &self.storage {
+            Storage::Unpacked(open) => open.get(position).map(|one| one.number),
+            Storage::Dense(dense) => dense.iter().nth(position).map(|one| one.number),
         };
         number.unwrap_or(self.next)
     }
@@ -91,18 +93,18 @@ impl Queue {
 
     /// Removes the oldest message with this number or a higher one. The queue must be unpacked.
     pub(crate) fn remove_first_from(&mut self, number: u64) -> Option<Delivery> {
-        self.take(|open| open.remove(open.partition_point(|one| one.number < number)))
+        self.remove_with(|open| open.remove(open.partition_point(|one| one.number < number)))
     }
 
     /// Removes the oldest message, except QoS 2 messages below `sent`.
     pub(crate) fn remove_oldest(&mut self, sent: u64) -> Option<Delivery> {
-        if let Form::Dense(dense) = &mut self.form
-            && !dense.iter().next()?.must_stay(sent)
+        if let Storage::Dense(dense) = &mut self.storage
+            && !dense.iter().next()?.is_pinned(sent)
         {
             return dense.pop_front().inspect(|oldest| self.bytes -= u64::from(oldest.bytes));
         }
-        self.open();
-        self.take(|open| open.remove(open.iter().position(|one| !one.must_stay(sent))?))
+        self.unpack();
+        self.remove_with(|open| open.remove(open.iter().position(|one| !one.is_pinned(sent))?))
     }
 
     /// Appends the delivery with the next number.
@@ -110,52 +112,52 @@ impl Queue {
         delivery.number = self.next;
         self.next = self.next.saturating_add(1);
         self.bytes += u64::from(delivery.bytes);
-        match &mut self.form {
-            Form::Open(open) => open.push_back(delivery),
-            Form::Dense(dense) => dense.push(&delivery),
+        match &mut self.storage {
+            Storage::Unpacked(open) => open.push_back(delivery),
+            Storage::Dense(dense) => dense.push(&delivery),
         }
     }
 
-    pub(crate) fn open(&mut self) {
-        if let Form::Dense(dense) = &self.form {
+    pub(crate) fn unpack(&mut self) {
+        if let Storage::Dense(dense) = &self.storage {
             let mut open = VecDeque::with_capacity(dense.len());
             open.extend(dense.iter());
-            self.form = Form::Open(open);
+            self.storage = Storage::Unpacked(open);
         }
     }
 
     pub(crate) fn pack(&mut self) {
-        if let Form::Open(open) = &mut self.form {
-            self.form = Form::Dense(open.drain(..).collect());
+        if let Storage::Unpacked(open) = &mut self.storage {
+            self.storage = Storage::Dense(open.drain(..).collect());
         }
     }
 
     /// Removes the first message if its number is below `number`. The queue must be unpacked.
     pub(crate) fn pop_below(&mut self, number: u64) -> Option<Delivery> {
-        self.take(|open| open.pop_front_if(|first| first.number < number))
+        self.remove_with(|open| open.pop_front_if(|first| first.number < number))
     }
 
     /// The queue must be unpacked.
     pub(crate) fn remove(&mut self, number: u64) -> Option<Delivery> {
-        self.take(|open| open.remove(open.binary_search_by_key(&number, |one| one.number).ok()?))
+        self.remove_with(|open| open.remove(open.binary_search_by_key(&number, |one| one.number).ok()?))
     }
 
     /// Replaces a QoS 2 message with a placeholder for its pending PUBREL, and returns the message. The queue must be
     /// unpacked.
-    pub(crate) fn receive(&mut self, number: u64) -> Option<Delivery> {
-        self.take(|open| {
+    pub(crate) fn mark_received(&mut self, number: u64) -> Option<Delivery> {
+        self.remove_with(|open| {
             let at = open.binary_search_by_key(&number, |one| one.number).ok()?;
-            let delivery = open.get_mut(at).filter(|one| one.exactly_once && one.place().is_some())?;
-            Some(std::mem::replace(delivery, Delivery::received(number)))
+            let delivery = open.get_mut(at).filter(|one| one.exactly_once && one.log_position().is_some())?;
+            Some(std::mem::replace(delivery, Delivery::pubrel_pending(number)))
         })
     }
 
-    fn take(&mut self, pick: impl FnOnce(&mut VecDeque<Delivery>) -> Option<Delivery>) -> Option<Delivery> {
-        let Form::Open(open) = &mut self.form else { return None };
+    fn remove_with(&mut self, pick: impl FnOnce(&mut VecDeque<Delivery>) -> Option<Delivery>) -> Option<Delivery> {
+        let Storage::Unpacked(open) = &mut self.storage else { return None };
         let taken = pick(open)?;
         self.bytes -= u64::from(taken.bytes);
-        if open.capacity() > KEPT_CAPACITY.max(open.len() * 16) {
-            open.shrink_to(KEPT_CAPACITY.max(open.len() * 2));
+        if open.capacity() > IDLE_CAPACITY.max(open.len() * 16) {
+            open.shrink_to(IDLE_CAPACITY.max(open.len() * 2));
         }
         Some(taken)
     }
@@ -164,7 +166,7 @@ impl Queue {
     pub(crate) fn extract(&mut self, goes: impl FnMut(&Delivery) -> bool) -> Vec<Delivery> {
         let (taken, kept): (Vec<_>, Vec<_>) = self.iter_from(0).partition(goes);
         self.bytes = kept.iter().map(|one| u64::from(one.bytes)).sum();
-        self.form = Form::Dense(kept.into_iter().collect());
+        self.storage = Storage::Dense(kept.into_iter().collect());
         taken
     }
 }
@@ -172,7 +174,7 @@ impl Queue {
 /// An iterator over either queue representation. Unlike a chained iterator, it gives the size hint that readers use to
 /// allocate a page.
 enum Either<O, D> {
-    Open(O),
+    Unpacked(O),
     Dense(D),
 }
 
@@ -181,36 +183,36 @@ impl<O: Iterator<Item = Delivery>, D: Iterator<Item = Delivery>> Iterator for Ei
 
     fn next(&mut self) -> Option<Delivery> {
         match self {
-            Either::Open(open) => open.next(),
+            Either::Unpacked(open) => open.next(),
             Either::Dense(dense) => dense.next(),
         }
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
         match self {
-            Either::Open(open) => open.size_hint(),
+            Either::Unpacked(open) => open.size_hint(),
             Either::Dense(dense) => dense.size_hint(),
         }
     }
 }
 
-impl Default for Form {
-    fn default() -> Form {
-        Form::Dense(Dense::default())
+impl Default for Storage {
+    fn default() -> Storage {
+        Storage::Dense(DenseQueue::default())
     }
 }
 
-impl Serialize for Form {
+impl Serialize for Storage {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Form::Open(open) => open.iter().cloned().collect::<Packed>().serialize(serializer),
-            Form::Dense(dense) => dense.iter().collect::<Packed>().serialize(serializer),
+            Storage::Unpacked(open) => open.iter().cloned().collect::<PackedDeliveries>().serialize(serializer),
+            Storage::Dense(dense) => dense.iter().collect::<PackedDeliveries>().serialize(serializer),
         }
     }
 }
 
-impl<'de> Deserialize<'de> for Form {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Form, D::Error> {
-        Packed::deserialize(deserializer).map(|packed| Form::Dense(packed.iter().collect()))
+impl<'de> Deserialize<'de> for Storage {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Storage, D::Error> {
+        PackedDeliveries::deserialize(deserializer).map(|packed| Storage::Dense(packed.iter().collect()))
     }
 }

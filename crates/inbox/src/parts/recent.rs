@@ -8,22 +8,22 @@ use serde::{Deserialize, Serialize};
 const GENERATION_MS: u64 = 60_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Recent<K: Ord, V> {
+pub(crate) struct RecentMap<K: Ord, V> {
     young: BTreeMap<K, V>,
     old: BTreeMap<K, V>,
     young_since: ClusterTime,
 }
 
-impl<K: Ord, V> Default for Recent<K, V> {
+impl<K: Ord, V> Default for RecentMap<K, V> {
     fn default() -> Self {
-        Recent { young: BTreeMap::new(), old: BTreeMap::new(), young_since: ClusterTime(0) }
+        RecentMap { young: BTreeMap::new(), old: BTreeMap::new(), young_since: ClusterTime(0) }
     }
 }
 
-impl<K: Ord + Clone, V: Ord + Copy> Recent<K, V> {
+impl<K: Ord + Clone, V: Ord + Copy> RecentMap<K, V> {
     /// Evicts at most one generation, however long the group was stalled, because delayed batches arrive right after a
     /// stall.
-    pub(crate) fn age(&mut self, now: ClusterTime) {
+    pub(crate) fn rotate_if_due(&mut self, now: ClusterTime) {
         if now.since(self.young_since) >= GENERATION_MS {
             self.old = std::mem::take(&mut self.young);
             self.young_since = now;
@@ -35,7 +35,7 @@ impl<K: Ord + Clone, V: Ord + Copy> Recent<K, V> {
     }
 
     /// Stores and returns the maximum of `value` and the existing value.
-    pub(crate) fn raise(&mut self, key: &K, value: V) -> V {
+    pub(crate) fn insert_max(&mut self, key: &K, value: V) -> V {
         if let Some(known) = self.young.get_mut(key) {
             *known = value.max(*known);
             return *known;

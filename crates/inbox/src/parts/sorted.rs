@@ -9,7 +9,7 @@ use std::ops::{Index, IndexMut};
 const CHUNK_MAX: usize = 64;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Sorted<T> {
+pub(crate) struct SortedList<T> {
     /// No chunk is empty.
     chunks: VecDeque<Vec<T>>,
     len: usize,
@@ -22,13 +22,13 @@ pub(crate) struct Position {
     item: usize,
 }
 
-impl<T> Default for Sorted<T> {
+impl<T> Default for SortedList<T> {
     fn default() -> Self {
-        Sorted { chunks: VecDeque::new(), len: 0 }
+        SortedList { chunks: VecDeque::new(), len: 0 }
     }
 }
 
-impl<T> Sorted<T> {
+impl<T> SortedList<T> {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -76,7 +76,7 @@ impl<T> Sorted<T> {
 }
 
 /// Set operations for items that are their own keys.
-impl<T: Ord> Sorted<T> {
+impl<T: Ord> SortedList<T> {
     pub(crate) fn insert(&mut self, item: T) {
         if let Err(at) = self.search_by(|one| one.cmp(&item)) {
             self.insert_at(at, item);
@@ -89,7 +89,7 @@ impl<T: Ord> Sorted<T> {
     }
 }
 
-impl<T> Index<Position> for Sorted<T> {
+impl<T> Index<Position> for SortedList<T> {
     type Output = T;
 
     fn index(&self, at: Position) -> &T {
@@ -97,7 +97,7 @@ impl<T> Index<Position> for Sorted<T> {
     }
 }
 
-impl<T> IndexMut<Position> for Sorted<T> {
+impl<T> IndexMut<Position> for SortedList<T> {
     fn index_mut(&mut self, at: Position) -> &mut T {
         &mut self.chunks[at.chunk][at.item]
     }
@@ -113,7 +113,7 @@ mod tests {
         /// Runs of numbers come and go, so that chunks are halved and emptied.
         #[test]
         fn it_holds_what_a_set_would(runs in prop::collection::vec((any::<bool>(), 0..400_u32, 0..150_u32), 0..20)) {
-            let (mut sorted, mut set) = (Sorted::default(), BTreeSet::new());
+            let (mut sorted, mut set) = (SortedList::default(), BTreeSet::new());
             for (comes, first, count) in runs {
                 let found = sorted.search_by(|one: &u32| one.cmp(&first));
                 prop_assert_eq!(found.ok().map(|at| &sorted[at]), set.get(&first));

@@ -8,21 +8,21 @@ use rollcall_types::LogIndex;
 const CHANGES_MAX: usize = 65_536;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Window<T> {
+pub(crate) struct ChangeWindow<T> {
     changes: VecDeque<(LogIndex, T)>,
     /// The window contains all changes after this entry.
     begins_after: LogIndex,
 }
 
-impl<T> Default for Window<T> {
+impl<T> Default for ChangeWindow<T> {
     fn default() -> Self {
-        Window::beginning_after(LogIndex(0))
+        ChangeWindow::beginning_after(LogIndex(0))
     }
 }
 
-impl<T> Window<T> {
+impl<T> ChangeWindow<T> {
     pub(crate) fn beginning_after(index: LogIndex) -> Self {
-        Window { changes: VecDeque::new(), begins_after: index }
+        ChangeWindow { changes: VecDeque::new(), begins_after: index }
     }
 
     /// Appends a change, and returns the oldest change if it was evicted.

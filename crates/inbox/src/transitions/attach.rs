@@ -3,11 +3,11 @@
 use rollcall_types::{ClientId, Epoch, Incarnation, NodeId, Owner};
 
 use crate::command::{Attach, Progress};
-use crate::outcome::{Attached, EndedSession, Outcome};
+use crate::outcome::{AttachResult, EndedSession, Outcome};
 use crate::parts::inbox::{Connection, Inbox, Slot};
 use crate::parts::login::Login;
-use crate::parts::subscribed::Subscribed;
-use crate::parts::window::Window;
+use crate::parts::subscribed::StoredSubscription;
+use crate::parts::window::ChangeWindow;
 use crate::state::InboxState;
 
 impl InboxState {
@@ -24,28 +24,28 @@ impl InboxState {
         let resumes = |inbox: &Inbox| {
             (inbox.session, inbox.login.username()) == (attach.session, &*attach.username)
                 && !inbox.has_expired(self.stored.time)
-                && inbox.set_aside().is_none()
+                && inbox.import_buffer().is_none()
         };
         let (kept, ended) = match self.inbox_of(&attach.client_id) {
             Some((slot, inbox)) if resumes(inbox) => (Some(slot), None),
-            Some((slot, _)) => (None, self.end(slot)),
-            None if self.has_room_for_inbox() => (None, None),
+            Some((slot, _)) => (None, self.remove_inbox(slot)),
+            None if self.has_capacity_for_inbox() => (None, None),
             None => return Some(Outcome::Full),
         };
         let login = || Login::new(&attach.username, &attach.identity);
-        let slot = kept.unwrap_or_else(|| self.begin(Inbox::new(&attach.client_id, login(), attach.session)));
-        self.unwatch(slot);
+        let slot = kept.unwrap_or_else(|| self.insert_inbox(Inbox::new(&attach.client_id, login(), attach.session)));
+        self.unindex_offline(slot);
         let inbox = self.stored.inboxes.get_mut(slot)?;
         if let Some(former) = &inbox.connection {
             self.attachments.remove(&former.attachment);
-            self.woken.entry(inbox.node).or_default().push(self.stored.index, former.attachment);
+            self.changed_attachments.entry(inbox.node).or_default().push(self.stored.index, former.attachment);
         } else {
             for subscribed in &inbox.subscriptions {
                 self.filters.replace(slot, Some((subscribed, Some(inbox.node))), Some((subscribed, None)));
             }
         }
-        inbox.sent = inbox.sent_at_most(self.stored.policy.is_some());
-        inbox.queue.open();
+        inbox.sent_below = inbox.sent_upper_bound(self.stored.policy.is_some());
+        inbox.queue.unpack();
         (inbox.epoch, inbox.node, inbox.expiry_s) = (attach.epoch, owner.node, attach.expiry_s);
         if inbox.login.identity() != attach.identity {
             inbox.login = login();
@@ -55,31 +55,31 @@ impl InboxState {
         inbox.connection = Some(Box::new(Connection {
             attachment: self.stored.last_attachment,
             incarnation: owner.incarnation,
-            moved_at: self.stored.time,
+            last_progress_at: self.stored.time,
             missed_events: 0,
-            set_aside: (attach.imports && kept.is_none()).then(Box::default),
-            woken_by: None,
+            import_buffer: (attach.expects_import && kept.is_none()).then(Box::default),
+            last_change_index: None,
         }));
-        self.attached(slot, kept.is_some(), ended)
+        self.attach_outcome(slot, kept.is_some(), ended)
     }
 
-    pub(super) fn attached(&self, slot: Slot, resumed: bool, ended: Option<EndedSession>) -> Option<Outcome> {
+    pub(super) fn attach_outcome(&self, slot: Slot, resumed: bool, ended: Option<EndedSession>) -> Option<Outcome> {
         let inbox = self.stored.inboxes.get(slot)?;
-        Some(Outcome::Attached(Box::new(Attached {
+        Some(Outcome::Attached(Box::new(AttachResult {
             attachment: inbox.connection.as_ref()?.attachment,
             index: self.stored.index,
             resumed,
-            subscriptions: inbox.subscriptions.iter().map(Subscribed::subscription).collect(),
+            subscriptions: inbox.subscriptions.iter().map(StoredSubscription::subscription).collect(),
             first: inbox.queue.first(),
-            sent: inbox.sent,
+            sent_below: inbox.sent_below,
             next: inbox.queue.next(),
-            accepted: inbox.accepted.iter().collect(),
+            awaiting_pubrel: inbox.awaiting_pubrel.iter().collect(),
             ended,
         })))
     }
 
     pub(crate) fn detach(&mut self, progress: &Progress, sent: u64, expiry_s: u32) -> Option<Outcome> {
-        let slot = self.advance(progress)?;
+        let slot = self.apply_progress(progress)?;
         self.stored.inboxes.get_mut(slot)?.expiry_s = expiry_s;
         Some(Outcome::Ended(self.disconnect(slot, sent).into_iter().collect()))
     }
@@ -93,72 +93,72 @@ impl InboxState {
         let fenced = |slot: &Slot| {
             let inbox = self.stored.inboxes.get(*slot).filter(|inbox| inbox.node == node)?;
             (inbox.connection.as_ref()?.incarnation <= up_to)
-                .then(|| (*slot, inbox.sent_at_most(self.stored.policy.is_some())))
+                .then(|| (*slot, inbox.sent_upper_bound(self.stored.policy.is_some())))
         };
         let fenced: Vec<_> = self.attachments.values().filter_map(fenced).collect();
         let ended = fenced.into_iter().filter_map(|(slot, sent)| self.disconnect(slot, sent)).collect();
         // Discard the node's change window, because the node may never return. If it is still running, it checks all
         // its inboxes once.
-        self.woken.insert(node, Window::beginning_after(self.stored.index));
+        self.changed_attachments.insert(node, ChangeWindow::beginning_after(self.stored.index));
         Outcome::Ended(ended)
     }
 
     fn disconnect(&mut self, slot: Slot, sent: u64) -> Option<EndedSession> {
         let inbox = self.stored.inboxes.get_mut(slot)?;
-        if inbox.set_aside().is_some() {
-            return self.end(slot);
+        if inbox.import_buffer().is_some() {
+            return self.remove_inbox(slot);
         }
         self.attachments.remove(&inbox.connection.take()?.attachment);
-        inbox.sent = inbox.sent.max(sent.min(inbox.queue.next()));
+        inbox.sent_below = inbox.sent_below.max(sent.min(inbox.queue.next()));
         inbox.ends_at = self.stored.time.plus_ms(u64::from(inbox.expiry_s) * 1000);
         for subscribed in &inbox.subscriptions {
             self.filters.replace(slot, Some((subscribed, None)), Some((subscribed, Some(inbox.node))));
         }
         if inbox.expiry_s == 0 {
-            return self.end(slot);
+            return self.remove_inbox(slot);
         }
         inbox.queue.pack();
-        inbox.accepted.shrink();
-        self.watch(slot);
+        inbox.awaiting_pubrel.shrink();
+        self.index_offline(slot);
         None
     }
 
     pub(crate) fn delete(&mut self, client_id: &ClientId, epoch: Epoch) -> Option<Outcome> {
         let (slot, _) = self.inbox_of(client_id).filter(|(_, inbox)| inbox.epoch <= epoch)?;
-        Some(Outcome::Ended(self.end(slot).into_iter().collect()))
+        Some(Outcome::Ended(self.remove_inbox(slot).into_iter().collect()))
     }
 
-    pub(super) fn begin(&mut self, inbox: Inbox) -> Slot {
+    pub(super) fn insert_inbox(&mut self, inbox: Inbox) -> Slot {
         let slot = self.stored.inboxes.insert(inbox);
         self.clients.insert(slot, &self.stored.inboxes);
         slot
     }
 
     /// Removes an inbox and returns its session. An inbox that was still waiting for an import has no session.
-    pub(super) fn end(&mut self, slot: Slot) -> Option<EndedSession> {
-        self.unwatch(slot);
+    pub(super) fn remove_inbox(&mut self, slot: Slot) -> Option<EndedSession> {
+        self.unindex_offline(slot);
         self.clients.remove(slot, &self.stored.inboxes);
         let inbox = self.stored.inboxes.remove(slot)?;
         self.stored.drops.remove(&slot);
         self.drops_to_report.remove(&slot);
         // Remember the epoch, so that a late attach from an earlier connection is still rejected.
-        self.stored.epochs.raise(&inbox.client_id, inbox.epoch);
+        self.stored.epochs.insert_max(&inbox.client_id, inbox.epoch);
         if let Some(connection) = &inbox.connection {
             self.attachments.remove(&connection.attachment);
-            self.woken.entry(inbox.node).or_default().push(self.stored.index, connection.attachment);
+            self.changed_attachments.entry(inbox.node).or_default().push(self.stored.index, connection.attachment);
         }
         for subscribed in &inbox.subscriptions {
-            self.filters.replace(slot, Some((subscribed, inbox.away_from())), None);
-            self.crossed_out -= subscribed.crossed_out();
+            self.filters.replace(slot, Some((subscribed, inbox.last_node_if_offline())), None);
+            self.superseded_count -= subscribed.superseded_count();
         }
-        let sent = inbox.sent_at_most(self.stored.policy.is_some());
+        let sent = inbox.sent_upper_bound(self.stored.policy.is_some());
         for delivery in inbox.deliveries() {
-            self.needed.release(&delivery);
-            if delivery.shared().is_some() && !delivery.must_stay(sent) {
-                self.orphan(delivery);
+            self.needed.remove_reference(&delivery);
+            if delivery.shared().is_some() && !delivery.is_pinned(sent) {
+                self.store_orphan(delivery);
             }
         }
-        inbox.set_aside().is_none().then(|| EndedSession {
+        inbox.import_buffer().is_none().then(|| EndedSession {
             client_id: inbox.client_id.clone(),
             username: inbox.login.username().into(),
             epoch: inbox.epoch,

@@ -2,8 +2,8 @@
 
 use rollcall_types::{Message, QueuePolicy};
 
-use super::away::swept_at;
-use crate::outcome::Queued;
+use super::offline::sweep_time;
+use crate::outcome::EnqueueResult;
 use crate::parts::delivery::Delivery;
 use crate::parts::inbox::{Inbox, Slot};
 use crate::state::InboxState;
@@ -13,7 +13,7 @@ const EVENTS_ROOT: &str = "$events/";
 
 /// A message that is being delivered to inboxes.
 #[derive(Clone, Copy)]
-pub(crate) struct Offer<'a> {
+pub(crate) struct IncomingMessage<'a> {
     pub(crate) message: &'a Message,
     /// See [`crate::Publish::id`].
     pub(crate) id: u64,
@@ -21,7 +21,7 @@ pub(crate) struct Offer<'a> {
     pub(crate) is_from_feed: bool,
 }
 
-impl Offer<'_> {
+impl IncomingMessage<'_> {
     pub(super) fn is_event(self) -> bool {
         self.message.topic.starts_with(EVENTS_ROOT)
     }
@@ -29,12 +29,18 @@ impl Offer<'_> {
 
 impl InboxState {
     /// Appends the delivery if it fits, and applies the queue policy otherwise.
-    pub(super) fn offer(&mut self, slot: Slot, delivery: Delivery, offer: Offer<'_>, queued: &mut Queued) {
+    pub(super) fn enqueue(
+        &mut self,
+        slot: Slot,
+        delivery: Delivery,
+        offer: IncomingMessage<'_>,
+        queued: &mut EnqueueResult,
+    ) {
         let now = self.stored.time;
         let Some(inbox) = self.stored.inboxes.get(slot).filter(|inbox| !inbox.has_expired(now)) else { return };
         if self.was_imported(inbox, &delivery, offer.id) {
             queued.inboxes += 1;
-        } else if self.has_room(inbox, &delivery) || self.may_exceed_limits(offer) {
+        } else if self.has_capacity(inbox, &delivery) || self.may_exceed_limits(offer) {
             self.append(slot, delivery, offer.id);
             queued.inboxes += 1;
         } else {
@@ -45,7 +51,7 @@ impl InboxState {
                 self.count_drop(slot);
             }
             if offer.is_event() {
-                self.note_missed_event(slot);
+                self.record_missed_event(slot);
             }
         }
         queued.pressure = queued.pressure.max(self.pressure_of(slot, now));
@@ -58,25 +64,25 @@ impl InboxState {
     /// Appends without checking limits.
     pub(super) fn append(&mut self, slot: Slot, delivery: Delivery, id: u64) {
         let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return };
-        self.needed.hold(&delivery);
+        self.needed.add_reference(&delivery);
         if let Some(connection) = &mut inbox.connection {
-            if let Some(set_aside) = &mut connection.set_aside {
+            if let Some(set_aside) = &mut connection.import_buffer {
                 return set_aside.push(delivery, id);
             }
             if inbox.queue.len() == 0 {
-                connection.moved_at = self.stored.time;
+                connection.last_progress_at = self.stored.time;
             }
-            if connection.wake(self.stored.index) {
-                self.woken.entry(inbox.node).or_default().push(self.stored.index, connection.attachment);
+            if connection.mark_changed(self.stored.index) {
+                self.changed_attachments.entry(inbox.node).or_default().push(self.stored.index, connection.attachment);
             }
         } else {
-            if let Some(at) = swept_at(&delivery).filter(|at| *at < inbox.due_at) {
-                self.due.remove(&(inbox.due_at, slot));
-                self.due.insert((at, slot));
-                inbox.due_at = at;
+            if let Some(at) = sweep_time(&delivery).filter(|at| *at < inbox.next_expiry_at) {
+                self.expiry_index.remove(&(inbox.next_expiry_at, slot));
+                self.expiry_index.insert((at, slot));
+                inbox.next_expiry_at = at;
             }
             if let Some(filter) = delivery.shared() {
-                self.stranded.entry(filter.clone()).or_default().insert(slot);
+                self.offline_backlogs.entry(filter.clone()).or_default().insert(slot);
             }
         }
         if self.stored.policy.is_some() {
@@ -85,11 +91,11 @@ impl InboxState {
         inbox.queue.push(delivery);
     }
 
-    fn note_missed_event(&mut self, slot: Slot) {
+    fn record_missed_event(&mut self, slot: Slot) {
         let Some(Inbox { connection: Some(connection), node, .. }) = self.stored.inboxes.get_mut(slot) else { return };
         connection.missed_events = connection.missed_events.saturating_add(1);
-        if connection.wake(self.stored.index) {
-            self.woken.entry(*node).or_default().push(self.stored.index, connection.attachment);
+        if connection.mark_changed(self.stored.index) {
+            self.changed_attachments.entry(*node).or_default().push(self.stored.index, connection.attachment);
         }
     }
 }

@@ -7,47 +7,47 @@ use crate::outcome::Outcome;
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::inbox::{Inbox, Slot};
 use crate::parts::login::Login;
-use crate::query::Place;
+use crate::query::LogPosition;
 use crate::state::InboxState;
 
 impl InboxState {
-    pub(crate) fn import(&mut self, slot: Slot, import: &Import, place: Place) -> Option<Outcome> {
-        let inbox = self.stored.inboxes.get_mut(slot).filter(|inbox| inbox.set_aside().is_some())?;
+    pub(crate) fn import(&mut self, slot: Slot, import: &Import, place: LogPosition) -> Option<Outcome> {
+        let inbox = self.stored.inboxes.get_mut(slot).filter(|inbox| inbox.import_buffer().is_some())?;
         let mut places = place.onwards();
         for (number, direct) in &import.messages {
             let delivery = match direct {
                 Some(direct) => Delivery::direct(direct, places.next()?, self.stored.time),
-                None => Some(Delivery::received(*number)),
+                None => Some(Delivery::pubrel_pending(*number)),
             };
             let Some(delivery) = delivery else { continue };
             if let Some(direct) = direct.as_ref().filter(|direct| direct.id != 0) {
-                self.stored.imported.raise(&(direct.id, inbox.client_id.clone(), direct.shared.clone()), ());
+                self.stored.imported.insert_max(&(direct.id, inbox.client_id.clone(), direct.shared.clone()), ());
             }
-            self.needed.hold(&delivery);
+            self.needed.add_reference(&delivery);
             inbox.queue.skip_to(*number);
             inbox.queue.push(delivery);
         }
-        inbox.sent = inbox.sent.max(import.sent);
-        for packet_id in &import.accepted {
-            inbox.accepted.insert(*packet_id);
+        inbox.sent_below = inbox.sent_below.max(import.sent_below);
+        for packet_id in &import.awaiting_pubrel {
+            inbox.awaiting_pubrel.insert(*packet_id);
         }
         if !import.is_last {
             return Some(Outcome::Done);
         }
-        inbox.queue.skip_to(inbox.sent);
+        inbox.queue.skip_to(inbox.sent_below);
         let connection = inbox.connection.as_mut()?;
-        connection.moved_at = self.stored.time;
-        let set_aside = connection.set_aside.take()?;
+        connection.last_progress_at = self.stored.time;
+        let set_aside = connection.import_buffer.take()?;
         for (delivery, id) in set_aside.iter_from(0) {
-            self.needed.release(delivery);
+            self.needed.remove_reference(delivery);
             if !self.was_imported(self.stored.inboxes.get(slot)?, delivery, *id) {
                 self.append(slot, delivery.clone(), *id);
             }
         }
-        self.attached(slot, true, None)
+        self.attach_outcome(slot, true, None)
     }
 
-    pub(crate) fn restore(&mut self, part: &Restore, place: Place) -> Option<Outcome> {
+    pub(crate) fn restore(&mut self, part: &Restore, place: LogPosition) -> Option<Outcome> {
         if part.number != self.stored.restored_parts {
             return (part.number < self.stored.restored_parts).then_some(Outcome::Done);
         }
@@ -56,7 +56,8 @@ impl InboxState {
         for ((message, recipients), place) in part.messages.iter().zip(place.onwards()) {
             let published = Delivery::new(message, place, self.stored.time);
             for to in recipients {
-                let delivery = published.with(to.qos, to.retain, Labels::of(&to.subscription_ids, to.shared.as_ref()));
+                let delivery =
+                    published.with_options(to.qos, to.retain, Labels::of(&to.subscription_ids, to.shared.as_ref()));
                 match (self.clients.get(&to.client_id, &self.stored.inboxes), delivery) {
                     (Some(slot), Some(delivery)) => self.append(slot, delivery, 0),
                     // The session has expired since the backup, or the message was parked. Only shared ones are kept.
@@ -73,14 +74,14 @@ impl InboxState {
         if self.inbox_of(&session.client_id).is_some() {
             return;
         }
-        let slot = self.begin(Inbox {
+        let slot = self.insert_inbox(Inbox {
             epoch: session.epoch,
             node: session.node,
             expiry_s: session.expiry_s,
             ends_at: self.stored.time.plus_ms(session.expires_in_ms),
             ..Inbox::new(&session.client_id, Login::new(&session.username, &session.identity), Epoch(0))
         });
-        self.watch(slot);
+        self.index_offline(slot);
         self.subscribe(slot, &session.subscriptions);
     }
 }

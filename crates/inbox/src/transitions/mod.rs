@@ -2,14 +2,14 @@
 //! is the log position of the operation's first message.
 
 mod attach;
-mod away;
 mod deliver;
 mod import;
+mod ingest;
+mod offline;
 mod overflow;
 mod progress;
 mod publish;
 mod retained;
 mod shared;
 mod subscribe;
-mod take;
 mod transfer;

@@ -2,7 +2,7 @@
 
 use rollcall_types::{ClientId, QueuePolicy};
 
-use super::deliver::Offer;
+use super::deliver::IncomingMessage;
 use crate::parts::delivery::Delivery;
 use crate::parts::drops::DropReport;
 use crate::parts::inbox::{Inbox, Slot};
@@ -36,7 +36,7 @@ impl InboxState {
 
     /// Returns true if the message may enter a full queue. Under `reject`, the publisher's node checks for space first,
     /// so messages that were in flight when the queue filled up are accepted.
-    pub(super) fn may_exceed_limits(&self, offer: Offer<'_>) -> bool {
+    pub(super) fn may_exceed_limits(&self, offer: IncomingMessage<'_>) -> bool {
         self.stored.policy == Some(QueuePolicy::Reject)
             && !offer.is_from_feed
             && !offer.is_event()
@@ -46,9 +46,9 @@ impl InboxState {
     /// Drops old messages until the new one fits or enough bytes are freed to replace them. A queue above its limit
     /// therefore does not shrink to the limit at once.
     pub(super) fn drop_oldest_for(&mut self, slot: Slot, new: &Delivery) -> bool {
-        let inbox = self.stored.inboxes.get(slot).filter(|inbox| inbox.set_aside().is_none());
-        let Some(inbox) = inbox.filter(|_| self.group_has_room(new)) else { return false };
-        let (sent, bytes_before) = (inbox.sent_at_most(true), inbox.queue.bytes());
+        let inbox = self.stored.inboxes.get(slot).filter(|inbox| inbox.import_buffer().is_none());
+        let Some(inbox) = inbox.filter(|_| self.group_has_capacity(new)) else { return false };
+        let (sent, bytes_before) = (inbox.sent_upper_bound(true), inbox.queue.bytes());
         // Prefer messages from `sent` on. The connection may already have read earlier ones, and would deliver them
         // although they count as dropped.
         let remove_one = |inbox: &mut Inbox| {
@@ -56,12 +56,12 @@ impl InboxState {
             unread.or_else(|| inbox.queue.remove_oldest(sent))
         };
         while let Some(oldest) = self.stored.inboxes.get_mut(slot).and_then(remove_one) {
-            self.needed.release(&oldest);
+            self.needed.remove_reference(&oldest);
             self.count_drop(slot);
-            self.forget_stranded(slot, &oldest);
+            self.update_offline_backlogs(slot, &oldest);
             let Some(inbox) = self.stored.inboxes.get(slot) else { break };
             let bytes = inbox.queue.bytes();
-            if bytes == 0 || bytes + u64::from(new.bytes) <= bytes_before || self.has_room(inbox, new) {
+            if bytes == 0 || bytes + u64::from(new.bytes) <= bytes_before || self.has_capacity(inbox, new) {
                 return true;
             }
         }
@@ -81,7 +81,7 @@ impl InboxState {
         }
     }
 
-    pub(crate) fn drops_reported(&mut self, client_ids: &[ClientId]) {
+    pub(crate) fn mark_drops_reported(&mut self, client_ids: &[ClientId]) {
         for client_id in client_ids {
             if let Some((slot, _)) = self.inbox_of(client_id)
                 && self.drops_to_report.remove(&slot)

@@ -7,32 +7,32 @@ use crate::parts::inbox::Slot;
 use crate::state::InboxState;
 
 impl InboxState {
-    pub(crate) fn report(&mut self, lines: &[Progress]) -> Outcome {
-        let former = lines.iter().filter(|line| self.advance(line).is_none());
+    pub(crate) fn apply_progress_reports(&mut self, lines: &[Progress]) -> Outcome {
+        let former = lines.iter().filter(|line| self.apply_progress(line).is_none());
         let former = former.map(|line| line.attachment).collect();
         if self.stored.policy.is_some() { Outcome::ReportedByCount(former) } else { Outcome::Reported(former) }
     }
 
     /// Applies one report. Returns `None` if its attachment is outdated.
-    pub(super) fn advance(&mut self, line: &Progress) -> Option<Slot> {
+    pub(super) fn apply_progress(&mut self, line: &Progress) -> Option<Slot> {
         let slot = *self.attachments.get(&line.attachment)?;
         let inbox = self.stored.inboxes.get_mut(slot)?;
-        let before = inbox.filled();
-        while let Some(finished) = inbox.queue.pop_below(line.below) {
-            self.needed.release(&finished);
+        let before = inbox.usage();
+        while let Some(finished) = inbox.queue.pop_below(line.finished_below) {
+            self.needed.remove_reference(&finished);
         }
         for finished in line.finished.iter().filter_map(|number| inbox.queue.remove(*number)) {
-            self.needed.release(&finished);
+            self.needed.remove_reference(&finished);
         }
-        for received in line.received.iter().filter_map(|number| inbox.queue.receive(*number)) {
-            self.needed.release(&received);
-            self.needed.hold(&Delivery::received(received.number));
+        for received in line.received.iter().filter_map(|number| inbox.queue.mark_received(*number)) {
+            self.needed.remove_reference(&received);
+            self.needed.add_reference(&Delivery::pubrel_pending(received.number));
         }
         for packet_id in &line.released {
-            inbox.accepted.remove(*packet_id);
+            inbox.awaiting_pubrel.remove(*packet_id);
         }
-        if inbox.filled() != before {
-            inbox.connection.as_mut()?.moved_at = self.stored.time;
+        if inbox.usage() != before {
+            inbox.connection.as_mut()?.last_progress_at = self.stored.time;
         }
         if inbox.queue.len() == 0 {
             self.end_overflow(slot);

@@ -4,22 +4,22 @@ use std::num::NonZeroU16;
 
 use rollcall_types::{ClientId, Epoch, InboxGroup};
 
-use super::deliver::Offer;
-use crate::command::{Choice, Direct, Publish, Recipients};
-use crate::outcome::{Outcome, Queued};
+use super::deliver::IncomingMessage;
+use crate::command::{DirectMessage, MemberChoice, Publish, Recipients};
+use crate::outcome::{EnqueueResult, Outcome};
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::filter_index::Options;
 use crate::parts::inbox::Slot;
-use crate::query::Place;
+use crate::query::LogPosition;
 use crate::state::InboxState;
 
 /// The match buffer shrinks to this capacity after each message.
-const MATCHES_KEPT: usize = 1024;
+const MATCH_BUFFER_CAPACITY: usize = 1024;
 
 impl InboxState {
-    pub(crate) fn publish(&mut self, publish: &Publish, place: Place) -> Option<Outcome> {
+    pub(crate) fn publish(&mut self, publish: &Publish, place: LogPosition) -> Option<Outcome> {
         if let Some((client_id, epoch)) = &publish.publisher
-            && self.stored.epochs.raise(client_id, *epoch) > *epoch
+            && self.stored.epochs.insert_max(client_id, *epoch) > *epoch
         {
             return None;
         }
@@ -32,18 +32,18 @@ impl InboxState {
         packet_id: NonZeroU16,
         publish: Option<&Publish>,
         others: &[(InboxGroup, Recipients)],
-        place: Place,
+        place: LogPosition,
     ) -> Option<Outcome> {
         let inbox = self.stored.inboxes.get_mut(slot)?;
-        if self.stored.epochs.raise(&inbox.client_id, inbox.epoch) > inbox.epoch {
+        if self.stored.epochs.insert_max(&inbox.client_id, inbox.epoch) > inbox.epoch {
             return None;
         }
-        let is_new = inbox.accepted.insert(packet_id);
-        let Some(publish) = publish.filter(|_| is_new) else { return Some(Outcome::Queued(Queued::default())) };
+        let is_new = inbox.awaiting_pubrel.insert(packet_id);
+        let Some(publish) = publish.filter(|_| is_new) else { return Some(Outcome::Queued(EnqueueResult::default())) };
         let queued = self.fan_out_or_orphan(publish, place, false);
         for (group, to) in others {
             let delivery = Delivery::new(&publish.message, place, self.stored.time);
-            self.needed.hold(&delivery);
+            self.needed.add_reference(&delivery);
             self.stored.relays.entry(*group).or_default().push(delivery, (to.clone(), publish.id));
         }
         Some(Outcome::Queued(queued))
@@ -53,18 +53,18 @@ impl InboxState {
         &mut self,
         client_id: &ClientId,
         epoch: Epoch,
-        direct: &Direct,
-        place: Place,
+        direct: &DirectMessage,
+        place: LogPosition,
     ) -> Option<Outcome> {
         let now = self.stored.time;
         let (slot, _) =
             self.inbox_of(client_id).filter(|(_, inbox)| inbox.epoch >= epoch && !inbox.has_expired(now))?;
-        let mut queued = Queued::default();
+        let mut queued = EnqueueResult::default();
         if let Some(delivery) = Delivery::direct(direct, place, now) {
-            self.offer(
+            self.enqueue(
                 slot,
                 delivery,
-                Offer { message: &direct.message, id: direct.id, is_from_feed: false },
+                IncomingMessage { message: &direct.message, id: direct.id, is_from_feed: false },
                 &mut queued,
             );
         }
@@ -73,22 +73,28 @@ impl InboxState {
 
     /// Fans out a message that its proposer will not retry elsewhere. If no member of a shared subscription accepts the
     /// message, it becomes an orphan or is subject to the queue policy.
-    pub(super) fn fan_out_or_orphan(&mut self, publish: &Publish, place: Place, is_from_feed: bool) -> Queued {
+    pub(super) fn fan_out_or_orphan(
+        &mut self,
+        publish: &Publish,
+        place: LogPosition,
+        is_from_feed: bool,
+    ) -> EnqueueResult {
         let message = &publish.message;
         let mut queued = self.fan_out(publish, place, is_from_feed);
         for filter in std::mem::take(&mut queued.unserved) {
             let published = Delivery::new(message, place, self.stored.time);
-            let Some(delivery) = published.with(message.qos, message.retain, Labels::of(&[], Some(&filter))) else {
+            let Some(delivery) = published.with_options(message.qos, message.retain, Labels::of(&[], Some(&filter)))
+            else {
                 continue;
             };
-            if publish.to.choice == Choice::Transferred
+            if publish.to.choice == MemberChoice::Transferred
                 || self.may_park(&filter, &delivery)
-                || self.may_exceed_limits(Offer { message, id: publish.id, is_from_feed })
+                || self.may_exceed_limits(IncomingMessage { message, id: publish.id, is_from_feed })
             {
-                self.orphan(delivery);
+                self.store_orphan(delivery);
                 continue;
             }
-            let to = Recipients { plain: false, shared: vec![filter], choice: Choice::Overflow };
+            let to = Recipients { plain: false, shared: vec![filter], choice: MemberChoice::Overflow };
             let overflow = Publish { to, ..publish.clone() };
             if self.stored.policy.is_none() || !self.fan_out(&overflow, place, is_from_feed).unserved.is_empty() {
                 self.stored.dropped_full += 1;
@@ -97,33 +103,37 @@ impl InboxState {
         queued
     }
 
-    fn fan_out(&mut self, publish: &Publish, place: Place, is_from_feed: bool) -> Queued {
+    fn fan_out(&mut self, publish: &Publish, place: LogPosition, is_from_feed: bool) -> EnqueueResult {
         let Publish { message, to, id, .. } = publish;
-        let offer = Offer { message, id: *id, is_from_feed };
+        let offer = IncomingMessage { message, id: *id, is_from_feed };
         let published = Delivery::new(message, place, self.stored.time);
         let delivery_by = |options: Options| {
-            published.with(options.qos.min(message.qos), options.retain_as_published && message.retain, options.labels)
+            published.with_options(
+                options.qos.min(message.qos),
+                options.retain_as_published && message.retain,
+                options.labels,
+            )
         };
-        let mut queued = Queued::default();
+        let mut queued = EnqueueResult::default();
         if to.plain {
             let mut matches = std::mem::take(&mut self.matches);
             self.find_matches(publish, &mut matches);
             for (slot, options) in matches.drain(..) {
-                if message.retain && options.is_copying {
-                    self.cross_out(slot, &message.topic);
+                if message.retain && options.is_copying_retained {
+                    self.mark_superseded(slot, &message.topic);
                 }
                 if let Some(delivery) = delivery_by(options) {
-                    self.offer(slot, delivery, offer, &mut queued);
+                    self.enqueue(slot, delivery, offer, &mut queued);
                 }
             }
-            matches.shrink_to(MATCHES_KEPT);
+            matches.shrink_to(MATCH_BUFFER_CAPACITY);
             self.matches = matches;
         }
         for filter in &to.shared {
-            let member = self.choose(filter, to.choice, &published);
+            let member = self.choose_member(filter, to.choice, &published);
             match member.and_then(|(slot, options)| Some((slot, delivery_by(options)?))) {
-                Some((slot, delivery)) if to.choice == Choice::Transferred => self.append(slot, delivery, 0),
-                Some((slot, delivery)) => self.offer(slot, delivery, offer, &mut queued),
+                Some((slot, delivery)) if to.choice == MemberChoice::Transferred => self.append(slot, delivery, 0),
+                Some((slot, delivery)) => self.enqueue(slot, delivery, offer, &mut queued),
                 None => queued.unserved.push(filter.clone()),
             }
         }
@@ -140,9 +150,9 @@ impl InboxState {
         self.filters.plain.for_each_match(&publish.message.topic, |slot, options| {
             if !(options.no_local && is_publisher(*slot)) {
                 matches.push((*slot, options.clone()));
-            } else if options.is_copying {
+            } else if options.is_copying_retained {
                 // The default QoS 0 delivers nothing, but the match still marks the retained topic as superseded.
-                matches.push((*slot, Options { is_copying: true, ..Options::default() }));
+                matches.push((*slot, Options { is_copying_retained: true, ..Options::default() }));
             }
         });
         matches.sort_unstable_by_key(|(slot, _)| *slot);
@@ -158,7 +168,7 @@ impl InboxState {
 fn merge(kept: &mut Options, other: &Options) {
     kept.qos = kept.qos.max(other.qos); // MQTT-3.3.4-2
     kept.retain_as_published |= other.retain_as_published;
-    kept.is_copying |= other.is_copying;
+    kept.is_copying_retained |= other.is_copying_retained;
     if other.labels.is_some() {
         let both = kept.labels.iter().chain(&other.labels);
         let mut ids: Vec<_> = both.flat_map(|labels| &labels.subscription_ids).copied().collect();

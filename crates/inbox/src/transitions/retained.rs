@@ -7,17 +7,17 @@ use rollcall_filters::filter_matches;
 use rollcall_types::{Message, PartitionId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::command::RetainedBookmark;
+use crate::command::RetainedOffset;
 use crate::outcome::Outcome;
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::inbox::Slot;
-use crate::query::Place;
+use crate::query::LogPosition;
 use crate::state::InboxState;
 
 /// Limits on the number of superseded topics, per subscription and (next constant) per group. A subscription that
 /// exceeds either limit receives no more retained messages from the copy.
-const CROSSED_OUT_MAX: usize = 65_536;
-const CROSSED_OUT_OF_GROUP_MAX: usize = 1 << 20;
+const SUPERSEDED_MAX: usize = 65_536;
+const GROUP_SUPERSEDED_MAX: usize = 1 << 20;
 
 impl InboxState {
     pub(crate) fn copy_retained(
@@ -27,7 +27,7 @@ impl InboxState {
         partition: PartitionId,
         messages: &[Arc<Message>],
         is_last: bool,
-        place: Place,
+        place: LogPosition,
     ) -> Option<Outcome> {
         let inbox = self.stored.inboxes.get(slot)?;
         let at = inbox.position_of(filter).ok()?;
@@ -37,41 +37,43 @@ impl InboxState {
             let inbox = self.stored.inboxes.get(slot)?;
             let subscribed = &inbox.subscriptions[at];
             let published = Delivery::new(message, place, self.stored.time);
-            let delivery = published.with(subscribed.qos.min(message.qos), true, labels.clone());
-            match (delivery, &subscribed.copying.as_ref()?.crossed_out) {
+            let delivery = published.with_options(subscribed.qos.min(message.qos), true, labels.clone());
+            match (delivery, &subscribed.retained_copy.as_ref()?.superseded_topics) {
                 (None, _) => {}
                 (Some(_), None) => self.count_drop(slot),
                 (Some(_), Some(topics)) if topics.contains(&xxh3_64(message.topic.as_bytes())) => {}
-                (Some(delivery), _) if self.has_room_for_copy(inbox, &delivery) => self.append(slot, delivery, 0),
+                (Some(delivery), _) if self.has_capacity_for_retained(inbox, &delivery) => {
+                    self.append(slot, delivery, 0)
+                }
                 (Some(_), _) => break,
             }
             copied += 1;
         }
         let subscribed = &mut self.stored.inboxes.get_mut(slot)?.subscriptions[at];
-        let bookmark = &mut subscribed.copying.as_mut()?.bookmark;
+        let bookmark = &mut subscribed.retained_copy.as_mut()?.offset;
         let after = messages[..copied].last().map(|last| last.topic.clone());
         if after.is_some() || partition > bookmark.partition {
-            *bookmark = RetainedBookmark { partition, after };
+            *bookmark = RetainedOffset { partition, after };
         }
         if is_last && copied == messages.len() {
-            self.crossed_out -= subscribed.crossed_out();
-            subscribed.copying = None;
+            self.superseded_count -= subscribed.superseded_count();
+            subscribed.retained_copy = None;
             self.filters.replace(slot, Some((subscribed, None)), Some((subscribed, None)));
         }
         Some(Outcome::Copied(copied as u32))
     }
 
-    pub(super) fn cross_out(&mut self, slot: Slot, topic: &str) {
+    pub(super) fn mark_superseded(&mut self, slot: Slot, topic: &str) {
         let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return };
         for subscribed in &mut inbox.subscriptions {
-            if let Some(copying) = &mut subscribed.copying
-                && let Some(topics) = &mut copying.crossed_out
+            if let Some(copying) = &mut subscribed.retained_copy
+                && let Some(topics) = &mut copying.superseded_topics
                 && filter_matches(&subscribed.filter, topic)
             {
-                self.crossed_out += usize::from(topics.insert(xxh3_64(topic.as_bytes())));
-                if topics.len() > CROSSED_OUT_MAX || self.crossed_out > CROSSED_OUT_OF_GROUP_MAX {
-                    self.crossed_out -= topics.len();
-                    copying.crossed_out = None;
+                self.superseded_count += usize::from(topics.insert(xxh3_64(topic.as_bytes())));
+                if topics.len() > SUPERSEDED_MAX || self.superseded_count > GROUP_SUPERSEDED_MAX {
+                    self.superseded_count -= topics.len();
+                    copying.superseded_topics = None;
                 }
             }
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rollcall_types::QoS;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::command::Choice;
+use crate::command::MemberChoice;
 use crate::parts::delivery::Delivery;
 use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
@@ -26,72 +26,83 @@ impl InboxState {
         self.stored.orphans.len() > 0
     }
 
-    /// Returns the shared subscriptions for which [`crate::Housekeeping::Reassign`] has work to do.
+    /// Returns the shared subscriptions for which [`crate::InboxMaintenance::Reassign`] has work to do.
     #[must_use]
-    pub fn stranded(&self) -> Vec<Arc<str>> {
-        if self.stored.orphans.len() < REASSIGNED_MAX { self.stranded.keys().cloned().collect() } else { Vec::new() }
+    pub fn filters_to_reassign(&self) -> Vec<Arc<str>> {
+        if self.stored.orphans.len() < REASSIGNED_MAX {
+            self.offline_backlogs.keys().cloned().collect()
+        } else {
+            Vec::new()
+        }
     }
 
-    pub(super) fn choose(&mut self, filter: &Arc<str>, choice: Choice, delivery: &Delivery) -> Option<(Slot, Options)> {
+    pub(super) fn choose_member(
+        &mut self,
+        filter: &Arc<str>,
+        choice: MemberChoice,
+        delivery: &Delivery,
+    ) -> Option<(Slot, Options)> {
         let among = |members: &BTreeMap<Slot, Options>, takes: &dyn Fn(&Inbox) -> bool| {
-            let takes = |(slot, options): &(&Slot, &Options)| self.member(**slot, options).is_some_and(takes);
+            let takes = |(slot, options): &(&Slot, &Options)| self.eligible_inbox(**slot, options).is_some_and(takes);
             let chosen = match choice {
                 // Rendezvous hashing: when a member joins or leaves, only the hashes that map to that member are
                 // remapped.
-                Choice::ByHash(hash) => members.iter().filter(takes).max_by_key(|(slot, _)| {
+                MemberChoice::ByHash(hash) => members.iter().filter(takes).max_by_key(|(slot, _)| {
                     let inbox = self.stored.inboxes.get(**slot);
                     inbox.map(|inbox| xxh3_64_with_seed(inbox.client_id.as_str().as_bytes(), hash))
                 }),
-                Choice::InTurn | Choice::Transferred | Choice::Overflow => {
-                    let next = self.stored.turns.get(filter).map_or(0, |last| last.wrapping_add(1));
+                MemberChoice::RoundRobin | MemberChoice::Transferred | MemberChoice::Overflow => {
+                    let next = self.stored.round_robin_cursors.get(filter).map_or(0, |last| last.wrapping_add(1));
                     members.range(next..).chain(members.range(..next)).find(takes)
                 }
             };
             chosen.map(|(slot, options)| (*slot, options.clone()))
         };
         let members = self.filters.members(filter)?;
-        let any =
-            |takes: &dyn Fn(&Inbox) -> bool| among(&members.connected, takes).or_else(|| among(&members.away, takes));
-        let has_room = |inbox: &Inbox| self.has_room(inbox, delivery);
+        let any = |takes: &dyn Fn(&Inbox) -> bool| {
+            among(&members.connected, takes).or_else(|| among(&members.offline, takes))
+        };
+        let has_room = |inbox: &Inbox| self.has_capacity(inbox, delivery);
         let (slot, options) = match choice {
-            Choice::InTurn | Choice::ByHash(_) => any(&has_room),
-            Choice::Overflow => any(&has_room).or_else(|| any(&|_| true)),
-            Choice::Transferred => among(&members.connected, &|inbox| !self.spare_capacity(inbox).is_empty())
-                .or_else(|| any(&|inbox| !self.capacity(inbox).is_empty())),
+            MemberChoice::RoundRobin | MemberChoice::ByHash(_) => any(&has_room),
+            MemberChoice::Overflow => any(&has_room).or_else(|| any(&|_| true)),
+            MemberChoice::Transferred => among(&members.connected, &|inbox| !self.spare_capacity(inbox).is_empty())
+                .or_else(|| any(&|inbox| !self.transfer_capacity(inbox).is_empty())),
         }?;
-        if !matches!(choice, Choice::ByHash(_)) {
-            self.stored.turns.insert(filter.clone(), slot);
+        if !matches!(choice, MemberChoice::ByHash(_)) {
+            self.stored.round_robin_cursors.insert(filter.clone(), slot);
         }
         Some((slot, options))
     }
 
     /// Returns the member's inbox if its session is unexpired and its subscription has QoS 1 or 2.
-    pub(crate) fn member(&self, slot: Slot, options: &Options) -> Option<&Inbox> {
+    pub(crate) fn eligible_inbox(&self, slot: Slot, options: &Options) -> Option<&Inbox> {
         let inbox = self.stored.inboxes.get(slot)?;
         (options.qos != QoS::AtMostOnce && !inbox.has_expired(self.stored.time)).then_some(inbox)
     }
 
     pub(crate) fn reassign(&mut self, filter: &Arc<str>) {
         let mut room = REASSIGNED_MAX.saturating_sub(self.stored.orphans.len());
-        let slots: Vec<Slot> = self.stranded.get(filter).into_iter().flatten().take(room as usize).copied().collect();
+        let slots: Vec<Slot> =
+            self.offline_backlogs.get(filter).into_iter().flatten().take(room as usize).copied().collect();
         for slot in slots {
-            let given_up = self.give_up(slot, |one| {
+            let given_up = self.remove_offline_messages(slot, |one| {
                 let goes = room > 0 && one.shared() == Some(filter);
                 room -= u64::from(goes);
                 goes
             });
-            given_up.into_iter().for_each(|delivery| self.orphan(delivery));
+            given_up.into_iter().for_each(|delivery| self.store_orphan(delivery));
             if room == 0 {
                 break;
             }
         }
     }
 
-    pub(super) fn orphan(&mut self, delivery: Delivery) {
+    pub(super) fn store_orphan(&mut self, delivery: Delivery) {
         if self.stored.policy.is_some() {
             self.park(delivery);
         } else if self.stored.orphans.len() < ORPHANS_MAX {
-            self.needed.hold(&delivery);
+            self.needed.add_reference(&delivery);
             self.stored.orphans.push(delivery, ());
         } else {
             self.stored.dropped_full += 1;

@@ -5,20 +5,20 @@ use rollcall_types::{ClientId, Epoch};
 use crate::command::Subscription;
 use crate::outcome::Outcome;
 use crate::parts::inbox::Slot;
-use crate::parts::subscribed::Subscribed;
+use crate::parts::subscribed::StoredSubscription;
 use crate::state::InboxState;
 
 impl InboxState {
     pub(crate) fn subscribe(&mut self, slot: Slot, subscriptions: &[Subscription]) -> Option<Outcome> {
         let inbox = self.stored.inboxes.get_mut(slot)?;
-        let away_from = inbox.away_from();
-        for mut new in subscriptions.iter().map(Subscribed::new) {
+        let away_from = inbox.last_node_if_offline();
+        for mut new in subscriptions.iter().map(StoredSubscription::new) {
             self.filters.intern(&mut new.filter);
             match inbox.position_of(&new.filter) {
                 Ok(at) => {
                     let old = &mut inbox.subscriptions[at];
-                    new.copying = new.copying.or_else(|| old.copying.take());
-                    self.crossed_out -= old.crossed_out();
+                    new.retained_copy = new.retained_copy.or_else(|| old.retained_copy.take());
+                    self.superseded_count -= old.superseded_count();
                     self.filters.replace(slot, Some((old, away_from)), Some((&new, away_from)));
                     *old = new;
                 }
@@ -30,7 +30,7 @@ impl InboxState {
         }
         // Return the index of the last route change. If the routes already existed, SUBACK need not wait for this entry
         // to reach other nodes.
-        self.note_route_changes();
+        self.record_route_changes();
         Some(Outcome::Subscribed(self.stored.routes_changed_at))
     }
 
@@ -39,8 +39,8 @@ impl InboxState {
         for filter in filters {
             let Ok(at) = inbox.position_of(filter.as_ref()) else { continue };
             let old = inbox.remove_subscription(at);
-            self.crossed_out -= old.crossed_out();
-            self.filters.replace(slot, Some((&old, inbox.away_from())), None);
+            self.superseded_count -= old.superseded_count();
+            self.filters.replace(slot, Some((&old, inbox.last_node_if_offline())), None);
         }
         Some(Outcome::Done)
     }

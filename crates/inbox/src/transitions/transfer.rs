@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::command::{Capacity, Choice, Recipients, Transfer};
+use crate::command::{Capacity, MemberChoice, Recipients, Transfer};
 use crate::parts::delivery::Delivery;
 use crate::parts::inbox::Slot;
 use crate::query::{MemberCapacity, SharedBacklog};
@@ -36,7 +36,7 @@ impl Capacity {
     }
 
     /// Subtracts a message. Returns false if there is no space left.
-    fn take(&mut self, delivery: &Delivery) -> bool {
+    fn try_reserve(&mut self, delivery: &Delivery) -> bool {
         let fits = !self.is_empty();
         if fits {
             *self = Capacity { messages: self.messages - 1, bytes: self.bytes.saturating_sub(delivery.bytes.into()) };
@@ -50,53 +50,56 @@ impl InboxState {
     #[must_use]
     pub fn shared_backlogs(&self) -> Vec<SharedBacklog> {
         let parked = self.stored.parked.keys().map(|filter| SharedBacklog { filter: filter.clone(), has_parked: true });
-        let stranded = self.stranded.keys().filter(|filter| !self.stored.parked.contains_key(*filter));
+        let stranded = self.offline_backlogs.keys().filter(|filter| !self.stored.parked.contains_key(*filter));
         parked.chain(stranded.map(|filter| SharedBacklog { filter: filter.clone(), has_parked: false })).collect()
     }
 
     pub(crate) fn member_capacity(&self, filter: &str) -> MemberCapacity {
-        let members = self.filters.members(filter).into_iter().flat_map(|all| all.connected.iter().chain(&all.away));
+        let members = self.filters.members(filter).into_iter().flat_map(|all| all.connected.iter().chain(&all.offline));
         let mut sum = MemberCapacity::default();
-        for inbox in members.filter_map(|(slot, options)| self.member(*slot, options)) {
+        for inbox in members.filter_map(|(slot, options)| self.eligible_inbox(*slot, options)) {
             sum.connected = sum.connected.plus(self.spare_capacity(inbox));
-            sum.all = sum.all.plus(self.capacity(inbox));
+            sum.all = sum.all.plus(self.transfer_capacity(inbox));
         }
         sum
     }
 
     pub(crate) fn transfer(&mut self, transfer: &Transfer) {
         let Transfer { filter, to, mut capacity, from_offline } = transfer.clone();
-        let recipients = Recipients { plain: false, shared: vec![filter.clone()], choice: Choice::Transferred };
+        let recipients = Recipients { plain: false, shared: vec![filter.clone()], choice: MemberChoice::Transferred };
         let relayed = self.stored.relays.get(&to).into_iter().flat_map(|relay| relay.iter_from(0));
         if relayed.map(|(_, (to, _))| to).any(|to| *to == recipients) {
             return;
         }
         let parked = self.stored.parked.get(&filter).into_iter().flat_map(|parked| parked.iter_from(0));
         let mut moved: Vec<Delivery> =
-            parked.map(|(one, ())| one.clone()).take_while(|one| capacity.take(one)).collect();
+            parked.map(|(one, ())| one.clone()).take_while(|one| capacity.try_reserve(one)).collect();
         if let Some(last) = moved.last() {
             self.unpark(&filter, last.number + 1);
         }
-        let offline = self.stranded.get(&filter).filter(|_| from_offline).into_iter().flatten();
+        let offline = self.offline_backlogs.get(&filter).filter(|_| from_offline).into_iter().flatten();
         for slot in offline.take(capacity.messages as usize).copied().collect::<Vec<Slot>>() {
             if capacity.is_empty() {
                 break;
             }
-            moved.extend(self.give_up(slot, |one| one.shared() == Some(&filter) && capacity.take(one)));
+            moved.extend(
+                self.remove_offline_messages(slot, |one| one.shared() == Some(&filter) && capacity.try_reserve(one)),
+            );
         }
         for delivery in moved {
-            self.needed.hold(&delivery);
+            self.needed.add_reference(&delivery);
             self.stored.relays.entry(to).or_default().push(delivery, (recipients.clone(), 0));
         }
     }
 
     pub(super) fn may_park(&self, filter: &str, delivery: &Delivery) -> bool {
-        self.group_has_room(delivery) && self.stored.parked.get(filter).is_none_or(|parked| parked.len() < PARKED_MAX)
+        self.group_has_capacity(delivery)
+            && self.stored.parked.get(filter).is_none_or(|parked| parked.len() < PARKED_MAX)
     }
 
     pub(super) fn park(&mut self, delivery: Delivery) {
         let Some(filter) = delivery.shared() else { return };
-        self.needed.hold(&delivery);
+        self.needed.add_reference(&delivery);
         let parked = self.stored.parked.entry(filter.clone()).or_default();
         parked.skip_to(self.stored.next_parked);
         parked.push(delivery, ());
@@ -105,7 +108,7 @@ impl InboxState {
 
     pub(crate) fn unpark(&mut self, filter: &Arc<str>, below: u64) {
         let Some(parked) = self.stored.parked.get_mut(filter) else { return };
-        parked.remove_below(below, |one| self.needed.release(one));
+        parked.remove_below(below, |one| self.needed.remove_reference(one));
         if parked.len() == 0 {
             self.stored.parked.remove(filter);
         }
@@ -116,7 +119,7 @@ impl InboxState {
         let mut orphans = Vec::new();
         self.stored.orphans.remove_below(u64::MAX, |one| orphans.push(one.clone()));
         for orphan in orphans {
-            self.needed.release(&orphan);
+            self.needed.remove_reference(&orphan);
             self.park(orphan);
         }
     }

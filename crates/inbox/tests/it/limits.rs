@@ -25,9 +25,9 @@ fn an_empty_inbox_takes_any_message_and_a_full_one_tells_of_missed_events() {
     assert_eq!(world.publish(sized("$events/a", 500)).inboxes, 1);
     let before = world.index();
     assert_eq!(world.publish(sized("$events/a", 80)).inboxes, 0);
-    let ask = Ask { reader: Reader::Connection(car), from: 1, messages: 1, bytes: 1 };
+    let ask = InboxReadRequest { reader: Reader::Connection(car), from: 1, max_messages: 1, max_bytes: 1 };
     assert_eq!(world.state.read(&ask, world.now).unwrap().missed_events, 1);
-    assert_eq!(world.state.changed(world.node, before).attachments, Some(vec![car]));
+    assert_eq!(world.state.changes_after(world.node, before).attachments, Some(vec![car]));
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn beyond_half_of_the_group_each_inbox_has_an_even_share_and_none_is_added() {
     world.publish_times(50, sized("b", 1000 - 32));
     assert_eq!(["a", "b"].map(|name| world.items(Reader::Client(client(name))).len()), [26, 10]);
     assert_eq!(world.publish(sized("c", 30_000)).inboxes, 0, "never more than the whole");
-    assert_eq!(world.publish(sized("c", 15_000)), Queued { inboxes: 1, unserved: vec![], pressure: 1000 });
+    assert_eq!(world.publish(sized("c", 15_000)), EnqueueResult { inboxes: 1, unserved: vec![], pressure: 1000 });
     assert_eq!(world.publish(sized("c", 100)).inboxes, 0);
     assert_eq!(world.operate(Operation::Attach(connection("d", 1).into())), Outcome::Full);
     assert!(world.attach(connection("a", 2)).resumed);
@@ -55,10 +55,10 @@ fn what_waits_for_another_group_is_never_dropped() {
     let large = Publish { id: 9, ..sized("t", 5000) };
     world.operate(accept(sensor, large.clone()));
     world.detach(sensor, 0, 0);
-    assert_eq!(world.state.to_relay(), [(InboxGroup(3), 5000)]);
+    assert_eq!(world.state.pending_relays(), [(InboxGroup(3), 5000)]);
     assert_eq!(world.items(Reader::Group(InboxGroup(3)))[0].relay, Some(Box::new((large.to, 9))));
-    world.housekeep(Housekeeping::Relayed(InboxGroup(3), 1));
-    assert_eq!((world.state.to_relay(), world.state.counts()), (vec![], Counts::default()));
+    world.housekeep(InboxMaintenance::Relayed(InboxGroup(3), 1));
+    assert_eq!((world.state.pending_relays(), world.state.counts()), (vec![], InboxStats::default()));
 }
 
 #[test]

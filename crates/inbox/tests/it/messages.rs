@@ -23,7 +23,7 @@ fn a_will_comes_once_and_nothing_of_its_connection_comes_behind_it() {
     let sensor = world.attach(connection("sensor", 1)).attachment;
     for _ in 0..2 {
         let taken = world.housekeep(from_feed(vec![under(1, "will")], &[], &[("sensor", 1)]));
-        assert_eq!(taken, Outcome::TakenThrough(Some(FIRST_READ), vec![]));
+        assert_eq!(taken, Outcome::FeedOffset(Some(FIRST_READ), vec![]));
     }
     assert_eq!(world.operate(Operation::Publish(under(1, "late"))), Outcome::Stale);
     assert_eq!(world.operate(accept(sensor, under(1, "late"))), Outcome::Stale);
@@ -38,9 +38,9 @@ fn an_accepted_identifier_is_noted_across_owners_until_its_pubrel() {
     let first = world.attach(connection("sensor", 1)).attachment;
     world.operate(accept(first, under(1, "a")));
     world.fence();
-    let Attached { attachment, accepted, .. } = world.attach(connection("sensor", 2));
-    assert_eq!(world.operate(accept(attachment, under(2, "a"))), Outcome::Queued(Queued::default()));
-    world.report(Progress { released: accepted, ..below(attachment, 0) });
+    let AttachResult { attachment, awaiting_pubrel, .. } = world.attach(connection("sensor", 2));
+    assert_eq!(world.operate(accept(attachment, under(2, "a"))), Outcome::Queued(EnqueueResult::default()));
+    world.report(Progress { released: awaiting_pubrel, ..below(attachment, 0) });
     world.operate(accept(attachment, under(2, "b")));
     assert_eq!(world.inbox("car"), "0:a 1:b");
     assert_eq!(world.text(Reader::Group(InboxGroup(3))), "0:a 1:b");
@@ -51,7 +51,7 @@ fn a_take_counts_only_where_the_bookmark_stands() {
     let mut world = World::default();
     world.subscriber("car", "t");
     for (from, until, payload, stands) in [(1, 2, "early", 0), (0, 1, "a", 1), (0, 2, "again", 1), (1, 5, "b", 5)] {
-        assert_eq!(world.housekeep(from_group(from, until, vec![under(1, payload)])), Outcome::TakenUntil(stands));
+        assert_eq!(world.housekeep(from_group(from, until, vec![under(1, payload)])), Outcome::GroupOffset(stands));
     }
     assert_eq!(world.inbox("car"), "0:a 1:b");
 }
@@ -65,7 +65,7 @@ fn after_its_pubrec_a_message_is_never_read_again() {
     world.report(Progress { received: vec![1], finished: vec![2], ..below(car, 1) });
     world.fence();
     assert_eq!(world.inbox("car"), "1:PUBREL 3:a");
-    assert_eq!(world.state.needed_of(entry), [3]);
+    assert_eq!(world.state.needed_ordinals(entry), [3]);
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn what_may_have_been_sent_at_qos_2_does_not_expire() {
     assert_eq!(world.state.next_expiry(), None);
     world.detach(car, 2, 10);
     world.now = world.state.next_expiry().unwrap();
-    world.housekeep(Housekeeping::Expire(1));
+    world.housekeep(InboxMaintenance::Expire(1));
     assert_eq!(world.inbox("car"), "0:held");
     assert_eq!((world.state.counts().dropped_expired, world.state.next_expiry()), (2, Some(ClusterTime(10_000))));
 }
@@ -99,11 +99,8 @@ fn retained_messages_fill_half_an_inbox_and_the_next_owner_goes_on() {
     world.subscribe(car, with_retained("#"));
     assert_eq!(world.operate(copy(car, &["a", "b", "c"])), Outcome::Copied(2));
     world.subscribe(car, subscription("#", AtLeastOnce));
-    let Attached { attachment: car, subscriptions, .. } = world.attach(connection("car", 2));
-    assert_eq!(
-        subscriptions[0].retained,
-        Some(RetainedBookmark { partition: PartitionId(2), after: Some("b".into()) })
-    );
+    let AttachResult { attachment: car, subscriptions, .. } = world.attach(connection("car", 2));
+    assert_eq!(subscriptions[0].retained, Some(RetainedOffset { partition: PartitionId(2), after: Some("b".into()) }));
     world.report(below(car, 1));
     assert_eq!(world.operate(copy(car, &["c"])), Outcome::Copied(1));
     assert_eq!(world.operate(copy(car, &["c"])), Outcome::Stale);
@@ -130,5 +127,5 @@ fn with_too_many_topics_crossed_out_further_copies_are_dropped() {
     world.report(below(car, u64::MAX));
     let before = world.state.counts();
     assert_eq!(world.operate(copy(car, &["65536", "other"])), Outcome::Copied(2));
-    assert_eq!(world.state.counts(), Counts { dropped_full: before.dropped_full + 2, ..before });
+    assert_eq!(world.state.counts(), InboxStats { dropped_full: before.dropped_full + 2, ..before });
 }

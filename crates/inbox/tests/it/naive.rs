@@ -71,7 +71,7 @@ impl Session {
     }
 
     pub(crate) fn report(&mut self, line: &Progress) {
-        self.queue.retain(|copy| copy.number >= line.below && !line.finished.contains(&copy.number));
+        self.queue.retain(|copy| copy.number >= line.finished_below && !line.finished.contains(&copy.number));
         for copy in self.queue.iter_mut().filter(|copy| copy.qos == ExactlyOnce && line.received.contains(&copy.number))
         {
             (copy.message, copy.shared, copy.expires_in_ms, copy.retain) = (None, None, None, false);
@@ -120,7 +120,7 @@ impl Naive {
             let by: Vec<_> = session.subscriptions.values().filter(matches).cloned().collect();
             self.dropped_full += u64::from(!session.deliver(message, &by, now));
         }
-        let Choice::ByHash(hash) = to.choice else { return };
+        let MemberChoice::ByHash(hash) = to.choice else { return };
         let members = self.sessions.iter_mut().filter(|(_, session)| {
             let is_member = session.subscriptions.get(JOBS).is_some_and(|one| one.qos != AtMostOnce);
             is_member && session.lives(now) && session.has_room(message)
@@ -149,11 +149,11 @@ impl Naive {
     pub(crate) fn route(&self, filter: &str) -> Option<Route> {
         let has = |session: &&Session| session.subscriptions.get(filter).is_some_and(|one| one.qos != AtMostOnce);
         let all = self.sessions.values().filter(has).count();
-        let (count, away) = match self.sessions.values().filter(has).filter(|one| one.node.is_some()).count() {
+        let (count, offline) = match self.sessions.values().filter(has).filter(|one| one.node.is_some()).count() {
             _ if filter != JOBS => (1, false),
             0 => (all, true),
             connected => (connected, false),
         };
-        (all > 0).then(|| Route { filter: filter.into(), count: count as u32, away })
+        (all > 0).then(|| Route { filter: filter.into(), count: count as u32, offline })
     }
 }

@@ -68,7 +68,7 @@ impl Pair {
                 let attach = Attach { session: Epoch((a == 0).into()), ..connection(CLIENTS[who], epoch) };
                 let (resumed, found) = (naive.attach(&attach, world.node), world.attach(attach));
                 let session = &naive.sessions[&client_id];
-                assert_eq!((found.resumed, found.sent, found.next), (resumed, session.sent, session.next));
+                assert_eq!((found.resumed, found.sent_below, found.next), (resumed, session.sent, session.next));
                 assert!(found.subscriptions.iter().eq(session.subscriptions.values()));
                 attachments[who] = found.attachment;
             }
@@ -85,7 +85,7 @@ impl Pair {
                 fenced.for_each(|session| session.detach(u64::MAX, naive.now + 10_000));
             }
             (Kind::Delete, _) => {
-                world.housekeep(Housekeeping::Delete(client_id.clone(), Epoch(epoch)));
+                world.housekeep(InboxMaintenance::Delete(client_id.clone(), Epoch(epoch)));
                 naive.end(&client_id);
             }
             (Kind::Subscribe, Some(session)) => {
@@ -106,7 +106,7 @@ impl Pair {
                     let message = Arc::make_mut(&mut one.message);
                     (message.retain, message.properties.expiry_s) = (c < 6, (d < 6).then_some(d));
                     if message.topic == "jobs" {
-                        (one.to.shared, one.to.choice) = (vec![JOBS.into()], Choice::ByHash(epoch));
+                        (one.to.shared, one.to.choice) = (vec![JOBS.into()], MemberChoice::ByHash(epoch));
                     }
                     one.publisher = Some((client_id.clone(), Epoch(epoch)));
                     naive.publish(&one);
@@ -126,12 +126,12 @@ impl Pair {
                 world.now = ClusterTime(naive.now);
             }
             (Kind::Expire, _) => {
-                world.housekeep(Housekeeping::Expire(u32::MAX));
+                world.housekeep(InboxMaintenance::Expire(u32::MAX));
                 naive.expire();
                 assert!(world.state.next_expiry().is_none_or(|at| at > world.now));
             }
             (Kind::Reassign, _) => {
-                world.housekeep(Housekeeping::Reassign(JOBS.into()));
+                world.housekeep(InboxMaintenance::Reassign(JOBS.into()));
                 naive.reassign();
             }
             (Kind::Snapshot, _) => world.state = world.reloaded(),
@@ -144,14 +144,19 @@ impl Pair {
         let (before, attachments) = (self.world.index(), self.attachments);
         let nodes = CLIENTS.map(|name| self.naive.sessions.get(name).and_then(|session| session.node));
         let end_of = |world: &World, attachment| {
-            let ask = Ask { reader: Reader::Connection(attachment), from: 0, messages: u32::MAX, bytes: u32::MAX };
+            let ask = InboxReadRequest {
+                reader: Reader::Connection(attachment),
+                from: 0,
+                max_messages: u32::MAX,
+                max_bytes: u32::MAX,
+            };
             world.state.read(&ask, world.now).map(|page| page.next)
         };
         let ends = attachments.map(|attachment| end_of(&self.world, attachment));
         let knows_itself = matches!(event.0, Kind::Detach);
         self.act(event);
         for ((attachment, node), end) in attachments.into_iter().zip(nodes).zip(ends) {
-            if let Some(woken) = node.and_then(|node| self.world.state.changed(node, before).attachments) {
+            if let Some(woken) = node.and_then(|node| self.world.state.changes_after(node, before).attachments) {
                 assert_eq!(woken.contains(&attachment), end != end_of(&self.world, attachment) && !knows_itself);
             }
         }
@@ -161,7 +166,7 @@ impl Pair {
     }
 
     fn copies(&self, reader: Reader) -> Vec<FullCopy> {
-        let copy = |item: Item<Place>| {
+        let copy = |item: Item<LogPosition>| {
             let Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay } = item;
             let message = message.map(|place| Message::clone(&self.world.message(place)));
             Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay }
@@ -182,10 +187,10 @@ impl Pair {
         let away: Vec<&Session> = naive.sessions.values().filter(|session| session.node.is_none()).collect();
         let (sessions, messages) = (naive.sessions.len() as u64, all().count() as u64);
         let needed_bytes: u64 = distinct(all()).values().sum();
-        let counts = Counts {
+        let counts = InboxStats {
             sessions,
-            sessions_away: away.len() as u64,
-            subscriptions_away: away.iter().map(|session| session.subscriptions.len() as u64).sum(),
+            offline_sessions: away.len() as u64,
+            offline_subscriptions: away.iter().map(|session| session.subscriptions.len() as u64).sum(),
             messages,
             bytes: needed_bytes + 32 * messages + 1024 * sessions,
             dropped_full: naive.dropped_full,
@@ -194,7 +199,7 @@ impl Pair {
         assert_eq!(state.counts(), counts);
         let needed = state.needed_entries(LogIndex(0), usize::MAX);
         assert_eq!(needed.iter().map(|(_, bytes)| bytes).sum::<u64>(), needed_bytes);
-        assert_eq!(needed.iter().flat_map(|(index, _)| state.needed_of(*index)).count(), distinct(all()).len());
+        assert_eq!(needed.iter().flat_map(|(index, _)| state.needed_ordinals(*index)).count(), distinct(all()).len());
 
         let routes: Vec<_> = FILTERS.iter().filter_map(|filter| naive.route(filter)).collect();
         assert_eq!(state.routes("", usize::MAX), routes);
@@ -212,16 +217,16 @@ fn anything(world: &mut World, attachment: &mut Attachment, (kind, who, [a, b, c
     let (name, epoch) = (CLIENTS[who], world.index().0);
     let one = Publish { id: c.into(), ..if b < 6 { expiring(job("j", qos(c)), b) } else { retained("t", "r") } };
     let messages = vec![(b.into(), None), (c.into(), Some(direct("i", c.into())))];
-    let import = Import { messages, sent: a.into(), accepted: vec![], is_last: a < 5 };
+    let import = Import { messages, sent_below: a.into(), awaiting_pubrel: vec![], is_last: a < 5 };
     world.now = world.now.plus_ms(u64::from(c) * 77);
     let outcome = match kind {
         Kind::Attach => {
-            let attach = Attach { imports: a < 6, session: Epoch(0), ..connection(name, epoch) };
+            let attach = Attach { expects_import: a < 6, session: Epoch(0), ..connection(name, epoch) };
             world.operate(Operation::Attach(attach.into()))
         }
         Kind::Detach => world.detach(*attachment, a.into(), b),
         Kind::Fence => world.fence(),
-        Kind::Delete => world.housekeep(Housekeeping::Revoke(
+        Kind::Delete => world.housekeep(InboxMaintenance::Revoke(
             client(name),
             world.state.epoch_of(&client(name)).unwrap_or_default(),
             "#".into(),
@@ -239,17 +244,17 @@ fn anything(world: &mut World, attachment: &mut Attachment, (kind, who, [a, b, c
             ..below(*attachment, b.into())
         }),
         Kind::Wait => world.operate(copy(*attachment, &["s", "t"])),
-        Kind::Expire => world.housekeep(Housekeeping::Expire(1)),
+        Kind::Expire => world.housekeep(InboxMaintenance::Expire(1)),
         Kind::Reassign if world.state.policy().is_some() => world.housekeep(match a % 4 {
-            0 => Housekeeping::DropsReported(vec![client(name)]),
-            1 => Housekeeping::Relayed(InboxGroup(3), u64::MAX),
+            0 => InboxMaintenance::DropsReported(vec![client(name)]),
+            1 => InboxMaintenance::Relayed(InboxGroup(3), u64::MAX),
             _ => {
                 let capacity = Capacity { messages: b.into(), bytes: 200 };
                 let transfer = Transfer { filter: JOBS.into(), to: InboxGroup(3), capacity, from_offline: c > 2 };
-                Housekeeping::Transfer(transfer.into())
+                InboxMaintenance::Transfer(transfer.into())
             }
         }),
-        Kind::Reassign => world.housekeep(Housekeeping::Reassign(JOBS.into())),
+        Kind::Reassign => world.housekeep(InboxMaintenance::Reassign(JOBS.into())),
         Kind::Snapshot => world.housekeep(restore((a / 6).into(), name)),
     };
     if let Outcome::Attached(attached) = outcome {
@@ -278,17 +283,17 @@ proptest! {
         let (mut world, mut attachments) = (World::limited(6, 2000, 7000), [Attachment(0); 3]);
         for (count, event) in events.into_iter().enumerate() {
             if count == format_7_from {
-                world.housekeep(Housekeeping::Policy(policy));
+                world.housekeep(InboxMaintenance::SetPolicy(policy));
             }
             anything(&mut world, &mut attachments[event.1], event);
         }
         for name in CLIENTS {
-            world.housekeep(Housekeeping::Delete(client(name), Epoch(u64::MAX)));
+            world.housekeep(InboxMaintenance::Delete(client(name), Epoch(u64::MAX)));
         }
-        world.housekeep(Housekeeping::Adopted(u64::MAX));
-        world.housekeep(Housekeeping::Unpark(JOBS.into(), u64::MAX));
-        world.housekeep(Housekeeping::Relayed(InboxGroup(3), u64::MAX));
-        prop_assert_eq!(Counts { dropped_full: 0, dropped_expired: 0, ..world.state.counts() }, Counts::default());
-        prop_assert_eq!(world.state.answer(&filters("", ""), world.now), Answer::Filters(vec![]));
+        world.housekeep(InboxMaintenance::RemoveOrphans(u64::MAX));
+        world.housekeep(InboxMaintenance::Unpark(JOBS.into(), u64::MAX));
+        world.housekeep(InboxMaintenance::Relayed(InboxGroup(3), u64::MAX));
+        prop_assert_eq!(InboxStats { dropped_full: 0, dropped_expired: 0, ..world.state.counts() }, InboxStats::default());
+        prop_assert_eq!(world.state.execute_query(&filters("", ""), world.now), InboxQueryResponse::Filters(vec![]));
     }
 }

@@ -9,10 +9,10 @@ fn a_page_is_bounded_and_says_where_to_read_on() {
     world.publish_times(5, publish("t", "a", AtLeastOnce));
     world.report(Progress { finished: vec![2, 4], ..below(car, 0) });
     for _connected_then_away in 0..2 {
-        let read = |from, messages, bytes| {
-            let ask = Ask { reader: Reader::Client(client("car")), from, messages, bytes };
+        let read = |from, max_messages, max_bytes| {
+            let ask = InboxReadRequest { reader: Reader::Client(client("car")), from, max_messages, max_bytes };
             let page = world.state.read(&ask, world.now).unwrap();
-            (page.items.iter().map(|item| item.number).collect::<Vec<_>>(), page.next, page.more)
+            (page.items.iter().map(|item| item.number).collect::<Vec<_>>(), page.next, page.has_more)
         };
         assert_eq!(read(0, 2, 1000), (vec![0, 1], 3, true));
         assert_eq!(read(0, 9, 1), (vec![0], 1, true));
@@ -30,9 +30,9 @@ fn a_follower_is_never_sent_back_and_is_told_what_a_snapshot_has_lost() {
     world.state = world.reloaded();
     world.subscriber("van", "u");
     let (state, through) = (&world.state, LogIndex(99));
-    assert_eq!(state.changed(world.node, through), Changed { through, attachments: Some(vec![]) });
+    assert_eq!(state.changes_after(world.node, through), ChangedAttachments { through, attachments: Some(vec![]) });
     assert_eq!(state.route_changes(through, 1), Some(RouteChanges { through, routes: vec![] }));
-    assert_eq!([2, 3].map(|after| state.changed(world.node, LogIndex(after)).attachments), [None, Some(vec![])]);
+    assert_eq!([2, 3].map(|after| state.changes_after(world.node, LogIndex(after)).attachments), [None, Some(vec![])]);
     assert_eq!([1, 2].map(|after| state.route_changes(LogIndex(after), 1).is_some()), [false, true]);
 }
 
@@ -59,7 +59,9 @@ fn pages_of_sessions_are_bounded_in_number_and_bytes() {
     world.attach(connection("a", 1));
     world.attach(Attach { identity: vec![0; 512 << 10], ..connection("b", 1) });
     let names = |after: Option<&str>, most| {
-        let Answer::Sessions(page) = world.state.answer(&Query::Sessions(after.map(client), most), world.now) else {
+        let InboxQueryResponse::Sessions(page) =
+            world.state.execute_query(&Query::Sessions(after.map(client), most), world.now)
+        else {
             panic!()
         };
         page.iter().map(|view| view.client_id.as_str()).collect::<String>()
@@ -75,12 +77,16 @@ fn operators_see_who_has_a_filter_and_how_far_members_lag() {
     world.publish_times(2, job("a", AtLeastOnce));
     world.fence();
     let row = |filter: &str, members| {
-        Answer::Filters(vec![FilterUse { filter: filter.into(), away: vec![(world.node, 1)], members }])
+        InboxQueryResponse::Filters(vec![FilterSubscribers {
+            filter: filter.into(),
+            offline: vec![(world.node, 1)],
+            members,
+        }])
     };
     let member = Member { client_id: client("one"), node: world.node, connected: false, lag: 2 };
-    assert_eq!(world.state.answer(&filters(JOBS, ""), world.now), row(JOBS, vec![member]));
-    assert_eq!(world.state.answer(&filters("", JOBS), world.now), row("t", vec![]));
-    assert_eq!(["jobs", "t"].map(|topic| world.state.wants_shared(topic)), [true, false]);
+    assert_eq!(world.state.execute_query(&filters(JOBS, ""), world.now), row(JOBS, vec![member]));
+    assert_eq!(world.state.execute_query(&filters("", JOBS), world.now), row("t", vec![]));
+    assert_eq!(["jobs", "t"].map(|topic| world.state.has_shared_match(topic)), [true, false]);
 }
 
 #[test]

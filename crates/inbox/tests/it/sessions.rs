@@ -13,7 +13,7 @@ fn what_is_said_for_a_former_connection_changes_nothing() {
     assert_eq!(world.subscribe(former, subscription("u", AtLeastOnce)), Outcome::Stale);
     assert_eq!(world.operate(accept(former, publish("t", "b", ExactlyOnce))), Outcome::Stale);
     assert_eq!(world.operate(Operation::Attach(connection("car", 2).into())), Outcome::Stale);
-    assert_eq!(world.housekeep(Housekeeping::Delete(client("car"), Epoch(2))), Outcome::Stale);
+    assert_eq!(world.housekeep(InboxMaintenance::Delete(client("car"), Epoch(2))), Outcome::Stale);
     assert_eq!(world.inbox("car"), "0:a");
 }
 
@@ -32,7 +32,7 @@ fn another_session_another_account_and_a_late_return_find_nothing() {
         world.now = ClusterTime(now);
         let found = world.attach(attach);
         assert_eq!((found.resumed, found.next, found.ended), (false, 0, Some(ended("car", 1, 1))));
-        assert!(!world.state.wants("t"));
+        assert!(!world.state.has_plain_match("t"));
     }
 }
 
@@ -50,7 +50,7 @@ fn a_claim_that_began_anew_ends_only_an_earlier_session() {
     world.attach(connection("car", 1));
     world.attach(connection("van", 3));
     let taken = world.housekeep(from_feed(vec![], &[("car", 2), ("van", 3)], &[]));
-    assert_eq!(taken, Outcome::TakenThrough(Some(FIRST_READ), vec![ended("car", 1, 0)]));
+    assert_eq!(taken, Outcome::FeedOffset(Some(FIRST_READ), vec![ended("car", 1, 0)]));
 }
 
 #[test]
@@ -64,9 +64,9 @@ fn a_connection_that_never_reports_its_end_may_have_sent_a_whole_window() {
             world.fence();
         }
         let found = world.attach(connection("car", 2));
-        assert_eq!((found.first, found.sent, found.next), (5, 5 + UNREPORTED_MAX, 4200));
+        assert_eq!((found.first, found.sent_below, found.next), (5, 5 + UNREPORTED_MAX, 4200));
         world.detach(found.attachment, 6, 10);
-        assert_eq!(world.attach(connection("car", 3)).sent, found.sent);
+        assert_eq!(world.attach(connection("car", 3)).sent_below, found.sent_below);
     }
 }
 
@@ -75,7 +75,7 @@ fn a_batch_counts_once_in_its_turn_and_not_behind_its_fence() {
     let mut world = World::default();
     world.subscriber("car", "t");
     let [a, b, c] = ["a", "b", "c"].map(|text| world.batch(vec![Operation::Publish(publish("t", text, AtLeastOnce))]));
-    let queued = || StepOutcome::Batch(vec![Outcome::Queued(Queued { inboxes: 1, ..Queued::default() })]);
+    let queued = || StepOutcome::Batch(vec![Outcome::Queued(EnqueueResult { inboxes: 1, ..EnqueueResult::default() })]);
     let outcomes = world.apply(vec![b.clone(), a.clone(), a.clone(), b, a]);
     assert_eq!(outcomes, [StepOutcome::Refused, queued(), queued(), queued(), StepOutcome::Refused]);
     world.fence();
@@ -88,26 +88,26 @@ fn a_batch_counts_once_in_its_turn_and_not_behind_its_fence() {
 fn a_subscription_is_revoked_only_from_a_session_that_is_still_away() {
     let mut world = World::default();
     let car = world.subscriber("car", "t");
-    let revoke = |epoch| Housekeeping::Revoke(client("car"), Epoch(epoch), "t".into());
+    let revoke = |epoch| InboxMaintenance::Revoke(client("car"), Epoch(epoch), "t".into());
     assert_eq!(world.housekeep(revoke(1)), Outcome::Stale);
     world.detach(car, 0, 10);
     assert_eq!([0, 1, 1].map(|epoch| world.housekeep(revoke(epoch))), [Outcome::Stale, Outcome::Done, Outcome::Stale]);
-    assert!(!world.state.wants("t"));
+    assert!(!world.state.has_plain_match("t"));
 }
 
 #[test]
 fn an_import_keeps_its_numbers_and_what_came_both_ways_comes_once() {
     let mut world = World::default();
-    let car = world.attach(Attach { imports: true, ..connection("car", 1) }).attachment;
+    let car = world.attach(Attach { expects_import: true, ..connection("car", 1) }).attachment;
     world.subscribe(car, subscription("t", ExactlyOnce));
     let live = |payload, id| Publish { id, ..publish("t", payload, ExactlyOnce) };
     world.publish(live("both", 1));
     world.publish(live("new", 3));
     let messages = vec![(5, None), (7, Some(direct("both", 1))), (8, Some(direct("late", 2)))];
     assert_eq!(world.operate(Operation::Import(car, Import { messages, ..Import::default() }.into())), Outcome::Done);
-    let last = Import { messages: vec![], sent: 11, accepted: vec![NonZeroU16::MAX], is_last: true };
+    let last = Import { messages: vec![], sent_below: 11, awaiting_pubrel: vec![NonZeroU16::MAX], is_last: true };
     let found = attached(world.operate(Operation::Import(car, last.into())));
-    assert_eq!((found.first, found.sent, found.next, found.accepted), (5, 11, 12, vec![NonZeroU16::MAX]));
+    assert_eq!((found.first, found.sent_below, found.next, found.awaiting_pubrel), (5, 11, 12, vec![NonZeroU16::MAX]));
     world.now = ClusterTime(60_000);
     world.publish(live("late", 2));
     world.now = ClusterTime(120_000);
@@ -118,17 +118,17 @@ fn an_import_keeps_its_numbers_and_what_came_both_ways_comes_once() {
 #[test]
 fn an_inbox_whose_import_never_ends_holds_no_session() {
     let mut world = World::default();
-    let importing = |epoch| Attach { imports: true, ..connection("car", epoch) };
+    let importing = |epoch| Attach { expects_import: true, ..connection("car", epoch) };
     world.attach(importing(1));
     let second = world.attach(importing(2));
     assert_eq!((second.resumed, second.ended), (false, None));
     world.subscribe(second.attachment, subscription("t", AtLeastOnce));
     world.publish(publish("t", "a", AtLeastOnce));
     assert_eq!(world.detach(second.attachment, 0, 10), Outcome::Ended(vec![]));
-    assert_eq!(world.state.counts(), Counts::default());
+    assert_eq!(world.state.counts(), InboxStats::default());
     world.attach(importing(3));
     world.fence();
-    assert_eq!(world.state.counts(), Counts::default());
+    assert_eq!(world.state.counts(), InboxStats::default());
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn the_parts_of_a_backup_count_once_and_beyond_all_limits() {
     let outcomes = [1, 0, 0].map(|number| world.housekeep(restore(number, "car")));
     assert_eq!(outcomes, [Outcome::Stale, Outcome::Done, Outcome::Done]);
     assert_eq!(world.state.next_expiry(), Some(ClusterTime(5000)));
-    let found = world.attach(Attach { session: Epoch(0), imports: true, ..connection("car", 2) });
-    assert_eq!((found.resumed, found.sent, found.subscriptions.len()), (true, 0, 1));
+    let found = world.attach(Attach { session: Epoch(0), expects_import: true, ..connection("car", 2) });
+    assert_eq!((found.resumed, found.sent_below, found.subscriptions.len()), (true, 0, 1));
     assert_eq!(world.inbox("car"), "0:saved");
 }

@@ -22,7 +22,7 @@ fn a_hash_keeps_its_member_when_another_leaves() {
         world.report(below(stays, u64::MAX));
         let by_hash = |hash| {
             let mut job = job("", AtLeastOnce);
-            job.to.choice = Choice::ByHash(hash);
+            job.to.choice = MemberChoice::ByHash(hash);
             Operation::Publish(job)
         };
         world.operate_all((0..300).map(by_hash).collect());
@@ -45,11 +45,11 @@ fn a_member_gives_up_all_but_what_may_have_been_sent_at_qos_2() {
         }
         world.detach(member, 2, expiry_s);
         if expiry_s > 0 {
-            assert_eq!(world.state.stranded(), [JOBS.into()]);
-            world.housekeep(Housekeeping::Reassign(JOBS.into()));
+            assert_eq!(world.state.filters_to_reassign(), [JOBS.into()]);
+            world.housekeep(InboxMaintenance::Reassign(JOBS.into()));
             assert_eq!(world.inbox("one"), "0:held");
         }
-        assert_eq!(world.state.stranded(), []);
+        assert_eq!(world.state.filters_to_reassign(), []);
         assert_eq!(world.text(Reader::Orphans), "0:sent 1:unsent");
     }
 }
@@ -59,12 +59,12 @@ fn orphans_are_bounded_and_no_member_gives_up_what_would_be_dropped() {
     let mut world = World::default();
     world.housekeep(from_group(0, 1, vec![job("", AtLeastOnce); 65_538]));
     assert_eq!((world.state.counts().messages, world.state.counts().dropped_full), (65_536, 2));
-    world.housekeep(Housekeeping::Adopted(65_536 - 16_383));
+    world.housekeep(InboxMaintenance::RemoveOrphans(65_536 - 16_383));
     let member = world.subscriber("one", JOBS);
     world.publish_times(2, job("a", AtLeastOnce));
     world.detach(member, 0, 10);
-    world.housekeep(Housekeeping::Reassign(JOBS.into()));
-    assert_eq!((world.inbox("one").as_str(), world.state.stranded()), ("1:a", vec![]));
-    world.housekeep(Housekeeping::Adopted(u64::MAX));
-    assert_eq!(world.state.stranded(), [JOBS.into()]);
+    world.housekeep(InboxMaintenance::Reassign(JOBS.into()));
+    assert_eq!((world.inbox("one").as_str(), world.state.filters_to_reassign()), ("1:a", vec![]));
+    world.housekeep(InboxMaintenance::RemoveOrphans(u64::MAX));
+    assert_eq!(world.state.filters_to_reassign(), [JOBS.into()]);
 }

@@ -13,14 +13,14 @@ fn history() -> World {
     let mut world = World::limited(3, 1 << 20, 0);
     (world.now, world.node) = (ClusterTime(1_700_000_000_123), NodeId(1));
     world.operate(Operation::Attach(connection("car", 1).into()));
-    world.housekeep(Housekeeping::Limit(InboxLimits { messages: 3, bytes: 1 << 20, group_bytes: 1 << 30 }));
+    world.housekeep(InboxMaintenance::SetLimits(InboxLimits { messages: 3, bytes: 1 << 20, group_bytes: 1 << 30 }));
     world.housekeep(restore(0, "saved"));
     world.subscriber("away", JOBS);
     world.fence();
     world.apply(world.log[1].steps.clone());
     world.publish_times(2, job("orphan", AtLeastOnce));
-    world.housekeep(Housekeeping::Reassign(JOBS.into()));
-    world.housekeep(Housekeeping::Adopted(1));
+    world.housekeep(InboxMaintenance::Reassign(JOBS.into()));
+    world.housekeep(InboxMaintenance::RemoveOrphans(1));
 
     let [car, _, gone] = ["car", "van", "gone"].map(|name| world.subscriber(name, JOBS));
     world.subscribe(car, Subscription { subscription_id: NonZeroU32::new(300), no_local: true, ..with_retained("#") });
@@ -28,28 +28,28 @@ fn history() -> World {
     world.publish(expiring(retained("t", "brief"), 1));
     for hash in 0..4 {
         let mut job = Publish { id: 70 + hash, publisher: Some((client("car"), Epoch(1))), ..job("job", ExactlyOnce) };
-        job.to.choice = Choice::ByHash(hash);
+        job.to.choice = MemberChoice::ByHash(hash);
         world.report(Progress { released: vec![NonZeroU16::MIN], ..below(car, 0) });
         world.operate(accept(car, job));
     }
-    world.housekeep(Housekeeping::Relayed(InboxGroup(3), 3));
+    world.housekeep(InboxMaintenance::Relayed(InboxGroup(3), 3));
     world.operate(Operation::Send(client("car"), Epoch(1), direct("direct", 5)));
-    let Attached { attachment: car, next, .. } = world.attach(connection("car", 2));
+    let AttachResult { attachment: car, next, .. } = world.attach(connection("car", 2));
 
-    let new = world.attach(Attach { imports: true, session: Epoch(0), ..connection("new", 4) }).attachment;
+    let new = world.attach(Attach { expects_import: true, session: Epoch(0), ..connection("new", 4) }).attachment;
     world.subscribe(new, subscription("t", ExactlyOnce));
     let messages = vec![(4, None), (6, Some(direct("imported", 8)))];
-    let import = Import { messages, sent: 5, accepted: vec![NonZeroU16::MAX], is_last: false };
+    let import = Import { messages, sent_below: 5, awaiting_pubrel: vec![NonZeroU16::MAX], is_last: false };
     world.operate(Operation::Import(new, import.into()));
     world.housekeep(from_group(0, 1, vec![publish("t", "taken", ExactlyOnce)]));
     world.housekeep(from_feed(vec![publish("t", "will", AtLeastOnce)], &[("van", 5)], &[("sensor", 6)]));
     world.report(Progress { finished: vec![next], received: vec![next - 1], ..below(car, 1) });
     world.operate(Operation::Unsubscribe(gone, vec![JOBS.into()]));
     world.detach(gone, 1, 20);
-    world.housekeep(Housekeeping::Revoke(client("gone"), Epoch(1), "t".into()));
-    world.housekeep(Housekeeping::Delete(client("gone"), Epoch(1)));
+    world.housekeep(InboxMaintenance::Revoke(client("gone"), Epoch(1), "t".into()));
+    world.housekeep(InboxMaintenance::Delete(client("gone"), Epoch(1)));
     world.now = world.now.plus_ms(2000);
-    world.housekeep(Housekeeping::Expire(100));
+    world.housekeep(InboxMaintenance::Expire(100));
     world
 }
 
@@ -70,13 +70,13 @@ fn the_stored_log_has_every_variant() {
     for step in world.log.iter().flat_map(|entry| &entry.steps) {
         match step {
             Step::Batch(batch) => operations.extend(batch.operations.iter().map(|one| encode(one)[0])),
-            Step::Housekeeping(one) => housekeeping.extend([encode(one)[0]]),
+            Step::Maintenance(one) => housekeeping.extend([encode(one)[0]]),
         }
     }
     for outcome in world.outcomes.iter().flatten() {
         match outcome {
             StepOutcome::Batch(all) => outcomes.extend(all.iter().map(|one| encode(one)[0])),
-            StepOutcome::Housekeeping(one) => outcomes.extend([encode(one)[0]]),
+            StepOutcome::Maintenance(one) => outcomes.extend([encode(one)[0]]),
             StepOutcome::Refused => {}
         }
     }
@@ -92,16 +92,20 @@ fn questions_and_answers_keep_their_bytes() {
         Reader::Group(InboxGroup(3)),
         Reader::Orphans,
     ];
-    let asks = readers.map(|reader| Ask { reader, from: 1, messages: 20, bytes: 3000 });
+    let asks = readers.map(|reader| InboxReadRequest { reader, from: 1, max_messages: 20, max_bytes: 3000 });
     hold_in(VERSION, "read", &asks.map(|ask| ("ask and page", (ask.clone(), state.read(&ask, now).unwrap()))));
     let queries = [
         Query::Session(client("car")),
         Query::Sessions(Some(client("new")), 2),
         filters("$", "#"),
-        Query::Bookmark(PartitionId(2)),
+        Query::FeedOffset(PartitionId(2)),
     ];
-    hold_in(VERSION, "query", &queries.map(|query| ("query and answer", (query.clone(), state.answer(&query, now)))));
-    hold_in(VERSION, "changed", &[("changed", state.changed(node, LogIndex(10)))]);
+    hold_in(
+        VERSION,
+        "query",
+        &queries.map(|query| ("query and answer", (query.clone(), state.execute_query(&query, now)))),
+    );
+    hold_in(VERSION, "changed", &[("changed", state.changes_after(node, LogIndex(10)))]);
     hold_in(VERSION, "route-changes", &[("routes", state.route_changes(LogIndex(0), 4).unwrap())]);
 }
 

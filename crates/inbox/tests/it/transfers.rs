@@ -7,20 +7,22 @@ use crate::world::*;
 const TARGET: InboxGroup = InboxGroup(3);
 
 fn capacity(world: &World) -> MemberCapacity {
-    let Answer::MemberCapacity(capacity) = world.answer(Query::MemberCapacity(JOBS.into())) else { panic!() };
+    let InboxQueryResponse::MemberCapacity(capacity) = world.answer(Query::MemberCapacity(JOBS.into())) else {
+        panic!()
+    };
     capacity
 }
 
-fn transfer(messages: u64, from_offline: bool) -> Housekeeping {
+fn transfer(messages: u64, from_offline: bool) -> InboxMaintenance {
     let capacity = Capacity { messages, bytes: u64::MAX };
-    Housekeeping::Transfer(Box::new(Transfer { filter: JOBS.into(), to: TARGET, capacity, from_offline }))
+    InboxMaintenance::Transfer(Box::new(Transfer { filter: JOBS.into(), to: TARGET, capacity, from_offline }))
 }
 
 /// The take that the relay to the target proposes.
-fn relayed(source: &World) -> Housekeeping {
+fn relayed(source: &World) -> InboxMaintenance {
     let items = source.items(Reader::Group(TARGET));
     let (from, until) = (items[0].number, items[items.len() - 1].number + 1);
-    let publish = |item: Item<Place>| Publish {
+    let publish = |item: Item<LogPosition>| Publish {
         message: source.message(item.message.unwrap()),
         publisher: None,
         id: 0,
@@ -91,10 +93,10 @@ fn a_message_that_no_member_has_space_for_counts_as_the_loss_of_one() {
     world.publish(job("old", AtLeastOnce));
     let mut new = job("new", AtLeastOnce);
     assert_eq!(world.publish(new.clone()).unserved.len(), 1);
-    new.to.choice = Choice::Overflow;
+    new.to.choice = MemberChoice::Overflow;
     world.publish(new);
     assert_eq!(world.inbox("one"), "1:new");
-    assert_eq!(world.answer(Query::Dropped(vec![client("one")])), Answer::Dropped(vec![1]));
+    assert_eq!(world.answer(Query::Dropped(vec![client("one")])), InboxQueryResponse::Dropped(vec![1]));
 }
 
 #[test]
@@ -102,7 +104,7 @@ fn format_7_keeps_its_bytes_and_takes_over_the_orphans_of_format_6() {
     let mut world = World::limited(1, 1 << 20, 1 << 20);
     world.housekeep(from_group(0, 1, ["a", "b", "c", "d"].map(|payload| job(payload, AtLeastOnce)).into()));
     let mut world = world.with_policy(QueuePolicy::DropOldest);
-    world.housekeep(Housekeeping::Unpark(JOBS.into(), 1));
+    world.housekeep(InboxMaintenance::Unpark(JOBS.into(), 1));
     world.housekeep(transfer(1, true));
     assert_eq!([world.text(Reader::Orphans), world.text(Reader::Parked(JOBS.into()))], ["", "2:c 3:d"]);
     for name in ["reported", "due"] {
@@ -111,10 +113,10 @@ fn format_7_keeps_its_bytes_and_takes_over_the_orphans_of_format_6() {
         world.detach(member, 0, 10);
     }
     let mut overflow = publish("t", "e", AtLeastOnce);
-    overflow.to.choice = Choice::Overflow;
+    overflow.to.choice = MemberChoice::Overflow;
     world.publish_times(2, overflow);
-    world.housekeep(Housekeeping::DropsReported(vec![client("reported")]));
-    world.housekeep(Housekeeping::Limit(InboxLimits { messages: 1, bytes: 1 << 20, group_bytes: 1000 }));
+    world.housekeep(InboxMaintenance::DropsReported(vec![client("reported")]));
+    world.housekeep(InboxMaintenance::SetLimits(InboxLimits { messages: 1, bytes: 1 << 20, group_bytes: 1000 }));
 
     hold_in(7, "log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
     hold_in(7, "log-outcomes", &world.outcomes.iter().map(|all| ("outcomes", all.clone())).collect::<Vec<_>>());
@@ -126,7 +128,7 @@ fn format_7_keeps_its_bytes_and_takes_over_the_orphans_of_format_6() {
         fill(FillTarget::Shared(JOBS.into())),
         fill(FillTarget::Client(client("due"))),
         Query::MemberCapacity(JOBS.into()),
-        Query::Numbers(vec![Reader::Parked(JOBS.into()), Reader::Group(TARGET)]),
+        Query::NumberRanges(vec![Reader::Parked(JOBS.into()), Reader::Group(TARGET)]),
         Query::Dropped(vec![client("due")]),
     ];
     hold_in(7, "query", &queries.map(|query| ("query and answer", (query.clone(), world.answer(query)))));

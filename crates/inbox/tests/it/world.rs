@@ -25,18 +25,18 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn limited(messages: u32, bytes: u64, group_bytes: u64) -> World {
         let mut world = World::default();
-        world.housekeep(Housekeeping::Limit(InboxLimits { messages, bytes, group_bytes }));
+        world.housekeep(InboxMaintenance::SetLimits(InboxLimits { messages, bytes, group_bytes }));
         world
     }
 
     /// Under the rules of format 7.
     pub(crate) fn with_policy(mut self, policy: QueuePolicy) -> World {
-        self.housekeep(Housekeeping::Policy(policy));
+        self.housekeep(InboxMaintenance::SetPolicy(policy));
         self
     }
 
-    pub(crate) fn answer(&self, query: Query) -> Answer {
-        self.state.answer(&query, self.now)
+    pub(crate) fn answer(&self, query: Query) -> InboxQueryResponse {
+        self.state.execute_query(&query, self.now)
     }
 
     pub(crate) fn index(&self) -> LogIndex {
@@ -55,12 +55,12 @@ impl World {
         assert_eq!(other.apply(index, &command), outcomes);
         assert!(stored_bytes(&other) == stored_bytes(&self.state), "the snapshots differ");
         let indexes = |state: &InboxState| {
-            let routes = (state.routes("", usize::MAX), state.answer(&filters("", ""), self.now));
+            let routes = (state.routes("", usize::MAX), state.execute_query(&filters("", ""), self.now));
             (
                 routes,
                 state.counts(),
                 state.needed_entries(LogIndex(0), usize::MAX),
-                (state.stranded(), state.shared_backlogs(), state.overflows(usize::MAX)),
+                (state.filters_to_reassign(), state.shared_backlogs(), state.overflows(usize::MAX)),
                 state.next_expiry(),
             )
         };
@@ -92,16 +92,16 @@ impl World {
         self.operate_all(vec![operation])
     }
 
-    pub(crate) fn housekeep(&mut self, step: Housekeeping) -> Outcome {
-        let StepOutcome::Housekeeping(outcome) = self.apply(vec![Step::Housekeeping(step)]).remove(0) else { panic!() };
+    pub(crate) fn housekeep(&mut self, step: InboxMaintenance) -> Outcome {
+        let StepOutcome::Maintenance(outcome) = self.apply(vec![Step::Maintenance(step)]).remove(0) else { panic!() };
         outcome
     }
 
     pub(crate) fn fence(&mut self) -> Outcome {
-        self.housekeep(Housekeeping::Fence { node: self.node, up_to: self.incarnation() })
+        self.housekeep(InboxMaintenance::Fence { node: self.node, up_to: self.incarnation() })
     }
 
-    pub(crate) fn attach(&mut self, attach: Attach) -> Attached {
+    pub(crate) fn attach(&mut self, attach: Attach) -> AttachResult {
         attached(self.operate(Operation::Attach(attach.into())))
     }
 
@@ -116,39 +116,43 @@ impl World {
         attachment
     }
 
-    pub(crate) fn detach(&mut self, attachment: Attachment, sent: u64, expiry_s: u32) -> Outcome {
-        self.operate(Operation::Detach { progress: below(attachment, 0), sent, expiry_s })
+    pub(crate) fn detach(&mut self, attachment: Attachment, sent_below: u64, expiry_s: u32) -> Outcome {
+        self.operate(Operation::Detach { progress: below(attachment, 0), sent_below, expiry_s })
     }
 
     pub(crate) fn report(&mut self, line: Progress) -> Outcome {
         self.operate(Operation::Progress(vec![line]))
     }
 
-    pub(crate) fn publish(&mut self, publish: Publish) -> Queued {
+    pub(crate) fn publish(&mut self, publish: Publish) -> EnqueueResult {
         self.publish_times(1, publish)
     }
 
-    pub(crate) fn publish_times(&mut self, times: usize, publish: Publish) -> Queued {
+    pub(crate) fn publish_times(&mut self, times: usize, publish: Publish) -> EnqueueResult {
         let Outcome::Queued(queued) = self.operate_all(vec![Operation::Publish(publish); times]) else {
             panic!("stale")
         };
         queued
     }
 
-    pub(crate) fn items(&self, reader: Reader) -> Vec<Item<Place>> {
-        self.state.read(&Ask { reader, from: 0, messages: u32::MAX, bytes: u32::MAX }, self.now).unwrap().items
+    pub(crate) fn items(&self, reader: Reader) -> Vec<Item<LogPosition>> {
+        self.state
+            .read(&InboxReadRequest { reader, from: 0, max_messages: u32::MAX, max_bytes: u32::MAX }, self.now)
+            .unwrap()
+            .items
     }
 
     /// From the log, which keeps only what is needed.
-    pub(crate) fn message(&self, place: Place) -> Arc<Message> {
-        assert!(self.state.needed_of(place.index).contains(&place.ordinal));
+    pub(crate) fn message(&self, place: LogPosition) -> Arc<Message> {
+        assert!(self.state.needed_ordinals(place.index).contains(&place.ordinal));
         self.log[place.index.0 as usize - 1].messages()[place.ordinal as usize].clone()
     }
 
     /// Numbers and payloads, as in `0:a 2:PUBREL`.
     pub(crate) fn text(&self, reader: Reader) -> String {
         let payload = |place| String::from_utf8(self.message(place).payload.clone()).unwrap();
-        let text = |item: &Item<Place>| format!("{}:{}", item.number, item.message.map_or("PUBREL".into(), payload));
+        let text =
+            |item: &Item<LogPosition>| format!("{}:{}", item.number, item.message.map_or("PUBREL".into(), payload));
         self.items(reader).iter().map(text).collect::<Vec<_>>().join(" ")
     }
 
@@ -176,11 +180,11 @@ pub(crate) fn connection(name: &str, epoch: u64) -> Attach {
         username,
         identity: vec![7],
         expiry_s: 10,
-        imports: false,
+        expects_import: false,
     }
 }
 
-pub(crate) fn attached(outcome: Outcome) -> Attached {
+pub(crate) fn attached(outcome: Outcome) -> AttachResult {
     let Outcome::Attached(attached) = outcome else { panic!("{outcome:?}") };
     *attached
 }
@@ -195,11 +199,11 @@ pub(crate) fn subscription(filter: &str, qos: QoS) -> Subscription {
 }
 
 pub(crate) fn with_retained(filter: &str) -> Subscription {
-    Subscription { retained: Some(RetainedBookmark::default()), ..subscription(filter, ExactlyOnce) }
+    Subscription { retained: Some(RetainedOffset::default()), ..subscription(filter, ExactlyOnce) }
 }
 
 pub(crate) fn below(attachment: Attachment, below: u64) -> Progress {
-    Progress { attachment, below, ..Progress::default() }
+    Progress { attachment, finished_below: below, ..Progress::default() }
 }
 
 pub(crate) fn publish(topic: &str, payload: &str, qos: QoS) -> Publish {
@@ -223,15 +227,15 @@ pub(crate) fn job(payload: &str, qos: QoS) -> Publish {
     Publish { to: Recipients { shared: vec![JOBS.into()], ..Recipients::default() }, ..publish("jobs", payload, qos) }
 }
 
-pub(crate) fn direct(payload: &str, id: u64) -> Direct {
+pub(crate) fn direct(payload: &str, id: u64) -> DirectMessage {
     let message = publish("t", payload, ExactlyOnce).message;
-    Direct { message, qos: ExactlyOnce, retain: false, subscription_ids: vec![], shared: None, id }
+    DirectMessage { message, qos: ExactlyOnce, retain: false, subscription_ids: vec![], shared: None, id }
 }
 
 /// Under identifier 1, and for group 3 as well.
 pub(crate) fn accept(attachment: Attachment, publish: Publish) -> Operation {
-    let others = vec![(InboxGroup(3), publish.to.clone())];
-    Operation::Accept { attachment, packet_id: NonZeroU16::MIN, publish: Some(publish), others }
+    let other_groups = vec![(InboxGroup(3), publish.to.clone())];
+    Operation::Accept { attachment, packet_id: NonZeroU16::MIN, publish: Some(publish), other_groups }
 }
 
 /// The last retained messages for `#`, each with its topic as its payload.
@@ -240,22 +244,24 @@ pub(crate) fn copy(attachment: Attachment, topics: &[&str]) -> Operation {
     Operation::CopyRetained { attachment, filter: "#".into(), partition: PartitionId(2), messages, is_last: true }
 }
 
-pub(crate) fn from_group(from: u64, until: u64, messages: Vec<Publish>) -> Housekeeping {
-    let source = Source::Group { group: InboxGroup(3), from, until };
-    Housekeeping::Take(Take { source, messages, begun: vec![], over: vec![] }.into())
+pub(crate) fn from_group(from: u64, until: u64, messages: Vec<Publish>) -> InboxMaintenance {
+    let source = IngestSource::Group { group: InboxGroup(3), from, until };
+    InboxMaintenance::Ingest(Ingest { source, messages, new_sessions: vec![], closed_connections: vec![] }.into())
 }
 
-pub(crate) const FIRST_READ: FeedPosition = FeedPosition::behind(LogIndex(9));
+pub(crate) const FIRST_READ: FeedPosition = FeedPosition::end_of_entry(LogIndex(9));
 
 /// The first take of a feed.
-pub(crate) fn from_feed(messages: Vec<Publish>, begun: &[(&str, u64)], over: &[(&str, u64)]) -> Housekeeping {
-    let source = Source::Feed { partition: PartitionId(2), after: None, through: FIRST_READ };
+pub(crate) fn from_feed(messages: Vec<Publish>, begun: &[(&str, u64)], over: &[(&str, u64)]) -> InboxMaintenance {
+    let source = IngestSource::Feed { partition: PartitionId(2), after: None, through: FIRST_READ };
     let claims = |all: &[(&str, u64)]| all.iter().map(|(name, epoch)| (client(name), Epoch(*epoch))).collect();
-    Housekeeping::Take(Take { source, messages, begun: claims(begun), over: claims(over) }.into())
+    InboxMaintenance::Ingest(
+        Ingest { source, messages, new_sessions: claims(begun), closed_connections: claims(over) }.into(),
+    )
 }
 
 /// A session that subscribes to `t`, with one message.
-pub(crate) fn restore(number: u64, name: &str) -> Housekeeping {
+pub(crate) fn restore(number: u64, name: &str) -> InboxMaintenance {
     let Attach { client_id, username, identity, epoch, expiry_s, .. } = connection(name, 1);
     let to = RestoredDelivery {
         client_id: client(name),
@@ -267,9 +273,11 @@ pub(crate) fn restore(number: u64, name: &str) -> Housekeeping {
     let (node, expires_in_ms, subscriptions) = (NodeId(4), 5000, vec![subscription("t", AtLeastOnce)]);
     let sessions =
         vec![RestoredSession { client_id, username, identity, epoch, node, expiry_s, expires_in_ms, subscriptions }];
-    Housekeeping::Restore(Restore { number, sessions, messages: vec![(direct("saved", 0).message, vec![to])] }.into())
+    InboxMaintenance::Restore(
+        Restore { number, sessions, messages: vec![(direct("saved", 0).message, vec![to])] }.into(),
+    )
 }
 
 pub(crate) fn filters(prefix: &str, after: &str) -> Query {
-    Query::Filters { prefix: prefix.into(), after: after.into(), most: u32::MAX, members: u32::MAX }
+    Query::Filters { prefix: prefix.into(), after: after.into(), limit: u32::MAX, member_limit: u32::MAX }
 }

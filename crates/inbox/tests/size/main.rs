@@ -89,7 +89,9 @@ impl Group {
 fn attach(n: u64, epoch: u64) -> Operation {
     let (client_id, username) = (ClientId::new(&format!("car-{n}")).unwrap(), "fleet".into());
     let (epoch, session, identity) = (Epoch(epoch), Epoch(1), vec![0; 8]);
-    Operation::Attach(Attach { client_id, epoch, session, username, identity, expiry_s: 60, imports: false }.into())
+    Operation::Attach(
+        Attach { client_id, epoch, session, username, identity, expiry_s: 60, expects_import: false }.into(),
+    )
 }
 
 fn subscribe(n: u64, topics: u64) -> Operation {
@@ -106,11 +108,11 @@ fn subscribe(n: u64, topics: u64) -> Operation {
 }
 
 fn detach(n: u64) -> Operation {
-    Operation::Detach { progress: line(n, 0), sent: 0, expiry_s: u32::MAX }
+    Operation::Detach { progress: line(n, 0), sent_below: 0, expiry_s: u32::MAX }
 }
 
-fn line(n: u64, below: u64) -> Progress {
-    Progress { attachment: Attachment(n), below, ..Progress::default() }
+fn line(n: u64, finished_below: u64) -> Progress {
+    Progress { attachment: Attachment(n), finished_below, ..Progress::default() }
 }
 
 fn away(topics: u64, traffic: Traffic, bytes_max: u64) -> Group {
@@ -151,8 +153,13 @@ fn print_time(fan_out: u64) {
         let after = LogIndex(group.index);
         group.publish(topics, round, steady);
         let began = Instant::now();
-        for attachment in group.state.changed(NodeId(1), after).attachments.unwrap() {
-            let ask = Ask { reader: Reader::Connection(attachment), from: round, messages: 100, bytes: u32::MAX };
+        for attachment in group.state.changes_after(NodeId(1), after).attachments.unwrap() {
+            let ask = InboxReadRequest {
+                reader: Reader::Connection(attachment),
+                from: round,
+                max_messages: 100,
+                max_bytes: u32::MAX,
+            };
             assert_eq!(group.state.read(&ask, ClusterTime(0)).unwrap().items.len(), 1);
         }
         group.busy += began.elapsed();

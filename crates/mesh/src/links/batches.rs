@@ -25,44 +25,44 @@ use tonic::Status;
 pub(crate) type Backlog = Arc<AtomicUsize>;
 
 /// Groups queued frames into batches. Ends when all senders are dropped and the queue is empty.
-pub(crate) struct Batches {
+pub(crate) struct FrameBatcher {
     queue: mpsc::Receiver<Frame>,
     /// Frames that were read from the queue but did not fit into the previous batch.
-    held: Vec<Frame>,
+    buffered: Vec<Frame>,
     /// True if the writer has already yielded once so that other tasks can queue more frames.
-    gathered: bool,
+    yielded: bool,
     /// True if the previous batch contained a bulk frame.
     sent_bulk: bool,
     backlog: Backlog,
     metrics: Arc<Metrics>,
 }
 
-impl Batches {
+impl FrameBatcher {
     pub(crate) fn new(queue: mpsc::Receiver<Frame>, backlog: Backlog, metrics: Arc<Metrics>) -> Self {
-        Batches { queue, held: Vec::new(), gathered: false, sent_bulk: false, backlog, metrics }
+        FrameBatcher { queue, buffered: Vec::new(), yielded: false, sent_bulk: false, backlog, metrics }
     }
 
     fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<Option<FrameBatch>> {
-        if self.held.is_empty() {
-            if self.queue.is_empty() || self.gathered {
-                self.gathered = false;
-                if ready!(self.queue.poll_recv_many(cx, &mut self.held, BATCH_FRAMES_MAX)) == 0 {
+        if self.buffered.is_empty() {
+            if self.queue.is_empty() || self.yielded {
+                self.yielded = false;
+                if ready!(self.queue.poll_recv_many(cx, &mut self.buffered, BATCH_FRAMES_MAX)) == 0 {
                     return Poll::Ready(None);
                 }
             } else {
                 // The first frame wakes this task immediately. Yield once so that other senders can add to the batch.
-                self.gathered = true;
+                self.yielded = true;
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
         }
         if self.sent_bulk {
-            let room = BATCH_FRAMES_MAX - self.held.len();
-            self.held.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(room));
-            self.held.sort_by_key(is_bulk);
+            let room = BATCH_FRAMES_MAX - self.buffered.len();
+            self.buffered.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(room));
+            self.buffered.sort_by_key(is_bulk);
         }
         let (mut bytes, mut count) = (0, 0);
-        for frame in &self.held {
+        for frame in &self.buffered {
             let size = payload_bytes(frame);
             if count > 0 && bytes + size > BATCH_BYTES {
                 break;
@@ -70,8 +70,8 @@ impl Batches {
             bytes += size;
             count += 1;
         }
-        let rest = if count == self.held.len() { Vec::new() } else { self.held.split_off(count) };
-        let frames = std::mem::replace(&mut self.held, rest);
+        let rest = if count == self.buffered.len() { Vec::new() } else { self.buffered.split_off(count) };
+        let frames = std::mem::replace(&mut self.buffered, rest);
         self.sent_bulk = frames.iter().any(is_bulk);
         self.backlog.fetch_sub(bytes, Ordering::Relaxed);
         self.metrics.batches.increment(1);
@@ -86,7 +86,7 @@ fn is_bulk(frame: &Frame) -> bool {
     let is_large = payload_bytes(frame) > BULK_BYTES;
     let Some(frame::Body::Request(request)) = &frame.body else { return is_large };
     let lane = request.relayed.as_ref().map_or(request.lane, |relayed| relayed.lane);
-    GroupId(request.group).as_inboxes().is_some() && (is_large || lane != 0)
+    GroupId(request.group).as_inbox_group().is_some() && (is_large || lane != 0)
 }
 
 /// Returns the size of a frame as counted against the batch and queue limits.
@@ -107,7 +107,7 @@ pub(crate) fn payload_bytes(frame: &Frame) -> usize {
 }
 
 /// The stream of frame batches that this node writes to a link.
-pub(crate) struct RequestBatches(pub(crate) Batches);
+pub(crate) struct RequestBatches(pub(crate) FrameBatcher);
 
 impl Stream for RequestBatches {
     type Item = FrameBatch;
@@ -119,14 +119,14 @@ impl Stream for RequestBatches {
 
 /// The stream of response batches on an inbound link, followed by the reason why the link closed.
 pub(crate) struct ReplyBatches {
-    batches: Batches,
-    ending: Arc<OnceLock<Status>>,
+    batches: FrameBatcher,
+    close_status: Arc<OnceLock<Status>>,
     ended: bool,
 }
 
 impl ReplyBatches {
-    pub(crate) fn new(batches: Batches, ending: Arc<OnceLock<Status>>) -> Self {
-        ReplyBatches { batches, ending, ended: false }
+    pub(crate) fn new(batches: FrameBatcher, close_status: Arc<OnceLock<Status>>) -> Self {
+        ReplyBatches { batches, close_status, ended: false }
     }
 }
 
@@ -142,7 +142,7 @@ impl Stream for ReplyBatches {
             Some(batch) => Poll::Ready(Some(Ok(batch))),
             None => {
                 this.ended = true;
-                Poll::Ready(this.ending.get().cloned().map(Err))
+                Poll::Ready(this.close_status.get().cloned().map(Err))
             }
         }
     }
@@ -170,13 +170,13 @@ mod tests {
     fn appends_of_inbox_groups_keep_their_order_and_take_turns_with_other_calls() {
         let (sender, queue) = mpsc::channel(100);
         let backlog = Backlog::default();
-        let mut batches = RequestBatches(Batches::new(queue, Arc::clone(&backlog), Arc::new(Metrics::new())));
+        let mut batches = RequestBatches(FrameBatcher::new(queue, Arc::clone(&backlog), Arc::new(Metrics::new())));
         let send = |call, group: GroupId, lane, bytes| {
             let request = Request { group: group.0, lane, payload: vec![0; bytes].into(), ..Request::default() };
             backlog.fetch_add(bytes, Ordering::Relaxed);
             sender.try_send(Frame { call, body: Some(frame::Body::Request(request)) }).unwrap();
         };
-        let inboxes = GroupId::inboxes(rollcall_types::InboxGroup(0));
+        let inboxes = GroupId::inbox_group(rollcall_types::InboxGroup(0));
         for (call, bytes) in [(1, BATCH_BYTES), (2, BATCH_BYTES), (3, 1)] {
             send(call, inboxes, 7, bytes);
         }
@@ -193,7 +193,7 @@ mod tests {
     fn all_that_waits_goes_in_one_batch_up_to_its_size() {
         let (sender, queue) = mpsc::channel(100);
         let backlog = Backlog::default();
-        let mut batches = RequestBatches(Batches::new(queue, Arc::clone(&backlog), Arc::new(Metrics::new())));
+        let mut batches = RequestBatches(FrameBatcher::new(queue, Arc::clone(&backlog), Arc::new(Metrics::new())));
         for (call, bytes) in [(1, 10), (2, 0), (3, BATCH_BYTES - 10), (4, 1), (5, 2 * BATCH_BYTES), (6, 1), (7, 1)] {
             backlog.fetch_add(bytes, Ordering::Relaxed);
             sender.try_send(request(call, bytes)).unwrap();

@@ -5,15 +5,15 @@
 
 use crate::{
     limits::{
-        IN_FLIGHT_PER_LINK_MAX, LANE_QUEUE_MAX, LANES_PER_LINK_MAX, PAYLOAD_BYTES_MAX, PREDECESSOR_WAIT,
+        IN_FLIGHT_PER_LINK_MAX, LANE_QUEUE_MAX, LANES_PER_LINK_MAX, PAYLOAD_BYTES_MAX, PREVIOUS_LINK_TIMEOUT,
         REFUSAL_BYTES_MAX,
     },
     links::{inbound_links::DialledBy, table::Links},
     relay::{
-        calls::{self, Passing},
+        calls::{self, RelayBudget},
         choice,
     },
-    transport::dial::version_refusal,
+    transport::dial::version_mismatch_message,
 };
 use rollcall_contracts::{PeerCall, PeerHandler, trace};
 use rollcall_proto::{Frame, FrameBatch, Kind, PROTOCOL_VERSION, Reply, Request, frame, reply};
@@ -33,18 +33,18 @@ pub(crate) struct Inbound {
     from: NodeId,
     links: Arc<Links>,
     replies: mpsc::Sender<Frame>,
-    ending: Arc<OnceLock<Status>>,
+    close_status: Arc<OnceLock<Status>>,
     tasks: JoinSet<()>,
     /// The call queues, keyed by originating node and lane number.
     lanes: HashMap<(NodeId, u32), mpsc::Sender<Job>>,
-    passing: Passing,
+    relay_budget: RelayBudget,
 }
 
 /// A received call that waits for the handler.
 struct Job {
     number: u64,
     call: PeerCall,
-    until: Instant,
+    deadline: Instant,
     /// The tracing span, if the call is part of a trace.
     span: Span,
 }
@@ -54,16 +54,16 @@ impl Inbound {
         from: NodeId,
         links: Arc<Links>,
         replies: mpsc::Sender<Frame>,
-        ending: Arc<OnceLock<Status>>,
+        close_status: Arc<OnceLock<Status>>,
     ) -> Self {
         Inbound {
             from,
             links,
             replies,
-            ending,
+            close_status,
             tasks: JoinSet::new(),
             lanes: HashMap::new(),
-            passing: Passing::default(),
+            relay_budget: RelayBudget::default(),
         }
     }
 
@@ -74,19 +74,19 @@ impl Inbound {
         dialled_by: DialledBy,
         connection_ended: &CancellationToken,
     ) {
-        let (place, former) = self.links.inbound.take((self.from, dialled_by), connection_ended);
-        let _gone: DropGuard = place.gone.clone().drop_guard();
+        let (place, former) = self.links.inbound.register((self.from, dialled_by), connection_ended);
+        let _gone: DropGuard = place.stopped.clone().drop_guard();
         if let Some(former) = former {
             // The previous link's handlers normally stop at once. The timeout keeps a stuck one from blocking the new
             // link.
-            let _ = tokio::time::timeout(PREDECESSOR_WAIT, former.gone.cancelled()).await;
+            let _ = tokio::time::timeout(PREVIOUS_LINK_TIMEOUT, former.stopped.cancelled()).await;
         }
         tracing::debug!(peer = %self.from, node = %self.links.local.name, "inbound link opened");
         let reason = self.read(stream, &place.stop).await;
         tracing::debug!(peer = %self.from, why = reason.message(), "inbound link closed");
-        let _ = self.ending.set(reason);
+        let _ = self.close_status.set(reason);
         self.tasks.shutdown().await;
-        self.links.inbound.leave((self.from, dialled_by), place.serial);
+        self.links.inbound.unregister((self.from, dialled_by), place.serial);
     }
 
     async fn read(&mut self, mut stream: Streaming<FrameBatch>, stop: &CancellationToken) -> Status {
@@ -102,9 +102,9 @@ impl Inbound {
                 },
             };
             if batch.version != PROTOCOL_VERSION {
-                return Status::failed_precondition(version_refusal(batch.version));
+                return Status::failed_precondition(version_mismatch_message(batch.version));
             }
-            if !self.reap() {
+            if !self.reap_handlers() {
                 return Status::internal("a call handler on this node panicked");
             }
             let now = Instant::now();
@@ -119,7 +119,7 @@ impl Inbound {
     }
 
     /// Removes finished handler tasks. Returns false if one panicked, because its lane would then be stuck.
-    fn reap(&mut self) -> bool {
+    fn reap_handlers(&mut self) -> bool {
         while let Some(ended) = self.tasks.try_join_next() {
             if let Err(error) = ended
                 && error.is_panic()
@@ -133,32 +133,32 @@ impl Inbound {
 
     fn accept(&mut self, number: u64, request: Request, now: Instant) {
         match Kind::from_number(request.kind) {
-            Some(Kind::Relay) => self.pass_on(number, request, now),
-            Some(Kind::Relayed) => match calls::taken_out(&self.links, self.from, request) {
-                Ok((origin, request)) => self.take(number, origin, request, now),
+            Some(Kind::Relay) => self.relay(number, request, now),
+            Some(Kind::Relayed) => match calls::unwrap_relayed(&self.links, self.from, request) {
+                Ok((origin, request)) => self.dispatch(number, origin, request, now),
                 Err(sentence) => self.refuse(number, sentence),
             },
-            Some(Kind::Reach) => self.reply(number, reply::Result::Payload(choice::reach(&self.links))),
-            _ => self.take(number, self.from, request, now),
+            Some(Kind::Reach) => self.reply(number, reply::Result::Payload(choice::reachability_response(&self.links))),
+            _ => self.dispatch(number, self.from, request, now),
         }
     }
 
     /// Dispatches a call to this node's handler, or queues it in its lane.
-    fn take(&mut self, number: u64, from: NodeId, request: Request, now: Instant) {
+    fn dispatch(&mut self, number: u64, from: NodeId, request: Request, now: Instant) {
         let Request { kind, group, lane, deadline_ms, payload, relayed: _, traceparent } = request;
-        let until = now + Duration::from_millis(u64::from(deadline_ms));
+        let deadline = now + Duration::from_millis(u64::from(deadline_ms));
         let call = PeerCall { from, kind, group, payload, deadline_ms };
-        let span = trace::go_on(&traceparent, || {
+        let span = trace::continue_trace(&traceparent, || {
             let asked = Kind::from_number(kind).map_or("unknown", |kind| kind.as_str_name());
             tracing::info_span!(target: trace::TRACE, "answer a node", otel.kind = "server", asked, from = %from, group)
         });
-        let job = Job { number, call, until, span };
+        let job = Job { number, call, deadline, span };
         if lane == 0 {
             if self.is_full() {
                 return self.refuse(number, "too many calls are in flight");
             }
             let (handler, replies) = (Arc::clone(&self.links.local.handler), self.replies.clone());
-            self.tasks.spawn(async move { answer(&*handler, &replies, job).await });
+            self.tasks.spawn(async move { handle_job(&*handler, &replies, job).await });
             return;
         }
         let lane = (from, lane);
@@ -173,12 +173,12 @@ impl Inbound {
     }
 
     /// Relays a call to its target node.
-    fn pass_on(&mut self, number: u64, request: Request, now: Instant) {
+    fn relay(&mut self, number: u64, request: Request, now: Instant) {
         let until = now + Duration::from_millis(u64::from(request.deadline_ms));
         if self.is_full() {
             return self.reply(number, reply::Result::NotPassedOn("too many calls are in flight".to_owned()));
         }
-        match self.passing.pass_on(&self.links, self.from, request) {
+        match self.relay_budget.forward(&self.links, self.from, request) {
             Ok(passed_on) => {
                 let replies = self.replies.clone();
                 let answering = async move { replies.send(reply_frame(number, passed_on.result().await)).await };
@@ -209,8 +209,8 @@ impl Inbound {
         self.tasks.spawn(async move {
             while let Some(job) = jobs.recv().await {
                 // Skip calls whose deadline has passed. The caller has given up, and they would delay the lane.
-                if job.until > Instant::now() {
-                    answer(&*handler, &replies, job).await;
+                if job.deadline > Instant::now() {
+                    handle_job(&*handler, &replies, job).await;
                 }
             }
         });
@@ -231,8 +231,8 @@ impl Inbound {
 }
 
 /// Handles one call within its deadline.
-async fn answer(handler: &dyn PeerHandler, replies: &mpsc::Sender<Frame>, job: Job) {
-    let Job { number, call, until, span } = job;
+async fn handle_job(handler: &dyn PeerHandler, replies: &mpsc::Sender<Frame>, job: Job) {
+    let Job { number, call, deadline, span } = job;
     let kind = call.kind;
     let handled = async {
         let result = match handler.handle(call).await {
@@ -249,7 +249,7 @@ async fn answer(handler: &dyn PeerHandler, replies: &mpsc::Sender<Frame>, job: J
         };
         let _ = replies.send(reply_frame(number, result)).await;
     };
-    let _ = tokio::time::timeout_at(until, handled).instrument(span).await;
+    let _ = tokio::time::timeout_at(deadline, handled).instrument(span).await;
 }
 
 fn reply_frame(call: u64, result: reply::Result) -> Frame {

@@ -2,7 +2,7 @@
 
 use crate::{
     limits::{CALL_DEADLINE_MAX, PAYLOAD_BYTES_MAX, QUEUE_BYTES_MAX},
-    links::batches::{Backlog, Batches, RequestBatches},
+    links::batches::{Backlog, FrameBatcher, RequestBatches},
     metrics::Metrics,
     transport::dial,
 };
@@ -27,44 +27,48 @@ type Outcome = Result<Bytes, CallError>;
 pub(crate) struct Link {
     queue: mpsc::Sender<Frame>,
     backlog: Backlog,
-    waiting: Mutex<Waiting>,
-    waiting_max: usize,
+    pending: Mutex<CallTable>,
+    pending_max: usize,
     /// The time of the peer's last response, or the link's creation time if there was none.
-    heard: Mutex<Instant>,
+    last_seen: Mutex<Instant>,
     metrics: Arc<Metrics>,
 }
 
 /// The calls on a link that have not received a response yet.
-struct Waiting {
-    next: u64,
+struct CallTable {
+    next_number: u64,
     calls: HashMap<u64, oneshot::Sender<Outcome>>,
     /// Set when the link closes.
-    ended: Option<String>,
+    close_reason: Option<String>,
 }
 
 impl Link {
     /// Creates a link that allows `waiting_max` pending calls, and the stream of its outgoing batches.
-    pub(crate) fn new(waiting_max: usize, metrics: Arc<Metrics>) -> (Arc<Self>, RequestBatches) {
-        let (queue, receiver) = mpsc::channel(waiting_max);
+    pub(crate) fn new(pending_max: usize, metrics: Arc<Metrics>) -> (Arc<Self>, RequestBatches) {
+        let (queue, receiver) = mpsc::channel(pending_max);
         let backlog = Backlog::default();
-        let batches = RequestBatches(Batches::new(receiver, Arc::clone(&backlog), Arc::clone(&metrics)));
-        let waiting = Mutex::new(Waiting { next: 1, calls: HashMap::new(), ended: None });
-        let heard = Mutex::new(Instant::now());
-        (Arc::new(Link { queue, backlog, waiting, waiting_max, heard, metrics }), batches)
+        let batches = RequestBatches(FrameBatcher::new(receiver, Arc::clone(&backlog), Arc::clone(&metrics)));
+        let pending = Mutex::new(CallTable { next_number: 1, calls: HashMap::new(), close_reason: None });
+        let last_seen = Mutex::new(Instant::now());
+        (Arc::new(Link { queue, backlog, pending, pending_max, last_seen, metrics }), batches)
     }
 
     /// Returns the time of the peer's last response.
-    pub(crate) fn heard(&self) -> Instant {
-        *self.heard.lock()
+    pub(crate) fn last_seen(&self) -> Instant {
+        *self.last_seen.lock()
     }
 
     /// Returns true if no response has arrived for the given time, whether or not calls were sent.
-    pub(crate) fn is_silent_for(&self, long: Duration) -> bool {
-        self.heard().elapsed() >= long
+    pub(crate) fn is_unresponsive_for(&self, long: Duration) -> bool {
+        self.last_seen().elapsed() >= long
     }
 
     /// Queues a call for sending. Never waits.
-    pub(crate) fn begin(self: &Arc<Self>, mut request: Request, deadline: Duration) -> Result<Answer, CallError> {
+    pub(crate) fn begin_call(
+        self: &Arc<Self>,
+        mut request: Request,
+        deadline: Duration,
+    ) -> Result<PendingCall, CallError> {
         let bytes = request.payload.len();
         if bytes > PAYLOAD_BYTES_MAX {
             return Err(CallError::Refused(format!(
@@ -72,7 +76,7 @@ impl Link {
             )));
         }
         let deadline = deadline.min(CALL_DEADLINE_MAX);
-        let until = Instant::now() + deadline;
+        let expires_at = Instant::now() + deadline;
         request.deadline_ms = u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX).max(1);
         let room = match self.queue.try_reserve() {
             Ok(room) => room,
@@ -84,31 +88,31 @@ impl Link {
             return Err(CallError::Full);
         }
         let (sender, receiver) = oneshot::channel();
-        let mut waiting = self.waiting.lock();
-        let refusal = match &waiting.ended {
+        let mut waiting = self.pending.lock();
+        let refusal = match &waiting.close_reason {
             Some(why) => Some(CallError::Unreachable(why.clone())),
-            None if waiting.calls.len() >= self.waiting_max => Some(CallError::Full),
+            None if waiting.calls.len() >= self.pending_max => Some(CallError::Full),
             None => None,
         };
         if let Some(refusal) = refusal {
             self.backlog.fetch_sub(bytes, Ordering::Relaxed);
             return Err(refusal);
         }
-        let call = waiting.next;
-        waiting.next += 1;
+        let call = waiting.next_number;
+        waiting.next_number += 1;
         waiting.calls.insert(call, sender);
         // Send while holding the lock, so that calls are queued in the order of their numbers.
         room.send(Frame { call, body: Some(frame::Body::Request(request)) });
         drop(waiting);
-        Ok(Answer { link: Arc::clone(self), call, receiver, until, deadline, settled: false })
+        Ok(PendingCall { link: Arc::clone(self), call, receiver, expires_at, deadline, completed: false })
     }
 
     /// Completes the pending calls with the responses in a batch. On error, the caller must close the link.
     pub(crate) fn receive(&self, batch: FrameBatch) -> Result<(), String> {
-        *self.heard.lock() = Instant::now();
+        *self.last_seen.lock() = Instant::now();
         let mut answered = Vec::with_capacity(batch.frames.len());
         {
-            let mut waiting = self.waiting.lock();
+            let mut waiting = self.pending.lock();
             for frame in batch.frames {
                 let Some(frame::Body::Reply(answer)) = frame.body else {
                     return Err("the peer sent a frame that is not a response".to_owned());
@@ -138,7 +142,7 @@ impl Link {
             let taken = match answers.message().await {
                 Ok(Some(batch)) => dial::check_version(batch.version).and_then(|()| self.receive(batch)),
                 Ok(None) => Err("the peer closed the link".to_owned()),
-                Err(status) => Err(dial::sentence(&status)),
+                Err(status) => Err(dial::status_text(&status)),
             };
             if let Err(why) = taken {
                 return why;
@@ -147,10 +151,10 @@ impl Link {
     }
 
     /// Closes the link. Pending calls fail with `CallError::Unknown`, and later calls with `CallError::Unreachable`.
-    pub(crate) fn end(&self, why: &str) {
+    pub(crate) fn close(&self, why: &str) {
         let calls = {
-            let mut waiting = self.waiting.lock();
-            waiting.ended.get_or_insert_with(|| why.to_owned());
+            let mut waiting = self.pending.lock();
+            waiting.close_reason.get_or_insert_with(|| why.to_owned());
             std::mem::take(&mut waiting.calls)
         };
         for sender in calls.into_values() {
@@ -159,45 +163,45 @@ impl Link {
     }
 
     fn unreachable(&self) -> CallError {
-        let why = self.waiting.lock().ended.clone();
+        let why = self.pending.lock().close_reason.clone();
         CallError::Unreachable(why.unwrap_or_else(|| "the link is closed".to_owned()))
     }
 }
 
 /// A call in flight. Dropping this value discards the response.
-pub struct Answer {
+pub struct PendingCall {
     link: Arc<Link>,
     call: u64,
     receiver: oneshot::Receiver<Outcome>,
-    until: Instant,
+    expires_at: Instant,
     deadline: Duration,
-    settled: bool,
+    completed: bool,
 }
 
-impl Answer {
+impl PendingCall {
     /// Waits for the response until the deadline, which is measured from the start of the call.
     ///
     /// # Errors
     /// `Refused` if the peer rejected the call, `Unreachable` if a relay could not forward it, and `Unknown` if the
     /// call timed out or the link broke.
     pub async fn wait(mut self) -> Result<Bytes, CallError> {
-        let outcome = match tokio::time::timeout_at(self.until, &mut self.receiver).await {
+        let outcome = match tokio::time::timeout_at(self.expires_at, &mut self.receiver).await {
             Ok(Ok(outcome)) => {
-                self.settled = true;
+                self.completed = true;
                 outcome
             }
             Ok(Err(_)) => Err(CallError::Unknown("the link ended".to_owned())),
             Err(_) => Err(CallError::Unknown(format!("timed out after {} ms", self.deadline.as_millis()))),
         };
-        self.link.metrics.call(&outcome);
+        self.link.metrics.record_call(&outcome);
         outcome
     }
 }
 
-impl Drop for Answer {
+impl Drop for PendingCall {
     fn drop(&mut self) {
-        if !self.settled {
-            self.link.waiting.lock().calls.remove(&self.call);
+        if !self.completed {
+            self.link.pending.lock().calls.remove(&self.call);
         }
     }
 }
@@ -230,26 +234,26 @@ mod tests {
     #[tokio::test]
     async fn answers_find_their_calls_in_any_order() {
         let (link, _batches) = link(10);
-        let calls: Vec<Answer> = (0..3).map(|_| link.begin(request(1), SECOND).unwrap()).collect();
+        let calls: Vec<PendingCall> = (0..3).map(|_| link.begin_call(request(1), SECOND).unwrap()).collect();
         link.receive(replies(&[3, 1, 99, 2])).unwrap();
         for (answer, expected) in calls.into_iter().zip(["1", "2", "3"]) {
             assert_eq!(answer.wait().await, Ok(Bytes::from_static(expected.as_bytes())));
         }
-        assert!(link.waiting.lock().calls.is_empty());
+        assert!(link.pending.lock().calls.is_empty());
     }
 
     #[tokio::test]
     async fn a_call_given_up_frees_its_room() {
         let (link, mut batches) = link(2);
-        let first = link.begin(request(1), SECOND).unwrap();
-        let _second = link.begin(request(1), SECOND).unwrap();
-        assert_eq!(link.begin(request(1), SECOND).err(), Some(CallError::Full));
+        let first = link.begin_call(request(1), SECOND).unwrap();
+        let _second = link.begin_call(request(1), SECOND).unwrap();
+        assert_eq!(link.begin_call(request(1), SECOND).err(), Some(CallError::Full));
         drop(first);
         // The writer has not taken the frames yet: the queue still has no room.
-        assert_eq!(link.begin(request(1), SECOND).err(), Some(CallError::Full));
+        assert_eq!(link.begin_call(request(1), SECOND).err(), Some(CallError::Full));
         assert_eq!(batches.next().await.unwrap().frames.len(), 2);
-        let _third = link.begin(request(1), SECOND).unwrap();
-        assert_eq!(link.begin(request(1), SECOND).err(), Some(CallError::Full));
+        let _third = link.begin_call(request(1), SECOND).unwrap();
+        assert_eq!(link.begin_call(request(1), SECOND).err(), Some(CallError::Full));
     }
 
     #[tokio::test]
@@ -258,7 +262,7 @@ mod tests {
         let mut calls = Vec::new();
         let mut refusal = None;
         for _ in 0..100 {
-            match link.begin(request(PAYLOAD_BYTES_MAX / 4), SECOND) {
+            match link.begin_call(request(PAYLOAD_BYTES_MAX / 4), SECOND) {
                 Ok(answer) => calls.push(answer),
                 Err(error) => refusal = Some(error),
             }
@@ -268,17 +272,17 @@ mod tests {
         while link.backlog.load(Ordering::Relaxed) > 0 {
             assert!(batches.next().await.is_some());
         }
-        assert!(matches!(link.begin(request(PAYLOAD_BYTES_MAX + 1), SECOND), Err(CallError::Refused(_))));
+        assert!(matches!(link.begin_call(request(PAYLOAD_BYTES_MAX + 1), SECOND), Err(CallError::Refused(_))));
     }
 
     #[tokio::test]
     async fn the_end_of_a_link_settles_all_calls_at_once() {
         let (link, _batches) = link(10);
-        let call = link.begin(request(1), 60 * SECOND).unwrap();
-        link.end("the wire was cut");
+        let call = link.begin_call(request(1), 60 * SECOND).unwrap();
+        link.close("the wire was cut");
         let outcome = call.wait().now_or_never().unwrap();
         assert_eq!(outcome, Err(CallError::Unknown("the link ended: the wire was cut".to_owned())));
-        let refusal = link.begin(request(1), SECOND).err();
+        let refusal = link.begin_call(request(1), SECOND).err();
         assert_eq!(refusal, Some(CallError::Unreachable("the wire was cut".to_owned())));
     }
 

@@ -2,11 +2,11 @@
 
 use crate::{
     limits::{
-        BACKOFF_FIRST, BACKOFF_MAX, DIAL_DEADLINE, LINK_STEADY, MESSAGE_BYTES_MAX, NO_LINK_LOG_INTERVAL,
+        BACKOFF_INITIAL, BACKOFF_MAX, BACKOFF_RESET_UPTIME, DIAL_TIMEOUT, MESSAGE_BYTES_MAX, NO_LINK_LOG_INTERVAL,
         REPLY_QUEUE_MAX,
     },
     links::{
-        batches::{Backlog, Batches, RequestBatches},
+        batches::{Backlog, FrameBatcher, RequestBatches},
         inbound::Inbound,
         inbound_links::DialledBy,
         link::Link,
@@ -24,19 +24,19 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Streaming, transport::Channel};
 
 /// A new link, its response stream and the gRPC client of its connection.
-type Opened = (Arc<Link>, Streaming<FrameBatch>, MeshClient<Channel>);
+type OpenedLink = (Arc<Link>, Streaming<FrameBatch>, MeshClient<Channel>);
 
 /// Consecutive failed dials, and when that was last logged.
 #[derive(Default)]
-struct Failures {
+struct DialFailures {
     tries: u64,
     logged_at: Option<Instant>,
 }
 
-impl Failures {
+impl DialFailures {
     /// Records a failed dial. Returns the failure count if a warning is due: on the first failure, then once per log
     /// interval.
-    fn one_more(&mut self, now: Instant) -> Option<u64> {
+    fn record_failure(&mut self, now: Instant) -> Option<u64> {
         self.tries += 1;
         let is_due = self.logged_at.is_none_or(|logged_at| now.duration_since(logged_at) >= NO_LINK_LOG_INTERVAL);
         is_due.then(|| {
@@ -49,49 +49,49 @@ impl Failures {
 /// Starts a link task for each new peer and stops the tasks of removed peers.
 pub(crate) fn set_peers(links: &Arc<Links>, wanted: BTreeMap<NodeId, String>) {
     let changed = links.peers.set(wanted, |id, address| {
-        let peer = Arc::new(Peer::new(id, address, links.local.ended.child_token()));
-        links.local.tasks.spawn(keep_link(Arc::clone(&peer), Arc::clone(links)));
+        let peer = Arc::new(Peer::new(id, address, links.local.shutdown.child_token()));
+        links.local.tasks.spawn(maintain_link(Arc::clone(&peer), Arc::clone(links)));
         peer
     });
     // A new peer may already have dialled this node, in which case it is connected immediately.
-    changed.into_iter().for_each(|id| links.look_at(id));
+    changed.into_iter().for_each(|id| links.refresh_connectivity(id));
     links.peers.changed.notify_one();
 }
 
 /// Maintains a link to the peer until the peer's stop token is cancelled.
-async fn keep_link(peer: Arc<Peer>, links: Arc<Links>) {
+async fn maintain_link(peer: Arc<Peer>, links: Arc<Links>) {
     let mut identity = links.local.identity.subscribe();
-    let mut pause = BACKOFF_FIRST;
-    let mut failures = Failures::default();
+    let mut pause = BACKOFF_INITIAL;
+    let mut failures = DialFailures::default();
     loop {
         let known = identity.wait_for(Option::is_some);
         match peer.stop.run_until_cancelled(known).await {
             Some(Ok(_)) => {}
             Some(Err(_)) | None => break,
         }
-        let opened = match peer.stop.run_until_cancelled(tokio::time::timeout(DIAL_DEADLINE, open(&peer, &links))).await
+        let opened = match peer.stop.run_until_cancelled(tokio::time::timeout(DIAL_TIMEOUT, open(&peer, &links))).await
         {
             None => break,
             Some(Ok(opened)) => opened,
             Some(Err(_)) => {
-                let ms = DIAL_DEADLINE.as_millis();
+                let ms = DIAL_TIMEOUT.as_millis();
                 Err(DialError::Unreachable(format!("connecting to {} timed out after {ms} ms", peer.address())))
             }
         };
         match opened {
             Ok((link, answers, client)) => {
                 tracing::info!(peer = %peer.id, node = %links.local.name, "link up");
-                failures = Failures::default();
+                failures = DialFailures::default();
                 let since = Instant::now();
-                let why = hold(&peer, &links, &link, answers, client).await;
+                let why = run_link(&peer, &links, &link, answers, client).await;
                 tracing::info!(peer = %peer.id, node = %links.local.name, %why, "link down");
-                if since.elapsed() >= LINK_STEADY {
-                    pause = BACKOFF_FIRST;
+                if since.elapsed() >= BACKOFF_RESET_UPTIME {
+                    pause = BACKOFF_INITIAL;
                 }
             }
             Err(error) => {
                 let why = error.to_string();
-                match failures.one_more(Instant::now()) {
+                match failures.record_failure(Instant::now()) {
                     Some(tries) => tracing::warn!(peer = %peer.id, tries, %why, "cannot connect to peer"),
                     None => tracing::debug!(peer = %peer.id, %why, "cannot connect to peer"),
                 }
@@ -102,26 +102,26 @@ async fn keep_link(peer: Arc<Peer>, links: Arc<Links>) {
         pause = (pause * 2).min(BACKOFF_MAX);
         tokio::select! {
             () = peer.stop.cancelled() => break,
-            () = peer.moved.notified() => pause = BACKOFF_FIRST,
+            () = peer.address_changed.notified() => pause = BACKOFF_INITIAL,
             () = tokio::time::sleep(wait) => {}
         }
     }
     *peer.state.write() = State::Down("this node no longer connects to the peer".to_owned());
 }
 
-async fn open(peer: &Peer, links: &Links) -> Result<Opened, DialError> {
+async fn open(peer: &Peer, links: &Links) -> Result<OpenedLink, DialError> {
     let dialled = dial::dial(&links.local, &peer.address(), Some(peer.id)).await?;
     let mut client = MeshClient::new(dialled.channel)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let (link, batches) = Link::new(links.local.call_queue_max, Arc::clone(&links.local.metrics));
     let answers = client.link(batches).await;
-    let answers = answers.map_err(|status| DialError::Unreachable(dial::sentence(&status)))?;
+    let answers = answers.map_err(|status| DialError::Unreachable(dial::status_text(&status)))?;
     Ok((link, answers.into_inner(), client))
 }
 
 /// Runs a link until it closes, then fails its pending calls with an unknown outcome. Returns the close reason.
-async fn hold(
+async fn run_link(
     peer: &Peer,
     links: &Arc<Links>,
     link: &Arc<Link>,
@@ -129,8 +129,8 @@ async fn hold(
     client: MeshClient<Channel>,
 ) -> String {
     *peer.state.write() = State::Up(Arc::clone(link));
-    links.look_at(peer.id);
-    let ended = links.local.ended.child_token();
+    links.refresh_connectivity(peer.id);
+    let ended = links.local.shutdown.child_token();
     let _ended = ended.clone().drop_guard();
     links.local.tasks.spawn(serve_return_link(Arc::clone(links), peer.id, client, ended));
     let mut identity = links.local.identity.subscribe();
@@ -143,8 +143,8 @@ async fn hold(
     };
     // Mark the link as down first, so that a caller whose call fails does not see it as up.
     *peer.state.write() = State::Down(why.clone());
-    links.look_at(peer.id);
-    link.end(&why);
+    links.refresh_connectivity(peer.id);
+    link.close(&why);
     links.local.metrics.breaks.increment(1);
     why
 }
@@ -152,7 +152,7 @@ async fn hold(
 /// Serves the peer's calls on a connection that this node dialled, until `ended` is cancelled.
 async fn serve_return_link(links: Arc<Links>, peer: NodeId, mut client: MeshClient<Channel>, ended: CancellationToken) {
     let (replies, queue) = mpsc::channel(REPLY_QUEUE_MAX);
-    let batches = RequestBatches(Batches::new(queue, Backlog::default(), Arc::clone(&links.local.metrics)));
+    let batches = RequestBatches(FrameBatcher::new(queue, Backlog::default(), Arc::clone(&links.local.metrics)));
     match ended.run_until_cancelled(client.return_link(batches)).await {
         Some(Ok(calls)) => {
             Inbound::new(peer, links, replies, Arc::default())
@@ -160,7 +160,7 @@ async fn serve_return_link(links: Arc<Links>, peer: NodeId, mut client: MeshClie
                 .await;
         }
         // Older releases do not support return links and reject the RPC.
-        Some(Err(status)) => tracing::debug!(%peer, why = dial::sentence(&status), "cannot open a return link"),
+        Some(Err(status)) => tracing::debug!(%peer, why = dial::status_text(&status), "cannot open a return link"),
         None => {}
     }
 }

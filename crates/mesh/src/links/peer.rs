@@ -1,9 +1,9 @@
 //! The address and current outbound link of one peer.
 
 use crate::{
-    limits::{REACH_WITHIN, SILENT_AFTER},
+    limits::{REACHABILITY_TIMEOUT, UNRESPONSIVE_AFTER},
     links::{
-        link::{Answer, Link},
+        link::{Link, PendingCall},
         return_links::ReturnLinks,
     },
 };
@@ -19,7 +19,7 @@ pub(crate) struct Peer {
     pub(crate) id: NodeId,
     address: Mutex<String>,
     /// Notified when the address changes, so that the link task redials immediately.
-    pub(crate) moved: Notify,
+    pub(crate) address_changed: Notify,
     pub(crate) state: RwLock<State>,
     pub(crate) stop: CancellationToken,
 }
@@ -33,7 +33,7 @@ pub(crate) enum State {
 impl Peer {
     pub(crate) fn new(id: NodeId, address: String, stop: CancellationToken) -> Self {
         let state = RwLock::new(State::Down("not dialled yet".to_owned()));
-        Peer { id, address: Mutex::new(address), moved: Notify::new(), state, stop }
+        Peer { id, address: Mutex::new(address), address_changed: Notify::new(), state, stop }
     }
 
     pub(crate) fn address(&self) -> String {
@@ -41,52 +41,52 @@ impl Peer {
     }
 
     /// Sets the address for future dials. An open link stays open, because the peer has already authenticated on it.
-    pub(crate) fn move_to(&self, address: &str) {
+    pub(crate) fn set_address(&self, address: &str) {
         let mut present = self.address.lock();
         if *present != address {
             address.clone_into(&mut present);
-            self.moved.notify_one();
+            self.address_changed.notify_one();
         }
     }
 
     /// Starts a call on the outbound link. Uses the return link instead if the outbound link is down, or if only the
     /// return link is responsive.
-    pub(crate) fn begin(
+    pub(crate) fn begin_call(
         &self,
         returns: &ReturnLinks,
         request: Request,
         deadline: Duration,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<PendingCall, CallError> {
         let link = match &*self.state.read() {
-            State::Up(link) if !link.is_silent_for(SILENT_AFTER) => Arc::clone(link),
+            State::Up(link) if !link.is_unresponsive_for(UNRESPONSIVE_AFTER) => Arc::clone(link),
             State::Up(link) => {
-                let answering = returns.get(self.id).filter(|other| !other.is_silent_for(SILENT_AFTER));
+                let answering = returns.get(self.id).filter(|other| !other.is_unresponsive_for(UNRESPONSIVE_AFTER));
                 answering.unwrap_or_else(|| Arc::clone(link))
             }
             State::Down(why) => returns.get(self.id).ok_or_else(|| CallError::Unreachable(why.clone()))?,
         };
-        link.begin(request, deadline)
+        link.begin_call(request, deadline)
     }
 
     /// Probes the outbound link and the return link if the outbound link has had no recent response. This identifies
     /// the working link before a call needs it.
-    pub(crate) fn ask_on_both_if_silent(&self, returns: &ReturnLinks, request: &Request) {
+    pub(crate) fn probe_links_if_unresponsive(&self, returns: &ReturnLinks, request: &Request) {
         let State::Up(own) = &*self.state.read() else { return };
-        if own.is_silent_for(SILENT_AFTER / 2) {
+        if own.is_unresponsive_for(UNRESPONSIVE_AFTER / 2) {
             for link in [Some(Arc::clone(own)), returns.get(self.id)].into_iter().flatten() {
                 // The result is not needed, because the link records the time of every response.
-                drop(link.begin(request.clone(), REACH_WITHIN));
+                drop(link.begin_call(request.clone(), REACHABILITY_TIMEOUT));
             }
         }
     }
 
     /// Returns the time of the peer's last response on either link.
-    pub(crate) fn heard(&self, returns: &ReturnLinks) -> Option<Instant> {
+    pub(crate) fn last_seen(&self, returns: &ReturnLinks) -> Option<Instant> {
         let own = match &*self.state.read() {
-            State::Up(link) => Some(link.heard()),
+            State::Up(link) => Some(link.last_seen()),
             State::Down(_) => None,
         };
-        own.max(returns.get(self.id).map(|link| link.heard()))
+        own.max(returns.get(self.id).map(|link| link.last_seen()))
     }
 
     /// Returns true if the outbound link or the return link is open.

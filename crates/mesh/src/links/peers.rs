@@ -42,7 +42,7 @@ impl Peers {
         });
         for (id, address) in wanted {
             if let Some(peer) = by_id.get(&id) {
-                peer.move_to(&address);
+                peer.set_address(&address);
                 continue;
             }
             by_id.insert(id, start(id, address));

@@ -16,19 +16,19 @@ impl ReturnLinks {
         self.0.lock().get(&peer).cloned()
     }
 
-    pub(crate) fn end_all(&self, why: &str) {
+    pub(crate) fn close_all(&self, why: &str) {
         let all = std::mem::take(&mut *self.0.lock());
-        all.into_values().for_each(|link| link.end(why));
+        all.into_values().for_each(|link| link.close(why));
     }
 
-    pub(crate) fn enter(&self, peer: NodeId, link: &Arc<Link>) {
+    pub(crate) fn register(&self, peer: NodeId, link: &Arc<Link>) {
         let former = self.0.lock().insert(peer, Arc::clone(link));
         if let Some(former) = former {
-            former.end("the peer reconnected");
+            former.close("the peer reconnected");
         }
     }
 
-    pub(crate) fn leave(&self, peer: NodeId, link: &Arc<Link>) {
+    pub(crate) fn unregister(&self, peer: NodeId, link: &Arc<Link>) {
         let mut newest = self.0.lock();
         if newest.get(&peer).is_some_and(|newest| Arc::ptr_eq(newest, link)) {
             newest.remove(&peer);

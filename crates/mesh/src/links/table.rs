@@ -1,9 +1,9 @@
 //! The table of this node's links, which selects the link for each call.
 
 use crate::{
-    links::{inbound_links::InboundLinks, link::Answer, peers::Peers, return_links::ReturnLinks},
-    local::Local,
-    relay::next_hops::{NextHop, NextHops, enveloped},
+    links::{inbound_links::InboundLinks, link::PendingCall, peers::Peers, return_links::ReturnLinks},
+    local::LocalNode,
+    relay::next_hops::{NextHop, NextHops, wrap_in_envelope},
 };
 use rollcall_contracts::CallError;
 use rollcall_proto::{Kind, Request};
@@ -12,35 +12,40 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::sync::watch;
 
 pub(crate) struct Links {
-    pub(crate) local: Local,
+    pub(crate) local: LocalNode,
     pub(crate) connected: watch::Sender<BTreeSet<NodeId>>,
     pub(crate) peers: Peers,
-    pub(crate) ways: NextHops,
+    pub(crate) next_hops: NextHops,
     pub(crate) inbound: InboundLinks,
-    pub(crate) returns: ReturnLinks,
+    pub(crate) return_links: ReturnLinks,
 }
 
 impl Links {
-    pub(crate) fn new(local: Local) -> Self {
+    pub(crate) fn new(local: LocalNode) -> Self {
         Links {
             local,
             connected: watch::Sender::default(),
             peers: Peers::default(),
-            ways: NextHops::default(),
+            next_hops: NextHops::default(),
             inbound: InboundLinks::default(),
-            returns: ReturnLinks::default(),
+            return_links: ReturnLinks::default(),
         }
     }
 
     /// Starts a call to a peer, through a relay if one is selected and otherwise directly.
-    pub(crate) fn begin(&self, to: NodeId, request: Request, deadline: Duration) -> Result<Answer, CallError> {
+    pub(crate) fn begin_call(
+        &self,
+        to: NodeId,
+        request: Request,
+        deadline: Duration,
+    ) -> Result<PendingCall, CallError> {
         let Some(peer) = self.peers.get(to) else {
             return Err(CallError::Unreachable(format!("node {to} is not a peer of this node")));
         };
-        if let Some(NextHop::Over(node)) = self.ways.way(to)
+        if let Some(NextHop::Relay(node)) = self.next_hops.next_hop(to)
             && let Some(common) = self.peers.get(node)
         {
-            match common.begin(&self.returns, enveloped(Kind::Relay, to, request.clone()), deadline) {
+            match common.begin_call(&self.return_links, wrap_in_envelope(Kind::Relay, to, request.clone()), deadline) {
                 // Nothing was sent to the relay, so try the direct link, which may be up again.
                 Err(CallError::Unreachable(_)) => {}
                 begun => {
@@ -49,17 +54,17 @@ impl Links {
                 }
             }
         }
-        peer.begin(&self.returns, request, deadline)
+        peer.begin_call(&self.return_links, request, deadline)
     }
 
     /// Updates the set of connected peers after a link to the given peer has opened or closed.
-    pub(crate) fn look_at(&self, id: NodeId) {
+    pub(crate) fn refresh_connectivity(&self, id: NodeId) {
         // Read the state under the channel's lock, so that a concurrent update cannot publish a stale value.
         self.connected.send_if_modified(|set| {
-            let is_up = self.peers.get(id).is_some_and(|peer| peer.is_up(&self.returns));
+            let is_up = self.peers.get(id).is_some_and(|peer| peer.is_up(&self.return_links));
             if is_up { set.insert(id) } else { set.remove(&id) }
         });
-        self.ways.look(&self.connected);
+        self.next_hops.publish(&self.connected);
         let count = u32::try_from(self.connected.borrow().len()).unwrap_or(u32::MAX);
         self.local.metrics.links.set(f64::from(count));
     }

@@ -3,7 +3,7 @@
 
 use crate::{
     limits::RELAY_BYTES_MAX,
-    links::{link::Answer, table::Links},
+    links::{link::PendingCall, table::Links},
     relay::next_hops,
 };
 use rollcall_contracts::CallError;
@@ -19,37 +19,37 @@ use std::{
 
 /// Counts and limits the payload bytes of in-flight calls that this node relays for one peer.
 #[derive(Default)]
-pub(crate) struct Passing(Arc<AtomicUsize>);
+pub(crate) struct RelayBudget(Arc<AtomicUsize>);
 
 /// The bytes reserved for one relayed call. Dropping this value releases them.
-struct Room {
-    passing: Arc<AtomicUsize>,
+struct RelayReservation {
+    bytes_in_flight: Arc<AtomicUsize>,
     bytes: usize,
 }
 
-impl Drop for Room {
+impl Drop for RelayReservation {
     fn drop(&mut self) {
-        self.passing.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.bytes_in_flight.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
 /// A call that this node has forwarded to its target.
-pub(crate) struct PassedOn {
-    answer: Answer,
-    _room: Room,
+pub(crate) struct ForwardedCall {
+    call: PendingCall,
+    _reservation: RelayReservation,
 }
 
-impl PassedOn {
+impl ForwardedCall {
     /// Waits for the target's response and converts it into the reply to the originating node.
     pub(crate) async fn result(self) -> reply::Result {
-        match self.answer.wait().await {
+        match self.call.wait().await {
             Ok(payload) => reply::Result::Payload(payload),
-            Err(error) => result_of(error),
+            Err(error) => error_to_reply(error),
         }
     }
 }
 
-fn result_of(error: CallError) -> reply::Result {
+fn error_to_reply(error: CallError) -> reply::Result {
     match error {
         CallError::Refused(sentence) => reply::Result::Refused(sentence),
         CallError::Unreachable(why) => reply::Result::NotPassedOn(why),
@@ -58,15 +58,20 @@ fn result_of(error: CallError) -> reply::Result {
     }
 }
 
-impl Passing {
+impl RelayBudget {
     /// Forwards a call to its target. Calls are sent in the order in which this method is invoked.
     ///
     /// # Errors
     /// Returns the reply for the originating node if the call was not forwarded.
-    pub(crate) fn pass_on(&self, links: &Links, origin: NodeId, request: Request) -> Result<PassedOn, reply::Result> {
+    pub(crate) fn forward(
+        &self,
+        links: &Links,
+        origin: NodeId,
+        request: Request,
+    ) -> Result<ForwardedCall, reply::Result> {
         let not = |why: &str| Err(reply::Result::NotPassedOn(why.to_owned()));
         let deadline = Duration::from_millis(u64::from(request.deadline_ms));
-        let Some((target, request)) = opened(request) else {
+        let Some((target, request)) = open_envelope(request) else {
             return not("the envelope of a relayed call is missing or nested");
         };
         if links.peers.get(origin).is_none() {
@@ -75,20 +80,20 @@ impl Passing {
         let Some(peer) = links.peers.get(target).filter(|_| target != origin) else {
             return not("the target is not a peer of this node");
         };
-        let Some(room) = self.room(request.payload.len()) else {
+        let Some(room) = self.try_reserve(request.payload.len()) else {
             links.local.metrics.relay_full.increment(1);
             return not("the caller has too many relayed bytes in flight");
         };
         // Use the direct link, because a call may be relayed only once.
-        let answer = peer
-            .begin(&links.returns, next_hops::enveloped(Kind::Relayed, origin, request), deadline)
-            .map_err(result_of)?;
+        let call = peer
+            .begin_call(&links.return_links, next_hops::wrap_in_envelope(Kind::Relayed, origin, request), deadline)
+            .map_err(error_to_reply)?;
         links.local.metrics.relayed_through.increment(1);
-        Ok(PassedOn { answer, _room: room })
+        Ok(ForwardedCall { call, _reservation: room })
     }
 
-    fn room(&self, bytes: usize) -> Option<Room> {
-        let room = Room { passing: Arc::clone(&self.0), bytes };
+    fn try_reserve(&self, bytes: usize) -> Option<RelayReservation> {
+        let room = RelayReservation { bytes_in_flight: Arc::clone(&self.0), bytes };
         let before = self.0.fetch_add(bytes, Ordering::Relaxed);
         (before == 0 || before + bytes <= RELAY_BYTES_MAX).then_some(room)
     }
@@ -98,8 +103,12 @@ impl Passing {
 ///
 /// # Errors
 /// Fails if the envelope is invalid, or if the origin and the relay are not two different known members.
-pub(crate) fn taken_out(links: &Links, common: NodeId, request: Request) -> Result<(NodeId, Request), &'static str> {
-    let Some((origin, request)) = opened(request) else {
+pub(crate) fn unwrap_relayed(
+    links: &Links,
+    common: NodeId,
+    request: Request,
+) -> Result<(NodeId, Request), &'static str> {
+    let Some((origin, request)) = open_envelope(request) else {
         return Err("the envelope of a relayed call is missing or nested");
     };
     let known = |node| links.peers.get(node).is_some();
@@ -112,7 +121,7 @@ pub(crate) fn taken_out(links: &Links, common: NodeId, request: Request) -> Resu
 
 /// Returns the node named in the envelope and the inner call, or `None` if the envelope is missing or the inner call
 /// belongs to the relay protocol.
-fn opened(request: Request) -> Option<(NodeId, Request)> {
+fn open_envelope(request: Request) -> Option<(NodeId, Request)> {
     let Request { kind: _, group, lane: _, deadline_ms, payload, relayed, traceparent } = request;
     let relayed = relayed?;
     if let Some(Kind::Relay | Kind::Relayed | Kind::Reach) = Kind::from_number(relayed.kind) {
@@ -131,14 +140,15 @@ mod tests {
 
     #[test]
     fn what_is_passed_on_at_once_is_bounded_but_a_single_call_always_passes() {
-        let passing = Passing::default();
-        let large = passing.room(2 * RELAY_BYTES_MAX).unwrap();
-        assert!(passing.room(1).is_none());
+        let passing = RelayBudget::default();
+        let large = passing.try_reserve(2 * RELAY_BYTES_MAX).unwrap();
+        assert!(passing.try_reserve(1).is_none());
         drop(large);
-        let halves = [passing.room(RELAY_BYTES_MAX / 2).unwrap(), passing.room(RELAY_BYTES_MAX / 2).unwrap()];
-        assert!(passing.room(1).is_none());
+        let halves =
+            [passing.try_reserve(RELAY_BYTES_MAX / 2).unwrap(), passing.try_reserve(RELAY_BYTES_MAX / 2).unwrap()];
+        assert!(passing.try_reserve(1).is_none());
         drop(halves);
-        assert!(passing.room(1).is_some());
+        assert!(passing.try_reserve(1).is_some());
         assert_eq!(passing.0.load(Ordering::Relaxed), 0);
     }
 
@@ -153,13 +163,13 @@ mod tests {
             relayed: None,
             traceparent: "00-1-2-01".to_owned(),
         };
-        let envelope = next_hops::enveloped(Kind::Relay, NodeId(7), call.clone());
+        let envelope = next_hops::wrap_in_envelope(Kind::Relay, NodeId(7), call.clone());
         assert_eq!((envelope.kind, envelope.lane), (Kind::Relay.number(), 0));
-        assert_eq!(opened(envelope.clone()), Some((NodeId(7), call)));
+        assert_eq!(open_envelope(envelope.clone()), Some((NodeId(7), call)));
         for kind in [Kind::Relay, Kind::Relayed, Kind::Reach] {
             let call = Request { kind: kind.number(), ..Request::default() };
-            assert_eq!(opened(next_hops::enveloped(Kind::Relay, NodeId(7), call)), None);
+            assert_eq!(open_envelope(next_hops::wrap_in_envelope(Kind::Relay, NodeId(7), call)), None);
         }
-        assert_eq!(opened(Request { relayed: None, ..envelope }), None);
+        assert_eq!(open_envelope(Request { relayed: None, ..envelope }), None);
     }
 }

@@ -6,7 +6,10 @@
 //! two directions between a pair of nodes are selected independently.
 
 use crate::{
-    limits::{REACH_EVERY, REACH_NODES_MAX, REACH_WITHIN, RELAY_AFTER, RELAY_UNTIL_UP_FOR, SILENT_AFTER},
+    limits::{
+        REACHABILITY_INTERVAL, REACHABILITY_TIMEOUT, REACHABLE_NODES_MAX, RELAY_FAILBACK_DELAY, RELAY_FAILOVER_DELAY,
+        UNRESPONSIVE_AFTER,
+    },
     links::table::Links,
 };
 use bytes::Bytes;
@@ -24,7 +27,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 /// The observed state of the direct link to one peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct LinkState {
-    answers: bool,
+    is_responsive: bool,
     since: Instant,
 }
 
@@ -33,26 +36,26 @@ struct LinkState {
 struct LinkStates(BTreeMap<NodeId, LinkState>);
 
 impl LinkStates {
-    fn note(&mut self, peers: &BTreeSet<NodeId>, answering: &BTreeSet<NodeId>, now: Instant) {
+    fn update(&mut self, peers: &BTreeSet<NodeId>, answering: &BTreeSet<NodeId>, now: Instant) {
         self.0.retain(|peer, _| peers.contains(peer));
         for peer in peers {
-            let answers = answering.contains(peer);
-            let state = self.0.entry(*peer).or_insert(LinkState { answers, since: now });
-            if state.answers != answers {
-                *state = LinkState { answers, since: now };
+            let is_responsive = answering.contains(peer);
+            let state = self.0.entry(*peer).or_insert(LinkState { is_responsive, since: now });
+            if state.is_responsive != is_responsive {
+                *state = LinkState { is_responsive, since: now };
             }
         }
     }
 
     /// Returns the peers whose calls should go through a relay.
-    fn wanting(&self, relayed: &BTreeMap<NodeId, NodeId>, now: Instant) -> BTreeSet<NodeId> {
+    fn peers_needing_relay(&self, relayed: &BTreeMap<NodeId, NodeId>, now: Instant) -> BTreeSet<NodeId> {
         let wants = |(peer, state): (&NodeId, &LinkState)| {
             let lasts = now.duration_since(state.since);
             let is_relayed = relayed.contains_key(peer);
-            let wants = if state.answers {
-                is_relayed && lasts < RELAY_UNTIL_UP_FOR
+            let wants = if state.is_responsive {
+                is_relayed && lasts < RELAY_FAILBACK_DELAY
             } else {
-                is_relayed || lasts >= RELAY_AFTER
+                is_relayed || lasts >= RELAY_FAILOVER_DELAY
             };
             wants.then_some(*peer)
         };
@@ -62,11 +65,11 @@ impl LinkStates {
 
 /// The nodes that each connected peer reports as reachable. The value is `None` if the peer is unresponsive or has not
 /// reported yet.
-type Reach = BTreeMap<NodeId, Option<BTreeSet<NodeId>>>;
+type Reachability = BTreeMap<NodeId, Option<BTreeSet<NodeId>>>;
 
 /// Selects the relay for a peer. Prefers the current relay if it still reaches the peer, then the lowest node id that
 /// does. Otherwise keeps the current relay if it is connected but has no valid report.
-fn common_node(peer: NodeId, present: Option<NodeId>, reach: &Reach) -> Option<NodeId> {
+fn select_relay(peer: NodeId, present: Option<NodeId>, reach: &Reachability) -> Option<NodeId> {
     let reaches = |node: &NodeId| reach.get(node).and_then(Option::as_ref).is_some_and(|set| set.contains(&peer));
     let silent = |node: &NodeId| reach.get(node).is_some_and(Option::is_none);
     let lowest = || reach.keys().find(|node| **node != peer && reaches(node)).copied();
@@ -75,45 +78,45 @@ fn common_node(peer: NodeId, present: Option<NodeId>, reach: &Reach) -> Option<N
 
 /// The link states and reachability reports from which relays are selected.
 #[derive(Default)]
-struct Known {
+struct RelaySelector {
     states: LinkStates,
     /// The latest reachability report of each peer.
-    said: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// The peers with a reachability query in flight.
-    asked: BTreeSet<NodeId>,
+    queries_in_flight: BTreeSet<NodeId>,
 }
 
-impl Known {
+impl RelaySelector {
     /// Recomputes and publishes the next hop to every peer.
-    fn choose(&mut self, links: &Links) {
+    fn update_next_hops(&mut self, links: &Links) {
         let now = Instant::now();
         let up = links.connected.borrow().clone();
         let is_silent = |node: &NodeId| {
-            let heard = links.peers.get(*node).and_then(|peer| peer.heard(&links.returns));
-            heard.is_none_or(|heard| now.duration_since(heard) >= SILENT_AFTER)
+            let heard = links.peers.get(*node).and_then(|peer| peer.last_seen(&links.return_links));
+            heard.is_none_or(|heard| now.duration_since(heard) >= UNRESPONSIVE_AFTER)
         };
         let answering: BTreeSet<NodeId> = up.iter().copied().filter(|node| !is_silent(node)).collect();
-        self.said.retain(|node, _| up.contains(node));
-        self.states.note(&links.peers.ids(), &answering, now);
-        let relayed = links.ways.relayed();
-        let said = |node: &NodeId| self.said.get(node).filter(|_| answering.contains(node)).cloned();
-        let reach: Reach = up.iter().map(|node| (*node, said(node))).collect();
-        let chosen = |peer| Some((peer, common_node(peer, relayed.get(&peer).copied(), &reach)?));
-        let over = self.states.wanting(&relayed, now).into_iter().filter_map(chosen).collect();
-        links.ways.set(over, answering, &links.connected);
+        self.reports.retain(|node, _| up.contains(node));
+        self.states.update(&links.peers.ids(), &answering, now);
+        let relayed = links.next_hops.relayed();
+        let said = |node: &NodeId| self.reports.get(node).filter(|_| answering.contains(node)).cloned();
+        let reach: Reachability = up.iter().map(|node| (*node, said(node))).collect();
+        let chosen = |peer| Some((peer, select_relay(peer, relayed.get(&peer).copied(), &reach)?));
+        let over = self.states.peers_needing_relay(&relayed, now).into_iter().filter_map(chosen).collect();
+        links.next_hops.set(over, answering, &links.connected);
     }
 
     /// Records the result of a reachability query. If no response arrived, the previous report is kept, because the
     /// link state already reflects the failure.
-    fn note(&mut self, node: NodeId, answer: Result<Bytes, CallError>) {
-        self.asked.remove(&node);
+    fn record_report(&mut self, node: NodeId, answer: Result<Bytes, CallError>) {
+        self.queries_in_flight.remove(&node);
         match answer.map(ReachReply::decode) {
             Ok(Ok(reply)) => {
-                self.said.insert(node, reply.nodes.into_iter().take(REACH_NODES_MAX).map(NodeId).collect());
+                self.reports.insert(node, reply.nodes.into_iter().take(REACHABLE_NODES_MAX).map(NodeId).collect());
             }
             // A peer that rejects the query or sends an invalid response cannot be a relay.
             Ok(Err(_)) | Err(CallError::Refused(_)) => {
-                self.said.insert(node, BTreeSet::new());
+                self.reports.insert(node, BTreeSet::new());
             }
             Err(CallError::Unknown(_) | CallError::Full | CallError::Unreachable(_)) => {}
         }
@@ -123,28 +126,28 @@ impl Known {
 /// Queries peers and updates the relay selection until the mesh shuts down.
 pub(crate) async fn run(links: Arc<Links>) {
     let mut connected = links.connected.subscribe();
-    let mut known = Known::default();
+    let mut known = RelaySelector::default();
     let mut answers = FuturesUnordered::new();
-    let mut tick = interval(REACH_EVERY);
+    let mut tick = interval(REACHABILITY_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        known.choose(&links);
+        known.update_next_hops(&links);
         // Relaying needs at least three nodes.
         let is_needed = links.peers.ids().len() > 1;
         tokio::select! {
-            () = links.local.ended.cancelled() => return,
+            () = links.local.shutdown.cancelled() => return,
             changed = connected.changed() => if changed.is_err() { return },
             () = links.peers.changed.notified() => {}
-            Some((node, answer)) = answers.next() => known.note(node, answer),
+            Some((node, answer)) = answers.next() => known.record_report(node, answer),
             _ = tick.tick(), if is_needed => {
                 let up = links.connected.borrow().clone();
                 for (node, peer) in up.into_iter().filter_map(|node| Some((node, links.peers.get(node)?))) {
                     let request = Request { kind: Kind::Reach.number(), ..Request::default() };
-                    peer.ask_on_both_if_silent(&links.returns, &request);
-                    if !known.asked.contains(&node)
-                        && let Ok(answer) = peer.begin(&links.returns, request, REACH_WITHIN)
+                    peer.probe_links_if_unresponsive(&links.return_links, &request);
+                    if !known.queries_in_flight.contains(&node)
+                        && let Ok(answer) = peer.begin_call(&links.return_links, request, REACHABILITY_TIMEOUT)
                     {
-                        known.asked.insert(node);
+                        known.queries_in_flight.insert(node);
                         answers.push(async move { (node, answer.wait().await) });
                     }
                 }
@@ -154,8 +157,8 @@ pub(crate) async fn run(links: Arc<Links>) {
 }
 
 /// Encodes the response to a reachability query: the peers to which this node can relay calls.
-pub(crate) fn reach(links: &Links) -> Bytes {
-    let nodes = links.ways.answering().into_iter().map(|node| node.0).collect();
+pub(crate) fn reachability_response(links: &Links) -> Bytes {
+    let nodes = links.next_hops.responsive_peers().into_iter().map(|node| node.0).collect();
     Bytes::from(ReachReply { nodes }.encode_to_vec())
 }
 
@@ -172,22 +175,26 @@ mod tests {
     #[test]
     fn the_lowest_node_that_reaches_the_peer_is_taken_and_kept_while_it_does() {
         let says = |node, ids: &[u64]| (NodeId(node), Some(nodes(ids)));
-        let all = Reach::from([says(3, &[5]), says(4, &[1, 2]), says(5, &[2])]);
-        assert_eq!(common_node(PEER, None, &all), Some(NodeId(4)));
-        assert_eq!(common_node(PEER, Some(NodeId(5)), &all), Some(NodeId(5)));
-        assert_eq!(common_node(PEER, Some(NodeId(3)), &all), Some(NodeId(4)), "it reaches the peer no more");
-        assert_eq!(common_node(PEER, Some(NodeId(9)), &all), Some(NodeId(4)), "its link is down");
-        assert_eq!(common_node(PEER, None, &Reach::from([says(3, &[5])])), None, "nobody does: nothing is relayed");
-        assert_eq!(common_node(PEER, None, &Reach::from([says(2, &[2])])), None, "not over itself");
+        let all = Reachability::from([says(3, &[5]), says(4, &[1, 2]), says(5, &[2])]);
+        assert_eq!(select_relay(PEER, None, &all), Some(NodeId(4)));
+        assert_eq!(select_relay(PEER, Some(NodeId(5)), &all), Some(NodeId(5)));
+        assert_eq!(select_relay(PEER, Some(NodeId(3)), &all), Some(NodeId(4)), "it reaches the peer no more");
+        assert_eq!(select_relay(PEER, Some(NodeId(9)), &all), Some(NodeId(4)), "its link is down");
+        assert_eq!(
+            select_relay(PEER, None, &Reachability::from([says(3, &[5])])),
+            None,
+            "nobody does: nothing is relayed"
+        );
+        assert_eq!(select_relay(PEER, None, &Reachability::from([says(2, &[2])])), None, "not over itself");
     }
 
     #[test]
     fn a_common_node_that_says_nothing_is_kept_only_for_want_of_another() {
         let silent = (NodeId(3), None);
         let other = (NodeId(4), Some(nodes(&[2])));
-        assert_eq!(common_node(PEER, Some(NodeId(3)), &Reach::from([silent.clone()])), Some(NodeId(3)));
-        assert_eq!(common_node(PEER, None, &Reach::from([silent.clone()])), None);
-        assert_eq!(common_node(PEER, Some(NodeId(3)), &Reach::from([silent, other])), Some(NodeId(4)));
+        assert_eq!(select_relay(PEER, Some(NodeId(3)), &Reachability::from([silent.clone()])), Some(NodeId(3)));
+        assert_eq!(select_relay(PEER, None, &Reachability::from([silent.clone()])), None);
+        assert_eq!(select_relay(PEER, Some(NodeId(3)), &Reachability::from([silent, other])), Some(NodeId(4)));
     }
 
     #[test]
@@ -195,19 +202,23 @@ mod tests {
         let (peers, mut states) = (nodes(&[2, 3]), LinkStates::default());
         let begin = Instant::now();
         let (none, over) = (BTreeMap::new(), BTreeMap::from([(PEER, NodeId(3))]));
-        states.note(&peers, &peers, begin);
-        assert_eq!(states.wanting(&none, begin + 2 * RELAY_AFTER), nodes(&[]));
-        let down = begin + RELAY_UNTIL_UP_FOR;
-        states.note(&peers, &nodes(&[3]), down);
-        assert_eq!(states.wanting(&none, down + RELAY_AFTER / 2), nodes(&[]));
-        assert_eq!(states.wanting(&none, down + RELAY_AFTER), nodes(&[2]));
-        let up = down + 2 * RELAY_AFTER;
-        states.note(&peers, &peers, up);
-        states.note(&peers, &peers, up + RELAY_AFTER);
-        assert_eq!(states.wanting(&none, up), nodes(&[]), "it never was relayed to");
-        assert_eq!(states.wanting(&over, up + RELAY_UNTIL_UP_FOR / 2), nodes(&[2]));
-        assert_eq!(states.wanting(&over, up + RELAY_UNTIL_UP_FOR), nodes(&[]));
-        states.note(&nodes(&[3]), &peers, up);
-        assert_eq!(states.wanting(&over, up + RELAY_UNTIL_UP_FOR / 2), nodes(&[]), "it is no peer any more");
+        states.update(&peers, &peers, begin);
+        assert_eq!(states.peers_needing_relay(&none, begin + 2 * RELAY_FAILOVER_DELAY), nodes(&[]));
+        let down = begin + RELAY_FAILBACK_DELAY;
+        states.update(&peers, &nodes(&[3]), down);
+        assert_eq!(states.peers_needing_relay(&none, down + RELAY_FAILOVER_DELAY / 2), nodes(&[]));
+        assert_eq!(states.peers_needing_relay(&none, down + RELAY_FAILOVER_DELAY), nodes(&[2]));
+        let up = down + 2 * RELAY_FAILOVER_DELAY;
+        states.update(&peers, &peers, up);
+        states.update(&peers, &peers, up + RELAY_FAILOVER_DELAY);
+        assert_eq!(states.peers_needing_relay(&none, up), nodes(&[]), "it never was relayed to");
+        assert_eq!(states.peers_needing_relay(&over, up + RELAY_FAILBACK_DELAY / 2), nodes(&[2]));
+        assert_eq!(states.peers_needing_relay(&over, up + RELAY_FAILBACK_DELAY), nodes(&[]));
+        states.update(&nodes(&[3]), &peers, up);
+        assert_eq!(
+            states.peers_needing_relay(&over, up + RELAY_FAILBACK_DELAY / 2),
+            nodes(&[]),
+            "it is no peer any more"
+        );
     }
 }

@@ -11,44 +11,44 @@ use tokio::sync::watch;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NextHop {
     /// A direct link, dialled by either side.
-    Link,
+    Direct,
     /// Through the given node, which can reach both ends.
-    Over(NodeId),
+    Relay(NodeId),
 }
 
 /// The current next hop to each reachable peer.
 #[derive(Default)]
 pub(crate) struct NextHops {
-    chosen: Mutex<Chosen>,
-    reached: watch::Sender<BTreeMap<NodeId, NextHop>>,
+    selection: Mutex<RelaySelection>,
+    table: watch::Sender<BTreeMap<NodeId, NextHop>>,
 }
 
 /// The latest result of relay selection.
 #[derive(Default)]
-struct Chosen {
+struct RelaySelection {
     /// Maps each relayed peer to its relay.
-    over: BTreeMap<NodeId, NodeId>,
+    relays: BTreeMap<NodeId, NodeId>,
     /// The peers whose direct links are open and responsive.
-    answering: BTreeSet<NodeId>,
+    responsive: BTreeSet<NodeId>,
 }
 
 impl NextHops {
-    pub(crate) fn reached(&self) -> watch::Receiver<BTreeMap<NodeId, NextHop>> {
-        self.reached.subscribe()
+    pub(crate) fn subscribe(&self) -> watch::Receiver<BTreeMap<NodeId, NextHop>> {
+        self.table.subscribe()
     }
 
-    pub(crate) fn way(&self, peer: NodeId) -> Option<NextHop> {
-        self.reached.borrow().get(&peer).copied()
+    pub(crate) fn next_hop(&self, peer: NodeId) -> Option<NextHop> {
+        self.table.borrow().get(&peer).copied()
     }
 
     /// Returns the relay of each relayed peer.
     pub(crate) fn relayed(&self) -> BTreeMap<NodeId, NodeId> {
-        self.chosen.lock().over.clone()
+        self.selection.lock().relays.clone()
     }
 
     /// Returns the peers to which this node can relay calls.
-    pub(crate) fn answering(&self) -> BTreeSet<NodeId> {
-        self.chosen.lock().answering.clone()
+    pub(crate) fn responsive_peers(&self) -> BTreeSet<NodeId> {
+        self.selection.lock().responsive.clone()
     }
 
     /// Replaces the relay of each peer. Peers that are not in `over` use their direct links.
@@ -59,35 +59,35 @@ impl NextHops {
         connected: &watch::Sender<BTreeSet<NodeId>>,
     ) {
         let before = {
-            let mut chosen = self.chosen.lock();
-            chosen.answering = answering;
-            std::mem::replace(&mut chosen.over, over.clone())
+            let mut chosen = self.selection.lock();
+            chosen.responsive = answering;
+            std::mem::replace(&mut chosen.relays, over.clone())
         };
         if before == over {
             return;
         }
-        self.look(connected);
+        self.publish(connected);
         for (peer, node) in before.iter().filter(|(peer, node)| over.get(peer) != Some(node)) {
-            Metrics::relayed_pair(*peer, *node, false);
+            Metrics::set_relayed_pair(*peer, *node, false);
             if !over.contains_key(peer) {
                 tracing::info!(%peer, over = %node, "calls to the peer no longer use a relay");
             }
         }
         for (peer, node) in over.iter().filter(|(peer, node)| before.get(peer) != Some(node)) {
-            Metrics::relayed_pair(*peer, *node, true);
+            Metrics::set_relayed_pair(*peer, *node, true);
             tracing::info!(%peer, over = %node, "no working direct link; calls to the peer now use a relay");
         }
     }
 
     /// Recomputes the routing table and notifies subscribers if it changed.
-    pub(crate) fn look(&self, connected: &watch::Sender<BTreeSet<NodeId>>) {
+    pub(crate) fn publish(&self, connected: &watch::Sender<BTreeSet<NodeId>>) {
         // Hold the lock throughout, so that a concurrent update cannot publish a stale table.
-        let chosen = self.chosen.lock();
+        let chosen = self.selection.lock();
         let up = connected.borrow().clone();
-        let mut now: BTreeMap<NodeId, NextHop> = up.iter().map(|peer| (*peer, NextHop::Link)).collect();
-        let over = chosen.over.iter().filter(|(_, node)| up.contains(node));
-        now.extend(over.map(|(peer, node)| (*peer, NextHop::Over(*node))));
-        self.reached.send_if_modified(|reached| {
+        let mut now: BTreeMap<NodeId, NextHop> = up.iter().map(|peer| (*peer, NextHop::Direct)).collect();
+        let over = chosen.relays.iter().filter(|(_, node)| up.contains(node));
+        now.extend(over.map(|(peer, node)| (*peer, NextHop::Relay(*node))));
+        self.table.send_if_modified(|reached| {
             let differs = *reached != now;
             if differs {
                 *reached = now;
@@ -98,7 +98,7 @@ impl NextHops {
 }
 
 /// Wraps a call in a relay envelope. The outer call needs no lane, because a relay forwards calls in arrival order.
-pub(crate) fn enveloped(kind: Kind, node: NodeId, request: Request) -> Request {
+pub(crate) fn wrap_in_envelope(kind: Kind, node: NodeId, request: Request) -> Request {
     let Request { kind: inner, group, lane, deadline_ms, payload, relayed: _, traceparent } = request;
     let relayed = Some(RelayedCall { node: node.0, kind: inner, lane });
     Request { kind: kind.number(), group, lane: 0, deadline_ms, payload, relayed, traceparent }

@@ -4,7 +4,7 @@
 //! A delayed batch is ignored, because its sequence numbers were already delivered or its stream was replaced. A new
 //! stream must name the stream that it replaces, so the same stream can never start twice.
 
-use crate::limits::STREAM_ANSWERS_MAX;
+use crate::limits::STREAM_RESPONSES_MAX;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -13,61 +13,61 @@ use rollcall_types::NodeId;
 use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
 
 /// Handles the items that peers send on their streams.
-pub trait StreamTarget: Send + Sync + 'static {
+pub trait StreamItemHandler: Send + Sync + 'static {
     /// Handles one item. `waited` is the time that the item spent in the sender's queue. If the handler requests a
     /// restart, the item is not consumed and is sent again after the stream's initial items. Must not block. The items
     /// of one peer are handled sequentially.
-    fn take(&self, from: NodeId, item: Bytes, waited: Duration) -> Taken;
+    fn handle_item(&self, from: NodeId, item: Bytes, waited: Duration) -> ItemOutcome;
 }
 
 /// The result of handling a stream item.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Taken {
-    Yes,
+pub enum ItemOutcome {
+    Accepted,
     /// The item was accepted but went to a slow consumer. The sender should delay its completion by this duration.
-    Slowly(Duration),
+    Throttled(Duration),
     /// The item was accepted, and this response is returned to the sender.
-    Answered(Bytes),
+    Response(Bytes),
     /// The receiver lacks earlier state, so the sender must restart the stream.
-    StartOver,
+    Restart,
 }
 
 /// The streams that peers send to this node. This state lives as long as the node, so a stream resumes after a link
 /// breaks.
 pub struct IncomingStreams {
-    target: Arc<dyn StreamTarget>,
+    handler: Arc<dyn StreamItemHandler>,
     /// The placeholder stream id for a peer that has not started a stream. It is random, so it differs between
     /// processes.
-    none: u64,
+    initial_stream_id: u64,
     /// Entries are never removed during the life of the process.
-    peers: Mutex<BTreeMap<NodeId, Arc<Mutex<Place>>>>,
+    peers: Mutex<BTreeMap<NodeId, Arc<Mutex<StreamCursor>>>>,
 }
 
 /// The receiver's position in a peer's current stream.
-struct Place {
+struct StreamCursor {
     stream: u64,
     next: u64,
-    start_over: bool,
+    restart_requested: bool,
     /// The responses that the sender has not confirmed yet, by sequence number.
-    answers: BTreeMap<u64, Bytes>,
+    responses: BTreeMap<u64, Bytes>,
 }
 
-impl Place {
-    fn of(stream: u64) -> Self {
-        Place { stream, next: 1, start_over: false, answers: BTreeMap::new() }
+impl StreamCursor {
+    fn new(stream: u64) -> Self {
+        StreamCursor { stream, next: 1, restart_requested: false, responses: BTreeMap::new() }
     }
 
     fn ack(&self, slow: Vec<SlowItem>) -> StreamAck {
         let answer = |(number, answer): (&u64, &Bytes)| StreamAnswer { number: *number, answer: answer.clone() };
-        let answers = self.answers.iter().map(answer).collect();
-        StreamAck { next: self.next, start_over: self.start_over, answers, slow, stream: self.stream }
+        let answers = self.responses.iter().map(answer).collect();
+        StreamAck { next: self.next, start_over: self.restart_requested, answers, slow, stream: self.stream }
     }
 }
 
 impl IncomingStreams {
     #[must_use]
-    pub fn new(target: Arc<dyn StreamTarget>) -> Self {
-        IncomingStreams { target, none: rand::random(), peers: Mutex::default() }
+    pub fn new(handler: Arc<dyn StreamItemHandler>) -> Self {
+        IncomingStreams { handler, initial_stream_id: rand::random(), peers: Mutex::default() }
     }
 
     /// Handles one `Stream` call and returns the encoded acknowledgement. The function is synchronous, so a cancelled
@@ -75,42 +75,42 @@ impl IncomingStreams {
     ///
     /// # Errors
     /// Fails if the payload is not a valid batch.
-    pub fn answer(&self, from: NodeId, payload: Bytes) -> Result<Bytes, String> {
+    pub fn handle_batch(&self, from: NodeId, payload: Bytes) -> Result<Bytes, String> {
         let batch = StreamBatch::decode(payload).map_err(|error| error.to_string())?;
-        let fresh = || Arc::new(Mutex::new(Place::of(self.none)));
+        let fresh = || Arc::new(Mutex::new(StreamCursor::new(self.initial_stream_id)));
         let place = Arc::clone(self.peers.lock().entry(from).or_insert_with(fresh));
         let mut place = place.lock();
         if batch.stream != place.stream {
             if batch.first != 1 || batch.after.is_some_and(|after| after != place.stream) {
                 return Ok(encode(&StreamAck { start_over: true, stream: place.stream, ..StreamAck::default() }));
             }
-            *place = Place::of(batch.stream);
+            *place = StreamCursor::new(batch.stream);
         }
-        place.answers = place.answers.split_off(&batch.settled);
+        place.responses = place.responses.split_off(&batch.settled);
         let mut slow = Vec::new();
         let waited = batch.waited_ms.into_iter().map(|ms| Duration::from_millis(u64::from(ms)));
         let waited = waited.chain(iter::repeat(Duration::ZERO));
         for ((number, item), waited) in (batch.first..).zip(batch.items).zip(waited) {
-            if place.start_over || number > place.next || place.answers.len() >= STREAM_ANSWERS_MAX {
+            if place.restart_requested || number > place.next || place.responses.len() >= STREAM_RESPONSES_MAX {
                 break;
             }
             if number < place.next {
                 continue;
             }
-            match self.target.take(from, item, waited) {
-                Taken::Yes => place.next += 1,
-                Taken::Slowly(wait) => {
+            match self.handler.handle_item(from, item, waited) {
+                ItemOutcome::Accepted => place.next += 1,
+                ItemOutcome::Throttled(wait) => {
                     let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
                     if wait_ms > 0 {
                         slow.push(SlowItem { number, wait_ms });
                     }
                     place.next += 1;
                 }
-                Taken::Answered(answer) => {
-                    place.answers.insert(number, answer);
+                ItemOutcome::Response(answer) => {
+                    place.responses.insert(number, answer);
                     place.next += 1;
                 }
-                Taken::StartOver => place.start_over = true,
+                ItemOutcome::Restart => place.restart_requested = true,
             }
         }
         Ok(encode(&place.ack(slow)))
@@ -132,20 +132,20 @@ mod tests {
     #[derive(Default)]
     struct Notes(Mutex<Vec<Bytes>>);
 
-    impl StreamTarget for Notes {
-        fn take(&self, _from: NodeId, item: Bytes, waited: Duration) -> Taken {
+    impl StreamItemHandler for Notes {
+        fn handle_item(&self, _from: NodeId, item: Bytes, waited: Duration) -> ItemOutcome {
             if item == "waited" {
                 self.0.lock().push(format!("{waited:?}").into());
-                return Taken::Yes;
+                return ItemOutcome::Accepted;
             }
             if item == "never" {
-                return Taken::StartOver;
+                return ItemOutcome::Restart;
             }
             self.0.lock().push(item.clone());
             match &item {
-                item if item == "slow" => Taken::Slowly(Duration::from_millis(70)),
-                item if item.starts_with(b"?") => Taken::Answered(item.clone()),
-                _ => Taken::Yes,
+                item if item == "slow" => ItemOutcome::Throttled(Duration::from_millis(70)),
+                item if item.starts_with(b"?") => ItemOutcome::Response(item.clone()),
+                _ => ItemOutcome::Accepted,
             }
         }
     }
@@ -173,7 +173,7 @@ mod tests {
     }
 
     fn acknowledged(streams: &IncomingStreams, batch: StreamBatch) -> StreamAck {
-        StreamAck::decode(streams.answer(PEER, batch.encode_to_vec().into()).unwrap()).unwrap()
+        StreamAck::decode(streams.handle_batch(PEER, batch.encode_to_vec().into()).unwrap()).unwrap()
     }
 
     #[test]
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(send(&streams, 8, 3, &["c"]), (2, true), "it stays so until another stream begins");
         assert_eq!(send(&streams, 9, 1, &["opening", "b"]), (3, false));
         assert_eq!(*notes.0.lock(), ["a", "opening", "b"]);
-        assert!(streams.answer(PEER, Bytes::from_static(b"\xff")).is_err());
+        assert!(streams.handle_batch(PEER, Bytes::from_static(b"\xff")).is_err());
     }
 
     #[test]
@@ -231,7 +231,7 @@ mod tests {
             after: Some(unknown.stream),
             waited_ms: Vec::new(),
         };
-        let ack = StreamAck::decode(restarted.answer(PEER, late.encode_to_vec().into()).unwrap()).unwrap();
+        let ack = StreamAck::decode(restarted.handle_batch(PEER, late.encode_to_vec().into()).unwrap()).unwrap();
         assert!(ack.start_over && ack.stream != unknown.stream, "a process that started since is another one: {ack:?}");
     }
 
@@ -269,7 +269,7 @@ mod tests {
     #[test]
     fn what_is_said_is_bounded() {
         let streams = IncomingStreams::new(Arc::new(Notes::default()));
-        let many = STREAM_ANSWERS_MAX as u64;
+        let many = STREAM_RESPONSES_MAX as u64;
         let items = |count: u64| (0..count).map(|_| Bytes::from_static(b"?")).collect::<Vec<_>>();
         let batch =
             |first, items| StreamBatch { stream: 7, first, items, settled: first, after: None, waited_ms: Vec::new() };

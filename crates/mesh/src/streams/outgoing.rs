@@ -7,8 +7,8 @@
 
 use crate::{
     Mesh,
-    limits::{STREAM_BATCHES_UNDER_WAY, STREAM_CALL_WITHIN, STREAM_ITEM_BYTES_MAX, STREAM_PAUSE},
-    streams::queue::{NotQueued, Sent, StreamQueue},
+    limits::{STREAM_ACK_TIMEOUT, STREAM_BATCHES_IN_FLIGHT, STREAM_ITEM_BYTES_MAX, STREAM_RETRY_DELAY},
+    streams::queue::{EnqueueError, PendingReceipt, StreamQueue},
 };
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
@@ -26,35 +26,35 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 const STREAM_LANE: u32 = u32::MAX;
 
 /// Provides the items that a peer must receive first whenever a stream starts or restarts.
-pub trait StreamOpening: Send + Sync + 'static {
-    fn opening(&self, to: NodeId) -> Vec<Bytes>;
+pub trait StreamInitializer: Send + Sync + 'static {
+    fn initial_items(&self, to: NodeId) -> Vec<Bytes>;
 }
 
 /// The streams of this node to its peers.
 pub struct OutgoingStreams {
     mesh: Arc<Mesh>,
-    opening: Arc<dyn StreamOpening>,
-    peers: RwLock<BTreeMap<NodeId, Outgoing>>,
+    initializer: Arc<dyn StreamInitializer>,
+    peers: RwLock<BTreeMap<NodeId, PeerStream>>,
     tasks: TaskTracker,
 }
 
-struct Outgoing {
+struct PeerStream {
     queue: Arc<StreamQueue>,
     stop: CancellationToken,
 }
 
 /// The reason why the send loop stopped.
-enum Halt {
+enum StopReason {
     /// A call failed, the route changed, or a batch was not fully accepted. Unacknowledged items must be sent again.
-    Again,
+    Retransmit,
     /// The receiver requested a new stream.
-    StartOver,
+    Restart,
 }
 
 impl OutgoingStreams {
     #[must_use]
-    pub fn new(mesh: Arc<Mesh>, opening: Arc<dyn StreamOpening>) -> Self {
-        OutgoingStreams { mesh, opening, peers: RwLock::default(), tasks: TaskTracker::new() }
+    pub fn new(mesh: Arc<Mesh>, initializer: Arc<dyn StreamInitializer>) -> Self {
+        OutgoingStreams { mesh, initializer, peers: RwLock::default(), tasks: TaskTracker::new() }
     }
 
     /// Opens a stream to each new peer and closes the streams of removed peers. Their queued items fail as
@@ -64,17 +64,17 @@ impl OutgoingStreams {
         open.retain(|peer, outgoing| {
             let stays = peers.contains(peer);
             if !stays {
-                outgoing.end();
+                outgoing.close();
             }
             stays
         });
         for &peer in peers {
             open.entry(peer).or_insert_with(|| {
                 let (queue, stop) = (Arc::new(StreamQueue::new()), CancellationToken::new());
-                let run = run(Arc::clone(&self.mesh), Arc::clone(&self.opening), peer, Arc::clone(&queue));
+                let run = run(Arc::clone(&self.mesh), Arc::clone(&self.initializer), peer, Arc::clone(&queue));
                 let stopped = stop.clone();
                 self.tasks.spawn(async move { stopped.run_until_cancelled(run).await });
-                Outgoing { queue, stop }
+                PeerStream { queue, stop }
             });
         }
     }
@@ -89,18 +89,18 @@ impl OutgoingStreams {
     /// next.
     ///
     /// # Errors
-    /// `NotQueued::Gone` if there is no stream to the peer, or `Full` if the item is too large for a batch.
-    pub async fn send(&self, to: NodeId, item: Bytes) -> Result<Sent, NotQueued> {
+    /// `EnqueueError::NoStream` if there is no stream to the peer, or `Full` if the item is too large for a batch.
+    pub async fn send(&self, to: NodeId, item: Bytes) -> Result<PendingReceipt, EnqueueError> {
         self.queue(to, &item)?.push(item).await
     }
 
     /// Queues an item for a peer, or fails immediately if the queue is full.
-    pub fn try_send(&self, to: NodeId, item: Bytes) -> Result<Sent, NotQueued> {
+    pub fn try_send(&self, to: NodeId, item: Bytes) -> Result<PendingReceipt, EnqueueError> {
         self.queue(to, &item)?.try_push(item)
     }
 
     /// Queues an item without tracking its acknowledgement, or fails immediately if the queue is full.
-    pub fn try_send_without_receipt(&self, to: NodeId, item: Bytes) -> Result<(), NotQueued> {
+    pub fn try_send_without_receipt(&self, to: NodeId, item: Bytes) -> Result<(), EnqueueError> {
         self.queue(to, &item)?.try_push_without_receipt(item)
     }
 
@@ -117,30 +117,30 @@ impl OutgoingStreams {
         self.tasks.wait().await;
     }
 
-    fn queue(&self, to: NodeId, item: &Bytes) -> Result<Arc<StreamQueue>, NotQueued> {
+    fn queue(&self, to: NodeId, item: &Bytes) -> Result<Arc<StreamQueue>, EnqueueError> {
         if item.len() > STREAM_ITEM_BYTES_MAX {
-            return Err(NotQueued::Full);
+            return Err(EnqueueError::Full);
         }
-        self.peers.read().get(&to).map(|outgoing| Arc::clone(&outgoing.queue)).ok_or(NotQueued::Gone)
+        self.peers.read().get(&to).map(|outgoing| Arc::clone(&outgoing.queue)).ok_or(EnqueueError::NoStream)
     }
 }
 
-impl Outgoing {
-    fn end(&self) {
+impl PeerStream {
+    fn close(&self) {
         self.stop.cancel();
-        self.queue.end();
+        self.queue.close();
     }
 }
 
 impl Drop for OutgoingStreams {
     fn drop(&mut self) {
-        self.peers.get_mut().values().for_each(Outgoing::end);
+        self.peers.get_mut().values().for_each(PeerStream::close);
     }
 }
 
-async fn run(mesh: Arc<Mesh>, opening: Arc<dyn StreamOpening>, peer: NodeId, queue: Arc<StreamQueue>) {
-    let mut ways = mesh.reached_watch();
-    let start_over = || queue.start_over(rand::random(), opening.opening(peer));
+async fn run(mesh: Arc<Mesh>, opening: Arc<dyn StreamInitializer>, peer: NodeId, queue: Arc<StreamQueue>) {
+    let mut ways = mesh.next_hops_watch();
+    let start_over = || queue.restart(rand::random(), opening.initial_items(peer));
     start_over();
     loop {
         let Ok(way) = ways.wait_for(|ways| ways.contains_key(&peer)).await.map(|ways| ways.get(&peer).copied()) else {
@@ -150,17 +150,17 @@ async fn run(mesh: Arc<Mesh>, opening: Arc<dyn StreamOpening>, peer: NodeId, que
         let halt = tokio::select! {
             halt = send(&mesh, peer, &queue) => halt,
             // Calls in flight on the old route may never receive a response.
-            exists = changed => if exists { Halt::Again } else { return },
+            exists = changed => if exists { StopReason::Retransmit } else { return },
         };
         match halt {
-            Halt::StartOver => {
+            StopReason::Restart => {
                 // Delay the restart, because the receiver may lack state from another source and repeats its request
                 // until that arrives.
-                tokio::time::sleep(STREAM_PAUSE).await;
+                tokio::time::sleep(STREAM_RETRY_DELAY).await;
                 start_over();
             }
-            Halt::Again => {
-                tokio::time::sleep(STREAM_PAUSE).await;
+            StopReason::Retransmit => {
+                tokio::time::sleep(STREAM_RETRY_DELAY).await;
                 queue.rewind();
             }
         }
@@ -168,34 +168,34 @@ async fn run(mesh: Arc<Mesh>, opening: Arc<dyn StreamOpening>, peer: NodeId, que
 }
 
 /// Sends batches until a retransmission or a restart is needed.
-async fn send(mesh: &Mesh, peer: NodeId, queue: &StreamQueue) -> Halt {
-    let mut under_way = FuturesOrdered::new();
+async fn send(mesh: &Mesh, peer: NodeId, queue: &StreamQueue) -> StopReason {
+    let mut in_flight = FuturesOrdered::new();
     loop {
-        while under_way.len() < STREAM_BATCHES_UNDER_WAY
+        while in_flight.len() < STREAM_BATCHES_IN_FLIGHT
             && let Some((batch, behind)) = queue.next_batch()
         {
             let payload = Bytes::from(batch.encode_to_vec());
-            match mesh.begin_call(peer, Kind::Stream as u32, 0, STREAM_LANE, payload, STREAM_CALL_WITHIN) {
-                Ok(answer) => under_way.push_back(async move { (behind, answer.wait().await) }),
-                Err(_) => return Halt::Again,
+            match mesh.begin_call(peer, Kind::Stream as u32, 0, STREAM_LANE, payload, STREAM_ACK_TIMEOUT) {
+                Ok(answer) => in_flight.push_back(async move { (behind, answer.wait().await) }),
+                Err(_) => return StopReason::Retransmit,
             }
         }
-        let has_room = under_way.len() < STREAM_BATCHES_UNDER_WAY;
+        let has_room = in_flight.len() < STREAM_BATCHES_IN_FLIGHT;
         let (behind, outcome) = tokio::select! {
-            Some(answered) = under_way.next() => answered,
-            () = queue.filled.notified(), if has_room => continue,
+            Some(answered) = in_flight.next() => answered,
+            () = queue.item_queued.notified(), if has_room => continue,
         };
         let ack = match outcome.map(StreamAck::decode) {
             Ok(Ok(ack)) => ack,
-            Ok(Err(_)) | Err(_) => return Halt::Again,
+            Ok(Err(_)) | Err(_) => return StopReason::Retransmit,
         };
-        queue.taken_before(ack.next, ack.answers, &ack.slow);
+        queue.acknowledge_before(ack.next, ack.answers, &ack.slow);
         if ack.start_over {
-            queue.peer_has(ack.stream);
-            return Halt::StartOver;
+            queue.set_peer_stream(ack.stream);
+            return StopReason::Restart;
         }
         if ack.next < behind {
-            return Halt::Again;
+            return StopReason::Retransmit;
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The bounded queue of one outgoing stream. It holds numbered items until the peer acknowledges them.
 
-use crate::limits::{STREAM_BATCH_BYTES, STREAM_BATCH_ITEMS_MAX, STREAM_QUEUE_KIB_MAX, STREAM_WAIT_MAX};
+use crate::limits::{STREAM_BATCH_BYTES, STREAM_BATCH_ITEMS_MAX, STREAM_QUEUE_KIB_MAX, STREAM_THROTTLE_MAX};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rollcall_proto::{SlowItem, StreamAnswer, StreamBatch};
@@ -19,140 +19,143 @@ const REPORTED_WAIT_MS_MIN: u32 = 100;
 
 /// The reason why a stream item was not queued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum NotQueued {
+pub enum EnqueueError {
     /// The queue has no free capacity, or the item is too large.
     #[error("the peer's queue is full")]
     Full,
     /// The stream to the peer does not exist or was closed.
     #[error("there is no stream to the peer")]
-    Gone,
+    NoStream,
 }
 
 /// A handle for awaiting the acknowledgement of a queued item.
 #[derive(Debug)]
-pub struct Sent(oneshot::Receiver<Receipt>);
+pub struct PendingReceipt(oneshot::Receiver<Receipt>);
 
 /// The peer's acknowledgement of an item.
 #[derive(Debug, Default)]
 struct Receipt {
     /// The peer's response to the item, usually empty.
-    answer: Bytes,
+    response: Bytes,
     /// The time until which the sender must wait, if the peer requested throttling.
-    until: Option<Instant>,
+    throttle_until: Option<Instant>,
 }
 
-impl Sent {
+impl PendingReceipt {
     /// Waits for the peer's acknowledgement and any (capped) throttle delay. Returns false if the stream closed first,
     /// which happens when the peer is removed.
-    pub async fn taken(self) -> bool {
-        self.answer().await.is_some()
+    pub async fn wait_for_ack(self) -> bool {
+        self.wait_for_response().await.is_some()
     }
 
     /// Waits for the peer's acknowledgement and returns its response, which is usually empty. Returns `None` if the
     /// stream closed first.
-    pub async fn answer(self) -> Option<Bytes> {
+    pub async fn wait_for_response(self) -> Option<Bytes> {
         let receipt = self.0.await.ok()?;
-        if let Some(until) = receipt.until {
+        if let Some(until) = receipt.throttle_until {
             // Throttling is rare, so the timer is boxed to keep this future small for every message.
             Box::pin(sleep_until(until)).await;
         }
-        Some(receipt.answer)
+        Some(receipt.response)
     }
 }
 
 struct Item {
     bytes: Bytes,
     /// The time at which the caller submitted the item.
-    since: Instant,
+    submitted_at: Instant,
     /// `None` if the caller does not wait for the acknowledgement.
-    taken: Option<oneshot::Sender<Receipt>>,
+    receipt: Option<oneshot::Sender<Receipt>>,
     /// The item's share of the queue capacity. `None` for a stream's initial items, which are exempt from the limit.
-    room: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct QueueState {
     items: VecDeque<Item>,
     stream: u64,
     /// The id of the stream that the peer last reported as current.
-    after: u64,
+    peer_stream: u64,
     /// The sequence number of the first item in `items`.
     first: u64,
     /// The number of items at the front of the queue that are in flight.
-    under_way: usize,
-    ended: bool,
+    in_flight: usize,
+    closed: bool,
 }
 
 /// The queue of unacknowledged stream items for one peer.
 pub(crate) struct StreamQueue {
-    waiting: Mutex<Waiting>,
-    room: Arc<Semaphore>,
+    state: Mutex<QueueState>,
+    capacity: Arc<Semaphore>,
     /// Notified when an item is queued.
-    pub(crate) filled: Notify,
+    pub(crate) item_queued: Notify,
 }
 
 impl StreamQueue {
     pub(crate) fn new() -> Self {
-        let room = Arc::new(Semaphore::new(STREAM_QUEUE_KIB_MAX as usize));
-        StreamQueue { waiting: Mutex::default(), room, filled: Notify::new() }
+        let capacity = Arc::new(Semaphore::new(STREAM_QUEUE_KIB_MAX as usize));
+        StreamQueue { state: Mutex::default(), capacity, item_queued: Notify::new() }
     }
 
     /// Queues an item, waiting for capacity. This applies backpressure to the caller.
-    pub(crate) async fn push(&self, bytes: Bytes) -> Result<Sent, NotQueued> {
-        let since = Instant::now();
-        let room = Arc::clone(&self.room).acquire_many_owned(kib(&bytes)).await.map_err(|_| NotQueued::Gone)?;
+    pub(crate) async fn push(&self, bytes: Bytes) -> Result<PendingReceipt, EnqueueError> {
+        let submitted_at = Instant::now();
+        let room = Arc::clone(&self.capacity)
+            .acquire_many_owned(cost_kib(&bytes))
+            .await
+            .map_err(|_| EnqueueError::NoStream)?;
         let (taken, receiver) = oneshot::channel();
-        self.put(Item { bytes, since, taken: Some(taken), room: Some(room) })?;
-        Ok(Sent(receiver))
+        self.enqueue(Item { bytes, submitted_at, receipt: Some(taken), permit: Some(room) })?;
+        Ok(PendingReceipt(receiver))
     }
 
     /// Queues an item, or fails immediately if the queue is full.
-    pub(crate) fn try_push(&self, bytes: Bytes) -> Result<Sent, NotQueued> {
+    pub(crate) fn try_push(&self, bytes: Bytes) -> Result<PendingReceipt, EnqueueError> {
         let (taken, receiver) = oneshot::channel();
-        let room = Some(self.try_room(&bytes)?);
-        self.put(Item { bytes, since: Instant::now(), taken: Some(taken), room })?;
-        Ok(Sent(receiver))
+        let permit = Some(self.try_reserve(&bytes)?);
+        self.enqueue(Item { bytes, submitted_at: Instant::now(), receipt: Some(taken), permit })?;
+        Ok(PendingReceipt(receiver))
     }
 
     /// Queues an item without tracking its acknowledgement, or fails immediately if the queue is full.
-    pub(crate) fn try_push_without_receipt(&self, bytes: Bytes) -> Result<(), NotQueued> {
-        let room = Some(self.try_room(&bytes)?);
-        self.put(Item { bytes, since: Instant::now(), taken: None, room })
+    pub(crate) fn try_push_without_receipt(&self, bytes: Bytes) -> Result<(), EnqueueError> {
+        let permit = Some(self.try_reserve(&bytes)?);
+        self.enqueue(Item { bytes, submitted_at: Instant::now(), receipt: None, permit })
     }
 
     /// Returns the number of unacknowledged items.
     pub(crate) fn len(&self) -> usize {
-        self.waiting.lock().items.len()
+        self.state.lock().items.len()
     }
 
     /// Records the stream id that the peer reported as current.
-    pub(crate) fn peer_has(&self, stream: u64) {
-        self.waiting.lock().after = stream;
+    pub(crate) fn set_peer_stream(&self, stream: u64) {
+        self.state.lock().peer_stream = stream;
     }
 
     /// Starts a new stream with the given id: puts the initial items first and renumbers the queue from 1.
-    pub(crate) fn start_over(&self, stream: u64, opening: Vec<Bytes>) {
-        let mut waiting = self.waiting.lock();
+    pub(crate) fn restart(&self, stream: u64, opening: Vec<Bytes>) {
+        let mut waiting = self.state.lock();
         waiting.stream = stream;
         waiting.first = 1;
-        waiting.under_way = 0;
-        while waiting.items.front().is_some_and(|item| item.room.is_none()) {
+        waiting.in_flight = 0;
+        while waiting.items.front().is_some_and(|item| item.permit.is_none()) {
             waiting.items.pop_front(); // an unacknowledged initial item of the previous stream
         }
         for bytes in opening.into_iter().rev() {
-            waiting.items.push_front(Item { bytes, since: Instant::now(), taken: None, room: None });
+            waiting.items.push_front(Item { bytes, submitted_at: Instant::now(), receipt: None, permit: None });
         }
     }
 
     /// Marks all in-flight items for retransmission.
     pub(crate) fn rewind(&self) {
-        self.waiting.lock().under_way = 0;
+        self.state.lock().in_flight = 0;
     }
 
     /// Returns the next batch of unsent items and the sequence number that follows its last item.
     pub(crate) fn next_batch(&self) -> Option<(StreamBatch, u64)> {
-        let mut waiting = self.waiting.lock();
-        let next = waiting.items.range(waiting.under_way..).take(STREAM_BATCH_ITEMS_MAX);
+        let mut waiting = self.state.lock();
+        let next = waiting.items.range(waiting.in_flight..).take(STREAM_BATCH_ITEMS_MAX);
         let mut bytes = 0;
         let fits = |item: &&Item| {
             let is_first = bytes == 0;
@@ -164,72 +167,72 @@ impl StreamQueue {
             return None;
         }
         let (next, now) = (next.take(count), Instant::now());
-        let waited = |item: &Item| u32::try_from((now - item.since).as_millis()).unwrap_or(u32::MAX);
+        let waited = |item: &Item| u32::try_from((now - item.submitted_at).as_millis()).unwrap_or(u32::MAX);
         let reports_waits = next.clone().any(|item| waited(item) >= REPORTED_WAIT_MS_MIN);
         let waited_ms = if reports_waits { next.clone().map(waited).collect() } else { Vec::new() };
         let items: Vec<Bytes> = next.map(|item| item.bytes.clone()).collect();
-        let first = waiting.first + waiting.under_way as u64;
-        waiting.under_way += items.len();
+        let first = waiting.first + waiting.in_flight as u64;
+        waiting.in_flight += items.len();
         let behind = first + items.len() as u64;
-        let (settled, after) = (waiting.first, Some(waiting.after));
+        let (settled, after) = (waiting.first, Some(waiting.peer_stream));
         Some((StreamBatch { stream: waiting.stream, first, items, settled, after, waited_ms }, behind))
     }
 
     /// Removes all items with a sequence number below `next` and completes their receipts with the peer's responses.
     /// Items in `slow` went to slow consumers, so their callers wait an extra delay from now. Those items release their
     /// capacity immediately and do not block other items.
-    pub(crate) fn taken_before(&self, next: u64, answers: Vec<StreamAnswer>, slow: &[SlowItem]) {
-        let until = |item: &SlowItem| {
-            let wait = Duration::from_millis(u64::from(item.wait_ms)).min(STREAM_WAIT_MAX);
+    pub(crate) fn acknowledge_before(&self, next: u64, answers: Vec<StreamAnswer>, slow: &[SlowItem]) {
+        let throttle_until = |item: &SlowItem| {
+            let wait = Duration::from_millis(u64::from(item.wait_ms)).min(STREAM_THROTTLE_MAX);
             (item.number, Instant::now() + wait)
         };
-        let waits: BTreeMap<u64, Instant> = slow.iter().map(until).collect();
+        let waits: BTreeMap<u64, Instant> = slow.iter().map(throttle_until).collect();
         let mut answers: BTreeMap<u64, Bytes> = answers.into_iter().map(|one| (one.number, one.answer)).collect();
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.state.lock();
         while waiting.first < next
             && let Some(item) = waiting.items.pop_front()
         {
-            let answer = answers.remove(&waiting.first).unwrap_or_default();
-            let until = waits.get(&waiting.first).copied();
+            let response = answers.remove(&waiting.first).unwrap_or_default();
+            let throttle_until = waits.get(&waiting.first).copied();
             waiting.first += 1;
-            waiting.under_way = waiting.under_way.saturating_sub(1);
-            if let Some(taken) = item.taken {
-                let _ = taken.send(Receipt { answer, until });
+            waiting.in_flight = waiting.in_flight.saturating_sub(1);
+            if let Some(taken) = item.receipt {
+                let _ = taken.send(Receipt { response, throttle_until });
             }
         }
     }
 
     /// Closes the stream and fails all waiting callers.
-    pub(crate) fn end(&self) {
-        self.room.close();
-        let mut waiting = self.waiting.lock();
-        waiting.ended = true;
+    pub(crate) fn close(&self) {
+        self.capacity.close();
+        let mut waiting = self.state.lock();
+        waiting.closed = true;
         waiting.items = VecDeque::new();
-        waiting.under_way = 0;
+        waiting.in_flight = 0;
     }
 
-    fn try_room(&self, bytes: &Bytes) -> Result<OwnedSemaphorePermit, NotQueued> {
-        Arc::clone(&self.room).try_acquire_many_owned(kib(bytes)).map_err(|error| match error {
-            tokio::sync::TryAcquireError::NoPermits => NotQueued::Full,
-            tokio::sync::TryAcquireError::Closed => NotQueued::Gone,
+    fn try_reserve(&self, bytes: &Bytes) -> Result<OwnedSemaphorePermit, EnqueueError> {
+        Arc::clone(&self.capacity).try_acquire_many_owned(cost_kib(bytes)).map_err(|error| match error {
+            tokio::sync::TryAcquireError::NoPermits => EnqueueError::Full,
+            tokio::sync::TryAcquireError::Closed => EnqueueError::NoStream,
         })
     }
 
-    fn put(&self, item: Item) -> Result<(), NotQueued> {
+    fn enqueue(&self, item: Item) -> Result<(), EnqueueError> {
         {
-            let mut waiting = self.waiting.lock();
-            if waiting.ended {
-                return Err(NotQueued::Gone);
+            let mut waiting = self.state.lock();
+            if waiting.closed {
+                return Err(EnqueueError::NoStream);
             }
             waiting.items.push_back(item);
         }
-        self.filled.notify_one();
+        self.item_queued.notify_one();
         Ok(())
     }
 }
 
 /// Returns the queue capacity that an item uses, in KiB.
-fn kib(bytes: &Bytes) -> u32 {
+fn cost_kib(bytes: &Bytes) -> u32 {
     u32::try_from(bytes.len().div_ceil(1024)).unwrap_or(u32::MAX).clamp(1, STREAM_QUEUE_KIB_MAX)
 }
 
@@ -244,7 +247,7 @@ mod tests {
         let waited = || queue.next_batch().unwrap().0.waited_ms;
         queue.try_push_without_receipt(Bytes::from_static(b"old")).unwrap();
         assert!(waited().is_empty(), "mostly nothing is said");
-        queue.waiting.lock().items[0].since -= Duration::from_secs(60);
+        queue.state.lock().items[0].submitted_at -= Duration::from_secs(60);
         queue.try_push_without_receipt(Bytes::from_static(b"new")).unwrap();
         queue.rewind();
         let [old, new] = waited()[..] else { panic!("one for each") };

@@ -4,10 +4,10 @@
 #![allow(clippy::unwrap_used)]
 
 use crate::{
-    limits::STREAM_BATCHES_UNDER_WAY,
+    limits::STREAM_BATCHES_IN_FLIGHT,
     streams::{
-        incoming::{IncomingStreams, StreamTarget, Taken},
-        queue::{Sent, StreamQueue},
+        incoming::{IncomingStreams, ItemOutcome, StreamItemHandler},
+        queue::{PendingReceipt, StreamQueue},
     },
 };
 use bytes::Bytes;
@@ -29,19 +29,19 @@ struct Notes {
     openings: Mutex<u64>,
 }
 
-impl StreamTarget for Notes {
-    fn take(&self, _from: NodeId, item: Bytes, _waited: Duration) -> Taken {
+impl StreamItemHandler for Notes {
+    fn handle_item(&self, _from: NodeId, item: Bytes, _waited: Duration) -> ItemOutcome {
         if item == "opening" {
             *self.lacks.lock() = false;
             *self.openings.lock() += 1;
-            return Taken::Yes;
+            return ItemOutcome::Accepted;
         }
         if *self.lacks.lock() {
-            return Taken::StartOver;
+            return ItemOutcome::Restart;
         }
         let number = u64::from_be_bytes(item[..8].try_into().unwrap());
         self.taken.lock().push(number);
-        if number.is_multiple_of(3) { Taken::Answered(item) } else { Taken::Yes }
+        if number.is_multiple_of(3) { ItemOutcome::Response(item) } else { ItemOutcome::Accepted }
     }
 }
 
@@ -61,19 +61,19 @@ struct Sender {
     waits: VecDeque<(u64, u64, Outcome)>,
     calls: u64,
     streams: u64,
-    sent: VecDeque<(u64, Sent)>,
+    sent: VecDeque<(u64, PendingReceipt)>,
 }
 
 impl Sender {
     fn new() -> Self {
         let sender =
             Sender { queue: StreamQueue::new(), waits: VecDeque::new(), calls: 0, streams: 100, sent: VecDeque::new() };
-        sender.queue.start_over(100, vec![Bytes::from("opening")]);
+        sender.queue.restart(100, vec![Bytes::from("opening")]);
         sender
     }
 
     fn next_call(&mut self) -> Option<UnderWay> {
-        if self.waits.len() >= STREAM_BATCHES_UNDER_WAY {
+        if self.waits.len() >= STREAM_BATCHES_IN_FLIGHT {
             return None;
         }
         let (batch, behind) = self.queue.next_batch()?;
@@ -91,12 +91,12 @@ impl Sender {
             let ack = outcome.map(|bytes| StreamAck::decode(bytes).unwrap());
             let again = match ack {
                 Ok(ack) => {
-                    self.queue.taken_before(ack.next, ack.answers, &ack.slow);
+                    self.queue.acknowledge_before(ack.next, ack.answers, &ack.slow);
                     if ack.start_over {
-                        self.queue.peer_has(ack.stream);
+                        self.queue.set_peer_stream(ack.stream);
                         self.waits.clear();
                         self.streams += 1;
-                        return self.queue.start_over(self.streams, vec![Bytes::from("opening")]);
+                        return self.queue.restart(self.streams, vec![Bytes::from("opening")]);
                     }
                     ack.next < behind
                 }
@@ -112,7 +112,7 @@ impl Sender {
     /// Holds those that count as taken against what was.
     fn settle(&mut self, taken: &[u64]) {
         while let Some((number, sent)) = self.sent.pop_front() {
-            match sent.answer().now_or_never() {
+            match sent.wait_for_response().now_or_never() {
                 Some(answer) => {
                     assert!(taken.contains(&number), "{number} counts as taken and is not");
                     let said = answer.unwrap();
@@ -148,7 +148,7 @@ fn run(seed: u64, restarts: bool) {
                 // Late ones are rare, and then very late.
                 let at = (0..3).map(|_| random.random_range(0..ways.len())).max().unwrap_or_default();
                 let arrived = ways.remove(at);
-                let answer = streams.answer(PEER, arrived.batch).unwrap();
+                let answer = streams.handle_batch(PEER, arrived.batch).unwrap();
                 let lost = random.random_range(0..4) == 0;
                 sender.outcome(arrived.call, if lost { Err(()) } else { Ok(answer) });
             }

@@ -1,6 +1,6 @@
 //! An inbound connection: its authentication state, and a socket wrapper that enforces the handshake timeout.
 
-use crate::{limits::HANDSHAKE_DEADLINE, transport::secret::NONCE_BYTES};
+use crate::{limits::HANDSHAKE_TIMEOUT, transport::secret::NONCE_BYTES};
 use parking_lot::Mutex;
 use rollcall_types::NodeId;
 use std::{
@@ -26,8 +26,8 @@ use tokio_util::{
 use tonic::transport::server::Connected;
 
 /// The handshake state of a connection. It only moves forward, so each connection has one attempt.
-enum Stage {
-    Fresh,
+enum HandshakeStage {
+    Initial,
     Challenged([u8; NONCE_BYTES]),
     Accepted(Caller),
     Refused,
@@ -37,28 +37,28 @@ enum Stage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Caller {
     /// The node named no target, so it may only fetch the hello or request to join.
-    Asker,
+    Guest,
     /// A node that named this one as its target.
     Peer(NodeId),
 }
 
 /// The authentication state of an inbound connection, shared by all of its requests.
-pub(crate) struct Session {
-    stage: Mutex<Stage>,
+pub(crate) struct ConnectionAuth {
+    stage: Mutex<HandshakeStage>,
     accepted: AtomicBool,
 }
 
-impl Session {
+impl ConnectionAuth {
     pub(crate) fn new() -> Self {
-        Session { stage: Mutex::new(Stage::Fresh), accepted: AtomicBool::new(false) }
+        ConnectionAuth { stage: Mutex::new(HandshakeStage::Initial), accepted: AtomicBool::new(false) }
     }
 
     /// Stores the challenge. Returns false if this connection has already received one.
-    pub(crate) fn challenge(&self, nonce: [u8; NONCE_BYTES]) -> bool {
+    pub(crate) fn begin_challenge(&self, nonce: [u8; NONCE_BYTES]) -> bool {
         let mut stage = self.stage.lock();
-        let fresh = matches!(*stage, Stage::Fresh);
+        let fresh = matches!(*stage, HandshakeStage::Initial);
         if fresh {
-            *stage = Stage::Challenged(nonce);
+            *stage = HandshakeStage::Challenged(nonce);
         }
         fresh
     }
@@ -67,25 +67,25 @@ impl Session {
     pub(crate) fn take_challenge(&self) -> Option<[u8; NONCE_BYTES]> {
         let mut stage = self.stage.lock();
         match *stage {
-            Stage::Challenged(nonce) => {
-                *stage = Stage::Refused;
+            HandshakeStage::Challenged(nonce) => {
+                *stage = HandshakeStage::Refused;
                 Some(nonce)
             }
-            Stage::Fresh | Stage::Accepted(_) | Stage::Refused => None,
+            HandshakeStage::Initial | HandshakeStage::Accepted(_) | HandshakeStage::Refused => None,
         }
     }
 
     /// Marks the connection as authenticated.
     pub(crate) fn accept(&self, caller: Caller) {
-        *self.stage.lock() = Stage::Accepted(caller);
+        *self.stage.lock() = HandshakeStage::Accepted(caller);
         self.accepted.store(true, Ordering::Release);
     }
 
     /// Returns the remote node's role, or `None` if it is not authenticated.
     pub(crate) fn caller(&self) -> Option<Caller> {
         match *self.stage.lock() {
-            Stage::Accepted(caller) => Some(caller),
-            Stage::Fresh | Stage::Challenged(_) | Stage::Refused => None,
+            HandshakeStage::Accepted(caller) => Some(caller),
+            HandshakeStage::Initial | HandshakeStage::Challenged(_) | HandshakeStage::Refused => None,
         }
     }
 
@@ -98,10 +98,10 @@ impl Session {
 /// connection is evicted.
 pub(crate) struct AcceptedStream {
     io: TcpStream,
-    session: Arc<Session>,
+    session: Arc<ConnectionAuth>,
     ended: Pin<Box<WaitForCancellationFutureOwned>>,
     expiry: Pin<Box<Sleep>>,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
     _tracked: TaskTrackerToken,
 }
 
@@ -114,23 +114,23 @@ impl AcceptedStream {
     ) -> Self {
         AcceptedStream {
             io,
-            session: Arc::new(Session::new()),
+            session: Arc::new(ConnectionAuth::new()),
             ended: Box::pin(ended.cancelled_owned()),
-            expiry: Box::pin(tokio::time::sleep(HANDSHAKE_DEADLINE)),
-            _room: room,
+            expiry: Box::pin(tokio::time::sleep(HANDSHAKE_TIMEOUT)),
+            _permit: room,
             _tracked: tracked,
         }
     }
 
-    pub(crate) fn session(&self) -> &Arc<Session> {
+    pub(crate) fn session(&self) -> &Arc<ConnectionAuth> {
         &self.session
     }
 }
 
 impl Connected for AcceptedStream {
-    type ConnectInfo = Arc<Session>;
+    type ConnectInfo = Arc<ConnectionAuth>;
 
-    fn connect_info(&self) -> Arc<Session> {
+    fn connect_info(&self) -> Arc<ConnectionAuth> {
         Arc::clone(&self.session)
     }
 }
@@ -181,14 +181,14 @@ mod tests {
 
     #[test]
     fn a_connection_answers_one_challenge_once() {
-        let session = Session::new();
+        let session = ConnectionAuth::new();
         assert_eq!(session.take_challenge(), None);
-        assert!(session.challenge([1; NONCE_BYTES]));
-        assert!(!session.challenge([2; NONCE_BYTES]));
+        assert!(session.begin_challenge([1; NONCE_BYTES]));
+        assert!(!session.begin_challenge([2; NONCE_BYTES]));
         assert_eq!(session.take_challenge(), Some([1; NONCE_BYTES]));
         assert_eq!(session.take_challenge(), None);
         assert_eq!(session.caller(), None);
-        assert!(!session.challenge([3; NONCE_BYTES]), "a refused connection gets no second try");
+        assert!(!session.begin_challenge([3; NONCE_BYTES]), "a refused connection gets no second try");
         session.accept(Caller::Peer(NodeId(7)));
         assert_eq!(session.caller(), Some(Caller::Peer(NodeId(7))));
         assert!(session.is_accepted());

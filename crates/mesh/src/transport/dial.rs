@@ -3,10 +3,10 @@
 use crate::{
     config::split_address,
     limits::{
-        ADDRESSES_PER_DIAL_MAX, CONNECTION_WINDOW_BYTES, HANDSHAKE_DEADLINE, HEADER_BYTES_MAX, HELLO_REPLY_BYTES_MAX,
+        ADDRESSES_PER_DIAL_MAX, CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, HEADER_BYTES_MAX, HELLO_REPLY_BYTES_MAX,
         HELLO_REQUEST_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, REFUSAL_BYTES_MAX, STREAM_WINDOW_BYTES,
     },
-    local::Local,
+    local::LocalNode,
     transport::{secret, tls},
 };
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use tonic::{
 };
 
 /// The connect timeout for each resolved address.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A failure to open an authenticated connection. No call was sent.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +44,7 @@ impl From<DialError> for CallError {
     }
 }
 
-pub(crate) struct Dialled {
+pub(crate) struct AuthenticatedChannel {
     pub(crate) channel: Channel,
     /// The peer's hello; empty when a target was named.
     pub(crate) hello: Bytes,
@@ -52,14 +52,18 @@ pub(crate) struct Dialled {
 
 /// Connects to `host:port` and authenticates both sides. With a `target`, the remote node must have that id. Without
 /// one, any node is accepted and returns its hello. The caller applies the timeout.
-pub(crate) async fn dial(local: &Local, address: &str, target: Option<NodeId>) -> Result<Dialled, DialError> {
+pub(crate) async fn dial(
+    local: &LocalNode,
+    address: &str,
+    target: Option<NodeId>,
+) -> Result<AuthenticatedChannel, DialError> {
     let unreachable = |e: &dyn fmt::Display| DialError::Unreachable(e.to_string());
     let (host, port) = split_address(address).map_err(|e| unreachable(&e))?;
     let addresses = local.resolver.resolve(host, port).await;
     let addresses = addresses.map_err(|e| DialError::Unreachable(format!("`{host}` cannot be resolved: {e}")))?;
     let mut failure = format!("`{host}` has no address");
     for socket in addresses.into_iter().take(ADDRESSES_PER_DIAL_MAX) {
-        if !local.may_reach(socket.ip()) {
+        if !local.may_connect_to(socket.ip()) {
             failure = format!(
                 "{socket} is not a loopback address and mesh authentication is not configured: set `secret` \
                  in [cluster] or the files of [cluster.tls]"
@@ -68,20 +72,20 @@ pub(crate) async fn dial(local: &Local, address: &str, target: Option<NodeId>) -
         }
         match connect(local, host, socket).await {
             Ok(channel) => {
-                let hello = prove(local, channel.clone(), target).await?;
-                return Ok(Dialled { channel, hello });
+                let hello = handshake(local, channel.clone(), target).await?;
+                return Ok(AuthenticatedChannel { channel, hello });
             }
-            Err(error) => failure = format!("{socket}: {}", with_causes(&error)),
+            Err(error) => failure = format!("{socket}: {}", format_error_chain(&error)),
         }
     }
     Err(DialError::Unreachable(failure))
 }
 
-async fn connect(local: &Local, host: &str, socket: SocketAddr) -> Result<Channel, tonic::transport::Error> {
+async fn connect(local: &LocalNode, host: &str, socket: SocketAddr) -> Result<Channel, tonic::transport::Error> {
     let tls = local.tls.borrow().clone();
     let scheme = if tls.is_some() { "https" } else { "http" };
     let mut endpoint = Endpoint::from_shared(format!("{scheme}://{socket}"))?
-        .connect_timeout(CONNECT_DEADLINE)
+        .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -90,18 +94,18 @@ async fn connect(local: &Local, host: &str, socket: SocketAddr) -> Result<Channe
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
     if let Some(files) = tls {
-        endpoint = endpoint.tls_config(tls::client(&files, host).timeout(HANDSHAKE_DEADLINE))?;
+        endpoint = endpoint.tls_config(tls::client(&files, host).timeout(HANDSHAKE_TIMEOUT))?;
     }
     endpoint.connect().await
 }
 
 /// Performs the two-step handshake and returns the peer's hello.
-async fn prove(local: &Local, channel: Channel, target: Option<NodeId>) -> Result<Bytes, DialError> {
+async fn handshake(local: &LocalNode, channel: Channel, target: Option<NodeId>) -> Result<Bytes, DialError> {
     let mut client = MeshClient::new(channel)
         .max_decoding_message_size(HELLO_REPLY_BYTES_MAX)
         .max_encoding_message_size(HELLO_REQUEST_BYTES_MAX);
     let opening = HelloRequest { version: PROTOCOL_VERSION, claim: None };
-    let reply = client.hello(opening).await.map_err(refusal)?.into_inner();
+    let reply = client.hello(opening).await.map_err(to_dial_error)?.into_inner();
     let Some(hello_reply::Step::Challenge(challenge)) = reply.step else {
         return Err(DialError::Unreachable("the peer did not send a handshake challenge".to_owned()));
     };
@@ -112,7 +116,7 @@ async fn prove(local: &Local, channel: Channel, target: Option<NodeId>) -> Resul
     let mut claim = Claim {
         cluster_name: local.cluster_name.clone(),
         cluster_id: identity.as_ref().map(|i| i.cluster_id.clone()).unwrap_or_default(),
-        node: identity.as_ref().map_or(0, |i| i.me.0),
+        node: identity.as_ref().map_or(0, |i| i.node_id.0),
         target: target.map_or(0, |t| t.0),
         nonce: Bytes::copy_from_slice(&secret::nonce()),
         proof: Bytes::new(),
@@ -121,18 +125,18 @@ async fn prove(local: &Local, channel: Channel, target: Option<NodeId>) -> Resul
         claim.proof = Bytes::from(secret.prove_claim(&claim, &challenge));
     }
     let answer = HelloRequest { version: PROTOCOL_VERSION, claim: Some(claim.clone()) };
-    let HelloReply { step } = client.hello(answer).await.map_err(refusal)?.into_inner();
+    let HelloReply { step } = client.hello(answer).await.map_err(to_dial_error)?.into_inner();
     let Some(hello_reply::Step::Welcome(welcome)) = step else {
         return Err(DialError::Unreachable("the peer did not complete the handshake".to_owned()));
     };
-    judge(local, &claim, &challenge, &welcome)?;
+    verify_welcome(local, &claim, &challenge, &welcome)?;
     Ok(welcome.hello)
 }
 
 /// Verifies that the peer knows the cluster secret and is the intended target.
-fn judge(local: &Local, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> Result<(), DialError> {
+fn verify_welcome(local: &LocalNode, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> Result<(), DialError> {
     let proved = match &local.secret {
-        Some(secret) => secret.accepts_welcome(claim, challenge, welcome),
+        Some(secret) => secret.is_welcome_valid(claim, challenge, welcome),
         None => true,
     };
     if !proved {
@@ -145,8 +149,8 @@ fn judge(local: &Local, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> R
     Ok(())
 }
 
-fn refusal(status: Status) -> DialError {
-    let sentence = sentence(&status);
+fn to_dial_error(status: Status) -> DialError {
+    let sentence = status_text(&status);
     match status.code() {
         Code::Unauthenticated | Code::FailedPrecondition | Code::InvalidArgument | Code::PermissionDenied => {
             DialError::Refused(sentence)
@@ -157,9 +161,9 @@ fn refusal(status: Status) -> DialError {
 
 /// Formats a gRPC status for logging. The text may come from a peer, so it is truncated and stripped of control
 /// characters.
-pub(crate) fn sentence(status: &Status) -> String {
+pub(crate) fn status_text(status: &Status) -> String {
     let mut text = match status.source() {
-        Some(cause) => format!("{}: {}", status.message(), with_causes(cause)),
+        Some(cause) => format!("{}: {}", status.message(), format_error_chain(cause)),
         None if status.message().is_empty() => format!("{:?}", status.code()),
         None => status.message().to_owned(),
     };
@@ -168,7 +172,7 @@ pub(crate) fn sentence(status: &Status) -> String {
     text
 }
 
-pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
+pub(crate) fn format_error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
@@ -183,10 +187,10 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
 
 /// Fails with an error message if the peer uses a different protocol version.
 pub(crate) fn check_version(version: u32) -> Result<(), String> {
-    if version == PROTOCOL_VERSION { Ok(()) } else { Err(version_refusal(version)) }
+    if version == PROTOCOL_VERSION { Ok(()) } else { Err(version_mismatch_message(version)) }
 }
 
-pub(crate) fn version_refusal(version: u32) -> String {
+pub(crate) fn version_mismatch_message(version: u32) -> String {
     format!(
         "the peer uses version {version} of the mesh protocol but this node uses version {PROTOCOL_VERSION}: \
          run releases that support the same version on both nodes"
@@ -200,8 +204,8 @@ mod tests {
     #[test]
     fn what_a_peer_says_is_cut_to_one_short_line() {
         let status = Status::internal(format!("a\nb\u{1b}[31m{}", "é".repeat(REFUSAL_BYTES_MAX)));
-        let text = sentence(&status);
+        let text = status_text(&status);
         assert!(text.starts_with("ab[31mé") && text.len() <= REFUSAL_BYTES_MAX, "{text}");
-        assert_eq!(sentence(&Status::new(Code::Unavailable, "")), "Unavailable");
+        assert_eq!(status_text(&Status::new(Code::Unavailable, "")), "Unavailable");
     }
 }

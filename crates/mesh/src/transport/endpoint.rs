@@ -7,7 +7,7 @@ use crate::{
         REPLY_QUEUE_MAX,
     },
     links::{
-        batches::{Backlog, Batches, ReplyBatches, RequestBatches},
+        batches::{Backlog, FrameBatcher, ReplyBatches, RequestBatches},
         inbound::Inbound,
         inbound_links::DialledBy,
         link::Link,
@@ -16,8 +16,8 @@ use crate::{
     local::{ForeignDial, Identity},
     snapshot,
     transport::{
-        connection::{Caller, Session},
-        dial::version_refusal,
+        connection::{Caller, ConnectionAuth},
+        dial::version_mismatch_message,
         secret,
     },
 };
@@ -42,15 +42,15 @@ const JOIN_PATH: &str = "/rollcall.mesh.v1.Mesh/Join";
 
 /// Routes requests by path and authentication state before decoding them, so that only peers can send large messages.
 #[derive(Clone)]
-pub(crate) struct Door {
+pub(crate) struct AuthRouter {
     hello: MeshServer<Endpoint>,
     links: MeshServer<Endpoint>,
 }
 
-impl Door {
+impl AuthRouter {
     pub(crate) fn new(links: Arc<Links>) -> Self {
         let endpoint = Arc::new(Endpoint { links });
-        Door {
+        AuthRouter {
             hello: MeshServer::from_arc(Arc::clone(&endpoint))
                 .max_decoding_message_size(HELLO_REQUEST_BYTES_MAX)
                 .max_encoding_message_size(HELLO_REPLY_BYTES_MAX),
@@ -61,7 +61,7 @@ impl Door {
     }
 }
 
-impl Service<http::Request<Body>> for Door {
+impl Service<http::Request<Body>> for AuthRouter {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<Self::Response, Self::Error>;
@@ -74,11 +74,11 @@ impl Service<http::Request<Body>> for Door {
         if request.uri().path() == HELLO_PATH {
             return self.hello.call(request);
         }
-        match request.extensions().get::<Arc<Session>>().and_then(|session| session.caller()) {
+        match request.extensions().get::<Arc<ConnectionAuth>>().and_then(|session| session.caller()) {
             // Join messages are small, so they use the size limits of the hello RPC.
             Some(_) if request.uri().path() == JOIN_PATH => self.hello.call(request),
             Some(Caller::Peer(_)) => self.links.call(request),
-            Some(Caller::Asker) | None => {
+            Some(Caller::Guest) | None => {
                 let refusal = Status::unauthenticated("this connection is not authenticated as a peer");
                 Box::pin(async move { Ok(refusal.into_http()) })
             }
@@ -94,8 +94,8 @@ pub(crate) struct Endpoint {
     links: Arc<Links>,
 }
 
-fn session<T>(request: &Request<T>) -> Result<Arc<Session>, Status> {
-    let session = request.extensions().get::<Arc<Session>>().cloned();
+fn session<T>(request: &Request<T>) -> Result<Arc<ConnectionAuth>, Status> {
+    let session = request.extensions().get::<Arc<ConnectionAuth>>().cloned();
     session.ok_or_else(|| Status::internal("the request has no connection state"))
 }
 
@@ -103,7 +103,7 @@ fn session<T>(request: &Request<T>) -> Result<Arc<Session>, Status> {
 fn peer<T>(request: &Request<T>) -> Result<NodeId, Status> {
     match session(request)?.caller() {
         Some(Caller::Peer(node)) => Ok(node),
-        Some(Caller::Asker) | None => Err(Status::unauthenticated("this connection is not authenticated as a peer")),
+        Some(Caller::Guest) | None => Err(Status::unauthenticated("this connection is not authenticated as a peer")),
     }
 }
 
@@ -116,12 +116,12 @@ impl MeshService for Endpoint {
         let session = session(&request)?;
         let HelloRequest { version, claim } = request.into_inner();
         if version != PROTOCOL_VERSION {
-            return Err(Status::failed_precondition(version_refusal(version)));
+            return Err(Status::failed_precondition(version_mismatch_message(version)));
         }
         let step = match claim {
             None => {
                 let nonce = secret::nonce();
-                if !session.challenge(nonce) {
+                if !session.begin_challenge(nonce) {
                     return Err(Status::failed_precondition("the handshake has already started on this connection"));
                 }
                 hello_reply::Step::Challenge(Bytes::copy_from_slice(&nonce))
@@ -130,7 +130,7 @@ impl MeshService for Endpoint {
                 let challenge = session.take_challenge();
                 let challenge =
                     challenge.ok_or_else(|| Status::failed_precondition("this connection has no pending challenge"))?;
-                let (caller, welcome) = self.welcome(&claim, &challenge).inspect_err(|refusal| {
+                let (caller, welcome) = self.authenticate_caller(&claim, &challenge).inspect_err(|refusal| {
                     self.links.local.metrics.rejected.increment(1);
                     self.links.local.log_refusal(refusal.message());
                 })?;
@@ -145,18 +145,18 @@ impl MeshService for Endpoint {
         if session(&request)?.caller().is_none() {
             return Err(Status::unauthenticated("this connection is not authenticated"));
         }
-        join::answer(&self.links.local, request.into_inner()).await.map(Response::new)
+        join::handle_request(&self.links.local, request.into_inner()).await.map(Response::new)
     }
 
     async fn link(&self, request: Request<Streaming<FrameBatch>>) -> Result<Response<ReplyBatches>, Status> {
         let from = peer(&request)?;
         let (replies, queue) = mpsc::channel(REPLY_QUEUE_MAX);
         let ending = Arc::new(OnceLock::new());
-        let batches = Batches::new(queue, Backlog::default(), Arc::clone(&self.links.local.metrics));
+        let batches = FrameBatcher::new(queue, Backlog::default(), Arc::clone(&self.links.local.metrics));
         let inbound = Inbound::new(from, Arc::clone(&self.links), replies, Arc::clone(&ending));
         let links = Arc::clone(&self.links);
         self.links.local.tasks.spawn(async move {
-            inbound.serve(request.into_inner(), DialledBy::Peer, &links.local.ended).await;
+            inbound.serve(request.into_inner(), DialledBy::Peer, &links.local.shutdown).await;
         });
         Ok(Response::new(ReplyBatches::new(batches, ending)))
     }
@@ -167,7 +167,7 @@ impl MeshService for Endpoint {
     ) -> Result<Response<Self::ReturnLinkStream>, Status> {
         let from = peer(&request)?;
         let (link, batches) = Link::new(self.links.local.call_queue_max, Arc::clone(&self.links.local.metrics));
-        self.links.local.tasks.spawn(hold_return_link(Arc::clone(&self.links), from, link, request.into_inner()));
+        self.links.local.tasks.spawn(run_return_link(Arc::clone(&self.links), from, link, request.into_inner()));
         Ok(Response::new(batches.map(Ok as ToResult)))
     }
 
@@ -183,16 +183,16 @@ impl MeshService for Endpoint {
 impl Endpoint {
     /// Verifies the caller's handshake and builds the response. Errors reveal no details of this node until the caller
     /// has proved that it knows the secret.
-    fn welcome(&self, claim: &Claim, challenge: &[u8]) -> Result<(Caller, Welcome), Status> {
+    fn authenticate_caller(&self, claim: &Claim, challenge: &[u8]) -> Result<(Caller, Welcome), Status> {
         let local = &self.links.local;
         match &local.secret {
-            Some(secret) if claim.proof.is_empty() && !secret.accepts_claim(claim, challenge) => {
+            Some(secret) if claim.proof.is_empty() && !secret.is_claim_valid(claim, challenge) => {
                 return Err(Status::unauthenticated(
                     "this cluster has a secret and the caller has none: set `secret` in [cluster] to the same \
                      value on all nodes",
                 ));
             }
-            Some(secret) if !secret.accepts_claim(claim, challenge) => {
+            Some(secret) if !secret.is_claim_valid(claim, challenge) => {
                 return Err(Status::unauthenticated(
                     "the cluster secret differs: set `secret` in [cluster] to the same value on all nodes",
                 ));
@@ -229,9 +229,9 @@ impl Endpoint {
                 claim.cluster_id
             )));
         }
-        let caller = if claim.target == 0 { Caller::Asker } else { link_caller(claim, identity.as_ref())? };
+        let caller = if claim.target == 0 { Caller::Guest } else { validate_peer(claim, identity.as_ref())? };
         let hello = match caller {
-            Caller::Asker => Bytes::from(local.hello.hello()),
+            Caller::Guest => Bytes::from(local.hello.hello()),
             Caller::Peer(_) => Bytes::new(),
         };
         if hello.len() > HELLO_BYTES_MAX {
@@ -239,7 +239,7 @@ impl Endpoint {
             return Err(Status::internal("this node's hello is too large"));
         }
         let mut welcome = Welcome {
-            node: identity.as_ref().map_or(0, |i| i.me.0),
+            node: identity.as_ref().map_or(0, |i| i.node_id.0),
             cluster_id: known.to_owned(),
             hello,
             proof: Bytes::new(),
@@ -253,14 +253,14 @@ impl Endpoint {
 
 /// Validates a caller that wants a link. It must have its own node id, belong to this cluster and name this node as its
 /// target.
-fn link_caller(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, Status> {
+fn validate_peer(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, Status> {
     let Some(identity) = identity else {
         return Err(Status::unavailable("this node has no id yet: it is still joining"));
     };
-    if claim.target != identity.me.0 {
+    if claim.target != identity.node_id.0 {
         return Err(Status::failed_precondition(format!(
             "this is node {}, not node {}: the address now belongs to a different node",
-            identity.me, claim.target
+            identity.node_id, claim.target
         )));
     }
     if claim.cluster_id != identity.cluster_id {
@@ -269,7 +269,7 @@ fn link_caller(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, Sta
             identity.cluster_id
         )));
     }
-    if claim.node == 0 || claim.node == identity.me.0 {
+    if claim.node == 0 || claim.node == identity.node_id.0 {
         return Err(Status::failed_precondition(format!(
             "the caller's node id {} is invalid: it is 0 or this node's own id",
             claim.node
@@ -279,13 +279,13 @@ fn link_caller(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, Sta
 }
 
 /// Registers a return link and processes the peer's responses until the connection closes.
-async fn hold_return_link(links: Arc<Links>, peer: NodeId, link: Arc<Link>, answers: Streaming<FrameBatch>) {
-    links.returns.enter(peer, &link);
-    links.look_at(peer);
-    let received = links.local.ended.run_until_cancelled(link.receive_all(answers)).await;
+async fn run_return_link(links: Arc<Links>, peer: NodeId, link: Arc<Link>, answers: Streaming<FrameBatch>) {
+    links.return_links.register(peer, &link);
+    links.refresh_connectivity(peer);
+    let received = links.local.shutdown.run_until_cancelled(link.receive_all(answers)).await;
     let why = received.unwrap_or_else(|| "this node's mesh has shut down".to_owned());
     // Unregister the link first, so that a caller whose call fails does not see it as up.
-    links.returns.leave(peer, &link);
-    links.look_at(peer);
-    link.end(&why);
+    links.return_links.unregister(peer, &link);
+    links.refresh_connectivity(peer);
+    link.close(&why);
 }

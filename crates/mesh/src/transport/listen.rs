@@ -4,12 +4,12 @@
 use crate::{
     config::MeshTls,
     limits::{
-        ACCEPT_PAUSE, CONNECTION_WINDOW_BYTES, HANDSHAKE_DEADLINE, HEADER_BYTES_MAX, KEEPALIVE_INTERVAL,
+        ACCEPT_RETRY_DELAY, CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, HEADER_BYTES_MAX, KEEPALIVE_INTERVAL,
         KEEPALIVE_TIMEOUT, STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
     },
     links::table::Links,
-    local::Local,
-    transport::{connection::AcceptedStream, endpoint::Door, tls, unauthenticated::Room},
+    local::LocalNode,
+    transport::{connection::AcceptedStream, endpoint::AuthRouter, tls, unauthenticated::ConnectionLimiter},
 };
 use futures_util::Stream;
 use std::{io, sync::Arc};
@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tonic::transport::Server;
 
 /// Builds the gRPC server. Fails if the certificates are invalid.
-pub(crate) fn server(local: &Local) -> Result<Server, tonic::transport::Error> {
+pub(crate) fn server(local: &LocalNode) -> Result<Server, tonic::transport::Error> {
     let server = Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -26,7 +26,7 @@ pub(crate) fn server(local: &Local) -> Result<Server, tonic::transport::Error> {
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT));
     match &*local.tls.borrow() {
-        Some(files) => server.tls_config(tls::server(files).timeout(HANDSHAKE_DEADLINE)),
+        Some(files) => server.tls_config(tls::server(files).timeout(HANDSHAKE_TIMEOUT)),
         None => Ok(server),
     }
 }
@@ -39,13 +39,13 @@ pub(crate) fn check(files: &MeshTls) -> Result<(), tonic::transport::Error> {
 /// Accepts and serves connections until the mesh shuts down.
 pub(crate) async fn run(links: Arc<Links>, listener: TcpListener, first: Server) {
     let listener = Arc::new(listener);
-    let room = Arc::<Room>::default();
+    let room = Arc::<ConnectionLimiter>::default();
     let mut tls = links.local.tls.subscribe();
     let mut server = first;
     loop {
-        let retired = links.local.ended.child_token();
+        let retired = links.local.shutdown.child_token();
         let serving = server.serve_with_incoming_shutdown(
-            Door::new(Arc::clone(&links)),
+            AuthRouter::new(Arc::clone(&links)),
             Box::pin(incoming(Arc::clone(&links), Arc::clone(&listener), Arc::clone(&room))),
             retired.clone().cancelled_owned(),
         );
@@ -56,7 +56,7 @@ pub(crate) async fn run(links: Arc<Links>, listener: TcpListener, first: Server)
         });
         server = loop {
             let changed = tokio::select! {
-                () = links.local.ended.cancelled() => return,
+                () = links.local.shutdown.cancelled() => return,
                 changed = tls.changed() => changed,
             };
             if changed.is_err() {
@@ -76,25 +76,25 @@ pub(crate) async fn run(links: Arc<Links>, listener: TcpListener, first: Server)
 fn incoming(
     links: Arc<Links>,
     listener: Arc<TcpListener>,
-    room: Arc<Room>,
+    room: Arc<ConnectionLimiter>,
 ) -> impl Stream<Item = io::Result<AcceptedStream>> {
     futures_util::stream::unfold((links, listener, room), |(links, listener, room)| async move {
-        let place = room.place().await?;
+        let place = room.acquire().await?;
         let socket = loop {
             match listener.accept().await {
                 Ok((socket, _)) => break socket,
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a peer connection");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         };
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "cannot set tcp_nodelay");
         }
-        let ended = links.local.ended.child_token();
+        let ended = links.local.shutdown.child_token();
         let stream = AcceptedStream::new(socket, ended.clone(), place, links.local.tasks.token());
-        room.entered(stream.session(), ended);
+        room.register(stream.session(), ended);
         Some((Ok(stream), (links, listener, room)))
     })
 }

@@ -16,8 +16,8 @@ pub(crate) const NONCE_BYTES: usize = 32;
 /// The SHA-256 block size, to which HMAC pads its key.
 const BLOCK_BYTES: usize = 64;
 
-const CALLER: &[u8] = b"rollcall mesh: the caller proves";
-const CALLEE: &[u8] = b"rollcall mesh: the callee proves";
+const CALLER_LABEL: &[u8] = b"rollcall mesh: the caller proves";
+const CALLEE_LABEL: &[u8] = b"rollcall mesh: the callee proves";
 
 /// Generates a random challenge.
 pub(crate) fn nonce() -> [u8; NONCE_BYTES] {
@@ -40,48 +40,48 @@ impl Secret {
 
     /// Computes the caller's proof over its handshake fields, excluding `proof`.
     pub(crate) fn prove_claim(&self, claim: &Claim, challenge: &[u8]) -> Vec<u8> {
-        self.over_claim(CALLER, claim, challenge).finalize().into_bytes().to_vec()
+        self.claim_mac(CALLER_LABEL, claim, challenge).finalize().into_bytes().to_vec()
     }
 
     /// Verifies the caller's proof in constant time.
-    pub(crate) fn accepts_claim(&self, claim: &Claim, challenge: &[u8]) -> bool {
-        self.over_claim(CALLER, claim, challenge).verify_slice(&claim.proof).is_ok()
+    pub(crate) fn is_claim_valid(&self, claim: &Claim, challenge: &[u8]) -> bool {
+        self.claim_mac(CALLER_LABEL, claim, challenge).verify_slice(&claim.proof).is_ok()
     }
 
     /// Computes the callee's proof over both handshake messages, excluding their `proof` fields.
     pub(crate) fn prove_welcome(&self, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> Vec<u8> {
-        self.over_welcome(claim, challenge, welcome).finalize().into_bytes().to_vec()
+        self.welcome_mac(claim, challenge, welcome).finalize().into_bytes().to_vec()
     }
 
     /// Verifies the callee's proof in constant time.
-    pub(crate) fn accepts_welcome(&self, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> bool {
-        self.over_welcome(claim, challenge, welcome).verify_slice(&welcome.proof).is_ok()
+    pub(crate) fn is_welcome_valid(&self, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> bool {
+        self.welcome_mac(claim, challenge, welcome).verify_slice(&welcome.proof).is_ok()
     }
 
-    fn over_claim(&self, purpose: &[u8], claim: &Claim, challenge: &[u8]) -> Hmac<Sha256> {
+    fn claim_mac(&self, purpose: &[u8], claim: &Claim, challenge: &[u8]) -> Hmac<Sha256> {
         let mut mac = self.0.clone();
-        part(&mut mac, purpose);
-        part(&mut mac, &PROTOCOL_VERSION.to_be_bytes());
-        part(&mut mac, claim.cluster_name.as_bytes());
-        part(&mut mac, claim.cluster_id.as_bytes());
-        part(&mut mac, &claim.node.to_be_bytes());
-        part(&mut mac, &claim.target.to_be_bytes());
-        part(&mut mac, &claim.nonce);
-        part(&mut mac, challenge);
+        add_field(&mut mac, purpose);
+        add_field(&mut mac, &PROTOCOL_VERSION.to_be_bytes());
+        add_field(&mut mac, claim.cluster_name.as_bytes());
+        add_field(&mut mac, claim.cluster_id.as_bytes());
+        add_field(&mut mac, &claim.node.to_be_bytes());
+        add_field(&mut mac, &claim.target.to_be_bytes());
+        add_field(&mut mac, &claim.nonce);
+        add_field(&mut mac, challenge);
         mac
     }
 
-    fn over_welcome(&self, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> Hmac<Sha256> {
-        let mut mac = self.over_claim(CALLEE, claim, challenge);
-        part(&mut mac, &welcome.node.to_be_bytes());
-        part(&mut mac, welcome.cluster_id.as_bytes());
-        part(&mut mac, &welcome.hello);
+    fn welcome_mac(&self, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> Hmac<Sha256> {
+        let mut mac = self.claim_mac(CALLEE_LABEL, claim, challenge);
+        add_field(&mut mac, &welcome.node.to_be_bytes());
+        add_field(&mut mac, welcome.cluster_id.as_bytes());
+        add_field(&mut mac, &welcome.hello);
         mac
     }
 }
 
 /// Adds a length-prefixed field to the MAC, so that different field lists never produce the same input.
-fn part(mac: &mut Hmac<Sha256>, bytes: &[u8]) {
+fn add_field(mac: &mut Hmac<Sha256>, bytes: &[u8]) {
     mac.update(&u64::try_from(bytes.len()).unwrap_or(u64::MAX).to_be_bytes());
     mac.update(bytes);
 }
@@ -110,9 +110,9 @@ mod tests {
         let secret = Secret::new("change-me");
         let mut claim = claim();
         claim.proof = secret.prove_claim(&claim, b"challenge").into();
-        assert!(secret.accepts_claim(&claim, b"challenge"));
-        assert!(!secret.accepts_claim(&claim, b"another"));
-        assert!(!Secret::new("change-mf").accepts_claim(&claim, b"challenge"));
+        assert!(secret.is_claim_valid(&claim, b"challenge"));
+        assert!(!secret.is_claim_valid(&claim, b"another"));
+        assert!(!Secret::new("change-mf").is_claim_valid(&claim, b"challenge"));
     }
 
     #[test]
@@ -135,7 +135,7 @@ mod tests {
         for change in changes {
             let mut changed = good.clone();
             change(&mut changed);
-            assert!(!secret.accepts_claim(&changed, b"challenge"), "{changed:?}");
+            assert!(!secret.is_claim_valid(&changed, b"challenge"), "{changed:?}");
         }
     }
 
@@ -145,7 +145,7 @@ mod tests {
         let claim = claim();
         let mut good = welcome();
         good.proof = secret.prove_welcome(&claim, b"challenge", &good).into();
-        assert!(secret.accepts_welcome(&claim, b"challenge", &good));
+        assert!(secret.is_welcome_valid(&claim, b"challenge", &good));
         let changes: [fn(&mut Welcome); 4] = [
             |w| w.node = 3,
             |w| w.cluster_id = "c2".to_owned(),
@@ -155,11 +155,11 @@ mod tests {
         for change in changes {
             let mut changed = good.clone();
             change(&mut changed);
-            assert!(!secret.accepts_welcome(&claim, b"challenge", &changed), "{changed:?}");
+            assert!(!secret.is_welcome_valid(&claim, b"challenge", &changed), "{changed:?}");
         }
         let mut reflected = good.clone();
         reflected.proof = secret.prove_claim(&claim, b"challenge").into();
-        assert!(!secret.accepts_welcome(&claim, b"challenge", &reflected));
+        assert!(!secret.is_welcome_valid(&claim, b"challenge", &reflected));
     }
 
     #[test]

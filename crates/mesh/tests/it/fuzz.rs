@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use rollcall_mesh::{IncomingStreams, StreamTarget, Taken};
+use rollcall_mesh::{IncomingStreams, ItemOutcome, StreamItemHandler};
 use rollcall_proto::{
     Claim, ClaimEnded, ConfirmTermReply, ConfirmTermRequest, DeliverRequest, Frame, FrameBatch, HeartbeatReply,
     HeartbeatRequest, HelloReply, HelloRequest, JoinReply, JoinRequest, ProposeReply, ProposeRequest, ReachReply,
@@ -114,11 +114,11 @@ fn a_message_that_is_not_the_same_again_is_noticed() {
 #[derive(Default)]
 struct Notes(Mutex<Vec<u8>>);
 
-impl StreamTarget for Notes {
-    fn take(&self, _from: NodeId, item: Bytes, _waited: Duration) -> Taken {
-        let Some(number) = item.first().copied() else { return Taken::StartOver };
+impl StreamItemHandler for Notes {
+    fn handle_item(&self, _from: NodeId, item: Bytes, _waited: Duration) -> ItemOutcome {
+        let Some(number) = item.first().copied() else { return ItemOutcome::Restart };
         self.0.lock().unwrap().push(number);
-        Taken::Yes
+        ItemOutcome::Accepted
     }
 }
 
@@ -126,10 +126,10 @@ impl StreamTarget for Notes {
 /// and from those that may relay; damaged ones between them.
 fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
     let (notes, mut choices) = (Arc::new(Notes::default()), Choices::new(input));
-    let streams = IncomingStreams::new(Arc::clone(&notes) as Arc<dyn StreamTarget>);
+    let streams = IncomingStreams::new(Arc::clone(&notes) as Arc<dyn StreamItemHandler>);
     // What it says that it has, before there is a stream.
     let unknown = StreamBatch { stream: u64::MAX, first: 2, ..StreamBatch::default() };
-    let ack = streams.answer(PEER, unknown.encode_to_vec().into())?;
+    let ack = streams.handle_batch(PEER, unknown.encode_to_vec().into())?;
     let mut present = StreamAck::decode(ack).map_err(|error| error.to_string())?.stream;
     let (mut next, mut start_over) = (0, false);
     let mut outcomes = Vec::new();
@@ -141,7 +141,7 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
         };
         if kind == 4 {
             let damaged = Bytes::copy_from_slice(choices.piece(20).unwrap_or_default());
-            if StreamBatch::decode(damaged.clone()).is_err() && streams.answer(PEER, damaged).is_ok() {
+            if StreamBatch::decode(damaged.clone()).is_err() && streams.handle_batch(PEER, damaged).is_ok() {
                 return Err("what is no batch was answered".to_owned());
             }
             continue;
@@ -152,7 +152,7 @@ fn check_streams(input: &[u8], takes_twice: bool) -> Result<u64, String> {
         let items = (0..u64::from(count)).map(item).collect();
         let batch = StreamBatch { stream, first, items, settled: first, after, waited_ms: Vec::new() };
         notes.0.lock().unwrap().clear();
-        let answer = streams.answer(PEER, batch.encode_to_vec().into())?;
+        let answer = streams.handle_batch(PEER, batch.encode_to_vec().into())?;
         let ack = StreamAck::decode(answer).map_err(|error| error.to_string())?;
         let mut taken = std::mem::take(&mut *notes.0.lock().unwrap());
         if takes_twice && taken.len() == 3 {

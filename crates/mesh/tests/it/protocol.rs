@@ -4,7 +4,7 @@ use crate::nodes::{ECHO, FACTS, Node, WITHIN, within};
 use bytes::Bytes;
 use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
 use rollcall_contracts::CallError;
-use rollcall_mesh::SNAPSHOT_PIECE_BYTES_MAX;
+use rollcall_mesh::SNAPSHOT_CHUNK_BYTES_MAX;
 use rollcall_proto::{
     Claim, Frame, FrameBatch, HelloReply, HelloRequest, JoinReply, JoinRequest, Kind, PROTOCOL_VERSION, RelayedCall,
     Reply, Request, SnapshotChunk, SnapshotHead, SnapshotReply, Welcome, frame, hello_reply,
@@ -322,7 +322,7 @@ async fn snapshots_that_do_not_keep_their_word_are_refused() {
         part: Some(snapshot_chunk::Part::Head(SnapshotHead { version, group: 0, head: Bytes::new(), data_bytes })),
     };
     let data = |bytes: usize| SnapshotChunk { part: Some(snapshot_chunk::Part::Data(Bytes::from(vec![0; bytes]))) };
-    let large = SNAPSHOT_PIECE_BYTES_MAX + 1;
+    let large = SNAPSHOT_CHUNK_BYTES_MAX + 1;
     let wrong = [
         vec![],
         vec![data(1)],

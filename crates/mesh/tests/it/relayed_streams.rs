@@ -5,7 +5,7 @@ use crate::{
     streams::{Answers, Notes, Opens, PEER, item, mesh, said},
     wire::{Mode, Wire},
 };
-use rollcall_mesh::{Mesh, NotQueued, OutgoingStreams, Sent};
+use rollcall_mesh::{EnqueueError, Mesh, OutgoingStreams, PendingReceipt};
 use rollcall_types::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -62,7 +62,7 @@ async fn a_stream_that_goes_over_the_common_node_and_back_again_loses_and_double
     let trio = trio().await;
     let (sent, over) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
     let (streams, counted, ends) = (trio.streams.clone(), sent.clone(), over.clone());
-    let mut sending: JoinSet<Vec<Sent>> = JoinSet::new();
+    let mut sending: JoinSet<Vec<PendingReceipt>> = JoinSet::new();
     sending.spawn(async move {
         let (mut waiting, mut pace) = (vec![], tokio::time::interval(Duration::from_millis(2)));
         while !ends.load(Ordering::SeqCst) {
@@ -86,7 +86,7 @@ async fn a_stream_that_goes_over_the_common_node_and_back_again_loses_and_double
     over.store(true, Ordering::SeqCst);
     let waiting = within(sending.join_next()).await.unwrap().unwrap();
     for (number, sent) in (0..).zip(waiting) {
-        assert_eq!(within(sent.answer()).await, Some(said(&item(number))), "{number}");
+        assert_eq!(within(sent.wait_for_response()).await, Some(said(&item(number))), "{number}");
     }
     assert_eq!(trio.notes.numbers(), (0..sent.load(Ordering::SeqCst)).collect::<Vec<_>>());
     assert_eq!(trio.notes.openings(), 1, "it was one stream all the time");
@@ -95,13 +95,13 @@ async fn a_stream_that_goes_over_the_common_node_and_back_again_loses_and_double
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_counts_as_taken_while_no_way_is_left_and_everything_is_taken_once_there_is_one() {
     let trio = trio().await;
-    assert!(within(trio.streams.send(PEER, item(1)).await.unwrap().taken()).await);
+    assert!(within(trio.streams.send(PEER, item(1)).await.unwrap().wait_for_ack()).await);
     trio.wire.set(Mode::Cut);
     trio.is_relayed(true).await;
-    assert!(within(trio.streams.send(PEER, item(2)).await.unwrap().taken()).await);
+    assert!(within(trio.streams.send(PEER, item(2)).await.unwrap().wait_for_ack()).await);
     // What the relay has taken, nobody has: it hangs there.
     trio.common_wire.set(Mode::Stall);
-    let mut hanging = std::pin::pin!(trio.streams.send(PEER, item(3)).await.unwrap().answer());
+    let mut hanging = std::pin::pin!(trio.streams.send(PEER, item(3)).await.unwrap().wait_for_response());
     trio.is_relayed(false).await;
     assert!(futures_util::poll!(hanging.as_mut()).is_pending());
     trio.common.shutdown().await;
@@ -111,12 +111,12 @@ async fn nothing_counts_as_taken_while_no_way_is_left_and_everything_is_taken_on
         held.push(one);
         assert!(held.len() < 65, "the queue has an end");
     }
-    assert_eq!(trio.streams.try_send_without_receipt(PEER, large).err(), Some(NotQueued::Full));
+    assert_eq!(trio.streams.try_send_without_receipt(PEER, large).err(), Some(EnqueueError::Full));
     assert!(futures_util::poll!(hanging.as_mut()).is_pending());
     trio.wire.set(Mode::Pass);
     assert!(within(hanging).await.is_some());
     for one in held {
-        assert!(within(one.taken()).await);
+        assert!(within(one.wait_for_ack()).await);
     }
     assert_eq!(trio.notes.numbers().into_iter().filter(|number| *number > 0).collect::<Vec<_>>(), [1, 2, 3]);
 }

@@ -73,7 +73,7 @@ async fn a_pair_without_a_link_goes_over_a_node_that_both_reach_until_the_link_i
     net.set([1, 2], Mode::Cut);
     net.relayed(1, 2, 3).await;
     net.relayed(2, 1, 3).await;
-    assert!(!first.mesh.is_connected(NodeId(2)) && first.mesh.reached_watch().borrow().contains_key(&NodeId(2)));
+    assert!(!first.mesh.is_connected(NodeId(2)) && first.mesh.next_hops_watch().borrow().contains_key(&NodeId(2)));
     assert_eq!(first.echo(2, "there").await, Ok(Bytes::from("there")));
     assert_eq!(net.node(2).echo(1, "back").await, Ok(Bytes::from("back")));
     let facts = first.mesh.call(NodeId(2), FACTS, 5, 0, Bytes::new(), Duration::from_millis(1234)).await;
@@ -133,7 +133,7 @@ async fn nothing_is_relayed_to_a_node_that_nobody_reaches_nor_over_two_nodes() {
     until(|| first.mesh.relayed() == BTreeMap::from([(NodeId(5), NodeId(3))])).await;
     until(|| net.nodes[1].mesh.relayed() == BTreeMap::from([(NodeId(4), NodeId(5))])).await;
     // At each change of the ways that there is for a while.
-    let mut ways = first.mesh.reached_watch();
+    let mut ways = first.mesh.next_hops_watch();
     let end = Instant::now() + Duration::from_secs(2);
     loop {
         assert_eq!(first.mesh.relayed(), BTreeMap::from([(NodeId(5), NodeId(3))]));

@@ -7,7 +7,7 @@ use crate::{
 use bytes::Bytes;
 use rollcall_contracts::{PeerCall, PeerHandler};
 use rollcall_mesh::{
-    IncomingStreams, Mesh, MeshConfig, NotQueued, OutgoingStreams, StreamOpening, StreamTarget, Taken,
+    EnqueueError, IncomingStreams, ItemOutcome, Mesh, MeshConfig, OutgoingStreams, StreamInitializer, StreamItemHandler,
 };
 use rollcall_proto::Kind;
 use rollcall_types::{NodeId, NodeName};
@@ -34,16 +34,16 @@ pub(crate) struct Notes {
     slow: Mutex<BTreeMap<Bytes, Duration>>,
 }
 
-impl StreamTarget for Notes {
-    fn take(&self, _from: NodeId, item: Bytes, _waited: Duration) -> Taken {
+impl StreamItemHandler for Notes {
+    fn handle_item(&self, _from: NodeId, item: Bytes, _waited: Duration) -> ItemOutcome {
         let answer = said(&item);
         let asks = self.slow.lock().unwrap().get(&item).copied();
         self.taken.lock().unwrap().push(item);
         self.count.fetch_add(1, Ordering::SeqCst);
         match asks {
-            Some(wait) => Taken::Slowly(wait),
-            None if answer.is_empty() => Taken::Yes,
-            None => Taken::Answered(answer),
+            Some(wait) => ItemOutcome::Throttled(wait),
+            None if answer.is_empty() => ItemOutcome::Accepted,
+            None => ItemOutcome::Response(answer),
         }
     }
 }
@@ -86,14 +86,14 @@ impl PeerHandler for Answers {
     async fn handle(&self, call: PeerCall) -> Result<Bytes, String> {
         assert_eq!(call.kind, Kind::Stream as u32);
         let streams = self.streams.lock().unwrap().clone();
-        streams.ok_or("this node is starting")?.answer(call.from, call.payload)
+        streams.ok_or("this node is starting")?.handle_batch(call.from, call.payload)
     }
 }
 
 pub(crate) struct Opens;
 
-impl StreamOpening for Opens {
-    fn opening(&self, _to: NodeId) -> Vec<Bytes> {
+impl StreamInitializer for Opens {
+    fn initial_items(&self, _to: NodeId) -> Vec<Bytes> {
         vec![Bytes::from_static(b"opening")]
     }
 }
@@ -156,7 +156,7 @@ async fn a_link_that_is_cut_again_and_again_loses_and_doubles_nothing() {
         pair.wire.set(Mode::Pass);
     }
     for (number, sent) in (0..).zip(within(sending.join_next()).await.unwrap().unwrap()) {
-        assert_eq!(within(sent.answer()).await, Some(said(&item(number))), "{number}");
+        assert_eq!(within(sent.wait_for_response()).await, Some(said(&item(number))), "{number}");
     }
     assert_eq!(pair.notes.numbers(), (0..ITEMS).collect::<Vec<_>>());
     assert_eq!(pair.notes.openings(), 1, "it was one stream all the time");
@@ -166,11 +166,11 @@ async fn a_link_that_is_cut_again_and_again_loses_and_doubles_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_receiver_that_has_started_since_is_told_the_opening_first() {
     let pair = pair().await;
-    assert!(within(pair.streams.send(PEER, item(0)).await.unwrap().taken()).await);
+    assert!(within(pair.streams.send(PEER, item(0)).await.unwrap().wait_for_ack()).await);
     let fresh = Arc::new(Notes::default());
     pair.answers.begin(&fresh);
     for number in 1..10 {
-        assert!(within(pair.streams.send(PEER, item(number)).await.unwrap().taken()).await);
+        assert!(within(pair.streams.send(PEER, item(number)).await.unwrap().wait_for_ack()).await);
     }
     assert_eq!(fresh.taken.lock().unwrap()[0], "opening");
     assert_eq!(fresh.openings(), 1);
@@ -187,14 +187,14 @@ async fn a_peer_that_takes_nothing_makes_senders_wait_until_its_stream_ends() {
         sent.push(one);
     }
     assert_eq!(sent.len(), 64, "64 MiB");
-    assert_eq!(pair.streams.try_send_without_receipt(PEER, item(0)).err(), Some(NotQueued::Full));
+    assert_eq!(pair.streams.try_send_without_receipt(PEER, item(0)).err(), Some(EnqueueError::Full));
     let waiting = pair.streams.send(PEER, item(1));
     tokio::pin!(waiting);
     assert!(futures_util::poll!(&mut waiting).is_pending(), "the sender waits");
     pair.streams.set_peers(&BTreeSet::new());
-    assert_eq!(within(waiting).await.err(), Some(NotQueued::Gone));
-    assert!(!within(sent.pop().unwrap().taken()).await);
-    assert_eq!(pair.streams.try_send_without_receipt(PEER, item(0)).err(), Some(NotQueued::Gone));
+    assert_eq!(within(waiting).await.err(), Some(EnqueueError::NoStream));
+    assert!(!within(sent.pop().unwrap().wait_for_ack()).await);
+    assert_eq!(pair.streams.try_send_without_receipt(PEER, item(0)).err(), Some(EnqueueError::NoStream));
     within(pair.streams.shutdown()).await;
 }
 
@@ -206,7 +206,7 @@ async fn many_items_arrive_in_order_however_fast_they_are_sent() {
     for number in 0..ITEMS {
         last = Some(pair.streams.send(PEER, item(number)).await.unwrap());
     }
-    assert!(within(last.unwrap().taken()).await);
+    assert!(within(last.unwrap().wait_for_ack()).await);
     assert_eq!(pair.notes.numbers(), (0..ITEMS).collect::<Vec<_>>());
 }
 
@@ -222,14 +222,14 @@ async fn what_a_slow_consumer_has_counts_as_taken_later_and_holds_up_nothing() {
     }
     let mut sent = sent.into_iter();
     let [first, slow, slowest, behind] = std::array::from_fn(|_| sent.next().unwrap());
-    assert!(within(first.taken()).await && within(behind.taken()).await);
+    assert!(within(first.wait_for_ack()).await && within(behind.wait_for_ack()).await);
     let others = begun.elapsed();
     assert_eq!(pair.streams.backlog(PEER), 0, "their room is free");
-    let mut slow = std::pin::pin!(slow.taken());
+    let mut slow = std::pin::pin!(slow.wait_for_ack());
     assert!(outcome_now(slow.as_mut()).is_none(), "it is waited for, {others:?} after it was sent");
     assert!(within(slow).await && begun.elapsed() >= ASKED);
     let asked = begun.elapsed();
-    assert!(within(slowest.taken()).await && begun.elapsed() >= Duration::from_millis(500));
+    assert!(within(slowest.wait_for_ack()).await && begun.elapsed() >= Duration::from_millis(500));
     assert!(begun.elapsed() - asked < WITHIN / 2, "no peer can ask for more than the bound");
 }
 

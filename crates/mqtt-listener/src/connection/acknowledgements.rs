@@ -5,21 +5,21 @@ use rollcall_session::Outgoing;
 use std::collections::VecDeque;
 
 /// Reading from the client pauses when this many acknowledgements are deferred.
-const WAITING_MAX: usize = 1024;
+const DEFERRED_MAX: usize = 1024;
 
 /// Deferred acknowledgements, oldest first.
 #[derive(Default)]
-pub(crate) struct Acknowledgements(VecDeque<Outgoing>);
+pub(crate) struct DeferredAcks(VecDeque<Outgoing>);
 
-impl Acknowledgements {
+impl DeferredAcks {
     /// Returns true if reading from the client must pause until some acknowledgements are sent.
-    pub(crate) fn are_too_many(&self) -> bool {
-        self.0.len() >= WAITING_MAX
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.len() >= DEFERRED_MAX
     }
 
     /// Defers a PUBACK or PUBCOMP if messages are pending for the client, or if earlier acknowledgements are deferred
     /// (MQTT-4.6.0-2 requires their order). Returns true if the packet was deferred.
-    pub(crate) fn postpone(&mut self, outgoing: &Outgoing, owes_messages: impl FnOnce() -> bool) -> bool {
+    pub(crate) fn try_defer(&mut self, outgoing: &Outgoing, owes_messages: impl FnOnce() -> bool) -> bool {
         let ends_handshake = matches!(outgoing, Outgoing::PubAck(..) | Outgoing::PubComp(..));
         let waits = ends_handshake && (!self.0.is_empty() || owes_messages());
         if waits {
@@ -53,13 +53,13 @@ mod tests {
         let id = |number| NonZeroU16::new(number).unwrap();
         let puback = |number| Outgoing::PubAck(id(number), ReasonCode::Success);
         let pubcomp = Outgoing::PubComp(id(3), ReasonCode::Success);
-        let mut waiting = Acknowledgements::default();
-        assert!(!waiting.postpone(&Outgoing::PubRec(id(1), ReasonCode::Success), || true));
-        assert!(!waiting.postpone(&Outgoing::PingResp, || true));
-        assert!(!waiting.postpone(&puback(1), || false));
-        assert!(waiting.postpone(&puback(1), || true));
-        assert!(waiting.postpone(&puback(2), || false), "behind the first");
-        assert!(waiting.postpone(&pubcomp, || false));
+        let mut waiting = DeferredAcks::default();
+        assert!(!waiting.try_defer(&Outgoing::PubRec(id(1), ReasonCode::Success), || true));
+        assert!(!waiting.try_defer(&Outgoing::PingResp, || true));
+        assert!(!waiting.try_defer(&puback(1), || false));
+        assert!(waiting.try_defer(&puback(1), || true));
+        assert!(waiting.try_defer(&puback(2), || false), "behind the first");
+        assert!(waiting.try_defer(&pubcomp, || false));
         assert_eq!([waiting.pop(), waiting.pop(), waiting.pop()], [Some(puback(1)), Some(puback(2)), Some(pubcomp)]);
         assert!(waiting.is_empty() && waiting.pop().is_none());
     }

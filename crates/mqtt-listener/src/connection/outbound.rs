@@ -4,39 +4,39 @@ use crate::{
     config::Transport,
     translate::{self, reason},
     transport::socket::Gate,
-    wire::{self, Wire},
+    wire::{self, WireCodec},
 };
 use ntex::{codec::Encoder, io::IoBoxed, util::BytePages};
 use rollcall_broker::Connection;
-use rollcall_session::{ConnAck, Ending, Farewell, Outgoing, ReasonCode};
+use rollcall_session::{ConnAck, DisconnectPacket, DisconnectPlan, Outgoing, ReasonCode};
 use rollcall_types::{DisconnectReason, Protocol};
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 /// Encodes and writes packets after checking the gate.
 pub(crate) struct Outbound {
     pub(crate) io: IoBoxed,
-    pub(crate) wire: Wire,
+    pub(crate) wire: WireCodec,
     pub(crate) gate: Rc<Gate>,
     /// Whether a TLS or WebSocket filter is layered on the socket.
     has_filters: bool,
     /// The size of the last PUBLISH written; reset when write backpressure ends.
-    last_message: Cell<usize>,
+    last_publish_bytes: Cell<usize>,
 }
 
 /// Why a packet was not sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum NotSent {
+pub(crate) enum SendError {
     /// The socket is closed.
     Closed,
     /// The lease has expired or the claim has ended; the connection must close.
-    Shut,
+    GateClosed,
     /// The packet exceeds the maximum packet size of the client or of MQTT.
     TooLarge,
 }
 
 impl Outbound {
-    pub(crate) fn new(io: IoBoxed, wire: Wire, gate: Rc<Gate>, transport: Transport) -> Self {
-        Outbound { io, wire, gate, has_filters: transport != Transport::Tcp, last_message: Cell::new(0) }
+    pub(crate) fn new(io: IoBoxed, wire: WireCodec, gate: Rc<Gate>, transport: Transport) -> Self {
+        Outbound { io, wire, gate, has_filters: transport != Transport::Tcp, last_publish_bytes: Cell::new(0) }
     }
 
     pub(crate) fn connection(&self) -> Option<&Arc<Connection>> {
@@ -44,28 +44,28 @@ impl Outbound {
     }
 
     /// Returns the number of unsent bytes, before and after the filters.
-    fn waiting_bytes(&self) -> usize {
+    fn unsent_bytes(&self) -> usize {
         let behind = self.io.with_write_dst_buf(|pages| pages.len());
         // Without filters, both calls refer to the same buffer.
         let before = if self.has_filters { self.io.with_write_buf(|pages| pages.len()).unwrap_or(0) } else { 0 };
         before + behind
     }
 
-    /// Returns true if more than `most` bytes of responses (packets other than PUBLISH) are unsent. No PUBLISH is
+    /// Returns true if more than `max` bytes of responses (packets other than PUBLISH) are unsent. No PUBLISH is
     /// written under backpressure, so all unsent bytes beyond the last PUBLISH count as responses.
-    pub(crate) fn answers_exceed(&self, most: usize) -> bool {
+    pub(crate) fn unsent_responses_exceed(&self, max: usize) -> bool {
         if !self.io.is_wr_backpressure() || self.io.is_closed() {
-            self.last_message.set(0);
+            self.last_publish_bytes.set(0);
             return false;
         }
-        self.waiting_bytes().saturating_sub(self.last_message.get()) > most
+        self.unsent_bytes().saturating_sub(self.last_publish_bytes.get()) > max
     }
 
     /// Sends one packet. For every packet, including CONNACK, checks that the socket is open, the lease is valid and
     /// the claim is not known to have ended.
-    pub(crate) fn send(&self, outgoing: &Outgoing) -> Result<(), NotSent> {
+    pub(crate) fn send(&self, outgoing: &Outgoing) -> Result<(), SendError> {
         if self.io.is_closed() {
-            return Err(NotSent::Closed);
+            return Err(SendError::Closed);
         }
         // An AUTH before CONNACK needs no claim, because it does not confirm the connection.
         let may_send = match self.connection() {
@@ -73,32 +73,32 @@ impl Outbound {
             None => matches!(outgoing, Outgoing::Auth(_)),
         };
         if !may_send {
-            return Err(NotSent::Shut);
+            return Err(SendError::GateClosed);
         }
         self.encode(outgoing, self.wire.protocol().unwrap_or(Protocol::V311))
     }
 
     /// Sends the final packet, if any: a rejection before there is a claim, or a DISCONNECT while the claim's lease is
     /// valid. A draining node adds a server reference. Returns true if a packet was written and must be flushed.
-    pub(crate) fn farewell(&self, ending: &Ending, elsewhere: Option<Arc<str>>) -> bool {
+    pub(crate) fn send_final_packet(&self, ending: &DisconnectPlan, elsewhere: Option<Arc<str>>) -> bool {
         let has_lease = self.connection().is_none_or(|connection| connection.has_lease());
         if self.io.is_closed() || !has_lease {
             return false;
         }
-        let why = ending.why;
-        let sent = match ending.farewell {
-            Farewell::Silent => return false,
-            Farewell::ConnAck(protocol, code) => {
-                self.encode(&Outgoing::ConnAck(Box::new(ConnAck::refused(code, why))), protocol)
+        let reason_string = ending.reason_string;
+        let sent = match ending.disconnect_packet {
+            DisconnectPacket::NoPacket => return false,
+            DisconnectPacket::ConnAck(protocol, code) => {
+                self.encode(&Outgoing::ConnAck(Box::new(ConnAck::refused(code, reason_string))), protocol)
             }
-            Farewell::Disconnect(code) => {
+            DisconnectPacket::Disconnect(code) => {
                 use ReasonCode::{ServerMoved, ServerShuttingDown, UseAnotherServer};
                 let drains = matches!(code, ServerShuttingDown | UseAnotherServer | ServerMoved);
                 // The server reference lists plain MQTT addresses, which TLS and WebSocket clients cannot use.
                 let server_reference = elsewhere.filter(|_| drains && !self.has_filters);
-                let goodbye = |server_reference| Outgoing::Disconnect { code, server_reference, why };
+                let goodbye = |server_reference| Outgoing::Disconnect { code, server_reference, reason_string };
                 match self.encode(&goodbye(server_reference), Protocol::V5) {
-                    Err(NotSent::TooLarge) => self.encode(&goodbye(None), Protocol::V5),
+                    Err(SendError::TooLarge) => self.encode(&goodbye(None), Protocol::V5),
                     sent => sent,
                 }
             }
@@ -113,63 +113,63 @@ impl Outbound {
         self.has_filters
             && !self.io.is_closed()
             && self.connection().is_none_or(|connection| connection.has_lease())
-            && (reason.is_said_by_client() || self.waiting_bytes() == 0)
+            && (reason.is_client_initiated() || self.unsent_bytes() == 0)
     }
 
-    fn encode(&self, outgoing: &Outgoing, protocol: Protocol) -> Result<(), NotSent> {
+    fn encode(&self, outgoing: &Outgoing, protocol: Protocol) -> Result<(), SendError> {
         if let Outgoing::Publish(publish) = outgoing {
-            let most = self.wire.client_packet_bytes_max();
+            let max = self.wire.client_packet_bytes_max();
             let written = self.io.with_write_buf(|buf| {
                 let before = buf.len();
-                let written = translate::publish::write(publish, protocol, most, buf);
+                let written = translate::publish::write(publish, protocol, max, buf);
                 if written {
-                    self.last_message.set(buf.len() - before);
+                    self.last_publish_bytes.set(buf.len() - before);
                 }
                 written
             });
             return match written {
                 Ok(true) => Ok(()),
-                Ok(false) => Err(NotSent::TooLarge),
-                Err(_) => Err(NotSent::Closed),
+                Ok(false) => Err(SendError::TooLarge),
+                Err(_) => Err(SendError::Closed),
             };
         }
         match protocol {
             Protocol::V5 => {
-                let why = self.explanation(outgoing);
+                let why = self.reason_string(outgoing);
                 if why.is_none()
                     && let Some(bytes) = wire::short_form(outgoing)
                 {
                     if !self.fits(bytes.len()) {
-                        return Err(NotSent::TooLarge);
+                        return Err(SendError::TooLarge);
                     }
-                    return self.io.encode_slice(&bytes).map_err(|_| NotSent::Closed);
+                    return self.io.encode_slice(&bytes).map_err(|_| SendError::Closed);
                 }
-                let item = translate::v5::encodable(outgoing, why).ok_or(NotSent::TooLarge)?;
+                let item = translate::v5::encodable(outgoing, why).ok_or(SendError::TooLarge)?;
                 // Check the size here, because the codec's own limit is a few bytes stricter than the client's.
                 let mut packet = BytePages::default();
-                self.wire.v5.encodev(item, &mut packet).map_err(|_| NotSent::TooLarge)?;
+                self.wire.v5.encodev(item, &mut packet).map_err(|_| SendError::TooLarge)?;
                 if !self.fits(packet.len()) {
-                    return Err(NotSent::TooLarge);
+                    return Err(SendError::TooLarge);
                 }
-                self.io.with_write_buf(|buf| packet.move_to(buf)).map_err(|_| NotSent::Closed)
+                self.io.with_write_buf(|buf| packet.move_to(buf)).map_err(|_| SendError::Closed)
             }
             Protocol::V31 | Protocol::V311 => {
-                let item = translate::v3::encodable(outgoing, protocol).ok_or(NotSent::TooLarge)?;
-                self.io.encode(item, &self.wire.v3).map_err(|_| NotSent::TooLarge)
+                let item = translate::v3::encodable(outgoing, protocol).ok_or(SendError::TooLarge)?;
+                self.io.encode(item, &self.wire.v3).map_err(|_| SendError::TooLarge)
             }
         }
     }
 
     /// Returns true if a packet of this size is within the client's Maximum Packet Size.
     fn fits(&self, bytes: usize) -> bool {
-        let most = self.wire.client_packet_bytes_max();
-        most == 0 || u32::try_from(bytes).is_ok_and(|bytes| bytes <= most)
+        let max = self.wire.client_packet_bytes_max();
+        max == 0 || u32::try_from(bytes).is_ok_and(|bytes| bytes <= max)
     }
 
     /// Returns the reason string for a rejection, if the client accepts reason strings and the packet still fits with
     /// it (MQTT-3.2.2-19 and similar rules).
-    fn explanation(&self, outgoing: &Outgoing) -> Option<&'static str> {
-        let why = reason::of(outgoing).filter(|_| self.wire.explains())?;
-        self.fits(why.len() + reason::bytes_beside(outgoing)).then_some(why)
+    fn reason_string(&self, outgoing: &Outgoing) -> Option<&'static str> {
+        let why = reason::for_packet(outgoing).filter(|_| self.wire.sends_reason_strings())?;
+        self.fits(why.len() + reason::overhead_bytes(outgoing)).then_some(why)
     }
 }

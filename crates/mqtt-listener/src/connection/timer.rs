@@ -33,7 +33,7 @@ impl Timer {
     }
 
     /// Returns `Ready` once when the deadline is reached, and disarms the timer.
-    pub(crate) fn poll_passed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match (&mut self.sleep, self.armed_for) {
             (Some(sleep), Some(_)) => {
                 std::task::ready!(sleep.as_mut().poll(cx));
@@ -44,7 +44,7 @@ impl Timer {
         }
     }
 
-    pub(crate) async fn passed(&mut self) {
-        poll_fn(|cx| self.poll_passed(cx)).await;
+    pub(crate) async fn expired(&mut self) {
+        poll_fn(|cx| self.poll_expired(cx)).await;
     }
 }

@@ -9,9 +9,9 @@ use rollcall_types::{MessageProperties, Protocol, QoS};
 /// The largest Remaining Length that four bytes can encode (MQTT 5.0, 2.1.4).
 const BODY_BYTES_MAX: usize = 268_435_455;
 
-/// Writes the packet. Returns false and writes nothing if it exceeds the size limit of the client or of MQTT. `most` is
+/// Writes the packet. Returns false and writes nothing if it exceeds the size limit of the client or of MQTT. `max` is
 /// the client's Maximum Packet Size; 0 means no limit.
-pub(crate) fn write(publish: &OutgoingPublish, protocol: Protocol, most: u32, buf: &mut BytePages) -> bool {
+pub(crate) fn write(publish: &OutgoingPublish, protocol: Protocol, max: u32, buf: &mut BytePages) -> bool {
     let message = &publish.delivery.message;
     let topic = match publish.alias {
         Some(alias) if !alias.is_new => "",
@@ -27,9 +27,9 @@ pub(crate) fn write(publish: &OutgoingPublish, protocol: Protocol, most: u32, bu
     let id_len = if publish.packet_id.is_some() { 2 } else { 0 };
     let properties_all = properties_len.map_or(0, |len| len + varint_len(len));
     let body = 2 + topic.len() + id_len + properties_all + message.payload.len();
-    let most = if most == 0 { usize::MAX } else { usize::try_from(most).unwrap_or(usize::MAX) };
+    let max = if max == 0 { usize::MAX } else { usize::try_from(max).unwrap_or(usize::MAX) };
     let Ok(topic_len) = u16::try_from(topic.len()) else { return false };
-    if body > BODY_BYTES_MAX || 1 + varint_len(body) + body > most {
+    if body > BODY_BYTES_MAX || 1 + varint_len(body) + body > max {
         return false;
     }
     buf.extend_from_slice(&[first_byte(publish)]);
@@ -97,15 +97,15 @@ fn put_properties(publish: &OutgoingPublish, buf: &mut BytePages) {
     }
     if let Some(content_type) = &properties.content_type {
         buf.extend_from_slice(&[0x03]);
-        put_counted(content_type.as_bytes(), buf);
+        put_length_prefixed(content_type.as_bytes(), buf);
     }
     if let Some(response_topic) = &properties.response_topic {
         buf.extend_from_slice(&[0x08]);
-        put_counted(response_topic.as_bytes(), buf);
+        put_length_prefixed(response_topic.as_bytes(), buf);
     }
     if let Some(correlation_data) = &properties.correlation_data {
         buf.extend_from_slice(&[0x09]);
-        put_counted(correlation_data, buf);
+        put_length_prefixed(correlation_data, buf);
     }
     for id in &publish.delivery.subscription_ids {
         buf.extend_from_slice(&[0x0B]);
@@ -117,13 +117,13 @@ fn put_properties(publish: &OutgoingPublish, buf: &mut BytePages) {
     }
     for (key, value) in &properties.user {
         buf.extend_from_slice(&[0x26]);
-        put_counted(key.as_bytes(), buf);
-        put_counted(value.as_bytes(), buf);
+        put_length_prefixed(key.as_bytes(), buf);
+        put_length_prefixed(value.as_bytes(), buf);
     }
 }
 
 /// Writes bytes with a two-byte length prefix. [`properties_len`] has already checked the length.
-fn put_counted(bytes: &[u8], buf: &mut BytePages) {
+fn put_length_prefixed(bytes: &[u8], buf: &mut BytePages) {
     buf.extend_from_slice(&u16::try_from(bytes.len()).unwrap_or(0).to_be_bytes());
     buf.extend_from_slice(bytes);
 }
@@ -184,9 +184,9 @@ mod tests {
         }
     }
 
-    fn written(publish: &OutgoingPublish, protocol: Protocol, most: u32) -> Option<Vec<u8>> {
+    fn written(publish: &OutgoingPublish, protocol: Protocol, max: u32) -> Option<Vec<u8>> {
         let mut buf = BytePages::default();
-        let done = write(publish, protocol, most, &mut buf);
+        let done = write(publish, protocol, max, &mut buf);
         let bytes = buf.freeze().to_vec();
         assert!(done || bytes.is_empty(), "all or nothing");
         done.then_some(bytes)

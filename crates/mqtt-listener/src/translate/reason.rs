@@ -1,26 +1,28 @@
 //! MQTT 5 reason strings, which explain a rejection in human-readable text.
 
-use rollcall_session::{Outgoing, ReasonCode, SubscribeAnswer};
+use rollcall_session::{Outgoing, ReasonCode, SubscribeResult};
 
 /// An upper bound for the fixed-size fields of a packet that has a reason string.
 const FIXED_BYTES: usize = 32;
 
 /// Returns the reason string for a rejection, or `None` if the packet is not a rejection.
-pub(crate) fn of(outgoing: &Outgoing) -> Option<&'static str> {
+pub(crate) fn for_packet(outgoing: &Outgoing) -> Option<&'static str> {
     match outgoing {
-        Outgoing::ConnAck(connack) => Some(connack.why).filter(|why| !why.is_empty()),
-        Outgoing::Disconnect { why, .. } => Some(*why).filter(|why| !why.is_empty()),
-        Outgoing::PubAck(_, code) | Outgoing::PubRec(_, code) => publish_refused(*code),
+        Outgoing::ConnAck(connack) => Some(connack.reason_string).filter(|reason_string| !reason_string.is_empty()),
+        Outgoing::Disconnect { reason_string, .. } => {
+            Some(*reason_string).filter(|reason_string| !reason_string.is_empty())
+        }
+        Outgoing::PubAck(_, code) | Outgoing::PubRec(_, code) => for_publish_code(*code),
         Outgoing::SubAck(_, answers) => answers.iter().find_map(|answer| match answer {
-            SubscribeAnswer::Refused(code) => subscribe_refused(*code),
-            SubscribeAnswer::Granted { .. } => None,
+            SubscribeResult::Refused(code) => for_subscribe_code(*code),
+            SubscribeResult::Granted { .. } => None,
         }),
         _ => None,
     }
 }
 
 /// Returns an upper bound for the packet's size without its reason string.
-pub(crate) fn bytes_beside(outgoing: &Outgoing) -> usize {
+pub(crate) fn overhead_bytes(outgoing: &Outgoing) -> usize {
     FIXED_BYTES
         + match outgoing {
             Outgoing::SubAck(_, answers) => answers.len(),
@@ -29,7 +31,7 @@ pub(crate) fn bytes_beside(outgoing: &Outgoing) -> usize {
         }
 }
 
-fn publish_refused(code: ReasonCode) -> Option<&'static str> {
+fn for_publish_code(code: ReasonCode) -> Option<&'static str> {
     Some(match code {
         ReasonCode::NotAuthorized => "not authorized to publish to this topic",
         ReasonCode::QuotaExceeded => "a quota or limit was reached; try again later",
@@ -39,7 +41,7 @@ fn publish_refused(code: ReasonCode) -> Option<&'static str> {
     })
 }
 
-fn subscribe_refused(code: ReasonCode) -> Option<&'static str> {
+fn for_subscribe_code(code: ReasonCode) -> Option<&'static str> {
     Some(match code {
         ReasonCode::NotAuthorized => "not authorized to subscribe to a filter",
         ReasonCode::QuotaExceeded => "the subscription limit or the subscribe rate limit was reached",

@@ -7,7 +7,7 @@ use ntex_mqtt::v3::codec::{
     Publish as WirePublish, SubscribeReturnCode,
 };
 use rollcall_session::{
-    Connect, Outgoing, Packet, Password, Publish, RequestedSubscription, RetainHandling, Subscribe, SubscribeAnswer,
+    Connect, Outgoing, Packet, Password, Publish, RequestedSubscription, RetainHandling, Subscribe, SubscribeResult,
 };
 use rollcall_types::{Message, MessageProperties, Protocol, Will};
 use std::sync::Arc;
@@ -124,12 +124,12 @@ pub(crate) fn encodable(outgoing: &Outgoing, protocol: Protocol) -> Option<Encod
 
 /// Returns the SUBACK code. MQTT 3.1 has no failure code, so a rejected filter is granted QoS 0 and receives no
 /// messages.
-fn return_code(answer: SubscribeAnswer, protocol: Protocol) -> SubscribeReturnCode {
+fn return_code(answer: SubscribeResult, protocol: Protocol) -> SubscribeReturnCode {
     match answer {
-        SubscribeAnswer::Granted { qos, .. } => SubscribeReturnCode::Success(wire_qos(qos)),
-        SubscribeAnswer::Refused(_) if protocol == Protocol::V31 => {
+        SubscribeResult::Granted { qos, .. } => SubscribeReturnCode::Success(wire_qos(qos)),
+        SubscribeResult::Refused(_) if protocol == Protocol::V31 => {
             SubscribeReturnCode::Success(ntex_mqtt::QoS::AtMostOnce)
         }
-        SubscribeAnswer::Refused(_) => SubscribeReturnCode::Failure,
+        SubscribeResult::Refused(_) => SubscribeReturnCode::Failure,
     }
 }

@@ -10,7 +10,7 @@ use ntex_mqtt::v5::codec::{
 };
 use rollcall_session::{
     Auth, AuthPurpose, ConnAck, Connect, Outgoing, Packet, Password, Publish, ReasonCode, RequestedSubscription,
-    RetainHandling, Subscribe, SubscribeAnswer, UnsubscribeAnswer,
+    RetainHandling, Subscribe, SubscribeResult, UnsubscribeResult,
 };
 use rollcall_types::{Message, MessageProperties, Protocol, QoS, Will};
 use std::{
@@ -25,7 +25,7 @@ pub(crate) fn packet(decoded: Decoded) -> Option<Packet> {
         Decoded::PayloadChunk(..) => return None,
         Decoded::Packet(packet, _) => match packet {
             WirePacket::Connect(connect) => Packet::Connect(Box::new(self::connect(*connect))),
-            WirePacket::PublishAck(ack) if u8::from(ack.reason_code) >= 0x80 => Packet::PubAckRefusing(ack.packet_id),
+            WirePacket::PublishAck(ack) if u8::from(ack.reason_code) >= 0x80 => Packet::PubAckError(ack.packet_id),
             WirePacket::PublishAck(ack) => Packet::PubAck(ack.packet_id),
             WirePacket::PublishReceived(ack) => {
                 Packet::PubRec { packet_id: ack.packet_id, refused: u8::from(ack.reason_code) >= 0x80 }
@@ -36,7 +36,7 @@ pub(crate) fn packet(decoded: Decoded) -> Option<Packet> {
             WirePacket::Unsubscribe(unsubscribe) => Packet::Unsubscribe {
                 packet_id: unsubscribe.packet_id,
                 filters: unsubscribe.topic_filters.into_iter().map(|filter| filter.to_string()).collect(),
-                user: pairs(unsubscribe.user_properties),
+                user: string_pairs(unsubscribe.user_properties),
             },
             WirePacket::PingRequest => Packet::PingReq,
             WirePacket::Disconnect(disconnect) => Packet::Disconnect {
@@ -66,7 +66,7 @@ fn connect(connect: WireConnect) -> Connect {
         topic_alias_maximum: connect.topic_alias_max,
         authentication_method: connect.auth_method.map(|method| method.to_string()),
         authentication_data: connect.auth_data.map_or_else(Vec::new, |data| data.to_vec()),
-        user_properties: pairs(connect.user_properties),
+        user_properties: string_pairs(connect.user_properties),
     }
 }
 
@@ -75,7 +75,7 @@ fn auth(auth: WireAuth) -> Auth {
         purpose: match auth.reason_code {
             AuthReasonCode::Success => AuthPurpose::Success,
             AuthReasonCode::ContinueAuth => AuthPurpose::Continue,
-            AuthReasonCode::ReAuth => AuthPurpose::Again,
+            AuthReasonCode::ReAuth => AuthPurpose::ReAuthenticate,
         },
         method: auth.auth_method.map_or_else(String::new, |method| method.to_string()),
         data: auth.auth_data.map_or_else(Vec::new, |data| data.to_vec()),
@@ -95,7 +95,7 @@ fn will(will: LastWill) -> Will {
                 content_type: will.content_type.map(|text| text.to_string()),
                 response_topic: will.response_topic.map(|topic| topic.to_string()),
                 correlation_data: will.correlation_data.map(|data| data.to_vec()),
-                user: pairs(will.user_properties),
+                user: string_pairs(will.user_properties),
             },
         },
         delay_s: will.will_delay_interval_sec.unwrap_or(0),
@@ -116,7 +116,7 @@ fn publish(publish: WirePublish, payload: &Bytes) -> Publish {
                 content_type: properties.content_type.map(|text| text.to_string()),
                 response_topic: properties.response_topic.map(|topic| topic.to_string()),
                 correlation_data: properties.correlation_data.map(|data| data.to_vec()),
-                user: pairs(properties.user_properties),
+                user: string_pairs(properties.user_properties),
             },
         }),
         packet_id: publish.packet_id,
@@ -130,7 +130,7 @@ fn subscribe(subscribe: WireSubscribe) -> Subscribe {
     Subscribe {
         packet_id: subscribe.packet_id,
         subscription_id: subscribe.id,
-        user: pairs(subscribe.user_properties),
+        user: string_pairs(subscribe.user_properties),
         filters: subscribe
             .topic_filters
             .into_iter()
@@ -149,7 +149,7 @@ fn subscribe(subscribe: WireSubscribe) -> Subscribe {
     }
 }
 
-fn pairs(properties: Vec<(ByteString, ByteString)>) -> Vec<(String, String)> {
+fn string_pairs(properties: Vec<(ByteString, ByteString)>) -> Vec<(String, String)> {
     properties.into_iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
@@ -161,10 +161,12 @@ pub(crate) fn encodable(outgoing: &Outgoing, why: Option<&'static str>) -> Optio
         Outgoing::ConnAck(connack) => {
             WirePacket::ConnectAck(Box::new(ConnectAck { reason_string, ..self::connack(connack) }))
         }
-        Outgoing::PubAck(packet_id, code) => WirePacket::PublishAck(ack(*packet_id, *code, reason_string)),
-        Outgoing::PubRec(packet_id, code) => WirePacket::PublishReceived(ack(*packet_id, *code, reason_string)),
-        Outgoing::PubRel(packet_id, code) => WirePacket::PublishRelease(ack_2(*packet_id, *code)),
-        Outgoing::PubComp(packet_id, code) => WirePacket::PublishComplete(ack_2(*packet_id, *code)),
+        Outgoing::PubAck(packet_id, code) => WirePacket::PublishAck(puback_or_pubrec(*packet_id, *code, reason_string)),
+        Outgoing::PubRec(packet_id, code) => {
+            WirePacket::PublishReceived(puback_or_pubrec(*packet_id, *code, reason_string))
+        }
+        Outgoing::PubRel(packet_id, code) => WirePacket::PublishRelease(pubrel_or_pubcomp(*packet_id, *code)),
+        Outgoing::PubComp(packet_id, code) => WirePacket::PublishComplete(pubrel_or_pubcomp(*packet_id, *code)),
         Outgoing::SubAck(packet_id, answers) => WirePacket::SubscribeAck(SubscribeAck {
             packet_id: *packet_id,
             properties: Vec::new(),
@@ -178,9 +180,9 @@ pub(crate) fn encodable(outgoing: &Outgoing, why: Option<&'static str>) -> Optio
             status: answers
                 .iter()
                 .map(|answer| match answer {
-                    UnsubscribeAnswer::Removed => UnsubscribeAckReason::Success,
-                    UnsubscribeAnswer::NoneThere => UnsubscribeAckReason::NoSubscriptionExisted,
-                    UnsubscribeAnswer::OverRate => UnsubscribeAckReason::ImplementationSpecificError,
+                    UnsubscribeResult::Removed => UnsubscribeAckReason::Success,
+                    UnsubscribeResult::NotSubscribed => UnsubscribeAckReason::NoSubscriptionExisted,
+                    UnsubscribeResult::RateLimited => UnsubscribeAckReason::ImplementationSpecificError,
                 })
                 .collect(),
         }),
@@ -189,10 +191,10 @@ pub(crate) fn encodable(outgoing: &Outgoing, why: Option<&'static str>) -> Optio
             reason_code: match auth.purpose {
                 AuthPurpose::Success => AuthReasonCode::Success,
                 AuthPurpose::Continue => AuthReasonCode::ContinueAuth,
-                AuthPurpose::Again => AuthReasonCode::ReAuth,
+                AuthPurpose::ReAuthenticate => AuthReasonCode::ReAuth,
             },
             auth_method: Some(ByteString::from(auth.method.as_str())),
-            auth_data: binary(&auth.data),
+            auth_data: non_empty_bytes(&auth.data),
             ..WireAuth::default()
         }),
         Outgoing::Disconnect { code, server_reference, .. } => {
@@ -214,7 +216,7 @@ fn connack(connack: &ConnAck) -> ConnectAck {
         reason_code,
         session_expiry_interval_secs: connack.session_expiry_s,
         receive_max: NonZeroU16::new(connack.receive_maximum).unwrap_or(NonZeroU16::MAX),
-        max_packet_size: Some(connack.packet_bytes_max).filter(|most| *most > 0),
+        max_packet_size: Some(connack.packet_bytes_max).filter(|max| *max > 0),
         assigned_client_id: connack.assigned_client_id.as_deref().map(ByteString::from),
         topic_alias_max: connack.topic_alias_maximum,
         retain_available: true,
@@ -223,34 +225,34 @@ fn connack(connack: &ConnAck) -> ConnectAck {
         shared_subscription_available: true,
         server_keepalive_sec: connack.server_keep_alive_s,
         auth_method: connack.authentication.as_ref().map(|(method, _)| ByteString::from(method.as_str())),
-        auth_data: connack.authentication.as_ref().and_then(|(_, data)| binary(data)),
+        auth_data: connack.authentication.as_ref().and_then(|(_, data)| non_empty_bytes(data)),
         ..ConnectAck::default()
     }
 }
 
 /// Returns `None` for empty data, so that the property is omitted.
-fn binary(data: &[u8]) -> Option<Bytes> {
+fn non_empty_bytes(data: &[u8]) -> Option<Bytes> {
     (!data.is_empty()).then(|| Bytes::copy_from_slice(data))
 }
 
-fn ack(packet_id: NonZeroU16, code: ReasonCode, reason_string: Option<ByteString>) -> PublishAck {
+fn puback_or_pubrec(packet_id: NonZeroU16, code: ReasonCode, reason_string: Option<ByteString>) -> PublishAck {
     let reason_code = PublishAckReason::try_from(code.byte()).unwrap_or(PublishAckReason::UnspecifiedError);
     PublishAck { packet_id, reason_code, properties: Vec::new(), reason_string }
 }
 
-fn ack_2(packet_id: NonZeroU16, code: ReasonCode) -> PublishAck2 {
+fn pubrel_or_pubcomp(packet_id: NonZeroU16, code: ReasonCode) -> PublishAck2 {
     let reason_code = PublishAck2Reason::try_from(code.byte()).unwrap_or(PublishAck2Reason::PacketIdNotFound);
     PublishAck2 { packet_id, reason_code, properties: Vec::new(), reason_string: None }
 }
 
-fn suback(answer: SubscribeAnswer) -> SubscribeAckReason {
+fn suback(answer: SubscribeResult) -> SubscribeAckReason {
     match answer {
-        SubscribeAnswer::Granted { qos, .. } => match qos {
+        SubscribeResult::Granted { qos, .. } => match qos {
             QoS::AtMostOnce => SubscribeAckReason::GrantedQos0,
             QoS::AtLeastOnce => SubscribeAckReason::GrantedQos1,
             QoS::ExactlyOnce => SubscribeAckReason::GrantedQos2,
         },
-        SubscribeAnswer::Refused(code) => {
+        SubscribeResult::Refused(code) => {
             SubscribeAckReason::try_from(code.byte()).unwrap_or(SubscribeAckReason::UnspecifiedError)
         }
     }

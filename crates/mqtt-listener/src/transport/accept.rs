@@ -1,6 +1,6 @@
 //! A listening TCP socket, and the socket options of accepted connections.
 
-use crate::metrics::accept_failed;
+use crate::metrics::count_accept_failure;
 use rustix::net::sockopt;
 use std::{
     io,
@@ -13,15 +13,15 @@ use tokio::{
 };
 
 /// Delay after a failed accept, so that a node that is out of file descriptors does not spin.
-const FAILURE_REST: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Idle time before the kernel sends the first TCP keepalive probe.
-const PROBE_AFTER: Duration = Duration::from_secs(60);
-const PROBE_EVERY: Duration = Duration::from_secs(10);
+const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of unanswered probes after which the kernel drops the connection.
-const PROBES: u32 = 3;
+const TCP_KEEPALIVE_PROBES: u32 = 3;
 /// How long sent bytes may stay unacknowledged before the kernel drops the connection.
-const UNACKNOWLEDGED_MS: u32 = 60_000;
+const TCP_USER_TIMEOUT_MS: u32 = 60_000;
 
 /// A listening socket; dropping it closes the socket.
 pub(crate) struct Listener {
@@ -53,9 +53,9 @@ impl Listener {
                 // The client has already disconnected; this is not a failure of the node.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    accept_failed();
+                    count_accept_failure();
                     tracing::warn!(%error, address = %self.address, "failed to accept a connection");
-                    sleep(FAILURE_REST).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -64,7 +64,7 @@ impl Listener {
     async fn try_accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let (tcp, peer) = self.socket.accept().await?;
         tcp.set_nodelay(true)?;
-        find_half_open(&tcp)?;
+        enable_half_open_detection(&tcp)?;
         // A dual-stack socket reports IPv4 clients as `::ffff:…`; convert those to IPv4 addresses.
         Ok((tcp.into_std()?, SocketAddr::new(peer.ip().to_canonical(), peer.port())))
     }
@@ -72,12 +72,12 @@ impl Listener {
 
 /// Makes the kernel detect half-open connections, independently of the MQTT keep-alive: through unacknowledged bytes
 /// while there is data to send, and through keepalive probes otherwise.
-fn find_half_open(tcp: &TokioStream) -> io::Result<()> {
+fn enable_half_open_detection(tcp: &TokioStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(tcp, true)?;
-    sockopt::set_tcp_keepidle(tcp, PROBE_AFTER)?;
-    sockopt::set_tcp_keepintvl(tcp, PROBE_EVERY)?;
-    sockopt::set_tcp_keepcnt(tcp, PROBES)?;
-    sockopt::set_tcp_user_timeout(tcp, UNACKNOWLEDGED_MS)?;
+    sockopt::set_tcp_keepidle(tcp, TCP_KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(tcp, TCP_KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(tcp, TCP_KEEPALIVE_PROBES)?;
+    sockopt::set_tcp_user_timeout(tcp, TCP_USER_TIMEOUT_MS)?;
     Ok(())
 }
 
@@ -91,9 +91,9 @@ mod tests {
         let _client = tokio::net::TcpStream::connect(listener.address).await.unwrap();
         let (tcp, _) = listener.accept().await;
         assert!(sockopt::socket_keepalive(&tcp).unwrap() && tcp.nodelay().unwrap());
-        assert_eq!(sockopt::tcp_keepidle(&tcp).unwrap(), PROBE_AFTER);
-        assert_eq!(sockopt::tcp_keepintvl(&tcp).unwrap(), PROBE_EVERY);
-        assert_eq!(sockopt::tcp_keepcnt(&tcp).unwrap(), PROBES);
-        assert_eq!(sockopt::tcp_user_timeout(&tcp).unwrap(), UNACKNOWLEDGED_MS);
+        assert_eq!(sockopt::tcp_keepidle(&tcp).unwrap(), TCP_KEEPALIVE_IDLE);
+        assert_eq!(sockopt::tcp_keepintvl(&tcp).unwrap(), TCP_KEEPALIVE_INTERVAL);
+        assert_eq!(sockopt::tcp_keepcnt(&tcp).unwrap(), TCP_KEEPALIVE_PROBES);
+        assert_eq!(sockopt::tcp_user_timeout(&tcp).unwrap(), TCP_USER_TIMEOUT_MS);
     }
 }

@@ -28,7 +28,7 @@ use tokio::{
 
 /// How long a socket stays open after the client's half-close while its last packets are processed. Longer than the
 /// timeout for releasing the claim after a DISCONNECT.
-const KEPT_OPEN: Duration = Duration::from_secs(3);
+const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum size of one read.
 const READ_BYTES: usize = 16 * 1024;
@@ -38,7 +38,7 @@ const LAST_READS_MAX: usize = 4;
 
 /// How long a socket keeps reading after its write side is shut down. Otherwise data from the client would cause a TCP
 /// reset, which could discard the final packet.
-const LINGER: Duration = Duration::from_secs(1);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// One read buffer for all sockets of a worker, so that idle sockets need none.
@@ -58,12 +58,12 @@ pub(crate) struct Gate {
     reads: Cell<u32>,
     last_read: Cell<Option<Instant>>,
     /// Notified when the connection's task has processed all of the client's packets.
-    let_go: Notify,
+    close_allowed: Notify,
 }
 
 impl Gate {
     /// Allows further writes only while the lease of this connection's incarnation is valid.
-    pub(crate) fn guard(&self, connection: Arc<Connection>) {
+    pub(crate) fn require_lease_of(&self, connection: Arc<Connection>) {
         // A socket has at most one claim, so this is called only once. A second call would have no effect.
         drop(self.connection.set(connection));
     }
@@ -82,16 +82,16 @@ impl Gate {
     }
 
     /// Tells the I/O task that it may close the socket, even if the client has half-closed it earlier.
-    pub(crate) fn let_go(&self) {
-        self.let_go.notify_one();
+    pub(crate) fn allow_close(&self) {
+        self.close_allowed.notify_one();
     }
 
     /// Keeps the socket open until the connection's task allows the close. A client that has half-closed may treat the
     /// server's close as confirmation that its last packets were processed. Returns at once if there is no valid lease.
-    async fn kept_open(&self) {
+    async fn wait_until_close_allowed(&self) {
         if self.connection.get().is_some_and(|connection| connection.has_lease()) {
             // Boxed to keep the task of an idle socket small.
-            let _ = Box::pin(timeout(KEPT_OPEN, self.let_go.notified())).await;
+            let _ = Box::pin(timeout(HALF_CLOSE_TIMEOUT, self.close_allowed.notified())).await;
         }
     }
 
@@ -139,7 +139,7 @@ impl SocketClosed {
 impl IoStream for GatedTcp {
     fn start(self, ctx: IoContext) -> Box<dyn Handle> {
         let socket = Rc::new(self.0);
-        ntex::rt::spawn(move_bytes(socket.clone(), ctx)).detach();
+        ntex::rt::spawn(run_io_task(socket.clone(), ctx)).detach();
         Box::new(DirectWrite(socket))
     }
 }
@@ -157,14 +157,14 @@ impl Handle for DirectWrite {
 }
 
 /// Why the I/O task ends.
-enum Done {
+enum IoExit {
     /// ntex has flushed the buffer and requests a graceful shutdown.
     Shutdown,
     /// The stream failed or must close immediately.
-    Over,
+    Terminate,
 }
 
-async fn move_bytes(socket: Rc<Socket>, ctx: IoContext) {
+async fn run_io_task(socket: Rc<Socket>, ctx: IoContext) {
     let mut reads = true;
     let done = poll_fn(|cx| {
         if reads && socket.poll_read(&ctx, cx).is_ready() {
@@ -173,14 +173,14 @@ async fn move_bytes(socket: Rc<Socket>, ctx: IoContext) {
         socket.poll_write(&ctx, cx)
     })
     .await;
-    socket.gate.kept_open().await;
+    socket.gate.wait_until_close_allowed().await;
     // ntex 3.14 (`poll_write_ready`) can report a graceful shutdown as a termination, so also check the gate's linger
     // flag.
-    if matches!(done, Done::Shutdown) || socket.gate.lingers.get() {
+    if matches!(done, IoExit::Shutdown) || socket.gate.lingers.get() {
         socket.write(&ctx);
-        socket.close_sending();
+        socket.shutdown_write();
         // Boxed, because few sockets reach this point and the future would enlarge every idle task.
-        let _ = Box::pin(timeout(LINGER, socket.read_to_the_end(&ctx))).await;
+        let _ = Box::pin(timeout(LINGER_TIMEOUT, socket.discard_until_eof(&ctx))).await;
     }
     ctx.stop(None);
 }
@@ -223,25 +223,25 @@ impl Socket {
                 ctx.stop(None);
                 return Ok(IoTaskStatus::Stop);
             }
-            Ok(self.hand_on(&scratch[..read], ctx))
+            Ok(self.push_to_read_buffer(&scratch[..read], ctx))
         })
     }
 
     /// Reads the remaining bytes after a failed write, ignoring the runtime's readiness state. A client that closes
     /// with unread messages resets the connection, and the next write reports the reset while the client's last packets
     /// are still in the kernel's buffer.
-    fn read_the_rest(&self, ctx: &IoContext) {
+    fn read_after_write_error(&self, ctx: &IoContext) {
         SCRATCH.with_borrow_mut(|scratch| {
             for _ in 0..LAST_READS_MAX {
                 match rustix::io::read(&self.tcp, &mut *scratch) {
-                    Ok(read) if read > 0 => self.hand_on(&scratch[..read], ctx),
+                    Ok(read) if read > 0 => self.push_to_read_buffer(&scratch[..read], ctx),
                     _ => return,
                 };
             }
         });
     }
 
-    fn hand_on(&self, bytes: &[u8], ctx: &IoContext) -> IoTaskStatus {
+    fn push_to_read_buffer(&self, bytes: &[u8], ctx: &IoContext) -> IoTaskStatus {
         if self.gate.closing.get() {
             return IoTaskStatus::Io;
         }
@@ -265,19 +265,19 @@ impl Socket {
         received.map_or(outcome, Ok)
     }
 
-    fn poll_write(&self, ctx: &IoContext, cx: &mut Context<'_>) -> Poll<Done> {
+    fn poll_write(&self, ctx: &IoContext, cx: &mut Context<'_>) -> Poll<IoExit> {
         loop {
             match std::task::ready!(ctx.poll_write_ready(cx)) {
                 Readiness::Ready => {}
-                Readiness::Shutdown => return Poll::Ready(Done::Shutdown),
-                Readiness::Terminate => return Poll::Ready(Done::Over),
+                Readiness::Shutdown => return Poll::Ready(IoExit::Shutdown),
+                Readiness::Terminate => return Poll::Ready(IoExit::Terminate),
             }
             if let Err(error) = std::task::ready!(self.tcp.poll_write_ready(cx)) {
                 ctx.stop(Some(error));
-                return Poll::Ready(Done::Over);
+                return Poll::Ready(IoExit::Terminate);
             }
             if self.write(ctx) == IoTaskStatus::Stop {
-                return Poll::Ready(Done::Over);
+                return Poll::Ready(IoExit::Terminate);
             }
         }
     }
@@ -285,7 +285,7 @@ impl Socket {
     fn write(&self, ctx: &IoContext) -> IoTaskStatus {
         let written = self.write_buffer(ctx);
         if written.is_err() {
-            self.read_the_rest(ctx);
+            self.read_after_write_error(ctx);
         }
         ctx.update_write_status(written)
     }
@@ -317,13 +317,13 @@ impl Socket {
         Ok(written)
     }
 
-    fn close_sending(&self) {
+    fn shutdown_write(&self) {
         // An error means that the socket is closed already.
         let _ = shutdown(&self.tcp, Shutdown::Write);
         drop(self.closed.take());
     }
 
-    async fn read_to_the_end(&self, ctx: &IoContext) {
+    async fn discard_until_eof(&self, ctx: &IoContext) {
         self.gate.close();
         // Keep reading even if the connection's task and its ntex stream have already ended.
         while self.tcp.readable().await.is_ok() {

@@ -16,25 +16,28 @@ use std::{
 };
 
 #[derive(Debug)]
-pub(crate) struct Tls {
+pub(crate) struct TlsFilter {
     session: RefCell<ServerConnection>,
     /// Why the handshake failed. Boxed to keep the filter small for every connection.
-    fault: RefCell<Option<Box<rustls::Error>>>,
+    handshake_error: RefCell<Option<Box<rustls::Error>>>,
 }
 
 /// Adds the TLS filter. Call [`handshake`] next.
-pub(crate) fn begin<F: Filter>(io: Io<F>, config: Arc<ServerConfig>) -> Result<Io<Layer<Tls, F>>, rustls::Error> {
+pub(crate) fn add_filter<F: Filter>(
+    io: Io<F>,
+    config: Arc<ServerConfig>,
+) -> Result<Io<Layer<TlsFilter, F>>, rustls::Error> {
     let mut session = ServerConnection::new(config)?;
     session.set_buffer_limit(Some(io.cfg().write_page_size().capacity()));
-    Ok(io.add_filter(Tls { session: RefCell::new(session), fault: RefCell::new(None) }))
+    Ok(io.add_filter(TlsFilter { session: RefCell::new(session), handshake_error: RefCell::new(None) }))
 }
 
 /// Waits for the handshake to finish. On failure the alert is in the write buffer, and closing the connection sends it.
-pub(crate) async fn handshake<F: Filter>(io: &Io<Layer<Tls, F>>) -> io::Result<()> {
+pub(crate) async fn handshake<F: Filter>(io: &Io<Layer<TlsFilter, F>>) -> io::Result<()> {
     // Bytes that arrived before the filter was added may already have produced a response.
     let mut is_open = io.flush(false).await.is_ok();
     loop {
-        if let Some(fault) = io.filter().fault.borrow_mut().take() {
+        if let Some(fault) = io.filter().handshake_error.borrow_mut().take() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, fault));
         }
         if !io.filter().session.borrow().is_handshaking() {
@@ -48,7 +51,7 @@ pub(crate) async fn handshake<F: Filter>(io: &Io<Layer<Tls, F>>) -> io::Result<(
     }
 }
 
-impl Tls {
+impl TlsFilter {
     /// Returns the rustls connection, which has the requested server name and the client's certificate chain (leaf
     /// first).
     pub(crate) fn session(&self) -> Ref<'_, ServerConnection> {
@@ -56,7 +59,7 @@ impl Tls {
     }
 }
 
-impl FilterLayer for Tls {
+impl FilterLayer for TlsFilter {
     fn process_read_buf(&self, buf: &FilterBuf<'_>) -> io::Result<()> {
         let mut session = self.session.borrow_mut();
         let read = buf.with_read_buffers(|records, plain| match records {
@@ -71,7 +74,7 @@ impl FilterLayer for Tls {
         match read {
             Ok(false) => {}
             // `handshake` reports the error, and its caller closes the connection.
-            Err(fault) if session.is_handshaking() => *self.fault.borrow_mut() = Some(Box::new(fault)),
+            Err(fault) if session.is_handshaking() => *self.handshake_error.borrow_mut() = Some(Box::new(fault)),
             Ok(true) | Err(_) => buf.io().close(),
         }
         Ok(())

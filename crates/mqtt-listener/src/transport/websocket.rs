@@ -19,7 +19,7 @@ const FRAME_OVERHEAD: usize = 64 * 1024;
 
 /// Why a WebSocket upgrade failed. The variant determines the HTTP status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Refused {
+pub(crate) enum UpgradeError {
     /// The request is not HTTP, or not a WebSocket upgrade with an MQTT subprotocol.
     BadRequest,
     /// The path is not one of [`PATHS`].
@@ -30,7 +30,7 @@ pub(crate) enum Refused {
     WrongVersion,
     /// The request line and headers exceed [`HEAD_BYTES_MAX`].
     TooLong,
-    Gone,
+    ConnectionClosed,
 }
 
 /// The fields of an upgrade request that the response needs.
@@ -45,14 +45,14 @@ struct Upgrade {
 pub(crate) async fn upgrade<F: Filter>(
     io: Io<F>,
     packet_bytes_max: u32,
-) -> Result<Io<Layer<ws::WsTransport, F>>, (Io<F>, Refused)> {
+) -> Result<Io<Layer<ws::WsTransport, F>>, (Io<F>, UpgradeError)> {
     let head = match io.recv(&RequestHead).await {
         Ok(Some(head)) => head,
-        Ok(None) | Err(Either::Right(_)) => return Err((io, Refused::Gone)),
+        Ok(None) | Err(Either::Right(_)) => return Err((io, UpgradeError::ConnectionClosed)),
         Err(Either::Left(refused)) => return Err((io, refused)),
     };
     let accepted = parse(&head).and_then(|upgrade| {
-        let accept = ws::hash_key(upgrade.key.as_bytes()).map_err(|_| Refused::BadRequest)?;
+        let accept = ws::hash_key(upgrade.key.as_bytes()).map_err(|_| UpgradeError::BadRequest)?;
         Ok((accept, upgrade.protocol))
     });
     let (accept, protocol) = match accepted {
@@ -64,24 +64,26 @@ pub(crate) async fn upgrade<F: Filter>(
          {accept}\r\nSec-WebSocket-Protocol: {protocol}\r\n\r\n"
     );
     if io.encode_slice(answer.as_bytes()).is_err() {
-        return Err((io, Refused::Gone));
+        return Err((io, UpgradeError::ConnectionClosed));
     }
-    let most = usize::try_from(packet_bytes_max).unwrap_or(usize::MAX).saturating_add(FRAME_OVERHEAD);
-    Ok(ws::WsTransport::create(io, ws::Codec::new().max_size(most)))
+    let max = usize::try_from(packet_bytes_max).unwrap_or(usize::MAX).saturating_add(FRAME_OVERHEAD);
+    Ok(ws::WsTransport::create(io, ws::Codec::new().max_size(max)))
 }
 
-impl Refused {
+impl UpgradeError {
     /// Returns the complete HTTP error response, with the reason as its body.
-    pub(crate) fn answer(self) -> String {
+    pub(crate) fn http_response(self) -> String {
         let (status, more) = match self {
-            Refused::BadRequest => ("400 Bad Request", ""),
-            Refused::NotFound => ("404 Not Found", ""),
-            Refused::MethodNotAllowed => ("405 Method Not Allowed", "Allow: GET\r\n"),
-            Refused::WrongVersion => ("426 Upgrade Required", "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"),
-            Refused::TooLong => ("431 Request Header Fields Too Large", ""),
-            Refused::Gone => return String::new(),
+            UpgradeError::BadRequest => ("400 Bad Request", ""),
+            UpgradeError::NotFound => ("404 Not Found", ""),
+            UpgradeError::MethodNotAllowed => ("405 Method Not Allowed", "Allow: GET\r\n"),
+            UpgradeError::WrongVersion => {
+                ("426 Upgrade Required", "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n")
+            }
+            UpgradeError::TooLong => ("431 Request Header Fields Too Large", ""),
+            UpgradeError::ConnectionClosed => return String::new(),
         };
-        let why = self.why();
+        let why = self.description();
         let length = why.len() + 1;
         format!(
             "HTTP/1.1 {status}\r\n{more}Connection: close\r\nContent-Type: text/plain\r\nContent-Length: \
@@ -89,16 +91,16 @@ impl Refused {
         )
     }
 
-    pub(crate) fn why(self) -> &'static str {
+    pub(crate) fn description(self) -> &'static str {
         match self {
-            Refused::BadRequest => {
+            UpgradeError::BadRequest => {
                 "this is an MQTT listener; the request must be a WebSocket upgrade with the sub-protocol mqtt"
             }
-            Refused::NotFound => "MQTT over WebSocket is at the path /mqtt",
-            Refused::MethodNotAllowed => "a WebSocket upgrade must use the GET method",
-            Refused::WrongVersion => "only WebSocket version 13 is supported",
-            Refused::TooLong => "the request headers are too large",
-            Refused::Gone => "",
+            UpgradeError::NotFound => "MQTT over WebSocket is at the path /mqtt",
+            UpgradeError::MethodNotAllowed => "a WebSocket upgrade must use the GET method",
+            UpgradeError::WrongVersion => "only WebSocket version 13 is supported",
+            UpgradeError::TooLong => "the request headers are too large",
+            UpgradeError::ConnectionClosed => "",
         }
     }
 }
@@ -108,9 +110,9 @@ struct RequestHead;
 
 impl Decoder for RequestHead {
     type Item = String;
-    type Error = Refused;
+    type Error = UpgradeError;
 
-    fn decode(&self, src: &mut BytesMut) -> Result<Option<String>, Refused> {
+    fn decode(&self, src: &mut BytesMut) -> Result<Option<String>, UpgradeError> {
         let window = &src[..src.len().min(HEAD_BYTES_MAX)];
         match window.windows(4).position(|four| four == b"\r\n\r\n") {
             Some(end) => {
@@ -118,25 +120,25 @@ impl Decoder for RequestHead {
                 // Headers that are ignored here, such as cookies, may hold any bytes (RFC 9110, 5.5).
                 Ok(Some(String::from_utf8_lossy(&head).into_owned()))
             }
-            None if src.len() >= HEAD_BYTES_MAX => Err(Refused::TooLong),
+            None if src.len() >= HEAD_BYTES_MAX => Err(UpgradeError::TooLong),
             None => Ok(None),
         }
     }
 }
 
-fn parse(head: &str) -> Result<Upgrade, Refused> {
+fn parse(head: &str) -> Result<Upgrade, UpgradeError> {
     let mut lines = head.split("\r\n");
     let mut request = lines.next().unwrap_or_default().split(' ');
     let (method, target, version) = (request.next(), request.next(), request.next());
     if version != Some("HTTP/1.1") || request.next().is_some() {
-        return Err(Refused::BadRequest);
+        return Err(UpgradeError::BadRequest);
     }
     let path = target.unwrap_or_default().split('?').next().unwrap_or_default();
     if !PATHS.contains(&path) {
-        return Err(Refused::NotFound);
+        return Err(UpgradeError::NotFound);
     }
     if method != Some("GET") {
-        return Err(Refused::MethodNotAllowed);
+        return Err(UpgradeError::MethodNotAllowed);
     }
     let headers: Vec<(&str, &str)> = lines.filter_map(|line| line.split_once(':')).collect();
     let lists = |name: &str| {
@@ -148,16 +150,16 @@ fn parse(head: &str) -> Result<Upgrade, Refused> {
     };
     let has = |name: &str, wanted: &str| lists(name).any(|value| value.eq_ignore_ascii_case(wanted));
     if !has("upgrade", "websocket") || !has("connection", "upgrade") {
-        return Err(Refused::BadRequest);
+        return Err(UpgradeError::BadRequest);
     }
     if !has("sec-websocket-version", "13") {
-        return Err(Refused::WrongVersion);
+        return Err(UpgradeError::WrongVersion);
     }
     let protocol = PROTOCOLS.into_iter().find(|known| lists("sec-websocket-protocol").any(|asked| asked == *known));
     let key = lists("sec-websocket-key").next().filter(|key| key.len() == 24);
     match (key, protocol) {
         (Some(key), Some(protocol)) => Ok(Upgrade { key: key.to_owned(), protocol }),
-        _ => Err(Refused::BadRequest),
+        _ => Err(UpgradeError::BadRequest),
     }
 }
 
@@ -188,15 +190,15 @@ mod tests {
     #[test]
     fn anything_else_is_refused_with_its_status() {
         for (from, to, refused) in [
-            ("GET /mqtt", "GET /mqtt/x", Refused::NotFound),
-            ("GET /mqtt", "GET /MQTT", Refused::NotFound),
-            ("GET", "POST", Refused::MethodNotAllowed),
-            ("HTTP/1.1", "HTTP/1.0", Refused::BadRequest),
-            ("Upgrade: WebSocket", "Upgrade: h2c", Refused::BadRequest),
-            ("keep-alive, Upgrade", "keep-alive", Refused::BadRequest),
-            ("Version: 13", "Version: 8", Refused::WrongVersion),
-            ("chat, mqtt", "chat", Refused::BadRequest),
-            ("dGhlIHNhbXBsZSBub25jZQ==", "short", Refused::BadRequest),
+            ("GET /mqtt", "GET /mqtt/x", UpgradeError::NotFound),
+            ("GET /mqtt", "GET /MQTT", UpgradeError::NotFound),
+            ("GET", "POST", UpgradeError::MethodNotAllowed),
+            ("HTTP/1.1", "HTTP/1.0", UpgradeError::BadRequest),
+            ("Upgrade: WebSocket", "Upgrade: h2c", UpgradeError::BadRequest),
+            ("keep-alive, Upgrade", "keep-alive", UpgradeError::BadRequest),
+            ("Version: 13", "Version: 8", UpgradeError::WrongVersion),
+            ("chat, mqtt", "chat", UpgradeError::BadRequest),
+            ("dGhlIHNhbXBsZSBub25jZQ==", "short", UpgradeError::BadRequest),
         ] {
             assert_eq!(parse(&GOOD.replace(from, to)), Err(refused), "{from} as {to}");
         }
@@ -209,6 +211,6 @@ mod tests {
         assert_eq!(src.as_ref(), b"rest");
         assert_eq!(RequestHead.decode(&mut src), Ok(None));
         let mut long = BytesMut::copy_from_slice(vec![b'a'; HEAD_BYTES_MAX]);
-        assert_eq!(RequestHead.decode(&mut long), Err(Refused::TooLong));
+        assert_eq!(RequestHead.decode(&mut long), Err(UpgradeError::TooLong));
     }
 }

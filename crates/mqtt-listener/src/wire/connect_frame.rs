@@ -2,9 +2,9 @@
 //! 3.1.1 and 3.1).
 
 use super::{
-    cursor::{Cursor, Names},
-    flaw::{Checked, Flaw},
-    properties::{self, Place},
+    cursor::{Cursor, NamePolicy},
+    properties::{self, PropertyContext},
+    violation::{CheckResult, Violation},
 };
 use rollcall_session::DecodeFault;
 use rollcall_types::Protocol;
@@ -26,32 +26,32 @@ const NAME: &[u8] = b"MQTT";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ConnectFrame {
     pub(crate) protocol: Protocol,
-    /// Set if the will's message expiry is 0: see [`properties::take`].
-    pub(crate) behind_no_expiry: Option<usize>,
+    /// Set if the will's message expiry is 0: see [`properties::check`].
+    pub(crate) bytes_after_zero_expiry: Option<usize>,
 }
 
 /// The values collected while a CONNECT is validated.
-struct Found {
+struct ConnectFields {
     flags: u8,
-    has_id: bool,
-    behind_no_expiry: Option<usize>,
+    has_client_id: bool,
+    bytes_after_zero_expiry: Option<usize>,
 }
 
 impl ConnectFrame {
     /// Validates the body of a CONNECT.
-    pub(crate) fn parse(body: &[u8], names: Names) -> Result<Self, DecodeFault> {
+    pub(crate) fn parse(body: &[u8], names: NamePolicy) -> Result<Self, DecodeFault> {
         let mut cursor = Cursor::new(body);
-        let protocol = version(&mut cursor)?;
-        let Found { flags, has_id, behind_no_expiry } =
-            rest(&mut cursor, protocol, names).map_err(|flaw| flaw.of(protocol))?;
-        if !has_id && flags & CLEAN == 0 && protocol != Protocol::V5 {
+        let protocol = read_version(&mut cursor)?;
+        let ConnectFields { flags, has_client_id, bytes_after_zero_expiry } =
+            check_fields(&mut cursor, protocol, names).map_err(|flaw| flaw.into_decode_fault(protocol))?;
+        if !has_client_id && flags & CLEAN == 0 && protocol != Protocol::V5 {
             return Err(DecodeFault::EmptyClientId(protocol)); // the codec would reject it without a specific error
         }
-        Ok(ConnectFrame { protocol, behind_no_expiry })
+        Ok(ConnectFrame { protocol, bytes_after_zero_expiry })
     }
 }
 
-fn version(cursor: &mut Cursor<'_>) -> Result<Protocol, DecodeFault> {
+fn read_version(cursor: &mut Cursor<'_>) -> Result<Protocol, DecodeFault> {
     let name = cursor.binary().map_err(|_| DecodeFault::NotMqtt)?;
     if name != NAME && name != NAME_31 {
         return Err(DecodeFault::NotMqtt); // MQTT-3.1.2-1: the server may close without a response
@@ -74,41 +74,41 @@ fn flags_are_valid(flags: u8, protocol: Protocol) -> bool {
 }
 
 /// Validates the packet from the connect flags to its end.
-fn rest(cursor: &mut Cursor<'_>, protocol: Protocol, names: Names) -> Checked<Found> {
+fn check_fields(cursor: &mut Cursor<'_>, protocol: Protocol, names: NamePolicy) -> CheckResult<ConnectFields> {
     let flags = cursor.byte()?;
     if !flags_are_valid(flags, protocol) {
-        return Err(if flags & WILL_QOS == WILL_QOS { Flaw::Unanswered } else { Flaw::Malformed });
+        return Err(if flags & WILL_QOS == WILL_QOS { Violation::CloseSilently } else { Violation::Malformed });
     }
-    cursor.two_bytes().map_err(|_| Flaw::Unanswered)?; // keep-alive
+    cursor.read_u16().map_err(|_| Violation::CloseSilently)?; // keep-alive
     if protocol == Protocol::V5 {
-        properties::take(cursor, Place::Connect)?;
+        properties::check(cursor, PropertyContext::Connect)?;
     }
     let client_id = cursor.text()?;
     if !names.allows(client_id) {
-        return Err(Flaw::ClientId);
+        return Err(Violation::ClientId);
     }
-    let mut behind_no_expiry = None;
+    let mut bytes_after_zero_expiry = None;
     if flags & WILL != 0 {
         if protocol == Protocol::V5 {
-            behind_no_expiry = properties::take(cursor, Place::Will)?;
+            bytes_after_zero_expiry = properties::check(cursor, PropertyContext::Will)?;
         }
-        names.take(cursor)?; // topic
+        names.read(cursor)?; // topic
         cursor.binary()?; // payload
     }
     // MQTT-3.1.2-17, -19: the fields that the flags announce must be present.
     if flags & USERNAME != 0 {
-        names.take(cursor).map_err(|_| Flaw::Unanswered)?;
+        names.read(cursor).map_err(|_| Violation::CloseSilently)?;
     }
     if flags & PASSWORD != 0 {
-        cursor.binary().map_err(|_| Flaw::Unanswered)?;
+        cursor.binary().map_err(|_| Violation::CloseSilently)?;
     }
-    let found = Found { flags, has_id: !client_id.is_empty(), behind_no_expiry };
-    if cursor.is_empty() { Ok(found) } else { Err(Flaw::Malformed) }
+    let found = ConnectFields { flags, has_client_id: !client_id.is_empty(), bytes_after_zero_expiry };
+    if cursor.is_empty() { Ok(found) } else { Err(Violation::Malformed) }
 }
 
 /// Rewrites the body of an MQTT 3.1 CONNECT as a complete 3.1.1 packet: replaces the protocol name and level, which
 /// makes it two bytes shorter, and clears the reserved flag.
-pub(crate) fn as_311(body_of_31: &[u8]) -> Vec<u8> {
+pub(crate) fn rewrite_as_311(body_of_31: &[u8]) -> Vec<u8> {
     let rest = body_of_31.get(2 + NAME_31.len() + 1..).unwrap_or_default();
     let mut body = Vec::with_capacity(body_of_31.len() + 5);
     body.push(super::frame::CONNECT);

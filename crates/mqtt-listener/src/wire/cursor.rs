@@ -6,7 +6,7 @@ pub(crate) struct Cursor<'a>(&'a [u8]);
 
 /// A field is truncated or malformed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Short;
+pub(crate) struct InvalidField;
 
 impl<'a> Cursor<'a> {
     pub(crate) fn new(body: &'a [u8]) -> Self {
@@ -26,85 +26,85 @@ impl<'a> Cursor<'a> {
         self.0.starts_with(bytes)
     }
 
-    pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], Short> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or(Short)?;
+    pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], InvalidField> {
+        let (taken, rest) = self.0.split_at_checked(len).ok_or(InvalidField)?;
         self.0 = rest;
         Ok(taken)
     }
 
-    pub(crate) fn byte(&mut self) -> Result<u8, Short> {
-        let (byte, rest) = self.0.split_first().ok_or(Short)?;
+    pub(crate) fn byte(&mut self) -> Result<u8, InvalidField> {
+        let (byte, rest) = self.0.split_first().ok_or(InvalidField)?;
         self.0 = rest;
         Ok(*byte)
     }
 
-    pub(crate) fn two_bytes(&mut self) -> Result<u16, Short> {
+    pub(crate) fn read_u16(&mut self) -> Result<u16, InvalidField> {
         match self.take(2)? {
             [high, low] => Ok(u16::from_be_bytes([*high, *low])),
-            _ => Err(Short),
+            _ => Err(InvalidField),
         }
     }
 
     /// Reads a binary or string field, which has a two-byte length prefix.
-    pub(crate) fn binary(&mut self) -> Result<&'a [u8], Short> {
-        let len = self.two_bytes()?;
+    pub(crate) fn binary(&mut self) -> Result<&'a [u8], InvalidField> {
+        let len = self.read_u16()?;
         self.take(usize::from(len))
     }
 
     /// Reads a string, which must be UTF-8 without U+0000 (MQTT-1.5.4-1, -2).
-    pub(crate) fn text(&mut self) -> Result<&'a str, Short> {
-        let text = std::str::from_utf8(self.binary()?).map_err(|_| Short)?;
-        if text.as_bytes().contains(&0) { Err(Short) } else { Ok(text) }
+    pub(crate) fn text(&mut self) -> Result<&'a str, InvalidField> {
+        let text = std::str::from_utf8(self.binary()?).map_err(|_| InvalidField)?;
+        if text.as_bytes().contains(&0) { Err(InvalidField) } else { Ok(text) }
     }
 
     /// Reads a packet identifier. Returns `None` for the invalid value 0 (MQTT-2.2.1-3).
-    pub(crate) fn packet_id(&mut self) -> Result<Option<std::num::NonZeroU16>, Short> {
-        self.two_bytes().map(std::num::NonZeroU16::new)
+    pub(crate) fn packet_id(&mut self) -> Result<Option<std::num::NonZeroU16>, InvalidField> {
+        self.read_u16().map(std::num::NonZeroU16::new)
     }
 
     /// Reads a variable byte integer (MQTT 5.0, 1.5.5).
-    pub(crate) fn variable(&mut self) -> Result<usize, Short> {
+    pub(crate) fn varint(&mut self) -> Result<usize, InvalidField> {
         let mut value = 0;
         for place in 0..4 {
             let byte = self.byte()?;
             value |= usize::from(byte & 0x7F) << (7 * place);
             if byte & 0x80 == 0 {
-                return if place > 0 && byte == 0 { Err(Short) } else { Ok(value) };
+                return if place > 0 && byte == 0 { Err(InvalidField) } else { Ok(value) };
             }
         }
-        Err(Short)
+        Err(InvalidField)
     }
 
     /// Reads the property block, which is prefixed with its length as a variable byte integer.
-    pub(crate) fn properties(&mut self) -> Result<&'a [u8], Short> {
-        let len = self.variable()?;
+    pub(crate) fn properties(&mut self) -> Result<&'a [u8], InvalidField> {
+        let len = self.varint()?;
         self.take(len)
     }
 }
 
 /// Returns true if the text contains a control character or a non-character, which a receiver may reject (MQTT 5.0,
 /// 1.5.4).
-pub(crate) fn has_unwanted_character(text: &str) -> bool {
+pub(crate) fn has_disallowed_character(text: &str) -> bool {
     text.chars().any(|c| c.is_control() || u32::from(c) & 0xFFFE == 0xFFFE || ('\u{FDD0}'..='\u{FDEF}').contains(&c))
 }
 
 /// Which characters are accepted in client ids, usernames, topics and filters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Names {
+pub(crate) enum NamePolicy {
     /// Accepts any string that MQTT allows, because some real devices send control characters.
     Any,
     /// Rejects control characters and non-characters, as third-party test suites expect.
-    Plain,
+    Strict,
 }
 
-impl Names {
+impl NamePolicy {
     /// Reads a string and checks it against the policy.
-    pub(crate) fn take<'a>(self, cursor: &mut Cursor<'a>) -> Result<&'a str, Short> {
+    pub(crate) fn read<'a>(self, cursor: &mut Cursor<'a>) -> Result<&'a str, InvalidField> {
         let name = cursor.text()?;
-        if self.allows(name) { Ok(name) } else { Err(Short) }
+        if self.allows(name) { Ok(name) } else { Err(InvalidField) }
     }
 
     pub(crate) fn allows(self, name: &str) -> bool {
-        self == Names::Any || !has_unwanted_character(name)
+        self == NamePolicy::Any || !has_disallowed_character(name)
     }
 }

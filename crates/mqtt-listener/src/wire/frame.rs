@@ -10,9 +10,9 @@ const WITH_DUP_IN_31: [u8; 3] = [0x6A, 0x8A, 0xAA];
 /// The first byte and the size of a packet at the start of the buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Frame {
-    first: u8,
-    header: usize,
-    body: usize,
+    first_byte: u8,
+    header_len: usize,
+    body_len: usize,
 }
 
 /// Why a fixed header is invalid.
@@ -21,7 +21,7 @@ pub(crate) enum FrameFault {
     /// The Remaining Length does not use the minimum number of bytes (MQTT-1.5.5-1).
     Malformed,
     /// The Remaining Length has more than four bytes, so the packet boundary is unknown.
-    Endless,
+    LengthOverflow,
     /// The packet is larger than allowed.
     TooLarge,
 }
@@ -29,55 +29,55 @@ pub(crate) enum FrameFault {
 impl Frame {
     /// Returns the size of the whole packet in bytes.
     pub(crate) fn len(&self) -> usize {
-        self.header + self.body
+        self.header_len + self.body_len
     }
 
     pub(crate) fn is_connect(&self) -> bool {
-        self.first >> 4 == CONNECT >> 4
+        self.first_byte >> 4 == CONNECT >> 4
     }
 
     /// Returns true if any of the low four bits of the first byte is set. For CONNECT, MQTT 3.1 ignores them and later
     /// versions reserve them.
     pub(crate) fn has_flags(&self) -> bool {
-        self.first & 0x0F != 0
+        self.first_byte & 0x0F != 0
     }
 
     /// Returns the packet without its fixed header. `src` must contain the whole packet.
     pub(crate) fn body<'a>(&self, src: &'a [u8]) -> &'a [u8] {
-        src.get(self.header..self.len()).unwrap_or_default()
+        src.get(self.header_len..self.len()).unwrap_or_default()
     }
 }
 
 /// Parses a fixed header without consuming it. Returns `None` if more bytes are needed. An oversized packet is rejected
 /// as soon as its length is known, before its body arrives.
-pub(crate) fn peek(src: &[u8], most: u32) -> Result<Option<Frame>, FrameFault> {
+pub(crate) fn peek(src: &[u8], max: u32) -> Result<Option<Frame>, FrameFault> {
     let Some((first, rest)) = src.split_first() else {
         return Ok(None);
     };
-    let mut body: u32 = 0;
+    let mut body_len: u32 = 0;
     for place in 0..4 {
         let Some(byte) = rest.get(place) else {
             return Ok(None);
         };
-        body |= u32::from(byte & 0x7F) << (7 * place);
+        body_len |= u32::from(byte & 0x7F) << (7 * place);
         if byte & 0x80 == 0 {
             if place > 0 && *byte == 0 {
                 return Err(FrameFault::Malformed);
             }
-            let header = place + 2;
-            let body = usize::try_from(body).map_err(|_| FrameFault::TooLarge)?;
-            if header + body > usize::try_from(most).unwrap_or(usize::MAX) {
+            let header_len = place + 2;
+            let body_len = usize::try_from(body_len).map_err(|_| FrameFault::TooLarge)?;
+            if header_len + body_len > usize::try_from(max).unwrap_or(usize::MAX) {
                 return Err(FrameFault::TooLarge);
             }
-            return Ok(Some(Frame { first: *first, header, body }));
+            return Ok(Some(Frame { first_byte: *first, header_len, body_len }));
         }
     }
-    Err(FrameFault::Endless)
+    Err(FrameFault::LengthOverflow)
 }
 
 /// Clears the DUP flag of SUBSCRIBE, UNSUBSCRIBE and PUBREL. MQTT 3.1 allows it on retransmissions, but later versions
 /// and the codec do not.
-pub(crate) fn clear_dup_of_31(src: &mut [u8]) {
+pub(crate) fn clear_v31_dup_flag(src: &mut [u8]) {
     if let Some(first) = src.first_mut()
         && WITH_DUP_IN_31.contains(first)
     {

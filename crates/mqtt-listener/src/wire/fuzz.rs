@@ -1,7 +1,7 @@
 //! Any bytes on the wire: a packet, a request for more, or a fault with a code; the same in whatever pieces they come; what
 //! is a packet is the same one when it is encoded again; and no length in it makes memory of what did not come.
 
-use super::{Names, Wire, frame};
+use super::{NamePolicy, WireCodec, frame};
 use ntex::codec::{Decoder, Encoder};
 use ntex::util::{BytePages, BytesMut};
 use ntex_mqtt::{v3, v5};
@@ -65,20 +65,20 @@ struct Outcome {
     left: usize,
 }
 
-type Decode = fn(&Wire, &mut BytesMut) -> Result<Option<Packet>, DecodeFault>;
+type Decode = fn(&WireCodec, &mut BytesMut) -> Result<Option<Packet>, DecodeFault>;
 
 /// How an input is read: the version whose CONNECT goes before it, rules of names, size of pieces, and whether lengths
 /// of frames are put right first, so that damage is found behind them.
 struct Terms {
     connected: Option<(Protocol, &'static [u8])>,
-    names: Names,
+    names: NamePolicy,
     piece: usize,
     decode: Decode,
 }
 
 impl Terms {
-    fn wire(&self) -> Wire {
-        let wire = Wire::new(PACKET_BYTES_MAX, self.names, true);
+    fn wire(&self) -> WireCodec {
+        let wire = WireCodec::new(PACKET_BYTES_MAX, self.names, true);
         if let Some((_, connect)) = self.connected {
             assert!(matches!(wire.decode(&mut BytesMut::copy_from_slice(connect)), Ok(Some(Packet::Connect(_)))));
         }
@@ -164,7 +164,7 @@ fn fits(fault: DecodeFault, protocol: Option<Protocol>) -> Result<(), String> {
 fn encoded(bytes: &[u8], protocol: Option<Protocol>) -> Option<Vec<u8>> {
     let (mut src, mut out) = (BytesMut::copy_from_slice(bytes), BytePages::default());
     if protocol == Some(Protocol::V31) {
-        frame::clear_dup_of_31(&mut src);
+        frame::clear_v31_dup_flag(&mut src);
     }
     if protocol == Some(Protocol::V5) {
         let codec = v5::codec::Codec::new();
@@ -201,7 +201,7 @@ fn check(input: &[u8], decode: Decode) -> Result<u64, String> {
     let mut choices = Choices::new(input);
     let (Some(how), Some(piece)) = (choices.byte(), choices.byte()) else { return Ok(0) };
     let connected = CONNECTS.get(usize::from(how & 3)).copied();
-    let names = if how & 4 == 0 { Names::Any } else { Names::Plain };
+    let names = if how & 4 == 0 { NamePolicy::Any } else { NamePolicy::Strict };
     let terms = Terms { connected, names, piece: usize::from(piece).max(1), decode };
     let bytes = if how & 8 == 0 { choices.rest().to_vec() } else { repaired(choices.rest()) };
 
@@ -244,8 +244,12 @@ fn fuzzed_wire_bytes_are_packets_or_faults_with_a_code_and_packets_stay_the_same
 #[test]
 fn the_examples_are_packets_of_every_kind() {
     let decoded = |how: usize| {
-        let terms =
-            Terms { connected: CONNECTS.get(how).copied(), names: Names::Any, piece: 1, decode: |w, s| w.decode(s) };
+        let terms = Terms {
+            connected: CONNECTS.get(how).copied(),
+            names: NamePolicy::Any,
+            piece: 1,
+            decode: |w, s| w.decode(s),
+        };
         PACKETS.map(|packet| terms.outcome(packet, 7).unwrap().packets.len()).iter().sum::<usize>()
     };
     // At 3.1, 3.1.1 and 5, with the four that are a second CONNECT; and where there was none, those four.

@@ -4,14 +4,14 @@
 
 mod connect_frame;
 mod cursor;
-mod flaw;
 mod frame;
 mod properties;
 mod short_form;
 mod strict;
+mod violation;
 
 use connect_frame::ConnectFrame;
-pub(crate) use cursor::Names;
+pub(crate) use cursor::NamePolicy;
 use frame::Frame;
 use ntex::codec::Decoder;
 use ntex::util::BytesMut;
@@ -24,24 +24,24 @@ use std::cell::Cell;
 use crate::translate;
 
 /// The codec of one connection. It detects the protocol version by peeking at the CONNECT.
-pub(crate) struct Wire {
+pub(crate) struct WireCodec {
     protocol: Cell<Option<Protocol>>,
     packet_bytes_max: u32,
     client_packet_bytes_max: Cell<u32>,
-    names: Names,
-    explains: Cell<bool>,
+    name_policy: NamePolicy,
+    sends_reason_strings: Cell<bool>,
     pub(crate) v3: v3::codec::Codec,
     pub(crate) v5: v5::codec::Codec,
 }
 
-impl Wire {
-    pub(crate) fn new(packet_bytes_max: u32, names: Names, reason_strings: bool) -> Self {
-        Wire {
+impl WireCodec {
+    pub(crate) fn new(packet_bytes_max: u32, name_policy: NamePolicy, reason_strings: bool) -> Self {
+        WireCodec {
             protocol: Cell::new(None),
             packet_bytes_max,
             client_packet_bytes_max: Cell::new(0),
-            names,
-            explains: Cell::new(reason_strings),
+            name_policy,
+            sends_reason_strings: Cell::new(reason_strings),
             v3: v3::codec::Codec::new(),
             v5: v5::codec::Codec::new(),
         }
@@ -57,8 +57,8 @@ impl Wire {
         self.client_packet_bytes_max.get()
     }
 
-    pub(crate) fn explains(&self) -> bool {
-        self.explains.get()
+    pub(crate) fn sends_reason_strings(&self) -> bool {
+        self.sends_reason_strings.get()
     }
 
     fn malformed(&self) -> DecodeFault {
@@ -71,17 +71,17 @@ impl Wire {
         if !frame.is_connect() {
             return Err(DecodeFault::NotMqtt);
         }
-        let connect = match ConnectFrame::parse(frame.body(src), self.names) {
+        let connect = match ConnectFrame::parse(frame.body(src), self.name_policy) {
             Ok(connect) if frame.has_flags() && connect.protocol != Protocol::V31 => Err(DecodeFault::NotMqtt),
             Err(_) if frame.has_flags() => Err(DecodeFault::NotMqtt),
             parsed => parsed,
         }?;
         self.protocol.set(Some(connect.protocol));
         match connect.protocol {
-            Protocol::V5 => self.decode_v5(frame, src, connect.behind_no_expiry),
+            Protocol::V5 => self.decode_v5(frame, src, connect.bytes_after_zero_expiry),
             Protocol::V311 => self.decode_v3(frame, src, Protocol::V311),
             Protocol::V31 => {
-                let mut dressed = BytesMut::copy_from_slice(connect_frame::as_311(frame.body(src)));
+                let mut dressed = BytesMut::copy_from_slice(connect_frame::rewrite_as_311(frame.body(src)));
                 src.advance_to(frame.len());
                 let Some(inner) = frame::peek(&dressed, self.packet_bytes_max).map_err(|_| self.malformed())? else {
                     return Err(self.malformed());
@@ -121,9 +121,9 @@ impl Wire {
         if let v5::codec::Decoded::Packet(v5::codec::Packet::Connect(connect), _) = &decoded {
             // MQTT 5.0, 3.1.2.11.7: Request Problem Information 0 forbids reason strings in acknowledgements. They are
             // then omitted from all packets.
-            self.explains.set(self.explains() && connect.request_problem_info);
-            if let Some(most) = connect.max_packet_size {
-                self.client_packet_bytes_max.set(most.get());
+            self.sends_reason_strings.set(self.sends_reason_strings() && connect.request_problem_info);
+            if let Some(max) = connect.max_packet_size {
+                self.client_packet_bytes_max.set(max.get());
             }
         }
         let mut packet = translate::v5::packet(decoded).ok_or_else(|| self.malformed())?;
@@ -136,7 +136,7 @@ impl Wire {
     }
 }
 
-impl Decoder for Wire {
+impl Decoder for WireCodec {
     type Item = Packet;
     type Error = DecodeFault;
 
@@ -152,7 +152,7 @@ impl Decoder for Wire {
             Ok(Some(frame)) => frame,
             Ok(None) => return Ok(None),
             Err(frame::FrameFault::Malformed) => return Err(self.malformed()),
-            Err(frame::FrameFault::Endless) => return Err(DecodeFault::NotMqtt),
+            Err(frame::FrameFault::LengthOverflow) => return Err(DecodeFault::NotMqtt),
             Err(frame::FrameFault::TooLarge) => return Err(DecodeFault::TooLarge(protocol)),
         };
         if src.len() < frame.len() {
@@ -168,10 +168,10 @@ impl Decoder for Wire {
             return Ok(Some(translate::second_connect(protocol)));
         }
         if protocol == Protocol::V31 {
-            frame::clear_dup_of_31(src);
+            frame::clear_v31_dup_flag(src);
         }
         let first = src.first().copied().unwrap_or(0);
-        let behind_no_expiry = strict::check(first, frame.body(src), protocol, self.names)?;
+        let behind_no_expiry = strict::check(first, frame.body(src), protocol, self.name_policy)?;
         match protocol {
             Protocol::V5 => self.decode_v5(&frame, src, behind_no_expiry),
             Protocol::V31 | Protocol::V311 => self.decode_v3(&frame, src, protocol),

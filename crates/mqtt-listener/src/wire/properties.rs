@@ -3,12 +3,12 @@
 
 use super::{
     cursor::Cursor,
-    flaw::{Checked, Flaw},
+    violation::{CheckResult, Violation},
 };
 
 /// The packet, or the part of a packet, in which a client sends properties.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Place {
+pub(crate) enum PropertyContext {
     Connect,
     /// The will in a CONNECT.
     Will,
@@ -23,79 +23,79 @@ pub(crate) enum Place {
 
 /// The data type of a property and its permitted values.
 #[derive(Clone, Copy)]
-enum Form {
+enum ValueType {
     /// One byte with the value 0 or 1.
-    Bit,
-    Two,
-    TwoNotZero,
-    Four,
-    FourNotZero,
-    VariableNotZero,
+    Boolean,
+    U16,
+    NonZeroU16,
+    U32,
+    NonZeroU32,
+    NonZeroVarint,
     Text,
     /// A string without topic wildcards.
     TopicName,
     Binary,
     /// The type of User Property, the only property that a client may repeat.
-    Pair,
+    StringPair,
 }
 
 const MESSAGE_EXPIRY: u8 = 0x02;
 const AUTHENTICATION_METHOD: u8 = 0x15;
 const AUTHENTICATION_DATA: u8 = 0x16;
 /// All property identifiers are below this value, so a `u64` bit set can track them.
-const IDENTIFIERS: u8 = 64;
+const IDENTIFIER_LIMIT: u8 = 64;
 
 /// Returns a property's type and the packets in which a client may send it (MQTT 5.0, table 2-4).
-fn known(identifier: u8) -> Option<(Form, &'static [Place])> {
-    use Place::{Ack, Auth, Connect, Disconnect, Publish, Subscribe, Unsubscribe, Will};
+fn property_rule(identifier: u8) -> Option<(ValueType, &'static [PropertyContext])> {
+    use PropertyContext::{Ack, Auth, Connect, Disconnect, Publish, Subscribe, Unsubscribe, Will};
     Some(match identifier {
-        0x01 => (Form::Bit, &[Publish, Will]),
-        MESSAGE_EXPIRY => (Form::Four, &[Publish, Will]),
-        0x03 => (Form::Text, &[Publish, Will]),
-        0x08 => (Form::TopicName, &[Publish, Will]),
-        0x09 => (Form::Binary, &[Publish, Will]),
-        0x0B => (Form::VariableNotZero, &[Subscribe]), // only a server may send it in PUBLISH (MQTT-3.3.4-6)
-        0x11 => (Form::Four, &[Connect, Disconnect]),
-        AUTHENTICATION_METHOD => (Form::Text, &[Connect, Auth]),
-        AUTHENTICATION_DATA => (Form::Binary, &[Connect, Auth]),
-        0x17 | 0x19 => (Form::Bit, &[Connect]),
-        0x18 => (Form::Four, &[Will]),
-        0x1F => (Form::Text, &[Ack, Disconnect, Auth]),
-        0x21 => (Form::TwoNotZero, &[Connect]),
-        0x22 => (Form::Two, &[Connect]),
-        0x23 => (Form::Two, &[Publish]), // the session rejects alias 0 with a specific reason code
-        0x26 => (Form::Pair, &[Connect, Will, Publish, Ack, Subscribe, Unsubscribe, Disconnect, Auth]),
-        0x27 => (Form::FourNotZero, &[Connect]),
-        0x1C => (Form::Text, &[Disconnect]), // meant for servers, but not forbidden for clients
+        0x01 => (ValueType::Boolean, &[Publish, Will]),
+        MESSAGE_EXPIRY => (ValueType::U32, &[Publish, Will]),
+        0x03 => (ValueType::Text, &[Publish, Will]),
+        0x08 => (ValueType::TopicName, &[Publish, Will]),
+        0x09 => (ValueType::Binary, &[Publish, Will]),
+        0x0B => (ValueType::NonZeroVarint, &[Subscribe]), // only a server may send it in PUBLISH (MQTT-3.3.4-6)
+        0x11 => (ValueType::U32, &[Connect, Disconnect]),
+        AUTHENTICATION_METHOD => (ValueType::Text, &[Connect, Auth]),
+        AUTHENTICATION_DATA => (ValueType::Binary, &[Connect, Auth]),
+        0x17 | 0x19 => (ValueType::Boolean, &[Connect]),
+        0x18 => (ValueType::U32, &[Will]),
+        0x1F => (ValueType::Text, &[Ack, Disconnect, Auth]),
+        0x21 => (ValueType::NonZeroU16, &[Connect]),
+        0x22 => (ValueType::U16, &[Connect]),
+        0x23 => (ValueType::U16, &[Publish]), // the session rejects alias 0 with a specific reason code
+        0x26 => (ValueType::StringPair, &[Connect, Will, Publish, Ack, Subscribe, Unsubscribe, Disconnect, Auth]),
+        0x27 => (ValueType::NonZeroU32, &[Connect]),
+        0x1C => (ValueType::Text, &[Disconnect]), // meant for servers, but not forbidden for clients
         // Only a server sends these.
-        0x12 | 0x1A => (Form::Text, &[]),
-        0x13 => (Form::Two, &[]),
-        0x24 | 0x25 | 0x28 | 0x29 | 0x2A => (Form::Bit, &[]),
+        0x12 | 0x1A => (ValueType::Text, &[]),
+        0x13 => (ValueType::U16, &[]),
+        0x24 | 0x25 | 0x28 | 0x29 | 0x2A => (ValueType::Boolean, &[]),
         _ => return None,
     })
 }
 
 /// Consumes and validates a property block, including its length prefix. If the message expiry is 0, which is valid but
 /// which the codec rejects, returns the number of packet bytes after that value.
-pub(crate) fn take(cursor: &mut Cursor<'_>, place: Place) -> Checked<Option<usize>> {
+pub(crate) fn check(cursor: &mut Cursor<'_>, place: PropertyContext) -> CheckResult<Option<usize>> {
     let mut rest = Cursor::new(cursor.properties()?);
     let mut seen = 0_u64;
     let mut behind_no_expiry = None;
     while !rest.is_empty() {
         let identifier = rest.byte()?;
-        let (form, places) = known(identifier).ok_or(Flaw::Malformed)?;
+        let (form, places) = property_rule(identifier).ok_or(Violation::Malformed)?;
         let before = rest;
-        value(&mut rest, form)?;
+        check_value(&mut rest, form)?;
         if identifier == MESSAGE_EXPIRY && before.starts_with(&[0; 4]) {
             behind_no_expiry = Some(rest.len() + cursor.len());
         }
         if !places.contains(&place) {
-            return Err(out_of_place(place));
+            return Err(misplaced_property_error(place));
         }
-        if !matches!(form, Form::Pair) {
-            let bit = 1_u64 << (identifier % IDENTIFIERS);
+        if !matches!(form, ValueType::StringPair) {
+            let bit = 1_u64 << (identifier % IDENTIFIER_LIMIT);
             if seen & bit != 0 {
-                return Err(Flaw::Protocol);
+                return Err(Violation::Protocol);
             }
             seen |= bit;
         }
@@ -103,71 +103,71 @@ pub(crate) fn take(cursor: &mut Cursor<'_>, place: Place) -> Checked<Option<usiz
     let has = |identifier: u8| seen & (1 << identifier) != 0;
     // Authentication data requires a method (MQTT 5.0, 3.1.2.11.10). AUTH must always have a method (3.15.2.2.2).
     if has(AUTHENTICATION_DATA) && !has(AUTHENTICATION_METHOD) {
-        return Err(Flaw::Protocol);
+        return Err(Violation::Protocol);
     }
     Ok(behind_no_expiry)
 }
 
 /// Returns the error for a property that is not permitted in this packet. MQTT 5.0, 2.2.2.2 calls that malformed. Other
 /// brokers report a protocol error for most packet types, and clients are tested against them.
-fn out_of_place(place: Place) -> Flaw {
+fn misplaced_property_error(place: PropertyContext) -> Violation {
     match place {
-        Place::Subscribe | Place::Unsubscribe => Flaw::Malformed,
-        _ => Flaw::Protocol,
+        PropertyContext::Subscribe | PropertyContext::Unsubscribe => Violation::Malformed,
+        _ => Violation::Protocol,
     }
 }
 
-fn value(rest: &mut Cursor<'_>, form: Form) -> Checked<()> {
+fn check_value(rest: &mut Cursor<'_>, form: ValueType) -> CheckResult<()> {
     let allowed = match form {
-        Form::Bit => rest.byte()? <= 1,
-        Form::Two => {
-            rest.two_bytes()?;
+        ValueType::Boolean => rest.byte()? <= 1,
+        ValueType::U16 => {
+            rest.read_u16()?;
             true
         }
-        Form::TwoNotZero => rest.two_bytes()? != 0,
-        Form::Four => {
+        ValueType::NonZeroU16 => rest.read_u16()? != 0,
+        ValueType::U32 => {
             rest.take(4)?;
             true
         }
-        Form::FourNotZero => rest.take(4)?.iter().any(|byte| *byte != 0),
-        Form::VariableNotZero => rest.variable()? != 0,
-        Form::Text => {
+        ValueType::NonZeroU32 => rest.take(4)?.iter().any(|byte| *byte != 0),
+        ValueType::NonZeroVarint => rest.varint()? != 0,
+        ValueType::Text => {
             rest.text()?;
             true
         }
-        Form::TopicName => !rest.text()?.contains(['+', '#']), // MQTT-3.3.2-14
-        Form::Binary => {
+        ValueType::TopicName => !rest.text()?.contains(['+', '#']), // MQTT-3.3.2-14
+        ValueType::Binary => {
             rest.binary()?;
             true
         }
-        Form::Pair => {
+        ValueType::StringPair => {
             rest.text()?;
             rest.text()?;
             true
         }
     };
-    if allowed { Ok(()) } else { Err(Flaw::Protocol) }
+    if allowed { Ok(()) } else { Err(Violation::Protocol) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn check(properties: &[u8], place: Place) -> Checked<()> {
+    fn check(properties: &[u8], place: PropertyContext) -> CheckResult<()> {
         let mut bytes = vec![u8::try_from(properties.len()).unwrap()];
         bytes.extend_from_slice(properties);
-        take(&mut Cursor::new(&bytes), place).map(drop)
+        super::check(&mut Cursor::new(&bytes), place).map(drop)
     }
 
-    const PLACES: [Place; 8] = [
-        Place::Connect,
-        Place::Will,
-        Place::Publish,
-        Place::Ack,
-        Place::Subscribe,
-        Place::Unsubscribe,
-        Place::Disconnect,
-        Place::Auth,
+    const PLACES: [PropertyContext; 8] = [
+        PropertyContext::Connect,
+        PropertyContext::Will,
+        PropertyContext::Publish,
+        PropertyContext::Ack,
+        PropertyContext::Subscribe,
+        PropertyContext::Unsubscribe,
+        PropertyContext::Disconnect,
+        PropertyContext::Auth,
     ];
 
     /// Each property with a valid value.
@@ -184,28 +184,28 @@ mod tests {
 
     #[test]
     fn each_property_stands_where_table_2_4_has_it_and_nowhere_else() {
-        let table: [(u8, &[Place]); 17] = [
-            (0x01, &[Place::Publish, Place::Will]),
-            (0x02, &[Place::Publish, Place::Will]),
-            (0x03, &[Place::Publish, Place::Will]),
-            (0x08, &[Place::Publish, Place::Will]),
-            (0x09, &[Place::Publish, Place::Will]),
-            (0x0B, &[Place::Subscribe]),
-            (0x11, &[Place::Connect, Place::Disconnect]),
+        let table: [(u8, &[PropertyContext]); 17] = [
+            (0x01, &[PropertyContext::Publish, PropertyContext::Will]),
+            (0x02, &[PropertyContext::Publish, PropertyContext::Will]),
+            (0x03, &[PropertyContext::Publish, PropertyContext::Will]),
+            (0x08, &[PropertyContext::Publish, PropertyContext::Will]),
+            (0x09, &[PropertyContext::Publish, PropertyContext::Will]),
+            (0x0B, &[PropertyContext::Subscribe]),
+            (0x11, &[PropertyContext::Connect, PropertyContext::Disconnect]),
             (0x12, &[]),
-            (0x15, &[Place::Connect, Place::Auth]),
-            (0x17, &[Place::Connect]),
-            (0x18, &[Place::Will]),
-            (0x19, &[Place::Connect]),
-            (0x1C, &[Place::Disconnect]),
-            (0x1F, &[Place::Ack, Place::Disconnect, Place::Auth]),
-            (0x21, &[Place::Connect]),
-            (0x23, &[Place::Publish]),
+            (0x15, &[PropertyContext::Connect, PropertyContext::Auth]),
+            (0x17, &[PropertyContext::Connect]),
+            (0x18, &[PropertyContext::Will]),
+            (0x19, &[PropertyContext::Connect]),
+            (0x1C, &[PropertyContext::Disconnect]),
+            (0x1F, &[PropertyContext::Ack, PropertyContext::Disconnect, PropertyContext::Auth]),
+            (0x21, &[PropertyContext::Connect]),
+            (0x23, &[PropertyContext::Publish]),
             (0x26, &PLACES),
         ];
         for (identifier, allowed) in table {
             for place in PLACES {
-                let wanted = if allowed.contains(&place) { Ok(()) } else { Err(out_of_place(place)) };
+                let wanted = if allowed.contains(&place) { Ok(()) } else { Err(misplaced_property_error(place)) };
                 assert_eq!(check(&valid(identifier), place), wanted, "{identifier:#04x} {place:?}");
             }
         }
@@ -214,54 +214,58 @@ mod tests {
     #[test]
     fn a_property_twice_is_a_protocol_error_but_for_user_properties() {
         for (identifier, place) in [
-            (0x01, Place::Publish),
-            (0x0B, Place::Subscribe),
-            (0x11, Place::Connect),
-            (0x1F, Place::Ack),
-            (0x21, Place::Connect),
-            (0x27, Place::Connect),
+            (0x01, PropertyContext::Publish),
+            (0x0B, PropertyContext::Subscribe),
+            (0x11, PropertyContext::Connect),
+            (0x1F, PropertyContext::Ack),
+            (0x21, PropertyContext::Connect),
+            (0x27, PropertyContext::Connect),
         ] {
             let twice = [valid(identifier), valid(identifier)].concat();
-            assert_eq!(check(&twice, place), Err(Flaw::Protocol), "{identifier:#04x}");
+            assert_eq!(check(&twice, place), Err(Violation::Protocol), "{identifier:#04x}");
         }
-        assert_eq!(check(&[valid(0x26), valid(0x26)].concat(), Place::Ack), Ok(()));
+        assert_eq!(check(&[valid(0x26), valid(0x26)].concat(), PropertyContext::Ack), Ok(()));
     }
 
     #[test]
     fn values_that_are_not_allowed_are_protocol_errors() {
         for (bytes, place) in [
-            (&b"\x01\x02"[..], Place::Publish),
-            (b"\x17\x02", Place::Connect),
-            (b"\x19\xff", Place::Connect),
-            (b"\x21\x00\x00", Place::Connect),
-            (b"\x27\x00\x00\x00\x00", Place::Connect),
-            (b"\x0b\x00", Place::Subscribe),
-            (b"\x08\x00\x03a/#", Place::Publish),
-            (b"\x16\x00\x01d", Place::Connect),
+            (&b"\x01\x02"[..], PropertyContext::Publish),
+            (b"\x17\x02", PropertyContext::Connect),
+            (b"\x19\xff", PropertyContext::Connect),
+            (b"\x21\x00\x00", PropertyContext::Connect),
+            (b"\x27\x00\x00\x00\x00", PropertyContext::Connect),
+            (b"\x0b\x00", PropertyContext::Subscribe),
+            (b"\x08\x00\x03a/#", PropertyContext::Publish),
+            (b"\x16\x00\x01d", PropertyContext::Connect),
         ] {
-            assert_eq!(check(bytes, place), Err(Flaw::Protocol), "{bytes:02x?}");
+            assert_eq!(check(bytes, place), Err(Violation::Protocol), "{bytes:02x?}");
         }
     }
 
     #[test]
     fn values_cut_short_bad_text_and_unknown_identifiers_are_malformed() {
         for (bytes, place) in [
-            (&b"\x01"[..], Place::Publish),
-            (b"\x02\x00\x00\x00", Place::Publish),
-            (b"\x21\x00", Place::Connect),
-            (b"\x0b\xff\xff\xff\xff\x01", Place::Subscribe),
-            (b"\x0b\x80\x00", Place::Subscribe),
-            (b"\x1f\x00\x02a", Place::Ack),
-            (b"\x1f\x00\x01\x00", Place::Ack),
-            (b"\x1f\x00\x01\xff", Place::Ack),
-            (b"\x26\x00\x01k\x00", Place::Ack),
-            (b"\x24", Place::Ack),
-            (b"\x1a\x00\x05t", Place::Ack),
-            (b"\x00", Place::Ack),
-            (b"\x7f", Place::Connect),
+            (&b"\x01"[..], PropertyContext::Publish),
+            (b"\x02\x00\x00\x00", PropertyContext::Publish),
+            (b"\x21\x00", PropertyContext::Connect),
+            (b"\x0b\xff\xff\xff\xff\x01", PropertyContext::Subscribe),
+            (b"\x0b\x80\x00", PropertyContext::Subscribe),
+            (b"\x1f\x00\x02a", PropertyContext::Ack),
+            (b"\x1f\x00\x01\x00", PropertyContext::Ack),
+            (b"\x1f\x00\x01\xff", PropertyContext::Ack),
+            (b"\x26\x00\x01k\x00", PropertyContext::Ack),
+            (b"\x24", PropertyContext::Ack),
+            (b"\x1a\x00\x05t", PropertyContext::Ack),
+            (b"\x00", PropertyContext::Ack),
+            (b"\x7f", PropertyContext::Connect),
         ] {
-            assert_eq!(check(bytes, place), Err(Flaw::Malformed), "{bytes:02x?}");
+            assert_eq!(check(bytes, place), Err(Violation::Malformed), "{bytes:02x?}");
         }
-        assert_eq!(take(&mut Cursor::new(b"\x02\x26"), Place::Ack), Err(Flaw::Malformed), "longer than the packet");
+        assert_eq!(
+            super::check(&mut Cursor::new(b"\x02\x26"), PropertyContext::Ack),
+            Err(Violation::Malformed),
+            "longer than the packet"
+        );
     }
 }

@@ -38,7 +38,7 @@ mod tests {
     #[test]
     fn packets_are_as_short_as_they_may_be() {
         let id = NonZeroU16::new(0x1234).unwrap();
-        let disconnect = |code| Outgoing::Disconnect { code, server_reference: None, why: "" };
+        let disconnect = |code| Outgoing::Disconnect { code, server_reference: None, reason_string: "" };
         for (outgoing, bytes) in [
             (Outgoing::PubAck(id, ReasonCode::Success), &b"\x40\x02\x12\x34"[..]),
             (Outgoing::PubAck(id, ReasonCode::QuotaExceeded), b"\x40\x03\x12\x34\x97"),
@@ -50,7 +50,7 @@ mod tests {
             assert_eq!(short_form(&outgoing).as_deref(), Some(bytes), "{outgoing:?}");
         }
         let code = ReasonCode::ServerMoved;
-        let elsewhere = Outgoing::Disconnect { code, server_reference: Some("h:1".into()), why: "" };
+        let elsewhere = Outgoing::Disconnect { code, server_reference: Some("h:1".into()), reason_string: "" };
         assert_eq!(short_form(&elsewhere), None);
         assert_eq!(short_form(&Outgoing::PingResp), None);
     }

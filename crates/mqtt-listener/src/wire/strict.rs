@@ -4,9 +4,9 @@
 //! Specification references are to MQTT 5.0 unless stated otherwise.
 
 use super::{
-    cursor::{Cursor, Names},
-    flaw::{Checked, Flaw},
-    properties::{self, Place},
+    cursor::{Cursor, NamePolicy},
+    properties::{self, PropertyContext},
+    violation::{CheckResult, Violation},
 };
 use rollcall_session::DecodeFault;
 use rollcall_types::Protocol;
@@ -29,59 +29,69 @@ const AUTH: u8 = 15;
 const RETAIN_HANDLING: u8 = 0x30;
 const NO_LOCAL: u8 = 0x04;
 
-/// Validates the body of a packet other than CONNECT. See [`properties::take`] for the return value.
-pub(crate) fn check(first: u8, body: &[u8], protocol: Protocol, names: Names) -> Result<Option<usize>, DecodeFault> {
-    packet(first, body, protocol, names).map_err(|flaw| flaw.of(protocol))
+/// Validates the body of a packet other than CONNECT. See [`properties::check`] for the return value.
+pub(crate) fn check(
+    first: u8,
+    body: &[u8],
+    protocol: Protocol,
+    names: NamePolicy,
+) -> Result<Option<usize>, DecodeFault> {
+    check_packet(first, body, protocol, names).map_err(|flaw| flaw.into_decode_fault(protocol))
 }
 
-fn packet(first: u8, body: &[u8], protocol: Protocol, names: Names) -> Checked<Option<usize>> {
+fn check_packet(first: u8, body: &[u8], protocol: Protocol, names: NamePolicy) -> CheckResult<Option<usize>> {
     let (kind, flags) = (first >> 4, first & 0x0F);
     let mut cursor = Cursor::new(body);
     if kind == PUBLISH {
-        return publish(&mut cursor, flags, protocol, names);
+        return check_publish(&mut cursor, flags, protocol, names);
     }
     // MQTT-2.1.3-1; 3.1.1: MQTT-2.2.2-2
     let reserved = if matches!(kind, PUBREL | SUBSCRIBE | UNSUBSCRIBE) { 0x02 } else { 0x00 };
     if flags != reserved {
-        return Err(Flaw::Malformed);
+        return Err(Violation::Malformed);
     }
     match kind {
-        PUBACK | PUBREC | PUBREL | PUBCOMP => ack(&mut cursor, kind, protocol)?,
-        SUBSCRIBE => subscribe(&mut cursor, protocol, names)?,
-        UNSUBSCRIBE => unsubscribe(&mut cursor, protocol, names)?,
+        PUBACK | PUBREC | PUBREL | PUBCOMP => check_ack(&mut cursor, kind, protocol)?,
+        SUBSCRIBE => check_subscribe(&mut cursor, protocol, names)?,
+        UNSUBSCRIBE => check_unsubscribe(&mut cursor, protocol, names)?,
         PINGREQ if body.is_empty() => {}
-        PINGREQ | PINGRESP if !body.is_empty() => return Err(Flaw::Unanswered),
-        DISCONNECT => disconnect(&mut cursor, protocol)?,
-        AUTH if protocol == Protocol::V5 => auth(&mut cursor)?,
+        PINGREQ | PINGRESP if !body.is_empty() => return Err(Violation::CloseSilently),
+        DISCONNECT => check_disconnect(&mut cursor, protocol)?,
+        AUTH if protocol == Protocol::V5 => check_auth(&mut cursor)?,
         // Only a server may send these packet types.
-        CONNACK | SUBACK | UNSUBACK | PINGRESP => return Err(Flaw::Protocol),
-        _ => return Err(Flaw::Malformed), // CONNECT with flags, and AUTH in MQTT 3
+        CONNACK | SUBACK | UNSUBACK | PINGRESP => return Err(Violation::Protocol),
+        _ => return Err(Violation::Malformed), // CONNECT with flags, and AUTH in MQTT 3
     }
-    end(cursor)?;
+    check_no_trailing_bytes(cursor)?;
     Ok(None)
 }
 
-fn publish(cursor: &mut Cursor<'_>, flags: u8, protocol: Protocol, names: Names) -> Checked<Option<usize>> {
+fn check_publish(
+    cursor: &mut Cursor<'_>,
+    flags: u8,
+    protocol: Protocol,
+    names: NamePolicy,
+) -> CheckResult<Option<usize>> {
     let qos = flags >> 1 & 0x03;
     if qos == 3 || flags & 0x08 != 0 && qos == 0 {
-        return Err(Flaw::Malformed); // MQTT-3.3.1-4, MQTT-3.3.1-2
+        return Err(Violation::Malformed); // MQTT-3.3.1-4, MQTT-3.3.1-2
     }
-    let topic = names.take(cursor)?;
+    let topic = names.read(cursor)?;
     if topic.contains(['+', '#']) {
-        return Err(Flaw::Malformed); // MQTT-3.3.2-2
+        return Err(Violation::Malformed); // MQTT-3.3.2-2
     }
     if topic.is_empty() && protocol != Protocol::V5 {
-        return Err(Flaw::Malformed); // 3.1.1: MQTT-4.7.3-1; in MQTT 5 a topic alias may replace the topic
+        return Err(Violation::Malformed); // 3.1.1: MQTT-4.7.3-1; in MQTT 5 a topic alias may replace the topic
     }
     if qos > 0 {
-        packet_id(cursor)?;
+        check_packet_id(cursor)?;
     }
-    if protocol == Protocol::V5 { properties::take(cursor, Place::Publish) } else { Ok(None) }
+    if protocol == Protocol::V5 { properties::check(cursor, PropertyContext::Publish) } else { Ok(None) }
 }
 
 /// In MQTT 5, the reason code and the properties are optional (3.4.2.1, 3.4.2.2.1).
-fn ack(cursor: &mut Cursor<'_>, kind: u8, protocol: Protocol) -> Checked<()> {
-    packet_id(cursor)?;
+fn check_ack(cursor: &mut Cursor<'_>, kind: u8, protocol: Protocol) -> CheckResult<()> {
+    check_packet_id(cursor)?;
     if protocol == Protocol::V5 && !cursor.is_empty() {
         let code = cursor.byte()?;
         let known = match kind {
@@ -89,69 +99,69 @@ fn ack(cursor: &mut Cursor<'_>, kind: u8, protocol: Protocol) -> Checked<()> {
             _ => matches!(code, 0x00 | 0x92),
         };
         if !known {
-            return Err(Flaw::Protocol);
+            return Err(Violation::Protocol);
         }
         if !cursor.is_empty() {
-            properties::take(cursor, Place::Ack)?;
+            properties::check(cursor, PropertyContext::Ack)?;
         }
     }
     Ok(())
 }
 
-fn subscribe(cursor: &mut Cursor<'_>, protocol: Protocol, names: Names) -> Checked<()> {
-    cursor.packet_id()?.ok_or(Flaw::Malformed)?;
+fn check_subscribe(cursor: &mut Cursor<'_>, protocol: Protocol, names: NamePolicy) -> CheckResult<()> {
+    cursor.packet_id()?.ok_or(Violation::Malformed)?;
     if protocol == Protocol::V5 {
-        properties::take(cursor, Place::Subscribe)?;
+        properties::check(cursor, PropertyContext::Subscribe)?;
     }
     if cursor.is_empty() {
-        return Err(Flaw::Protocol); // MQTT-3.8.3-2
+        return Err(Violation::Protocol); // MQTT-3.8.3-2
     }
     while !cursor.is_empty() {
-        let filter = names.take(cursor)?;
+        let filter = names.read(cursor)?;
         let options = cursor.byte()?;
         // Reject reserved bits (MQTT-3.8.3-5) and QoS 3; 3.1.1: MQTT-3-8.3-4
         let reserved = if protocol == Protocol::V5 { 0xC0 } else { 0xFC };
         if options & reserved != 0 || options & 0x03 == 0x03 {
-            return Err(Flaw::Malformed);
+            return Err(Violation::Malformed);
         }
         if filter.is_empty() {
-            return Err(Flaw::Malformed); // MQTT-4.7.3-1
+            return Err(Violation::Malformed); // MQTT-4.7.3-1
         }
         let is_shared = filter.starts_with(rollcall_types::SHARE_PREFIX);
         if protocol == Protocol::V5
             && (options & RETAIN_HANDLING == RETAIN_HANDLING || options & NO_LOCAL != 0 && is_shared)
         {
-            return Err(Flaw::Protocol); // 3.8.3.1, MQTT-3.8.3-4
+            return Err(Violation::Protocol); // 3.8.3.1, MQTT-3.8.3-4
         }
     }
     Ok(())
 }
 
-fn unsubscribe(cursor: &mut Cursor<'_>, protocol: Protocol, names: Names) -> Checked<()> {
-    cursor.packet_id()?.ok_or(Flaw::Malformed)?;
+fn check_unsubscribe(cursor: &mut Cursor<'_>, protocol: Protocol, names: NamePolicy) -> CheckResult<()> {
+    cursor.packet_id()?.ok_or(Violation::Malformed)?;
     if protocol == Protocol::V5 {
-        properties::take(cursor, Place::Unsubscribe)?;
+        properties::check(cursor, PropertyContext::Unsubscribe)?;
     }
     if cursor.is_empty() {
-        return Err(Flaw::Protocol); // MQTT-3.10.3-2
+        return Err(Violation::Protocol); // MQTT-3.10.3-2
     }
     while !cursor.is_empty() {
-        if names.take(cursor)?.is_empty() {
-            return Err(Flaw::Malformed); // MQTT-4.7.3-1
+        if names.read(cursor)?.is_empty() {
+            return Err(Violation::Malformed); // MQTT-4.7.3-1
         }
     }
     Ok(())
 }
 
-fn disconnect(cursor: &mut Cursor<'_>, protocol: Protocol) -> Checked<()> {
+fn check_disconnect(cursor: &mut Cursor<'_>, protocol: Protocol) -> CheckResult<()> {
     if protocol == Protocol::V5 && !cursor.is_empty() {
         // The reason codes of 3.14.2.1 that a client may send. A client reads no response after its DISCONNECT
         // (MQTT-3.14.4-1).
         if !matches!(cursor.byte()?, 0x00 | 0x04 | 0x80..=0x83 | 0x90 | 0x93..=0x99) {
-            return Err(Flaw::Unanswered);
+            return Err(Violation::CloseSilently);
         }
         if !cursor.is_empty() {
-            properties::take(cursor, Place::Disconnect)?;
+            properties::check(cursor, PropertyContext::Disconnect)?;
         }
     }
     Ok(())
@@ -159,24 +169,24 @@ fn disconnect(cursor: &mut Cursor<'_>, protocol: Protocol) -> Checked<()> {
 
 /// Requires a reason code and properties. The short form of AUTH, which omits both, has no method and so cannot
 /// continue an exchange (MQTT-4.12.0-6).
-fn auth(cursor: &mut Cursor<'_>) -> Checked<()> {
+fn check_auth(cursor: &mut Cursor<'_>) -> CheckResult<()> {
     if cursor.is_empty() {
-        return Err(Flaw::Protocol);
+        return Err(Violation::Protocol);
     }
     if !matches!(cursor.byte()?, 0x00 | 0x18 | 0x19) {
-        return Err(Flaw::Protocol);
+        return Err(Violation::Protocol);
     }
     if cursor.is_empty() {
-        return Err(Flaw::Protocol);
+        return Err(Violation::Protocol);
     }
-    properties::take(cursor, Place::Auth).map(drop)
+    properties::check(cursor, PropertyContext::Auth).map(drop)
 }
 
 /// A packet identifier must not be 0 (MQTT-2.2.1-3).
-fn packet_id(cursor: &mut Cursor<'_>) -> Checked<()> {
-    cursor.packet_id()?.map(drop).ok_or(Flaw::Protocol)
+fn check_packet_id(cursor: &mut Cursor<'_>) -> CheckResult<()> {
+    cursor.packet_id()?.map(drop).ok_or(Violation::Protocol)
 }
 
-fn end(cursor: Cursor<'_>) -> Checked<()> {
-    if cursor.is_empty() { Ok(()) } else { Err(Flaw::Malformed) }
+fn check_no_trailing_bytes(cursor: Cursor<'_>) -> CheckResult<()> {
+    if cursor.is_empty() { Ok(()) } else { Err(Violation::Malformed) }
 }

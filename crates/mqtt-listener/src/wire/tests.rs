@@ -1,6 +1,6 @@
 //! Bytes to packets: versions, frames, and what must not pass.
 
-use super::{Names, Wire, frame};
+use super::{NamePolicy, WireCodec, frame};
 use ntex::{codec::Decoder, util::BytesMut};
 use rollcall_session::{Connect, DecodeFault, Packet};
 use rollcall_types::{Protocol, QoS};
@@ -9,16 +9,16 @@ const V31: &[u8] = b"\x10\x13\x00\x06MQIsdp\x03\x02\x00\x3c\x00\x05cli31";
 const V311: &[u8] = b"\x10\x12\x00\x04MQTT\x04\x02\x00\x3c\x00\x06cli311";
 const V5: &[u8] = b"\x10\x11\x00\x04MQTT\x05\x02\x00\x3c\x00\x00\x04cli5";
 
-fn decode_with(wire: &Wire, bytes: &[u8]) -> Result<Option<Packet>, DecodeFault> {
+fn decode_with(wire: &WireCodec, bytes: &[u8]) -> Result<Option<Packet>, DecodeFault> {
     wire.decode(&mut BytesMut::copy_from_slice(bytes))
 }
 
 fn first(bytes: &[u8]) -> Result<Option<Packet>, DecodeFault> {
-    decode_with(&Wire::new(1000, Names::Any, false), bytes)
+    decode_with(&WireCodec::new(1000, NamePolicy::Any, false), bytes)
 }
 
-fn connected(connect: &[u8]) -> Wire {
-    let wire = Wire::new(1000, Names::Any, false);
+fn connected(connect: &[u8]) -> WireCodec {
+    let wire = WireCodec::new(1000, NamePolicy::Any, false);
     assert!(matches!(decode_with(&wire, connect), Ok(Some(Packet::Connect(_)))));
     wire
 }
@@ -49,7 +49,7 @@ fn the_version_is_detected_from_connect() {
 fn a_connect_arrives_in_any_pieces() {
     for bytes in [V31, V311, V5] {
         for cut in 1..bytes.len() {
-            let wire = Wire::new(1000, Names::Any, false);
+            let wire = WireCodec::new(1000, NamePolicy::Any, false);
             let mut src = BytesMut::copy_from_slice(&bytes[..cut]);
             assert_eq!(wire.decode(&mut src), Ok(None), "{cut}");
             src.extend_from_slice(&bytes[cut..]);
@@ -198,7 +198,7 @@ fn mqtt_31_may_repeat_with_dup_what_later_versions_may_not() {
 
 #[test]
 fn a_packet_too_large_is_refused_when_its_length_is_known() {
-    let wire = Wire::new(1000, Names::Any, false);
+    let wire = WireCodec::new(1000, NamePolicy::Any, false);
     assert_eq!(decode_with(&wire, b"\x10\xe6\x07"), Err(DecodeFault::TooLarge(None)), "998 + 3");
     assert_eq!(decode_with(&wire, b"\x10\xe5\x07"), Ok(None), "997 + 3 just fits");
     let known = connected(V5);
@@ -208,7 +208,7 @@ fn a_packet_too_large_is_refused_when_its_length_is_known() {
 #[test]
 fn a_length_of_five_bytes_or_more_than_it_needs_is_malformed() {
     for (bytes, result) in [
-        (&b"\x30\xff\xff\xff\xff\x01"[..], Err(frame::FrameFault::Endless)),
+        (&b"\x30\xff\xff\xff\xff\x01"[..], Err(frame::FrameFault::LengthOverflow)),
         (b"\x30\x80\x00", Err(frame::FrameFault::Malformed)),
         (b"\x30\xff\xff\xff", Ok(None)),
         (b"\x30", Ok(None)),
@@ -311,7 +311,7 @@ fn control_characters_pass_unless_plain_names_are_asked_for() {
     let publish = b"\x30\x04\x00\x01\x1f\x00";
     assert!(matches!(first(connect), Ok(Some(Packet::Connect(_)))));
     assert!(matches!(after(V5, publish), Ok(Some(Packet::Publish(_)))));
-    let plain = || Wire::new(1000, Names::Plain, false);
+    let plain = || WireCodec::new(1000, NamePolicy::Strict, false);
     assert_eq!(decode_with(&plain(), connect), Err(DecodeFault::EmptyClientId(Protocol::V5)));
     let wire = plain();
     assert!(decode_with(&wire, V5).is_ok());

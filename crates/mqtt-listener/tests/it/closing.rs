@@ -4,8 +4,8 @@ use crate::{
     raw::{Raw, publish_v3, v5, v31, v311},
     world::{PATIENCE, World, message, until},
 };
-use rollcall_contracts::{ConnectionEnding, DeliveryTarget, EndingKind};
-use rollcall_session::Order;
+use rollcall_contracts::{ClaimEndListener, ClaimEndReason, DeliveryTarget};
+use rollcall_session::CloseReason;
 use rollcall_types::{ClientId, DisconnectReason};
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ async fn b_062_b_081_the_loser_of_a_takeover_is_told_in_mqtt_5_and_closed_in_mqt
         assert!(rest == farewell || (!farewell.is_empty() && rest == b"\xe0\x01\x8e"), "{rest:02x?}");
         new.is_alive().await;
         until("only one connection to be left", || world.broker.sockets.count() == 1).await;
-        assert_eq!(world.broker.sessions.sessions_online(), 1);
+        assert_eq!(world.broker.sessions.online_count(), 1);
         new.send(b"\xe0\x00").await;
         new.closed().await;
         until("no connection to be left", || world.broker.sockets.count() == 0).await;
@@ -31,7 +31,11 @@ async fn b_062_b_081_the_loser_of_a_takeover_is_told_in_mqtt_5_and_closed_in_mqt
 async fn a_kicked_client_is_told_0x98() {
     let world = World::new().await;
     let mut raw = world.connect(&v5("a", 60)).await;
-    world.broker.connections.claim_ended(&ClientId::new("a").unwrap(), rollcall_types::Epoch(1), EndingKind::Kicked);
+    world.broker.connections.claim_ended(
+        &ClientId::new("a").unwrap(),
+        rollcall_types::Epoch(1),
+        ClaimEndReason::Kicked,
+    );
     let rest = raw.rest().await;
     assert!(rest == b"\xe0\x01\x98" || rest == b"\xe0\x02\x98\x00", "{rest:02x?}");
     until("the socket to be counted out", || world.broker.sockets.count() == 0).await;
@@ -118,7 +122,7 @@ async fn close_all_ends_sockets_with_and_without_a_claim() {
     with.closed().await;
     without.closed().await;
     upgrading.closed().await;
-    assert!(world.broker.drainer.all_closed(PATIENCE).await);
+    assert!(world.broker.drainer.wait_all_closed(PATIENCE).await);
 }
 
 #[tokio::test]
@@ -128,8 +132,9 @@ async fn a_drain_tells_mqtt_5_clients_and_refuses_new_ones() {
     let mut three = world.connect(&v311("b", 60)).await;
     let mut silent = world.open().await;
     until("three sockets", || world.broker.sockets.count() == 3).await;
-    let report = world.broker.drainer.drain(Duration::from_millis(800), Order::Shutdown, Some("n2:1883".into())).await;
-    assert_eq!((report.notified, report.left, report.released), (2, 0, true));
+    let report =
+        world.broker.drainer.drain(Duration::from_millis(800), CloseReason::Shutdown, Some("n2:1883".into())).await;
+    assert_eq!((report.notified, report.still_open, report.all_released), (2, 0, true));
     let rest = five.rest().await;
     assert_eq!(rest, b"\xe0\x0c\x8b\x0a\x1c\x00\x07n2:1883", "with a server reference");
     three.closed().await;

@@ -4,7 +4,7 @@ use crate::{
     raw::{DISCONNECT, packet, text, v5, v5_with, v31, v311},
     world::{World, until},
 };
-use rollcall_contracts::{AuthError, ClaimError, Rated};
+use rollcall_contracts::{AuthError, ClaimError, RateLimitedPacket};
 use rollcall_session::Limits;
 use rollcall_types::{DisconnectReason, Protocol};
 use std::sync::atomic::Ordering;
@@ -125,7 +125,7 @@ async fn each_refusal_is_told_in_the_code_of_its_version_and_the_connection_clos
     told(0x86, 4, "bad credentials").await;
     *world.admission.auth_error.lock().unwrap() = Some(AuthError::Unavailable);
     told(0x88, 3, "no accounts").await;
-    world.admission.over_rate.lock().unwrap().insert(Rated::Connects);
+    world.admission.over_rate.lock().unwrap().insert(RateLimitedPacket::Connects);
     told(0x9F, 3, "connect rate").await;
     world.lease.lose();
     told(0x88, 3, "not serving").await;
@@ -144,7 +144,7 @@ async fn a_client_that_goes_away_while_its_claim_waits_holds_nothing() {
     until("the claim to be given up", || world.store.abandoned.load(Ordering::SeqCst) == 1).await;
     until("the socket to be counted out", || world.broker.sockets.count() == 0).await;
     world.store.answer();
-    assert_eq!(world.broker.sessions.sessions_online(), 0);
+    assert_eq!(world.broker.sessions.online_count(), 0);
 }
 
 #[tokio::test]

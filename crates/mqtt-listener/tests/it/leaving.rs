@@ -53,7 +53,10 @@ async fn a_lost_lease_closes_a_client_that_leaves_at_once() {
         let mut raw = left(&world, ends_its_side).await;
         world.lease.lose();
         world.broker.drainer.close_all(DisconnectReason::NodeLost);
-        assert!(world.broker.drainer.all_closed(Duration::from_millis(1000)).await, "without an answer to its release");
+        assert!(
+            world.broker.drainer.wait_all_closed(Duration::from_millis(1000)).await,
+            "without an answer to its release"
+        );
         raw.closed().await;
         world.store.answer();
         world.lease.begin_next();

@@ -5,9 +5,9 @@ use crate::{
     world::World,
 };
 use rollcall_client::mqtt::{Version, unsubscribe};
-use rollcall_contracts::Rated;
+use rollcall_contracts::RateLimitedPacket;
 
-async fn over(world: &World, rates: &[Rated]) {
+async fn over(world: &World, rates: &[RateLimitedPacket]) {
     *world.admission.over_rate.lock().unwrap() = rates.iter().copied().collect();
 }
 
@@ -18,7 +18,7 @@ async fn a_connection_too_many_gets_0x97_and_one_too_soon_0x9f_and_mqtt_3_return
     assert_eq!(world.refused(&v5("c", 60)).await[..4], [0x20, 3, 0, 0x97]);
     assert_eq!(world.refused(&v311("c", 60)).await, [0x20, 2, 0, 3]);
     world.broker.limits.set_shares(usize::MAX, usize::MAX);
-    over(&world, &[Rated::Connects]).await;
+    over(&world, &[RateLimitedPacket::Connects]).await;
     assert_eq!(world.refused(&v5("c", 60)).await[..4], [0x20, 3, 0, 0x9F]);
     assert_eq!(world.refused(&v31("c", 60)).await, [0x20, 2, 0, 3]);
     over(&world, &[]).await;
@@ -34,7 +34,7 @@ async fn a_subscription_too_many_or_too_soon_gets_0x97_and_mqtt_3_0x80() {
             world.broker.limits.set_shares(usize::MAX, 0);
         } else {
             world.broker.limits.set_shares(usize::MAX, usize::MAX);
-            over(&world, &[Rated::Subscribes]).await;
+            over(&world, &[RateLimitedPacket::Subscribes]).await;
         }
         newer.send(&subscribe_v5("t")).await;
         assert_eq!(newer.packet().await.last(), Some(&0x97), "{limit}");
@@ -51,7 +51,7 @@ async fn an_unsubscribe_too_soon_gets_0x83_and_with_mqtt_3_it_waits() {
     newer.packet().await;
     older.send(&subscribe_v3("t")).await;
     older.packet().await;
-    over(&world, &[Rated::Unsubscribes]).await;
+    over(&world, &[RateLimitedPacket::Unsubscribes]).await;
     newer.send(&unsubscribe(Version::V5, 2, &["t"])).await;
     assert_eq!(newer.packet().await, b"\xb0\x04\x00\x02\x00\x83");
     older.send(&unsubscribe(Version::V311, 2, &["t"])).await;

@@ -14,12 +14,12 @@ use tokio::sync::oneshot;
 
 /// CONNECT without clean session.
 fn v311_kept(client: &str) -> Vec<u8> {
-    Connect::new(Version::V311, client).keep_alive(0).lasting(false).bytes()
+    Connect::new(Version::V311, client).keep_alive(0).persistent(false).bytes()
 }
 
 /// CONNECT without clean start and with a session expiry of two minutes.
 fn v5_kept(client: &str) -> Vec<u8> {
-    Connect::new(Version::V5, client).keep_alive(0).lasting(false).bytes()
+    Connect::new(Version::V5, client).keep_alive(0).persistent(false).bytes()
 }
 
 /// PUBREL of message 2.
@@ -37,10 +37,10 @@ async fn connect(world: &World, connect: &[u8], session_present: bool) -> Raw {
 }
 
 async fn leave(world: &World, mut raw: Raw, last: &[u8]) {
-    let before = world.broker.sessions.sessions_online();
+    let before = world.broker.sessions.online_count();
     raw.send(last).await;
     drop(raw);
-    until("it to have left", || world.broker.sessions.sessions_online() < before).await;
+    until("it to have left", || world.broker.sessions.online_count() < before).await;
 }
 
 #[tokio::test]

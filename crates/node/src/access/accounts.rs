@@ -5,7 +5,9 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rollcall_admission::UserSource;
 use rollcall_broker::Broker;
-use rollcall_cluster::{ApiToken, CompiledBlocks, CompiledPolicies, Effect, MOSQUITTO_VARIABLE_HINT, ScramKeys, User};
+use rollcall_cluster::{
+    ApiToken, CompiledBlockRules, CompiledPolicies, Effect, MOSQUITTO_VARIABLE_HINT, ScramKeys, User,
+};
 use rollcall_contracts::certificate_id;
 use rollcall_raft::Replication;
 use rollcall_tls::Certificates;
@@ -24,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct ReplicatedAccounts {
     replication: Arc<Replication>,
     default_effect: Effect,
-    compiled: ArcSwap<CompiledPolicies>,
-    blocks: ArcSwap<CompiledBlocks>,
+    compiled_policies: ArcSwap<CompiledPolicies>,
+    block_rules: ArcSwap<CompiledBlockRules>,
     /// The access revision from which `compiled` was built, or 0 before the first build.
     revision: AtomicU64,
     /// Tags of the policies whose `%u` or `%c` was logged. The API rejects new such policies, which bounds the set.
@@ -38,8 +40,8 @@ impl ReplicatedAccounts {
         let accounts = ReplicatedAccounts {
             replication,
             default_effect,
-            compiled: ArcSwap::from_pointee(CompiledPolicies::new(&[], default_effect)),
-            blocks: ArcSwap::default(),
+            compiled_policies: ArcSwap::from_pointee(CompiledPolicies::new(&[], default_effect)),
+            block_rules: ArcSwap::default(),
             revision: AtomicU64::new(0),
             warned_policies: Mutex::default(),
         };
@@ -52,12 +54,12 @@ impl ReplicatedAccounts {
     pub(crate) fn refresh(&self) -> bool {
         let applied = self.replication.groups().cluster().replica().read();
         // The revision of a bootstrapped cluster is never 0.
-        let revision = if applied.state.facts().is_some() { applied.state.rights_revision() } else { 0 };
+        let revision = if applied.state.settings().is_some() { applied.state.permissions_revision() } else { 0 };
         if revision == self.revision.load(Ordering::SeqCst) {
             return false;
         }
         let compiled = CompiledPolicies::new(applied.state.stored_policies(), self.default_effect);
-        for (name, error) in compiled.problems() {
+        for (name, error) in compiled.compile_errors() {
             tracing::error!(policy = %name, %error, "invalid stored policy; it denies the requests that it names");
         }
         for policy in applied.state.policies() {
@@ -67,18 +69,18 @@ impl ReplicatedAccounts {
                 tracing::warn!(policy = %policy.name, pattern, "{MOSQUITTO_VARIABLE_HINT}");
             }
         }
-        self.compiled.store(Arc::new(compiled));
-        self.blocks.store(Arc::new(CompiledBlocks::new(applied.state.access().block_rules().values())));
+        self.compiled_policies.store(Arc::new(compiled));
+        self.block_rules.store(Arc::new(CompiledBlockRules::new(applied.state.access().block_rules().values())));
         self.revision.store(revision, Ordering::SeqCst);
         true
     }
 
     /// Returns true if every access change that was acknowledged before this call is in effect on this node.
     async fn catch_up(&self) -> bool {
-        let caught_up = self.replication.states().catch_up_with_cluster().await.is_ok();
+        let caught_up = self.replication.state_reads().catch_up_with_cluster().await.is_ok();
         let applied = self.replication.groups().cluster().replica().read();
         // A restore loads the sessions before the backup's users take effect.
-        caught_up && !applied.state.is_restoring() && applied.state.rights_revision() == self.version()
+        caught_up && !applied.state.is_restoring() && applied.state.permissions_revision() == self.version()
     }
 }
 
@@ -96,11 +98,11 @@ impl UserSource for ReplicatedAccounts {
     }
 
     fn policies(&self) -> Arc<CompiledPolicies> {
-        self.compiled.load_full()
+        self.compiled_policies.load_full()
     }
 
-    fn blocks(&self) -> Arc<CompiledBlocks> {
-        self.blocks.load_full()
+    fn blocks(&self) -> Arc<CompiledBlockRules> {
+        self.block_rules.load_full()
     }
 
     fn scram_keys(&self, username: &str) -> Option<ScramKeys> {
@@ -109,12 +111,12 @@ impl UserSource for ReplicatedAccounts {
 
     fn cluster_id(&self) -> String {
         let applied = self.replication.groups().cluster().replica().read();
-        applied.state.facts().map(|facts| facts.cluster_id.clone()).unwrap_or_default()
+        applied.state.settings().map(|facts| facts.cluster_id.clone()).unwrap_or_default()
     }
 
-    fn certificate_counts(&self, fingerprint: &[u8]) -> bool {
+    fn is_certificate_valid(&self, fingerprint: &[u8]) -> bool {
         let id = certificate_id(fingerprint);
-        self.replication.groups().cluster().replica().read().state.access().certificate_counts(&id)
+        self.replication.groups().cluster().replica().read().state.access().is_certificate_trusted(&id)
     }
 
     fn token(&self, id: &str) -> Option<ApiToken> {
@@ -131,7 +133,7 @@ impl UserSource for ReplicatedAccounts {
 }
 
 /// Recompiles the policies whenever the cluster state changes, and enforces them on connected clients.
-pub(crate) async fn follow(
+pub(crate) async fn watch_access_changes(
     replication: Arc<Replication>,
     accounts: Arc<ReplicatedAccounts>,
     broker: Arc<Broker>,
@@ -141,14 +143,14 @@ pub(crate) async fn follow(
     let mut watch = replication.groups().cluster().replica().watch();
     // The constructor has loaded the initial state, so the first `refresh` may report no change.
     if let Some(certificates) = &certificates {
-        certificates.set_registered(devices::active_authorities(&replication));
+        certificates.set_registered_authorities(devices::active_authorities(&replication));
     }
     loop {
         if accounts.refresh() {
             if let Some(certificates) = &certificates {
-                certificates.set_registered(devices::active_authorities(&replication));
+                certificates.set_registered_authorities(devices::active_authorities(&replication));
             }
-            broker.access.access_changed().await;
+            broker.access.recheck_all().await;
         }
         tokio::select! {
             biased;
@@ -159,6 +161,10 @@ pub(crate) async fn follow(
 }
 
 /// Enforces the policies on offline sessions.
-pub(crate) async fn watch_away(accounts: Arc<ReplicatedAccounts>, broker: Arc<Broker>, stop: CancellationToken) {
-    stop.run_until_cancelled(broker.access.watch_away_sessions(|| accounts.catch_up())).await;
+pub(crate) async fn watch_offline_sessions(
+    accounts: Arc<ReplicatedAccounts>,
+    broker: Arc<Broker>,
+    stop: CancellationToken,
+) {
+    stop.run_until_cancelled(broker.access.watch_offline_sessions(|| accounts.catch_up())).await;
 }

@@ -2,7 +2,7 @@
 //! configuration.
 //!
 //! To add an authenticator, implement [`Authenticator`] in its own crate and add it here. To add a method, implement
-//! [`EnhancedAuthenticator`] and add it to [`offered`].
+//! [`EnhancedAuthenticator`] and add it to [`enhanced_methods`].
 
 use crate::{
     access::devices::ReplicatedDevices,
@@ -12,21 +12,22 @@ use crate::{
     },
     errors::StartError,
 };
-use rollcall_admission::{Admission, Link, ScramSha256};
+use rollcall_admission::{Admission, ChainEntry, ScramSha256};
 use rollcall_authenticators::{
-    BodyFormat, ClaimRules, Devices, FetchedKeys, HmacSecret, HttpAuthenticator, HttpMethod, HttpSettings,
-    IdentityFrom, Jwt, KeyFetch, Keys, OutboundTls, SetupError, TokenField, VerifyingKeys, WhenDown, X509,
+    BodyFormat, ClaimRules, DevicePolicy, FetchedKeys, HmacSecretEncoding, HttpAuthenticator, HttpMethod, HttpSettings,
+    IdentitySource, JwksSettings, Jwt, KeySource, OutagePolicy, OutboundTls, SetupError, TokenField, VerifyingKeys,
+    X509,
 };
 use rollcall_cluster::CertificateState;
 use rollcall_contracts::{Authenticator, ConfiguredAuthenticator, DeviceRegistry, EnhancedAuthenticator};
 use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
 
 /// Minimum time between two fetches of a JSON Web Key Set.
-const FETCHES_APART: Duration = Duration::from_secs(10);
+const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Returns the configured enhanced authentication methods. A client that requests any other method is rejected with
 /// 0x8C.
-pub(crate) fn offered(
+pub(crate) fn enhanced_methods(
     auth: &AuthConfig,
     admission: &Arc<Admission>,
 ) -> impl Iterator<Item = Arc<dyn EnhancedAuthenticator>> {
@@ -38,63 +39,74 @@ pub(crate) fn offered(
 #[derive(Default)]
 pub(crate) struct Authenticators {
     /// One entry per configured authenticator; `None` for those that need the cluster state.
-    read: Vec<Option<Arc<dyn Authenticator>>>,
+    prebuilt: Vec<Option<Arc<dyn Authenticator>>>,
     /// Key sets that a background task must refresh.
-    pub(crate) fetched: Vec<Arc<FetchedKeys>>,
+    pub(crate) remote_key_sets: Vec<Arc<FetchedKeys>>,
 }
 
 impl Authenticators {
     /// Builds the configured authenticators. The metrics recorder must already be installed.
-    pub(crate) fn of(auth: &AuthConfig) -> Result<Self, StartError> {
+    pub(crate) fn from_config(auth: &AuthConfig) -> Result<Self, StartError> {
         let mut all = Authenticators::default();
         for named in &auth.authenticators {
             let asked: Option<Arc<dyn Authenticator>> = match named {
                 config::Authenticator::Users | config::Authenticator::Scram | config::Authenticator::X509 => None,
-                config::Authenticator::Jwt => Some(Arc::new(in_section("auth.jwt", jwt(&auth.jwt))?)),
-                config::Authenticator::Http => Some(Arc::new(in_section("auth.http", http(&auth.http))?)),
-                config::Authenticator::Jwks => Some(Arc::new(in_section("auth.jwks", all.jwks(&auth.jwks))?)),
+                config::Authenticator::Jwt => Some(Arc::new(with_section_name("auth.jwt", build_jwt(&auth.jwt))?)),
+                config::Authenticator::Http => Some(Arc::new(with_section_name("auth.http", build_http(&auth.http))?)),
+                config::Authenticator::Jwks => {
+                    Some(Arc::new(with_section_name("auth.jwks", all.build_jwks(&auth.jwks))?))
+                }
             };
-            all.read.push(asked);
+            all.prebuilt.push(asked);
         }
         Ok(all)
     }
 
     /// Returns the authenticator chain in configured order, and the list for the management API, which also includes
     /// SCRAM.
-    pub(crate) fn chain(
+    pub(crate) fn into_chain(
         self,
         auth: &AuthConfig,
         devices: &Arc<ReplicatedDevices>,
-    ) -> (Vec<Link>, Vec<ConfiguredAuthenticator>) {
+    ) -> (Vec<ChainEntry>, Vec<ConfiguredAuthenticator>) {
         let (mut chain, mut shown) = (Vec::new(), Vec::new());
-        for (named, read) in auth.authenticators.iter().zip(self.read) {
+        for (named, read) in auth.authenticators.iter().zip(self.prebuilt) {
             let asked = match named {
-                config::Authenticator::X509 => Some(Arc::new(x509(&auth.x509, devices)) as _),
+                config::Authenticator::X509 => Some(Arc::new(build_x509(&auth.x509, devices)) as _),
                 _ => read,
             };
-            shown.push(ConfiguredAuthenticator { name: named.name(), kind: named.kind(), asked: asked.clone() });
+            shown.push(ConfiguredAuthenticator {
+                name: named.name(),
+                kind: named.kind(),
+                authenticator: asked.clone(),
+            });
             // SCRAM is not part of the chain: clients request it by name and run it in AUTH packets.
             if *named != config::Authenticator::Scram {
-                chain.push(asked.map_or_else(Link::users, Link::other));
+                chain.push(asked.map_or_else(ChainEntry::users, ChainEntry::external));
             }
         }
         (chain, shown)
     }
 
-    fn jwks(&mut self, jwks: &JwksConfig) -> Result<Jwt, Problem> {
+    fn build_jwks(&mut self, jwks: &JwksConfig) -> Result<Jwt, SectionError> {
         let field = token_field(jwks.from);
-        let rules = rules(field, &jwks.claims, &jwks.username_claim, &jwks.acl_claim, jwks.leeway_s)?;
+        let rules = claim_rules(field, &jwks.claims, &jwks.username_claim, &jwks.acl_claim, jwks.leeway_s)?;
         let keys = match (jwks.url.reveal().is_empty(), jwks.inline.reveal().is_empty()) {
-            (true, false) => Keys::Fixed(Arc::new(VerifyingKeys::set(jwks.inline.reveal().as_bytes())?)),
+            (true, false) => KeySource::Fixed(Arc::new(VerifyingKeys::from_jwks(jwks.inline.reveal().as_bytes())?)),
             (false, true) => {
-                let every = Duration::from_secs(u64::from(jwks.refresh_s));
-                let tls = OutboundTls { authorities: jwks.ca_file.as_deref().map(read).transpose()? };
-                let fetch = KeyFetch { url: jwks.url.reveal().to_owned(), every, at_least_apart: FETCHES_APART, tls };
+                let refresh_interval = Duration::from_secs(u64::from(jwks.refresh_s));
+                let tls = OutboundTls { authorities: jwks.ca_file.as_deref().map(read_file).transpose()? };
+                let fetch = JwksSettings {
+                    url: jwks.url.reveal().to_owned(),
+                    refresh_interval,
+                    min_interval: MIN_FETCH_INTERVAL,
+                    tls,
+                };
                 let fetched = Arc::new(FetchedKeys::new(&fetch)?);
-                self.fetched.push(Arc::clone(&fetched));
-                Keys::Fetched(fetched)
+                self.remote_key_sets.push(Arc::clone(&fetched));
+                KeySource::Fetched(fetched)
             }
-            _ => return Err(Problem("set exactly one of url and inline".to_owned())),
+            _ => return Err(SectionError("set exactly one of url and inline".to_owned())),
         };
         Ok(Jwt::new("jwks", keys, rules))
     }
@@ -102,42 +114,43 @@ impl Authenticators {
 
 /// Builds the configured authenticators and returns the first error. It reads key files but makes no network requests.
 pub(crate) fn check(auth: &AuthConfig) -> Result<(), StartError> {
-    Authenticators::of(auth).map(drop)
+    Authenticators::from_config(auth).map(drop)
 }
 
 /// An error message about one configuration section.
-struct Problem(String);
+struct SectionError(String);
 
-impl From<SetupError> for Problem {
+impl From<SetupError> for SectionError {
     fn from(error: SetupError) -> Self {
-        Problem(error.to_string())
+        SectionError(error.to_string())
     }
 }
 
-fn in_section<T>(section: &str, made: Result<T, Problem>) -> Result<T, StartError> {
-    made.map_err(|Problem(sentence)| StartError::Accounts(format!("[{section}]: {sentence}")))
+fn with_section_name<T>(section: &str, made: Result<T, SectionError>) -> Result<T, StartError> {
+    made.map_err(|SectionError(sentence)| StartError::Auth(format!("[{section}]: {sentence}")))
 }
 
-fn jwt(jwt: &JwtConfig) -> Result<Jwt, Problem> {
+fn build_jwt(jwt: &JwtConfig) -> Result<Jwt, SectionError> {
     let field = token_field(jwt.from);
-    let rules = rules(field, &jwt.claims, &jwt.username_claim, &jwt.acl_claim, jwt.leeway_s)?;
+    let rules = claim_rules(field, &jwt.claims, &jwt.username_claim, &jwt.acl_claim, jwt.leeway_s)?;
     let keys = match jwt.algorithm {
         JwtAlgorithm::Hmac => {
-            let secret = jwt.secret.as_ref().ok_or_else(|| Problem("set secret or secret_file".to_owned()))?;
-            let written = if jwt.secret_base64 { HmacSecret::Base64 } else { HmacSecret::Plain };
+            let secret = jwt.secret.as_ref().ok_or_else(|| SectionError("set secret or secret_file".to_owned()))?;
+            let written = if jwt.secret_base64 { HmacSecretEncoding::Base64 } else { HmacSecretEncoding::Plain };
             VerifyingKeys::hmac(secret.reveal(), written)?
         }
         JwtAlgorithm::PublicKey => {
-            let path = jwt.public_key_file.as_deref().ok_or_else(|| Problem("set public_key_file".to_owned()))?;
-            VerifyingKeys::public_key(&read(path)?).map_err(|e| Problem(format!("{}: {e}", path.display())))?
+            let path = jwt.public_key_file.as_deref().ok_or_else(|| SectionError("set public_key_file".to_owned()))?;
+            VerifyingKeys::public_key(&read_file(path)?)
+                .map_err(|e| SectionError(format!("{}: {e}", path.display())))?
         }
     };
-    Ok(Jwt::new("jwt", Keys::Fixed(Arc::new(keys)), rules))
+    Ok(Jwt::new("jwt", KeySource::Fixed(Arc::new(keys)), rules))
 }
 
-fn http(http: &HttpAuthConfig) -> Result<HttpAuthenticator, Problem> {
+fn build_http(http: &HttpAuthConfig) -> Result<HttpAuthenticator, SectionError> {
     if http.url.reveal().is_empty() {
-        return Err(Problem("set url".to_owned()));
+        return Err(SectionError("set url".to_owned()));
     }
     let settings = HttpSettings {
         method: match http.method {
@@ -145,38 +158,41 @@ fn http(http: &HttpAuthConfig) -> Result<HttpAuthenticator, Problem> {
             config::HttpMethod::Post => HttpMethod::Post,
         },
         url: http.url.reveal().to_owned(),
-        headers: pairs("headers", http.headers.iter().map(SecretPair::reveal))?,
-        body: pairs("body", http.body.iter().map(SecretPair::reveal))?,
+        headers: parse_pairs("headers", http.headers.iter().map(SecretPair::reveal))?,
+        body: parse_pairs("body", http.body.iter().map(SecretPair::reveal))?,
         format: match http.body_format {
             HttpBodyFormat::Json => BodyFormat::Json,
             HttpBodyFormat::Form => BodyFormat::Form,
         },
         user_properties: http.user_properties,
-        connect_within: Duration::from_secs(u64::from(http.connect_timeout_s)),
-        answer_within: Duration::from_secs(u64::from(http.read_timeout_s)),
+        connect_timeout: Duration::from_secs(u64::from(http.connect_timeout_s)),
+        response_timeout: Duration::from_secs(u64::from(http.read_timeout_s)),
         requests_max: http.requests_max as usize,
-        when_down: match http.when_down {
-            HttpWhenDown::Refuse => WhenDown::Refuse,
-            HttpWhenDown::Ignore => WhenDown::Ignore,
+        outage_policy: match http.when_down {
+            HttpWhenDown::Refuse => OutagePolicy::Refuse,
+            HttpWhenDown::Ignore => OutagePolicy::Ignore,
         },
-        tls: OutboundTls { authorities: http.ca_file.as_deref().map(read).transpose()? },
+        tls: OutboundTls { authorities: http.ca_file.as_deref().map(read_file).transpose()? },
     };
     Ok(HttpAuthenticator::new(&settings)?)
 }
 
-fn x509(x509: &X509Config, devices: &Arc<ReplicatedDevices>) -> X509 {
+fn build_x509(x509: &X509Config, devices: &Arc<ReplicatedDevices>) -> X509 {
     let identity = match x509.username_from {
-        UsernameFrom::CommonName => IdentityFrom::CommonName,
-        UsernameFrom::DistinguishedName => IdentityFrom::DistinguishedName,
-        UsernameFrom::AlternativeName => IdentityFrom::AlternativeName,
+        UsernameFrom::CommonName => IdentitySource::CommonName,
+        UsernameFrom::DistinguishedName => IdentitySource::DistinguishedName,
+        UsernameFrom::AlternativeName => IdentitySource::AlternativeName,
     };
     let just_in_time = match x509.devices {
-        X509Devices::Any => return X509::new(identity, Devices::Any),
+        X509Devices::Any => return X509::new(identity, DevicePolicy::Any),
         X509Devices::Registered => None,
         X509Devices::JustInTime => Some(CertificateState::PendingActivation),
         X509Devices::JustInTimeActive => Some(CertificateState::Active),
     };
-    X509::new(identity, Devices::Registered { registry: Arc::clone(devices) as Arc<dyn DeviceRegistry>, just_in_time })
+    X509::new(
+        identity,
+        DevicePolicy::Registered { registry: Arc::clone(devices) as Arc<dyn DeviceRegistry>, just_in_time },
+    )
 }
 
 fn token_field(from: TokenFrom) -> TokenField {
@@ -186,29 +202,29 @@ fn token_field(from: TokenFrom) -> TokenField {
     }
 }
 
-fn rules(
+fn claim_rules(
     field: TokenField,
     claims: &[String],
     username_claim: &str,
     acl_claim: &str,
     leeway_s: u32,
-) -> Result<ClaimRules, Problem> {
-    let claims = pairs("claims", claims.iter().map(String::as_str))?.into_iter().collect::<BTreeMap<_, _>>();
+) -> Result<ClaimRules, SectionError> {
+    let claims = parse_pairs("claims", claims.iter().map(String::as_str))?.into_iter().collect::<BTreeMap<_, _>>();
     Ok(ClaimRules::new(field, &claims, username_claim, acl_claim, u64::from(leeway_s))?)
 }
 
 /// Parses `name=value` strings.
-fn pairs<'t>(key: &str, texts: impl Iterator<Item = &'t str>) -> Result<Vec<(String, String)>, Problem> {
+fn parse_pairs<'t>(key: &str, texts: impl Iterator<Item = &'t str>) -> Result<Vec<(String, String)>, SectionError> {
     let pair = |(place, text): (usize, &str)| match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.trim().to_owned())),
         // The error omits the text, which may be a secret.
-        _ => Err(Problem(format!("{key}[{place}] is not of the form name=value"))),
+        _ => Err(SectionError(format!("{key}[{place}] is not of the form name=value"))),
     };
     texts.enumerate().map(pair).collect()
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, Problem> {
-    fs::read(path).map_err(|error| Problem(format!("{}: {error}", path.display())))
+fn read_file(path: &Path) -> Result<Vec<u8>, SectionError> {
+    fs::read(path).map_err(|error| SectionError(format!("{}: {error}", path.display())))
 }
 
 #[cfg(test)]

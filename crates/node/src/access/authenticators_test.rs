@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::{
-    Log, LogLevel, Node,
+    LogHooks, LogLevel, Node,
     config::{BootstrapUser, Config, Secret},
 };
 use async_trait::async_trait;
@@ -129,7 +129,7 @@ async fn a_method_that_the_node_is_given_decides_over_a_socket_who_gets_in() {
     let password = Some(Secret::new("a password that nobody uses"));
     config.auth.bootstrap_users =
         vec![BootstrapUser { username: "ada".to_owned(), password, ..BootstrapUser::default() }];
-    let log = Log { complaint: Box::new(|| None), level: Arc::new(NoLog) };
+    let log = LogHooks { health_check: Box::new(|| None), level: Arc::new(NoLog) };
     let node = Node::start_with(config, log, vec![Arc::new(Next)]).await.unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
     let mut running = JoinSet::new();

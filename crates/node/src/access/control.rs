@@ -3,79 +3,79 @@
 use async_trait::async_trait;
 use rand::Rng as _;
 use rollcall_admission::{HashError, derive_scram_keys, hash_password, issue_token};
-use rollcall_cluster::{Actor, ClusterChange, ClusterOutcome, ClusterState, Managed, ManagedChange, Policy};
-use rollcall_contracts::{AccessControl, AskedChange, ChangeUnavailable, HashedPassword, IssuedToken};
+use rollcall_cluster::{Actor, ClusterChange, ClusterOutcome, ClusterState, ManagedChange, ManagedRequest, Policy};
+use rollcall_contracts::{AccessChangeRequest, AccessControl, ChangeUnavailable, HashedPassword, IssuedToken};
 use rollcall_raft::Replication;
 use rollcall_types::ClusterTime;
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
 /// Timeout for the cluster group to commit a change.
-const CHANGE_WITHIN: Duration = Duration::from_secs(3);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for the local replica to apply a committed change. The change succeeds even if this expires.
-const KNOWN_WITHIN: Duration = Duration::from_secs(2);
+const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Implements [`AccessControl`] on the local replica of the cluster group.
 pub(crate) struct ReplicatedAccess {
-    node: String,
+    node_name: String,
     /// Whether SCRAM-SHA-256 keys are derived from new passwords.
     with_scram: bool,
     replication: Arc<Replication>,
 }
 
 impl ReplicatedAccess {
-    pub(crate) fn new(replication: Arc<Replication>, node: String, with_scram: bool) -> Self {
-        ReplicatedAccess { node, with_scram, replication }
+    pub(crate) fn new(replication: Arc<Replication>, node_name: String, with_scram: bool) -> Self {
+        ReplicatedAccess { node_name, with_scram, replication }
     }
 }
 
 /// Commits an audited management change and waits until the local replica has applied it.
-pub(crate) async fn manage(
+pub(crate) async fn commit_managed_change(
     replication: &Arc<Replication>,
     node: &str,
-    asked: AskedChange,
+    asked: AccessChangeRequest,
     within: Duration,
 ) -> Result<ClusterOutcome, ChangeUnavailable> {
     let request = rand::rng().random();
-    let by = Actor { name: asked.by, source: asked.source, node: node.to_owned() };
-    let managed = Managed { by, request, only_if: asked.only_if, change: asked.change };
+    let by = Actor { name: asked.requested_by, source: asked.source, node: node.to_owned() };
+    let managed = ManagedRequest { by, request, only_if: asked.only_if, change: asked.change };
     let change = ClusterChange::Manage(Box::new(managed));
-    let outcome = replication.cluster().change(&change, within).await.map_err(|_| ChangeUnavailable)?;
+    let outcome = replication.cluster().propose_change(&change, within).await.map_err(|_| ChangeUnavailable)?;
     if outcome == ClusterOutcome::Done {
         let replica = replication.groups().cluster().replica();
         let mut watch = replica.watch();
         let is_known = || replica.read().state.access().audit().iter().rev().any(|record| record.request == request);
         let known = async { while !is_known() && watch.changed().await.is_ok() {} };
-        let _known = timeout(KNOWN_WITHIN, known).await;
+        let _known = timeout(LOCAL_APPLY_TIMEOUT, known).await;
     }
     Ok(outcome)
 }
 
 /// Appends the end-of-list marker to the policies if it is missing. Call it before deleting a policy: older clusters
 /// have no marker, and deleting their last policy would allow everything.
-async fn end_policies(replication: &Arc<Replication>) -> Result<(), ChangeUnavailable> {
+async fn ensure_policy_end_marker(replication: &Arc<Replication>) -> Result<(), ChangeUnavailable> {
     let has_end = {
         let applied = replication.groups().cluster().replica().read();
         applied.state.stored_policies().len() > applied.state.policies().len()
     };
     if !has_end {
         let change = ClusterChange::PutPolicy(Box::new(Policy::end_of_list()));
-        replication.cluster().change(&change, CHANGE_WITHIN).await.map_err(|_| ChangeUnavailable)?;
+        replication.cluster().propose_change(&change, COMMIT_TIMEOUT).await.map_err(|_| ChangeUnavailable)?;
     }
     Ok(())
 }
 
 /// Hashes a password for storage. This takes tens of milliseconds, so do not call it on an async thread.
-pub(crate) fn hashed(password: &str, with_scram: bool) -> Result<HashedPassword, HashError> {
+pub(crate) fn hash_for_storage(password: &str, with_scram: bool) -> Result<HashedPassword, HashError> {
     let hash = hash_password(password.as_bytes())?;
     Ok(HashedPassword { hash, scram_keys: with_scram.then(|| derive_scram_keys(password)) })
 }
 
 #[async_trait]
 impl AccessControl for ReplicatedAccess {
-    fn look(&self, look: &mut dyn FnMut(&ClusterState)) -> bool {
+    fn inspect_state(&self, look: &mut dyn FnMut(&ClusterState)) -> bool {
         let applied = self.replication.groups().cluster().replica().read();
-        let is_formed = applied.state.facts().is_some();
+        let is_formed = applied.state.settings().is_some();
         if is_formed {
             look(&applied.state);
         }
@@ -86,23 +86,23 @@ impl AccessControl for ReplicatedAccess {
         self.replication.groups().cluster().replica().real_now()
     }
 
-    async fn change(&self, mut asked: AskedChange) -> Result<ClusterOutcome, ChangeUnavailable> {
+    async fn change(&self, mut asked: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable> {
         let replication = &self.replication;
         let only_if = std::mem::take(&mut asked.only_if);
-        let condition = replication.groups().cluster().replica().read().state.condition_of(only_if, &asked.change);
+        let condition = replication.groups().cluster().replica().read().state.precondition_for(only_if, &asked.change);
         match condition {
             Ok(only_if) => asked.only_if = only_if,
             Err(refusal) => return Ok(ClusterOutcome::Refused(refusal)),
         }
         if let ManagedChange::DeletePolicy { .. } = asked.change {
-            end_policies(replication).await?;
+            ensure_policy_end_marker(replication).await?;
         }
-        manage(replication, &self.node, asked, CHANGE_WITHIN).await
+        commit_managed_change(replication, &self.node_name, asked, COMMIT_TIMEOUT).await
     }
 
     async fn hash_password(&self, password: String) -> Result<HashedPassword, ChangeUnavailable> {
         let with_scram = self.with_scram;
-        let hashed = tokio::task::spawn_blocking(move || hashed(&password, with_scram)).await;
+        let hashed = tokio::task::spawn_blocking(move || hash_for_storage(&password, with_scram)).await;
         hashed.ok().and_then(Result::ok).ok_or(ChangeUnavailable)
     }
 

@@ -5,41 +5,41 @@ use parking_lot::Mutex;
 use rollcall_broker::SessionEvents;
 use rollcall_cluster::{CertificateState, ClusterChange, ClusterOutcome, ClusterState, DeviceCertificate};
 use rollcall_contracts::{
-    CannotSay, CertificateEvent, CertificateOutcome, DeviceRegistry, FINGERPRINT_BYTES, certificate_id,
+    AuthenticatorUnavailable, CertificateEvent, CertificateOutcome, DeviceRegistry, FINGERPRINT_BYTES, certificate_id,
 };
 use rollcall_raft::Replication;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::mpsc, time::timeout};
 
 /// Timeout for the cluster group to commit a certificate registration.
-const REGISTER_WITHIN: Duration = Duration::from_secs(3);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for the local replica to apply a committed registration.
-const KNOWN_WITHIN: Duration = Duration::from_secs(2);
+const LOCAL_APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum concurrent certificate registrations. Further clients must retry.
-const REGISTERING_MAX: usize = 256;
+const REGISTRATIONS_MAX: usize = 256;
 /// Maximum certificate events queued for the broker. Further events are dropped.
-const EVENTS_WAITING_MAX: usize = 8192;
+const EVENT_QUEUE_CAPACITY: usize = 8192;
 
 /// Implements [`DeviceRegistry`] on the local replica of the cluster group.
 pub(crate) struct ReplicatedDevices {
-    node: String,
+    node_name: String,
     replication: Arc<Replication>,
     events: mpsc::Sender<DeviceEvent>,
     registering: Mutex<BTreeSet<[u8; FINGERPRINT_BYTES]>>,
-    shut_out: Mutex<ShutOut>,
+    blocked_serials: Mutex<BlockedSerials>,
 }
 
 /// Caches the CA and serial number of each revoked or inactive certificate for one access revision.
 #[derive(Default)]
-struct ShutOut {
+struct BlockedSerials {
     revision: u64,
     serials: BTreeSet<(String, String)>,
 }
 
-impl ShutOut {
+impl BlockedSerials {
     fn refresh(&mut self, state: &ClusterState) {
-        if self.revision != state.rights_revision() {
-            self.revision = state.rights_revision();
+        if self.revision != state.permissions_revision() {
+            self.revision = state.permissions_revision();
             let all = state.access().certificates().values();
             let shut_out =
                 all.filter(|one| matches!(one.state, CertificateState::Revoked | CertificateState::Inactive));
@@ -50,10 +50,15 @@ impl ShutOut {
 
 impl ReplicatedDevices {
     /// Returns the registry and the event receiver to pass to [`publish_events`].
-    pub(crate) fn new(replication: Arc<Replication>, node: String) -> (Arc<Self>, mpsc::Receiver<DeviceEvent>) {
-        let (events, queue) = mpsc::channel(EVENTS_WAITING_MAX);
-        let devices =
-            ReplicatedDevices { node, replication, events, registering: Mutex::default(), shut_out: Mutex::default() };
+    pub(crate) fn new(replication: Arc<Replication>, node_name: String) -> (Arc<Self>, mpsc::Receiver<DeviceEvent>) {
+        let (events, queue) = mpsc::channel(EVENT_QUEUE_CAPACITY);
+        let devices = ReplicatedDevices {
+            node_name,
+            replication,
+            events,
+            registering: Mutex::default(),
+            blocked_serials: Mutex::default(),
+        };
         (Arc::new(devices), queue)
     }
 
@@ -61,15 +66,18 @@ impl ReplicatedDevices {
     ///
     /// The fingerprint is not enough: the holder of a certificate can rewrite its ECDSA signature in a second valid
     /// form, which changes the fingerprint. A CA issues each serial number only once.
-    fn is_shut_out(&self, replication: &Replication, device: &DeviceCertificate) -> bool {
-        let mut shut_out = self.shut_out.lock();
+    fn is_serial_blocked(&self, replication: &Replication, device: &DeviceCertificate) -> bool {
+        let mut shut_out = self.blocked_serials.lock();
         shut_out.refresh(&replication.groups().cluster().replica().read().state);
         shut_out.serials.contains(&(device.authority.clone(), device.serial.clone()))
     }
 
-    fn look<R>(&self, look: impl FnOnce(&rollcall_cluster::AccessState) -> R) -> Result<R, CannotSay> {
+    fn with_access_state<R>(
+        &self,
+        look: impl FnOnce(&rollcall_cluster::AccessState) -> R,
+    ) -> Result<R, AuthenticatorUnavailable> {
         let applied = self.replication.groups().cluster().replica().read();
-        applied.state.facts().ok_or(CannotSay)?;
+        applied.state.settings().ok_or(AuthenticatorUnavailable)?;
         Ok(look(applied.state.access()))
     }
 }
@@ -83,41 +91,48 @@ pub(crate) fn active_authorities(replication: &Replication) -> Vec<Vec<u8>> {
 
 #[async_trait]
 impl DeviceRegistry for ReplicatedDevices {
-    fn device(&self, fingerprint: &[u8; FINGERPRINT_BYTES]) -> Result<Option<DeviceCertificate>, CannotSay> {
-        self.look(|access| access.certificates().get(&certificate_id(fingerprint)).cloned())
+    fn device(
+        &self,
+        fingerprint: &[u8; FINGERPRINT_BYTES],
+    ) -> Result<Option<DeviceCertificate>, AuthenticatorUnavailable> {
+        self.with_access_state(|access| access.certificates().get(&certificate_id(fingerprint)).cloned())
     }
 
-    fn counts(&self, fingerprint: &[u8; FINGERPRINT_BYTES]) -> Result<bool, CannotSay> {
-        self.look(|access| access.certificate_counts(&certificate_id(fingerprint)))
+    fn is_certificate_active(&self, fingerprint: &[u8; FINGERPRINT_BYTES]) -> Result<bool, AuthenticatorUnavailable> {
+        self.with_access_state(|access| access.is_certificate_trusted(&certificate_id(fingerprint)))
     }
 
     async fn register(
         &self,
         fingerprint: &[u8; FINGERPRINT_BYTES],
         device: DeviceCertificate,
-    ) -> Result<bool, CannotSay> {
+    ) -> Result<bool, AuthenticatorUnavailable> {
         let replication = &self.replication;
-        if self.is_shut_out(replication, &device) {
-            tracing::warn!(node = %self.node, "certificate not registered: a revoked or inactive certificate has the same CA and serial number");
+        if self.is_serial_blocked(replication, &device) {
+            tracing::warn!(node = %self.node_name, "certificate not registered: a revoked or inactive certificate has the same CA and serial number");
             return Ok(false);
         }
-        let _under_way = UnderWay::enter(&self.registering, *fingerprint)?;
+        let _under_way = RegistrationGuard::try_acquire(&self.registering, *fingerprint)?;
         let id = certificate_id(fingerprint);
         let change = ClusterChange::RegisterCertificate { id: id.clone(), certificate: Box::new(device) };
-        let outcome = replication.cluster().change(&change, REGISTER_WITHIN).await.map_err(|_| CannotSay)?;
+        let outcome = replication
+            .cluster()
+            .propose_change(&change, REGISTER_TIMEOUT)
+            .await
+            .map_err(|_| AuthenticatorUnavailable)?;
         let made = match outcome {
             ClusterOutcome::Done => true,
             ClusterOutcome::Unchanged => false,
             refused => {
-                tracing::warn!(node = %self.node, ?refused, "cannot register a certificate at its first connect");
-                return Err(CannotSay);
+                tracing::warn!(node = %self.node_name, ?refused, "cannot register a certificate at its first connect");
+                return Err(AuthenticatorUnavailable);
             }
         };
         let replica = replication.groups().cluster().replica();
         let mut watch = replica.watch();
         let is_known = || replica.read().state.access().certificates().contains_key(&id);
         let known = async { while !is_known() && watch.changed().await.is_ok() {} };
-        let _known = timeout(KNOWN_WITHIN, known).await;
+        let _known = timeout(LOCAL_APPLY_TIMEOUT, known).await;
         Ok(made)
     }
 
@@ -161,22 +176,22 @@ pub(crate) async fn publish_events(mut events: mpsc::Receiver<DeviceEvent>, sess
 }
 
 /// Marks a certificate's registration as in flight until the guard is dropped.
-struct UnderWay<'a>(&'a Mutex<BTreeSet<[u8; FINGERPRINT_BYTES]>>, [u8; FINGERPRINT_BYTES]);
+struct RegistrationGuard<'a>(&'a Mutex<BTreeSet<[u8; FINGERPRINT_BYTES]>>, [u8; FINGERPRINT_BYTES]);
 
-impl<'a> UnderWay<'a> {
-    fn enter(
+impl<'a> RegistrationGuard<'a> {
+    fn try_acquire(
         registering: &'a Mutex<BTreeSet<[u8; FINGERPRINT_BYTES]>>,
         fingerprint: [u8; FINGERPRINT_BYTES],
-    ) -> Result<Self, CannotSay> {
+    ) -> Result<Self, AuthenticatorUnavailable> {
         let mut all = registering.lock();
-        if all.len() >= REGISTERING_MAX || !all.insert(fingerprint) {
-            return Err(CannotSay);
+        if all.len() >= REGISTRATIONS_MAX || !all.insert(fingerprint) {
+            return Err(AuthenticatorUnavailable);
         }
-        Ok(UnderWay(registering, fingerprint))
+        Ok(RegistrationGuard(registering, fingerprint))
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for RegistrationGuard<'_> {
     fn drop(&mut self) {
         self.0.lock().remove(&self.1);
     }

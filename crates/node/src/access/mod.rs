@@ -4,6 +4,6 @@ pub(crate) mod accounts;
 pub(crate) mod authenticators;
 #[cfg(test)]
 mod authenticators_test;
+pub(crate) mod bootstrap_access;
 pub(crate) mod control;
 pub(crate) mod devices;
-pub(crate) mod first_accounts;

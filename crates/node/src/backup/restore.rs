@@ -12,71 +12,74 @@
 
 use bytes::Bytes;
 use rand::Rng as _;
-use rollcall_backup::{BackupFileError, BackupHead, BackupReader, Part};
+use rollcall_backup::{BackupFileError, BackupHeader, BackupPart, BackupReader};
 use rollcall_cluster::{
     Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, LivenessChange, RestoreStep,
 };
 use rollcall_contracts::{
-    ClientsQuestion, FilePieces, InboxLog as _, RestoreError, Restored, RetainedPlace, RetainedStore as _,
+    ChunkStream, ClientListQuery, InboxLog as _, RestoreError, RestoreSummary, RetainedPosition, RetainedStore as _,
 };
-use rollcall_inbox::{Housekeeping, Outcome};
+use rollcall_inbox::{InboxMaintenance, Outcome};
 use rollcall_raft::{
-    Replication, RestoreOutcome, RestorePart, RestoreProposal, account_steps, partition_parts, sessions_part,
+    Replication, RestoreOutcome, RestorePart, RestoreProposal, account_steps, decode_sessions_part, partition_parts,
 };
 use rollcall_types::{BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// Timeout for committing one part. It is long enough for an election or the loss of a node.
-const PART_WITHIN: Duration = Duration::from_secs(30);
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for all nodes to stop serving. Live nodes must disconnect their clients, and the leases of dead nodes must
 /// expire.
-const STOPPED_WITHIN: Duration = Duration::from_secs(60);
+const STOP_SERVING_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for this node to serve again. The restore succeeds even if this expires.
-const SERVING_WITHIN: Duration = Duration::from_secs(10);
+const RESUME_SERVING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a new cluster to bootstrap its inbox groups.
-const FOUNDED_WITHIN: Duration = Duration::from_secs(15);
+const INBOX_BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay before a failed proposal of session data is retried.
-const PART_PAUSE: Duration = Duration::from_millis(100);
+const PART_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// One restore that this node coordinates.
-pub(crate) struct Restoring {
+pub(crate) struct RestoreJob {
     replication: Arc<Replication>,
-    by: Actor,
+    actor: Actor,
 }
 
 /// The state of a restore after all nodes have stopped serving.
-struct Begun {
+struct ActiveRestore {
     backup: BackupId,
     /// The id of the cluster that was backed up.
     cluster_id: String,
     fences: Vec<(NodeId, Incarnation)>,
     /// Number of the next part of the users and policies.
-    accounts: u32,
+    next_access_part: u32,
     /// Number of the next part, per partition.
-    partitions: Vec<u32>,
+    next_partition_parts: Vec<u32>,
 }
 
-impl Restoring {
+impl RestoreJob {
     /// Creates a restore that the audit log attributes to `by`.
-    pub(crate) fn new(replication: Arc<Replication>, by: Actor) -> Self {
-        Restoring { replication, by }
+    pub(crate) fn new(replication: Arc<Replication>, actor: Actor) -> Self {
+        RestoreJob { replication, actor }
     }
 
-    pub(crate) async fn restore(self, file: Box<dyn FilePieces>) -> Result<Restored, RestoreError> {
-        let mut parts = Parts { file, reader: BackupReader::default() };
-        let Some(Part::Head(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
+    pub(crate) async fn restore(self, file: Box<dyn ChunkStream>) -> Result<RestoreSummary, RestoreError> {
+        let mut parts = PartStream { file, reader: BackupReader::default() };
+        let Some(BackupPart::Header(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
         let mut begun = self.begin(&head).await?;
         tracing::info!(backup = %head.id, cluster = head.cluster_name, "restoring a backup");
-        let mut restored =
-            Restored { backup: head.id.to_string(), cluster: head.cluster_name.clone(), ..Restored::default() };
+        let mut restored = RestoreSummary {
+            backup: head.id.to_string(),
+            cluster: head.cluster_name.clone(),
+            ..RestoreSummary::default()
+        };
         while let Some(part) = parts.next().await? {
             match part {
-                Part::Head(_) | Part::End => {}
-                Part::Sessions { group, part } => self.sessions(group, part, &mut restored).await?,
-                Part::Group { group, state, .. } => match group.as_partition() {
-                    None => self.accounts(&mut begun, state, &mut restored).await?,
-                    Some(partition) => self.partition(&begun, partition, state, &mut restored).await?,
+                BackupPart::Header(_) | BackupPart::End => {}
+                BackupPart::Sessions { group, part } => self.restore_sessions(group, part, &mut restored).await?,
+                BackupPart::Group { group, state, .. } => match group.as_partition() {
+                    None => self.restore_access_data(&mut begun, state, &mut restored).await?,
+                    Some(partition) => self.restore_partition(&begun, partition, state, &mut restored).await?,
                 },
             }
         }
@@ -84,40 +87,42 @@ impl Restoring {
         Ok(restored)
     }
 
-    async fn begin(&self, head: &BackupHead) -> Result<Begun, RestoreError> {
+    async fn begin(&self, head: &BackupHeader) -> Result<ActiveRestore, RestoreError> {
         let backup = head.id;
         let (present, earlier) = self
-            .look(|state| {
+            .with_cluster_state(|state| {
                 let earlier = state.restore().map(|restore| (restore.backup(), restore.completed_at().is_some()));
-                Some((state.facts()?.partitions, earlier))
+                Some((state.settings()?.partitions, earlier))
             })
             .ok_or(RestoreError::Unavailable)?;
         if present != head.partitions {
-            return Err(RestoreError::OtherPartitions);
+            return Err(RestoreError::PartitionCountMismatch);
         }
         match earlier {
             Some((other, _)) if other != backup => return Err(RestoreError::OtherBackup),
             Some((_, true)) => return Err(RestoreError::AlreadyRestored),
             // Check first, so that no node stops serving for a restore that would be rejected.
-            None => self.is_empty(head.partitions).await?,
+            None => self.ensure_empty(head.partitions).await?,
             Some((_, false)) => {}
         }
         if head.has_sessions {
-            let founded = self.replication.groups().until_inboxes_founded();
-            tokio::time::timeout(FOUNDED_WITHIN, founded).await.map_err(|_| RestoreError::NoInboxes)?;
+            let founded = self.replication.groups().until_inboxes_bootstrapped();
+            tokio::time::timeout(INBOX_BOOTSTRAP_TIMEOUT, founded).await.map_err(|_| RestoreError::NoInboxGroups)?;
         }
         let attempt = rand::rng().random();
-        let by = self.by.clone();
-        let accounts = self.step(RestoreStep::Begin { backup, partitions: head.partitions, by, attempt }).await?;
-        let fences = self.all_stopped().await?;
+        let by = self.actor.clone();
+        let next_access_part =
+            self.commit_step(RestoreStep::Begin { backup, partitions: head.partitions, by, attempt }).await?;
+        let fences = self.wait_until_all_stopped().await?;
         let cluster_id = head.cluster_id.clone();
-        let mut begun = Begun { backup, cluster_id, fences, accounts, partitions: Vec::new() };
+        let mut begun =
+            ActiveRestore { backup, cluster_id, fences, next_access_part, next_partition_parts: Vec::new() };
         for partition in (0..head.partitions).map(PartitionId) {
-            match self.propose(&begun, partition, ClusterTime(0), RestorePart::first(backup)).await {
-                Ok(next) => begun.partitions.push(next),
+            match self.propose_partition_part(&begun, partition, ClusterTime(0), RestorePart::first(backup)).await {
+                Ok(next) => begun.next_partition_parts.push(next),
                 Err(error @ (RestoreError::NotEmpty | RestoreError::OtherBackup)) => {
                     // This attempt has restored nothing. Abandoning has no effect if it resumed an earlier attempt.
-                    self.step(RestoreStep::Abandon { backup, attempt }).await?;
+                    self.commit_step(RestoreStep::Abandon { backup, attempt }).await?;
                     return Err(error);
                 }
                 Err(error) => return Err(error),
@@ -127,13 +132,12 @@ impl Restoring {
     }
 
     /// Fails if the cluster has a client record or a retained message. It reads only the first page of each.
-    async fn is_empty(&self, partitions: u16) -> Result<(), RestoreError> {
-        let question = ClientsQuestion { limit: 1, ..ClientsQuestion::default() };
-        let page =
-            self.replication.questions().clients_on_record(question).await.map_err(|_| RestoreError::Unavailable)?;
+    async fn ensure_empty(&self, partitions: u16) -> Result<(), RestoreError> {
+        let query = ClientListQuery { limit: 1, ..ClientListQuery::default() };
+        let page = self.replication.queries().stored_clients(query).await.map_err(|_| RestoreError::Unavailable)?;
         let mut empty = page.clients.is_empty() && page.next.is_none();
         for partition in (0..partitions).map(PartitionId) {
-            let from = RetainedPlace { partition, within: None };
+            let from = RetainedPosition { partition, within: None };
             let page = self.replication.retained().matching("#", from).await;
             empty &= page.map_err(|_| RestoreError::Unavailable)?.messages.is_empty();
         }
@@ -141,44 +145,49 @@ impl Restoring {
     }
 
     /// Waits until no incarnation may serve any more, and returns the fences for all past incarnations.
-    async fn all_stopped(&self) -> Result<Vec<(NodeId, Incarnation)>, RestoreError> {
+    async fn wait_until_all_stopped(&self) -> Result<Vec<(NodeId, Incarnation)>, RestoreError> {
         let stopped = self.wait_for(|state| {
             (state.is_restoring() && state.alive_incarnations().next().is_none()).then(|| state.fences().collect())
         });
-        tokio::time::timeout(STOPPED_WITHIN, stopped).await.map_err(|_| RestoreError::StillServing)
+        tokio::time::timeout(STOP_SERVING_TIMEOUT, stopped).await.map_err(|_| RestoreError::StillServing)
     }
 
-    async fn accounts(&self, begun: &mut Begun, state: Vec<u8>, totals: &mut Restored) -> Result<(), RestoreError> {
+    async fn restore_access_data(
+        &self,
+        begun: &mut ActiveRestore,
+        state: Vec<u8>,
+        totals: &mut RestoreSummary,
+    ) -> Result<(), RestoreError> {
         let backup = begun.backup;
-        let (_, steps) = decoded(move || account_steps(backup, &state)).await?;
+        let (_, steps) = decode_blocking(move || account_steps(backup, &state)).await?;
         let mut count = 0;
         for step in steps {
             let RestoreStep::Accounts { number, items, .. } = &step else { continue };
             count = number + 1;
             totals.accounts += items.len() as u64;
-            if *number >= begun.accounts {
-                self.step(step).await?;
+            if *number >= begun.next_access_part {
+                self.commit_step(step).await?;
             }
         }
-        begun.accounts = count;
+        begun.next_access_part = count;
         Ok(())
     }
 
-    async fn partition(
+    async fn restore_partition(
         &self,
-        begun: &Begun,
+        begun: &ActiveRestore,
         partition: PartitionId,
         state: Vec<u8>,
-        totals: &mut Restored,
+        totals: &mut RestoreSummary,
     ) -> Result<(), RestoreError> {
         let backup = begun.backup;
-        let next = begun.partitions.get(usize::from(partition.0)).copied().unwrap_or_default();
-        let (time, parts) = decoded(move || partition_parts(backup, &state)).await?;
+        let next = begun.next_partition_parts.get(usize::from(partition.0)).copied().unwrap_or_default();
+        let (time, parts) = decode_blocking(move || partition_parts(backup, &state)).await?;
         for part in parts {
             totals.clients += part.clients.len() as u64;
             totals.messages += part.messages.len() as u64;
             if part.number >= next {
-                self.propose(begun, partition, time, part).await?;
+                self.propose_partition_part(begun, partition, time, part).await?;
             }
         }
         Ok(())
@@ -186,79 +195,90 @@ impl Restoring {
 
     /// Restores one part of the sessions. The inbox groups need no emptiness check: every session begins with a claim,
     /// and the partitions were empty.
-    async fn sessions(&self, group: InboxGroup, part: Vec<u8>, totals: &mut Restored) -> Result<(), RestoreError> {
+    async fn restore_sessions(
+        &self,
+        group: InboxGroup,
+        part: Vec<u8>,
+        totals: &mut RestoreSummary,
+    ) -> Result<(), RestoreError> {
         let log = self.replication.inboxes();
         if !log.groups().contains(&group) {
             return Err(RestoreError::Damaged);
         }
         let now = self.replication.groups().cluster().replica().real_now();
-        let part = decoded(move || sessions_part(&part, now)).await?;
+        let part = decode_blocking(move || decode_sessions_part(&part, now)).await?;
         totals.sessions += part.sessions.len() as u64;
         totals.queued_messages += part.messages.iter().map(|(_, to)| to.len() as u64).sum::<u64>();
-        let (step, until) = (Housekeeping::Restore(Box::new(part)), Instant::now() + PART_WITHIN);
+        let (step, until) = (InboxMaintenance::Restore(Box::new(part)), Instant::now() + PART_TIMEOUT);
         while Instant::now() < until {
-            match log.housekeep(group, step.clone()).await {
+            match log.propose_maintenance(group, step.clone()).await {
                 Ok(Outcome::Done) => return Ok(()),
                 Ok(_) => return Err(RestoreError::OtherBackup),
-                Err(_) => tokio::time::sleep(PART_PAUSE).await,
+                Err(_) => tokio::time::sleep(PART_RETRY_DELAY).await,
             }
         }
         Err(RestoreError::Unavailable)
     }
 
     /// Proposes one part to a partition and returns the number of the next part that it expects.
-    async fn propose(
+    async fn propose_partition_part(
         &self,
-        begun: &Begun,
+        begun: &ActiveRestore,
         partition: PartitionId,
-        at_least: ClusterTime,
+        min_time: ClusterTime,
         part: RestorePart,
     ) -> Result<u32, RestoreError> {
         let (number, last) = (part.number, part.last);
-        let proposal = RestoreProposal { at_least, fences: begun.fences.clone(), part };
-        let outcome = self.replication.restore().part(partition, &proposal, PART_WITHIN).await;
+        let proposal = RestoreProposal { min_time, fences: begun.fences.clone(), part };
+        let outcome = self.replication.restore().propose_part(partition, &proposal, PART_TIMEOUT).await;
         match outcome.map_err(|_| RestoreError::Unavailable)? {
-            RestoreOutcome::At { next, done } if next > number && (done || !last) => Ok(next),
+            RestoreOutcome::Progress { next, done } if next > number && (done || !last) => Ok(next),
             // Earlier parts are missing, so this is a different file with the same backup id.
-            RestoreOutcome::At { .. } | RestoreOutcome::OtherBackup => Err(RestoreError::OtherBackup),
+            RestoreOutcome::Progress { .. } | RestoreOutcome::OtherBackup => Err(RestoreError::OtherBackup),
             RestoreOutcome::NotEmpty => Err(RestoreError::NotEmpty),
         }
     }
 
-    async fn complete(&self, begun: &Begun) -> Result<(), RestoreError> {
+    async fn complete(&self, begun: &ActiveRestore) -> Result<(), RestoreError> {
         let backup = begun.backup;
         // Record the old cluster's id, so that its nodes are rejected if they return. This has no effect while members
         // run an earlier release.
         let succeed = LivenessChange::Succeed { cluster_id: begun.cluster_id.clone() };
         let succeed = ClusterChange::Liveness(Box::new(succeed));
-        self.replication.cluster().change(&succeed, PART_WITHIN).await.map_err(|_| RestoreError::Unavailable)?;
-        self.step(RestoreStep::Complete { backup, accounts: begun.accounts }).await?;
+        self.replication
+            .cluster()
+            .propose_change(&succeed, PART_TIMEOUT)
+            .await
+            .map_err(|_| RestoreError::Unavailable)?;
+        self.commit_step(RestoreStep::Complete { backup, accounts: begun.next_access_part }).await?;
         let me = self.replication.groups().me();
         let serves = |state: &ClusterState| {
             let completed = state.restore().is_some_and(|restore| restore.completed_at().is_some());
-            let alive = state.member(me).is_none_or(|member| member.alive().is_some());
+            let alive = state.member(me).is_none_or(|member| member.live_incarnation().is_some());
             (completed && (alive || state.is_draining(me))).then_some(())
         };
-        if tokio::time::timeout(SERVING_WITHIN, self.wait_for(serves)).await.is_err() {
+        if tokio::time::timeout(RESUME_SERVING_TIMEOUT, self.wait_for(serves)).await.is_err() {
             tracing::info!("backup restored; this node is not serving yet");
         }
         Ok(())
     }
 
     /// Commits one restore step in the cluster group and returns the number of the next part of the users and policies.
-    async fn step(&self, step: RestoreStep) -> Result<u32, RestoreError> {
+    async fn commit_step(&self, step: RestoreStep) -> Result<u32, RestoreError> {
         let wanted = match &step {
             RestoreStep::Accounts { number, .. } => *number + 1,
             _ => 0,
         };
         let completes = matches!(step, RestoreStep::Complete { .. });
         let change = ClusterChange::Restore(Box::new(step));
-        let outcome = self.replication.cluster().change(&change, PART_WITHIN).await;
+        let outcome = self.replication.cluster().propose_change(&change, PART_TIMEOUT).await;
         match outcome.map_err(|_| RestoreError::Unavailable)? {
             ClusterOutcome::Restoring { next } if next >= wanted && !completes => Ok(next),
             ClusterOutcome::Done | ClusterOutcome::Unchanged => Ok(0),
             ClusterOutcome::Refused(ClusterRefusal::NotEmpty) => Err(RestoreError::NotEmpty),
-            ClusterOutcome::Refused(ClusterRefusal::OtherPartitions { .. }) => Err(RestoreError::OtherPartitions),
+            ClusterOutcome::Refused(ClusterRefusal::OtherPartitions { .. }) => {
+                Err(RestoreError::PartitionCountMismatch)
+            }
             ClusterOutcome::Refused(ClusterRefusal::OtherRestore) | ClusterOutcome::Restoring { .. } => {
                 Err(RestoreError::OtherBackup)
             }
@@ -266,7 +286,7 @@ impl Restoring {
         }
     }
 
-    fn look<T>(&self, look: impl FnOnce(&ClusterState) -> Option<T>) -> Option<T> {
+    fn with_cluster_state<T>(&self, look: impl FnOnce(&ClusterState) -> Option<T>) -> Option<T> {
         look(&self.replication.groups().cluster().replica().read().state)
     }
 
@@ -274,7 +294,7 @@ impl Restoring {
         let mut watch = self.replication.groups().cluster().replica().watch();
         loop {
             watch.borrow_and_update();
-            if let Some(found) = self.look(&found) {
+            if let Some(found) = self.with_cluster_state(&found) {
                 return found;
             }
             if watch.changed().await.is_err() {
@@ -286,34 +306,34 @@ impl Restoring {
 }
 
 /// Runs `work` on a blocking thread, because decoding time grows with the size of the state.
-async fn decoded<T: Send + 'static>(
+async fn decode_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, RestoreError> {
     let done = tokio::task::spawn_blocking(work).await.map_err(|_| RestoreError::Unavailable)?;
     done.map_err(|error| {
         // The checksum is valid, so a newer release must have written this state.
         tracing::warn!(error, "cannot decode a group's state in the backup");
-        RestoreError::Newer
+        RestoreError::NewerRelease
     })
 }
 
 /// Splits an uploaded backup file into its parts.
-struct Parts {
-    file: Box<dyn FilePieces>,
+struct PartStream {
+    file: Box<dyn ChunkStream>,
     reader: BackupReader,
 }
 
-impl Parts {
+impl PartStream {
     /// Returns the next part, or `None` after the end of the file.
-    async fn next(&mut self) -> Result<Option<Part>, RestoreError> {
+    async fn next(&mut self) -> Result<Option<BackupPart>, RestoreError> {
         loop {
-            if let Some(part) = self.reader.part().map_err(refused)? {
+            if let Some(part) = self.reader.next_part().map_err(to_restore_error)? {
                 return Ok(Some(part));
             }
             match self.file.next().await {
                 Some(Ok(piece)) => self.push(&piece),
-                Some(Err(_)) => return Err(RestoreError::Cut),
-                None => return self.reader.finish().map(|()| None).map_err(refused),
+                Some(Err(_)) => return Err(RestoreError::Truncated),
+                None => return self.reader.finish().map(|()| None).map_err(to_restore_error),
             }
         }
     }
@@ -323,12 +343,12 @@ impl Parts {
     }
 }
 
-fn refused(error: BackupFileError) -> RestoreError {
+fn to_restore_error(error: BackupFileError) -> RestoreError {
     match error {
-        BackupFileError::NoBackup => RestoreError::NoBackup,
-        BackupFileError::Newer { .. } => RestoreError::Newer,
-        BackupFileError::Cut => RestoreError::Cut,
-        BackupFileError::Damaged { .. } | BackupFileError::OutOfOrder { .. } | BackupFileError::GoesOn => {
+        BackupFileError::NotABackup => RestoreError::NotABackup,
+        BackupFileError::UnsupportedVersion { .. } => RestoreError::NewerRelease,
+        BackupFileError::Truncated => RestoreError::Truncated,
+        BackupFileError::Damaged { .. } | BackupFileError::OutOfOrder { .. } | BackupFileError::TrailingData => {
             RestoreError::Damaged
         }
     }
@@ -342,15 +362,15 @@ mod tests {
     fn every_flaw_of_a_file_has_a_refusal() {
         let place = String::new();
         let flaws = [
-            (BackupFileError::NoBackup, RestoreError::NoBackup),
-            (BackupFileError::Newer { found: 9 }, RestoreError::Newer),
-            (BackupFileError::Cut, RestoreError::Cut),
+            (BackupFileError::NotABackup, RestoreError::NotABackup),
+            (BackupFileError::UnsupportedVersion { found: 9 }, RestoreError::NewerRelease),
+            (BackupFileError::Truncated, RestoreError::Truncated),
             (BackupFileError::Damaged { place: place.clone() }, RestoreError::Damaged),
             (BackupFileError::OutOfOrder { found: place.clone(), wanted: place }, RestoreError::Damaged),
-            (BackupFileError::GoesOn, RestoreError::Damaged),
+            (BackupFileError::TrailingData, RestoreError::Damaged),
         ];
         for (flaw, refusal) in flaws {
-            assert_eq!(refused(flaw), refusal);
+            assert_eq!(to_restore_error(flaw), refusal);
         }
     }
 }

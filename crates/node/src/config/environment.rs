@@ -7,8 +7,8 @@
 
 use super::{
     Origin, Secret,
-    file::Merged,
-    keys::{self, KEYS, Key, Kind},
+    file::MergedConfig,
+    keys::{self, KEYS, Key, ValueKind},
 };
 use rollcall_quota::Limits;
 use std::path::PathBuf;
@@ -30,25 +30,28 @@ const LIST_ENTRIES_MAX: usize = 1_000;
 
 /// Settings that exist only as environment variables.
 #[derive(Default)]
-pub(super) struct Special {
+pub(super) struct EnvOnlySettings {
     pub(super) admin_password: Option<Secret>,
     pub(super) admin_password_file: Option<PathBuf>,
     pub(super) admin_firewalled: bool,
 }
 
 /// Applies the variables on top of the values from the file, sorted by name.
-pub(super) fn apply(merged: &mut Merged, environment: impl IntoIterator<Item = (String, String)>) -> Special {
-    let mut special = Special::default();
+pub(super) fn apply(
+    merged: &mut MergedConfig,
+    environment: impl IntoIterator<Item = (String, String)>,
+) -> EnvOnlySettings {
+    let mut special = EnvOnlySettings::default();
     let mut variables: Vec<(String, String)> =
         environment.into_iter().filter(|(name, _)| name.starts_with(PREFIX)).collect();
     // A whole list sorts before its entries because its name is shorter. Indexes sort numerically, so 10 follows 2.
-    variables.sort_by(|a, b| order(&a.0).cmp(&order(&b.0)));
+    variables.sort_by(|a, b| sort_key(&a.0).cmp(&sort_key(&b.0)));
     for (name, value) in variables {
         match name.as_str() {
             ADMIN_PASSWORD => special.admin_password = Some(Secret::new(value)),
             ADMIN_PASSWORD_FILE => special.admin_password_file = Some(PathBuf::from(value)),
-            VOLUME_SIZE => match bytes_of(&value) {
-                Some(bytes) => fit_inboxes(merged, bytes),
+            VOLUME_SIZE => match parse_byte_size(&value) {
+                Some(bytes) => fit_inbox_limit_to_volume(merged, bytes),
                 None => merged.problems.push(format!("{VOLUME_SIZE} must be a size such as 8Gi, not {value:?}")),
             },
             ADMIN_FIREWALLED => match value.to_ascii_lowercase().parse() {
@@ -56,7 +59,7 @@ pub(super) fn apply(merged: &mut Merged, environment: impl IntoIterator<Item = (
                 Err(_) => merged.problems.push(format!("{ADMIN_FIREWALLED} must be true or false, not {value:?}")),
             },
             _ => {
-                if let Err(sentence) = set(merged, &name, &value) {
+                if let Err(sentence) = apply_variable(merged, &name, &value) {
                     merged.problems.push(sentence);
                 }
             }
@@ -67,11 +70,11 @@ pub(super) fn apply(merged: &mut Merged, environment: impl IntoIterator<Item = (
 
 /// Lowers the default of `limits.inbox_bytes` to fit the volume. The key's own variable sorts earlier, so it is already
 /// applied.
-fn fit_inboxes(merged: &mut Merged, volume_bytes: u64) {
+fn fit_inbox_limit_to_volume(merged: &mut MergedConfig, volume_bytes: u64) {
     const KEY: &str = "limits.inbox_bytes";
     let fits = (volume_bytes / VOLUME_PER_INBOX_BYTE).max(1);
     if fits < Limits::default().inbox_bytes && !merged.origins.contains_key(KEY) {
-        match set(merged, &variable_name(KEY), &fits.to_string()) {
+        match apply_variable(merged, &variable_name(KEY), &fits.to_string()) {
             Ok(()) => _ = merged.origins.insert(KEY.to_owned(), Origin::Environment(VOLUME_SIZE.to_owned())),
             Err(sentence) => merged.problems.push(sentence),
         }
@@ -80,7 +83,7 @@ fn fit_inboxes(merged: &mut Merged, volume_bytes: u64) {
 
 /// Parses a Kubernetes quantity such as `8Gi` or `1.5T` into bytes.
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // positive, and the cast saturates
-fn bytes_of(size: &str) -> Option<u64> {
+fn parse_byte_size(size: &str) -> Option<u64> {
     let (size, base) = size.strip_suffix('i').map_or((size, 1000_f64), |size| (size, 1024_f64));
     let (number, power) =
         "KMGTPE".chars().zip(1..).find_map(|(unit, power)| Some((size.strip_suffix(unit)?, power)))?;
@@ -88,18 +91,18 @@ fn bytes_of(size: &str) -> Option<u64> {
     Some((number * base.powi(power)) as u64)
 }
 
-fn order(name: &str) -> Vec<(usize, &str)> {
+fn sort_key(name: &str) -> Vec<(usize, &str)> {
     name.split("__").map(|part| (part.parse::<usize>().unwrap_or(0), part)).collect()
 }
 
 /// One segment of a key path.
 #[derive(Clone, Debug)]
-enum Step {
+enum PathSegment {
     Name(String),
-    Place(usize),
+    Index(usize),
 }
 
-fn set(merged: &mut Merged, variable: &str, text: &str) -> Result<(), String> {
+fn apply_variable(merged: &mut MergedConfig, variable: &str, text: &str) -> Result<(), String> {
     let Some(rest) = variable.strip_prefix(PREFIX) else { return Ok(()) };
     if !rest.contains("__") {
         // Container platforms inject variables such as ROLLCALL_SERVICE_HOST, so only a misspelled key is an error.
@@ -108,22 +111,22 @@ fn set(merged: &mut Merged, variable: &str, text: &str) -> Result<(), String> {
             None => Ok(()),
         };
     }
-    let steps: Vec<Step> = rest
+    let steps: Vec<PathSegment> = rest
         .split("__")
         .map(|part| match part.parse() {
-            Ok(place) => Step::Place(place),
-            Err(_) => Step::Name(part.to_lowercase()),
+            Ok(place) => PathSegment::Index(place),
+            Err(_) => PathSegment::Name(part.to_lowercase()),
         })
         .collect();
     let (mut pattern, mut place) = (String::new(), String::new());
     for step in &steps {
         match step {
-            Step::Name(name) => {
+            PathSegment::Name(name) => {
                 let dot = if pattern.is_empty() { "" } else { "." };
                 pattern += &format!("{dot}{name}");
                 place += &format!("{dot}{name}");
             }
-            Step::Place(index) => {
+            PathSegment::Index(index) => {
                 pattern += "[]";
                 place += &format!("[{index}]");
             }
@@ -135,9 +138,9 @@ fn set(merged: &mut Merged, variable: &str, text: &str) -> Result<(), String> {
             .unwrap_or_default();
         return Err(format!("unknown key in environment variable {variable}{hint}"));
     };
-    let value = read_value(key, variable, text)?;
+    let value = parse_value(key, variable, text)?;
     if let Value::Array(entries) = &value
-        && key.kind == Kind::Tables
+        && key.kind == ValueKind::Tables
     {
         check_entries(key, variable, entries)?;
         merged.origins.retain(|set, _| !set.starts_with(&format!("{place}[")));
@@ -154,7 +157,7 @@ pub(super) fn variable_name(path: &str) -> String {
     format!("{PREFIX}{}", path.replace("[]", ".N").replace('.', "__").to_uppercase())
 }
 
-fn read_value(key: &Key, variable: &str, text: &str) -> Result<Value, String> {
+fn parse_value(key: &Key, variable: &str, text: &str) -> Result<Value, String> {
     let as_toml = || {
         format!("value = {text}")
             .parse::<Table>()
@@ -163,28 +166,31 @@ fn read_value(key: &Key, variable: &str, text: &str) -> Result<Value, String> {
             .ok_or_else(|| format!("{variable} must be a TOML array"))
     };
     match key.kind {
-        Kind::Text | Kind::Secret | Kind::Path | Kind::Choice(_) | Kind::Address | Kind::Listener => {
-            Ok(Value::String(text.to_owned()))
-        }
-        Kind::Integer(_) => text
+        ValueKind::Text
+        | ValueKind::Secret
+        | ValueKind::Path
+        | ValueKind::Choice(_)
+        | ValueKind::Address
+        | ValueKind::Listener => Ok(Value::String(text.to_owned())),
+        ValueKind::Integer(_) => text
             .trim()
             .replace('_', "")
             .parse()
             .map(Value::Integer)
             .map_err(|_| format!("{variable} must be a whole number, not {text:?}")),
-        Kind::Boolean => match text.trim() {
+        ValueKind::Boolean => match text.trim() {
             "true" => Ok(Value::Boolean(true)),
             "false" => Ok(Value::Boolean(false)),
             _ => Err(format!("{variable} must be true or false, not {text:?}")),
         },
-        Kind::ChoiceList(_) | Kind::TextList if !text.trim_start().starts_with('[') => Ok(Value::Array(
+        ValueKind::ChoiceList(_) | ValueKind::TextList if !text.trim_start().starts_with('[') => Ok(Value::Array(
             text.split(',')
                 .map(str::trim)
                 .filter(|item| !item.is_empty())
                 .map(|item| Value::String(item.into()))
                 .collect(),
         )),
-        Kind::IntegerList(_) if !text.trim_start().starts_with('[') => text
+        ValueKind::IntegerList(_) if !text.trim_start().starts_with('[') => text
             .split(',')
             .map(str::trim)
             .filter(|item| !item.is_empty())
@@ -192,7 +198,7 @@ fn read_value(key: &Key, variable: &str, text: &str) -> Result<Value, String> {
             .collect::<Result<Vec<Value>, _>>()
             .map(Value::Array)
             .map_err(|_| format!("{variable} must be whole numbers separated by commas, not {text:?}")),
-        Kind::ChoiceList(_) | Kind::TextList | Kind::IntegerList(_) | Kind::Tables => as_toml(),
+        ValueKind::ChoiceList(_) | ValueKind::TextList | ValueKind::IntegerList(_) | ValueKind::Tables => as_toml(),
     }
 }
 
@@ -217,14 +223,14 @@ fn check_entries(key: &Key, variable: &str, entries: &[Value]) -> Result<(), Str
     Ok(())
 }
 
-fn insert(table: &mut Table, variable: &str, steps: &[Step], value: Value) -> Result<(), String> {
+fn insert(table: &mut Table, variable: &str, steps: &[PathSegment], value: Value) -> Result<(), String> {
     let mismatch = || format!("{variable} conflicts with the type of the value that the file sets at that path");
     match steps {
-        [Step::Name(name)] => {
+        [PathSegment::Name(name)] => {
             table.insert(name.clone(), value);
             Ok(())
         }
-        [Step::Name(name), Step::Place(index), rest @ ..] => {
+        [PathSegment::Name(name), PathSegment::Index(index), rest @ ..] => {
             let list = table.entry(name.clone()).or_insert_with(|| Value::Array(Vec::new()));
             let list = list.as_array_mut().ok_or_else(mismatch)?;
             if *index > list.len() || *index >= LIST_ENTRIES_MAX {
@@ -235,7 +241,7 @@ fn insert(table: &mut Table, variable: &str, steps: &[Step], value: Value) -> Re
             }
             insert(list[*index].as_table_mut().ok_or_else(mismatch)?, variable, rest, value)
         }
-        [Step::Name(name), rest @ ..] => {
+        [PathSegment::Name(name), rest @ ..] => {
             let inner = table.entry(name.clone()).or_insert_with(|| Value::Table(Table::new()));
             insert(inner.as_table_mut().ok_or_else(mismatch)?, variable, rest, value)
         }

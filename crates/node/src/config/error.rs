@@ -26,7 +26,7 @@ pub enum ConfigError {
     },
     /// Keys are unknown, values have the wrong type, or settings conflict.
     #[error("{}", problems.join("\n"))]
-    Refused {
+    Invalid {
         /// One message per error.
         problems: Vec<String>,
     },
@@ -35,9 +35,9 @@ pub enum ConfigError {
 impl ConfigError {
     /// Returns one message per error. The list is never empty.
     #[must_use]
-    pub fn sentences(&self) -> Vec<String> {
+    pub fn messages(&self) -> Vec<String> {
         match self {
-            ConfigError::Refused { problems } => problems.clone(),
+            ConfigError::Invalid { problems } => problems.clone(),
             other => vec![other.to_string()],
         }
     }

@@ -2,14 +2,14 @@
 
 use super::{
     ConfigError, FILE_BYTES_MAX, Origin,
-    keys::{self, Kind},
+    keys::{self, ValueKind},
 };
 use std::{collections::BTreeMap, fs, io::Read, path::Path};
 use toml::{Table, Value};
 
 /// The values set so far, first by the file and then by the environment.
 #[derive(Default)]
-pub(super) struct Merged {
+pub(super) struct MergedConfig {
     pub(super) table: Table,
     /// The origin of each value, by key path.
     pub(super) origins: BTreeMap<String, Origin>,
@@ -17,7 +17,7 @@ pub(super) struct Merged {
     pub(super) problems: Vec<String>,
 }
 
-pub(super) fn read(path: &Path) -> Result<Merged, ConfigError> {
+pub(super) fn read(path: &Path) -> Result<MergedConfig, ConfigError> {
     let unreadable = |reason: String| ConfigError::Unreadable { path: path.to_owned(), reason };
     let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(|error| unreadable(error.to_string()))?;
@@ -25,39 +25,39 @@ pub(super) fn read(path: &Path) -> Result<Merged, ConfigError> {
     if read as u64 > FILE_BYTES_MAX {
         return Err(unreadable(format!("the file is larger than {FILE_BYTES_MAX} bytes")));
     }
-    let text = rollcall_text_files::text(&bytes).map_err(|error| unreadable(error.to_string()))?;
+    let text = rollcall_text_files::decode_text(&bytes).map_err(|error| unreadable(error.to_string()))?;
     let table = text.parse::<Table>().map_err(|error| {
         let start = error.span().map_or(0, |span| span.start);
         let line = text.bytes().take(start).filter(|byte| *byte == b'\n').count() + 1;
         ConfigError::Syntax { path: path.to_owned(), line, reason: error.message().to_owned() }
     })?;
-    let mut walk = Walk { origin: Origin::File(path.to_owned()), origins: BTreeMap::new(), problems: Vec::new() };
-    walk.table("", "", &table);
-    Ok(Merged { table, origins: walk.origins, problems: walk.problems })
+    let mut walk = KeyChecker { origin: Origin::File(path.to_owned()), origins: BTreeMap::new(), problems: Vec::new() };
+    walk.check_table("", "", &table);
+    Ok(MergedConfig { table, origins: walk.origins, problems: walk.problems })
 }
 
-struct Walk {
+struct KeyChecker {
     origin: Origin,
     origins: BTreeMap<String, Origin>,
     problems: Vec<String>,
 }
 
-impl Walk {
+impl KeyChecker {
     /// Checks each key of a table. `pattern` is the table's path with `[]` for list indexes, and `place` is the path
     /// with the actual indexes.
-    fn table(&mut self, pattern: &str, place: &str, table: &Table) {
+    fn check_table(&mut self, pattern: &str, place: &str, table: &Table) {
         for (name, value) in table {
             let join = |prefix: &str| if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
-            self.value(&join(pattern), &join(place), value);
+            self.check_value(&join(pattern), &join(place), value);
         }
     }
 
-    fn value(&mut self, pattern: &str, place: &str, value: &Value) {
+    fn check_value(&mut self, pattern: &str, place: &str, value: &Value) {
         match (keys::find(pattern), value) {
-            (Some(key), Value::Array(items)) if key.kind == Kind::Tables && items.iter().all(Value::is_table) => {
+            (Some(key), Value::Array(items)) if key.kind == ValueKind::Tables && items.iter().all(Value::is_table) => {
                 for (index, item) in items.iter().enumerate() {
                     if let Value::Table(table) = item {
-                        self.table(&format!("{pattern}[]"), &format!("{place}[{index}]"), table);
+                        self.check_table(&format!("{pattern}[]"), &format!("{place}[{index}]"), table);
                     }
                 }
             }
@@ -65,19 +65,19 @@ impl Walk {
                 Ok(()) => {
                     self.origins.insert(place.to_owned(), self.origin.clone());
                 }
-                Err(sentence) => self.refuse(&sentence),
+                Err(sentence) => self.add_error(&sentence),
             },
-            (None, Value::Table(table)) if keys::is_table(pattern) => self.table(pattern, place, table),
-            (None, _) if keys::is_table(pattern) => self.refuse(&format!("{place} must be a table")),
+            (None, Value::Table(table)) if keys::is_table(pattern) => self.check_table(pattern, place, table),
+            (None, _) if keys::is_table(pattern) => self.add_error(&format!("{place} must be a table")),
             (None, _) => {
                 let hint =
                     keys::nearest_path(pattern).map(|known| format!("; did you mean {known}?")).unwrap_or_default();
-                self.refuse(&format!("unknown key {place}{hint}"));
+                self.add_error(&format!("unknown key {place}{hint}"));
             }
         }
     }
 
-    fn refuse(&mut self, sentence: &str) {
+    fn add_error(&mut self, sentence: &str) {
         self.problems.push(format!("{}: {sentence}", self.origin));
     }
 }

@@ -1,16 +1,16 @@
 //! Any text as a configuration file, and any variable beside it: read, or refused with sentences; what is read is shown
 //! without its secrets.
 
-use super::{Config, ConfigError, Loaded};
+use super::{Config, ConfigError, LoadedConfig};
 use rollcall_test_fuzzing::{Effort, Plan, Target, run, search, shape};
 use std::path::Path;
 
 /// Stands in the examples where a secret stands, so that it is known when it is shown.
 const SECRET: &str = "h5c7tz";
 
-type Shown = fn(&Loaded) -> String;
+type Shown = fn(&LoadedConfig) -> String;
 
-fn shown(loaded: &Loaded) -> String {
+fn shown(loaded: &LoadedConfig) -> String {
     format!("{loaded:?} {:?}", loaded.entries())
 }
 
@@ -53,12 +53,12 @@ fn check(input: &[u8], file: &Path, shown: Shown) -> Result<u64, String> {
             Ok(shape((loaded.origins.len().min(8), loaded.warnings.len())))
         }
         Err(error) => {
-            let sentences = error.sentences();
+            let sentences = error.messages();
             if sentences.is_empty() || sentences.iter().any(String::is_empty) {
                 return Err(format!("refused without a sentence: {error:?}"));
             }
             let kind = match error {
-                ConfigError::Refused { .. } => sentences.first().map(|sentence| sentence.chars().take(24).collect()),
+                ConfigError::Invalid { .. } => sentences.first().map(|sentence| sentence.chars().take(24).collect()),
                 _ => None::<String>,
             };
             Ok(shape((kind, sentences.len().min(4))))

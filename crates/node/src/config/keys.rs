@@ -12,7 +12,7 @@ use toml::Value;
 
 /// The type of a configuration value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ValueKind {
     Text,
     /// A string that is never displayed.
     Secret,
@@ -41,36 +41,36 @@ pub enum Kind {
 pub struct Key {
     /// The section and key name, joined by dots.
     pub path: &'static str,
-    pub kind: Kind,
+    pub kind: ValueKind,
     /// The text shown in the example file and the reference page.
-    pub meaning: &'static str,
+    pub description: &'static str,
 }
 
-const U16: Kind = Kind::Integer(u16::MAX as u64);
-const U32: Kind = Kind::Integer(u32::MAX as u64);
+const U16: ValueKind = ValueKind::Integer(u16::MAX as u64);
+const U32: ValueKind = ValueKind::Integer(u32::MAX as u64);
 /// TOML integers are signed 64-bit values.
-const U63: Kind = Kind::Integer(i64::MAX as u64);
-const ROLE: Kind = Kind::Choice(&["admin", "operator", "viewer", "client"]);
-const STRATEGY: Kind = Kind::Choice(&["round_robin", "random", "hash_of_client"]);
-const AUTHENTICATORS: Kind = Kind::ChoiceList(&["users", "jwt", "jwks", "scram", "http", "x509"]);
-const TOKEN_FROM: Kind = Kind::Choice(&["password", "username"]);
-const EFFECT: Kind = Kind::Choice(&["allow", "deny"]);
+const U63: ValueKind = ValueKind::Integer(i64::MAX as u64);
+const ROLE: ValueKind = ValueKind::Choice(&["admin", "operator", "viewer", "client"]);
+const STRATEGY: ValueKind = ValueKind::Choice(&["round_robin", "random", "hash_of_client"]);
+const AUTHENTICATORS: ValueKind = ValueKind::ChoiceList(&["users", "jwt", "jwks", "scram", "http", "x509"]);
+const TOKEN_FROM: ValueKind = ValueKind::Choice(&["password", "username"]);
+const EFFECT: ValueKind = ValueKind::Choice(&["allow", "deny"]);
 
-const fn key(path: &'static str, kind: Kind, meaning: &'static str) -> Key {
-    Key { path, kind, meaning }
+const fn key(path: &'static str, kind: ValueKind, description: &'static str) -> Key {
+    Key { path, kind, description }
 }
 
 /// All configuration keys, in the order of the example file.
 #[rustfmt::skip]
 pub const KEYS: &[Key] = &[
-    key("node.name", Kind::Text, "Stable and unique in the cluster, e.g. the pod name: 1 to 64 of A-Z a-z 0-9 . _ - and starting with a letter or digit."),
-    key("node.data_dir", Kind::Path, "Where this node keeps its logs and snapshots. A directory belongs to one node of one cluster."),
-    key("node.advertise_host", Kind::Text, "The host name or address at which other nodes and clients reach this node, without a port. It is resolved again for each connection attempt."),
-    key("node.zone", Kind::Text, "This node's failure domain, e.g. its availability zone. Replicas are spread across zones. Empty: the node is its own failure domain."),
-    key("node.profile", Kind::Choice(&["default", "conformance"]), "`conformance` configures the node for third-party MQTT test suites: it accepts any credentials or none, and ignores policies. Loopback only."),
+    key("node.name", ValueKind::Text, "Stable and unique in the cluster, e.g. the pod name: 1 to 64 of A-Z a-z 0-9 . _ - and starting with a letter or digit."),
+    key("node.data_dir", ValueKind::Path, "Where this node keeps its logs and snapshots. A directory belongs to one node of one cluster."),
+    key("node.advertise_host", ValueKind::Text, "The host name or address at which other nodes and clients reach this node, without a port. It is resolved again for each connection attempt."),
+    key("node.zone", ValueKind::Text, "This node's failure domain, e.g. its availability zone. Replicas are spread across zones. Empty: the node is its own failure domain."),
+    key("node.profile", ValueKind::Choice(&["default", "conformance"]), "`conformance` configures the node for third-party MQTT test suites: it accepts any credentials or none, and ignores policies. Loopback only."),
 
-    key("cluster.name", Kind::Text, "The same on all nodes of a cluster; same characters as node.name."),
-    key("cluster.seeds", Kind::TextList, "Mesh addresses (`host:port`) of the nodes to contact at the first start."),
+    key("cluster.name", ValueKind::Text, "The same on all nodes of a cluster; same characters as node.name."),
+    key("cluster.seeds", ValueKind::TextList, "Mesh addresses (`host:port`) of the nodes to contact at the first start."),
     key("cluster.expect_nodes", U32, "Number of nodes that bootstrap the cluster."),
     key("cluster.partitions", U16, "Number of partitions of the client id space, 1 to 1024. Fixed at bootstrap."),
     key("cluster.replicas", U32, "Replicas of each partition, 1 to 7; at most one per node."),
@@ -78,35 +78,35 @@ pub const KEYS: &[Key] = &[
     key("cluster.status_deadline_ms", U63, "Timeout after which a status query returns 503; at least 10 and less than lease_ms."),
     key("cluster.offline_record_keep_s", U63, "How long the record of an offline client without a session is kept; at least lease_ms."),
     key("cluster.feed_entries_max", U32, "Number of recent connects and disconnects that each partition keeps for event consumers, 1000 to 10000000; about 250 bytes of memory each. Use the same value on all nodes. It can be changed with a restart."),
-    key("cluster.keep_way_back", Kind::Boolean, "Write only formats that the previous release can read, so that an upgrade can be rolled back; see Upgrade."),
-    key("cluster.await_restore", Kind::Boolean, "Serve no clients until a backup is restored into the new cluster. It has no effect afterwards."),
-    key("cluster.secret", Kind::Secret, "Shared secret that authenticates nodes by challenge and response. It is never sent, and does not encrypt traffic. Required outside loopback unless cluster.tls is set."),
-    key("cluster.secret_file", Kind::Path, "File that contains the secret, in place of cluster.secret."),
-    key("cluster.tls.ca_file", Kind::Path, "Mutual TLS between nodes: PEM file with the CAs that sign the nodes' certificates."),
-    key("cluster.tls.cert_file", Kind::Path, "Mutual TLS between nodes: PEM file with this node's certificate chain."),
-    key("cluster.tls.key_file", Kind::Path, "Mutual TLS between nodes: PEM file with this node's private key."),
+    key("cluster.keep_way_back", ValueKind::Boolean, "Write only formats that the previous release can read, so that an upgrade can be rolled back; see Upgrade."),
+    key("cluster.await_restore", ValueKind::Boolean, "Serve no clients until a backup is restored into the new cluster. It has no effect afterwards."),
+    key("cluster.secret", ValueKind::Secret, "Shared secret that authenticates nodes by challenge and response. It is never sent, and does not encrypt traffic. Required outside loopback unless cluster.tls is set."),
+    key("cluster.secret_file", ValueKind::Path, "File that contains the secret, in place of cluster.secret."),
+    key("cluster.tls.ca_file", ValueKind::Path, "Mutual TLS between nodes: PEM file with the CAs that sign the nodes' certificates."),
+    key("cluster.tls.cert_file", ValueKind::Path, "Mutual TLS between nodes: PEM file with this node's certificate chain."),
+    key("cluster.tls.key_file", ValueKind::Path, "Mutual TLS between nodes: PEM file with this node's private key."),
 
-    key("listeners.mqtt", Kind::Listener, "MQTT over TCP."),
-    key("listeners.mqtts", Kind::Listener, "MQTT over TLS."),
-    key("listeners.ws", Kind::Listener, "MQTT over WebSocket, path `/mqtt`."),
-    key("listeners.wss", Kind::Listener, "MQTT over WebSocket over TLS, path `/mqtt`."),
-    key("listeners.http", Kind::Listener, "The HTTP data plane: the status query."),
-    key("listeners.https", Kind::Listener, "The HTTP data plane over TLS."),
-    key("listeners.admin", Kind::Listener, "Management, metrics and health."),
-    key("listeners.admin_tls", Kind::Boolean, "Whether the admin listener uses TLS, with the certificates of listeners.tls. It requests no client certificate. Probes and scrapers must then use HTTPS."),
-    key("listeners.mesh", Kind::Address, "Traffic between nodes."),
-    key("listeners.proxy_protocol", Kind::Boolean, "Whether the MQTT listeners (mqtt, mqtts, ws, wss) require a PROXY protocol header (version 1 or 2). Only the load balancer should then be able to reach them."),
-    key("listeners.trusted_proxies", Kind::TextList, "Addresses or CIDR blocks of proxies in front of http, https and admin. For their requests, the client address is taken from `X-Forwarded-For`."),
-    key("listeners.tls", Kind::Tables, "Certificates for mqtts, wss, https and admin_tls, chosen by server name, reloaded when their files change."),
-    key("listeners.tls[].cert_file", Kind::Path, "PEM file with the certificate chain."),
-    key("listeners.tls[].key_file", Kind::Path, "PEM file with its private key."),
-    key("listeners.tls[].server_names", Kind::TextList, "Server names (SNI) for this certificate; empty for the default certificate."),
-    key("listeners.tls[].client_ca_file", Kind::Path, "PEM file with client CAs. If set, clients of these server names must present a certificate signed by one of them."),
+    key("listeners.mqtt", ValueKind::Listener, "MQTT over TCP."),
+    key("listeners.mqtts", ValueKind::Listener, "MQTT over TLS."),
+    key("listeners.ws", ValueKind::Listener, "MQTT over WebSocket, path `/mqtt`."),
+    key("listeners.wss", ValueKind::Listener, "MQTT over WebSocket over TLS, path `/mqtt`."),
+    key("listeners.http", ValueKind::Listener, "The HTTP data plane: the status query."),
+    key("listeners.https", ValueKind::Listener, "The HTTP data plane over TLS."),
+    key("listeners.admin", ValueKind::Listener, "Management, metrics and health."),
+    key("listeners.admin_tls", ValueKind::Boolean, "Whether the admin listener uses TLS, with the certificates of listeners.tls. It requests no client certificate. Probes and scrapers must then use HTTPS."),
+    key("listeners.mesh", ValueKind::Address, "Traffic between nodes."),
+    key("listeners.proxy_protocol", ValueKind::Boolean, "Whether the MQTT listeners (mqtt, mqtts, ws, wss) require a PROXY protocol header (version 1 or 2). Only the load balancer should then be able to reach them."),
+    key("listeners.trusted_proxies", ValueKind::TextList, "Addresses or CIDR blocks of proxies in front of http, https and admin. For their requests, the client address is taken from `X-Forwarded-For`."),
+    key("listeners.tls", ValueKind::Tables, "Certificates for mqtts, wss, https and admin_tls, chosen by server name, reloaded when their files change."),
+    key("listeners.tls[].cert_file", ValueKind::Path, "PEM file with the certificate chain."),
+    key("listeners.tls[].key_file", ValueKind::Path, "PEM file with its private key."),
+    key("listeners.tls[].server_names", ValueKind::TextList, "Server names (SNI) for this certificate; empty for the default certificate."),
+    key("listeners.tls[].client_ca_file", ValueKind::Path, "PEM file with client CAs. If set, clients of these server names must present a certificate signed by one of them."),
 
-    key("listeners.tls[].client_ca_registered", Kind::Boolean, "Whether CAs registered through the management API are also trusted."),
-    key("listeners.tls[].client_certificate_optional", Kind::Boolean, "Whether clients of these server names may omit the certificate and authenticate another way."),
+    key("listeners.tls[].client_ca_registered", ValueKind::Boolean, "Whether CAs registered through the management API are also trusted."),
+    key("listeners.tls[].client_certificate_optional", ValueKind::Boolean, "Whether clients of these server names may omit the certificate and authenticate another way."),
 
-    key("limits.preset", Kind::Choice(&["none", "tdmq"]), "`tdmq` derives unset limits from limits.connections, as Tencent Cloud's TDMQ for MQTT does."),
+    key("limits.preset", ValueKind::Choice(&["none", "tdmq"]), "`tdmq` derives unset limits from limits.connections, as Tencent Cloud's TDMQ for MQTT does."),
     key("limits.messages_per_second", U32, "Cluster-wide quota for incoming messages, outgoing messages and queries. Off, or between the number of nodes and 100000000."),
     key("limits.burst_percent", U32, "Allowed burst above messages_per_second within one second, 0 to 1000."),
     key("limits.connections", U32, "Maximum connections in the cluster. Nodes share the limit according to demand. Further connects are rejected with 0x97."),
@@ -119,7 +119,7 @@ pub const KEYS: &[Key] = &[
     key("limits.client_filters", U32, "Maximum topic filters per client."),
     key("limits.client_queue_messages", U32, "Maximum queued messages per client."),
     key("limits.client_queue_bytes", U32, "Maximum bytes of queued messages per client."),
-    key("limits.queue_full", Kind::Choice(&["drop_newest", "drop_oldest", "reject"]), "What happens to a QoS 1 or 2 message for a full queue: the session loses the new message, it loses its oldest one, or the publisher is rejected with 0x97 (MQTT 3: delayed, then disconnected). Use the same value on all nodes."),
+    key("limits.queue_full", ValueKind::Choice(&["drop_newest", "drop_oldest", "reject"]), "What happens to a QoS 1 or 2 message for a full queue: the session loses the new message, it loses its oldest one, or the publisher is rejected with 0x97 (MQTT 3: delayed, then disconnected). Use the same value on all nodes."),
     key("limits.client_inflight", U32, "Maximum unacknowledged messages to one client, at most 65535; its Receive Maximum also applies. 0 means 16 for MQTT 3, and only Receive Maximum for MQTT 5."),
     key("limits.client_connects_per_minute", U32, "Connect rate per client id."),
     key("limits.client_takeovers_per_minute", U32, "Takeover rate per client id and node. Further takeovers are rejected for a while, and the existing connection stays open."),
@@ -142,65 +142,65 @@ pub const KEYS: &[Key] = &[
     key("broker.shared_strategy", STRATEGY, "How a shared subscription's member is chosen across the cluster: in turn, randomly, or by the publishing client, which keeps its member while the membership is unchanged. Use the same value on all nodes."),
     key("broker.queue_memory_bytes", U63, "Maximum bytes of messages in this node's memory for offline or slow clients. Beyond it, new messages are dropped as for a full queue, and `rollcall_quota_limited_total{kind=\"queue_memory_bytes\"}` increases. 0 means a quarter of the memory available to the node."),
 
-    key("auth.anonymous", Kind::Boolean, "Whether clients without credentials are accepted. Loopback only."),
+    key("auth.anonymous", ValueKind::Boolean, "Whether clients without credentials are accepted. Loopback only."),
     key("auth.authenticators", AUTHENTICATORS, "Authenticators for MQTT clients, tried in this order; the first that recognizes the credentials decides. `scram` handles MQTT 5 clients that request it, regardless of its position. HTTP credentials are checked against users; a client certificate alone on https is checked by all authenticators."),
     key("auth.policy_default_effect", EFFECT, "The effect if no policy matches."),
-    key("auth.bind_account", Kind::Boolean, "Whether to reject a client id for which another user has a connection or a stored session."),
-    key("auth.bind_client_id", Kind::Choice(&["free", "username", "common_name"]), "What a client id must equal: anything, the user name, or the common name of the client's certificate. Other clients are rejected."),
-    key("auth.bootstrap_users", Kind::Tables, "Users created once, when the cluster is bootstrapped."),
-    key("auth.bootstrap_users[].username", Kind::Text, "1 to 256 bytes, no colon, no control characters."),
-    key("auth.bootstrap_users[].password", Kind::Secret, "The password. Set this or password_file."),
-    key("auth.bootstrap_users[].password_file", Kind::Path, "File that contains the password."),
+    key("auth.bind_account", ValueKind::Boolean, "Whether to reject a client id for which another user has a connection or a stored session."),
+    key("auth.bind_client_id", ValueKind::Choice(&["free", "username", "common_name"]), "What a client id must equal: anything, the user name, or the common name of the client's certificate. Other clients are rejected."),
+    key("auth.bootstrap_users", ValueKind::Tables, "Users created once, when the cluster is bootstrapped."),
+    key("auth.bootstrap_users[].username", ValueKind::Text, "1 to 256 bytes, no colon, no control characters."),
+    key("auth.bootstrap_users[].password", ValueKind::Secret, "The password. Set this or password_file."),
+    key("auth.bootstrap_users[].password_file", ValueKind::Path, "File that contains the password."),
     key("auth.bootstrap_users[].role", ROLE, "The user's role in the management API; `client` is for devices and backends."),
-    key("auth.bootstrap_policies", Kind::Tables, "Policies created once, when the cluster is bootstrapped; the first match wins. Without any, `default_policy` lets every user connect, publish and subscribe, except to `$events/#` and `$SYS/#`."),
-    key("auth.bootstrap_policies[].name", Kind::Text, "Unique; same characters as node.name."),
+    key("auth.bootstrap_policies", ValueKind::Tables, "Policies created once, when the cluster is bootstrapped; the first match wins. Without any, `default_policy` lets every user connect, publish and subscribe, except to `$events/#` and `$SYS/#`."),
+    key("auth.bootstrap_policies[].name", ValueKind::Text, "Unique; same characters as node.name."),
     key("auth.bootstrap_policies[].effect", EFFECT, "Whether matching requests are allowed or denied."),
-    key("auth.bootstrap_policies[].actions", Kind::ChoiceList(&["connect", "pub", "sub"]), "The actions that the policy matches; at least one."),
-    key("auth.bootstrap_policies[].resources", Kind::TextList, "Topic patterns with `*`, for `pub` and `sub`; absent: any."),
-    key("auth.bootstrap_policies[].client_id", Kind::Text, "Pattern of client ids with `*`; absent: any."),
-    key("auth.bootstrap_policies[].username", Kind::Text, "Pattern of user names with `*`; absent: any."),
-    key("auth.bootstrap_policies[].ip", Kind::Text, "Address or CIDR block of the client; absent: any."),
-    key("auth.bootstrap_policies[].qos", Kind::IntegerList(2), "The QoS levels that the policy matches."),
-    key("auth.bootstrap_policies[].retain", Kind::Integer(3), "1: retained messages only, 2: others only, 3: both."),
+    key("auth.bootstrap_policies[].actions", ValueKind::ChoiceList(&["connect", "pub", "sub"]), "The actions that the policy matches; at least one."),
+    key("auth.bootstrap_policies[].resources", ValueKind::TextList, "Topic patterns with `*`, for `pub` and `sub`; absent: any."),
+    key("auth.bootstrap_policies[].client_id", ValueKind::Text, "Pattern of client ids with `*`; absent: any."),
+    key("auth.bootstrap_policies[].username", ValueKind::Text, "Pattern of user names with `*`; absent: any."),
+    key("auth.bootstrap_policies[].ip", ValueKind::Text, "Address or CIDR block of the client; absent: any."),
+    key("auth.bootstrap_policies[].qos", ValueKind::IntegerList(2), "The QoS levels that the policy matches."),
+    key("auth.bootstrap_policies[].retain", ValueKind::Integer(3), "1: retained messages only, 2: others only, 3: both."),
 
-    key("auth.jwt.algorithm", Kind::Choice(&["hmac", "public_key"]), "How tokens are signed: `hmac` with a secret (HS256, HS384, HS512), `public_key` with a key of RSA (RS256 to PS512), P-256 or P-384 (ES256, ES384) or Ed25519 (EdDSA)."),
-    key("auth.jwt.secret", Kind::Secret, "The secret of `hmac`, at least 32 bytes."),
-    key("auth.jwt.secret_file", Kind::Path, "File that contains the secret, in place of auth.jwt.secret."),
-    key("auth.jwt.secret_base64", Kind::Boolean, "Whether the secret is Base64-encoded."),
-    key("auth.jwt.public_key_file", Kind::Path, "PEM file with the public key of `public_key`."),
+    key("auth.jwt.algorithm", ValueKind::Choice(&["hmac", "public_key"]), "How tokens are signed: `hmac` with a secret (HS256, HS384, HS512), `public_key` with a key of RSA (RS256 to PS512), P-256 or P-384 (ES256, ES384) or Ed25519 (EdDSA)."),
+    key("auth.jwt.secret", ValueKind::Secret, "The secret of `hmac`, at least 32 bytes."),
+    key("auth.jwt.secret_file", ValueKind::Path, "File that contains the secret, in place of auth.jwt.secret."),
+    key("auth.jwt.secret_base64", ValueKind::Boolean, "Whether the secret is Base64-encoded."),
+    key("auth.jwt.public_key_file", ValueKind::Path, "PEM file with the public key of `public_key`."),
     key("auth.jwt.from", TOKEN_FROM, "Which field of CONNECT holds the token."),
-    key("auth.jwt.claims", Kind::TextList, "Required claims, each as `name=value`. A value may contain `${ClientId}` and `${Username}`."),
-    key("auth.jwt.username_claim", Kind::Text, "The claim that contains the user name. Tokens without it are rejected, unless a required claim equal to `${Username}` verifies the name. Empty: the user name in CONNECT is used unverified."),
-    key("auth.jwt.acl_claim", Kind::Text, "The claim with ACL rules for the connection, evaluated before the policies; empty for none."),
-    key("auth.jwt.leeway_s", Kind::Integer(300), "Allowed clock skew between issuer and node, 0 to 300."),
-    key("auth.jwks.url", Kind::Text, "URL of the key set (RFC 7517). If a fetch fails, the last valid set remains in use."),
-    key("auth.jwks.inline", Kind::Secret, "The key set itself, instead of a URL."),
-    key("auth.jwks.refresh_s", Kind::Integer(1_000), "Refresh interval, 60 to 1000. A token with an unknown key triggers an earlier refresh, at most once in 10 s."),
-    key("auth.jwks.ca_file", Kind::Path, "PEM file with the CAs trusted for the server's certificate; by default the public CAs."),
+    key("auth.jwt.claims", ValueKind::TextList, "Required claims, each as `name=value`. A value may contain `${ClientId}` and `${Username}`."),
+    key("auth.jwt.username_claim", ValueKind::Text, "The claim that contains the user name. Tokens without it are rejected, unless a required claim equal to `${Username}` verifies the name. Empty: the user name in CONNECT is used unverified."),
+    key("auth.jwt.acl_claim", ValueKind::Text, "The claim with ACL rules for the connection, evaluated before the policies; empty for none."),
+    key("auth.jwt.leeway_s", ValueKind::Integer(300), "Allowed clock skew between issuer and node, 0 to 300."),
+    key("auth.jwks.url", ValueKind::Text, "URL of the key set (RFC 7517). If a fetch fails, the last valid set remains in use."),
+    key("auth.jwks.inline", ValueKind::Secret, "The key set itself, instead of a URL."),
+    key("auth.jwks.refresh_s", ValueKind::Integer(1_000), "Refresh interval, 60 to 1000. A token with an unknown key triggers an earlier refresh, at most once in 10 s."),
+    key("auth.jwks.ca_file", ValueKind::Path, "PEM file with the CAs trusted for the server's certificate; by default the public CAs."),
     key("auth.jwks.from", TOKEN_FROM, "As in auth.jwt."),
-    key("auth.jwks.claims", Kind::TextList, "As in auth.jwt."),
-    key("auth.jwks.username_claim", Kind::Text, "As in auth.jwt; required if the token is in the user name field."),
-    key("auth.jwks.acl_claim", Kind::Text, "As in auth.jwt."),
-    key("auth.jwks.leeway_s", Kind::Integer(300), "As in auth.jwt, 0 to 300."),
+    key("auth.jwks.claims", ValueKind::TextList, "As in auth.jwt."),
+    key("auth.jwks.username_claim", ValueKind::Text, "As in auth.jwt; required if the token is in the user name field."),
+    key("auth.jwks.acl_claim", ValueKind::Text, "As in auth.jwt."),
+    key("auth.jwks.leeway_s", ValueKind::Integer(300), "As in auth.jwt, 0 to 300."),
 
-    key("auth.http.method", Kind::Choice(&["post", "get"]), "HTTP method. With `get`, the body fields are sent in the query string."),
-    key("auth.http.url", Kind::Text, "URL of the service. After the host it may contain `${ClientId}`, `${Username}`, `${Password}`, `${PeerHost}`, `${Certificate.CommonName}` and `${Certificate.SerialNumber}`."),
-    key("auth.http.ca_file", Kind::Path, "As in auth.jwks."),
-    key("auth.http.headers", Kind::TextList, "Headers, each as `name=value`, with the same placeholders."),
-    key("auth.http.body_format", Kind::Choice(&["json", "form"]), "Encoding of the request body."),
-    key("auth.http.body", Kind::TextList, "Body fields, each as `name=value`, with the same placeholders. A field is omitted if the client has no value for it."),
-    key("auth.http.user_properties", Kind::Boolean, "Whether each user property of CONNECT (MQTT 5) becomes a header `Mqtt-User-Property-NAME`. With more than 32 of them, or 8 KiB in all, a client is refused."),
-    key("auth.http.connect_timeout_s", Kind::Integer(30), "Connect timeout, 1 to 30."),
-    key("auth.http.read_timeout_s", Kind::Integer(30), "Response timeout, 1 to 30."),
-    key("auth.http.requests_max", Kind::Integer(1_000), "Maximum requests in flight, 1 to 1000; further requests are queued."),
-    key("auth.http.when_down", Kind::Choice(&["refuse", "ignore"]), "What happens if the service returns 5xx or an invalid response, times out or is unreachable: reject the client with a retryable code, or try the next authenticator."),
+    key("auth.http.method", ValueKind::Choice(&["post", "get"]), "HTTP method. With `get`, the body fields are sent in the query string."),
+    key("auth.http.url", ValueKind::Text, "URL of the service. After the host it may contain `${ClientId}`, `${Username}`, `${Password}`, `${PeerHost}`, `${Certificate.CommonName}` and `${Certificate.SerialNumber}`."),
+    key("auth.http.ca_file", ValueKind::Path, "As in auth.jwks."),
+    key("auth.http.headers", ValueKind::TextList, "Headers, each as `name=value`, with the same placeholders."),
+    key("auth.http.body_format", ValueKind::Choice(&["json", "form"]), "Encoding of the request body."),
+    key("auth.http.body", ValueKind::TextList, "Body fields, each as `name=value`, with the same placeholders. A field is omitted if the client has no value for it."),
+    key("auth.http.user_properties", ValueKind::Boolean, "Whether each user property of CONNECT (MQTT 5) becomes a header `Mqtt-User-Property-NAME`. With more than 32 of them, or 8 KiB in all, a client is refused."),
+    key("auth.http.connect_timeout_s", ValueKind::Integer(30), "Connect timeout, 1 to 30."),
+    key("auth.http.read_timeout_s", ValueKind::Integer(30), "Response timeout, 1 to 30."),
+    key("auth.http.requests_max", ValueKind::Integer(1_000), "Maximum requests in flight, 1 to 1000; further requests are queued."),
+    key("auth.http.when_down", ValueKind::Choice(&["refuse", "ignore"]), "What happens if the service returns 5xx or an invalid response, times out or is unreachable: reject the client with a retryable code, or try the next authenticator."),
 
-    key("auth.x509.username_from", Kind::Choice(&["common_name", "distinguished_name", "alternative_name"]), "Which part of a client's certificate is the user name."),
-    key("auth.x509.devices", Kind::Choice(&["any", "registered", "just_in_time", "just_in_time_active"]), "Which certificates are accepted. `any`: all signed by a CA of the listener. `registered`: those registered and active in the management API. `just_in_time` also registers unknown certificates of a registered CA at their first connect, pending activation; `just_in_time_active` activates them immediately."),
+    key("auth.x509.username_from", ValueKind::Choice(&["common_name", "distinguished_name", "alternative_name"]), "Which part of a client's certificate is the user name."),
+    key("auth.x509.devices", ValueKind::Choice(&["any", "registered", "just_in_time", "just_in_time_active"]), "Which certificates are accepted. `any`: all signed by a CA of the listener. `registered`: those registered and active in the management API. `just_in_time` also registers unknown certificates of a registered CA at their first connect, pending activation; `just_in_time_active` activates them immediately."),
 
-    key("telemetry.log_format", Kind::Choice(&["text", "json"]), "Format of log lines."),
-    key("telemetry.log_level", Kind::Text, "A level, or directives such as `info,rollcall_raft=debug`."),
-    key("telemetry.otlp_endpoint", Kind::Text, "Trace collector (OTLP over gRPC), e.g. `http://collector:4317`; empty for none."),
+    key("telemetry.log_format", ValueKind::Choice(&["text", "json"]), "Format of log lines."),
+    key("telemetry.log_level", ValueKind::Text, "A level, or directives such as `info,rollcall_raft=debug`."),
+    key("telemetry.otlp_endpoint", ValueKind::Text, "Trace collector (OTLP over gRPC), e.g. `http://collector:4317`; empty for none."),
     key("telemetry.trace_one_in", U32, "Trace one in this many CONNECTs and status queries, plus up to 100 per second whose `traceparent` header requests it. 0 traces only the latter."),
     key("telemetry.sys_interval_s", U32, "Interval at which `$SYS/broker/` values are sent to subscribers. 0 sends them only on subscribe."),
 ];
@@ -233,27 +233,28 @@ pub(super) fn nearest_path(unknown: &str) -> Option<&'static str> {
 /// Checks that a value has the key's type. The error message names `place`, the key or variable as the user wrote it.
 pub(super) fn check(key: &Key, place: &str, value: &Value) -> Result<(), String> {
     match (key.kind, value) {
-        (Kind::Text | Kind::Secret | Kind::Path, Value::String(_)) | (Kind::Boolean, Value::Boolean(_)) => Ok(()),
-        (Kind::Choice(words), Value::String(word)) => one_of(words, place, word),
-        (Kind::ChoiceList(words), Value::Array(items)) => {
+        (ValueKind::Text | ValueKind::Secret | ValueKind::Path, Value::String(_))
+        | (ValueKind::Boolean, Value::Boolean(_)) => Ok(()),
+        (ValueKind::Choice(words), Value::String(word)) => check_choice(words, place, word),
+        (ValueKind::ChoiceList(words), Value::Array(items)) => {
             items.iter().enumerate().try_for_each(|(index, item)| match item {
-                Value::String(word) => one_of(words, &format!("{place}[{index}]"), word),
-                _ => Err(wrong_kind(key, place)),
+                Value::String(word) => check_choice(words, &format!("{place}[{index}]"), word),
+                _ => Err(wrong_type_message(key, place)),
             })
         }
-        (Kind::Integer(max), Value::Integer(number)) => in_range(place, *number, max),
-        (Kind::IntegerList(max), Value::Array(items)) => items.iter().try_for_each(|item| match item {
-            Value::Integer(number) => in_range(place, *number, max),
-            _ => Err(wrong_kind(key, place)),
+        (ValueKind::Integer(max), Value::Integer(number)) => check_range(place, *number, max),
+        (ValueKind::IntegerList(max), Value::Array(items)) => items.iter().try_for_each(|item| match item {
+            Value::Integer(number) => check_range(place, *number, max),
+            _ => Err(wrong_type_message(key, place)),
         }),
-        (Kind::TextList, Value::Array(items)) if items.iter().all(Value::is_str) => Ok(()),
-        (Kind::Listener, Value::String(text)) if text == OFF => Ok(()),
-        (Kind::Listener | Kind::Address, Value::String(text)) if text.parse::<SocketAddr>().is_ok() => Ok(()),
-        _ => Err(wrong_kind(key, place)),
+        (ValueKind::TextList, Value::Array(items)) if items.iter().all(Value::is_str) => Ok(()),
+        (ValueKind::Listener, Value::String(text)) if text == OFF => Ok(()),
+        (ValueKind::Listener | ValueKind::Address, Value::String(text)) if text.parse::<SocketAddr>().is_ok() => Ok(()),
+        _ => Err(wrong_type_message(key, place)),
     }
 }
 
-fn one_of(words: &[&'static str], place: &str, word: &str) -> Result<(), String> {
+fn check_choice(words: &[&'static str], place: &str, word: &str) -> Result<(), String> {
     if words.contains(&word) {
         return Ok(());
     }
@@ -261,26 +262,26 @@ fn one_of(words: &[&'static str], place: &str, word: &str) -> Result<(), String>
     Err(format!("{place} must be {known}, not {word:?}{}", suggestion(word, words.iter().copied())))
 }
 
-fn in_range(place: &str, number: i64, max: u64) -> Result<(), String> {
+fn check_range(place: &str, number: i64, max: u64) -> Result<(), String> {
     match u64::try_from(number) {
         Ok(number) if number <= max => Ok(()),
         _ => Err(format!("{place} must be a whole number from 0 to {max}, not {number}")),
     }
 }
 
-fn wrong_kind(key: &Key, place: &str) -> String {
+fn wrong_type_message(key: &Key, place: &str) -> String {
     let expected = match key.kind {
-        Kind::Text | Kind::Secret => "a quoted string",
-        Kind::Path => "a quoted path",
-        Kind::Choice(_) => "a quoted string",
-        Kind::ChoiceList(_) => "a list of quoted strings",
-        Kind::Integer(_) => "a whole number",
-        Kind::IntegerList(_) => "a list of whole numbers",
-        Kind::Boolean => "true or false",
-        Kind::Address => "an IP address with a port, such as \"127.0.0.1:7400\" or \"[::1]:7400\"",
-        Kind::Listener => "an IP address with a port, such as \"127.0.0.1:1883\" or \"[::1]:1883\", or \"off\"",
-        Kind::TextList => "a list of quoted strings",
-        Kind::Tables => "a list of tables",
+        ValueKind::Text | ValueKind::Secret => "a quoted string",
+        ValueKind::Path => "a quoted path",
+        ValueKind::Choice(_) => "a quoted string",
+        ValueKind::ChoiceList(_) => "a list of quoted strings",
+        ValueKind::Integer(_) => "a whole number",
+        ValueKind::IntegerList(_) => "a list of whole numbers",
+        ValueKind::Boolean => "true or false",
+        ValueKind::Address => "an IP address with a port, such as \"127.0.0.1:7400\" or \"[::1]:7400\"",
+        ValueKind::Listener => "an IP address with a port, such as \"127.0.0.1:1883\" or \"[::1]:1883\", or \"off\"",
+        ValueKind::TextList => "a list of quoted strings",
+        ValueKind::Tables => "a list of tables",
     };
     format!("{place} must be {expected}")
 }

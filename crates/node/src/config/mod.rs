@@ -24,7 +24,7 @@ mod validate_auth;
 mod tests;
 
 pub use error::ConfigError;
-pub use keys::{KEYS, Key, Kind};
+pub use keys::{KEYS, Key, ValueKind};
 pub use rollcall_quota::{Limits, Preset};
 pub use secret::{Secret, SecretPair, SecretUrl};
 pub use sections::auth::{AuthConfig, BindClientId, BootstrapPolicy, BootstrapUser, PolicyAction, PolicyEffect};
@@ -36,7 +36,7 @@ pub use sections::broker::{BrokerConfig, SharedStrategy};
 pub use sections::cluster::{ClusterConfig, MeshTls};
 pub use sections::listeners::{ListenerTls, ListenersConfig};
 pub use sections::telemetry::{LogFormat, TelemetryConfig};
-pub use show::Entry;
+pub use show::ConfigEntry;
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -122,7 +122,7 @@ impl fmt::Display for Origin {
 
 /// A loaded and validated configuration.
 #[derive(Clone, Debug)]
-pub struct Loaded {
+pub struct LoadedConfig {
     /// The effective values, including the passwords that were read from files.
     pub config: Config,
     /// The origin of each value that was set, by path (`cluster.lease_ms`, `auth.bootstrap_users[0].role`). Absent
@@ -144,23 +144,23 @@ impl Config {
     pub fn load(
         path: Option<&Path>,
         environment: impl IntoIterator<Item = (String, String)>,
-    ) -> Result<Loaded, ConfigError> {
+    ) -> Result<LoadedConfig, ConfigError> {
         let mut merged = match path {
             Some(path) => file::read(path)?,
-            None => file::Merged::default(),
+            None => file::MergedConfig::default(),
         };
         let special = environment::apply(&mut merged, environment);
         if !merged.problems.is_empty() {
-            return Err(ConfigError::Refused { problems: merged.problems });
+            return Err(ConfigError::Invalid { problems: merged.problems });
         }
         let mut config: Config = merged
             .table
             .try_into()
-            .map_err(|error: toml::de::Error| ConfigError::Refused { problems: vec![error.message().to_owned()] })?;
+            .map_err(|error: toml::de::Error| ConfigError::Invalid { problems: vec![error.message().to_owned()] })?;
         config.auth.admin_password = special.admin_password;
         config.listeners.admin_firewalled = special.admin_firewalled;
         secret::read_files(&mut config, special.admin_password_file.as_deref())?;
         let warnings = config.validate()?;
-        Ok(Loaded { config, origins: merged.origins, warnings })
+        Ok(LoadedConfig { config, origins: merged.origins, warnings })
     }
 }

@@ -8,7 +8,7 @@ const WORD_BYTES_MIN: usize = 3;
 pub(super) fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let mut best: Option<(usize, &str)> = None;
     for candidate in candidates {
-        let distance = if is_cut_short(given, candidate) { 1 } else { distance(given, candidate) };
+        let distance = if is_truncation_of(given, candidate) { 1 } else { edit_distance(given, candidate) };
         if best.is_none_or(|(smallest, _)| distance < smallest) {
             best = Some((distance, candidate));
         }
@@ -24,14 +24,14 @@ pub(super) fn suggestion<'a>(given: &str, candidates: impl IntoIterator<Item = &
 
 /// Returns true if `given` is `candidate` without its first or last words (`lease` for `lease_ms`). Such a match ranks
 /// above misspellings of other names.
-fn is_cut_short(given: &str, candidate: &str) -> bool {
+fn is_truncation_of(given: &str, candidate: &str) -> bool {
     let more = |rest: &str| rest.starts_with('_') || rest.ends_with('_');
     given.len() >= WORD_BYTES_MIN
         && (candidate.strip_prefix(given).is_some_and(more) || candidate.strip_suffix(given).is_some_and(more))
 }
 
 /// Counts the insertions, deletions, substitutions and adjacent transpositions that turn `from` into `to`.
-fn distance(from: &str, to: &str) -> usize {
+fn edit_distance(from: &str, to: &str) -> usize {
     let from: Vec<char> = from.chars().collect();
     let to: Vec<char> = to.chars().collect();
     let mut before_last: Vec<usize> = Vec::new();
@@ -54,7 +54,7 @@ fn distance(from: &str, to: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{distance, nearest};
+    use super::{edit_distance, nearest};
 
     #[test]
     fn a_swap_an_insertion_and_a_replacement_cost_one_each() {
@@ -66,8 +66,8 @@ mod tests {
             ("leases", "lease", 1),
             ("lxase", "lease", 1),
         ] {
-            assert_eq!(distance(from, to), expected, "{from} {to}");
-            assert_eq!(distance(to, from), expected, "{to} {from}");
+            assert_eq!(edit_distance(from, to), expected, "{from} {to}");
+            assert_eq!(edit_distance(to, from), expected, "{to} {from}");
         }
     }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use std::{fmt, path::Path};
 
 /// The text that replaces a secret when a configuration is displayed.
-const HIDDEN: &str = "***";
+const REDACTED: &str = "***";
 
 /// A string that `Debug` and serialization redact. Serialization does show whether it is empty.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
@@ -27,13 +27,13 @@ impl Secret {
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(HIDDEN)
+        f.write_str(REDACTED)
     }
 }
 
 impl Serialize for Secret {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(if self.0.is_empty() { "" } else { HIDDEN })
+        serializer.serialize_str(if self.0.is_empty() { "" } else { REDACTED })
     }
 }
 
@@ -74,33 +74,33 @@ macro_rules! partly_secret {
 
 partly_secret! {
     /// A `name=value` pair. The value is redacted unless it consists only of placeholders.
-    SecretPair, pair_without_value
+    SecretPair, redact_pair
 }
 
 partly_secret! {
     /// A URL. Its credentials are redacted, and so are query values that are not placeholders.
-    SecretUrl, url_without_secrets
+    SecretUrl, redact_url
 }
 
-fn pair_without_value(pair: &str) -> String {
+fn redact_pair(pair: &str) -> String {
     match pair.split_once('=') {
-        Some((_, value)) if is_placeholders(value.trim()) => pair.to_owned(),
-        Some((name, _)) => format!("{name}={HIDDEN}"),
-        None => HIDDEN.to_owned(),
+        Some((_, value)) if has_only_placeholders(value.trim()) => pair.to_owned(),
+        Some((name, _)) => format!("{name}={REDACTED}"),
+        None => REDACTED.to_owned(),
     }
 }
 
-fn url_without_secrets(url: &str) -> String {
+fn redact_url(url: &str) -> String {
     let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + 3));
     let (host, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-    let host = host.rsplit_once('@').map_or(host.to_owned(), |(_, host)| format!("{HIDDEN}@{host}"));
+    let host = host.rsplit_once('@').map_or(host.to_owned(), |(_, host)| format!("{REDACTED}@{host}"));
     let (path, query) = path.split_at(path.find('?').map_or(path.len(), |at| at + 1));
-    let query = if query.is_empty() { Vec::new() } else { query.split('&').map(pair_without_value).collect() };
+    let query = if query.is_empty() { Vec::new() } else { query.split('&').map(redact_pair).collect() };
     format!("{scheme}{host}{path}{}", query.join("&"))
 }
 
 /// Returns true if `text` is empty or consists only of `${…}` placeholders.
-fn is_placeholders(mut text: &str) -> bool {
+fn has_only_placeholders(mut text: &str) -> bool {
     while let Some((_, behind)) = text.strip_prefix("${").and_then(|rest| rest.split_once('}')) {
         text = behind;
     }
@@ -111,21 +111,26 @@ fn is_placeholders(mut text: &str) -> bool {
 /// is an error, because it would be unclear which one applies.
 pub(super) fn read_files(config: &mut Config, admin_password_file: Option<&Path>) -> Result<(), ConfigError> {
     let cluster = &mut config.cluster;
-    fill(&mut cluster.secret, cluster.secret_file.as_deref(), "cluster.secret", "cluster.secret_file")?;
+    fill_from_file(&mut cluster.secret, cluster.secret_file.as_deref(), "cluster.secret", "cluster.secret_file")?;
     for (index, user) in config.auth.bootstrap_users.iter_mut().enumerate() {
         let place = format!("auth.bootstrap_users[{index}].password");
-        fill(&mut user.password, user.password_file.as_deref(), &place, &format!("{place}_file"))?;
+        fill_from_file(&mut user.password, user.password_file.as_deref(), &place, &format!("{place}_file"))?;
     }
     let jwt = &mut config.auth.jwt;
-    fill(&mut jwt.secret, jwt.secret_file.as_deref(), "auth.jwt.secret", "auth.jwt.secret_file")?;
+    fill_from_file(&mut jwt.secret, jwt.secret_file.as_deref(), "auth.jwt.secret", "auth.jwt.secret_file")?;
     let admin = &mut config.auth.admin_password;
-    fill(admin, admin_password_file, "ROLLCALL_ADMIN_PASSWORD", "ROLLCALL_ADMIN_PASSWORD_FILE")
+    fill_from_file(admin, admin_password_file, "ROLLCALL_ADMIN_PASSWORD", "ROLLCALL_ADMIN_PASSWORD_FILE")
 }
 
-fn fill(secret: &mut Option<Secret>, file: Option<&Path>, key: &str, file_key: &str) -> Result<(), ConfigError> {
+fn fill_from_file(
+    secret: &mut Option<Secret>,
+    file: Option<&Path>,
+    key: &str,
+    file_key: &str,
+) -> Result<(), ConfigError> {
     let Some(path) = file else { return Ok(()) };
     if secret.is_some() {
-        return Err(ConfigError::Refused {
+        return Err(ConfigError::Invalid {
             problems: vec![format!("{key} and {file_key} are both set; set one of them")],
         });
     }

@@ -1,11 +1,11 @@
 //! Lists the effective configuration with the origin of each value. Secrets are redacted.
 
-use super::{KEYS, Kind, Loaded, Origin, environment::variable_name};
+use super::{KEYS, LoadedConfig, Origin, ValueKind, environment::variable_name};
 use toml::{Table, Value};
 
 /// The effective value of one key.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Entry {
+pub struct ConfigEntry {
     /// The key's path, including list indexes.
     pub path: String,
     /// The value in TOML syntax, or `None` if it is unset and has no default.
@@ -13,17 +13,17 @@ pub struct Entry {
     pub origin: Origin,
 }
 
-impl Loaded {
+impl LoadedConfig {
     /// Returns the effective value of every key, in the order of the reference page.
     #[must_use]
-    pub fn entries(&self) -> Vec<Entry> {
+    pub fn entries(&self) -> Vec<ConfigEntry> {
         let table = Table::try_from(&self.config).unwrap_or_default();
         let mut entries = Vec::new();
         for key in KEYS.iter().filter(|key| !key.path.contains("[]")) {
             match (key.kind, value_at(&table, key.path)) {
-                (Kind::Tables, Some(Value::Array(list))) if !list.is_empty() => {
+                (ValueKind::Tables, Some(Value::Array(list))) if !list.is_empty() => {
                     for (index, entry) in list.iter().enumerate() {
-                        self.list_entry(key.path, index, entry, &mut entries);
+                        self.push_list_item_entries(key.path, index, entry, &mut entries);
                     }
                 }
                 (_, value) => entries.push(self.entry(key.path.to_owned(), value)),
@@ -32,7 +32,7 @@ impl Loaded {
         entries
     }
 
-    fn list_entry(&self, path: &str, index: usize, entry: &Value, entries: &mut Vec<Entry>) {
+    fn push_list_item_entries(&self, path: &str, index: usize, entry: &Value, entries: &mut Vec<ConfigEntry>) {
         let prefix = format!("{path}[].");
         for key in KEYS {
             if let Some(name) = key.path.strip_prefix(&prefix) {
@@ -44,7 +44,7 @@ impl Loaded {
         }
     }
 
-    fn entry(&self, path: String, value: Option<&Value>) -> Entry {
+    fn entry(&self, path: String, value: Option<&Value>) -> ConfigEntry {
         let read_from_file = || self.origins.get(&format!("{path}_file"));
         let within = || {
             let (list, _) = path.split_once('[')?;
@@ -52,7 +52,7 @@ impl Loaded {
         };
         let origin =
             self.origins.get(&path).or_else(read_from_file).or_else(within).cloned().unwrap_or(Origin::Default);
-        Entry { path, value: value.map(Value::to_string), origin }
+        ConfigEntry { path, value: value.map(Value::to_string), origin }
     }
 }
 

@@ -17,9 +17,9 @@ const PARTITIONS_MAX: u16 = 1_024;
 const REPLICAS_MAX: u32 = 7;
 /// With a shorter lease, a busy disk looks like a dead node. With a longer one, a dead node's clients appear online for
 /// too long.
-const LEASE_MS: (u64, u64) = (1_000, rollcall_cluster::LEASE_MS_MAX as u64);
+const LEASE_MS_RANGE: (u64, u64) = (1_000, rollcall_cluster::LEASE_MS_MAX as u64);
 /// With fewer feed entries per partition, few consumers can keep up. More entries take gigabytes of memory.
-const FEED_ENTRIES_MAX: (u32, u32) = (1_000, 10_000_000);
+const FEED_ENTRIES_RANGE: (u32, u32) = (1_000, 10_000_000);
 /// One round trip between nodes takes about this long.
 const STATUS_DEADLINE_MS_MIN: u64 = 10;
 /// The smallest packet size limit that still fits a plain CONNECT.
@@ -32,104 +32,104 @@ const CONNECT_TIMEOUT_MS_MIN: u32 = 100;
 impl Config {
     /// Validates the settings. Returns the warnings about valid but probably unintended settings, or else all errors.
     pub fn validate(&self) -> Result<Vec<String>, ConfigError> {
-        let mut findings = Findings::default();
-        findings.node(self);
-        findings.cluster(&self.cluster);
-        findings.mesh(self);
-        findings.listeners(self);
-        findings.strangers(self);
-        findings.limits(&self.limits, self.cluster.expect_nodes);
-        findings.users(&self.auth.bootstrap_users);
-        findings.policies(&self.auth.bootstrap_policies);
-        findings.telemetry(self);
-        findings.authenticators(&self.auth, &self.listeners);
+        let mut findings = Validator::default();
+        findings.check_node(self);
+        findings.check_cluster(&self.cluster);
+        findings.check_mesh(self);
+        findings.check_listeners(self);
+        findings.check_exposure(self);
+        findings.check_limits(&self.limits, self.cluster.expect_nodes);
+        findings.check_users(&self.auth.bootstrap_users);
+        findings.check_policies(&self.auth.bootstrap_policies);
+        findings.check_telemetry(self);
+        findings.check_authenticators(&self.auth, &self.listeners);
         if self.auth.authenticators.is_empty() && !self.auth.anonymous {
-            findings.refuse("auth.authenticators is empty, so no client can authenticate; set it to [\"users\"]");
+            findings.add_error("auth.authenticators is empty, so no client can authenticate; set it to [\"users\"]");
         }
         if self.auth.admin_password.as_ref().is_some_and(|password| password.reveal().is_empty()) {
-            findings.refuse("ROLLCALL_ADMIN_PASSWORD is empty; set a password or unset the variable");
+            findings.add_error("ROLLCALL_ADMIN_PASSWORD is empty; set a password or unset the variable");
         }
-        if findings.problems.is_empty() {
+        if findings.errors.is_empty() {
             Ok(findings.warnings)
         } else {
-            Err(ConfigError::Refused { problems: findings.problems })
+            Err(ConfigError::Invalid { problems: findings.errors })
         }
     }
 }
 
 #[derive(Default)]
-pub(super) struct Findings {
-    problems: Vec<String>,
+pub(super) struct Validator {
+    errors: Vec<String>,
     warnings: Vec<String>,
 }
 
-impl Findings {
-    pub(super) fn refuse(&mut self, sentence: impl Into<String>) {
-        self.problems.push(sentence.into());
+impl Validator {
+    pub(super) fn add_error(&mut self, sentence: impl Into<String>) {
+        self.errors.push(sentence.into());
     }
 
-    pub(super) fn warn(&mut self, sentence: impl Into<String>) {
+    pub(super) fn add_warning(&mut self, sentence: impl Into<String>) {
         self.warnings.push(sentence.into());
     }
 
-    fn node(&mut self, config: &Config) {
+    fn check_node(&mut self, config: &Config) {
         let node = &config.node;
-        self.name("node.name", &node.name);
+        self.check_name("node.name", &node.name);
         if node.data_dir.as_os_str().is_empty() {
-            self.refuse("node.data_dir is empty; set it to the directory for this node's data");
+            self.add_error("node.data_dir is empty; set it to the directory for this node's data");
         }
         if !is_host(&node.advertise_host) {
-            self.refuse(format!(
+            self.add_error(format!(
                 "node.advertise_host must be a host name or an IP address without a port, not {:?}",
                 node.advertise_host
             ));
         }
     }
 
-    fn cluster(&mut self, cluster: &ClusterConfig) {
-        self.name("cluster.name", &cluster.name);
-        self.within("cluster.partitions", cluster.partitions, (1, PARTITIONS_MAX));
-        self.within("cluster.replicas", cluster.replicas, (1, REPLICAS_MAX));
-        self.within("cluster.lease_ms", cluster.lease_ms, LEASE_MS);
-        self.within("cluster.feed_entries_max", cluster.feed_entries_max, FEED_ENTRIES_MAX);
+    fn check_cluster(&mut self, cluster: &ClusterConfig) {
+        self.check_name("cluster.name", &cluster.name);
+        self.check_range("cluster.partitions", cluster.partitions, (1, PARTITIONS_MAX));
+        self.check_range("cluster.replicas", cluster.replicas, (1, REPLICAS_MAX));
+        self.check_range("cluster.lease_ms", cluster.lease_ms, LEASE_MS_RANGE);
+        self.check_range("cluster.feed_entries_max", cluster.feed_entries_max, FEED_ENTRIES_RANGE);
         if cluster.status_deadline_ms < STATUS_DEADLINE_MS_MIN || cluster.status_deadline_ms >= cluster.lease_ms {
-            self.refuse(format!(
+            self.add_error(format!(
                 "cluster.status_deadline_ms must be at least {STATUS_DEADLINE_MS_MIN} and less than \
                  cluster.lease_ms ({}), not {}: a query must finish before the node's lease expires",
                 cluster.lease_ms, cluster.status_deadline_ms
             ));
         }
         if cluster.offline_record_keep_s.saturating_mul(1_000) < cluster.lease_ms {
-            self.refuse(format!(
+            self.add_error(format!(
                 "cluster.offline_record_keep_s ({}) must not be shorter than cluster.lease_ms ({})",
                 cluster.offline_record_keep_s, cluster.lease_ms
             ));
         }
         let seeds = u32::try_from(cluster.seeds.len()).unwrap_or(u32::MAX);
         if cluster.expect_nodes == 0 {
-            self.refuse("cluster.expect_nodes must be at least 1");
+            self.add_error("cluster.expect_nodes must be at least 1");
         } else if cluster.expect_nodes > 1 && seeds == 0 {
-            self.refuse(format!(
+            self.add_error(format!(
                 "cluster.expect_nodes is {} but cluster.seeds is empty; list the mesh address of every node \
                  that bootstraps the cluster",
                 cluster.expect_nodes
             ));
         } else if seeds > 1 && cluster.expect_nodes < seeds {
-            self.warn(format!(
+            self.add_warning(format!(
                 "cluster.expect_nodes is {} but cluster.seeds lists {seeds} nodes; set it to the number of \
                  nodes that bootstrap the cluster",
                 cluster.expect_nodes
             ));
         }
         if cluster.expect_nodes > 1 && cluster.replicas > cluster.expect_nodes {
-            self.warn(format!(
+            self.add_warning(format!(
                 "cluster.replicas is {} but only {} nodes bootstrap the cluster; each partition has {} \
                  replicas until more nodes join",
                 cluster.replicas, cluster.expect_nodes, cluster.expect_nodes
             ));
         }
         if cluster.replicas.is_multiple_of(2) {
-            self.warn(format!(
+            self.add_warning(format!(
                 "cluster.replicas is {}; an even number tolerates no more failures than {}",
                 cluster.replicas,
                 cluster.replicas.saturating_sub(1)
@@ -137,26 +137,26 @@ impl Findings {
         }
         let mut seen = BTreeSet::new();
         for seed in &cluster.seeds {
-            if host_and_port(seed).is_none() {
-                self.refuse(format!(
+            if split_host_port(seed).is_none() {
+                self.add_error(format!(
                     "cluster.seeds must contain host:port addresses such as \"n1.example:7400\", not {seed:?}"
                 ));
             } else if !seen.insert(seed) {
-                self.refuse(format!("cluster.seeds lists {seed} twice"));
+                self.add_error(format!("cluster.seeds lists {seed} twice"));
             }
         }
     }
 
     /// Checks the mesh settings. Nodes that do not authenticate each other are restricted to loopback.
-    fn mesh(&mut self, config: &Config) {
+    fn check_mesh(&mut self, config: &Config) {
         let cluster = &config.cluster;
         if cluster.secret.as_ref().is_some_and(|secret| secret.reveal().is_empty()) {
-            self.refuse("cluster.secret is empty; set it to a long random string that is the same on all nodes");
+            self.add_error("cluster.secret is empty; set it to a long random string that is the same on all nodes");
         }
         if let Some(tls) = &cluster.tls {
             for (key, file) in [("ca_file", &tls.ca_file), ("cert_file", &tls.cert_file), ("key_file", &tls.key_file)] {
                 if file.as_os_str().is_empty() {
-                    self.refuse(format!("cluster.tls is incomplete; set cluster.tls.{key}"));
+                    self.add_error(format!("cluster.tls is incomplete; set cluster.tls.{key}"));
                 }
             }
         }
@@ -168,46 +168,48 @@ impl Findings {
         };
         let Some(outside) = outside else { return };
         if cluster.secret.is_none() && cluster.tls.is_none() {
-            self.refuse(format!(
+            self.add_error(format!(
                 "{outside}, which is not loopback: set cluster.secret (the same on all nodes) or [cluster.tls], so that \
                  only your own nodes can join"
             ));
         }
         let host = &config.node.advertise_host;
         if cluster.seeds.iter().any(|seed| !is_loopback(seed)) && is_loopback_host(host) {
-            self.refuse(format!(
+            self.add_error(format!(
                 "node.advertise_host is {host}, a loopback address that other nodes cannot reach; set it to \
                  the host name or address of this node"
             ));
         }
     }
 
-    fn listeners(&mut self, config: &Config) {
+    fn check_listeners(&mut self, config: &Config) {
         let listeners = &config.listeners;
-        let mut bound: Vec<(&str, SocketAddr)> = listeners.open_to_clients();
+        let mut bound: Vec<(&str, SocketAddr)> = listeners.client_facing();
         bound.push(("mesh", listeners.mesh));
         for (index, (key, address)) in bound.iter().enumerate() {
-            let clash = bound[..index].iter().find(|(_, other)| overlap(*address, *other));
+            let clash = bound[..index].iter().find(|(_, other)| addresses_conflict(*address, *other));
             if let Some((other, _)) = clash {
-                self.refuse(format!("listeners.{other} and listeners.{key} both use {address}; set different ports"));
+                self.add_error(format!(
+                    "listeners.{other} and listeners.{key} both use {address}; set different ports"
+                ));
             }
         }
         let over_tls = [("mqtts", listeners.mqtts), ("wss", listeners.wss), ("https", listeners.https)];
         for (key, _) in over_tls.iter().filter(|(_, address)| address.is_some() && listeners.tls.is_empty()) {
-            self.refuse(format!(
+            self.add_error(format!(
                 "listeners.{key} needs a certificate; set cert_file and key_file in [[listeners.tls]]"
             ));
         }
         if listeners.admin_tls && listeners.tls.is_empty() {
-            self.refuse("listeners.admin_tls needs a certificate; set cert_file and key_file in [[listeners.tls]]");
+            self.add_error("listeners.admin_tls needs a certificate; set cert_file and key_file in [[listeners.tls]]");
         }
         for error in listeners.trusted_proxies.iter().filter_map(|proxy| rollcall_cluster::Network::parse(proxy).err())
         {
-            self.refuse(format!("listeners.trusted_proxies: {error}"));
+            self.add_error(format!("listeners.trusted_proxies: {error}"));
         }
         let is_guarded = listeners.admin_tls || listeners.admin_firewalled;
         if let Some(admin) = listeners.admin.filter(|admin| !admin.ip().is_loopback() && !is_guarded) {
-            self.warn(format!(
+            self.add_warning(format!(
                 "listeners.admin is {admin} without TLS, so operators' passwords and tokens are sent \
                  unencrypted; set listeners.admin_tls = true, or restrict access to operators and probes and \
                  set ROLLCALL_ADMIN_FIREWALLED=true"
@@ -219,7 +221,7 @@ impl Findings {
         if listeners.https.is_some()
             && listeners.tls.windows(2).any(|pair| authorities(&pair[0]) != authorities(&pair[1]))
         {
-            self.refuse(
+            self.add_error(
                 "listeners.https does not support different client certificate settings per server name; set \
                  the same client_ca_file, client_ca_registered and client_certificate_optional in every \
                  [[listeners.tls]], or turn listeners.https off",
@@ -228,28 +230,28 @@ impl Findings {
         for (index, tls) in listeners.tls.iter().enumerate() {
             for (key, file) in [("cert_file", &tls.cert_file), ("key_file", &tls.key_file)] {
                 if file.as_os_str().is_empty() {
-                    self.refuse(format!("listeners.tls[{index}] is incomplete; set {key}"));
+                    self.add_error(format!("listeners.tls[{index}] is incomplete; set {key}"));
                 }
             }
         }
     }
 
     /// Checks that listeners outside loopback require authentication.
-    fn strangers(&mut self, config: &Config) {
-        let outside = config.listeners.open_to_clients();
+    fn check_exposure(&mut self, config: &Config) {
+        let outside = config.listeners.client_facing();
         let Some((key, address)) = outside.iter().find(|(_, address)| !address.ip().is_loopback()) else { return };
         let place = format!("listeners.{key} is {address}, which is not loopback");
         if config.node.profile == Profile::Conformance {
-            self.refuse(format!(
+            self.add_error(format!(
                 "{place}, and node.profile = \"conformance\" disables authentication; set it to \"default\""
             ));
         }
         if config.auth.anonymous {
-            self.refuse(format!(
+            self.add_error(format!(
                 "{place}, and auth.anonymous accepts clients without credentials; set auth.anonymous = false"
             ));
         } else if config.auth.bootstrap_users.is_empty() && config.auth.admin_password.is_none() {
-            self.refuse(format!(
+            self.add_error(format!(
                 "{place}, but no user is configured; set ROLLCALL_ADMIN_PASSWORD (or ROLLCALL_ADMIN_PASSWORD_FILE), or \
                  username and password in [[auth.bootstrap_users]]"
             ));
@@ -257,62 +259,64 @@ impl Findings {
     }
 
     /// Runs the limits' own validation, and enforces the minimums that clients need in order to connect.
-    fn limits(&mut self, limits: &Limits, nodes: u32) {
+    fn check_limits(&mut self, limits: &Limits, nodes: u32) {
         if let Err(error) = limits.validate_for(nodes.max(1)) {
-            self.refuse(format!("limits: {error}"));
+            self.add_error(format!("limits: {error}"));
         }
         for (key, number, least) in [
             ("limits.packet_bytes_max", limits.packet_bytes_max, PACKET_BYTES_MIN),
             ("limits.client_id_bytes_max", limits.client_id_bytes_max, CLIENT_ID_BYTES_MIN),
         ] {
             if number > 0 {
-                self.at_least(key, number, least);
+                self.check_min(key, number, least);
             }
         }
-        self.at_least("limits.connect_timeout_ms", limits.connect_timeout_ms, CONNECT_TIMEOUT_MS_MIN);
+        self.check_min("limits.connect_timeout_ms", limits.connect_timeout_ms, CONNECT_TIMEOUT_MS_MIN);
     }
 
-    fn users(&mut self, users: &[BootstrapUser]) {
+    fn check_users(&mut self, users: &[BootstrapUser]) {
         let mut seen = BTreeSet::new();
         for (index, user) in users.iter().enumerate() {
             let place = format!("auth.bootstrap_users[{index}]");
             let name = user.username.as_str();
             if name.is_empty() || name.len() > USERNAME_BYTES_MAX || name.contains(|c: char| c == ':' || c.is_control())
             {
-                self.refuse(format!(
+                self.add_error(format!(
                     "{place}.username must be 1 to {USERNAME_BYTES_MAX} bytes without colons and control characters, \
                      not {name:?}"
                 ));
             } else if !seen.insert(name) {
-                self.refuse(format!("{place}.username {name} is a duplicate"));
+                self.add_error(format!("{place}.username {name} is a duplicate"));
             }
             if user.password.as_ref().is_none_or(|password| password.reveal().is_empty()) {
-                self.refuse(format!("{place} has no password; set password or password_file"));
+                self.add_error(format!("{place} has no password; set password or password_file"));
             }
         }
     }
 
-    fn policies(&mut self, policies: &[BootstrapPolicy]) {
+    fn check_policies(&mut self, policies: &[BootstrapPolicy]) {
         let mut seen = BTreeSet::new();
         for (index, policy) in policies.iter().enumerate() {
             let place = format!("auth.bootstrap_policies[{index}]");
-            self.name(&format!("{place}.name"), &policy.name);
+            self.check_name(&format!("{place}.name"), &policy.name);
             if !seen.insert(policy.name.as_str()) {
-                self.refuse(format!("{place}.name {} is a duplicate", policy.name));
+                self.add_error(format!("{place}.name {} is a duplicate", policy.name));
             }
             if policy.actions.is_empty() {
-                self.refuse(format!("{place}.actions is empty; set at least one of \"connect\", \"pub\", \"sub\""));
+                self.add_error(format!("{place}.actions is empty; set at least one of \"connect\", \"pub\", \"sub\""));
             }
             if policy.qos.is_empty() || policy.qos.iter().any(|qos| *qos > 2) {
-                self.refuse(format!("{place}.qos must contain one or more of 0, 1, 2"));
+                self.add_error(format!("{place}.qos must contain one or more of 0, 1, 2"));
             }
-            self.within(&format!("{place}.retain"), policy.retain, (1, 3));
-            if let Some(ip) = policy.ip.as_deref().filter(|ip| !is_address_or_block(ip)) {
-                self.refuse(format!("{place}.ip must be an IP address or a CIDR block such as 10.0.0.0/8, not {ip:?}"));
+            self.check_range(&format!("{place}.retain"), policy.retain, (1, 3));
+            if let Some(ip) = policy.ip.as_deref().filter(|ip| !is_ip_or_cidr(ip)) {
+                self.add_error(format!(
+                    "{place}.ip must be an IP address or a CIDR block such as 10.0.0.0/8, not {ip:?}"
+                ));
             }
             let mut patterns = policy.resources.iter().chain(&policy.client_id).chain(&policy.username);
             if let Some(pattern) = patterns.find(|pattern| rollcall_cluster::has_mosquitto_variable(pattern)) {
-                self.warn(format!(
+                self.add_warning(format!(
                     "{place} has the pattern {pattern:?}: {}",
                     rollcall_cluster::MOSQUITTO_VARIABLE_HINT
                 ));
@@ -320,47 +324,52 @@ impl Findings {
         }
     }
 
-    fn telemetry(&mut self, config: &Config) {
+    fn check_telemetry(&mut self, config: &Config) {
         let endpoint = config.telemetry.otlp_endpoint.as_str();
         if !endpoint.is_empty() && !endpoint.starts_with("http://") && !endpoint.starts_with("https://") {
-            self.refuse(format!("telemetry.otlp_endpoint must start with http:// or https://, not {endpoint:?}"));
+            self.add_error(format!("telemetry.otlp_endpoint must start with http:// or https://, not {endpoint:?}"));
         }
         if config.telemetry.log_level.trim().is_empty() {
-            self.refuse("telemetry.log_level is empty; set error, warn, info, debug or trace");
+            self.add_error("telemetry.log_level is empty; set error, warn, info, debug or trace");
         }
     }
 
-    fn name(&mut self, key: &str, name: &str) {
+    fn check_name(&mut self, key: &str, name: &str) {
         let known = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         let starts_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
         if !starts_well || name.len() > NAME_BYTES_MAX || !name.chars().all(known) {
-            self.refuse(format!(
+            self.add_error(format!(
                 "{key} must be 1 to {NAME_BYTES_MAX} characters from A-Z a-z 0-9 . _ - and start with a \
                  letter or digit, not {name:?}"
             ));
         }
     }
 
-    fn at_least(&mut self, key: &str, number: u32, least: u32) {
+    fn check_min(&mut self, key: &str, number: u32, least: u32) {
         if number < least {
-            self.refuse(format!("{key} must be at least {least}, not {number}"));
+            self.add_error(format!("{key} must be at least {least}, not {number}"));
         }
     }
 
-    pub(super) fn within<N: PartialOrd + std::fmt::Display>(&mut self, key: &str, number: N, (least, most): (N, N)) {
-        if number < least || number > most {
-            self.refuse(format!("{key} must be from {least} to {most}, not {number}"));
+    pub(super) fn check_range<N: PartialOrd + std::fmt::Display>(
+        &mut self,
+        key: &str,
+        number: N,
+        (least, max): (N, N),
+    ) {
+        if number < least || number > max {
+            self.add_error(format!("{key} must be from {least} to {max}, not {number}"));
         }
     }
 }
 
 /// Returns true if two listeners cannot both be bound. Port 0 never conflicts, because the system picks a free port.
-fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
+fn addresses_conflict(a: SocketAddr, b: SocketAddr) -> bool {
     a.port() != 0 && a.port() == b.port() && (a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified())
 }
 
 /// Splits `host:port` or `[ipv6]:port`.
-fn host_and_port(address: &str) -> Option<(&str, u16)> {
+fn split_host_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(host) => host.parse::<std::net::Ipv6Addr>().ok().map(|_| host)?,
@@ -382,14 +391,14 @@ fn is_host(host: &str) -> bool {
 }
 
 fn is_loopback(address: &str) -> bool {
-    host_and_port(address).is_some_and(|(host, _)| is_loopback_host(host))
+    split_host_port(address).is_some_and(|(host, _)| is_loopback_host(host))
 }
 
 pub(super) fn is_loopback_host(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-fn is_address_or_block(text: &str) -> bool {
+fn is_ip_or_cidr(text: &str) -> bool {
     match text.split_once('/') {
         None => text.parse::<IpAddr>().is_ok(),
         Some((address, bits)) => match (address.parse::<IpAddr>(), bits.parse::<u8>()) {

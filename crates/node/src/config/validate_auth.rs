@@ -3,36 +3,36 @@
 
 use super::{
     AuthConfig, Authenticator, ListenerTls, ListenersConfig,
-    validate::{Findings, is_loopback_host},
+    validate::{Validator, is_loopback_host},
 };
 use std::collections::BTreeSet;
 
-const JWKS_REFRESH_S: (u32, u32) = (60, 1_000);
+const JWKS_REFRESH_S_RANGE: (u32, u32) = (60, 1_000);
 /// Allowed range of the HTTP authenticator's connect and read timeouts.
-const HTTP_TIMEOUT_S: (u32, u32) = (1, 30);
+const HTTP_TIMEOUT_S_RANGE: (u32, u32) = (1, 30);
 /// Allowed range of `auth.http.requests_max`.
-const HTTP_REQUESTS: (u32, u32) = (1, 1_000);
+const HTTP_REQUESTS_RANGE: (u32, u32) = (1, 1_000);
 
-impl Findings {
-    pub(super) fn authenticators(&mut self, auth: &AuthConfig, listeners: &ListenersConfig) {
+impl Validator {
+    pub(super) fn check_authenticators(&mut self, auth: &AuthConfig, listeners: &ListenersConfig) {
         let mut seen = BTreeSet::new();
         for authenticator in auth.authenticators.iter().filter(|one| !seen.insert(**one)) {
-            self.refuse(format!("auth.authenticators lists {:?} twice", authenticator.name()));
+            self.add_error(format!("auth.authenticators lists {:?} twice", authenticator.name()));
         }
         if seen.contains(&Authenticator::Jwks) {
-            self.within("auth.jwks.refresh_s", auth.jwks.refresh_s, JWKS_REFRESH_S);
+            self.check_range("auth.jwks.refresh_s", auth.jwks.refresh_s, JWKS_REFRESH_S_RANGE);
         }
         let asks_for_certificates = |tls: &ListenerTls| tls.client_ca_file.is_some() || tls.client_ca_registered;
         if seen.contains(&Authenticator::X509) && !listeners.tls.iter().any(asks_for_certificates) {
-            self.refuse(
+            self.add_error(
                 "auth.authenticators lists \"x509\", but no listener requests client certificates; set \
                  client_ca_file or client_ca_registered in [[listeners.tls]]",
             );
         }
         if seen.contains(&Authenticator::Http) {
-            self.within("auth.http.connect_timeout_s", auth.http.connect_timeout_s, HTTP_TIMEOUT_S);
-            self.within("auth.http.read_timeout_s", auth.http.read_timeout_s, HTTP_TIMEOUT_S);
-            self.within("auth.http.requests_max", auth.http.requests_max, HTTP_REQUESTS);
+            self.check_range("auth.http.connect_timeout_s", auth.http.connect_timeout_s, HTTP_TIMEOUT_S_RANGE);
+            self.check_range("auth.http.read_timeout_s", auth.http.read_timeout_s, HTTP_TIMEOUT_S_RANGE);
+            self.check_range("auth.http.requests_max", auth.http.requests_max, HTTP_REQUESTS_RANGE);
             if let Some(rest) = auth.http.url.reveal().strip_prefix("http://") {
                 let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
                 let host = host
@@ -41,7 +41,7 @@ impl Findings {
                     .map_or(host, |(host, _)| host);
                 let host = host.trim_start_matches('[').trim_end_matches(']');
                 if !host.is_empty() && !is_loopback_host(host) {
-                    self.warn("auth.http.url sends passwords unencrypted to another machine; use https://");
+                    self.add_warning("auth.http.url sends passwords unencrypted to another machine; use https://");
                 }
             }
         }

@@ -3,12 +3,12 @@
 
 use crate::{
     errors::StartError,
-    membership::{joining::Beginning, second_cluster::SecondClusterGuard},
+    membership::{joining::JoinResponse, second_cluster::SecondClusterGuard},
 };
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use rollcall_cluster::{Formation, Founding, FoundingPlan, Hello, SeedAnswer, formation};
+use rollcall_cluster::{BootstrapDecision, BootstrapPlan, ClusterBootstrap, Hello, SeedResponse, formation};
 use rollcall_contracts::CallError;
 use rollcall_mesh::{HelloSource, Mesh};
 use rollcall_raft::payload;
@@ -17,20 +17,20 @@ use rollcall_types::NodeId;
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-const ASK_EVERY: Duration = Duration::from_millis(100);
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+const SEED_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const SEED_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for one member's response to a join request.
-const JOIN_WITHIN: Duration = Duration::from_secs(4);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The reason for waiting is logged once per this many polling rounds.
-const SAY_WHY_EVERY: u32 = 50;
+const LOG_INTERVAL_ROUNDS: u32 = 50;
 
 /// The encoded [`Hello`] that this node returns to nodes that query it.
 #[derive(Default)]
-pub(crate) struct Greeting {
+pub(crate) struct AdvertisedHello {
     bytes: ArcSwap<Vec<u8>>,
 }
 
-impl Greeting {
+impl AdvertisedHello {
     pub(crate) fn set(&self, hello: &Hello) -> Result<(), StartError> {
         let bytes = payload::encode(hello).map_err(|e| StartError::Internal(e.to_string()))?;
         self.bytes.store(Arc::new(bytes));
@@ -38,14 +38,14 @@ impl Greeting {
     }
 }
 
-impl HelloSource for Greeting {
+impl HelloSource for AdvertisedHello {
     fn hello(&self) -> Vec<u8> {
         self.bytes.load().as_ref().clone()
     }
 }
 
 /// Polls the seeds until this node is a member of a cluster, then stores its identity in the data directory.
-pub(crate) async fn form(
+pub(crate) async fn bootstrap_or_join(
     seeds: &[String],
     offline_record_keep_s: u32,
     mesh: &Mesh,
@@ -53,35 +53,37 @@ pub(crate) async fn form(
     mine: &Hello,
     guard: &SecondClusterGuard,
     stop: &CancellationToken,
-) -> Result<(NodeId, Founding), StartError> {
+) -> Result<(NodeId, ClusterBootstrap), StartError> {
     let mut rounds = 0u32;
     loop {
-        let (answers, refusals) = ask(seeds, mesh).await;
+        let (answers, refusals) = query_seeds(seeds, mesh).await;
         let reason = match formation::decide(mine, &answers) {
-            Formation::Found(plan) => match guard.objection(&plan.cluster_id, plan.members.len()).await {
-                None => return adopt(plan, offline_record_keep_s, directory, mine),
-                Some(reason) => reason,
-            },
-            Formation::JoinExisting { cluster_id, node } => {
+            BootstrapDecision::Bootstrap(plan) => {
+                match guard.bootstrap_blocker(&plan.cluster_id, plan.members.len()).await {
+                    None => return adopt_plan(plan, offline_record_keep_s, directory, mine),
+                    Some(reason) => reason,
+                }
+            }
+            BootstrapDecision::JoinExisting { cluster_id, node } => {
                 // A late bootstrap member computes the same plan as the others. Any other node sends a join request.
-                let plan = node.and_then(|_| founded_with(mine, &answers, &cluster_id));
+                let plan = node.and_then(|_| recompute_bootstrap_plan(mine, &answers, &cluster_id));
                 if let Some(plan) = plan {
-                    return adopt(plan, offline_record_keep_s, directory, mine);
+                    return adopt_plan(plan, offline_record_keep_s, directory, mine);
                 }
                 match join(&answers, mesh, mine).await {
                     Ok(beginning) if beginning.founding.cluster_id == cluster_id => {
                         directory.set_joining(true)?;
-                        keep(directory, beginning.node, &beginning.founding)?;
+                        store_identity(directory, beginning.node, &beginning.founding)?;
                         return Ok((beginning.node, beginning.founding));
                     }
                     Ok(_) => "the seeds belong to different clusters".to_owned(),
                     Err(reason) => reason,
                 }
             }
-            Formation::Wait(reason) => reason,
-            Formation::Conflict(sentence) => return Err(StartError::Formation(sentence)),
+            BootstrapDecision::Wait(reason) => reason,
+            BootstrapDecision::Conflict(sentence) => return Err(StartError::Bootstrap(sentence)),
         };
-        if rounds.is_multiple_of(SAY_WHY_EVERY) {
+        if rounds.is_multiple_of(LOG_INTERVAL_ROUNDS) {
             tracing::info!(%reason, "waiting for the cluster");
             for refusal in refusals {
                 tracing::warn!(%refusal, "a seed rejected this node");
@@ -91,18 +93,18 @@ pub(crate) async fn form(
         tokio::select! {
             biased;
             () = stop.cancelled() => return Err(StartError::Stopped),
-            () = tokio::time::sleep(ASK_EVERY) => {}
+            () = tokio::time::sleep(SEED_POLL_INTERVAL) => {}
         }
     }
 }
 
 /// Sends a join request to each seed that is a member until one accepts. Otherwise returns the last error.
-async fn join(answers: &[SeedAnswer], mesh: &Mesh, mine: &Hello) -> Result<Beginning, String> {
+async fn join(answers: &[SeedResponse], mesh: &Mesh, mine: &Hello) -> Result<JoinResponse, String> {
     let request = Bytes::from(payload::encode(mine).map_err(|e| e.to_string())?);
     let mut reason = "no reachable seed is a cluster member".to_owned();
     let members = answers.iter().filter(|answer| answer.hello.as_ref().is_some_and(|hello| hello.formed.is_some()));
     for member in members {
-        match mesh.join(&member.seed, request.clone(), JOIN_WITHIN).await {
+        match mesh.join(&member.seed, request.clone(), JOIN_TIMEOUT).await {
             Ok(bytes) => return payload::decode(&bytes).map_err(|e| e.to_string()),
             Err(error) => reason = error.to_string(),
         }
@@ -111,65 +113,65 @@ async fn join(answers: &[SeedAnswer], mesh: &Mesh, mine: &Hello) -> Result<Begin
 }
 
 /// Returns the error messages of the seeds that reject this node.
-pub(crate) async fn refusals(seeds: &[String], mesh: &Mesh) -> Vec<String> {
-    ask(seeds, mesh).await.1
+pub(crate) async fn seed_rejections(seeds: &[String], mesh: &Mesh) -> Vec<String> {
+    query_seeds(seeds, mesh).await.1
 }
 
 /// Queries all seeds. Returns their responses and the messages of those that reject this node, e.g. for a different
 /// secret or cluster.
-async fn ask(seeds: &[String], mesh: &Mesh) -> (Vec<SeedAnswer>, Vec<String>) {
-    let answers = join_all(seeds.iter().map(async |seed| (seed, mesh.hello(seed, ANSWER_WITHIN).await))).await;
+async fn query_seeds(seeds: &[String], mesh: &Mesh) -> (Vec<SeedResponse>, Vec<String>) {
+    let answers = join_all(seeds.iter().map(async |seed| (seed, mesh.hello(seed, SEED_RESPONSE_TIMEOUT).await))).await;
     let mut refusals = Vec::new();
     let answers = answers.into_iter().map(|(seed, answer)| {
         if let Err(CallError::Refused(sentence)) = &answer {
             refusals.push(format!("{seed}: {sentence}"));
         }
         let hello = answer.ok().and_then(|bytes| payload::decode::<Hello>(&bytes).ok());
-        SeedAnswer { seed: seed.clone(), hello }
+        SeedResponse { seed: seed.clone(), hello }
     });
     (answers.collect(), refusals)
 }
 
 /// Recomputes the bootstrap plan from the seeds' hellos, for the case that other members bootstrapped before this node
 /// saw them all. Returns the plan only if it yields the existing cluster's id.
-fn founded_with(mine: &Hello, answers: &[SeedAnswer], cluster_id: &str) -> Option<FoundingPlan> {
-    let before: Vec<SeedAnswer> = answers
+fn recompute_bootstrap_plan(mine: &Hello, answers: &[SeedResponse], cluster_id: &str) -> Option<BootstrapPlan> {
+    let before: Vec<SeedResponse> = answers
         .iter()
-        .map(|answer| SeedAnswer {
+        .map(|answer| SeedResponse {
             seed: answer.seed.clone(),
             hello: answer.hello.clone().map(|hello| Hello { formed: None, ..hello }),
         })
         .collect();
     match formation::decide(mine, &before) {
-        Formation::Found(plan) if plan.cluster_id == cluster_id => Some(plan),
+        BootstrapDecision::Bootstrap(plan) if plan.cluster_id == cluster_id => Some(plan),
         _ => None,
     }
 }
 
-fn adopt(
-    plan: FoundingPlan,
+fn adopt_plan(
+    plan: BootstrapPlan,
     offline_record_keep_s: u32,
     directory: &DataDirectory,
     mine: &Hello,
-) -> Result<(NodeId, Founding), StartError> {
+) -> Result<(NodeId, ClusterBootstrap), StartError> {
     let me = plan
         .id_of(mine.directory)
         .ok_or_else(|| StartError::Internal("this node is not in the bootstrap plan".to_owned()))?;
     // Users are not stored in the directory's header. The first command of the cluster group creates them.
-    let founding = Founding::new(plan, Vec::new(), Vec::new(), offline_record_keep_s);
-    keep(directory, me, &founding)?;
+    let founding = ClusterBootstrap::new(plan, Vec::new(), Vec::new(), offline_record_keep_s);
+    store_identity(directory, me, &founding)?;
     Ok((me, founding))
 }
 
 /// Writes the identity to the data directory, which binds the directory to this node and cluster.
-fn keep(directory: &DataDirectory, me: NodeId, founding: &Founding) -> Result<(), StartError> {
-    let cluster = cluster_number(&founding.cluster_id)?;
+fn store_identity(directory: &DataDirectory, me: NodeId, founding: &ClusterBootstrap) -> Result<(), StartError> {
+    let cluster = parse_cluster_id(&founding.cluster_id)?;
     let bytes = payload::encode(founding).map_err(|e| StartError::Internal(e.to_string()))?;
-    Ok(directory.adopt(cluster, me, bytes)?)
+    Ok(directory.set_identity(cluster, me, bytes)?)
 }
 
 /// Parses a hexadecimal cluster id into the form that the data directory stores.
-pub(crate) fn cluster_number(cluster_id: &str) -> Result<ClusterId, StartError> {
+pub(crate) fn parse_cluster_id(cluster_id: &str) -> Result<ClusterId, StartError> {
     u128::from_str_radix(cluster_id, 16)
         .map(ClusterId)
         .map_err(|_| StartError::Internal(format!("invalid cluster id {cluster_id:?}")))

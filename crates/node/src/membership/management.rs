@@ -1,32 +1,32 @@
 //! Lets the management API list, drain and remove members, and list partitions.
 
-use crate::access::control::manage;
+use crate::access::control::commit_managed_change;
 use async_trait::async_trait;
 use rollcall_cluster::{ClusterOutcome, Condition, ManagedChange};
-use rollcall_contracts::{AskedChange, LeaveError, MemberView, Membership, PartitionView};
+use rollcall_contracts::{AccessChangeRequest, LeaveError, MemberView, Membership, PartitionView};
 use rollcall_raft::Replication;
 use rollcall_types::{GroupId, NodeId, NodeName};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Timeout for the cluster group to commit a leave or drain request.
-const LEAVE_WITHIN: Duration = Duration::from_secs(3);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Implements [`Membership`] on the local replica of the cluster group.
-pub(crate) struct Management {
-    node: String,
+pub(crate) struct ReplicatedMembership {
+    node_name: String,
     replication: Arc<Replication>,
 }
 
-impl Management {
-    pub(crate) fn new(replication: Arc<Replication>, node: String) -> Self {
-        Management { node, replication }
+impl ReplicatedMembership {
+    pub(crate) fn new(replication: Arc<Replication>, node_name: String) -> Self {
+        ReplicatedMembership { node_name, replication }
     }
 }
 
 #[async_trait]
-impl Membership for Management {
-    fn me(&self) -> NodeName {
-        NodeName(self.node.clone())
+impl Membership for ReplicatedMembership {
+    fn local_node_name(&self) -> NodeName {
+        NodeName(self.node_name.clone())
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -44,11 +44,11 @@ impl Membership for Management {
             name: member.name.clone(),
             zone: member.addresses.zone.clone(),
             mesh: member.addresses.mesh.clone(),
-            alive: member.alive(),
+            alive: member.live_incarnation(),
             leaving: member.leaving,
             draining: applied.state.is_draining(*id),
             partitions: u16::try_from(held(*id)).unwrap_or(u16::MAX),
-            votes: voters.contains(id),
+            is_voter: voters.contains(id),
         });
         members.collect()
     }
@@ -74,16 +74,16 @@ impl Membership for Management {
     }
 
     async fn leave(&self, name: &str, by: &str, source: &str) -> Result<(), LeaveError> {
-        self.change(name, by, source, |node| ManagedChange::Leave { node }).await
+        self.change_member(name, by, source, |node| ManagedChange::Leave { node }).await
     }
 
     async fn drain(&self, name: &str, drain: bool, by: &str, source: &str) -> Result<(), LeaveError> {
-        self.change(name, by, source, |node| ManagedChange::Drain { node, drain }).await
+        self.change_member(name, by, source, |node| ManagedChange::Drain { node, drain }).await
     }
 }
 
-impl Management {
-    async fn change(
+impl ReplicatedMembership {
+    async fn change_member(
         &self,
         name: &str,
         by: &str,
@@ -95,13 +95,13 @@ impl Management {
             let applied = replication.groups().cluster().replica().read();
             applied.state.member_named(name).map(|(node, _)| node).ok_or(LeaveError::UnknownNode)?
         };
-        let asked = AskedChange {
-            by: by.to_owned(),
+        let asked = AccessChangeRequest {
+            requested_by: by.to_owned(),
             source: source.to_owned(),
             only_if: Condition::Always,
             change: change(node),
         };
-        match manage(replication, &self.node, asked, LEAVE_WITHIN).await {
+        match commit_managed_change(replication, &self.node_name, asked, COMMIT_TIMEOUT).await {
             Ok(ClusterOutcome::Done | ClusterOutcome::Unchanged) => Ok(()),
             Ok(ClusterOutcome::Refused(refusal)) => Err(LeaveError::Refused(refusal.to_string())),
             Ok(other) => Err(LeaveError::Refused(format!("{other:?}"))),

@@ -3,32 +3,32 @@
 
 use crate::{
     config::Config,
-    membership::formation::Greeting,
+    membership::formation::AdvertisedHello,
     quota::rate_share::NodeQuota,
-    settings::{even_levels, even_rates},
+    settings::{equal_capacity_shares, equal_rate_shares},
 };
 use rollcall_cluster::{ClusterState, Hello};
-use rollcall_forwarding::{Forwarder, Standing};
+use rollcall_forwarding::{Forwarder, MemberLiveness};
 use rollcall_mesh::Mesh;
 use rollcall_raft::Replication;
 use rollcall_types::{NodeId, Owner};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) struct Members {
+pub(crate) struct MembershipWatcher {
     pub(crate) replication: Arc<Replication>,
     pub(crate) mesh: Arc<Mesh>,
     pub(crate) forwarder: Arc<Forwarder>,
-    pub(crate) greeting: Arc<Greeting>,
+    pub(crate) advertised_hello: Arc<AdvertisedHello>,
     pub(crate) quota: Arc<NodeQuota>,
     pub(crate) config: Config,
     /// This node's own part of the hello. The cluster part is filled in on each membership change.
     pub(crate) hello: Hello,
 }
 
-impl Members {
+impl MembershipWatcher {
     /// Applies membership changes until `stop` is cancelled.
-    pub(crate) async fn follow(self, stop: CancellationToken) {
+    pub(crate) async fn run(self, stop: CancellationToken) {
         let groups = self.replication.groups();
         let mut watch = groups.cluster().replica().watch();
         watch.mark_changed();
@@ -46,15 +46,18 @@ impl Members {
                 let applied = groups.cluster().replica().read();
                 let members = u32::try_from(applied.state.members().len()).unwrap_or(u32::MAX);
                 let peers = applied.state.members().iter().map(|(id, member)| (*id, member.addresses.mesh.clone()));
-                let now = (applied.state.member(groups.me()).and_then(|me| me.alive()), standings_of(&applied.state));
-                (peers.collect::<BTreeMap<NodeId, String>>(), applied.state.formed(), members, now)
+                let now = (
+                    applied.state.member(groups.me()).and_then(|me| me.live_incarnation()),
+                    member_liveness(&applied.state),
+                );
+                (peers.collect::<BTreeMap<NodeId, String>>(), applied.state.formed_cluster(), members, now)
             };
             if formed.is_none() {
                 continue;
             }
             if formed != announced {
                 let hello = Hello { formed: formed.clone(), ..self.hello.clone() };
-                match self.greeting.set(&hello) {
+                match self.advertised_hello.set(&hello) {
                     Ok(()) => announced = formed,
                     Err(error) => {
                         tracing::error!(%error, "cannot update this node's hello; new nodes receive an outdated member list")
@@ -62,7 +65,10 @@ impl Members {
                 }
             }
             if members != shared_by {
-                self.quota.set_even(even_rates(&self.config, members), even_levels(&self.config, members));
+                self.quota.set_equal_shares(
+                    equal_rate_shares(&self.config, members),
+                    equal_capacity_shares(&self.config, members),
+                );
                 shared_by = members;
             }
             // Keep the link to a removed member while the group still replicates to it, so that it learns of its
@@ -87,10 +93,10 @@ impl Members {
 }
 
 /// Returns each member's latest incarnation and whether that incarnation is alive.
-fn standings_of(state: &ClusterState) -> BTreeMap<NodeId, Standing> {
+fn member_liveness(state: &ClusterState) -> BTreeMap<NodeId, MemberLiveness> {
     let standing = |id: &NodeId| {
-        let last = state.last_incarnation(*id);
-        Standing { last, alive: state.is_alive(Owner { node: *id, incarnation: last }) }
+        let last_incarnation = state.last_incarnation(*id);
+        MemberLiveness { last_incarnation, alive: state.is_alive(Owner { node: *id, incarnation: last_incarnation }) }
     };
     state.members().keys().map(|id| (*id, standing(id))).collect()
 }

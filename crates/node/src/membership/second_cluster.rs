@@ -5,7 +5,7 @@
 //! that a leftover node of an earlier cluster cannot stop it.
 
 use crate::{config::Config, errors::StartError};
-use rollcall_cluster::Founding;
+use rollcall_cluster::ClusterBootstrap;
 use rollcall_mesh::{BACKOFF_MAX, ForeignDial, Mesh};
 use rollcall_raft::Groups;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const DIAL_EXPIRY: Duration = Duration::from_secs(5);
 pub(crate) struct SecondClusterGuard {
     dials: watch::Receiver<Option<ForeignDial>>,
     /// The time by which another cluster would have dialled this address.
-    listened_at: Instant,
+    listen_deadline: Instant,
     /// False if this cluster awaits a restore, because it is then meant to replace the cluster that may still dial.
     is_enabled: bool,
 }
@@ -31,15 +31,15 @@ impl SecondClusterGuard {
         let cluster = &config.cluster;
         // Without a secret or TLS the mesh is confined to one machine, where a quick start matters more.
         let listens = !cluster.await_restore && (cluster.secret.is_some() || cluster.tls.is_some());
-        let listened_at = Instant::now() + if listens { LISTEN_TIME } else { Duration::ZERO };
-        SecondClusterGuard { dials: mesh.foreign_dials(), listened_at, is_enabled: !cluster.await_restore }
+        let listen_deadline = Instant::now() + if listens { LISTEN_TIME } else { Duration::ZERO };
+        SecondClusterGuard { dials: mesh.foreign_dials(), listen_deadline, is_enabled: !cluster.await_restore }
     }
 
     /// Returns the reason why the cluster must not be bootstrapped now, if any. `founders` is the number of bootstrap
     /// members.
-    pub(crate) async fn objection(&self, cluster_id: &str, founders: usize) -> Option<String> {
+    pub(crate) async fn bootstrap_blocker(&self, cluster_id: &str, founders: usize) -> Option<String> {
         if founders == 1 {
-            tokio::time::sleep_until(self.listened_at).await;
+            tokio::time::sleep_until(self.listen_deadline).await;
         }
         let dial = self.dials.borrow().clone()?;
         // Bootstrap members that finished earlier dial with the new cluster's own id.
@@ -53,15 +53,15 @@ impl SecondClusterGuard {
     }
 
     /// Delays the start of a single-node cluster until another cluster has had time to dial it, and fails if one does.
-    pub(crate) async fn check_start(&self, founding: &Founding, groups: &Groups) -> Result<(), StartError> {
+    pub(crate) async fn check_start(&self, founding: &ClusterBootstrap, groups: &Groups) -> Result<(), StartError> {
         if !is_alone(founding, groups) {
             return Ok(());
         }
-        tokio::time::timeout_at(self.listened_at, self.until_dialled(founding, groups)).await.map_or(Ok(()), Err)
+        tokio::time::timeout_at(self.listen_deadline, self.until_dialled(founding, groups)).await.map_or(Ok(()), Err)
     }
 
     /// Waits until another cluster dials this node while it is its cluster's only member.
-    pub(crate) async fn until_dialled(&self, founding: &Founding, groups: &Groups) -> StartError {
+    pub(crate) async fn until_dialled(&self, founding: &ClusterBootstrap, groups: &Groups) -> StartError {
         let mut dials = self.dials.clone();
         loop {
             let dial = dials.borrow_and_update().clone().filter(|dial| dial.at.elapsed() < DIAL_EXPIRY);
@@ -80,7 +80,7 @@ impl SecondClusterGuard {
 }
 
 /// Returns true if this node bootstrapped its cluster alone and is still the only member.
-fn is_alone(founding: &Founding, groups: &Groups) -> bool {
+fn is_alone(founding: &ClusterBootstrap, groups: &Groups) -> bool {
     matches!(&founding.members[..], [founder] if founder.id == groups.me())
         && groups.cluster().replica().read().state.members().len() <= 1
 }

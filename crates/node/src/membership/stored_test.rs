@@ -3,8 +3,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::membership::joining::Beginning;
-use rollcall_cluster::{DirectoryId, Founding, FoundingMember, NodeAddresses};
+use crate::membership::joining::JoinResponse;
+use rollcall_cluster::{BootstrapMember, ClusterBootstrap, DirectoryId, NodeAddresses};
 use rollcall_raft::payload;
 use rollcall_test_stored_bytes::{hex, stored};
 use rollcall_types::{Message, MessageProperties, NodeId, NodeName, PartitionId, QoS};
@@ -33,8 +33,8 @@ fn a_newcomers_beginning_of_format_1_is_read_and_written_as_ever() {
         zone: Some("a".to_owned()),
     };
     let member =
-        FoundingMember { id: NodeId(1), name: NodeName("n1".to_owned()), directory: DirectoryId([1; 16]), addresses };
-    let founding = Founding {
+        BootstrapMember { id: NodeId(1), name: NodeName("n1".to_owned()), directory: DirectoryId([1; 16]), addresses };
+    let founding = ClusterBootstrap {
         cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
         name: "main".to_owned(),
         partitions: 1,
@@ -46,7 +46,7 @@ fn a_newcomers_beginning_of_format_1_is_read_and_written_as_ever() {
         policies: Vec::new(),
         offline_record_keep_s: 604_800,
     };
-    hold("beginning", &[("what a new member begins with", Beginning { node: NodeId(300), founding })]);
+    hold("beginning", &[("what a new member begins with", JoinResponse { node: NodeId(300), founding })]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Certificates between nodes that change while the node runs.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::{config, membership::formation::Greeting, peers::certificates::watch, settings};
+use crate::{config, membership::formation::AdvertisedHello, peers::certificates::watch, settings};
 use bytes::Bytes;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rollcall_contracts::{PeerCall, PeerHandler};
@@ -48,7 +48,7 @@ fn start(id: u64, tls: MeshTls) -> (Arc<Mesh>, String) {
     let address = listener.local_addr().unwrap().to_string();
     let mut config = MeshConfig::new(listener, address.clone(), "lab".to_owned(), NodeName(format!("n{id}")));
     config.tls = Some(tls);
-    let mesh = Mesh::start(config, Arc::new(Silent), Arc::new(Greeting::default())).unwrap();
+    let mesh = Mesh::start(config, Arc::new(Silent), Arc::new(AdvertisedHello::default())).unwrap();
     mesh.identify(NodeId(id), "c1".to_owned());
     (Arc::new(mesh), address)
 }

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use super::{InvariantWatch, check, check_cheap, epochs_only_grow_between};
+use super::{InvariantCheckpoint, check, check_incremental, epochs_only_grow_between};
 use crate::{Batch, ClaimDetails, Operation, PartitionCommand, PartitionLimits, PartitionState, Transition};
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, Incarnation, LogIndex, Message, MessageProperties, NodeId,
@@ -51,7 +51,7 @@ fn sound() -> PartitionState {
 
 impl PartitionState {
     fn fire_now(&mut self) {
-        let housekeeping = vec![crate::Housekeeping::FireWills { limit: 10 }];
+        let housekeeping = vec![crate::MaintenanceStep::FireWills { limit: 10 }];
         let at = self.time();
         self.apply(LogIndex(self.applied_index().0 + 1), PartitionCommand { at, batches: Vec::new(), housekeeping });
     }
@@ -131,13 +131,13 @@ fn a_feed_out_of_step_with_the_log_is_noticed() {
     assert_eq!(broken(|state| state.timeline.applied = LogIndex(1)), "feed_follows_the_log");
     assert_eq!(broken(|state| state.timeline.feed.last = None), "feed_follows_the_log");
     let missing_from_feed = |state: &mut PartitionState| {
-        let (records, mut endings) = state.endings();
+        let (records, mut endings) = state.split_for_disconnect();
         let record = records.get_mut("a").unwrap();
-        endings.end(
+        endings.end_claim(
             &ClientId::new("a").unwrap(),
             record,
             DisconnectReason::Normal,
-            crate::transitions::ending::Successor::None,
+            crate::transitions::disconnect::Successor::None,
         );
         state.timeline.feed.entries.pop_back();
         state.timeline.feed.last = state.timeline.feed.entries.back().map(|entry| entry.position);
@@ -176,13 +176,13 @@ fn a_step_back_is_noticed() {
         assert_eq!(back(spoil), "epochs_only_grow");
     }
     let revived = |before: &mut PartitionState| {
-        let (records, mut endings) = before.endings();
+        let (records, mut endings) = before.split_for_disconnect();
         let record = records.get_mut("a").unwrap();
-        endings.end(
+        endings.end_claim(
             &ClientId::new("a").unwrap(),
             record,
             DisconnectReason::Normal,
-            crate::transitions::ending::Successor::None,
+            crate::transitions::disconnect::Successor::None,
         );
     };
     assert_eq!(back(revived), "epochs_only_grow");
@@ -192,12 +192,12 @@ fn a_step_back_is_noticed() {
 fn the_cheap_check_notices_what_the_last_entry_broke_and_says_it_once() {
     let broken = |spoil: fn(&mut PartitionState)| {
         let mut state = sound();
-        let mut watch = InvariantWatch::new(&state);
+        let mut watch = InvariantCheckpoint::new(&state);
         step(&mut state, vec![claim("a"), claim("new")], 7000);
-        check_cheap(&mut watch.clone(), &state).unwrap();
+        check_incremental(&mut watch.clone(), &state).unwrap();
         spoil(&mut state);
-        let violation = check_cheap(&mut watch, &state).unwrap_err();
-        assert_eq!(check_cheap(&mut watch, &state), Ok(()));
+        let violation = check_incremental(&mut watch, &state).unwrap_err();
+        assert_eq!(check_incremental(&mut watch, &state), Ok(()));
         violation.name
     };
     assert_eq!(broken(|state| state.online += 1), "counts_agree");
@@ -233,18 +233,18 @@ fn the_cheap_check_notices_what_the_last_entry_broke_and_says_it_once() {
 fn the_cheap_check_goes_on_behind_what_the_feed_dropped() {
     let mut state =
         PartitionState::new(PartitionId(0), PartitionLimits { feed_entries_max: 1, feed_age_ms_max: 10_000 });
-    let mut watch = InvariantWatch::new(&state);
+    let mut watch = InvariantCheckpoint::new(&state);
     step(&mut state, vec![claim("a"), claim("b"), claim("a")], 1000);
-    check_cheap(&mut watch, &state).unwrap();
+    check_incremental(&mut watch, &state).unwrap();
     step(&mut state, vec![claim("c")], 1000);
-    check_cheap(&mut watch, &state).unwrap();
+    check_incremental(&mut watch, &state).unwrap();
 }
 
 #[test]
 fn a_record_and_the_entries_of_its_connection_share_one_copy_of_its_facts_also_after_a_restart() {
     let made = sound();
     let restored: PartitionState = postcard::from_bytes(&postcard::to_allocvec(&made).unwrap()).unwrap();
-    for state in [made, restored.sharing_facts()] {
+    for state in [made, restored.with_shared_details()] {
         for entry in state.feed().entries.iter().filter(|entry| entry.facts.is_some()) {
             let record = state.record(entry.client_id.as_str()).unwrap();
             assert!(record.facts.is_same_memory(entry.facts.as_ref().unwrap()), "{entry:?}");

@@ -1,11 +1,11 @@
 //! Applies the operations that nodes propose (claim, release, kick, and changes of keep-alive or session expiry) and
 //! responds to their retries.
 //!
-//! `state.rs` checks the sequence numbers, and `ending.rs` applies the effects of a disconnect.
+//! `state.rs` checks the sequence numbers, and `disconnect.rs` applies the effects of a disconnect.
 
 use crate::{
-    ClaimDetails, ConnectionFacts, Displaced, Operation, Outcome, PartitionState, Record, Refusal, Transition,
-    record::reason_of_takeover, transitions::ending::Successor,
+    ClaimDetails, ConnectionDetails, Operation, Outcome, PartitionState, Record, Refusal, ReplacedClaim, Transition,
+    record::takeover_reason, transitions::disconnect::Successor,
 };
 use rollcall_types::{ClientId, DisconnectReason, Epoch, OperationNumber, Owner};
 
@@ -22,7 +22,7 @@ enum ClaimKind {
 }
 
 impl ClaimKind {
-    fn outcome(self, record: &Record, displaced: Option<Displaced>) -> Outcome {
+    fn outcome(self, record: &Record, displaced: Option<ReplacedClaim>) -> Outcome {
         let Record { epoch, session, .. } = *record;
         match self {
             ClaimKind::Plain | ClaimKind::Guarded => Outcome::Claimed { epoch, displaced },
@@ -40,11 +40,10 @@ impl PartitionState {
             Operation::SessionClaim(details) => self.claim(owner, number, *details, ClaimKind::Session),
             Operation::Release { client_id, epoch, reason } => {
                 // Only the owner may release a claim, because no other node can know that the connection ended.
-                self.end_current(&client_id, reason, |record| record.owner == owner && record.epoch == epoch)
+                self.end_claim_if(&client_id, reason, |record| record.owner == owner && record.epoch == epoch)
             }
-            Operation::Kick { client_id, epoch } => {
-                self.end_current(&client_id, DisconnectReason::Kicked, |record| epoch.is_none_or(|e| e == record.epoch))
-            }
+            Operation::Kick { client_id, epoch } => self
+                .end_claim_if(&client_id, DisconnectReason::Kicked, |record| epoch.is_none_or(|e| e == record.epoch)),
             Operation::ChangeKeepAlive { client_id, epoch, keep_alive_s } => {
                 match self.records.get_mut(client_id.as_str()).filter(|record| record.is_held_by(owner, epoch)) {
                     Some(record) => {
@@ -56,12 +55,12 @@ impl PartitionState {
             }
             Operation::ChangeSessionExpiry { client_id, epoch, session_expiry_s } => {
                 let now = self.timeline.time;
-                let (records, mut endings) = self.endings();
-                let lives = |record: &&mut Record| record.online() || record.keeps_session(now);
+                let (records, mut endings) = self.split_for_disconnect();
+                let lives = |record: &&mut Record| record.online() || record.has_offline_session(now);
                 match records.get_mut(client_id.as_str()).filter(|record| record.epoch == epoch).filter(lives) {
                     Some(record) => {
                         record.change_session_expiry(session_expiry_s);
-                        endings.session_ends_otherwise(&client_id, record);
+                        endings.apply_expiry_change(&client_id, record);
                         Outcome::Changed
                     }
                     None => Outcome::NotCurrent,
@@ -71,10 +70,10 @@ impl PartitionState {
     }
 
     /// Returns the outcome for an operation whose sequence number was already applied.
-    pub(crate) fn answer_retry(&self, owner: Owner, number: OperationNumber, operation: &Operation) -> Outcome {
+    pub(crate) fn outcome_of_retry(&self, owner: Owner, number: OperationNumber, operation: &Operation) -> Outcome {
         let claimed = |details: &ClaimDetails, kind: ClaimKind| {
             let record = self.records.get(details.client_id.as_str());
-            let held = record.and_then(|record| Some(kind.outcome(record, record.answers_retry(owner, number)?)));
+            let held = record.and_then(|record| Some(kind.outcome(record, record.match_retried_claim(owner, number)?)));
             held.unwrap_or(Outcome::ClaimedAndGone)
         };
         match operation {
@@ -101,34 +100,35 @@ impl PartitionState {
 
     fn claim(&mut self, owner: Owner, number: OperationNumber, details: ClaimDetails, kind: ClaimKind) -> Outcome {
         let now = self.timeline.time;
-        let (records, mut endings) = self.endings();
+        let (records, mut endings) = self.split_for_disconnect();
         let mut displaced = None;
         let mut prev_epoch = None;
         let mut before = None;
         let mut resumed = None;
         if let Some(record) = records.get_mut(details.client_id.as_str()) {
             prev_epoch = Some(record.epoch);
-            let is_guarded = record.online() || (kind >= ClaimKind::Guarded && record.keeps_session(now));
+            let is_guarded = record.online() || (kind >= ClaimKind::Guarded && record.has_offline_session(now));
             if is_guarded && details.bind_account && record.username() != details.username {
                 return Outcome::Refused(Refusal::OtherAccount);
             }
             resumed = record.session_resumed_by(&details, now);
             if record.online() {
-                displaced = Some(Displaced { owner: record.owner, epoch: record.epoch });
-                let reason = reason_of_takeover(details.clean_start);
+                displaced = Some(ReplacedClaim { owner: record.owner, epoch: record.epoch });
+                let reason = takeover_reason(details.clean_start);
                 let successor = Successor::Connection { clean_start: details.clean_start };
-                endings.end(&details.client_id, record, reason, successor);
+                endings.end_claim(&details.client_id, record, reason, successor);
             } else {
                 before = record.offline().filter(|_| kind >= ClaimKind::Guarded);
-                endings.settle_waiting_will(&details.client_id, record, details.clean_start);
+                endings.handle_will_on_reconnect(&details.client_id, record, details.clean_start);
             }
         }
         self.last_epoch = Epoch(self.last_epoch.0.saturating_add(1));
         let epoch = self.last_epoch;
-        let facts = ConnectionFacts::of(&details, self.timeline.time, prev_epoch);
+        let facts = ConnectionDetails::from_claim(&details, self.timeline.time, prev_epoch);
         self.timeline.record(&details.client_id, (epoch, owner), Transition::Connected, Some(&facts));
         let session = if kind == ClaimKind::Session { resumed.unwrap_or(epoch) } else { Epoch(0) };
-        let (client_id, record) = Record::claimed(details, (epoch, owner, number), facts, displaced, before, session);
+        let (client_id, record) =
+            Record::from_claim(details, (epoch, owner, number), facts, displaced, before, session);
         let outcome = kind.outcome(&record, displaced);
         self.records.insert(client_id, record);
         self.online = self.online.saturating_add(1);
@@ -136,16 +136,16 @@ impl PartitionState {
     }
 
     /// Ends the client's claim if it is online and the predicate `concerns` accepts its record.
-    fn end_current(
+    fn end_claim_if(
         &mut self,
         client_id: &ClientId,
         reason: DisconnectReason,
         concerns: impl FnOnce(&Record) -> bool,
     ) -> Outcome {
-        let (records, mut endings) = self.endings();
+        let (records, mut endings) = self.split_for_disconnect();
         match records.get_mut(client_id.as_str()) {
             Some(record) if record.online() && concerns(record) => {
-                endings.end(client_id, record, reason, Successor::None);
+                endings.end_claim(client_id, record, reason, Successor::None);
                 Outcome::Ended { owner: record.owner, epoch: record.epoch }
             }
             _ => Outcome::NotCurrent,

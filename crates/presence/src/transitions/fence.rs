@@ -1,6 +1,6 @@
 //! Fencing: one log entry declares incarnations of a node dead and takes all their clients offline.
 
-use crate::{PartitionState, transitions::ending::Successor};
+use crate::{PartitionState, transitions::disconnect::Successor};
 use rollcall_types::{DisconnectReason, Incarnation, NodeId};
 
 impl PartitionState {
@@ -13,10 +13,10 @@ impl PartitionState {
         self.fences.insert(node, up_to);
         // Every operation of a fenced incarnation is rejected, so its sequence numbers are no longer needed.
         self.numbers.retain(|owner, _| owner.node != node || owner.incarnation > up_to);
-        let (records, mut endings) = self.endings();
+        let (records, mut endings) = self.split_for_disconnect();
         records.for_each_mut(|client_id, record| {
             if record.online() && record.owner.node == node && record.owner.incarnation <= up_to {
-                endings.end(client_id, record, DisconnectReason::NodeLost, Successor::NoneAfterNodeLoss);
+                endings.end_claim(client_id, record, DisconnectReason::NodeLost, Successor::NoneAfterNodeLoss);
             }
         });
     }

@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 /// The progress of the scan for expired records, and the time that determines when another pass is useful.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Forgetting {
+pub(crate) struct ExpiryScan {
     /// The last client scanned in the current pass.
     pub(crate) cursor: Option<ClientId>,
     /// No record can be deleted before this time plus the retention period.
@@ -17,19 +17,19 @@ pub(crate) struct Forgetting {
     oldest_in_pass: Option<ClusterTime>,
 }
 
-impl Forgetting {
+impl ExpiryScan {
     /// Records that a client whose record can expire went offline. The next pass determines whether its session extends
     /// the retention.
-    pub(crate) fn note_offline(&mut self, at: ClusterTime) {
+    pub(crate) fn record_offline(&mut self, at: ClusterTime) {
         self.oldest = earlier(self.oldest, at);
-        self.keep(at);
+        self.update_pass_oldest(at);
     }
 
     fn start_pass(&mut self) {
         self.oldest_in_pass = None;
     }
 
-    fn keep(&mut self, at: ClusterTime) {
+    fn update_pass_oldest(&mut self, at: ClusterTime) {
         self.oldest_in_pass = earlier(self.oldest_in_pass, at);
     }
 
@@ -49,7 +49,7 @@ fn earlier(known: Option<ClusterTime>, at: ClusterTime) -> Option<ClusterTime> {
 
 impl PartitionState {
     /// Scans the next `limit` records and deletes the expired ones.
-    pub(crate) fn forget(&mut self, keep_ms: u64, limit: u32) {
+    pub(crate) fn delete_expired_records(&mut self, keep_ms: u64, limit: u32) {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         if self.forgetting.cursor.is_none() {
             self.forgetting.start_pass();
@@ -61,10 +61,10 @@ impl PartitionState {
         let stopped_at = page.last().map(|(client_id, _)| (*client_id).clone());
         let mut over = Vec::new();
         for (client_id, record) in page {
-            if record.is_over(now, keep_ms) {
+            if record.is_expired(now, keep_ms) {
                 over.push(client_id.clone());
-            } else if let Some(at) = record.counts_as_offline_since(keep_ms) {
-                self.forgetting.keep(at);
+            } else if let Some(at) = record.retention_start(keep_ms) {
+                self.forgetting.update_pass_oldest(at);
             }
         }
         for client_id in over {

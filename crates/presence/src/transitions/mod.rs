@@ -1,7 +1,7 @@
 //! The state transitions that commands cause in a partition.
 
 pub(crate) mod claim;
-pub(crate) mod ending;
+pub(crate) mod disconnect;
 pub(crate) mod fence;
 pub(crate) mod forget;
 pub(crate) mod restore;

@@ -3,7 +3,7 @@
 //!
 //! The caller reads the backup file and decides which parts to apply, and in which order.
 
-use crate::{PartitionState, Record, record::Presence, transitions::will::WaitingWill};
+use crate::{PartitionState, Record, record::Presence, transitions::will::ScheduledWill};
 use rollcall_types::{ClientId, Epoch, Incarnation, NodeId, Will};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -33,13 +33,13 @@ impl PartitionState {
             self.fence(node, Incarnation(u64::MAX));
         }
         let PartitionState { last_epoch, records, mut wills, real_time, .. } = self;
-        let clients = records.into_all().map(move |(client_id, mut record)| {
+        let clients = records.into_entries().map(move |(client_id, mut record)| {
             let waiting = record.will_due().and_then(|due| wills.take(due, record.epoch));
             record.session = Epoch(0);
             // The new cluster's time starts from wall-clock time.
             if let Presence::Offline { at, will_due, .. } = &mut record.presence {
-                *at = real_time.at(*at);
-                *will_due = will_due.map(|due| real_time.at(due));
+                *at = real_time.to_wall_clock(*at);
+                *will_due = will_due.map(|due| real_time.to_wall_clock(due));
             }
             RestoredClient { client_id, record, will: waiting.map(|waiting| waiting.will) }
         });
@@ -48,7 +48,7 @@ impl PartitionState {
 
     /// Returns true if this partition has never had a client.
     #[must_use]
-    pub fn is_untouched(&self) -> bool {
+    pub fn is_unused(&self) -> bool {
         self.last_epoch == Epoch(0) && self.records.is_empty()
     }
 
@@ -66,13 +66,13 @@ impl PartitionState {
             }
             match (*will_due, will) {
                 (Some(due), Some(will)) => {
-                    self.wills.wait(due, epoch, WaitingWill { client_id: client_id.clone(), owner, will });
+                    self.wills.schedule(due, epoch, ScheduledWill { client_id: client_id.clone(), owner, will });
                 }
                 _ => *will_due = None,
             }
             self.last_epoch = self.last_epoch.max(epoch);
-            if record.is_forgettable() {
-                self.forgetting.note_offline(at);
+            if record.can_expire() {
+                self.forgetting.record_offline(at);
             }
             self.records.insert(client_id, record);
         }

@@ -1,7 +1,7 @@
 //! Schedules the wills of disconnected clients. Each will is keyed by its due time and its connection's epoch, so that
 //! it fires only once.
 //!
-//! `ending.rs` decides whether a disconnect triggers the will.
+//! `disconnect.rs` decides whether a disconnect triggers the will.
 
 use crate::{PartitionState, Transition, record::Presence, split_will_owner};
 use rollcall_types::{ClientId, ClusterTime, Epoch, Owner, Will};
@@ -10,29 +10,29 @@ use std::collections::BTreeMap;
 
 /// The scheduled wills, ordered by due time. Each client has at most one, so the number of records bounds their number.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct WaitingWills {
-    pub(crate) by_due: BTreeMap<(ClusterTime, Epoch), WaitingWill>,
+pub(crate) struct WillSchedule {
+    pub(crate) by_due: BTreeMap<(ClusterTime, Epoch), ScheduledWill>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct WaitingWill {
+pub(crate) struct ScheduledWill {
     pub(crate) client_id: ClientId,
     pub(crate) owner: Owner,
     pub(crate) will: Box<Will>,
 }
 
-impl WaitingWills {
-    pub(crate) fn wait(&mut self, due: ClusterTime, epoch: Epoch, will: WaitingWill) {
+impl WillSchedule {
+    pub(crate) fn schedule(&mut self, due: ClusterTime, epoch: Epoch, will: ScheduledWill) {
         self.by_due.insert((due, epoch), will);
     }
 
     /// Removes a will before it is due, because it was cancelled or its session ended.
-    pub(crate) fn take(&mut self, due: ClusterTime, epoch: Epoch) -> Option<WaitingWill> {
+    pub(crate) fn take(&mut self, due: ClusterTime, epoch: Epoch) -> Option<ScheduledWill> {
         self.by_due.remove(&(due, epoch))
     }
 
     /// Removes and returns the earliest will that is due at `now`.
-    pub(crate) fn take_due(&mut self, now: ClusterTime) -> Option<(Epoch, WaitingWill)> {
+    pub(crate) fn take_due(&mut self, now: ClusterTime) -> Option<(Epoch, ScheduledWill)> {
         let first = self.by_due.first_entry().filter(|entry| entry.key().0 <= now)?;
         let ((_, epoch), will) = first.remove_entry();
         Some((epoch, will))
@@ -45,7 +45,7 @@ impl WaitingWills {
 
 /// A client's will that has not been published or cancelled yet.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct OwedWill {
+pub struct PendingWill {
     pub will: Will,
     /// When the will is due; `None` while the client is connected.
     pub due: Option<ClusterTime>,
@@ -54,22 +54,22 @@ pub struct OwedWill {
 impl PartitionState {
     /// Returns the will of the client's connection, or the will that is scheduled after its disconnect.
     #[must_use]
-    pub fn will_of(&self, client_id: &str) -> Option<OwedWill> {
+    pub fn will_of(&self, client_id: &str) -> Option<PendingWill> {
         let record = self.record(client_id)?;
         let as_given = |will: &Will| Will { message: split_will_owner(will).0, delay_s: will.delay_s };
         if let Some(will) = record.will() {
-            return Some(OwedWill { will: as_given(will), due: None });
+            return Some(PendingWill { will: as_given(will), due: None });
         }
         let due = record.will_due()?;
         let waiting = self.wills.by_due.get(&(due, record.epoch()))?;
-        Some(OwedWill { will: as_given(&waiting.will), due: Some(due) })
+        Some(PendingWill { will: as_given(&waiting.will), due: Some(due) })
     }
 
     /// Moves up to `limit` due wills to the feed, earliest first.
     pub(crate) fn fire_wills(&mut self, limit: u32) {
         for _ in 0..limit {
             let Some((epoch, waiting)) = self.wills.take_due(self.timeline.time) else { break };
-            let WaitingWill { client_id, owner, will } = waiting;
+            let ScheduledWill { client_id, owner, will } = waiting;
             if let Some(record) = self.records.get_mut(client_id.as_str()).filter(|record| record.epoch == epoch)
                 && let Presence::Offline { will_due, .. } = &mut record.presence
             {

@@ -5,8 +5,8 @@
 
 use crate::world::{client, details, owner, will};
 use rollcall_presence::{
-    Batch, Housekeeping, Operation, Outcome, PartitionCommand, PartitionLimits, PartitionState, Refusal, Transition,
-    invariants::{self, InvariantWatch, check_cheap, epochs_only_grow_between},
+    Batch, MaintenanceStep, Operation, Outcome, PartitionCommand, PartitionLimits, PartitionState, Refusal, Transition,
+    invariants::{self, InvariantCheckpoint, check_incremental, epochs_only_grow_between},
 };
 use rollcall_types::{
     ClusterTime, DisconnectReason, Epoch, Incarnation, LogIndex, NodeId, OperationNumber, Owner, PartitionId,
@@ -104,9 +104,9 @@ impl Model for SmallWorld {
             Action::Claim(by, id) => next.deliver(by, claim_of(id)),
             Action::Release(by, id, epoch) => next.deliver(by, release_of(id, epoch)),
             Action::Fence(node) => {
-                next.apply(now, Vec::new(), vec![Housekeeping::Fence { node, up_to: Incarnation(1) }]);
+                next.apply(now, Vec::new(), vec![MaintenanceStep::Fence { node, up_to: Incarnation(1) }]);
             }
-            Action::FireWill => _ = next.apply(now, Vec::new(), vec![Housekeeping::FireWills { limit: 1 }]),
+            Action::FireWill => _ = next.apply(now, Vec::new(), vec![MaintenanceStep::FireWills { limit: 1 }]),
             Action::Wait => _ = next.apply(now.plus_ms(u64::from(WILL_DELAY_S) * 1000), Vec::new(), Vec::new()),
         }
         (next != *last).then_some(next)
@@ -132,7 +132,7 @@ impl Model for SmallWorld {
             Property::sometimes("a claim is displaced", |_, m: &Moment| m.saw_end(R::Takeovered)),
             Property::sometimes("a claim is lost with its node", |_, m: &Moment| m.saw_end(R::NodeLost)),
             Property::sometimes("a claim is released", |_, m: &Moment| m.saw_end(R::ConnectionLost)),
-            Property::sometimes("a will waits", |_, m: &Moment| m.state.wills_waiting() > 0),
+            Property::sometimes("a will waits", |_, m: &Moment| m.state.scheduled_will_count() > 0),
             Property::sometimes("a delayed will fires", |_, m: &Moment| {
                 m.transitions().iter().any(|(id, _, what)| id == "bus" && matches!(what, Transition::WillDue(_)))
             }),
@@ -180,16 +180,16 @@ impl Moment {
 
     /// Applies a log entry and holds the step against the promises. An entry that changes nothing is dropped again, its
     /// place in the log included.
-    fn apply(&mut self, at: ClusterTime, batches: Vec<Batch>, housekeeping: Vec<Housekeeping>) -> Vec<Vec<Outcome>> {
+    fn apply(&mut self, at: ClusterTime, batches: Vec<Batch>, housekeeping: Vec<MaintenanceStep>) -> Vec<Vec<Outcome>> {
         let before = self.state.clone();
-        let mut watch = InvariantWatch::new(&before);
+        let mut watch = InvariantCheckpoint::new(&before);
         let command = PartitionCommand { at, batches, housekeeping };
         let outcomes = self.state.apply(before.applied_index(), command.clone());
         if self.state != before {
             self.state = before.clone();
             self.state.apply(LogIndex(before.applied_index().0 + 1), command);
         }
-        let step = epochs_only_grow_between(&before, &self.state).and(check_cheap(&mut watch, &self.state));
+        let step = epochs_only_grow_between(&before, &self.state).and(check_incremental(&mut watch, &self.state));
         self.wrong = step.err().map(|violation| violation.to_string());
         outcomes
     }

@@ -1,7 +1,7 @@
 //! Large partitions: a node's death and the forgetting after it.
 
 use crate::world::{World, claim, owner};
-use rollcall_presence::{Batch, Housekeeping, PartitionCommand, invariants::check};
+use rollcall_presence::{Batch, MaintenanceStep, PartitionCommand, invariants::check};
 use rollcall_types::{ClusterTime, Incarnation, NodeId, OperationNumber};
 
 const CLIENTS: u64 = 1_000_000;
@@ -26,7 +26,7 @@ fn a_million_clients_of_a_dead_node_go_offline_with_one_entry_and_are_forgotten_
     ));
     assert_eq!(world.state.online_count(), CLIENTS + 1);
 
-    let fence = Housekeeping::Fence { node: NodeId(1), up_to: Incarnation(1) };
+    let fence = MaintenanceStep::Fence { node: NodeId(1), up_to: Incarnation(1) };
     world.apply_unchecked(world.command(Vec::new(), vec![fence]));
     assert_eq!(world.state.online_count(), 1);
     assert_eq!(world.state.claims_of(dying).count(), 0);
@@ -38,7 +38,7 @@ fn a_million_clients_of_a_dead_node_go_offline_with_one_entry_and_are_forgotten_
         pages += 1;
         assert!(pages <= CLIENTS / u64::from(PAGE) + 1, "forgetting does not end");
         let before = world.state.record_count();
-        let forget = Housekeeping::Forget { keep_ms: KEEP_MS, limit: PAGE };
+        let forget = MaintenanceStep::Forget { keep_ms: KEEP_MS, limit: PAGE };
         world.apply_unchecked(PartitionCommand {
             at: ClusterTime(KEEP_MS + 1),
             batches: Vec::new(),

@@ -2,8 +2,8 @@
 //! searching through history. Slow, and independent of the real state's structures.
 
 use rollcall_presence::{
-    Batch, ClaimDetails, ConnectionFacts, Displaced, FeedEntry, Housekeeping, Operation, Outcome, PartitionCommand,
-    Refusal, Transition, UnpackedFacts,
+    Batch, ClaimDetails, ConnectionDetails, FeedEntry, MaintenanceStep, Operation, Outcome, PartitionCommand, Refusal,
+    ReplacedClaim, Transition, UnpackedConnectionDetails,
 };
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, OperationNumber,
@@ -38,8 +38,8 @@ pub(crate) struct Claim {
     /// It went on with the session of the claim before it.
     resumed: bool,
     number: u64,
-    displaced: Option<Displaced>,
-    facts: ConnectionFacts,
+    displaced: Option<ReplacedClaim>,
+    facts: ConnectionDetails,
 }
 
 impl Naive {
@@ -48,11 +48,11 @@ impl Naive {
         self.now = self.now.max(command.at.0);
         for step in command.housekeeping {
             match step {
-                Housekeeping::Fence { node, up_to } => self.fence(node, up_to),
-                Housekeeping::FireWills { limit } => (0..limit).for_each(|_| self.fire_next_will()),
-                Housekeeping::Forget { keep_ms, limit } => self.forget(keep_ms, limit),
+                MaintenanceStep::Fence { node, up_to } => self.fence(node, up_to),
+                MaintenanceStep::FireWills { limit } => (0..limit).for_each(|_| self.fire_next_will()),
+                MaintenanceStep::Forget { keep_ms, limit } => self.forget(keep_ms, limit),
                 // Here everything is kept, and told in cluster time.
-                Housekeeping::BoundFeed { .. } | Housekeeping::RealTime { .. } => {}
+                MaintenanceStep::BoundFeed { .. } | MaintenanceStep::RealTime { .. } => {}
             }
         }
         command.batches.into_iter().map(|batch| self.apply_batch(batch)).collect()
@@ -155,7 +155,7 @@ impl Naive {
                 let Some(last) = last.filter(meant) else { return Outcome::NotCurrent };
                 let claim = &mut self.claims[last];
                 claim.details.session_expiry_s = session_expiry_s;
-                claim.facts = UnpackedFacts { session_expiry_s, ..claim.facts.clone().into() }.into();
+                claim.facts = UnpackedConnectionDetails { session_expiry_s, ..claim.facts.clone().into() }.into();
                 if let (Some(due), Some((at, _))) = (claim.will_due, claim.end) {
                     claim.will_due = Some(due.min(at + 1000 * u64::from(session_expiry_s)));
                 }
@@ -174,7 +174,7 @@ impl Naive {
                 let Some(held) = held else { return Outcome::NotCurrent };
                 let claim = &mut self.claims[held];
                 claim.details.keep_alive_s = keep_alive_s;
-                claim.facts = UnpackedFacts { keep_alive_s, ..claim.facts.clone().into() }.into();
+                claim.facts = UnpackedConnectionDetails { keep_alive_s, ..claim.facts.clone().into() }.into();
                 Outcome::Changed
             }
         }
@@ -199,7 +199,7 @@ impl Naive {
             if details.bind_account && self.claims[old].details.username != details.username {
                 return Outcome::Refused(Refusal::OtherAccount);
             }
-            displaced = Some(Displaced { owner: self.claims[old].owner, epoch: self.claims[old].epoch });
+            displaced = Some(ReplacedClaim { owner: self.claims[old].owner, epoch: self.claims[old].epoch });
             self.end(old, if details.clean_start { DisconnectReason::Discarded } else { DisconnectReason::Takeovered });
             before = self.claims[old].end;
         }
@@ -214,7 +214,7 @@ impl Naive {
         }
         self.last_epoch += 1;
         let epoch = Epoch(self.last_epoch);
-        let facts = UnpackedFacts {
+        let facts = UnpackedConnectionDetails {
             connected_at: ClusterTime(self.now),
             prev_epoch: self.last_claim(id.as_str()).map(|before| before.epoch),
             username: details.username.as_str().into(),
@@ -224,7 +224,7 @@ impl Naive {
             protocol: details.protocol,
             clean_start: details.clean_start,
         };
-        let facts = ConnectionFacts::from(facts);
+        let facts = ConnectionDetails::from(facts);
         self.tell(&id, (epoch, owner), Transition::Connected, Some(&facts));
         self.claims.push(Claim {
             epoch,
@@ -325,7 +325,7 @@ impl Naive {
         id: &ClientId,
         (epoch, owner): (Epoch, Owner),
         transition: Transition,
-        facts: Option<&ConnectionFacts>,
+        facts: Option<&ConnectionDetails>,
     ) {
         let index = LogIndex(self.index);
         let told = self.feed.iter().rev().take_while(|entry| entry.position.index == index).count();

@@ -2,7 +2,7 @@
 
 use crate::world::{client, details, owner, will};
 use rollcall_presence::{
-    Batch, ClaimDetails, FeedEntry, Housekeeping, Operation, Outcome, PartitionState, Record, Refusal, Status,
+    Batch, ClaimDetails, FeedEntry, MaintenanceStep, Operation, Outcome, PartitionState, Record, Refusal, Status,
     Transition,
 };
 use rollcall_types::{
@@ -17,7 +17,7 @@ pub(crate) enum Line {
     /// `1.1 #1 claim car; kick bus`: a batch of node 1, incarnation 1, from number 1 on.
     Batch(Batch),
     /// `fence 1 up to 2`, `fire 10`, `forget older than 1000 limit 10`, `bound feed 4`.
-    Step(Housekeeping),
+    Step(MaintenanceStep),
     /// `feed after 1.0 limit 5`, `feed from the start`.
     Feed(Option<FeedPosition>, usize),
     /// `status car`.
@@ -39,13 +39,13 @@ pub(crate) fn parse(line: &str) -> Line {
     match words.as_slice() {
         ["at", ms] => Line::At(number(ms)),
         ["fence", node, "up", "to", incarnation] => {
-            Line::Step(Housekeeping::Fence { node: NodeId(number(node)), up_to: Incarnation(number(incarnation)) })
+            Line::Step(MaintenanceStep::Fence { node: NodeId(number(node)), up_to: Incarnation(number(incarnation)) })
         }
-        ["fire", limit] => Line::Step(Housekeeping::FireWills { limit: number(limit) }),
+        ["fire", limit] => Line::Step(MaintenanceStep::FireWills { limit: number(limit) }),
         ["forget", "older", "than", keep_ms, "limit", limit] => {
-            Line::Step(Housekeeping::Forget { keep_ms: number(keep_ms), limit: number(limit) })
+            Line::Step(MaintenanceStep::Forget { keep_ms: number(keep_ms), limit: number(limit) })
         }
-        ["bound", "feed", entries] => Line::Step(Housekeeping::BoundFeed { entries_max: number(entries) }),
+        ["bound", "feed", entries] => Line::Step(MaintenanceStep::BoundFeed { entries_max: number(entries) }),
         ["feed", "from", "the", "start"] => Line::Feed(None, usize::MAX),
         ["feed", "after", position, "limit", limit] => Line::Feed(Some(parse_position(position)), number(limit)),
         ["status", id] => Line::Status((*id).to_owned()),
@@ -214,7 +214,7 @@ pub(crate) fn write_summary(state: &PartitionState, owners: &[Owner]) -> Vec<Str
         state.time().0,
         state.online_count(),
         state.record_count(),
-        state.wills_waiting(),
+        state.scheduled_will_count(),
         time(state.next_will_due()),
         time(state.oldest_offline()),
     )];

@@ -6,7 +6,7 @@ use proptest::{
     prelude::{Just, Strategy, any},
     prop_oneof, proptest, sample,
 };
-use rollcall_presence::{Batch, ClientFacts, ClientFilter, ClientPage, ClientPageLimits, Operation, PagePlace};
+use rollcall_presence::{Batch, ClientFilter, ClientPage, ClientPageLimits, ClientSummary, Operation, PageCursor};
 use rollcall_types::{ClusterTime, DisconnectReason, NodeId, OperationNumber, Protocol, partition_of};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +14,7 @@ use std::{
 };
 
 const PARTITIONS: u16 = 3;
-const WIDE: ClientPageLimits = ClientPageLimits { clients: 1000, bytes: 1 << 20, looks: 10_000 };
+const WIDE: ClientPageLimits = ClientPageLimits { clients: 1000, bytes: 1 << 20, records_scanned: 10_000 };
 
 /// A few partitions with the clients that fall to them.
 struct Cluster(Vec<World>);
@@ -39,7 +39,7 @@ impl Cluster {
     }
 
     /// As a node asks: every partition for a part, and all parts put together.
-    fn page(&self, filter: &ClientFilter, from: Option<&PagePlace>, limits: ClientPageLimits) -> ClientPage {
+    fn page(&self, filter: &ClientFilter, from: Option<&PageCursor>, limits: ClientPageLimits) -> ClientPage {
         let parts = self.0.iter().map(|world| world.state.clients_page(filter, from, limits)).collect();
         ClientPage::merged(parts, limits.clients)
     }
@@ -54,7 +54,7 @@ impl Cluster {
         let mut pages: Vec<ClientPage> = Vec::new();
         loop {
             let from = pages.last().and_then(|page| page.next.as_ref());
-            let from = from.map(|id| PagePlace { after: id.as_str().to_owned(), and_all_it_begins: false });
+            let from = from.map(|id| PageCursor { after: id.as_str().to_owned(), and_all_it_begins: false });
             let page = self.page(filter, from.as_ref(), limits);
             assert!(page.clients.len() <= limits.clients.max(1));
             let end = page.next.is_none();
@@ -83,10 +83,10 @@ fn id(number: u8) -> String {
 }
 
 fn limits() -> impl Strategy<Value = ClientPageLimits> {
-    (1_usize..8, 1_usize..60, 1_usize..12).prop_map(|(clients, bytes, looks)| ClientPageLimits {
+    (1_usize..8, 1_usize..60, 1_usize..12).prop_map(|(clients, bytes, records_scanned)| ClientPageLimits {
         clients,
         bytes,
-        looks,
+        records_scanned,
     })
 }
 
@@ -178,8 +178,8 @@ fn every_filter_holds_and_all_that_is_known_is_told() {
     assert_eq!(listed(ClientFilter { since: Some(ClusterTime(1000)), ..any() }), ["a", "b", "c"]);
     assert_eq!(listed(ClientFilter { since: Some(ClusterTime(1001)), ..any() }), ["a"]);
     assert_eq!(listed(ClientFilter { online: Some(true), node: Some(NodeId(2)), ..any() }), ["b"]);
-    let gone = world.state.facts(&client("a")).unwrap();
-    let expected = ClientFacts {
+    let gone = world.state.client_summary(&client("a")).unwrap();
+    let expected = ClientSummary {
         client_id: client("a"),
         epoch: rollcall_types::Epoch(1),
         node: None,
@@ -191,9 +191,9 @@ fn every_filter_holds_and_all_that_is_known_is_told() {
     };
     assert_eq!(gone, expected);
     assert!(!gone.online() && gone.offline().is_some_and(|end| end.at == ClusterTime(2000)));
-    let there = world.state.facts(&client("b")).unwrap();
+    let there = world.state.client_summary(&client("b")).unwrap();
     assert_eq!((there.online(), there.node, there.since), (true, Some(NodeId(2)), ClusterTime(1000)));
-    assert_eq!(world.state.facts(&client("never")), None);
+    assert_eq!(world.state.client_summary(&client("never")), None);
 }
 
 #[test]
@@ -203,10 +203,10 @@ fn a_search_that_finds_nothing_stops_after_so_many_looks_and_goes_on_there() {
         world.operate(owner(1, 1), claim(&format!("c{number}")));
     }
     let nobody = ClientFilter { username: Some("nobody".into()), ..ClientFilter::default() };
-    let limits = ClientPageLimits { looks: 4, ..WIDE };
+    let limits = ClientPageLimits { records_scanned: 4, ..WIDE };
     let page = world.state.clients_page(&nobody, None, limits);
     assert_eq!((page.clients.len(), page.next), (0, Some(client("c3"))));
-    let from = PagePlace { after: "c7".into(), and_all_it_begins: false };
+    let from = PageCursor { after: "c7".into(), and_all_it_begins: false };
     let page = world.state.clients_page(&nobody, Some(&from), limits);
     assert_eq!((page.clients.len(), page.next), (0, None), "the end is told although nothing was found");
 }
@@ -217,7 +217,7 @@ fn a_place_may_stand_for_all_that_begins_with_it() {
     for id in ["a", "b", "b1", "b2", "c"] {
         world.operate(owner(1, 1), claim(id));
     }
-    let from = PagePlace { after: "b".into(), and_all_it_begins: true };
+    let from = PageCursor { after: "b".into(), and_all_it_begins: true };
     let page = world.state.clients_page(&ClientFilter::default(), Some(&from), WIDE);
     assert_eq!(ids(&[page]), ["c"]);
 }
@@ -227,12 +227,12 @@ fn a_place_may_stand_for_all_that_begins_with_it() {
 fn a_full_page_looks_at_no_more_clients_than_it_holds() {
     let mut cluster = Cluster::new();
     (0..300).for_each(|number| cluster.connect(&format!("c{number:04}")));
-    let limits = ClientPageLimits { clients: 20, looks: 20, ..WIDE };
+    let limits = ClientPageLimits { clients: 20, records_scanned: 20, ..WIDE };
     let pages = cluster.pages(&ClientFilter::default(), limits, |_, _| {});
     assert_eq!((pages.len(), ids(&pages).len()), (15, 300));
     // A prefix in the middle costs nothing of what stands before it, and its end is seen without a look behind it.
     let prefix = ClientFilter { prefix: "c029".into(), ..ClientFilter::default() };
-    let page = cluster.page(&prefix, None, ClientPageLimits { looks: 10, ..WIDE });
+    let page = cluster.page(&prefix, None, ClientPageLimits { records_scanned: 10, ..WIDE });
     assert_eq!((page.clients.len(), page.next), (10, None));
 }
 
@@ -254,7 +254,7 @@ fn a_page_of_a_thousand_at_a_million_clients_is_there_in_less_than_50_ms() {
             world.apply_unchecked(world.command(vec![batch], Vec::new()));
         }
     }
-    let from = PagePlace { after: "VIN5".into(), and_all_it_begins: false };
+    let from = PageCursor { after: "VIN5".into(), and_all_it_begins: false };
     // The best of a few: what else this machine does is no part of it.
     let took = (0..5).map(|_| {
         let began = Instant::now();

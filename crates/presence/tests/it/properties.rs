@@ -11,7 +11,7 @@ use proptest::{
     test_runner::{Config, TestRunner},
 };
 use rollcall_presence::{
-    Batch, FeedGap, Housekeeping, Operation, Outcome, PartitionCommand, PartitionLimits, Refusal, Status, Transition,
+    Batch, FeedGap, MaintenanceStep, Operation, Outcome, PartitionCommand, PartitionLimits, Refusal, Status, Transition,
 };
 use rollcall_types::{ClusterTime, DisconnectReason, Epoch, Incarnation, NodeId, OperationNumber, Owner};
 use std::{cell::RefCell, collections::BTreeSet, ops::Bound};
@@ -133,11 +133,12 @@ fn command(sketch: Sketch, naive: &Naive) -> PartitionCommand {
         Batch { owner: by, first: OperationNumber(first), operations }
     });
     let housekeeping = sketch.steps.iter().map(|step| match *step {
-        StepSketch::Fence { node, further } => {
-            Housekeeping::Fence { node: NodeId(node), up_to: Incarnation((fenced(node) + further).saturating_sub(1)) }
-        }
-        StepSketch::FireWills { limit } => Housekeeping::FireWills { limit },
-        StepSketch::Forget { keep_ms, limit } => Housekeeping::Forget { keep_ms, limit },
+        StepSketch::Fence { node, further } => MaintenanceStep::Fence {
+            node: NodeId(node),
+            up_to: Incarnation((fenced(node) + further).saturating_sub(1)),
+        },
+        StepSketch::FireWills { limit } => MaintenanceStep::FireWills { limit },
+        StepSketch::Forget { keep_ms, limit } => MaintenanceStep::Forget { keep_ms, limit },
     });
     PartitionCommand {
         at: ClusterTime(naive.now.saturating_add_signed(sketch.elapsed_ms)),
@@ -282,7 +283,7 @@ fn compare(world: &World, naive: &Naive, limits: PartitionLimits) {
         assert_eq!(record.username(), claim.details.username);
         assert_eq!(record.keep_alive_s(), claim.details.keep_alive_s);
         assert_eq!(record.offline().map(|offline| (offline.at.0, offline.reason)), claim.end);
-        assert_eq!(record.last_end().map(|end| (end.at.0, end.reason)), claim.end.or(claim.before));
+        assert_eq!(record.last_disconnect().map(|end| (end.at.0, end.reason)), claim.end.or(claim.before));
         assert_eq!(record.will_due().map(|due| due.0), claim.will_due);
         assert_eq!(record.will(), claim.details.will.as_ref().filter(|_| online));
     }
@@ -290,7 +291,7 @@ fn compare(world: &World, naive: &Naive, limits: PartitionLimits) {
     assert_eq!(state.statuses(&all), all.each_ref().map(|id| state.status(id.as_str())));
     let due = |waiting: Vec<u64>| waiting.into_iter().min().map(ClusterTime);
     let waiting: Vec<u64> = naive.claims.iter().filter_map(|claim| claim.will_due).collect();
-    assert_eq!((state.wills_waiting(), state.next_will_due()), (waiting.len(), due(waiting)));
+    assert_eq!((state.scheduled_will_count(), state.next_will_due()), (waiting.len(), due(waiting)));
     for by in (1..=NODES).flat_map(|node| (0..20).map(move |incarnation| owner(node, incarnation))) {
         assert_eq!(state.last_applied_number(by).0, naive.last_number(by));
         let mut held: Vec<_> =

@@ -2,8 +2,8 @@
 
 use crate::world::{World, claim, details, owner, release, will};
 use rollcall_presence::{
-    Housekeeping, Operation, Outcome, RESTORED_EPOCHS_SKIPPED, RestoredClient, Transition,
-    invariants::{InvariantWatch, check, check_cheap},
+    MaintenanceStep, Operation, Outcome, RESTORED_EPOCHS_SKIPPED, RestoredClient, Transition,
+    invariants::{InvariantCheckpoint, check, check_incremental},
 };
 use rollcall_types::{DisconnectReason, Epoch};
 
@@ -37,7 +37,7 @@ fn restored(old: World) -> World {
     let mut new = World::new(100);
     new.now = 2_000;
     new.apply(new.command(Vec::new(), Vec::new()));
-    assert!(new.state.is_untouched());
+    assert!(new.state.is_unused());
     new.state.restore(last, sent.clone());
     check(&new.state).unwrap();
     let once = new.state.clone();
@@ -50,7 +50,7 @@ fn restored(old: World) -> World {
 #[test]
 fn nobody_is_online_and_all_are_known() {
     let mut new = restored(old());
-    assert!(!new.state.is_untouched());
+    assert!(!new.state.is_unused());
     assert_eq!((new.state.online_count(), new.state.feed().len()), (0, 0));
     let ended = |id: &str| new.state.record(id).unwrap().offline().unwrap();
     assert_eq!((ended("online").reason, ended("online").at.0), (DisconnectReason::NodeLost, 1_000));
@@ -59,8 +59,8 @@ fn nobody_is_online_and_all_are_known() {
 
     // What the lost connection owed is fired once, and so is what waited.
     new.now = 100_000;
-    new.housekeep(Housekeeping::FireWills { limit: 10 });
-    new.housekeep(Housekeeping::FireWills { limit: 10 });
+    new.housekeep(MaintenanceStep::FireWills { limit: 10 });
+    new.housekeep(MaintenanceStep::FireWills { limit: 10 });
     let fired = new.state.feed().after(None, 10).unwrap();
     let fired: Vec<_> = fired.iter().map(|entry| (entry.client_id.as_str(), entry.epoch.0)).collect();
     assert_eq!(fired, [("online", 1), ("waits", 3)]);
@@ -80,10 +80,10 @@ fn epochs_go_on_above_all_that_were_told() {
 #[test]
 fn the_present_watch_begins_anew_where_epochs_were_left_out() {
     let mut new = World::new(10);
-    let mut watch = InvariantWatch::new(&new.state);
+    let mut watch = InvariantCheckpoint::new(&new.state);
     let (last, clients) = old().state.into_restored();
     new.state.restore(last, clients.collect());
-    let violation = check_cheap(&mut watch, &new.state).unwrap_err();
+    let violation = check_incremental(&mut watch, &new.state).unwrap_err();
     assert_eq!(violation.name, "epochs_only_grow");
-    check_cheap(&mut watch, &new.state).unwrap();
+    check_incremental(&mut watch, &new.state).unwrap();
 }

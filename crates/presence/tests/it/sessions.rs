@@ -1,7 +1,7 @@
 //! Which session a claim has across the loss of a node, a snapshot and a backup, and the bytes of format 6.
 
 use crate::world::{World, details, owner};
-use rollcall_presence::{ClaimDetails, Displaced, Housekeeping, Operation, Outcome};
+use rollcall_presence::{ClaimDetails, MaintenanceStep, Operation, Outcome, ReplacedClaim};
 use rollcall_test_stored_bytes::hold_in;
 use rollcall_types::{Epoch, Incarnation, NodeId};
 
@@ -20,9 +20,9 @@ fn session(world: &mut World, node: u64, id: &str) -> u64 {
 fn a_session_outlives_its_node_and_the_keeping_time_until_it_expires() {
     let mut world = World::new(100);
     assert_eq!(["b", "a"].map(|id| session(&mut world, 1, id)), [1, 2]);
-    world.housekeep(Housekeeping::Fence { node: NodeId(1), up_to: Incarnation(1) });
+    world.housekeep(MaintenanceStep::Fence { node: NodeId(1), up_to: Incarnation(1) });
     world.now = 59_999;
-    world.housekeep(Housekeeping::Forget { keep_ms: 0, limit: 100 });
+    world.housekeep(MaintenanceStep::Forget { keep_ms: 0, limit: 100 });
     world.restore();
     assert_eq!(session(&mut world, 2, "b"), 1);
     world.now = 60_000;
@@ -41,7 +41,7 @@ fn a_session_out_of_a_backup_goes_on_under_epoch_0() {
 
 #[test]
 fn what_format_6_says_is_read_and_written_as_ever() {
-    let displaced = Some(Displaced { owner: owner(2, 5), epoch: Epoch(8) });
+    let displaced = Some(ReplacedClaim { owner: owner(2, 5), epoch: Epoch(8) });
     let outcome = Outcome::SessionClaimed { epoch: Epoch(300), displaced, session: Epoch(7) };
     assert_eq!((claim("a").format_version(), outcome.format_version()), (6, 6));
     hold_in(6, "operation", &[("operation: a claim asks for its session", claim("a"))]);

@@ -1,7 +1,7 @@
 //! What a snapshot carries, and what any command, however odd, does to a state: never a panic.
 
 use crate::world::{World, claim, client, details, owner, release, round_trip, will};
-use rollcall_presence::{Batch, Housekeeping, Operation, Outcome, PartitionCommand, Refusal};
+use rollcall_presence::{Batch, MaintenanceStep, Operation, Outcome, PartitionCommand, Refusal};
 use rollcall_types::{ClusterTime, DisconnectReason, Epoch, Incarnation, LogIndex, NodeId, OperationNumber};
 
 /// A state in which every part holds something.
@@ -19,15 +19,15 @@ fn full() -> World {
     world.operate(owner(1, 1), release("b", 2, DisconnectReason::Normal));
     world.operate(owner(2, 3), Operation::Claim(Box::new(waiting)));
     world.operate(owner(2, 3), claim("d"));
-    world.housekeep(Housekeeping::Fence { node: NodeId(2), up_to: Incarnation(3) });
-    world.housekeep(Housekeeping::Forget { keep_ms: 0, limit: 2 });
+    world.housekeep(MaintenanceStep::Fence { node: NodeId(2), up_to: Incarnation(3) });
+    world.housekeep(MaintenanceStep::Forget { keep_ms: 0, limit: 2 });
     world
 }
 
 #[test]
 fn a_snapshot_carries_the_whole_state() {
     let mut world = full();
-    assert_eq!(world.state.wills_waiting(), 1);
+    assert_eq!(world.state.scheduled_will_count(), 1);
     assert!(world.state.feed().after(None, 1).is_err(), "the feed must have dropped something");
     assert_eq!(world.state.fenced_up_to(NodeId(2)), Some(Incarnation(3)));
     assert_eq!(round_trip(&world.state), world.state);
@@ -40,7 +40,7 @@ fn a_snapshot_carries_the_whole_state() {
         let retry = Batch { owner: owner(1, 1), first: OperationNumber(5), operations: vec![claim("a")] };
         let outcomes = world.apply(world.command(vec![retry], Vec::new()));
         assert!(matches!(outcomes[0][0], Outcome::Claimed { epoch: Epoch(5), displaced: Some(_) }));
-        world.housekeep(Housekeeping::Forget { keep_ms: 0, limit: 1 });
+        world.housekeep(MaintenanceStep::Forget { keep_ms: 0, limit: 1 });
         assert_eq!(world.state.record("b").map(|record| record.online()), Some(false), "b lies before the cursor");
     }
     assert_eq!(world.state, original.state);
@@ -68,9 +68,9 @@ fn the_greatest_numbers_and_times_are_applied_without_a_panic() {
         },
     ];
     let housekeeping = vec![
-        Housekeeping::Forget { keep_ms: greatest, limit: u32::MAX },
-        Housekeeping::FireWills { limit: u32::MAX },
-        Housekeeping::Fence { node: NodeId(greatest), up_to: Incarnation(greatest - 1) },
+        MaintenanceStep::Forget { keep_ms: greatest, limit: u32::MAX },
+        MaintenanceStep::FireWills { limit: u32::MAX },
+        MaintenanceStep::Fence { node: NodeId(greatest), up_to: Incarnation(greatest - 1) },
     ];
     let command = PartitionCommand { at: ClusterTime(greatest), batches, housekeeping };
     let outcomes = world.apply(command);

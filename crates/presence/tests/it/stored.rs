@@ -7,9 +7,9 @@ use crate::{
     world::{client, owner},
 };
 use rollcall_presence::{
-    Batch, ClaimDetails, ConnectionFacts, Displaced, FEED_AGE_MS_MAX_DEFAULT, FeedEntry, FeedEntryV1, Housekeeping,
-    Operation, Outcome, PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, Refusal,
-    SESSION_NEVER_EXPIRES_S, Transition, UnpackedFacts, invariants::check,
+    Batch, ClaimDetails, ConnectionDetails, FEED_AGE_MS_MAX_DEFAULT, FeedEntry, FeedEntryV1, MaintenanceStep,
+    Operation, Outcome, PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1, Refusal, ReplacedClaim,
+    SESSION_NEVER_EXPIRES_S, Transition, UnpackedConnectionDetails, invariants::check,
 };
 use rollcall_test_stored_bytes::{decode, encode, hold, hold_in, hold_variants, stored_in};
 use rollcall_types::{
@@ -100,21 +100,21 @@ fn every_operation_of_format_1_is_read_and_written_as_ever() {
 #[test]
 fn every_step_of_housekeeping_of_format_1_is_read_and_written_as_ever() {
     let steps = vec![
-        Housekeeping::Fence { node: NodeId(300), up_to: Incarnation(7) },
-        Housekeeping::FireWills { limit: 512 },
-        Housekeeping::Forget { keep_ms: 604_800_000, limit: 1000 },
+        MaintenanceStep::Fence { node: NodeId(300), up_to: Incarnation(7) },
+        MaintenanceStep::FireWills { limit: 512 },
+        MaintenanceStep::Forget { keep_ms: 604_800_000, limit: 1000 },
     ];
     hold_variants("housekeeping", steps, |step| match step {
-        Housekeeping::Fence { .. } => "housekeeping: a node's incarnations are dead",
-        Housekeeping::FireWills { .. } => "housekeeping: wills that are due are fired",
-        Housekeeping::Forget { .. } => "housekeeping: old records are forgotten",
-        Housekeeping::BoundFeed { .. } | Housekeeping::RealTime { .. } => "not of format 1",
+        MaintenanceStep::Fence { .. } => "housekeeping: a node's incarnations are dead",
+        MaintenanceStep::FireWills { .. } => "housekeeping: wills that are due are fired",
+        MaintenanceStep::Forget { .. } => "housekeeping: old records are forgotten",
+        MaintenanceStep::BoundFeed { .. } | MaintenanceStep::RealTime { .. } => "not of format 1",
     });
 }
 
 #[test]
 fn every_outcome_of_format_1_is_read_and_written_as_ever() {
-    let displaced = Displaced { owner: owner(2, 5), epoch: Epoch(8) };
+    let displaced = ReplacedClaim { owner: owner(2, 5), epoch: Epoch(8) };
     let outcomes = vec![
         Outcome::Claimed { epoch: Epoch(9), displaced: None },
         Outcome::Claimed { epoch: Epoch(9), displaced: Some(displaced) },
@@ -137,13 +137,13 @@ fn every_outcome_of_format_1_is_read_and_written_as_ever() {
     });
 }
 
-fn without_prev(facts: ConnectionFacts) -> ConnectionFacts {
-    UnpackedFacts { prev_epoch: None, ..facts.into() }.into()
+fn without_prev(facts: ConnectionDetails) -> ConnectionDetails {
+    UnpackedConnectionDetails { prev_epoch: None, ..facts.into() }.into()
 }
 
 /// Every kind of entry, each with what it is.
 fn entries() -> Vec<(&'static str, FeedEntry)> {
-    let facts = UnpackedFacts {
+    let facts = UnpackedConnectionDetails {
         connected_at: ClusterTime(1_699_999_999_000),
         prev_epoch: Some(Epoch(300)),
         username: "alice".into(),
@@ -153,8 +153,8 @@ fn entries() -> Vec<(&'static str, FeedEntry)> {
         protocol: Protocol::V5,
         clean_start: true,
     };
-    let facts = ConnectionFacts::from(facts);
-    let entry = |transition, facts: Option<&ConnectionFacts>| FeedEntry {
+    let facts = ConnectionDetails::from(facts);
+    let entry = |transition, facts: Option<&ConnectionDetails>| FeedEntry {
         position: FeedPosition { index: LogIndex(70_000), ordinal: 2 },
         at: ClusterTime(1_700_000_000_000),
         client_id: client("a"),
@@ -199,7 +199,7 @@ fn transition_of(entry: &FeedEntry) -> &'static str {
 
 /// A log whose state holds something in every part, with what each entry does.
 fn log() -> Vec<(&'static str, PartitionCommand)> {
-    let entry = |at: u64, batches: Vec<(u64, u64, u64, Vec<Operation>)>, housekeeping: Vec<Housekeeping>| {
+    let entry = |at: u64, batches: Vec<(u64, u64, u64, Vec<Operation>)>, housekeeping: Vec<MaintenanceStep>| {
         let batches = batches.into_iter().map(|(node, incarnation, first, operations)| Batch {
             owner: owner(node, incarnation),
             first: OperationNumber(first),
@@ -214,7 +214,7 @@ fn log() -> Vec<(&'static str, PartitionCommand)> {
     };
     let claimed = |details| Operation::Claim(Box::new(details));
     let other = ClaimDetails { username: "bob".to_owned(), ..bound("kept", 60) };
-    let fence = Housekeeping::Fence { node: NodeId(3), up_to: Incarnation(4) };
+    let fence = MaintenanceStep::Fence { node: NodeId(3), up_to: Incarnation(4) };
     vec![
         (
             "clients of two nodes connect",
@@ -272,7 +272,7 @@ fn log() -> Vec<(&'static str, PartitionCommand)> {
             entry(
                 3_500,
                 Vec::new(),
-                vec![Housekeeping::FireWills { limit: 2 }, Housekeeping::Forget { keep_ms: 0, limit: 3 }],
+                vec![MaintenanceStep::FireWills { limit: 2 }, MaintenanceStep::Forget { keep_ms: 0, limit: 3 }],
             ),
         ),
         (
@@ -288,7 +288,7 @@ fn log() -> Vec<(&'static str, PartitionCommand)> {
                         claim("kept", Protocol::V5, Some(full_will(QoS::AtLeastOnce, 10))),
                     ],
                 )],
-                vec![Housekeeping::Forget { keep_ms: 1, limit: 2 }],
+                vec![MaintenanceStep::Forget { keep_ms: 1, limit: 2 }],
             ),
         ),
     ]
@@ -310,7 +310,7 @@ fn the_snapshot_of_format_1_that_this_log_made_is_read_as_ever() {
     let bytes = stored_in(1, "snapshot", &[(name, Vec::new())]).remove(0);
     let old: PartitionStateV1 = decode(&bytes);
     assert_eq!(encode(&old), bytes, "the snapshot is read as something else");
-    let mut read = PartitionState::from(old).sharing_facts();
+    let mut read = PartitionState::from(old).with_shared_details();
     let mut made = after_the_log();
     check(&read).unwrap();
     every_part_holds_something(&read);
@@ -334,7 +334,7 @@ fn the_snapshot_of_format_1_that_this_log_made_is_read_as_ever() {
     }
     assert!(entries(&read).iter().any(|entry| entry.facts.is_some()));
     // Both go on alike.
-    let fence = Housekeeping::Fence { node: NodeId(2), up_to: Incarnation(2) };
+    let fence = MaintenanceStep::Fence { node: NodeId(2), up_to: Incarnation(2) };
     let command = PartitionCommand { at: ClusterTime(300_000), batches: Vec::new(), housekeeping: vec![fence] };
     for state in [&mut read, &mut made] {
         state.apply(LogIndex(99), command.clone());
@@ -362,7 +362,7 @@ fn every_part_holds_something(state: &PartitionState) {
     assert!(record("kept").online() && record("kept").will().is_some());
     assert_eq!(record("waiting").offline().unwrap().reason, DisconnectReason::ConnectionLost);
     assert!(record("waiting").will_due().is_some());
-    assert_eq!(state.wills_waiting(), 1);
+    assert_eq!(state.scheduled_will_count(), 1);
     assert_eq!(state.online_count(), 1);
     assert_eq!(state.fenced_up_to(NodeId(3)), Some(Incarnation(4)));
     assert_eq!(state.last_applied_number(owner(2, 2)), OperationNumber(2));
@@ -392,7 +392,7 @@ fn what_format_3_says_is_read_and_written_as_ever() {
         ("operation: a session is kept for another time", change),
     ];
     hold_in(3, "operation", &operations);
-    let bound = Housekeeping::BoundFeed { entries_max: 131_072 };
+    let bound = MaintenanceStep::BoundFeed { entries_max: 131_072 };
     hold_in(3, "housekeeping", &[("housekeeping: the feed keeps so many entries", bound.clone())]);
     // Each is said in the oldest version that can.
     let command = |operations, housekeeping| {
@@ -401,7 +401,7 @@ fn what_format_3_says_is_read_and_written_as_ever() {
     };
     let keep_alive = Operation::ChangeKeepAlive { client_id: client("a"), epoch: Epoch(1), keep_alive_s: 1 };
     let plain = || release("a", 1, DisconnectReason::Normal);
-    assert_eq!(command(vec![plain()], vec![Housekeeping::FireWills { limit: 1 }]), 1);
+    assert_eq!(command(vec![plain()], vec![MaintenanceStep::FireWills { limit: 1 }]), 1);
     assert_eq!(command(vec![plain(), keep_alive], Vec::new()), 2);
     for (_, operation) in operations {
         assert_eq!(command(vec![operation, plain()], Vec::new()), 3);

@@ -1,8 +1,8 @@
 //! A state with its log: applies commands at consecutive positions and holds every promise after each.
 
 use rollcall_presence::{
-    Batch, ClaimDetails, Housekeeping, Operation, Outcome, PartitionCommand, PartitionLimits, PartitionState,
-    invariants::{InvariantWatch, check, check_cheap, epochs_only_grow_between},
+    Batch, ClaimDetails, MaintenanceStep, Operation, Outcome, PartitionCommand, PartitionLimits, PartitionState,
+    invariants::{InvariantCheckpoint, check, check_incremental, epochs_only_grow_between},
 };
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, Incarnation, LogIndex, Message, MessageProperties, NodeId,
@@ -12,7 +12,7 @@ use rollcall_types::{
 pub(crate) struct World {
     pub(crate) state: PartitionState,
     pub(crate) now: u64,
-    watch: InvariantWatch,
+    watch: InvariantCheckpoint,
 }
 
 impl World {
@@ -23,7 +23,7 @@ impl World {
 
     pub(crate) fn limited(limits: PartitionLimits) -> World {
         let state = PartitionState::new(PartitionId(0), limits);
-        World { watch: InvariantWatch::new(&state), state, now: 0 }
+        World { watch: InvariantCheckpoint::new(&state), state, now: 0 }
     }
 
     /// Applies one log entry and checks all promises in every form.
@@ -32,7 +32,7 @@ impl World {
         let outcomes = self.apply_unchecked(command);
         check(&self.state).unwrap();
         epochs_only_grow_between(&before, &self.state).unwrap();
-        check_cheap(&mut self.watch, &self.state).unwrap();
+        check_incremental(&mut self.watch, &self.state).unwrap();
         outcomes
     }
 
@@ -50,18 +50,18 @@ impl World {
         outcomes.pop().unwrap().pop().unwrap()
     }
 
-    pub(crate) fn housekeep(&mut self, step: Housekeeping) {
+    pub(crate) fn housekeep(&mut self, step: MaintenanceStep) {
         self.apply(self.command(Vec::new(), vec![step]));
     }
 
-    pub(crate) fn command(&self, batches: Vec<Batch>, housekeeping: Vec<Housekeeping>) -> PartitionCommand {
+    pub(crate) fn command(&self, batches: Vec<Batch>, housekeeping: Vec<MaintenanceStep>) -> PartitionCommand {
         PartitionCommand { at: ClusterTime(self.now), batches, housekeeping }
     }
 
     /// Replaces the state by what a snapshot of it restores.
     pub(crate) fn restore(&mut self) {
-        self.state = round_trip(&self.state).sharing_facts();
-        self.watch = InvariantWatch::new(&self.state);
+        self.state = round_trip(&self.state).with_shared_details();
+        self.watch = InvariantCheckpoint::new(&self.state);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Grants over heartbeats that are lost, overtaken and answered by one leader after the other.
 
 use proptest::{collection::vec, prelude::*};
-use rollcall_quota::{GrantTable, Use};
+use rollcall_quota::{GrantTable, UsageReport};
 use rollcall_types::{Incarnation, NodeId};
 
 const LIMIT: u32 = 1_000;
@@ -77,7 +77,7 @@ impl World {
     }
 
     fn tell(&mut self, place: usize, incarnation: u64, sequence: u64, in_use: u32) -> Option<u32> {
-        let said = Use { in_use, demand: self.nodes[place].demand, held: 0 };
+        let said = UsageReport { in_use, demand: self.nodes[place].demand, held: 0 };
         self.nodes[place].heard = true;
         self.table.heartbeat(World::id(place), Incarnation(incarnation), sequence, said)
     }
@@ -108,7 +108,7 @@ impl World {
     fn tick(&mut self, all_seen_out: bool) {
         let alive = self.nodes.iter().enumerate().filter(|(_, node)| !node.dead);
         let alive: Vec<_> = alive.map(|(place, node)| (World::id(place), Incarnation(node.incarnation))).collect();
-        self.table.alive(alive, all_seen_out);
+        self.table.retain_alive(alive, all_seen_out);
     }
 
     fn step(&mut self, step: Step) {
@@ -168,7 +168,7 @@ proptest! {
             let in_use = world.in_use();
             let sum: u32 = in_use.iter().sum();
             prop_assert!(sum <= LIMIT, "{in_use:?} after {step:?}");
-            prop_assert!(world.table.at_most() <= u64::from(LIMIT), "{:?}", world.table);
+            prop_assert!(world.table.total_max_usage() <= u64::from(LIMIT), "{:?}", world.table);
         }
     }
 
@@ -218,7 +218,7 @@ fn a_heartbeat_that_comes_twice_is_answered_alike() {
     let first = world.tell(0, 1, sequence, 333);
     world.nodes[1].demand = 5_000;
     assert_eq!(world.tell(0, 1, sequence, 333), first);
-    assert!(first.is_some() && world.table.at_most() <= u64::from(LIMIT));
+    assert!(first.is_some() && world.table.total_max_usage() <= u64::from(LIMIT));
 }
 
 #[test]

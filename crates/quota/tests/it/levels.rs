@@ -2,7 +2,7 @@
 //! where it is asked for.
 
 use proptest::{collection::vec, prelude::*};
-use rollcall_quota::{GrantTable, Use};
+use rollcall_quota::{GrantTable, UsageReport};
 use rollcall_types::{Incarnation, NodeId};
 
 const LIMIT: u32 = 100;
@@ -63,7 +63,7 @@ impl World {
         let asked = std::mem::take(&mut node.asked);
         node.lately = if asked > 0 { LATELY } else { node.lately.saturating_sub(1) };
         let demand = node.held + (2 * asked).max(node.lately.min(1));
-        let said = Use { in_use: node.at_most.max(node.held), demand, held: node.held };
+        let said = UsageReport { in_use: node.at_most.max(node.held), demand, held: node.held };
         let granted = self.table.heartbeat(NodeId(place as u64 + 1), Incarnation(1), node.sequence, said);
         self.nodes[place].at_most = granted.expect("the newest heartbeat is answered");
     }
@@ -72,7 +72,7 @@ impl World {
         (0..self.nodes.len()).for_each(|place| self.beat(place));
         let alive = self.nodes.iter().enumerate().filter(|(_, node)| !node.dead);
         let alive: Vec<_> = alive.map(|(place, _)| (NodeId(place as u64 + 1), Incarnation(1))).collect();
-        self.table.alive(alive, false);
+        self.table.retain_alive(alive, false);
     }
 
     fn held(&self) -> u32 {

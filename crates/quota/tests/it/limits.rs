@@ -83,7 +83,7 @@ fn a_limit_says_in_a_sentence_what_is_wrong_with_it() {
 fn a_rate_that_leaves_a_node_nothing_is_refused() {
     let limits = Limits { messages_per_second: 2, ..Limits::default() };
     assert_eq!(limits.validate_for(2), Ok(()));
-    let refused = LimitsError::BelowNodes { key: "messages_per_second", limit: 2, nodes: 3 };
+    let refused = LimitsError::BelowNodeCount { key: "messages_per_second", limit: 2, nodes: 3 };
     assert_eq!(limits.validate_for(3), Err(refused));
     assert!(tdmq(10).validate_for(101).is_err(), "the preset's own rates are shared too");
 }

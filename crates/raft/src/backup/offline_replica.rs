@@ -2,18 +2,18 @@
 
 use crate::{
     Replica, Stores,
-    config::FEED_AT_FIRST,
+    config::INITIAL_FEED_LIMITS,
     groups::stores::StoredLog as _,
     replica::{AnyReplica as _, machine::Snapshots, partition::Partition},
 };
 use rollcall_types::{GroupId, PartitionId};
 use std::io;
 
-const BATCH: u64 = 1024;
+const ENTRIES_PER_READ: u64 = 1024;
 
 /// Returns the state of a partition after the last log entry on this disk, even if that entry is not committed.
-pub async fn recall<S: Stores>(stores: &S, partition: PartitionId) -> Result<Replica<Partition>, String> {
-    let replica = Replica::new(Partition::new(partition, FEED_AT_FIRST));
+pub async fn load_offline_replica<S: Stores>(stores: &S, partition: PartitionId) -> Result<Replica<Partition>, String> {
+    let replica = Replica::new(Partition::new(partition, INITIAL_FEED_LIMITS));
     let (log, snapshots) = stores.open(GroupId::partition(partition))?;
     let unreadable = |error: io::Error| format!("partition {partition} cannot be read: {error}");
     if let Some((meta, bytes)) = snapshots.load().await.map_err(unreadable)? {
@@ -21,7 +21,7 @@ pub async fn recall<S: Stores>(stores: &S, partition: PartitionId) -> Result<Rep
     }
     loop {
         let from = replica.applied().0.map_or(0, |last| last.index + 1);
-        let entries = log.entries(from..from + BATCH).await.map_err(unreadable)?;
+        let entries = log.entries(from..from + ENTRIES_PER_READ).await.map_err(unreadable)?;
         if entries.is_empty() {
             return Ok(replica);
         }

@@ -3,7 +3,7 @@
 //!
 //! `restore_client` proposes the parts.
 
-use crate::{Partition, config::RESTORE_PART_BYTES, payload, replica::Replicated as _};
+use crate::{Partition, config::RESTORE_PART_BYTES, payload, replica::ReplicatedState as _};
 use rollcall_cluster::{ClusterState, RestoreStep, RestoredItem};
 use rollcall_presence::RestoredClient;
 use rollcall_retained::RestoredMessage;
@@ -30,7 +30,7 @@ pub struct RestorePart {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RestoreOutcome {
     /// The partition accepts this backup and reports its restore progress.
-    At {
+    Progress {
         /// The number of the part that the partition expects next.
         next: u32,
         /// True once the final part is applied.
@@ -61,7 +61,7 @@ impl RestorePart {
 
 impl PartitionRestore {
     /// Returns the number of the next expected part, which increases with each applied part.
-    pub(crate) fn next(&self) -> u32 {
+    pub(crate) fn next_part_number(&self) -> u32 {
         self.next
     }
 }
@@ -69,8 +69,8 @@ impl PartitionRestore {
 impl Partition {
     /// Applies a part if it is the next one expected. A duplicate or out-of-order part changes nothing.
     pub(crate) fn restore(&mut self, at: ClusterTime, part: RestorePart) -> RestoreOutcome {
-        let is_empty = self.presence.is_untouched() && self.retained.is_empty();
-        let mut progress = match self.restored {
+        let is_empty = self.presence.is_unused() && self.retained.is_empty();
+        let mut progress = match self.restore_progress {
             Some(progress) if progress.backup == part.backup => progress,
             Some(_) if !is_empty => return RestoreOutcome::OtherBackup,
             None if !is_empty => return RestoreOutcome::NotEmpty,
@@ -83,9 +83,9 @@ impl Partition {
             }
             progress.next += 1;
             progress.done = part.last;
-            self.restored = Some(progress);
+            self.restore_progress = Some(progress);
         }
-        RestoreOutcome::At { next: progress.next, done: progress.done }
+        RestoreOutcome::Progress { next: progress.next, done: progress.done }
     }
 }
 
@@ -98,7 +98,8 @@ pub fn partition_parts(
     let Partition { presence, retained, .. } = Partition::decode(state).map_err(|e| e.to_string())?;
     let time = presence.time();
     let (last_epoch, clients) = presence.into_restored();
-    let mut items = clients.map(Item::Client).chain(retained.into_restored().map(Item::Message)).peekable();
+    let mut items =
+        clients.map(PartitionItem::Client).chain(retained.into_restored().map(PartitionItem::Message)).peekable();
     let mut number = 0;
     let mut over = false;
     let rest = std::iter::from_fn(move || {
@@ -109,12 +110,12 @@ pub fn partition_parts(
         let (mut clients, mut messages, mut bytes) = (Vec::new(), Vec::new(), 0);
         while bytes < RESTORE_PART_BYTES {
             match items.next() {
-                Some(Item::Client(client)) => {
-                    bytes += size(&client);
+                Some(PartitionItem::Client(client)) => {
+                    bytes += encoded_size(&client);
                     clients.push(client);
                 }
-                Some(Item::Message(message)) => {
-                    bytes += size(&message);
+                Some(PartitionItem::Message(message)) => {
+                    bytes += encoded_size(&message);
                     messages.push(message);
                 }
                 None => break,
@@ -126,7 +127,7 @@ pub fn partition_parts(
     Ok((time, std::iter::once(RestorePart::first(backup)).chain(rest)))
 }
 
-enum Item {
+enum PartitionItem {
     Client(RestoredClient),
     Message(RestoredMessage),
 }
@@ -139,17 +140,20 @@ pub fn account_steps(
 ) -> Result<(ClusterTime, impl Iterator<Item = RestoreStep> + Send + use<>), String> {
     let state = ClusterState::decode(state).map_err(|e| e.to_string())?;
     let time = state.time();
-    Ok((time, in_steps(backup, state.into_restored())))
+    Ok((time, split_into_steps(backup, state.into_restore_items())))
 }
 
-fn in_steps(backup: BackupId, mut items: impl Iterator<Item = RestoredItem>) -> impl Iterator<Item = RestoreStep> {
+fn split_into_steps(
+    backup: BackupId,
+    mut items: impl Iterator<Item = RestoredItem>,
+) -> impl Iterator<Item = RestoreStep> {
     let mut number = 0;
     std::iter::from_fn(move || {
         let (mut some, mut bytes): (Vec<RestoredItem>, _) = (Vec::new(), 0);
         while bytes < RESTORE_PART_BYTES
             && let Some(item) = items.next()
         {
-            bytes += size(&item);
+            bytes += encoded_size(&item);
             some.push(item);
         }
         if some.is_empty() {
@@ -160,7 +164,7 @@ fn in_steps(backup: BackupId, mut items: impl Iterator<Item = RestoredItem>) -> 
     })
 }
 
-fn size(item: &impl Serialize) -> usize {
+fn encoded_size(item: &impl Serialize) -> usize {
     payload::encode(item).map_or(RESTORE_PART_BYTES, |bytes| bytes.len())
 }
 
@@ -194,7 +198,7 @@ mod tests {
                 properties: MessageProperties::default(),
             };
             let source = Owner { node: NodeId(1), incarnation: Incarnation(1) };
-            let batch = RetainedBatch { source, number, operations: vec![RetainedOperation::Keep(Box::new(message))] };
+            let batch = RetainedBatch { source, number, operations: vec![RetainedOperation::Store(Box::new(message))] };
             let retained = RetainedCommand { limits: RetainedLimits::default(), batches: vec![batch] };
             let presence = PartitionCommand { at: ClusterTime(number), batches: Vec::new(), housekeeping: Vec::new() };
             state.apply(LogIndex(number), PartitionEntry { presence, retained, restore: None });
@@ -210,11 +214,11 @@ mod tests {
         assert!(parts.len() > 4, "{}", parts.len());
         let mut new = empty();
         for (place, part) in parts.iter().enumerate() {
-            assert!(size(part) < RESTORE_PART_BYTES + 2 * MESSAGE_BYTES);
+            assert!(encoded_size(part) < RESTORE_PART_BYTES + 2 * MESSAGE_BYTES);
             assert_eq!((part.number as usize, part.last), (place, place + 1 == parts.len()));
             for _ in 0..2 {
                 let outcome = new.restore(ClusterTime(1), part.clone());
-                assert_eq!(outcome, RestoreOutcome::At { next: part.number + 1, done: part.last });
+                assert_eq!(outcome, RestoreOutcome::Progress { next: part.number + 1, done: part.last });
             }
         }
         assert_eq!((new.retained.len(), new.retained.bytes()), (20, old.retained.bytes()));
@@ -241,8 +245,8 @@ mod tests {
             role: Role::Client,
         });
         let items: Vec<RestoredItem> = users.map(RestoredItem::User).collect();
-        let steps: Vec<RestoreStep> = in_steps(BACKUP, items.clone().into_iter()).collect();
-        assert!(steps.len() > 2 && steps.iter().all(|step| size(step) < RESTORE_PART_BYTES + 100_000));
+        let steps: Vec<RestoreStep> = split_into_steps(BACKUP, items.clone().into_iter()).collect();
+        assert!(steps.len() > 2 && steps.iter().all(|step| encoded_size(step) < RESTORE_PART_BYTES + 100_000));
         let flattened = steps.into_iter().enumerate().flat_map(|(place, step)| match step {
             RestoreStep::Accounts { number, items, .. } if number as usize == place => items,
             other => panic!("{other:?}"),

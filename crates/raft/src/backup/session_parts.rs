@@ -6,46 +6,49 @@ use crate::{
     payload::{self, INBOX_FORMAT_VERSION, PayloadError},
 };
 use rollcall_inbox::{
-    Answer, Ask, InboxState, Item, Place, Query, Reader, Restore, RestoredDelivery, RestoredSession, SessionView,
+    InboxQueryResponse, InboxReadRequest, InboxState, Item, LogPosition, Query, Reader, Restore, RestoredDelivery,
+    RestoredSession, SessionView,
 };
 use rollcall_types::{ClientId, ClusterTime, Message};
 use serde::Serialize;
 use std::{collections::VecDeque, sync::Arc};
 
 /// The number of sessions, or of queued messages of one inbox, that one read of the state returns.
-const PAGE: u32 = 1024;
+const PAGE_SIZE: u32 = 1024;
 /// The session expiry interval that means "never expires" (MQTT 5.0, 3.1.2.11.2).
-const NEVER_S: u32 = u32::MAX;
+const NEVER_EXPIRES_S: u32 = u32::MAX;
 
 /// A message that is queued in one inbox.
-struct Queued {
+struct QueuedMessage {
     /// How many times the log positions in this inbox decreased before this message. They can decrease after an import.
-    round: u32,
-    place: Place,
+    rewinds: u32,
+    position: LogPosition,
     expires_in_s: Option<u32>,
-    to: Arc<RestoredDelivery>,
+    recipient: Arc<RestoredDelivery>,
 }
 
 /// The sessions and messages of one inbox group that remain to be written to the backup. Holds no message payloads.
 pub(crate) struct SessionParts {
     /// The wall-clock time from which the remaining expiry intervals are measured.
-    at: ClusterTime,
-    number: u64,
+    taken_at: ClusterTime,
+    next_part_number: u64,
     sessions: VecDeque<RestoredSession>,
     /// Sorted in a way that preserves the message order of every inbox.
-    queued: VecDeque<Queued>,
+    queued: VecDeque<QueuedMessage>,
 }
 
 impl SessionParts {
     /// Collects the sessions and queued messages of `state`. `at` is the wall-clock time of its last log entry.
-    pub(crate) fn of(state: &InboxState, at: ClusterTime) -> Self {
-        let mut parts = SessionParts { at, number: 0, sessions: VecDeque::new(), queued: VecDeque::new() };
+    pub(crate) fn from_state(state: &InboxState, taken_at: ClusterTime) -> Self {
+        let mut parts =
+            SessionParts { taken_at, next_part_number: 0, sessions: VecDeque::new(), queued: VecDeque::new() };
         let mut after = None;
-        while let Answer::Sessions(sessions) = state.answer(&Query::Sessions(after, PAGE), state.time())
+        while let InboxQueryResponse::Sessions(sessions) =
+            state.execute_query(&Query::Sessions(after, PAGE_SIZE), state.time())
             && let Some(last) = sessions.last()
         {
             after = Some(last.client_id.clone());
-            sessions.into_iter().for_each(|session| parts.add(state, session));
+            sessions.into_iter().for_each(|session| parts.add_session(state, session));
         }
         // Parked messages are written under an unused client id, because a restore parks the shared messages of a
         // missing session.
@@ -55,11 +58,11 @@ impl SessionParts {
                 parts.add_messages(state, Reader::Parked(backlog.filter), &absent);
             }
         }
-        parts.queued.make_contiguous().sort_by_key(|queued| (queued.round, queued.place));
+        parts.queued.make_contiguous().sort_by_key(|queued| (queued.rewinds, queued.position));
         parts
     }
 
-    fn add(&mut self, state: &InboxState, session: SessionView) {
+    fn add_session(&mut self, state: &InboxState, session: SessionView) {
         let SessionView { client_id, username, identity, epoch, node, expiry_s, subscriptions, .. } = session;
         self.add_messages(state, Reader::Client(client_id.clone()), &client_id);
         // A connected client is treated as if it had disconnected now.
@@ -77,20 +80,26 @@ impl SessionParts {
     }
 
     fn add_messages(&mut self, state: &InboxState, reader: Reader, client_id: &ClientId) {
-        let mut ask = Ask { reader, from: 0, messages: PAGE, bytes: u32::MAX };
+        let mut ask = InboxReadRequest { reader, from: 0, max_messages: PAGE_SIZE, max_bytes: u32::MAX };
         let mut more = true;
         while more && let Some(page) = state.read(&ask, state.time()) {
-            (ask.from, more) = (page.next, page.more);
+            (ask.from, more) = (page.next, page.has_more);
             for Item { message, qos, retain, subscription_ids, shared, expires_in_ms, .. } in page.items {
                 // An item without a message only needs a PUBREL: the client already has the message.
-                let Some(place) = message else { continue };
-                let to = RestoredDelivery { client_id: client_id.clone(), qos, retain, subscription_ids, shared };
-                let before = self.queued.back().filter(|before| before.to.client_id == *client_id);
-                let round = before.map_or(0, |before| before.round + u32::from(place < before.place));
-                let to = before
-                    .filter(|before| *before.to == to)
-                    .map_or_else(|| Arc::new(to), |before| Arc::clone(&before.to));
-                self.queued.push_back(Queued { round, place, expires_in_s: expires_in_ms.map(seconds), to });
+                let Some(position) = message else { continue };
+                let recipient =
+                    RestoredDelivery { client_id: client_id.clone(), qos, retain, subscription_ids, shared };
+                let before = self.queued.back().filter(|before| before.recipient.client_id == *client_id);
+                let rewinds = before.map_or(0, |before| before.rewinds + u32::from(position < before.position));
+                let recipient = before
+                    .filter(|before| *before.recipient == recipient)
+                    .map_or_else(|| Arc::new(recipient), |before| Arc::clone(&before.recipient));
+                self.queued.push_back(QueuedMessage {
+                    rewinds,
+                    position,
+                    expires_in_s: expires_in_ms.map(ceil_seconds),
+                    recipient,
+                });
             }
         }
     }
@@ -101,19 +110,22 @@ impl SessionParts {
 
     /// Returns the log positions of the remaining messages in write order. A position appears once per inbox that holds
     /// it.
-    pub(crate) fn places(&self) -> impl Iterator<Item = Place> {
-        self.queued.iter().map(|queued| queued.place)
+    pub(crate) fn remaining_positions(&self) -> impl Iterator<Item = LogPosition> {
+        self.queued.iter().map(|queued| queued.position)
     }
 
     /// Encodes the next part. The part ends before the first message that is not loaded, and skips messages that no
     /// inbox needs any more.
-    pub(crate) fn next(&mut self, message_at: impl Fn(Place) -> AtHand) -> Result<Vec<u8>, PayloadError> {
-        let mut part = Restore { number: self.number, sessions: Vec::new(), messages: Vec::new() };
+    pub(crate) fn next_part(
+        &mut self,
+        message_at: impl Fn(LogPosition) -> MessageLookup,
+    ) -> Result<Vec<u8>, PayloadError> {
+        let mut part = Restore { number: self.next_part_number, sessions: Vec::new(), messages: Vec::new() };
         let (mut bytes, mut last) = (0, None);
         while bytes < RESTORE_PART_BYTES
             && let Some(session) = self.sessions.pop_front()
         {
-            bytes += size(&session)?;
+            bytes += encoded_size(&session)?;
             part.sessions.push(session);
         }
         // Recipients have their own byte budget on top of a full part, so that a large message is not written again for
@@ -122,53 +134,53 @@ impl SessionParts {
         while bytes_of_recipients < RESTORE_PART_BYTES
             && let Some(queued) = self.queued.front()
         {
-            match message_at(queued.place) {
-                AtHand::No => break,
-                AtHand::Finished => {}
-                AtHand::Yes(mut message) => {
-                    if last.replace(queued.place) != Some(queued.place) {
+            match message_at(queued.position) {
+                MessageLookup::NotLoaded => break,
+                MessageLookup::NoLongerNeeded => {}
+                MessageLookup::Loaded(mut message) => {
+                    if last.replace(queued.position) != Some(queued.position) {
                         if bytes >= RESTORE_PART_BYTES {
                             break;
                         }
                         if message.properties.expiry_s != queued.expires_in_s {
                             Arc::make_mut(&mut message).properties.expiry_s = queued.expires_in_s;
                         }
-                        bytes += size(&message)?;
+                        bytes += encoded_size(&message)?;
                         part.messages.push((message, Vec::new()));
                     }
-                    bytes_of_recipients += size(&*queued.to)?;
+                    bytes_of_recipients += encoded_size(&*queued.recipient)?;
                     if let Some((_, recipients)) = part.messages.last_mut() {
-                        recipients.push(RestoredDelivery::clone(&queued.to));
+                        recipients.push(RestoredDelivery::clone(&queued.recipient));
                     }
                 }
             }
             self.queued.pop_front();
         }
-        self.number += 1;
-        payload::encode_as(INBOX_FORMAT_VERSION, &(self.at, part))
+        self.next_part_number += 1;
+        payload::encode_as(INBOX_FORMAT_VERSION, &(self.taken_at, part))
     }
 }
 
 /// The result of looking up a message among the log entries loaded so far.
-pub(crate) enum AtHand {
-    Yes(Arc<Message>),
-    No,
+pub(crate) enum MessageLookup {
+    Loaded(Arc<Message>),
+    NotLoaded,
     /// No session needs the message any more. This happened after the state was read.
-    Finished,
+    NoLongerNeeded,
 }
 
 /// Decodes a sessions part of a backup and drops the sessions and messages that have expired by the wall-clock time
 /// `now`.
-pub fn sessions_part(bytes: &[u8], now: ClusterTime) -> Result<Restore, String> {
+pub fn decode_sessions_part(bytes: &[u8], now: ClusterTime) -> Result<Restore, String> {
     let (at, mut part): (ClusterTime, Restore) =
         payload::decode_up_to(INBOX_FORMAT_VERSION, bytes).map_err(|error| error.to_string())?;
     let passed_ms = now.0.saturating_sub(at.0);
-    for session in part.sessions.iter_mut().filter(|session| session.expiry_s != NEVER_S) {
+    for session in part.sessions.iter_mut().filter(|session| session.expiry_s != NEVER_EXPIRES_S) {
         session.expires_in_ms = session.expires_in_ms.saturating_sub(passed_ms);
     }
     for (message, _) in &mut part.messages {
         if let Some(expiry_s) = &mut Arc::make_mut(message).properties.expiry_s {
-            *expiry_s = seconds((u64::from(*expiry_s) * 1000).saturating_sub(passed_ms));
+            *expiry_s = ceil_seconds((u64::from(*expiry_s) * 1000).saturating_sub(passed_ms));
         }
     }
     part.sessions.retain(|session| session.expires_in_ms > 0);
@@ -176,18 +188,18 @@ pub fn sessions_part(bytes: &[u8], now: ClusterTime) -> Result<Restore, String> 
     Ok(part)
 }
 
-fn seconds(ms: u64) -> u32 {
+fn ceil_seconds(ms: u64) -> u32 {
     u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX)
 }
 
-fn size(item: &impl Serialize) -> Result<usize, PayloadError> {
+fn encoded_size(item: &impl Serialize) -> Result<usize, PayloadError> {
     payload::encode(item).map(|bytes| bytes.len())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rollcall_inbox::{Command, Housekeeping, InboxLimits, Step, Subscription};
+    use rollcall_inbox::{Command, InboxLimits, InboxMaintenance, Step, Subscription};
     use rollcall_test_stored_bytes::stored_in;
     use rollcall_types::{ClientId, Epoch, LogIndex, MessageProperties, NodeId, QoS, QueuePolicy};
     use std::num::NonZeroU32;
@@ -233,12 +245,13 @@ mod tests {
     /// The parts of a group that holds this.
     fn backed_up(held: &Restore) -> Vec<Vec<u8>> {
         let mut state = InboxState::new(InboxLimits { messages: 10, bytes: 1 << 30, group_bytes: 1 << 30 });
-        let restore = Housekeeping::Restore(Box::new(held.clone()));
-        let steps = [Housekeeping::Policy(QueuePolicy::DropNewest), restore].map(Step::Housekeeping).into();
+        let restore = InboxMaintenance::Restore(Box::new(held.clone()));
+        let steps = [InboxMaintenance::SetPolicy(QueuePolicy::DropNewest), restore].map(Step::Maintenance).into();
         state.apply(LogIndex(1), &Command { now: ClusterTime(50), steps });
-        let mut parts = SessionParts::of(&state, AT);
-        let message_at = |place: Place| AtHand::Yes(Arc::clone(&held.messages[place.ordinal as usize].0));
-        std::iter::from_fn(|| (!parts.is_done()).then(|| parts.next(message_at).unwrap())).collect()
+        let mut parts = SessionParts::from_state(&state, AT);
+        let message_at =
+            |place: LogPosition| MessageLookup::Loaded(Arc::clone(&held.messages[place.ordinal as usize].0));
+        std::iter::from_fn(|| (!parts.is_done()).then(|| parts.next_part(message_at).unwrap())).collect()
     }
 
     fn two_sessions() -> Restore {
@@ -250,12 +263,12 @@ mod tests {
     fn sessions_are_written_and_read_as_ever() {
         let written = backed_up(&two_sessions());
         assert_eq!(stored_in(6, "backup-sessions", &[("a part", written[0].clone())]), written);
-        assert_eq!(sessions_part(&written[0], AT), Ok(two_sessions()));
+        assert_eq!(decode_sessions_part(&written[0], AT), Ok(two_sessions()));
     }
 
     #[test]
     fn the_time_until_the_restore_counts_against_expiries() {
-        let part = sessions_part(&backed_up(&two_sessions())[0], ClusterTime(AT.0 + 10_000)).unwrap();
+        let part = decode_sessions_part(&backed_up(&two_sessions())[0], ClusterTime(AT.0 + 10_000)).unwrap();
         assert_eq!(part.sessions, [RestoredSession { expires_in_ms: 50_000, ..session("a", 60) }]);
         assert_eq!(part.messages, [queued(2, Some(20), &["a", "b"]), queued(3, None, &["a"])]);
     }
@@ -265,7 +278,7 @@ mod tests {
         let mut held = Restore { messages: vec![queued(1, None, &["expired"])], ..two_sessions() };
         held.messages[0].1[0].shared = Some("$share/g/t".into());
         for _ in 0..2 {
-            held = sessions_part(&backed_up(&held)[0], AT).unwrap();
+            held = decode_sessions_part(&backed_up(&held)[0], AT).unwrap();
             let [(_, to)] = &held.messages[..] else { panic!("{held:?}") };
             assert_eq!(to[0].shared.as_deref(), Some("$share/g/t"));
         }
@@ -274,7 +287,7 @@ mod tests {
     #[test]
     fn a_message_that_fills_a_part_is_written_once_for_all_its_sessions() {
         let held = Restore { messages: vec![queued(RESTORE_PART_BYTES, None, &["a", "b"]); 3], ..two_sessions() };
-        let parts = backed_up(&held).into_iter().map(|part| sessions_part(&part, AT).unwrap());
+        let parts = backed_up(&held).into_iter().map(|part| decode_sessions_part(&part, AT).unwrap());
         let counted: Vec<_> = parts.map(|part| (part.number, part.messages.len(), part.messages[0].1.len())).collect();
         assert_eq!(counted, [(0, 1, 2), (1, 1, 2), (2, 1, 2)]);
     }

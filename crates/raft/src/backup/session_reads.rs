@@ -3,30 +3,30 @@
 
 use crate::{
     backup::{
-        session_parts::{AtHand, SessionParts},
-        state_reads::StateReads,
+        session_parts::{MessageLookup, SessionParts},
+        state_reads::GroupStateReader,
     },
-    config::RETRY_PAUSE,
+    config::RETRY_DELAY,
     groups::Groups,
     inboxes::storage::{
         excerpt::Excerpt,
-        pull::{PULL_ENTRIES_MAX, Pull},
+        pull::{PULL_ENTRIES_MAX, PullRequest},
         state::Inboxes,
     },
     payload::{self, INBOX_FORMAT_VERSION},
-    replica::{Replicated as _, machine::beside},
+    replica::{ReplicatedState as _, machine::run_blocking},
 };
 use rollcall_contracts::{InboxLog, StatusError};
-use rollcall_inbox::{Housekeeping, Place, Query};
+use rollcall_inbox::{InboxMaintenance, LogPosition, Query};
 use rollcall_types::{GroupId, InboxGroup, LogIndex};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// The maximum number of queued messages that are scanned to choose the log entries to load next.
-const AHEAD_MAX: usize = 65_536;
+const LOOKAHEAD_MAX: usize = 65_536;
 
 /// Reads the sessions of one inbox group as the parts of a backup.
-pub struct SessionReads {
+pub struct SessionBackupReader {
     groups: Arc<Groups>,
     group: InboxGroup,
     /// The log index at which the state was read.
@@ -35,25 +35,27 @@ pub struct SessionReads {
     excerpts: BTreeMap<LogIndex, Excerpt>,
 }
 
-impl SessionReads {
+impl SessionBackupReader {
     /// Reads the group's state at a position that includes every write acknowledged before this call. Fails if no
     /// quorum confirms that position in time.
     pub async fn begin(
         groups: &Arc<Groups>,
-        states: &StateReads,
+        states: &GroupStateReader,
         log: &dyn InboxLog,
         group: InboxGroup,
     ) -> Result<Self, StatusError> {
         // Expiry is measured from the time of the last log entry, which can be old in an idle group. This no-op entry
         // advances that time.
-        log.housekeep(group, Housekeeping::Expire(0)).await.map_err(|_| StatusError::NoQuorum)?;
+        log.propose_maintenance(group, InboxMaintenance::Expire(0)).await.map_err(|_| StatusError::NoQuorum)?;
         let at = groups.cluster().replica.real_now();
-        let (point, _) =
-            log.query(group, Query::Bookmark(group.placed_with())).await.map_err(|_| StatusError::NoQuorum)?;
-        let (index, state) = states.inboxes_at(group, point).await?;
-        let parts = beside(move || Some(SessionParts::of(&Inboxes::decode(&state).ok()?.state, at)));
+        let (point, _) = log
+            .query(group, Query::FeedOffset(group.placement_partition()))
+            .await
+            .map_err(|_| StatusError::NoQuorum)?;
+        let (index, state) = states.read_inbox_state(group, point).await?;
+        let parts = run_blocking(move || Some(SessionParts::from_state(&Inboxes::decode(&state).ok()?.state, at)));
         let parts = parts.await.ok().flatten().ok_or(StatusError::NotReady)?;
-        Ok(SessionReads { groups: Arc::clone(groups), group, index, parts, excerpts: BTreeMap::new() })
+        Ok(SessionBackupReader { groups: Arc::clone(groups), group, index, parts, excerpts: BTreeMap::new() })
     }
 
     #[must_use]
@@ -63,38 +65,41 @@ impl SessionReads {
 
     /// Returns the next encoded part, or `None` after the last one. Fails if no replica provides the part's messages in
     /// time.
-    pub async fn next(&mut self, within: Duration) -> Result<Option<Vec<u8>>, StatusError> {
+    pub async fn next_part(&mut self, within: Duration) -> Result<Option<Vec<u8>>, StatusError> {
         if self.parts.is_done() {
             return Ok(None);
         }
         let until = Instant::now() + within;
-        while self.parts.places().next().is_some_and(|place| !self.excerpts.contains_key(&place.index)) {
+        while self.parts.remaining_positions().next().is_some_and(|place| !self.excerpts.contains_key(&place.index)) {
             match self.next_excerpts().await {
                 Some(excerpts) => self.excerpts = excerpts,
                 None if Instant::now() >= until => return Err(StatusError::NoQuorum),
-                None => tokio::time::sleep(RETRY_PAUSE).await,
+                None => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
-        let message_at = |place: Place| match self.excerpts.get(&place.index) {
-            Some(excerpt) => excerpt.get(place.ordinal).map_or(AtHand::Finished, AtHand::Yes),
-            None => AtHand::No,
+        let message_at = |place: LogPosition| match self.excerpts.get(&place.index) {
+            Some(excerpt) => excerpt.get(place.ordinal).map_or(MessageLookup::NoLongerNeeded, MessageLookup::Loaded),
+            None => MessageLookup::NotLoaded,
         };
-        self.parts.next(message_at).map(Some).map_err(|_| StatusError::NotReady)
+        self.parts.next_part(message_at).map(Some).map_err(|_| StatusError::NotReady)
     }
 
     /// Loads the next messages with the same pull request that a replica sends after it receives a snapshot.
     async fn next_excerpts(&self) -> Option<BTreeMap<LogIndex, Excerpt>> {
-        let mut entries: Vec<_> = self.parts.places().take(AHEAD_MAX).map(|place| place.index).collect();
+        let mut entries: Vec<_> =
+            self.parts.remaining_positions().take(LOOKAHEAD_MAX).map(|place| place.index).collect();
         entries.dedup();
         entries.truncate(PULL_ENTRIES_MAX);
-        let mut pull = Pull { snapshot: self.index, entries };
-        let here = self.groups.answering_inbox_replica(self.group);
+        let mut pull = PullRequest { snapshot: self.index, entries };
+        let here = self.groups.readable_inbox_replica(self.group);
         let pulled = if let Some(hosted) = here.filter(|hosted| hosted.replica().position().index >= self.index.0) {
-            pull.next_here(hosted.messages()).await
+            pull.fetch_local(hosted.messages()).await
         } else {
-            let group = GroupId::inboxes(self.group);
-            let to = self.groups.whom_to_ask(group)?;
-            pull.next(&**self.groups.mesh(), to, group).await.inspect_err(|_| self.groups.note_leader(group, None))
+            let group = GroupId::inbox_group(self.group);
+            let to = self.groups.request_target(group)?;
+            pull.fetch_remote(&**self.groups.mesh(), to, group)
+                .await
+                .inspect_err(|_| self.groups.set_leader_hint(group, None))
         };
         let decoded = |bytes: &[u8]| payload::decode_up_to(INBOX_FORMAT_VERSION, bytes).ok();
         pulled.ok()?.into_iter().map(|(index, bytes)| Some((LogIndex(index), decoded(&bytes)?))).collect()

@@ -2,14 +2,14 @@
 //! can be large, so a peer sends it like a snapshot, on a separate connection.
 
 use crate::{
-    config::{READ_TRY, RETRY_PAUSE, STATE_WITHIN, STATES_AT_ONCE_MAX},
+    config::{READ_ATTEMPT_TIMEOUT, RETRY_DELAY, STATE_ENCODE_CONCURRENCY, STATE_TRANSFER_TIMEOUT},
     groups::Groups,
     payload,
     reads::{
-        read_point::{Ask, PointAnswer, ReadPoints},
+        read_point::{ReadPointQuery, ReadPointResult, ReadPoints},
         reader::Reader,
     },
-    replica::{Replica, Replicated, machine::beside},
+    replica::{Replica, ReplicatedState, machine::run_blocking},
     wire,
 };
 use bytes::Bytes;
@@ -33,131 +33,139 @@ use tokio::{
 
 /// The first header byte of a state transfer. A Raft snapshot header starts with its format version, which is always
 /// greater.
-const STATE_HEAD: u8 = 0;
+const STATE_HEADER_TAG: u8 = 0;
 
 /// The applied log index of a group, and its state in snapshot encoding.
-type State = (LogIndex, Bytes);
+type EncodedState = (LogIndex, Bytes);
 
 /// The header of a state transfer.
 #[derive(Serialize, Deserialize)]
-struct StateHead {
+struct StateHeader {
     /// The id that the requesting node gave to its request.
-    ticket: u64,
+    request_id: u64,
     index: LogIndex,
 }
 
 /// Reads the full states of Raft groups.
-pub struct StateReads {
+pub struct GroupStateReader {
     groups: Arc<Groups>,
-    points: Arc<ReadPoints>,
+    read_points: Arc<ReadPoints>,
     reader: Arc<Reader>,
-    tickets: AtomicU64,
-    awaited: Mutex<BTreeMap<u64, oneshot::Sender<State>>>,
-    room: Semaphore,
+    next_request_id: AtomicU64,
+    pending: Mutex<BTreeMap<u64, oneshot::Sender<EncodedState>>>,
+    encode_permits: Semaphore,
 }
 
-impl StateReads {
-    pub(crate) fn new(groups: Arc<Groups>, points: Arc<ReadPoints>, reader: Arc<Reader>) -> Self {
-        StateReads {
+impl GroupStateReader {
+    pub(crate) fn new(groups: Arc<Groups>, read_points: Arc<ReadPoints>, reader: Arc<Reader>) -> Self {
+        GroupStateReader {
             groups,
-            points,
+            read_points,
             reader,
-            tickets: AtomicU64::new(1),
-            awaited: Mutex::default(),
-            room: Semaphore::new(STATES_AT_ONCE_MAX),
+            next_request_id: AtomicU64::new(1),
+            pending: Mutex::default(),
+            encode_permits: Semaphore::new(STATE_ENCODE_CONCURRENCY),
         }
     }
 
     /// Returns a group's state at a position that includes every write acknowledged before this call. Fails if no
     /// quorum confirms that position in time, or if no replica sends the state.
-    pub async fn state_of(&self, group: GroupId) -> Result<State, StatusError> {
+    pub async fn read_state(&self, group: GroupId) -> Result<EncodedState, StatusError> {
         let Some(partition) = group.as_partition() else { return self.cluster_state().await };
-        if self.groups.answering_replica_of(partition).is_some() {
-            return self.state_here(group).await;
+        if self.groups.readable_replica_of(partition).is_some() {
+            return self.read_local_state(group).await;
         }
-        self.state_there(group).await
+        self.read_remote_state(group).await
     }
 
     /// Returns an inbox group's state at or after the given read point.
-    pub(crate) async fn inboxes_at(&self, group: InboxGroup, point: LogIndex) -> Result<State, StatusError> {
-        let state = match self.groups.answering_inbox_replica(group) {
-            Some(hosted) if reaches(hosted.replica(), point, Instant::now() + READ_TRY).await => {
-                self.encoded(Arc::clone(hosted.replica()), point).await?
+    pub(crate) async fn read_inbox_state(
+        &self,
+        group: InboxGroup,
+        point: LogIndex,
+    ) -> Result<EncodedState, StatusError> {
+        let state = match self.groups.readable_inbox_replica(group) {
+            Some(hosted)
+                if wait_until_applied(hosted.replica(), point, Instant::now() + READ_ATTEMPT_TIMEOUT).await =>
+            {
+                self.encode_state(Arc::clone(hosted.replica()), point).await?
             }
-            _ => self.state_there(GroupId::inboxes(group)).await?,
+            _ => self.read_remote_state(GroupId::inbox_group(group)).await?,
         };
         if state.0 < point { Err(StatusError::NoQuorum) } else { Ok(state) }
     }
 
-    async fn state_there(&self, group: GroupId) -> Result<State, StatusError> {
+    async fn read_remote_state(&self, group: GroupId) -> Result<EncodedState, StatusError> {
         let until = Instant::now() + self.groups.config().status_deadline;
         loop {
-            if let Some(to) = self.groups.whom_to_ask(group)
-                && let Some(state) = self.sent_by(to, group).await
+            if let Some(to) = self.groups.request_target(group)
+                && let Some(state) = self.request_state_from(to, group).await
             {
-                self.groups.note_leader(group, Some(to));
+                self.groups.set_leader_hint(group, Some(to));
                 return Ok(state);
             }
-            self.groups.note_leader(group, None);
+            self.groups.set_leader_hint(group, None);
             if Instant::now() >= until {
                 return Err(StatusError::NoQuorum);
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn sent_by(&self, to: NodeId, group: GroupId) -> Option<State> {
-        let ticket = self.tickets.fetch_add(1, Ordering::Relaxed);
+    async fn request_state_from(&self, to: NodeId, group: GroupId) -> Option<EncodedState> {
+        let ticket = self.next_request_id.fetch_add(1, Ordering::Relaxed);
         let (sender, state) = oneshot::channel();
-        self.awaited.lock().insert(ticket, sender);
+        self.pending.lock().insert(ticket, sender);
         let request = Bytes::copy_from_slice(&ticket.to_le_bytes());
-        let answer = self.groups.mesh().call(to, Kind::State as u32, group.0, 0, request, STATE_WITHIN).await;
-        self.awaited.lock().remove(&ticket);
+        let answer = self.groups.mesh().call(to, Kind::State as u32, group.0, 0, request, STATE_TRANSFER_TIMEOUT).await;
+        self.pending.lock().remove(&ticket);
         // The peer responds only after the transfer, so the state has either arrived by now or will never arrive.
         answer.ok()?;
         state.await.ok()
     }
 
     /// Sends the local replica's state to the requesting peer, and responds once the peer has received it.
-    pub(crate) async fn answer_peer(&self, from: NodeId, group: u32, request: &[u8]) -> Result<Bytes, String> {
-        let ticket =
+    pub(crate) async fn handle_peer_request(&self, from: NodeId, group: u32, request: &[u8]) -> Result<Bytes, String> {
+        let request_id =
             u64::from_le_bytes(request.try_into().map_err(|_| "invalid state request: expected an 8-byte request id")?);
         let group = GroupId(group);
-        let (index, state) = self.state_here(group).await.map_err(|e| e.to_string())?;
-        let head = payload::encode_as(STATE_HEAD, &StateHead { ticket, index }).map_err(|e| e.to_string())?;
-        let sent = self.groups.mesh().send_snapshot(from, group.0, Bytes::from(head), state, STATE_WITHIN).await;
+        let (index, state) = self.read_local_state(group).await.map_err(|e| e.to_string())?;
+        let head =
+            payload::encode_as(STATE_HEADER_TAG, &StateHeader { request_id, index }).map_err(|e| e.to_string())?;
+        let sent =
+            self.groups.mesh().send_snapshot(from, group.0, Bytes::from(head), state, STATE_TRANSFER_TIMEOUT).await;
         sent.map(|_| Bytes::new()).map_err(|e| e.to_string())
     }
 
     /// Delivers an incoming snapshot transfer to the pending state request. Returns `None` if the transfer is a Raft
     /// snapshot.
-    pub(crate) fn take(&self, head: &[u8], data: Bytes) -> Option<Result<Bytes, String>> {
-        let (&STATE_HEAD, body) = head.split_first()? else { return None };
+    pub(crate) fn try_receive_state(&self, head: &[u8], data: Bytes) -> Option<Result<Bytes, String>> {
+        let (&STATE_HEADER_TAG, body) = head.split_first()? else { return None };
         let taken = || {
-            let StateHead { ticket, index } = payload::decode_body(body).map_err(|e| e.to_string())?;
+            let StateHeader { request_id, index } = payload::decode_body(body).map_err(|e| e.to_string())?;
             let awaited =
-                self.awaited.lock().remove(&ticket).ok_or("the request for this state is no longer pending")?;
+                self.pending.lock().remove(&request_id).ok_or("the request for this state is no longer pending")?;
             awaited.send((index, data)).map_err(|_| "the request for this state is no longer pending")?;
             Ok(Bytes::new())
         };
         Some(taken())
     }
 
-    async fn state_here(&self, group: GroupId) -> Result<State, StatusError> {
-        if let Some(hosted) = group.as_inboxes().and_then(|group| self.groups.answering_inbox_replica(group)) {
+    async fn read_local_state(&self, group: GroupId) -> Result<EncodedState, StatusError> {
+        if let Some(hosted) = group.as_inbox_group().and_then(|group| self.groups.readable_inbox_replica(group)) {
             // The requesting node checks the returned index against its own read point.
-            return self.encoded(Arc::clone(hosted.replica()), LogIndex(0)).await;
+            return self.encode_state(Arc::clone(hosted.replica()), LogIndex(0)).await;
         }
         let partition = group.as_partition().ok_or(StatusError::NoQuorum)?;
-        self.groups.answering_replica_of(partition).ok_or(StatusError::NoQuorum)?;
+        self.groups.readable_replica_of(partition).ok_or(StatusError::NoQuorum)?;
         let point = self.reader.read_point(partition).await?;
-        let hosted = self.groups.answering_replica_of(partition).ok_or(StatusError::NoQuorum)?;
-        self.encoded(Arc::clone(&hosted.group.replica), point).await
+        let hosted = self.groups.readable_replica_of(partition).ok_or(StatusError::NoQuorum)?;
+        self.encode_state(Arc::clone(&hosted.group.replica), point).await
     }
 
-    async fn cluster_state(&self) -> Result<State, StatusError> {
+    async fn cluster_state(&self) -> Result<EncodedState, StatusError> {
         let point = self.catch_up_with_cluster().await?;
-        self.encoded(Arc::clone(&self.groups.cluster().replica), point).await
+        self.encode_state(Arc::clone(&self.groups.cluster().replica), point).await
     }
 
     /// Waits until the local replica of the cluster group has applied every write acknowledged before this call. Fails
@@ -165,42 +173,47 @@ impl StateReads {
     pub async fn catch_up_with_cluster(&self) -> Result<LogIndex, StatusError> {
         let until = Instant::now() + self.groups.config().status_deadline;
         let point = loop {
-            if let Some(point) = self.cluster_point().await {
+            if let Some(point) = self.cluster_read_point().await {
                 break point;
             }
             if Instant::now() >= until {
                 return Err(StatusError::NoQuorum);
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         };
-        let reached = reaches(&self.groups.cluster().replica, point, until).await;
+        let reached = wait_until_applied(&self.groups.cluster().replica, point, until).await;
         if reached { Ok(point) } else { Err(StatusError::NoQuorum) }
     }
 
     /// Requests a read point from the cluster group's leader.
-    async fn cluster_point(&self) -> Option<LogIndex> {
-        let to = self.groups.whom_to_ask(GroupId::CLUSTER)?;
+    async fn cluster_read_point(&self) -> Option<LogIndex> {
+        let to = self.groups.request_target(GroupId::CLUSTER)?;
         let handle = &self.groups.cluster().handle;
         // The saved term must be read after the request arrived. Only a voter's term counts towards the quorum
         // confirmation.
-        let asks = [Ask { group: GroupId::CLUSTER, saved_term: handle.votes().then(|| handle.saved_term()) }];
+        let asks =
+            [ReadPointQuery { group: GroupId::CLUSTER, saved_term: handle.is_voter().then(|| handle.saved_term()) }];
         let answers = if to == self.groups.me() {
-            self.points.answer(to, &asks, READ_TRY).await
+            self.read_points.resolve(to, &asks, READ_ATTEMPT_TIMEOUT).await
         } else {
             let request = Bytes::from(wire::read_point_request(&asks).encode_to_vec());
-            let reply = self.groups.mesh().call(to, Kind::ReadPoint as u32, 0, 0, request, READ_TRY).await;
-            wire::point_answers(&asks, &ReadPointReply::decode(reply.ok()?).ok()?)
+            let reply = self.groups.mesh().call(to, Kind::ReadPoint as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT).await;
+            wire::read_point_results(&asks, &ReadPointReply::decode(reply.ok()?).ok()?)
         };
         match answers.first()? {
-            PointAnswer::Point { index, .. } => Some(LogIndex(*index)),
-            PointAnswer::Elsewhere(_) | PointAnswer::Unavailable => None,
+            ReadPointResult::Point { index, .. } => Some(LogIndex(*index)),
+            ReadPointResult::Redirect(_) | ReadPointResult::Unavailable => None,
         }
     }
 
     /// Encodes the replica's current state. Fails if the replica has not applied the log up to `point`.
-    async fn encoded<S: Replicated>(&self, replica: Arc<Replica<S>>, point: LogIndex) -> Result<State, StatusError> {
-        let _room = self.room.acquire().await.map_err(|_| StatusError::NotReady)?;
-        let encoded = beside(move || {
+    async fn encode_state<S: ReplicatedState>(
+        &self,
+        replica: Arc<Replica<S>>,
+        point: LogIndex,
+    ) -> Result<EncodedState, StatusError> {
+        let _room = self.encode_permits.acquire().await.map_err(|_| StatusError::NotReady)?;
+        let encoded = run_blocking(move || {
             let applied = replica.read();
             Some((applied.index(), Bytes::from(applied.state.encode().ok()?)))
         });
@@ -210,7 +223,7 @@ impl StateReads {
     }
 }
 
-async fn reaches<S: Replicated>(replica: &Replica<S>, point: LogIndex, until: Instant) -> bool {
+async fn wait_until_applied<S: ReplicatedState>(replica: &Replica<S>, point: LogIndex, until: Instant) -> bool {
     let mut watch = replica.watch();
     let reached = tokio::time::timeout_at(until, watch.wait_for(|position| position.index >= point.0));
     matches!(reached.await, Ok(Ok(_)))

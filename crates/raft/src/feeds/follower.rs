@@ -2,7 +2,7 @@
 //! peer if there is none. Feeds are how a node reliably learns of takeovers, kicks and wills that are due.
 
 use crate::{
-    config::{FEED_ENTRIES_PER_REPLY, FEED_WAIT, RETRY_PAUSE},
+    config::{FEED_ENTRIES_PER_REPLY, FEED_POLL_TIMEOUT, RETRY_DELAY},
     groups::Groups,
     payload::{self, FEED_FORMAT_VERSION, PayloadError},
 };
@@ -18,15 +18,15 @@ use tokio_util::sync::CancellationToken;
 /// Receives the entries that the feed followers read.
 pub trait FeedSink: Send + Sync + 'static {
     /// Receives new entries in log order. Must not block.
-    fn entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]);
+    fn on_entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]);
     /// Reports that this reader missed entries up to `until` and must read the state again. Delivery resumes with the
     /// entries that the feed still holds.
-    fn gap(&self, partition: PartitionId, until: FeedPosition);
+    fn on_gap(&self, partition: PartitionId, until: FeedPosition);
     /// Reports the start position: only entries after it are delivered. Must not block.
-    fn began(&self, _partition: PartitionId, _at: FeedPosition) {}
+    fn on_start(&self, _partition: PartitionId, _at: FeedPosition) {}
     /// Reports that every entry up to this position was delivered, precedes the start position, or was lost in a gap.
     /// Must not block.
-    fn through(&self, _partition: PartitionId, _position: FeedPosition) {}
+    fn on_progress(&self, _partition: PartitionId, _position: FeedPosition) {}
 }
 
 /// The result of one read of a feed.
@@ -45,17 +45,18 @@ pub struct FeedRead {
 /// Reads a partition's feed after the cursor, from the local replica or a peer, and waits a limited time for new
 /// entries. Returns `None` if no replica responded; the caller should retry after a delay.
 pub async fn read_feed(groups: &Groups, partition: PartitionId, after: FeedPosition) -> Option<FeedRead> {
-    read(groups, partition, Some(after), FOLLOWING).await
+    read(groups, partition, Some(after), FOLLOWER_LIMITS).await
 }
 
 /// The maximum number of entries in one feed read, and the maximum wait for the first entry.
 #[derive(Clone, Copy)]
-pub(crate) struct Patience {
-    pub(crate) entries: usize,
-    pub(crate) wait: Duration,
+pub(crate) struct FeedReadLimits {
+    pub(crate) max_entries: usize,
+    pub(crate) max_wait: Duration,
 }
 
-const FOLLOWING: Patience = Patience { entries: FEED_ENTRIES_PER_REPLY, wait: FEED_WAIT };
+const FOLLOWER_LIMITS: FeedReadLimits =
+    FeedReadLimits { max_entries: FEED_ENTRIES_PER_REPLY, max_wait: FEED_POLL_TIMEOUT };
 
 /// Delivers one partition's feed to `sink` until `stop` is cancelled.
 pub(crate) async fn follow(
@@ -69,28 +70,28 @@ pub(crate) async fn follow(
         let read = tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            read = read(&groups, partition, cursor, FOLLOWING) => read,
+            read = read(&groups, partition, cursor, FOLLOWER_LIMITS) => read,
         };
         let Some(read) = read else {
-            cursor = cursor.map(mutated);
-            tokio::time::sleep(RETRY_PAUSE).await;
+            cursor = cursor.map(cursor_after_failure);
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
         if cursor.is_none() {
-            sink.began(partition, read.last);
+            sink.on_start(partition, read.last);
         }
         if read.gap {
-            sink.gap(partition, read.last);
+            sink.on_gap(partition, read.last);
         } else if !read.entries.is_empty() {
-            sink.entries(partition, &read.entries);
+            sink.on_entries(partition, &read.entries);
         }
-        sink.through(partition, read.last);
+        sink.on_progress(partition, read.last);
         cursor = Some(read.last);
     }
 }
 
 /// Returns the cursor to use after a failed read. It is unchanged unless a mutant (a bug injected by tests) is enabled.
-fn mutated(cursor: FeedPosition) -> FeedPosition {
+fn cursor_after_failure(cursor: FeedPosition) -> FeedPosition {
     let slip = i64::from(Mutant::FeedSkipsOnRetry.is_on()) - i64::from(Mutant::FeedReadTwice.is_on());
     FeedPosition { index: LogIndex(cursor.index.0.saturating_add_signed(slip)), ..cursor }
 }
@@ -101,27 +102,27 @@ pub(crate) async fn read(
     groups: &Groups,
     partition: PartitionId,
     cursor: Option<FeedPosition>,
-    patience: Patience,
+    patience: FeedReadLimits,
 ) -> Option<FeedRead> {
-    if groups.answering_replica_of(partition).is_some() {
-        return read_here(groups, partition, cursor, patience).await;
+    if groups.readable_replica_of(partition).is_some() {
+        return read_local(groups, partition, cursor, patience).await;
     }
     let group = GroupId::partition(partition);
-    let target = groups.whom_to_ask(group)?;
+    let target = groups.request_target(group)?;
     let request = ReadFeedRequest {
         from_now: cursor.is_none(),
         index: cursor.map_or(0, |c| c.index.0),
         ordinal: cursor.map_or(0, |c| c.ordinal),
-        limit: u32::try_from(patience.entries).unwrap_or(u32::MAX),
-        wait_ms: u32::try_from(patience.wait.as_millis()).unwrap_or(1000),
+        limit: u32::try_from(patience.max_entries).unwrap_or(u32::MAX),
+        wait_ms: u32::try_from(patience.max_wait.as_millis()).unwrap_or(1000),
         format: u32::from(FEED_FORMAT_VERSION),
     };
     let bytes = Bytes::from(request.encode_to_vec());
-    let within = patience.wait + Duration::from_millis(500);
+    let within = patience.max_wait + Duration::from_millis(500);
     let reply = groups.mesh().call(target, Kind::ReadFeed as u32, group.0, 0, bytes, within).await;
     let reply = reply.ok().and_then(|bytes| ReadFeedReply::decode(bytes).ok());
     if reply.is_none() {
-        groups.note_leader(group, None);
+        groups.set_leader_hint(group, None);
     }
     let reply = reply?;
     let entries = reply.entries.iter().map(|bytes| decode_entry(bytes).map(Arc::new));
@@ -130,20 +131,20 @@ pub(crate) async fn read(
     Some(FeedRead { entries, gap: reply.gap, last })
 }
 
-async fn read_here(
+async fn read_local(
     groups: &Groups,
     partition: PartitionId,
     cursor: Option<FeedPosition>,
-    patience: Patience,
+    patience: FeedReadLimits,
 ) -> Option<FeedRead> {
-    let hosted = groups.answering_replica_of(partition)?;
+    let hosted = groups.readable_replica_of(partition)?;
     let mut watch = hosted.replica().watch();
-    let until = tokio::time::Instant::now() + patience.wait;
+    let until = tokio::time::Instant::now() + patience.max_wait;
     loop {
         watch.borrow_and_update();
         let read = {
             let applied = hosted.replica().read();
-            look(&applied.state.presence, applied.index(), cursor, patience.entries)
+            read_from_state(&applied.state.presence, applied.index(), cursor, patience.max_entries)
         };
         if read.gap || !read.entries.is_empty() || cursor.is_none() {
             return Some(read);
@@ -157,9 +158,9 @@ async fn read_here(
 }
 
 /// Reads the feed in `state` without waiting. `applied` is the index of the last log entry applied to `state`.
-fn look(state: &PartitionState, applied: LogIndex, cursor: Option<FeedPosition>, limit: usize) -> FeedRead {
+fn read_from_state(state: &PartitionState, applied: LogIndex, cursor: Option<FeedPosition>, limit: usize) -> FeedRead {
     // Every future feed entry has a position after `end`.
-    let end = state.feed().last_position().unwrap_or_default().max(FeedPosition::behind(applied));
+    let end = state.feed().last_position().unwrap_or_default().max(FeedPosition::end_of_entry(applied));
     let Some(cursor) = cursor else { return FeedRead { entries: Vec::new(), gap: false, last: end } };
     match state.feed().after(Some(cursor), limit) {
         Ok(entries) => {
@@ -177,18 +178,18 @@ fn look(state: &PartitionState, applied: LogIndex, cursor: Option<FeedPosition>,
 }
 
 /// Serves a peer's feed read from the local replica.
-pub(crate) async fn answer_peer(
+pub(crate) async fn handle_peer_request(
     groups: &Groups,
     partition: PartitionId,
     request: &ReadFeedRequest,
 ) -> Result<ReadFeedReply, String> {
     let cursor =
         (!request.from_now).then_some(FeedPosition { index: LogIndex(request.index), ordinal: request.ordinal });
-    let patience = Patience {
-        entries: usize::try_from(request.limit).unwrap_or(usize::MAX).clamp(1, FEED_ENTRIES_PER_REPLY),
-        wait: Duration::from_millis(u64::from(request.wait_ms)).min(FEED_WAIT),
+    let patience = FeedReadLimits {
+        max_entries: usize::try_from(request.limit).unwrap_or(usize::MAX).clamp(1, FEED_ENTRIES_PER_REPLY),
+        max_wait: Duration::from_millis(u64::from(request.wait_ms)).min(FEED_POLL_TIMEOUT),
     };
-    let read = read_here(groups, partition, cursor, patience)
+    let read = read_local(groups, partition, cursor, patience)
         .await
         .ok_or_else(|| format!("partition {partition} has no replica on this node"))?;
     let entries = read
@@ -210,7 +211,7 @@ pub(crate) fn encode_entry(entry: &FeedEntry, reads_up_to: u32) -> Result<Vec<u8
 }
 
 pub(crate) fn decode_entry(bytes: &[u8]) -> Result<FeedEntry, PayloadError> {
-    match payload::version(bytes, FEED_FORMAT_VERSION)? {
+    match payload::split_version(bytes, FEED_FORMAT_VERSION)? {
         (1, body) => payload::decode_body::<FeedEntryV1>(body).map(FeedEntry::from),
         (_, body) => payload::decode_body(body),
     }
@@ -229,7 +230,7 @@ mod tests {
         let limits = PartitionLimits { feed_entries_max: 10, feed_age_ms_max: u64::MAX };
         let mut state = PartitionState::new(PartitionId(0), limits);
         for number in 1..=30 {
-            let mut claim = crate::writes::encoded_size::bare_claim();
+            let mut claim = crate::writes::encoded_size::minimal_claim();
             claim.client_id = ClientId::new(&format!("c{number}")).unwrap();
             let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
             let operations = vec![Operation::Claim(Box::new(claim))];
@@ -240,11 +241,11 @@ mod tests {
             );
         }
         let applied = state.applied_index();
-        let read = look(&state, applied, Some(FeedPosition::behind(LogIndex(5))), 4);
+        let read = read_from_state(&state, applied, Some(FeedPosition::end_of_entry(LogIndex(5))), 4);
         assert!(read.gap && read.entries.is_empty());
         let (mut cursor, mut epochs) = (read.last, Vec::new());
-        while cursor < FeedPosition::behind(applied) {
-            let read = look(&state, applied, Some(cursor), 4);
+        while cursor < FeedPosition::end_of_entry(applied) {
+            let read = read_from_state(&state, applied, Some(cursor), 4);
             assert!(!read.gap);
             epochs.extend(read.entries.iter().map(|entry| entry.epoch.0));
             cursor = read.last;

@@ -5,18 +5,18 @@ pub(crate) mod follower;
 pub(crate) mod window;
 
 use crate::{
-    config::{CONFIRMATIONS_WAITING_MAX, FEED_CATCH_UP_WAIT, FEED_UNREAD_PAUSE, FEED_WINDOW_ENTRIES},
+    config::{CONFIRMATIONS_WAITING_MAX, FEED_CATCH_UP_TIMEOUT, FEED_RETRY_DELAY, FEED_WINDOW_ENTRIES},
     feeds::{
-        follower::{FeedRead, FeedSink, Patience},
-        window::{FeedWindow, Seen},
+        follower::{FeedRead, FeedReadLimits, FeedSink},
+        window::{FeedWindow, WindowRead},
     },
     groups::Groups,
-    reads::presence_reads::{Look, PresenceReads},
+    reads::presence_reads::{PartitionQuery, PresenceReads},
 };
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rollcall_contracts::{FeedBatch, FeedError, FeedsKnown, PresenceFeeds, StatusError};
+use rollcall_contracts::{FeedBatch, FeedError, FeedMetadata, PresenceFeeds, StatusError};
 use rollcall_presence::FeedEntry;
 use rollcall_types::{FeedPosition, NodeId, NodeName, PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -29,7 +29,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-type Confirmed = Vec<Result<FeedPosition, StatusError>>;
+type ConfirmedPositions = Vec<Result<FeedPosition, StatusError>>;
 
 /// Implements [`PresenceFeeds`] on top of the Raft groups.
 pub struct Feeds {
@@ -38,7 +38,7 @@ pub struct Feeds {
     /// A counter that changes whenever new entries may be available.
     updates: watch::Sender<u64>,
     /// Sends requests to the task that confirms feed positions with a quorum.
-    asking: mpsc::Sender<oneshot::Sender<Confirmed>>,
+    confirm_requests: mpsc::Sender<oneshot::Sender<ConfirmedPositions>>,
     stop: CancellationToken,
 }
 
@@ -51,22 +51,22 @@ impl Feeds {
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let partitions: Vec<_> = (0..groups.topology().partitions).map(PartitionId).collect();
         let windows = partitions.iter().map(|partition| (*partition, Mutex::default())).collect();
-        let (asking, asked) = mpsc::channel(CONFIRMATIONS_WAITING_MAX);
-        let run = confirm_together(reads, partitions, asked);
-        (Feeds { groups, windows, updates: watch::Sender::new(0), asking, stop }, run)
+        let (confirm_requests, asked) = mpsc::channel(CONFIRMATIONS_WAITING_MAX);
+        let run = confirm_in_batches(reads, partitions, asked);
+        (Feeds { groups, windows, updates: watch::Sender::new(0), confirm_requests, stop }, run)
     }
 
     /// Returns up to `limit` entries after the cursor from the in-memory window, without contacting a replica. Returns
     /// `None` if the cursor is before the start of the window.
     #[must_use]
-    pub fn at_hand(&self, partition: PartitionId, cursor: FeedPosition, limit: usize) -> Option<FeedRead> {
-        match self.windows.get(&partition)?.lock().after(cursor, limit) {
-            Seen::Entries(entries, last) => Some(FeedRead { entries, gap: false, last }),
-            Seen::Before => None,
+    pub fn read_cached(&self, partition: PartitionId, cursor: FeedPosition, limit: usize) -> Option<FeedRead> {
+        match self.windows.get(&partition)?.lock().read_after(cursor, limit) {
+            WindowRead::Entries(entries, last) => Some(FeedRead { entries, gap: false, last }),
+            WindowRead::BeforeWindow => None,
         }
     }
 
-    fn window(&self, partition: PartitionId, change: impl FnOnce(&mut FeedWindow)) {
+    fn update_window(&self, partition: PartitionId, change: impl FnOnce(&mut FeedWindow)) {
         if let Some(window) = self.windows.get(&partition) {
             change(&mut window.lock());
         }
@@ -77,9 +77,9 @@ impl Feeds {
     }
 
     /// Reads all partitions once and concurrently, without waiting for new entries.
-    async fn look(&self, after: &[FeedPosition], limit: usize) -> Result<FeedBatch, FeedError> {
+    async fn read_all_partitions(&self, after: &[FeedPosition], limit: usize) -> Result<FeedBatch, FeedError> {
         let each = limit.div_ceil(after.len().max(1)).max(1);
-        let looks = after.iter().zip(0..).map(|(cursor, place)| self.look_at(PartitionId(place), *cursor, each));
+        let looks = after.iter().zip(0..).map(|(cursor, place)| self.read_partition(PartitionId(place), *cursor, each));
         let mut batch = FeedBatch { through: after.to_vec(), ..FeedBatch::default() };
         for ((through, place), seen) in batch.through.iter_mut().zip(0..).zip(join_all(looks).await) {
             let partition = PartitionId(place);
@@ -88,24 +88,24 @@ impl Feeds {
                     batch.entries.extend(entries.into_iter().map(|entry| (partition, entry)));
                     *through = reached.max(*through);
                 }
-                None => batch.unread.push(partition),
+                None => batch.unavailable.push(partition),
             }
         }
         Ok(batch)
     }
 
     /// Reads one partition from its window or from a replica. Returns `None` if no replica responded.
-    async fn look_at(
+    async fn read_partition(
         &self,
         partition: PartitionId,
         cursor: FeedPosition,
         limit: usize,
     ) -> Result<Option<(Vec<Arc<FeedEntry>>, FeedPosition)>, FeedError> {
-        let at_hand = self.windows.get(&partition).map(|window| window.lock().after(cursor, limit));
-        if let Some(Seen::Entries(entries, through)) = at_hand {
+        let at_hand = self.windows.get(&partition).map(|window| window.lock().read_after(cursor, limit));
+        if let Some(WindowRead::Entries(entries, through)) = at_hand {
             return Ok(Some((entries, through)));
         }
-        let patience = Patience { entries: limit, wait: FEED_CATCH_UP_WAIT };
+        let patience = FeedReadLimits { max_entries: limit, max_wait: FEED_CATCH_UP_TIMEOUT };
         match follower::read(&self.groups, partition, Some(cursor), patience).await {
             Some(read) if read.gap => Err(FeedError::Gone(partition)),
             Some(read) => Ok(Some((read.entries, read.last))),
@@ -119,20 +119,20 @@ impl Feeds {
 ///
 /// This is a separate task because an event stream whose consumer stops reading can stall at any await point, and must
 /// not block the other callers.
-async fn confirm_together(
+async fn confirm_in_batches(
     reads: PresenceReads,
     partitions: Vec<PartitionId>,
-    mut asked: mpsc::Receiver<oneshot::Sender<Confirmed>>,
+    mut asked: mpsc::Receiver<oneshot::Sender<ConfirmedPositions>>,
 ) {
     while let Some(first) = asked.recv().await {
         let mut waiting = vec![first];
         waiting.extend(std::iter::from_fn(|| asked.try_recv().ok()));
         let ask = |partition: &PartitionId| {
             // A status query for no clients still returns the replica's applied index at a read point.
-            let asking = reads.ask(*partition, Look::Statuses(Vec::new()));
-            async move { asking.await.map(|seen| FeedPosition::behind(seen.index)) }
+            let asking = reads.query(*partition, PartitionQuery::Statuses(Vec::new()));
+            async move { asking.await.map(|seen| FeedPosition::end_of_entry(seen.index)) }
         };
-        let answers: Confirmed = join_all(partitions.iter().map(ask)).await;
+        let answers: ConfirmedPositions = join_all(partitions.iter().map(ask)).await;
         for reply in waiting {
             // The send fails only if the caller has stopped waiting.
             let _gone = reply.send(answers.clone());
@@ -142,45 +142,45 @@ async fn confirm_together(
 
 #[async_trait]
 impl PresenceFeeds for Feeds {
-    fn feeds(&self) -> Option<FeedsKnown> {
+    fn feeds(&self) -> Option<FeedMetadata> {
         let cluster = self.groups.cluster().replica().read();
-        let facts = cluster.state.facts()?;
-        Some(FeedsKnown { history: facts.cluster_id.clone(), partitions: self.groups.topology().partitions })
+        let facts = cluster.state.settings()?;
+        Some(FeedMetadata { history: facts.cluster_id.clone(), partitions: self.groups.topology().partitions })
     }
 
     async fn next(&self, after: &[FeedPosition], limit: usize, within: Duration) -> Result<FeedBatch, FeedError> {
-        self.groups.answering().map_err(|_| FeedError::NotReady)?;
+        self.groups.check_queries_allowed().map_err(|_| FeedError::NotReady)?;
         let until = Instant::now() + within;
         let mut updates = self.updates.subscribe();
         let mut cursors = after.to_vec();
         loop {
             updates.borrow_and_update();
-            let batch = self.look(&cursors, limit).await?;
+            let batch = self.read_all_partitions(&cursors, limit).await?;
             let now = Instant::now();
             if !batch.entries.is_empty() || now >= until {
                 return Ok(batch);
             }
             cursors.clone_from(&batch.through);
-            let again = if batch.unread.is_empty() { until } else { until.min(now + FEED_UNREAD_PAUSE) };
+            let again = if batch.unavailable.is_empty() { until } else { until.min(now + FEED_RETRY_DELAY) };
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return Err(FeedError::NotReady),
                 _ = timeout_at(again, updates.changed()) => {}
             }
-            if !batch.unread.is_empty() && Instant::now() >= again {
+            if !batch.unavailable.is_empty() && Instant::now() >= again {
                 // Return early, so that the reader learns that some partitions cannot be read.
                 return Ok(FeedBatch { through: cursors, ..batch });
             }
         }
     }
 
-    async fn confirm(&self) -> Confirmed {
-        if let Err(error) = self.groups.answering() {
+    async fn committed_positions(&self) -> ConfirmedPositions {
+        if let Err(error) = self.groups.check_queries_allowed() {
             return vec![Err(error)];
         }
         let refused = |why| self.windows.keys().map(|_| Err(why)).collect();
         let (reply, answer) = oneshot::channel();
-        match self.asking.try_send(reply) {
+        match self.confirm_requests.try_send(reply) {
             Ok(()) => answer.await.unwrap_or_else(|_| refused(StatusError::NotReady)),
             Err(TrySendError::Full(_)) => refused(StatusError::Busy),
             Err(TrySendError::Closed(_)) => refused(StatusError::NotReady),
@@ -193,22 +193,22 @@ impl PresenceFeeds for Feeds {
 }
 
 impl FeedSink for Feeds {
-    fn entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
-        self.window(partition, |window| window.push(entries, FEED_WINDOW_ENTRIES));
+    fn on_entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
+        self.update_window(partition, |window| window.push(entries, FEED_WINDOW_ENTRIES));
         self.wake_readers();
     }
 
-    fn gap(&self, partition: PartitionId, _until: FeedPosition) {
-        self.window(partition, FeedWindow::begin_afresh);
+    fn on_gap(&self, partition: PartitionId, _until: FeedPosition) {
+        self.update_window(partition, FeedWindow::reset);
         self.wake_readers();
     }
 
-    fn began(&self, partition: PartitionId, at: FeedPosition) {
-        self.gap(partition, at);
+    fn on_start(&self, partition: PartitionId, at: FeedPosition) {
+        self.on_gap(partition, at);
     }
 
-    fn through(&self, partition: PartitionId, position: FeedPosition) {
+    fn on_progress(&self, partition: PartitionId, position: FeedPosition) {
         // Readers are not woken, because there are no new entries.
-        self.window(partition, |window| window.reached(position));
+        self.update_window(partition, |window| window.advance_to(position));
     }
 }

@@ -16,24 +16,24 @@ pub(crate) struct FeedWindow {
 
 /// The result of reading from a [`FeedWindow`].
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Seen {
+pub(crate) enum WindowRead {
     /// The next entries, and the reader's new cursor.
     Entries(Vec<Arc<FeedEntry>>, FeedPosition),
     /// The reader's cursor is before the start of the window.
-    Before,
+    BeforeWindow,
 }
 
 impl FeedWindow {
     /// Empties the window, because the next entries may not directly follow the current ones.
-    pub(crate) fn begin_afresh(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.from = None;
         self.entries.clear();
     }
 
     /// Appends entries in order, and evicts the oldest ones if the window holds more than `most`.
-    pub(crate) fn push(&mut self, entries: &[Arc<FeedEntry>], most: usize) {
+    pub(crate) fn push(&mut self, entries: &[Arc<FeedEntry>], max: usize) {
         self.entries.extend(entries.iter().cloned());
-        while self.entries.len() > most {
+        while self.entries.len() > max {
             if let Some(oldest) = self.entries.pop_front() {
                 self.from = self.from.max(Some(oldest.position));
             }
@@ -44,15 +44,15 @@ impl FeedWindow {
     }
 
     /// Records that every entry up to `position` is either in the window or older than the window.
-    pub(crate) fn reached(&mut self, position: FeedPosition) {
+    pub(crate) fn advance_to(&mut self, position: FeedPosition) {
         self.from.get_or_insert(position);
         self.through = self.through.max(position);
     }
 
     /// Returns up to `limit` entries after the cursor.
-    pub(crate) fn after(&self, cursor: FeedPosition, limit: usize) -> Seen {
+    pub(crate) fn read_after(&self, cursor: FeedPosition, limit: usize) -> WindowRead {
         if self.from.is_none_or(|from| cursor < from) {
-            return Seen::Before;
+            return WindowRead::BeforeWindow;
         }
         let start = self.entries.partition_point(|entry| entry.position <= cursor);
         let entries: Vec<_> = self.entries.range(start..).take(limit).cloned().collect();
@@ -61,7 +61,7 @@ impl FeedWindow {
             // A reader may be ahead of this node's feed follower.
             _ => self.through.max(cursor),
         };
-        Seen::Entries(entries, through)
+        WindowRead::Entries(entries, through)
     }
 }
 
@@ -90,67 +90,70 @@ mod tests {
         })
     }
 
-    fn positions(seen: Seen) -> Option<(Vec<FeedPosition>, FeedPosition)> {
+    fn positions(seen: WindowRead) -> Option<(Vec<FeedPosition>, FeedPosition)> {
         match seen {
-            Seen::Entries(entries, through) => Some((entries.iter().map(|e| e.position).collect(), through)),
-            Seen::Before => None,
+            WindowRead::Entries(entries, through) => Some((entries.iter().map(|e| e.position).collect(), through)),
+            WindowRead::BeforeWindow => None,
         }
     }
 
     #[test]
     fn who_stands_before_the_window_is_notified_and_nobody_misses_an_entry() {
         let mut window = FeedWindow::default();
-        assert_eq!(window.after(at(5, 0), 10), Seen::Before, "nothing is known yet");
-        window.reached(at(5, u32::MAX));
+        assert_eq!(window.read_after(at(5, 0), 10), WindowRead::BeforeWindow, "nothing is known yet");
+        window.advance_to(at(5, u32::MAX));
         window.push(&[entry(at(7, 0)), entry(at(7, 1)), entry(at(9, 0))], 2);
-        assert_eq!(positions(window.after(at(5, u32::MAX), 10)), None, "7.0 fell out");
-        assert_eq!(positions(window.after(at(7, 0), 10)), Some((vec![at(7, 1), at(9, 0)], at(9, 0))));
-        assert_eq!(positions(window.after(at(7, 0), 1)), Some((vec![at(7, 1)], at(7, 1))));
-        window.reached(FeedPosition::behind(LogIndex(12)));
-        assert_eq!(positions(window.after(at(9, 0), 10)), Some((vec![], FeedPosition::behind(LogIndex(12)))));
-        assert_eq!(positions(window.after(at(20, 0), 10)), Some((vec![], at(20, 0))), "further than this node");
+        assert_eq!(positions(window.read_after(at(5, u32::MAX), 10)), None, "7.0 fell out");
+        assert_eq!(positions(window.read_after(at(7, 0), 10)), Some((vec![at(7, 1), at(9, 0)], at(9, 0))));
+        assert_eq!(positions(window.read_after(at(7, 0), 1)), Some((vec![at(7, 1)], at(7, 1))));
+        window.advance_to(FeedPosition::end_of_entry(LogIndex(12)));
+        assert_eq!(
+            positions(window.read_after(at(9, 0), 10)),
+            Some((vec![], FeedPosition::end_of_entry(LogIndex(12))))
+        );
+        assert_eq!(positions(window.read_after(at(20, 0), 10)), Some((vec![], at(20, 0))), "further than this node");
     }
 
     #[test]
     fn behind_a_gap_the_window_begins_anew() {
         let mut window = FeedWindow::default();
-        window.reached(at(5, 0));
+        window.advance_to(at(5, 0));
         window.push(&[entry(at(6, 0))], 10);
-        window.begin_afresh();
+        window.reset();
         window.push(&[entry(at(30, 0))], 10);
-        assert_eq!(window.after(at(6, 0), 10), Seen::Before, "what lies between is not known");
-        window.begin_afresh();
-        window.reached(at(40, 0));
+        assert_eq!(window.read_after(at(6, 0), 10), WindowRead::BeforeWindow, "what lies between is not known");
+        window.reset();
+        window.advance_to(at(40, 0));
         window.push(&[entry(at(41, 0))], 10);
-        assert_eq!(window.after(at(30, 0), 10), Seen::Before);
-        assert_eq!(positions(window.after(at(40, 0), 10)), Some((vec![at(41, 0)], at(41, 0))));
+        assert_eq!(window.read_after(at(30, 0), 10), WindowRead::BeforeWindow);
+        assert_eq!(positions(window.read_after(at(40, 0), 10)), Some((vec![at(41, 0)], at(41, 0))));
     }
 
     proptest! {
         #[test]
         fn readers_of_any_pace_see_every_entry_once(
             steps in proptest::collection::vec((1_u64..4, 0_usize..4, any::<bool>()), 1..40),
-            most in 1_usize..12,
+            max in 1_usize..12,
             limit in 1_usize..5,
         ) {
             let mut window = FeedWindow::default();
-            window.reached(at(0, u32::MAX));
+            window.advance_to(at(0, u32::MAX));
             let (mut all, mut index) = (Vec::new(), 0);
             let (mut cursor, mut seen) = (at(0, u32::MAX), Vec::new());
             for (ahead, count, reads) in steps {
                 index += ahead;
                 let entries: Vec<_> = (0..count).map(|o| entry(at(index, u32::try_from(o).unwrap()))).collect();
                 all.extend(entries.iter().map(|e| e.position));
-                window.push(&entries, most);
-                window.reached(FeedPosition::behind(LogIndex(index)));
+                window.push(&entries, max);
+                window.advance_to(FeedPosition::end_of_entry(LogIndex(index)));
                 if reads {
-                    match window.after(cursor, limit) {
-                        Seen::Before => {
+                    match window.read_after(cursor, limit) {
+                        WindowRead::BeforeWindow => {
                             // From the whole feed, as far as the window's beginning at least.
                             seen = all.clone();
-                            cursor = FeedPosition::behind(LogIndex(index));
+                            cursor = FeedPosition::end_of_entry(LogIndex(index));
                         }
-                        Seen::Entries(entries, through) => {
+                        WindowRead::Entries(entries, through) => {
                             prop_assert!(through >= cursor && entries.len() <= limit);
                             seen.extend(entries.iter().map(|e| e.position));
                             cursor = through;

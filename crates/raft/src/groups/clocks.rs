@@ -6,7 +6,7 @@
 use crate::{
     clock::{GroupClock, boot_time, machine_time},
     payload,
-    replica::machine::beside,
+    replica::machine::run_blocking,
 };
 use parking_lot::Mutex;
 use rollcall_cluster::{ClockReading, DOWNTIME_MS_MAX, Downtime, MachineTime, SavedClocks};
@@ -29,10 +29,10 @@ const OPEN_TIMEOUT_MS: u64 = 600_000;
 pub(crate) struct Clocks {
     file: Option<ClockFile>,
     started: MachineTime,
-    groups: Mutex<BTreeMap<GroupId, Slot>>,
+    groups: Mutex<BTreeMap<GroupId, ClockSlot>>,
 }
 
-enum Slot {
+enum ClockSlot {
     Loaded(Arc<GroupClock>),
     Open(Weak<GroupClock>),
 }
@@ -53,15 +53,15 @@ impl Clocks {
     pub(crate) fn open(&self, group: GroupId) -> Arc<GroupClock> {
         let mut groups = self.groups.lock();
         let clock = match groups.remove(&group) {
-            Some(Slot::Loaded(clock)) => clock,
-            Some(Slot::Open(_)) | None => Arc::default(),
+            Some(ClockSlot::Loaded(clock)) => clock,
+            Some(ClockSlot::Open(_)) | None => Arc::default(),
         };
-        groups.insert(group, Slot::Open(Arc::downgrade(&clock)));
+        groups.insert(group, ClockSlot::Open(Arc::downgrade(&clock)));
         clock
     }
 
     /// Keeps the file up to date. Runs forever, or returns immediately if there is no file.
-    pub(crate) async fn keep_saved(self: Arc<Self>) {
+    pub(crate) async fn run_save_loop(self: Arc<Self>) {
         let Some(file) = &self.file else { return };
         let mut saved = SavedClocks { at: self.started.clone(), readings: BTreeMap::new() };
         let mut is_failing = false;
@@ -84,11 +84,11 @@ impl Clocks {
     fn current(&self) -> SavedClocks {
         let awaits_replicas = boot_time().0.saturating_sub(self.started.boot_ms) < OPEN_TIMEOUT_MS;
         let mut groups = self.groups.lock();
-        groups.retain(|_, slot| awaits_replicas || matches!(slot, Slot::Open(_)));
-        let reading = |(group, slot): (&GroupId, &Slot)| {
+        groups.retain(|_, slot| awaits_replicas || matches!(slot, ClockSlot::Open(_)));
+        let reading = |(group, slot): (&GroupId, &ClockSlot)| {
             let reading = match slot {
-                Slot::Loaded(clock) => clock.reading(),
-                Slot::Open(clock) => clock.upgrade()?.reading(),
+                ClockSlot::Loaded(clock) => clock.reading(),
+                ClockSlot::Open(clock) => clock.upgrade()?.reading(),
             };
             (reading.time > ClusterTime(0)).then_some((*group, reading))
         };
@@ -98,7 +98,7 @@ impl Clocks {
     }
 }
 
-fn resume(saved: SavedClocks, now: &MachineTime) -> BTreeMap<GroupId, Slot> {
+fn resume(saved: SavedClocks, now: &MachineTime) -> BTreeMap<GroupId, ClockSlot> {
     let downtime = saved.downtime(now);
     if downtime == Downtime::Unknown {
         tracing::warn!(
@@ -110,8 +110,8 @@ fn resume(saved: SavedClocks, now: &MachineTime) -> BTreeMap<GroupId, Slot> {
     }
     let resume = |(group, reading): (GroupId, ClockReading)| {
         let clock = GroupClock::default();
-        clock.merge(reading.after(downtime));
-        (group, Slot::Loaded(Arc::new(clock)))
+        clock.merge(reading.after_downtime(downtime));
+        (group, ClockSlot::Loaded(Arc::new(clock)))
     };
     saved.readings.into_iter().map(resume).collect()
 }
@@ -122,5 +122,5 @@ fn read(file: &ClockFile) -> io::Result<Option<SavedClocks>> {
 
 async fn write(file: ClockFile, clocks: &SavedClocks) -> io::Result<()> {
     let bytes = payload::encode(clocks).map_err(io::Error::other)?;
-    beside(move || file.write(&bytes)).await?
+    run_blocking(move || file.write(&bytes)).await?
 }

@@ -6,7 +6,7 @@
 
 use crate::{
     config::DISK_CHECK_INTERVAL,
-    groups::{Groups, group::Activity, stores::StartRaft},
+    groups::{Groups, group::ReplicaActivity, stores::StartRaft},
 };
 use rollcall_storage::sleep_coarsely;
 use std::{sync::Arc, time::Duration};
@@ -58,9 +58,9 @@ pub(crate) async fn run(groups: Arc<Groups>, store: Arc<dyn StartRaft>) {
             }
         };
         let activity = match fault {
-            None => Activity::Active,
-            Some(WriteFault::Stalled(_)) => Activity::Suspended,
-            Some(WriteFault::Failed(_)) => Activity::Ended,
+            None => ReplicaActivity::Active,
+            Some(WriteFault::Stalled(_)) => ReplicaActivity::Suspended,
+            Some(WriteFault::Failed(_)) => ReplicaActivity::Failed,
         };
         handles.iter().for_each(|handle| handle.set_activity(activity));
         if *groups.write_fault.borrow() != fault {

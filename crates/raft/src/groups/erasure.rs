@@ -5,10 +5,10 @@
 //! last entry, and does not campaign until its new log has reached that entry.
 
 use crate::{
-    config::READ_TRY,
+    config::READ_ATTEMPT_TIMEOUT,
     groups::{Groups, group::GroupHandle, stores::StartRaft},
     payload::SECTIONS_FORMAT_VERSION,
-    reads::read_point::{Ask, PointAnswer, ReadPoints},
+    reads::read_point::{ReadPointQuery, ReadPointResult, ReadPoints},
     wire,
 };
 use openraft::{async_runtime::watch::WatchReceiver as _, raft::VoteRequest};
@@ -23,7 +23,7 @@ use std::{collections::BTreeSet, sync::Arc};
 const TOMBSTONE_FORMAT_VERSION: u8 = SECTIONS_FORMAT_VERSION;
 
 /// Erases closed replicas. It must run in the task that opens them, so that none is opened while it is erased.
-pub(crate) struct Eraser {
+pub(crate) struct ReplicaEraser {
     groups: Arc<Groups>,
     store: Arc<dyn StartRaft>,
     points: Arc<ReadPoints>,
@@ -31,7 +31,7 @@ pub(crate) struct Eraser {
     stored: Mutex<BTreeSet<GroupId>>,
 }
 
-impl Eraser {
+impl ReplicaEraser {
     /// Creates an eraser for the groups that `is_of_kind` accepts.
     pub(crate) fn new(
         groups: &Arc<Groups>,
@@ -40,7 +40,7 @@ impl Eraser {
         is_of_kind: impl Fn(&GroupId) -> bool,
     ) -> Self {
         let stored = Mutex::new(store.known_groups().into_iter().filter(is_of_kind).collect());
-        Eraser { groups: Arc::clone(groups), store: Arc::clone(store), points: Arc::clone(points), stored }
+        ReplicaEraser { groups: Arc::clone(groups), store: Arc::clone(store), points: Arc::clone(points), stored }
     }
 
     /// Records that a replica is opened.
@@ -50,17 +50,17 @@ impl Eraser {
 
     /// Erases the closed replicas that are now placed on other nodes. Returns `false` if the caller must retry.
     pub(crate) async fn erase_moved(&self) -> bool {
-        if self.moved().is_empty() {
+        if self.moved_groups().is_empty() {
             return true;
         }
-        if !self.groups.writes(TOMBSTONE_FORMAT_VERSION) {
+        if !self.groups.can_write_format(TOMBSTONE_FORMAT_VERSION) {
             return false;
         }
         // After a restart the local cluster state may be older than a placement that this node has already acted on.
-        if tokio::time::timeout(2 * READ_TRY, self.catch_up()).await != Ok(Some(())) {
+        if tokio::time::timeout(2 * READ_ATTEMPT_TIMEOUT, self.catch_up()).await != Ok(Some(())) {
             return false;
         }
-        for group in self.moved() {
+        for group in self.moved_groups() {
             match self.store.erase_group(group).await {
                 Ok(true) => tracing::info!(%group, "erased a replica that has moved to another node"),
                 Ok(false) => {}
@@ -74,7 +74,7 @@ impl Eraser {
         true
     }
 
-    fn moved(&self) -> Vec<GroupId> {
+    fn moved_groups(&self) -> Vec<GroupId> {
         let mut stored: Vec<GroupId> = self.stored.lock().iter().copied().collect();
         let state = &self.groups.cluster().replica.read().state;
         stored.retain(|group| !state.hosts(*group, self.groups.me()) && self.groups.handle(*group).is_none());
@@ -83,16 +83,17 @@ impl Eraser {
 
     /// Waits until the local cluster state has every change that was committed before the call.
     async fn catch_up(&self) -> Option<()> {
-        let (groups, asks) = (&self.groups, [Ask { group: GroupId::CLUSTER, saved_term: None }]);
-        let leader = groups.whom_to_ask(GroupId::CLUSTER)?;
+        let (groups, asks) = (&self.groups, [ReadPointQuery { group: GroupId::CLUSTER, saved_term: None }]);
+        let leader = groups.request_target(GroupId::CLUSTER)?;
         let answers = if leader == groups.me() {
-            self.points.answer(leader, &asks, READ_TRY).await
+            self.points.resolve(leader, &asks, READ_ATTEMPT_TIMEOUT).await
         } else {
             let request = wire::read_point_request(&asks).encode_to_vec().into();
-            let reply = groups.mesh().call(leader, Kind::ReadPoint as u32, 0, 0, request, READ_TRY).await.ok()?;
-            wire::point_answers(&asks, &ReadPointReply::decode(reply).ok()?)
+            let reply =
+                groups.mesh().call(leader, Kind::ReadPoint as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT).await.ok()?;
+            wire::read_point_results(&asks, &ReadPointReply::decode(reply).ok()?)
         };
-        let PointAnswer::Point { index, .. } = *answers.first()? else { return None };
+        let ReadPointResult::Point { index, .. } = *answers.first()? else { return None };
         groups.cluster().replica.watch().wait_for(|position| position.index >= index).await.ok().map(drop)
     }
 }

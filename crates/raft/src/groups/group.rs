@@ -2,13 +2,13 @@
 
 use crate::{
     clock::{GroupClock, boot_time},
-    config::{COMMIT_WAIT_MS_MAX, GroupsConfig, READ_TRY, REPLICATION_BACKOFF},
+    config::{COMMIT_WAIT_MS_MAX, GroupsConfig, READ_ATTEMPT_TIMEOUT, REPLICATION_BACKOFF},
     groups::{
-        network::{Network, Outbound},
+        network::{Network, OutboundState},
         stores::{SavedTerm, StartRaft},
         violations::Violations,
     },
-    replica::{Replica, Replicated, machine::Machine},
+    replica::{Replica, ReplicatedState, machine::ReplicaStateMachine},
 };
 use futures_util::future::BoxFuture;
 use openraft::{
@@ -33,40 +33,40 @@ use std::{
 pub struct GroupHandle {
     pub(crate) id: GroupId,
     pub(crate) me: NodeId,
-    pub(crate) raft: Raft<TypeConfig, Machine>,
+    pub(crate) raft: Raft<TypeConfig, ReplicaStateMachine>,
     pub(crate) log: Arc<dyn SavedTerm>,
-    pub(crate) outbound: Arc<Outbound>,
+    pub(crate) outbound: Arc<OutboundState>,
     pub(crate) clock: Arc<GroupClock>,
     pub(crate) violations: Violations,
-    pub(crate) uncommitted: Mutex<Uncommitted>,
+    pub(crate) commit_wait: Mutex<CommitWaitTimer>,
     /// The last entry of this node's previous replica of the group, if that replica was erased. See `erasure`.
     pub(crate) last_erased: Option<LogId>,
     /// A voter counts as unresponsive if its last acknowledgement is older than this.
-    late_after: Duration,
-    /// An [`Activity`], stored as its discriminant.
+    ack_timeout: Duration,
+    /// An [`ReplicaActivity`], stored as its discriminant.
     activity: AtomicU8,
 }
 
 /// Whether a replica takes part in its group; see [`disk_watch`](super::disk_watch).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Activity {
+pub(crate) enum ReplicaActivity {
     Active,
     /// The disk hangs. A leader resumes its term afterwards, unless another leader has been elected.
     Suspended,
     /// The disk or a group has failed.
-    Ended,
+    Failed,
 }
 
 /// Tracks one uncommitted log entry and the time at which it was first seen.
 #[derive(Default)]
-pub(crate) struct Uncommitted {
+pub(crate) struct CommitWaitTimer {
     index: u64,
     since: BootTime,
 }
 
-impl Uncommitted {
+impl CommitWaitTimer {
     /// Returns a lower bound, in milliseconds, on how long the oldest unapplied entry has been waiting.
-    fn look(&mut self, applied: u64, last: u64, now: BootTime) -> u64 {
+    fn observe(&mut self, applied: u64, last: u64, now: BootTime) -> u64 {
         if applied >= self.index {
             (self.index, self.since) = (last, now);
         }
@@ -91,7 +91,7 @@ pub enum GroupError {
     Storage { group: GroupId, reason: String },
 }
 
-impl<S: Replicated> Group<S> {
+impl<S: ReplicatedState> Group<S> {
     /// Opens the group's log and snapshot and starts its Raft instance.
     pub(crate) async fn start(
         id: GroupId,
@@ -104,9 +104,9 @@ impl<S: Replicated> Group<S> {
     ) -> Result<Self, GroupError> {
         let replica = Arc::new(Replica::with_clock(state, Arc::clone(&clock)));
         let heartbeat = config.heartbeat_of(id);
-        let late_after = READ_TRY + heartbeat.saturating_sub(config.heartbeat);
+        let ack_timeout = READ_ATTEMPT_TIMEOUT + heartbeat.saturating_sub(config.heartbeat);
         let config = &GroupsConfig { heartbeat, ..config.clone() };
-        let outbound = Arc::new(Outbound::default());
+        let outbound = Arc::new(OutboundState::default());
         let network = Network {
             mesh: Arc::clone(mesh),
             me,
@@ -125,8 +125,8 @@ impl<S: Replicated> Group<S> {
             let server = server.borrow_watched();
             (server.state == ServerState::Leader).then(|| server.vote.leader_id.term)
         }));
-        let (violations, uncommitted) = (Violations::new(id), Mutex::default());
-        let activity = AtomicU8::new(Activity::Active as u8);
+        let (violations, commit_wait) = (Violations::new(id), Mutex::default());
+        let activity = AtomicU8::new(ReplicaActivity::Active as u8);
         let handle = Arc::new(GroupHandle {
             id,
             me,
@@ -135,9 +135,9 @@ impl<S: Replicated> Group<S> {
             outbound,
             clock,
             violations,
-            uncommitted,
+            commit_wait,
             last_erased,
-            late_after,
+            ack_timeout,
             activity,
         });
         Ok(Group { handle, replica })
@@ -163,15 +163,15 @@ impl GroupHandle {
 
     /// Returns false while this node cannot write to disk.
     pub(crate) fn is_active(&self) -> bool {
-        self.activity.load(Ordering::Relaxed) == Activity::Active as u8
+        self.activity.load(Ordering::Relaxed) == ReplicaActivity::Active as u8
     }
 
     /// Suspends or resumes the replica. It is called periodically, so it also lets an erased replica campaign once it
     /// has caught up.
-    pub(crate) fn set_activity(&self, activity: Activity) {
+    pub(crate) fn set_activity(&self, activity: ReplicaActivity) {
         self.activity.store(activity as u8, Ordering::Relaxed);
-        self.outbound.suspend(activity != Activity::Active);
-        self.raft.runtime_config().elect(activity == Activity::Active && self.may_campaign());
+        self.outbound.suspend(activity != ReplicaActivity::Active);
+        self.raft.runtime_config().elect(activity == ReplicaActivity::Active && self.may_campaign());
     }
 
     /// Returns the term in which this node considers itself the leader. A term that has ended must never reappear, so
@@ -179,7 +179,7 @@ impl GroupHandle {
     #[must_use]
     pub fn leading_term(&self) -> Option<u64> {
         // A stopped Raft instance no longer updates its server metrics.
-        if self.activity.load(Ordering::Relaxed) == Activity::Ended as u8 {
+        if self.activity.load(Ordering::Relaxed) == ReplicaActivity::Failed as u8 {
             return None;
         }
         let metrics = self.raft.server_metrics();
@@ -222,7 +222,7 @@ impl GroupHandle {
     }
 
     #[must_use]
-    pub fn votes(&self) -> bool {
+    pub fn is_voter(&self) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.membership().voter_ids().any(|id| id == self.me.0)
@@ -317,7 +317,7 @@ impl GroupHandle {
     }
 
     /// Returns a member's match index. Returns `None` if that is unknown or this node is not the leader.
-    pub(crate) fn matched_by(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn match_index(&self, node: NodeId) -> Option<u64> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {
@@ -350,7 +350,7 @@ impl GroupHandle {
             let metrics = self.raft.data_metrics();
             let metrics = metrics.borrow_watched();
             let sent = metrics.heartbeat.as_ref().and_then(|acknowledged| *acknowledged.get(&to.0)?);
-            sent.is_some_and(|sent| sent.elapsed() <= self.late_after)
+            sent.is_some_and(|sent| sent.elapsed() <= self.ack_timeout)
         };
         answers
             && self.lag_of(to).is_some_and(|lag| lag <= lag_max)
@@ -361,13 +361,13 @@ impl GroupHandle {
     pub(crate) fn is_acknowledged_by_quorum(&self) -> bool {
         let metrics = self.raft.data_metrics();
         let sent = metrics.borrow_watched().last_quorum_acked;
-        sent.is_some_and(|sent| sent.elapsed() <= self.late_after)
+        sent.is_some_and(|sent| sent.elapsed() <= self.ack_timeout)
     }
 
     /// Returns the number of committed entries that this replica has not applied. Returns `None` if no leader has
     /// reported a commit index since the replica was opened.
     #[must_use]
-    pub fn behind(&self) -> Option<u64> {
+    pub fn apply_lag(&self) -> Option<u64> {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
         let applied = metrics.last_applied.as_ref().map_or(0, |l| l.index);
@@ -376,9 +376,9 @@ impl GroupHandle {
 
     /// Returns true unless an entry has been uncommitted for longer than [`COMMIT_WAIT_MS_MAX`]. Call it often, because
     /// an entry's wait is measured from the first call that sees it.
-    pub(crate) fn commits(&self) -> bool {
+    pub(crate) fn check_commit_progress(&self) -> bool {
         let (applied, last) = self.progress();
-        self.uncommitted.lock().look(applied, last, boot_time()) <= COMMIT_WAIT_MS_MAX
+        self.commit_wait.lock().observe(applied, last, boot_time()) <= COMMIT_WAIT_MS_MAX
     }
 
     /// Returns this node's applied index and last log index.
@@ -402,18 +402,18 @@ impl GroupHandle {
     pub fn failure(&self) -> Option<String> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        metrics.running_state.as_ref().err().map(ToString::to_string).or_else(|| self.violations.sentence())
+        metrics.running_state.as_ref().err().map(ToString::to_string).or_else(|| self.violations.describe())
     }
 }
 
 fn raft_config(config: &GroupsConfig) -> Result<openraft::Config, GroupError> {
     let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
-    let snapshot_every = config.snapshot_every;
+    let snapshot_every = config.entries_per_snapshot;
     // Snapshots are taken sooner when a crash point is set, so that the process reaches the crash points in snapshot
     // code.
     #[cfg(feature = "mutants")]
     let snapshot_every =
-        if rollcall_contracts::crash_points::is_chosen() { snapshot_every.min(200) } else { snapshot_every };
+        if rollcall_contracts::crash_points::is_configured() { snapshot_every.min(200) } else { snapshot_every };
     let raft = openraft::Config {
         cluster_name: "rollcall".to_owned(),
         heartbeat_interval: ms(config.heartbeat),
@@ -441,13 +441,13 @@ mod tests {
 
     #[test]
     fn what_waits_in_the_log_is_timed_from_when_it_was_first_seen() {
-        let mut uncommitted = Uncommitted::default();
-        assert_eq!(uncommitted.look(5, 5, BootTime(900)), 0);
-        assert_eq!(uncommitted.look(5, 7, BootTime(1000)), 0, "seen now");
-        assert_eq!(uncommitted.look(5, 9, BootTime(1600)), 600);
-        assert_eq!(uncommitted.look(7, 9, BootTime(1700)), 0, "the log goes on");
-        assert_eq!(uncommitted.look(8, 9, BootTime(2900)), 1200);
-        assert_eq!(uncommitted.look(9, 9, BootTime(3000)), 0);
+        let mut uncommitted = CommitWaitTimer::default();
+        assert_eq!(uncommitted.observe(5, 5, BootTime(900)), 0);
+        assert_eq!(uncommitted.observe(5, 7, BootTime(1000)), 0, "seen now");
+        assert_eq!(uncommitted.observe(5, 9, BootTime(1600)), 600);
+        assert_eq!(uncommitted.observe(7, 9, BootTime(1700)), 0, "the log goes on");
+        assert_eq!(uncommitted.observe(8, 9, BootTime(2900)), 1200);
+        assert_eq!(uncommitted.observe(9, 9, BootTime(3000)), 0);
     }
 
     #[test]

@@ -13,14 +13,14 @@ use std::sync::Arc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// A local replica of a partition, with its proposer and background tasks.
-pub struct Hosted {
+pub struct HostedPartition {
     pub(crate) group: Group<Partition>,
     pub(crate) proposer: Proposer,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
 }
 
-impl Hosted {
+impl HostedPartition {
     #[must_use]
     pub fn handle(&self) -> &Arc<GroupHandle> {
         &self.group.handle

@@ -4,13 +4,13 @@
 //! A closed replica is erased except for its vote (`erasure`). The controller decides the placement.
 
 use crate::{
-    config::{FEED_AT_FIRST, HOSTING_RETRY},
+    config::{HOSTING_RETRY_DELAY, INITIAL_FEED_LIMITS},
     groups::{
         Groups, Topology,
-        erasure::Eraser,
+        erasure::ReplicaEraser,
         group::{Group, GroupError},
-        hosted::Hosted,
-        housekeeping,
+        hosted::HostedPartition,
+        maintenance,
         stores::StartRaft,
     },
     metrics::{Metrics, PARTITION_REPLICAS},
@@ -22,28 +22,28 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Opens and closes partition replicas.
-pub(crate) struct Hosting {
+pub(crate) struct PartitionHosting {
     pub(crate) groups: Arc<Groups>,
     pub(crate) store: Arc<dyn StartRaft>,
-    pub(crate) eraser: Eraser,
+    pub(crate) eraser: ReplicaEraser,
     pub(crate) metrics: Metrics,
 }
 
-impl Hosting {
+impl PartitionHosting {
     /// Opens the replica of a partition, unless it is already open.
     pub(crate) async fn open(&self, partition: PartitionId) -> Result<(), GroupError> {
         let groups = &self.groups;
         if groups.replica_of(partition).is_some() {
             return Ok(());
         }
-        let state = Partition::new(partition, FEED_AT_FIRST);
+        let state = Partition::new(partition, INITIAL_FEED_LIMITS);
         let id = GroupId::partition(partition);
         self.eraser.track(id);
         let group =
             Group::start(id, groups.me(), state, groups.clocks.open(id), &*self.store, groups.mesh(), groups.config())
                 .await?;
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let (proposer, run) = entries::proposer(
+        let (proposer, run) = entries::new_proposer(
             Arc::clone(groups),
             Arc::clone(&group.handle),
             Arc::clone(&group.replica),
@@ -51,21 +51,21 @@ impl Hosting {
             stop.clone(),
         );
         tasks.spawn(run);
-        let hosted = Arc::new(Hosted { group, proposer, tasks, stop: stop.clone() });
-        hosted.tasks.spawn(housekeeping::run(Arc::clone(groups), Arc::clone(&hosted), self.metrics.clone(), stop));
-        groups.opened(partition, &hosted);
+        let hosted = Arc::new(HostedPartition { group, proposer, tasks, stop: stop.clone() });
+        hosted.tasks.spawn(maintenance::run(Arc::clone(groups), Arc::clone(&hosted), self.metrics.clone(), stop));
+        groups.insert_replica(partition, &hosted);
         Ok(())
     }
 
     /// Closes the replica of a partition, if it is open.
     async fn close(&self, partition: PartitionId) {
-        if let Some(hosted) = self.groups.taken_out(partition) {
+        if let Some(hosted) = self.groups.remove_replica(partition) {
             hosted.close().await;
         }
     }
 
     pub(crate) async fn close_all(&self) {
-        for partition in self.groups.hosted().keys() {
+        for partition in self.groups.hosted_partitions().keys() {
             self.close(*partition).await;
         }
     }
@@ -75,11 +75,12 @@ impl Hosting {
         let mut watch = self.groups.cluster().replica.watch();
         loop {
             watch.borrow_and_update();
-            let settled = self.settle().await;
+            let settled = self.reconcile().await;
             let Some(erased) = stop.run_until_cancelled(self.eraser.erase_moved()).await else { return };
             let settled = settled && erased;
-            let again =
-                async { if settled { std::future::pending().await } else { tokio::time::sleep(HOSTING_RETRY).await } };
+            let again = async {
+                if settled { std::future::pending().await } else { tokio::time::sleep(HOSTING_RETRY_DELAY).await }
+            };
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -90,18 +91,18 @@ impl Hosting {
     }
 
     /// Opens and closes replicas to match the current cluster state. Returns `false` if the caller must retry.
-    async fn settle(&self) -> bool {
+    async fn reconcile(&self) -> bool {
         let me = self.groups.me();
         let keep: BTreeSet<PartitionId> = {
             let applied = self.groups.cluster().replica.read();
             let state = &applied.state;
-            if state.facts().is_none() {
+            if state.settings().is_none() {
                 return true;
             }
             let present = self.groups.topology();
             let topology = Topology {
                 placement: state.placement().clone(),
-                former: state.moving().clone(),
+                former_replicas: state.moving().clone(),
                 names: state.members().iter().map(|(id, member)| (*id, member.name.clone())).collect(),
                 ..Topology::clone(&present)
             };
@@ -117,11 +118,11 @@ impl Hosting {
                 settled = false;
             }
         }
-        for partition in self.groups.hosted().keys().filter(|partition| !keep.contains(partition)) {
+        for partition in self.groups.hosted_partitions().keys().filter(|partition| !keep.contains(partition)) {
             tracing::info!(%partition, "the partition has moved to other nodes; closing the local replica");
             self.close(*partition).await;
         }
-        let held = u32::try_from(self.groups.hosted().len()).unwrap_or(u32::MAX);
+        let held = u32::try_from(self.groups.hosted_partitions().len()).unwrap_or(u32::MAX);
         metrics::gauge!(PARTITION_REPLICAS).set(f64::from(held));
         settled
     }

@@ -3,13 +3,13 @@
 //! Works like `hosting`, but in a separate task: opening a replica replays its log, which must not delay any partition.
 
 use crate::{
-    config::{HOSTING_RETRY, READ_TRY, RETRY_PAUSE},
+    config::{HOSTING_RETRY_DELAY, READ_ATTEMPT_TIMEOUT, RETRY_DELAY},
     groups::{
         Groups,
-        erasure::Eraser,
+        erasure::ReplicaEraser,
         group::{GroupError, GroupHandle},
         hosted::HostedInboxes,
-        housekeeping::Gauges,
+        maintenance::GroupGauges,
         quorum::is_quorum,
         stores::StartRaft,
     },
@@ -26,47 +26,52 @@ use std::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Each initial voter waits this much longer than the previous one before it initializes the log.
-const INITIALIZE_AFTER: Duration = Duration::from_secs(1);
+const INITIALIZE_STAGGER_DELAY: Duration = Duration::from_secs(1);
 
 /// Applies each placement change in the cluster state, until stopped.
-pub(crate) async fn follow(groups: Arc<Groups>, store: Arc<dyn StartRaft>, eraser: Eraser, stop: CancellationToken) {
+pub(crate) async fn follow(
+    groups: Arc<Groups>,
+    store: Arc<dyn StartRaft>,
+    eraser: ReplicaEraser,
+    stop: CancellationToken,
+) {
     let mut watch = groups.cluster().replica.watch();
     tokio::select! {
         biased;
         () = stop.cancelled() => return,
-        () = groups.until_inboxes_founded() => {}
+        () = groups.until_inboxes_bootstrapped() => {}
     }
     loop {
         watch.borrow_and_update();
         let failed =
-            join_all(groups.inbox_groups().map(|group| settle(&groups, &*store, group))).await.contains(&false);
-        groups.hosted_inboxes().keys().for_each(|group| eraser.track(GroupId::inboxes(*group)));
+            join_all(groups.inbox_groups().map(|group| reconcile(&groups, &*store, group))).await.contains(&false);
+        groups.hosted_inboxes().keys().for_each(|group| eraser.track(GroupId::inbox_group(*group)));
         let Some(erased) = stop.run_until_cancelled(eraser.erase_moved()).await else { return };
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             _ = watch.changed() => {}
-            () = tokio::time::sleep(HOSTING_RETRY), if failed || !erased => {}
+            () = tokio::time::sleep(HOSTING_RETRY_DELAY), if failed || !erased => {}
         }
     }
 }
 
 /// Periodically updates the gauges of the inbox groups and tracks their uncommitted entries. Runs forever.
-pub(crate) async fn report(groups: Arc<Groups>) {
-    groups.until_inboxes_founded().await;
+pub(crate) async fn monitor(groups: Arc<Groups>) {
+    groups.until_inboxes_bootstrapped().await;
     let mut gauges = BTreeMap::new();
     loop {
         let hosted = groups.hosted_inboxes();
         for (group, hosted) in hosted.iter() {
-            let (gauges, applied) = gauges.entry(*group).or_insert_with(|| (Gauges::new(hosted.handle().id), 0));
+            let (gauges, applied) = gauges.entry(*group).or_insert_with(|| (GroupGauges::new(hosted.handle().id), 0));
             *applied = hosted.replica().position().index;
             gauges.set(hosted.handle().is_leader(), *applied);
-            hosted.handle().commits();
+            hosted.handle().check_commit_progress();
         }
         let closed = gauges.iter().filter(|(group, _)| !hosted.contains_key(group));
         closed.for_each(|(_, (gauges, applied))| gauges.set(false, *applied));
         drop(hosted);
-        tokio::time::sleep(READ_TRY).await;
+        tokio::time::sleep(READ_ATTEMPT_TIMEOUT).await;
     }
 }
 
@@ -75,8 +80,8 @@ pub(crate) async fn close_all(groups: &Groups) {
 }
 
 /// Opens or closes a replica to match the current cluster state. Returns `false` if the caller must retry.
-async fn settle(groups: &Arc<Groups>, store: &dyn StartRaft, group: InboxGroup) -> bool {
-    let id = GroupId::inboxes(group);
+async fn reconcile(groups: &Arc<Groups>, store: &dyn StartRaft, group: InboxGroup) -> bool {
+    let id = GroupId::inbox_group(group);
     let is_wanted = groups.cluster().replica.read().state.hosts(id, groups.me());
     let is_open = groups.inbox_replica(group).is_some();
     if is_open && !is_wanted {
@@ -95,8 +100,8 @@ async fn settle(groups: &Arc<Groups>, store: &dyn StartRaft, group: InboxGroup) 
 
 async fn open(groups: &Arc<Groups>, store: &dyn StartRaft, id: InboxGroup) -> Result<(), GroupError> {
     let partitions = groups.topology().partitions;
-    let clock = groups.clocks.open(GroupId::inboxes(id));
-    let (group, messages, upkeep) =
+    let clock = groups.clocks.open(GroupId::inbox_group(id));
+    let (group, messages, maintenance) =
         start(id, groups.me(), partitions, clock, store, groups.mesh(), groups.config()).await?;
     let (proposer, steps) = InboxProposer::new(Arc::clone(&group.handle));
     let hosted = Arc::new(HostedInboxes {
@@ -108,7 +113,7 @@ async fn open(groups: &Arc<Groups>, store: &dyn StartRaft, id: InboxGroup) -> Re
     });
     groups.set_inbox_replica(id, Some(&hosted));
     let initialize = initialize(Arc::clone(groups), id, Arc::clone(hosted.handle()));
-    hosted.tasks.spawn(hosted.stop.clone().run_until_cancelled_owned(upkeep));
+    hosted.tasks.spawn(hosted.stop.clone().run_until_cancelled_owned(maintenance));
     hosted.tasks.spawn(leader::run(Arc::clone(groups), id, Arc::clone(&hosted), steps));
     hosted.tasks.spawn(hosted.stop.clone().run_until_cancelled_owned(initialize));
     Ok(())
@@ -127,10 +132,10 @@ async fn close(groups: &Groups, group: InboxGroup) {
 /// would need the vote of a node with a longer log. A node that lost its disk rejoins with a new id, so it is not an
 /// initial voter.
 async fn initialize(groups: Arc<Groups>, group: InboxGroup, handle: Arc<GroupHandle>) {
-    let first_voters = || groups.cluster().replica.read().state.first_voters(group).to_vec();
+    let first_voters = || groups.cluster().replica.read().state.initial_voters(group).to_vec();
     let Some((rank, _)) = (0u32..).zip(first_voters()).find(|(_, node)| *node == groups.me()) else { return };
-    tokio::time::sleep(INITIALIZE_AFTER * rank).await;
-    let mut pause = RETRY_PAUSE;
+    tokio::time::sleep(INITIALIZE_STAGGER_DELAY * rank).await;
+    let mut pause = RETRY_DELAY;
     loop {
         let voters = BTreeSet::from_iter(first_voters());
         if voters.is_empty() || handle.is_initialized().await {
@@ -142,7 +147,7 @@ async fn initialize(groups: Arc<Groups>, group: InboxGroup, handle: Arc<GroupHan
             tracing::warn!(group = %handle.id, %error, "cannot initialize the group; retrying");
         }
         tokio::time::sleep(pause).await;
-        pause = (pause + RETRY_PAUSE).min(HOSTING_RETRY);
+        pause = (pause + RETRY_DELAY).min(HOSTING_RETRY_DELAY);
     }
 }
 
@@ -151,7 +156,7 @@ async fn initialize(groups: Arc<Groups>, group: InboxGroup, handle: Arc<GroupHan
 async fn is_open_at_quorum(groups: &Groups, group: GroupId, voters: &BTreeSet<NodeId>) -> bool {
     let terms = BTreeMap::from([(group, 0)]);
     let others = voters.iter().filter(|node| **node != groups.me());
-    let replies = join_all(others.map(|node| term_check::ask(groups, *node, &terms))).await;
+    let replies = join_all(others.map(|node| term_check::request_saved_terms(groups, *node, &terms))).await;
     let open = replies.into_iter().filter_map(|(node, reply)| (!reply?.saved.is_empty()).then_some(node));
     is_quorum(std::slice::from_ref(voters), &open.chain([groups.me()]).collect())
 }

@@ -5,7 +5,7 @@
 //! openraft's own check is not enough: it stops only heartbeats, and it mistakes a slow disk for an unreachable node.
 
 use crate::{
-    config::{READ_TRY, RESIGN_LAG_MAX, RESIGN_WITHIN, RETRY_PAUSE},
+    config::{READ_ATTEMPT_TIMEOUT, RESIGN_LAG_MAX, RESIGN_TIMEOUT, RETRY_DELAY},
     groups::{Groups, group::GroupHandle, quorum::is_quorum},
     reads::term_check,
 };
@@ -24,14 +24,14 @@ use std::{
 /// Pauses the appends of each group that this node leads while no majority responds. Runs forever.
 pub(crate) async fn check_quorums(groups: Arc<Groups>) {
     loop {
-        tokio::time::sleep(READ_TRY).await;
+        tokio::time::sleep(READ_ATTEMPT_TIMEOUT).await;
         join_all(groups.handles().iter().map(|handle| check_quorum(&groups, handle))).await;
     }
 }
 
 async fn check_quorum(groups: &Groups, handle: &GroupHandle) {
     let muted = match handle.leading_term() {
-        Some(term) if !handle.is_acknowledged_by_quorum() && !hears_quorum(groups, handle).await => Some(term),
+        Some(term) if !handle.is_acknowledged_by_quorum() && !is_quorum_reachable(groups, handle).await => Some(term),
         _ => None,
     };
     let is_change = handle.outbound.mute(muted);
@@ -55,16 +55,20 @@ async fn request_election(groups: &Groups, handle: &GroupHandle) {
     let request = TransferLeaderRequest::<TypeConfig>::new(vote, successor.0, None);
     let Ok(request) = handle.clock.encode_message(&request).map(Bytes::from) else { return };
     let kind = Kind::RaftTransferLeader as u32;
-    join_all(voters.iter().map(|voter| groups.mesh().call(*voter, kind, handle.id.0, 0, request.clone(), READ_TRY)))
-        .await;
+    join_all(
+        voters
+            .iter()
+            .map(|voter| groups.mesh().call(*voter, kind, handle.id.0, 0, request.clone(), READ_ATTEMPT_TIMEOUT)),
+    )
+    .await;
 }
 
 /// Returns true if a quorum responds to an empty term check, which needs no disk access. Any response counts, because a
 /// voter with a later term must receive an append in order to depose this leader.
-async fn hears_quorum(groups: &Groups, handle: &GroupHandle) -> bool {
+async fn is_quorum_reachable(groups: &Groups, handle: &GroupHandle) -> bool {
     let (voters, no_terms) = (handle.voter_sets(), BTreeMap::new());
     let mut answers: FuturesUnordered<_> =
-        other_voters(handle).into_iter().map(|peer| term_check::ask(groups, peer, &no_terms)).collect();
+        other_voters(handle).into_iter().map(|peer| term_check::request_saved_terms(groups, peer, &no_terms)).collect();
     let mut heard = BTreeSet::from([groups.me()]);
     while !is_quorum(&voters, &heard) {
         let Some((peer, reply)) = answers.next().await else { return false };
@@ -77,26 +81,27 @@ async fn hears_quorum(groups: &Groups, handle: &GroupHandle) -> bool {
 /// sent and this node's vote may be needed.
 pub(crate) async fn resign(groups: &Groups) {
     let handles = groups.handles();
-    let all = join_all(handles.iter().filter(|handle| handle.is_leader()).map(|handle| hand_over(groups, handle)));
-    if tokio::time::timeout(RESIGN_WITHIN, all).await.is_err() {
+    let all =
+        join_all(handles.iter().filter(|handle| handle.is_leader()).map(|handle| resign_from_group(groups, handle)));
+    if tokio::time::timeout(RESIGN_TIMEOUT, all).await.is_err() {
         tracing::info!("leadership transfer timed out for some groups; the remaining nodes will elect new leaders");
     }
 }
 
-async fn hand_over(groups: &Groups, handle: &GroupHandle) {
+async fn resign_from_group(groups: &Groups, handle: &GroupHandle) {
     let mut requested = false;
     while handle.leader().is_none_or(|leader| leader == groups.me()) {
         let mut successors: Vec<NodeId> =
-            other_voters(handle).into_iter().filter(|peer| groups.mesh().is_reached(*peer)).collect();
+            other_voters(handle).into_iter().filter(|peer| groups.mesh().is_reachable(*peer)).collect();
         if successors.is_empty() {
             return;
         }
         // Prefer nodes that serve clients, because the others may be stopping too.
-        successors.sort_by_cached_key(|peer| !groups.serves(*peer));
+        successors.sort_by_cached_key(|peer| !groups.is_serving(*peer));
         for peer in successors {
             requested = requested || handle.transfer_leadership(peer, RESIGN_LAG_MAX).await;
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 

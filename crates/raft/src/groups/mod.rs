@@ -7,9 +7,9 @@ pub(crate) mod erasure;
 pub(crate) mod group;
 pub(crate) mod hosted;
 pub(crate) mod hosting;
-pub(crate) mod housekeeping;
 pub(crate) mod inbox_hosting;
 pub(crate) mod leadership;
+pub(crate) mod maintenance;
 pub(crate) mod network;
 pub(crate) mod quorum;
 pub(crate) mod receiver;
@@ -22,16 +22,16 @@ use crate::{
         clocks::Clocks,
         disk_watch::WriteFault,
         group::{Group, GroupError, GroupHandle},
-        hosted::{Hosted, HostedInboxes},
+        hosted::{HostedInboxes, HostedPartition},
         stores::StartRaft,
     },
-    payload::{CLUSTER_FORMAT_VERSION, FORMAT_VERSION_READ_BY_ALL, INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
-    reads::{heard_endings::HeardEndings, live_nodes::Living},
-    replica::Position,
+    payload::{BASELINE_FORMAT_VERSION, CLUSTER_FORMAT_VERSION, INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
+    reads::{confirmed_claim_ends::ConfirmedClaimEnds, live_nodes::NodeLiveness},
+    replica::AppliedPosition,
 };
 use arc_swap::ArcSwap;
 use rollcall_cluster::ClusterState;
-use rollcall_contracts::{ConnectionEnding, PeerLinks, StatusError};
+use rollcall_contracts::{ClaimEndListener, PeerLinks, StatusError};
 use rollcall_types::{ClientId, GroupId, InboxGroup, NodeId, NodeName, PartitionId, partition_of};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -51,7 +51,7 @@ pub struct Topology {
     /// Replicas of each partition.
     pub placement: BTreeMap<PartitionId, Vec<NodeId>>,
     /// Former replicas of each partition that is being moved. They may still lead the partition.
-    pub former: BTreeMap<PartitionId, BTreeSet<NodeId>>,
+    pub former_replicas: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     /// Names of all members.
     pub names: BTreeMap<NodeId, NodeName>,
 }
@@ -62,23 +62,23 @@ pub struct Groups {
     config: GroupsConfig,
     cluster: Group<ClusterState>,
     pub(crate) clocks: Arc<Clocks>,
-    hosted: ArcSwap<BTreeMap<PartitionId, Arc<Hosted>>>,
+    hosted_partitions: ArcSwap<BTreeMap<PartitionId, Arc<HostedPartition>>>,
     inboxes: ArcSwap<BTreeMap<InboxGroup, Arc<HostedInboxes>>>,
     /// Cached from the cluster state, so that message handling need not lock that state.
-    inboxes_founded: AtomicBool,
+    inboxes_bootstrapped: AtomicBool,
     /// The format version that the cluster has adopted. Also cached from the cluster state.
     adopted_format: AtomicU8,
     topology: ArcSwap<Topology>,
-    hints: BTreeMap<GroupId, AtomicU64>,
-    turn: AtomicUsize,
+    leader_hints: BTreeMap<GroupId, AtomicU64>,
+    round_robin_index: AtomicUsize,
     /// The newest format version that all members are known to read.
-    read_by_all: AtomicU8,
+    common_format_version: AtomicU8,
     mesh: Arc<dyn PeerLinks>,
-    living: Living,
-    endings: HeardEndings,
+    liveness: NodeLiveness,
+    confirmed_claim_ends: ConfirmedClaimEnds,
     write_fault: watch::Sender<Option<WriteFault>>,
     /// Receives a notification when another connection or an operator ends one of this node's claims.
-    pub(crate) connections: Arc<dyn ConnectionEnding>,
+    pub(crate) connections: Arc<dyn ClaimEndListener>,
     /// True while this node waits for a restore, or a restore is in progress.
     restoring: AtomicBool,
     /// True if the local state cannot be trusted and the process is about to exit.
@@ -97,16 +97,16 @@ impl Groups {
         topology: Topology,
         store: &dyn StartRaft,
         mesh: Arc<dyn PeerLinks>,
-        connections: Arc<dyn ConnectionEnding>,
+        connections: Arc<dyn ClaimEndListener>,
         config: GroupsConfig,
     ) -> Result<Arc<Self>, GroupError> {
         let clocks = Arc::new(Clocks::load(store.file_for_clocks()));
         let clock = clocks.open(GroupId::CLUSTER);
         let cluster = Group::start(GroupId::CLUSTER, me, ClusterState::default(), clock, store, &mesh, &config).await?;
         let partitions = (0..topology.partitions).map(PartitionId).map(GroupId::partition);
-        let placed = partitions.chain(InboxGroup::all(topology.partitions).map(GroupId::inboxes));
-        let hints = placed.map(|group| (group, AtomicU64::new(0))).collect();
-        let inboxes_founded = AtomicBool::new(cluster.replica.read().state.inbox_groups().is_some());
+        let placed = partitions.chain(InboxGroup::all(topology.partitions).map(GroupId::inbox_group));
+        let leader_hints = placed.map(|group| (group, AtomicU64::new(0))).collect();
+        let inboxes_bootstrapped = AtomicBool::new(cluster.replica.read().state.inbox_groups().is_some());
         let adopted_format = AtomicU8::new(cluster.replica.read().state.format_version_in_use());
         Ok(Arc::new(Groups {
             me,
@@ -117,17 +117,17 @@ impl Groups {
             config,
             cluster,
             clocks,
-            hosted: ArcSwap::default(),
+            hosted_partitions: ArcSwap::default(),
             inboxes: ArcSwap::default(),
-            inboxes_founded,
+            inboxes_bootstrapped,
             adopted_format,
             topology: ArcSwap::from_pointee(topology),
-            hints,
-            turn: AtomicUsize::new(0),
-            read_by_all: AtomicU8::new(FORMAT_VERSION_READ_BY_ALL),
+            leader_hints,
+            round_robin_index: AtomicUsize::new(0),
+            common_format_version: AtomicU8::new(BASELINE_FORMAT_VERSION),
             mesh,
-            living: Living::default(),
-            endings: HeardEndings::default(),
+            liveness: NodeLiveness::default(),
+            confirmed_claim_ends: ConfirmedClaimEnds::default(),
             write_fault: watch::Sender::new(None),
         }))
     }
@@ -145,20 +145,20 @@ impl Groups {
 
     /// Records that all members can read this format version. A node of an older release that starts later exits with a
     /// request to upgrade.
-    pub fn note_read_by_all(&self, version: u8) {
-        self.read_by_all.fetch_max(version, Ordering::Relaxed);
+    pub fn record_common_format_version(&self, version: u8) {
+        self.common_format_version.fetch_max(version, Ordering::Relaxed);
     }
 
     /// Returns true if this format version may be written to partitions: every member can read it, and it does not
     /// prevent a rollback that must remain possible.
     #[must_use]
-    pub fn writes(&self, version: u8) -> bool {
+    pub fn can_write_format(&self, version: u8) -> bool {
         if version >= SECTIONS_FORMAT_VERSION {
             return version <= self.adopted_format.load(Ordering::SeqCst);
         }
         // Right after startup no member has reported its version yet, but the log shows which version is in use.
         version <= self.format_version_max()
-            && (version <= self.read_by_all.load(Ordering::Relaxed)
+            && (version <= self.common_format_version.load(Ordering::Relaxed)
                 || version <= self.cluster.replica.read().state.format_version_in_use())
     }
 
@@ -167,10 +167,10 @@ impl Groups {
     pub(crate) fn format_version_max(&self) -> u8 {
         let configured = self.config.format_version_max.min(CLUSTER_FORMAT_VERSION);
         let in_use = self.adopted_format.load(Ordering::SeqCst).max(INBOX_FORMAT_VERSION);
-        if self.inboxes_founded() { configured.max(in_use) } else { configured }
+        if self.inboxes_bootstrapped() { configured.max(in_use) } else { configured }
     }
 
-    /// Waits until the cluster has adopted this format, which must be 7 or later. [`Self::writes`] is true afterwards.
+    /// Waits until the cluster has adopted this format, which must be 7 or later. [`Self::can_write_format`] is true afterwards.
     pub async fn until_format_adopted(&self, version: u8) {
         let mut watch = self.cluster.replica.watch();
         while self.cluster.replica.read().state.format_version_in_use() < version {
@@ -182,14 +182,14 @@ impl Groups {
 
     /// Returns the match index of `node` in each group that this node leads.
     #[must_use]
-    pub fn matched_by(&self, node: NodeId) -> BTreeMap<GroupId, u64> {
-        let matched = |handle: Arc<GroupHandle>| Some((handle.id(), handle.matched_by(node)?));
+    pub fn match_indexes(&self, node: NodeId) -> BTreeMap<GroupId, u64> {
+        let matched = |handle: Arc<GroupHandle>| Some((handle.id(), handle.match_index(node)?));
         self.handles().into_iter().filter_map(matched).collect()
     }
 
     /// Returns an error if this node must not answer presence queries. During a restore, for example, some clients may
     /// be missing.
-    pub(crate) fn answering(&self) -> Result<(), StatusError> {
+    pub(crate) fn check_queries_allowed(&self) -> Result<(), StatusError> {
         // Peers could answer the query, but this node's users and policies may be out of date.
         if !self.cluster.handle.is_active() {
             return Err(StatusError::NoQuorum);
@@ -199,7 +199,7 @@ impl Groups {
     }
 
     /// Rejects all presence queries from now on.
-    pub fn stop_answering(&self) {
+    pub fn disable_queries(&self) {
         self.halted.store(true, Ordering::SeqCst);
     }
 
@@ -216,25 +216,25 @@ impl Groups {
     }
 
     pub(crate) fn report_divergence(&self, group: GroupId) {
-        self.stop_answering();
+        self.disable_queries();
         self.diverged.send_modify(|first| *first = first.or(Some(group)));
     }
 
-    /// Updates the restore flag for [`Self::answering`] from the cluster state.
-    pub(crate) fn follow_restore(&self) {
+    /// Updates the restore flag for [`Self::check_queries_allowed`] from the cluster state.
+    pub(crate) fn refresh_restore_flag(&self) {
         let state = &self.cluster.replica.read().state;
         let awaits = self.config.await_restore && state.restore().is_none();
         self.restoring.store(awaits || state.is_restoring(), Ordering::SeqCst);
     }
 
     /// Returns the ended claims whose owners have confirmed the end.
-    pub(crate) fn endings(&self) -> &HeardEndings {
-        &self.endings
+    pub(crate) fn confirmed_claim_ends(&self) -> &ConfirmedClaimEnds {
+        &self.confirmed_claim_ends
     }
 
     #[must_use]
-    pub fn living(&self) -> &Living {
-        &self.living
+    pub fn liveness(&self) -> &NodeLiveness {
+        &self.liveness
     }
 
     #[must_use]
@@ -250,32 +250,32 @@ impl Groups {
 
     /// Returns the partitions that currently have a replica on this node.
     #[must_use]
-    pub fn hosted(&self) -> Arc<BTreeMap<PartitionId, Arc<Hosted>>> {
-        self.hosted.load_full()
+    pub fn hosted_partitions(&self) -> Arc<BTreeMap<PartitionId, Arc<HostedPartition>>> {
+        self.hosted_partitions.load_full()
     }
 
     /// Returns the local replica of a partition, even if it cannot serve reads.
     #[must_use]
-    pub fn replica_of(&self, partition: PartitionId) -> Option<Arc<Hosted>> {
-        self.hosted.load().get(&partition).cloned()
+    pub fn replica_of(&self, partition: PartitionId) -> Option<Arc<HostedPartition>> {
+        self.hosted_partitions.load().get(&partition).cloned()
     }
 
     /// Returns the local replica of a partition if it can serve reads: it is an active voter and remains placed on this
     /// node. A learner, a suspended replica or one that is being moved away would only delay the query.
     #[must_use]
-    pub fn answering_replica_of(&self, partition: PartitionId) -> Option<Arc<Hosted>> {
-        self.replica_of(partition).filter(|hosted| self.answers_from(hosted.handle()))
+    pub fn readable_replica_of(&self, partition: PartitionId) -> Option<Arc<HostedPartition>> {
+        self.replica_of(partition).filter(|hosted| self.can_serve_reads(hosted.handle()))
     }
 
-    fn answers_from(&self, handle: &GroupHandle) -> bool {
+    fn can_serve_reads(&self, handle: &GroupHandle) -> bool {
         let topology = self.topology.load();
-        let replicas = handle.id.placed_with().and_then(|partition| topology.placement.get(&partition));
-        replicas.is_some_and(|replicas| replicas.contains(&self.me)) && handle.votes() && handle.is_active()
+        let replicas = handle.id.placement_partition().and_then(|partition| topology.placement.get(&partition));
+        replicas.is_some_and(|replicas| replicas.contains(&self.me)) && handle.is_voter() && handle.is_active()
     }
 
     /// Registers a partition replica that has been opened.
-    pub(crate) fn opened(&self, partition: PartitionId, hosted: &Arc<Hosted>) {
-        self.hosted.rcu(|present| {
+    pub(crate) fn insert_replica(&self, partition: PartitionId, hosted: &Arc<HostedPartition>) {
+        self.hosted_partitions.rcu(|present| {
             let mut next = BTreeMap::clone(present);
             next.insert(partition, Arc::clone(hosted));
             next
@@ -283,8 +283,8 @@ impl Groups {
     }
 
     /// Unregisters a partition replica and returns it.
-    pub(crate) fn taken_out(&self, partition: PartitionId) -> Option<Arc<Hosted>> {
-        let before = self.hosted.rcu(|present| {
+    pub(crate) fn remove_replica(&self, partition: PartitionId) -> Option<Arc<HostedPartition>> {
+        let before = self.hosted_partitions.rcu(|present| {
             let mut next = BTreeMap::clone(present);
             next.remove(&partition);
             next
@@ -313,14 +313,14 @@ impl Groups {
 
     /// Returns true if, according to the local cluster state, the member has an incarnation that is not retired.
     #[must_use]
-    pub fn serves(&self, node: NodeId) -> bool {
-        self.cluster.replica.read().state.members().get(&node).is_some_and(|member| member.alive().is_some())
+    pub fn is_serving(&self, node: NodeId) -> bool {
+        self.cluster.replica.read().state.members().get(&node).is_some_and(|member| member.live_incarnation().is_some())
     }
 
     /// Returns the handle of a group, if it has a replica on this node.
     #[must_use]
     pub fn handle(&self, group: GroupId) -> Option<Arc<GroupHandle>> {
-        match (group.as_partition(), group.as_inboxes()) {
+        match (group.as_partition(), group.as_inbox_group()) {
             (Some(partition), _) => self.replica_of(partition).map(|hosted| Arc::clone(hosted.handle())),
             (_, Some(inboxes)) => self.inbox_replica(inboxes).map(|hosted| Arc::clone(hosted.handle())),
             _ => (group == GroupId::CLUSTER).then(|| Arc::clone(&self.cluster.handle)),
@@ -329,8 +329,8 @@ impl Groups {
 
     /// Subscribes to the applied position of a group's local replica.
     #[must_use]
-    pub fn watch(&self, group: GroupId) -> Option<watch::Receiver<Position>> {
-        match (group.as_partition(), group.as_inboxes()) {
+    pub fn watch(&self, group: GroupId) -> Option<watch::Receiver<AppliedPosition>> {
+        match (group.as_partition(), group.as_inbox_group()) {
             (Some(partition), _) => self.replica_of(partition).map(|hosted| hosted.replica().watch()),
             (_, Some(inboxes)) => self.inbox_replica(inboxes).map(|hosted| hosted.replica().watch()),
             _ => (group == GroupId::CLUSTER).then(|| self.cluster.replica.watch()),
@@ -340,7 +340,7 @@ impl Groups {
     /// Returns the handles of all groups with a replica on this node, starting with the cluster group.
     #[must_use]
     pub fn handles(&self) -> Vec<Arc<GroupHandle>> {
-        let (hosted, inboxes) = (self.hosted.load(), self.inboxes.load());
+        let (hosted, inboxes) = (self.hosted_partitions.load(), self.inboxes.load());
         let partitions = hosted.values().map(|hosted| Arc::clone(hosted.handle()));
         let inboxes = inboxes.values().map(|hosted| Arc::clone(hosted.handle()));
         std::iter::once(Arc::clone(&self.cluster.handle)).chain(partitions).chain(inboxes).collect()
@@ -349,36 +349,36 @@ impl Groups {
     /// Returns the node that should receive a request for a group: the known leader, or else each replica in turn.
     /// Returns `None` while a readable local replica knows no leader.
     #[must_use]
-    pub fn whom_to_ask(&self, group: GroupId) -> Option<NodeId> {
-        let Some(partition) = group.placed_with() else {
+    pub fn request_target(&self, group: GroupId) -> Option<NodeId> {
+        let Some(partition) = group.placement_partition() else {
             // If this node does not currently receive the cluster group's log, any other member can identify the
             // leader.
             let others = || self.topology.load().names.keys().copied().filter(|node| *node != self.me).collect();
-            return self.cluster.handle.leader().or_else(|| self.one_of(others()));
+            return self.cluster.handle.leader().or_else(|| self.pick_round_robin(others()));
         };
-        if let Some(handle) = self.handle(group).filter(|handle| self.answers_from(handle)) {
+        if let Some(handle) = self.handle(group).filter(|handle| self.can_serve_reads(handle)) {
             return handle.leader();
         }
-        let hint = self.hints.get(&group)?.load(Ordering::Relaxed);
+        let hint = self.leader_hints.get(&group)?.load(Ordering::Relaxed);
         if hint != 0 {
             return Some(NodeId(hint));
         }
         let topology = self.topology.load();
         let replicas = topology.placement.get(&partition).into_iter().flatten();
-        let former = topology.former.get(&partition).into_iter().flatten();
+        let former = topology.former_replicas.get(&partition).into_iter().flatten();
         let others: Vec<NodeId> = replicas.chain(former).copied().filter(|node| *node != self.me).collect();
-        self.one_of(others)
+        self.pick_round_robin(others)
     }
 
     /// Picks a node in round-robin order. All callers share one counter.
-    fn one_of(&self, nodes: Vec<NodeId>) -> Option<NodeId> {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+    fn pick_round_robin(&self, nodes: Vec<NodeId>) -> Option<NodeId> {
+        let turn = self.round_robin_index.fetch_add(1, Ordering::Relaxed);
         nodes.get(turn % nodes.len().max(1)).copied()
     }
 
     /// Sets the leader hint of a group without a readable local replica. `None` clears the hint.
-    pub fn note_leader(&self, group: GroupId, leader: Option<NodeId>) {
-        if let Some(hint) = self.hints.get(&group) {
+    pub fn set_leader_hint(&self, group: GroupId, leader: Option<NodeId>) {
+        if let Some(hint) = self.leader_hints.get(&group) {
             hint.store(leader.map_or(0, |l| l.0), Ordering::Relaxed);
         }
     }
@@ -393,23 +393,23 @@ impl Groups {
 impl Groups {
     /// Returns true if this node knows that the cluster has inbox groups. The result never changes back to false.
     #[must_use]
-    pub fn inboxes_founded(&self) -> bool {
-        self.inboxes_founded.load(Ordering::SeqCst)
+    pub fn inboxes_bootstrapped(&self) -> bool {
+        self.inboxes_bootstrapped.load(Ordering::SeqCst)
     }
 
-    /// Waits until [`Self::inboxes_founded`] is true.
-    pub async fn until_inboxes_founded(&self) {
+    /// Waits until [`Self::inboxes_bootstrapped`] is true.
+    pub async fn until_inboxes_bootstrapped(&self) {
         let mut watch = self.cluster.replica.watch();
         while self.cluster.replica.read().state.inbox_groups().is_none() {
             // The sender lives as long as `self`.
             let _ = watch.changed().await;
         }
-        self.inboxes_founded.store(true, Ordering::SeqCst);
+        self.inboxes_bootstrapped.store(true, Ordering::SeqCst);
     }
 
     /// Returns all inbox groups of the cluster. There are none until they are bootstrapped.
     pub fn inbox_groups(&self) -> impl Iterator<Item = InboxGroup> + use<> {
-        InboxGroup::all(if self.inboxes_founded() { self.topology.load().partitions } else { 0 })
+        InboxGroup::all(if self.inboxes_bootstrapped() { self.topology.load().partitions } else { 0 })
     }
 
     /// Returns the inbox groups that currently have a replica on this node.
@@ -424,10 +424,10 @@ impl Groups {
         self.inboxes.load().get(&group).cloned()
     }
 
-    /// Like [`Self::answering_replica_of`], for an inbox group.
+    /// Like [`Self::readable_replica_of`], for an inbox group.
     #[must_use]
-    pub fn answering_inbox_replica(&self, group: InboxGroup) -> Option<Arc<HostedInboxes>> {
-        self.inbox_replica(group).filter(|hosted| self.answers_from(hosted.handle()))
+    pub fn readable_inbox_replica(&self, group: InboxGroup) -> Option<Arc<HostedInboxes>> {
+        self.inbox_replica(group).filter(|hosted| self.can_serve_reads(hosted.handle()))
     }
 
     /// Registers an inbox group's replica, or unregisters it if `hosted` is `None`.

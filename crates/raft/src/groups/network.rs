@@ -7,7 +7,7 @@
 
 use crate::{
     clock::GroupClock,
-    config::{APPEND_WITHIN, APPEND_WITHIN_PER_MIB, LINK_AWAITED, LINK_LOOK_EVERY, SNAPSHOT_RETRY_PAUSE},
+    config::{APPEND_TIMEOUT, APPEND_TIMEOUT_PER_MIB, LINK_CHECK_INTERVAL, LINK_WAIT_TIMEOUT, SNAPSHOT_RETRY_DELAY},
     payload,
 };
 use bytes::Bytes;
@@ -35,21 +35,21 @@ use std::{
 };
 use tokio::sync::watch;
 
-const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(120);
+const SNAPSHOT_SEND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// State shared between a group's handle and all of its peer clients.
 #[derive(Default)]
-pub(crate) struct Outbound {
-    commit_sent: AtomicU64,
+pub(crate) struct OutboundState {
+    highest_commit_sent: AtomicU64,
     muted_term: watch::Sender<Option<u64>>,
     /// True while this node cannot write to disk. No append of any term is sent then.
     suspended: AtomicBool,
 }
 
-impl Outbound {
+impl OutboundState {
     /// Returns the highest commit index that this node has sent as leader. No follower in its term knows a higher one.
-    pub(crate) fn commit_sent(&self) -> u64 {
-        self.commit_sent.load(Ordering::SeqCst)
+    pub(crate) fn highest_commit_sent(&self) -> u64 {
+        self.highest_commit_sent.load(Ordering::SeqCst)
     }
 
     /// Pauses the appends of `term`, or resumes appends if it is `None`. Returns true if the setting changed.
@@ -78,7 +78,7 @@ pub(crate) struct Network {
     pub(crate) mesh: Arc<dyn PeerLinks>,
     pub(crate) me: NodeId,
     pub(crate) group: GroupId,
-    pub(crate) outbound: Arc<Outbound>,
+    pub(crate) outbound: Arc<OutboundState>,
     pub(crate) clock: Arc<GroupClock>,
 }
 
@@ -111,13 +111,13 @@ pub(crate) struct PeerClient {
     target: NodeId,
     group: GroupId,
     lane: u32,
-    outbound: Arc<Outbound>,
+    outbound: Arc<OutboundState>,
     clock: Arc<GroupClock>,
 }
 
 /// The header of a snapshot transfer, which contains everything except the snapshot data.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct SnapshotHead {
+pub(crate) struct SnapshotHeader {
     pub(crate) vote: Vote,
     pub(crate) last_log_id: Option<LogId>,
     pub(crate) last_membership: StoredMembership,
@@ -133,22 +133,22 @@ impl PeerClient {
         ttl: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
         let bytes = self.clock.encode_message(request).map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
-        let ttl = ttl + APPEND_WITHIN_PER_MIB * u32::try_from(bytes.len() >> 20).unwrap_or(u32::MAX);
+        let ttl = ttl + APPEND_TIMEOUT_PER_MIB * u32::try_from(bytes.len() >> 20).unwrap_or(u32::MAX);
         let answer = self
             .mesh
             .call(self.target, kind as u32, self.group.0, lane, Bytes::from(bytes), ttl)
             .await
-            .map_err(|e| self.failure(e, what, ttl))?;
+            .map_err(|e| self.to_rpc_error(e, what, ttl))?;
         self.clock.decode_message(&answer).map_err(|e| RPCError::Network(NetworkError::new(&e)))
     }
 
-    async fn reached(&self) {
-        while !self.mesh.is_reached(self.target) {
-            tokio::time::sleep(LINK_LOOK_EVERY).await;
+    async fn until_reachable(&self) {
+        while !self.mesh.is_reachable(self.target) {
+            tokio::time::sleep(LINK_CHECK_INTERVAL).await;
         }
     }
 
-    fn failure(&self, error: CallError, what: RPCTypes, ttl: Duration) -> RPCError<TypeConfig> {
+    fn to_rpc_error(&self, error: CallError, what: RPCTypes, ttl: Duration) -> RPCError<TypeConfig> {
         match error {
             CallError::Unreachable(_) => RPCError::Unreachable(Unreachable::new(&error)),
             CallError::Unknown(_) => {
@@ -167,9 +167,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let within = if rpc.entries.is_empty() { option.hard_ttl() } else { option.hard_ttl().max(APPEND_WITHIN) };
+        let within = if rpc.entries.is_empty() { option.hard_ttl() } else { option.hard_ttl().max(APPEND_TIMEOUT) };
         if !self.outbound.may_send(rpc.vote.leader_id.term, within).await {
-            return Err(self.failure(
+            return Err(self.to_rpc_error(
                 CallError::Unreachable(
                     "appends are paused: no majority responds, or this node cannot write to its disk".to_owned(),
                 ),
@@ -177,10 +177,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 within,
             ));
         }
-        self.outbound.commit_sent.fetch_max(rpc.leader_commit.as_ref().map_or(0, |c| c.index), Ordering::SeqCst);
+        self.outbound
+            .highest_commit_sent
+            .fetch_max(rpc.leader_commit.as_ref().map_or(0, |c| c.index), Ordering::SeqCst);
         let answer = self.call(Kind::RaftAppend, self.lane, &rpc, RPCTypes::AppendEntries, within).await;
         if matches!(answer, Err(RPCError::Unreachable(_))) && !rpc.entries.is_empty() {
-            let _still_away = tokio::time::timeout(LINK_AWAITED, self.reached()).await;
+            let _still_away = tokio::time::timeout(LINK_WAIT_TIMEOUT, self.until_reachable()).await;
         }
         answer
     }
@@ -208,7 +210,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let head = SnapshotHead {
+        let head = SnapshotHeader {
             vote,
             last_log_id: snapshot.meta.last_log_id,
             last_membership: snapshot.meta.last_membership.clone(),
@@ -219,12 +221,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             self.group.0,
             Bytes::from(head),
             Bytes::from(snapshot.snapshot),
-            SNAPSHOT_DEADLINE,
+            SNAPSHOT_SEND_TIMEOUT,
         );
         let sending = async {
             let answer = sending.await;
             if answer.is_err() {
-                tokio::time::sleep(SNAPSHOT_RETRY_PAUSE).await;
+                tokio::time::sleep(SNAPSHOT_RETRY_DELAY).await;
             }
             answer
         };

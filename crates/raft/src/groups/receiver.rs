@@ -1,6 +1,6 @@
 //! Receives openraft's messages from the mesh.
 
-use crate::groups::{divergence::contradicts, group::GroupHandle, network::SnapshotHead};
+use crate::groups::{divergence::contradicts, group::GroupHandle, network::SnapshotHeader};
 use bytes::Bytes;
 use openraft::{async_runtime::watch::WatchReceiver as _, raft::AppendEntriesRequest};
 use rollcall_proto::Kind;
@@ -21,12 +21,18 @@ impl GroupHandle {
     ) -> Result<Bytes, String> {
         self.check_active()?;
         match kind {
-            Kind::RaftAppend => {
-                self.answer(self.raft.append_entries(self.check_leader(self.read(request)?, on_divergence)?).await)
+            Kind::RaftAppend => self.encode_response(
+                self.raft.append_entries(self.check_leader(self.decode_request(request)?, on_divergence)?).await,
+            ),
+            Kind::RaftVote => {
+                self.encode_response(self.raft.vote(self.check_candidate(self.decode_request(request)?)?).await)
             }
-            Kind::RaftVote => self.answer(self.raft.vote(self.check_candidate(self.read(request)?)?).await),
-            Kind::RaftPreVote => self.answer(self.raft.pre_vote(self.check_candidate(self.read(request)?)?).await),
-            Kind::RaftTransferLeader => self.answer(self.raft.handle_transfer_leader(self.read(request)?).await),
+            Kind::RaftPreVote => {
+                self.encode_response(self.raft.pre_vote(self.check_candidate(self.decode_request(request)?)?).await)
+            }
+            Kind::RaftTransferLeader => {
+                self.encode_response(self.raft.handle_transfer_leader(self.decode_request(request)?).await)
+            }
             other => Err(format!("{other:?} is not a Raft message")),
         }
     }
@@ -52,16 +58,18 @@ impl GroupHandle {
     /// Installs a complete snapshot from a leader. Fails in the same cases as [`Self::receive`].
     pub(crate) async fn receive_snapshot(&self, head: &[u8], data: Bytes) -> Result<Bytes, String> {
         self.check_active()?;
-        let head: SnapshotHead = self.read(head)?;
+        let head: SnapshotHeader = self.decode_request(head)?;
         let meta = SnapshotMeta { last_log_id: head.last_log_id, last_membership: head.last_membership };
-        self.answer(self.raft.install_full_snapshot(head.vote, Snapshot { meta, snapshot: data.to_vec() }).await)
+        self.encode_response(
+            self.raft.install_full_snapshot(head.vote, Snapshot { meta, snapshot: data.to_vec() }).await,
+        )
     }
 
-    fn read<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, String> {
+    fn decode_request<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, String> {
         self.clock.decode_message(bytes).map_err(|e| e.to_string())
     }
 
-    fn answer<T: Serialize, E: std::fmt::Display>(&self, result: Result<T, E>) -> Result<Bytes, String> {
+    fn encode_response<T: Serialize, E: std::fmt::Display>(&self, result: Result<T, E>) -> Result<Bytes, String> {
         let value = result.map_err(|e| e.to_string())?;
         self.clock.encode_message(&value).map(Bytes::from).map_err(|e| e.to_string())
     }

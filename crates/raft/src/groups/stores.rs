@@ -8,7 +8,7 @@ use crate::{
     groups::network::Network,
     replica::{
         AnyReplica,
-        machine::{Machine, Snapshots},
+        machine::{ReplicaStateMachine, Snapshots},
     },
 };
 use async_trait::async_trait;
@@ -18,7 +18,9 @@ use openraft::{
     Config, Raft, SnapshotPolicy,
     storage::{RaftLogReader as _, RaftLogStorage},
 };
-use rollcall_storage::{ClockFile, Entry, Kept, LogId, LogStore, SnapshotMeta, SnapshotStore, Store, TypeConfig};
+use rollcall_storage::{
+    ClockFile, Entry, EntryOrExcerpt, LogId, LogStore, SnapshotMeta, SnapshotStore, Store, TypeConfig,
+};
 use rollcall_types::GroupId;
 use std::{io, ops::Range, sync::Arc};
 
@@ -31,15 +33,15 @@ pub trait Stores: Send + Sync + 'static {
     fn open(&self, group: GroupId) -> Result<(Self::Log, Self::Snapshots), String>;
 
     /// Returns the groups that have stored data.
-    fn known(&self) -> Vec<GroupId>;
+    fn stored_groups(&self) -> Vec<GroupId>;
 
     /// Erases a replica's data; see [`Store::erase`]. The default implementation erases nothing.
     fn erase(&self, _group: GroupId) -> BoxFuture<'_, io::Result<bool>> {
         Box::pin(std::future::ready(Ok(false)))
     }
 
-    /// Returns the last entry of the group's erased replica, if any; see [`Store::last_erased`].
-    fn last_erased(&self, _group: GroupId) -> Result<Option<LogId>, String> {
+    /// Returns the last entry of the group's erased replica, if any; see [`Store::last_erased_log_id`].
+    fn last_erased_log_id(&self, _group: GroupId) -> Result<Option<LogId>, String> {
         Ok(None)
     }
 
@@ -70,16 +72,16 @@ pub trait SavedTerm: Send + Sync + 'static {
 /// Access to the messages in an inbox group's log, including those in purged entries.
 #[async_trait]
 pub trait Archive: Send + Sync + 'static {
-    /// Reads an entry's excerpt, or else the entry itself; see [`LogStore::read_kept`].
-    async fn read_kept(&self, index: u64) -> io::Result<Option<Kept>>;
+    /// Reads an entry's excerpt, or else the entry itself; see [`LogStore::read_entry_or_excerpt`].
+    async fn read_entry_or_excerpt(&self, index: u64) -> io::Result<Option<EntryOrExcerpt>>;
     /// Saves excerpts and waits until all earlier writes are durable; see [`LogStore::save_excerpts`].
     async fn save_excerpts(&self, excerpts: Vec<(u64, Bytes)>) -> io::Result<()>;
     /// Returns true if an excerpt of the entry is durable.
     fn has_excerpt(&self, index: u64) -> bool;
-    /// Lists the index and size of archived entries, starting at `from`; see [`LogStore::archived`].
-    fn archived(&self, from: u64, most: usize) -> Vec<(u64, u64)>;
-    /// Removes these entries from the archive; see [`LogStore::release`].
-    fn release(&self, indexes: &[u64]);
+    /// Lists the index and size of archived entries, starting at `from`; see [`LogStore::list_archived`].
+    fn list_archived(&self, from: u64, most: usize) -> Vec<(u64, u64)>;
+    /// Removes these entries from the archive; see [`LogStore::release_archived`].
+    fn release_archived(&self, indexes: &[u64]);
 }
 
 /// Reads the entries of a log that is not being written.
@@ -110,7 +112,7 @@ impl Stores for Store {
         self.group(group).map_err(|e| e.to_string())
     }
 
-    fn known(&self) -> Vec<GroupId> {
+    fn stored_groups(&self) -> Vec<GroupId> {
         self.groups()
     }
 
@@ -118,8 +120,8 @@ impl Stores for Store {
         Box::pin(Store::erase(self, group))
     }
 
-    fn last_erased(&self, group: GroupId) -> Result<Option<LogId>, String> {
-        Store::last_erased(self, group).map_err(|e| e.to_string())
+    fn last_erased_log_id(&self, group: GroupId) -> Result<Option<LogId>, String> {
+        Store::last_erased_log_id(self, group).map_err(|e| e.to_string())
     }
 
     fn clock_file(&self) -> Option<ClockFile> {
@@ -150,8 +152,8 @@ impl Snapshots for SnapshotStore {
 
 #[async_trait]
 impl Archive for LogStore {
-    async fn read_kept(&self, index: u64) -> io::Result<Option<Kept>> {
-        LogStore::read_kept(self, index).await
+    async fn read_entry_or_excerpt(&self, index: u64) -> io::Result<Option<EntryOrExcerpt>> {
+        LogStore::read_entry_or_excerpt(self, index).await
     }
 
     async fn save_excerpts(&self, excerpts: Vec<(u64, Bytes)>) -> io::Result<()> {
@@ -162,24 +164,24 @@ impl Archive for LogStore {
         LogStore::has_excerpt(self, index)
     }
 
-    fn archived(&self, from: u64, most: usize) -> Vec<(u64, u64)> {
-        LogStore::archived(self, from, most)
+    fn list_archived(&self, from: u64, max: usize) -> Vec<(u64, u64)> {
+        LogStore::list_archived(self, from, max)
     }
 
-    fn release(&self, indexes: &[u64]) {
-        LogStore::release(self, indexes);
+    fn release_archived(&self, indexes: &[u64]) {
+        LogStore::release_archived(self, indexes);
     }
 }
 
 /// Saves an inbox group's snapshots only after its log is durable. An entry may be applied before it is on this node's
 /// disk. If a crash lost that entry but not the snapshot, the snapshot would refer to missing messages.
-struct AfterLog<S: Stores> {
+struct LogSyncedSnapshots<S: Stores> {
     log: S::Log,
     snapshots: S::Snapshots,
 }
 
 #[async_trait]
-impl<S: Stores> Snapshots for AfterLog<S> {
+impl<S: Stores> Snapshots for LogSyncedSnapshots<S> {
     async fn save(&self, meta: SnapshotMeta, content: Vec<u8>) -> io::Result<()> {
         self.log.save_excerpts(Vec::new()).await?;
         self.snapshots.save(meta, content).await
@@ -191,7 +193,7 @@ impl<S: Stores> Snapshots for AfterLog<S> {
 }
 
 /// A running Raft instance and the source of its saved term.
-pub(crate) type Started = (Raft<TypeConfig, Machine>, Arc<dyn SavedTerm>);
+pub(crate) type StartedRaft = (Raft<TypeConfig, ReplicaStateMachine>, Arc<dyn SavedTerm>);
 
 /// A type-erased [`Stores`].
 #[derive(Clone)]
@@ -200,7 +202,7 @@ pub struct AnyStores(pub(crate) Arc<dyn StartRaft>);
 impl AnyStores {
     /// Wraps a custom implementation, such as a simulated store.
     #[must_use]
-    pub fn of(stores: Arc<impl Stores>) -> AnyStores {
+    pub fn new(stores: Arc<impl Stores>) -> AnyStores {
         AnyStores(stores)
     }
 }
@@ -235,13 +237,13 @@ pub(crate) trait StartRaft: Send + Sync + 'static {
         config: Config,
         network: Network,
         replica: Arc<dyn AnyReplica>,
-    ) -> Result<Started, String>;
+    ) -> Result<StartedRaft, String>;
 }
 
 #[async_trait]
 impl<S: Stores> StartRaft for S {
     fn known_groups(&self) -> Vec<GroupId> {
-        self.known()
+        self.stored_groups()
     }
 
     async fn erase_group(&self, group: GroupId) -> io::Result<bool> {
@@ -249,7 +251,7 @@ impl<S: Stores> StartRaft for S {
     }
 
     fn last_erased_of(&self, group: GroupId) -> Result<Option<LogId>, String> {
-        self.last_erased(group)
+        self.last_erased_log_id(group)
     }
 
     fn file_for_clocks(&self) -> Option<ClockFile> {
@@ -271,18 +273,20 @@ impl<S: Stores> StartRaft for S {
         config: Config,
         network: Network,
         replica: Arc<dyn AnyReplica>,
-    ) -> Result<Started, String> {
+    ) -> Result<StartedRaft, String> {
         let (log, snapshots) = self.open(group)?;
-        let config = match group.as_inboxes() {
+        let config = match group.as_inbox_group() {
             // openraft counts entries, so an inbox group triggers its own snapshots and purges, based on bytes.
             Some(_) => {
                 Config { snapshot_policy: SnapshotPolicy::Never, max_in_snapshot_log_to_keep: u64::MAX, ..config }
             }
             None => config,
         };
-        let machine = match group.as_inboxes() {
-            Some(_) => Machine::new(replica, Arc::new(AfterLog::<S> { log: log.clone(), snapshots })),
-            None => Machine::new(replica, Arc::new(snapshots)),
+        let machine = match group.as_inbox_group() {
+            Some(_) => {
+                ReplicaStateMachine::new(replica, Arc::new(LogSyncedSnapshots::<S> { log: log.clone(), snapshots }))
+            }
+            None => ReplicaStateMachine::new(replica, Arc::new(snapshots)),
         };
         let raft = Raft::new(me, Arc::new(config), network, log.clone(), machine).await.map_err(|e| e.to_string())?;
         Ok((raft, Arc::new(log)))

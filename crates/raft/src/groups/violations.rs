@@ -5,18 +5,18 @@
 
 use crate::{
     metrics::INVARIANT_VIOLATIONS,
-    replica::{Applied, partition::Partition},
+    replica::{AppliedState, partition::Partition},
 };
 use parking_lot::Mutex;
 use rollcall_cluster::{ClusterState, invariants as cluster_invariants};
-use rollcall_presence::invariants::{self as partition_invariants, InvariantWatch, check_cheap};
+use rollcall_presence::invariants::{self as partition_invariants, InvariantCheckpoint, check_incremental};
 use rollcall_types::GroupId;
 use std::collections::BTreeSet;
 
 /// The invariants that one group has violated.
 pub(crate) struct Violations {
     group: GroupId,
-    broken: Mutex<BTreeSet<&'static str>>,
+    violated: Mutex<BTreeSet<&'static str>>,
 }
 
 impl Violations {
@@ -24,24 +24,24 @@ impl Violations {
         // The counters start at zero, so that an alert can distinguish "no violations" from "not checked".
         let partition = partition_invariants::ALL.iter().map(|(name, _)| *name);
         for name in partition.chain(cluster_invariants::ALL) {
-            count(name, 0);
+            count_violations(name, 0);
         }
-        Violations { group, broken: Mutex::default() }
+        Violations { group, violated: Mutex::default() }
     }
 
     /// Counts a violation, and logs an error for the first violation of each invariant. The detail may identify a
     /// client, so it is logged only at debug level.
-    fn found(&self, invariant: &'static str, detail: &str) {
-        count(invariant, 1);
-        if self.broken.lock().insert(invariant) {
+    fn record(&self, invariant: &'static str, detail: &str) {
+        count_violations(invariant, 1);
+        if self.violated.lock().insert(invariant) {
             tracing::error!(group = %self.group, invariant, "an invariant is violated");
         }
         tracing::debug!(group = %self.group, invariant, detail, "invariant violation details");
     }
 
     /// Describes the violations for the readiness check. Returns `None` if all invariants hold.
-    pub(crate) fn sentence(&self) -> Option<String> {
-        let broken = self.broken.lock();
+    pub(crate) fn describe(&self) -> Option<String> {
+        let broken = self.violated.lock();
         let names: Vec<&str> = broken.iter().copied().collect();
         match names.as_slice() {
             [] => None,
@@ -51,54 +51,60 @@ impl Violations {
     }
 }
 
-fn count(invariant: &'static str, violations: u64) {
+fn count_violations(invariant: &'static str, violations: u64) {
     metrics::counter!(INVARIANT_VIOLATIONS, "invariant" => invariant).increment(violations);
 }
 
 /// Checks a partition's invariants. The checks restart after a snapshot or a backup is restored, because the new state
 /// does not derive from the previous one.
-pub(crate) struct PartitionWatch {
-    watch: InvariantWatch,
-    restored: (u64, Option<u32>),
+pub(crate) struct PartitionInvariantChecker {
+    watch: InvariantCheckpoint,
+    restore_marker: (u64, Option<u32>),
 }
 
 /// Returns a value that changes whenever a snapshot or a part of a backup is restored.
-fn restored(applied: &Applied<Partition>) -> (u64, Option<u32>) {
-    (applied.restored(), applied.state.restored.map(|progress| progress.next()))
+fn restore_marker(applied: &AppliedState<Partition>) -> (u64, Option<u32>) {
+    (applied.restore_count(), applied.state.restore_progress.map(|progress| progress.next_part_number()))
 }
 
-impl PartitionWatch {
+impl PartitionInvariantChecker {
     /// Starts checking from the given state.
-    pub(crate) fn new(applied: &Applied<Partition>) -> Self {
-        PartitionWatch { watch: InvariantWatch::new(&applied.state.presence), restored: restored(applied) }
+    pub(crate) fn new(applied: &AppliedState<Partition>) -> Self {
+        PartitionInvariantChecker {
+            watch: InvariantCheckpoint::new(&applied.state.presence),
+            restore_marker: restore_marker(applied),
+        }
     }
 
     /// Checks the changes since the previous call.
-    pub(crate) fn look(&mut self, applied: &Applied<Partition>, violations: &Violations) {
-        if self.restored != restored(applied) {
-            *self = PartitionWatch::new(applied);
+    pub(crate) fn check(&mut self, applied: &AppliedState<Partition>, violations: &Violations) {
+        if self.restore_marker != restore_marker(applied) {
+            *self = PartitionInvariantChecker::new(applied);
         }
-        if let Err(violation) = check_cheap(&mut self.watch, &applied.state.presence) {
-            violations.found(violation.name, &violation.detail);
+        if let Err(violation) = check_incremental(&mut self.watch, &applied.state.presence) {
+            violations.record(violation.name, &violation.detail);
         }
     }
 }
 
-/// Like [`PartitionWatch`], for the cluster group.
+/// Like [`PartitionInvariantChecker`], for the cluster group.
 #[derive(Default)]
-pub(crate) struct ClusterWatch {
-    watch: cluster_invariants::Watch,
-    restored: u64,
+pub(crate) struct ClusterInvariantChecker {
+    watch: cluster_invariants::InvariantChecker,
+    restore_count: u64,
 }
 
-impl ClusterWatch {
+impl ClusterInvariantChecker {
     /// Checks the state and the transition to it, if a command was applied since the previous call.
-    pub(crate) fn look(&mut self, applied: &Applied<ClusterState>, violations: &Violations) {
-        if self.restored != applied.restored() {
-            *self = ClusterWatch { restored: applied.restored(), ..ClusterWatch::default() };
+    pub(crate) fn check(&mut self, applied: &AppliedState<ClusterState>, violations: &Violations) {
+        if self.restore_count != applied.restore_count() {
+            *self = ClusterInvariantChecker {
+                restore_count: applied.restore_count(),
+                ..ClusterInvariantChecker::default()
+            };
         }
-        for violation in self.watch.look(&applied.state) {
-            violations.found(violation.invariant, &violation.detail);
+        for violation in self.watch.check(&applied.state) {
+            violations.record(violation.invariant, &violation.detail);
         }
     }
 }
@@ -164,38 +170,38 @@ mod tests {
             let violations = Violations::new(GroupId(3));
             counted("one_owner_per_client", 0);
             counted("positions_only_grow", 0);
-            let mut watch = PartitionWatch::new(&Applied::of(partition(2), 0));
-            watch.look(&Applied::of(partition(3), 0), &violations);
-            assert_eq!(violations.sentence(), None);
+            let mut watch = PartitionInvariantChecker::new(&AppliedState::of(partition(2), 0));
+            watch.check(&AppliedState::of(partition(3), 0), &violations);
+            assert_eq!(violations.describe(), None);
             // The log cannot run backwards.
-            watch.look(&Applied::of(partition(1), 0), &violations);
-            watch.look(&Applied::of(partition(1), 0), &violations);
+            watch.check(&AppliedState::of(partition(1), 0), &violations);
+            watch.check(&AppliedState::of(partition(1), 0), &violations);
             counted("epochs_only_grow", 1);
-            assert_eq!(violations.sentence().as_deref(), Some("the invariant epochs_only_grow is violated"));
+            assert_eq!(violations.describe().as_deref(), Some("the invariant epochs_only_grow is violated"));
 
-            let mut watch = ClusterWatch::default();
-            watch.look(&Applied::of(cluster(2), 0), &violations);
-            watch.look(&Applied::of(cluster(3), 0), &violations);
-            watch.look(&Applied::of(cluster(1), 0), &violations);
-            watch.look(&Applied::of(cluster(1), 0), &violations);
+            let mut watch = ClusterInvariantChecker::default();
+            watch.check(&AppliedState::of(cluster(2), 0), &violations);
+            watch.check(&AppliedState::of(cluster(3), 0), &violations);
+            watch.check(&AppliedState::of(cluster(1), 0), &violations);
+            watch.check(&AppliedState::of(cluster(1), 0), &violations);
             counted("positions_only_grow", 1);
             let sentence = "the invariants epochs_only_grow, positions_only_grow are violated";
-            assert_eq!(violations.sentence().as_deref(), Some(sentence));
+            assert_eq!(violations.describe().as_deref(), Some(sentence));
         });
     }
 
     #[test]
     fn a_state_that_came_with_a_snapshot_is_no_violation() {
         let violations = Violations::new(GroupId(3));
-        let mut watch = PartitionWatch::new(&Applied::of(partition(1), 0));
-        watch.look(&Applied::of(partition(70), 1), &violations);
-        watch.look(&Applied::of(partition(2), 2), &violations);
-        let mut watch = ClusterWatch::default();
-        watch.look(&Applied::of(cluster(9), 0), &violations);
-        watch.look(&Applied::of(cluster(2), 1), &violations);
-        assert_eq!(violations.sentence(), None);
+        let mut watch = PartitionInvariantChecker::new(&AppliedState::of(partition(1), 0));
+        watch.check(&AppliedState::of(partition(70), 1), &violations);
+        watch.check(&AppliedState::of(partition(2), 2), &violations);
+        let mut watch = ClusterInvariantChecker::default();
+        watch.check(&AppliedState::of(cluster(9), 0), &violations);
+        watch.check(&AppliedState::of(cluster(2), 1), &violations);
+        assert_eq!(violations.describe(), None);
         // And watched from there on.
-        watch.look(&Applied::of(cluster(1), 1), &violations);
-        assert!(violations.sentence().is_some());
+        watch.check(&AppliedState::of(cluster(1), 1), &violations);
+        assert!(violations.describe().is_some());
     }
 }

@@ -3,63 +3,68 @@
 use crate::{
     groups::hosted::HostedInboxes,
     inboxes::{
-        bounds::{BATCH_BYTES_MAX, ENTRIES_UNDER_WAY_MAX, STEPS_WAITING_MAX, WAITING_BYTES_MAX},
-        proposer::Waiting,
+        limits::{BATCH_BYTES_MAX, ENTRIES_IN_FLIGHT_MAX, PENDING_BYTES_MAX, PENDING_STEPS_MAX},
+        proposer::PendingProposal,
     },
     metrics::COMMIT_SECONDS,
     payload::{self, INBOX_FORMAT_VERSION, PayloadError},
     writes::proposer::write_in_term,
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rollcall_inbox::{Housekeeping, InboxLimits, Step, StepOutcome};
+use rollcall_inbox::{InboxLimits, InboxMaintenance, Step, StepOutcome};
 use rollcall_types::{ClusterTime, InboxGroup};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::{sync::mpsc, time::Instant};
 
 /// Writes the log entries of one Raft term. Never returns.
-pub(crate) async fn run(hosted: &HostedInboxes, term: u64, limits: InboxLimits, queue: &mut mpsc::Receiver<Waiting>) {
+pub(crate) async fn run(
+    hosted: &HostedInboxes,
+    term: u64,
+    limits: InboxLimits,
+    queue: &mut mpsc::Receiver<PendingProposal>,
+) {
     let commit_seconds = metrics::histogram!(COMMIT_SECONDS);
     // Every entry starts with this leader's limits until one is committed, so that no message is subject to a previous
     // leader's limits.
     let mut limits = Some(limits);
-    let mut under_way = FuturesUnordered::new();
-    let mut waiting: Vec<Waiting> = Vec::new();
+    let mut in_flight = FuturesUnordered::new();
+    let mut waiting: Vec<PendingProposal> = Vec::new();
     loop {
         // Drop the steps whose proposers timed out. They will propose the same step again.
         waiting.retain(|step| !step.reply.is_closed());
-        while under_way.len() < ENTRIES_UNDER_WAY_MAX {
-            let congested = congested(hosted, &waiting);
+        while in_flight.len() < ENTRIES_IN_FLIGHT_MAX {
+            let congested = congested_groups(hosted, &waiting);
             let steps = next_steps(&mut waiting, &congested);
             if steps.is_empty() {
                 break;
             }
-            under_way.push(commit(hosted, term, limits, steps));
+            in_flight.push(commit(hosted, term, limits, steps));
         }
         tokio::select! {
             biased;
-            Some(committed) = under_way.next() => if let Some(took) = committed {
+            Some(committed) = in_flight.next() => if let Some(took) = committed {
                 commit_seconds.record(took);
                 limits = None;
             },
-            _ = queue.recv_many(&mut waiting, STEPS_WAITING_MAX) => waiting.truncate(STEPS_WAITING_MAX),
+            _ = queue.recv_many(&mut waiting, PENDING_STEPS_MAX) => waiting.truncate(PENDING_STEPS_MAX),
         }
     }
 }
 
 /// Returns the target groups whose relay backlog in this group exceeds the limit.
-fn congested(hosted: &HostedInboxes, waiting: &[Waiting]) -> BTreeSet<InboxGroup> {
+fn congested_groups(hosted: &HostedInboxes, waiting: &[PendingProposal]) -> BTreeSet<InboxGroup> {
     if waiting.iter().all(|step| step.proposal.targets.is_empty()) {
         return BTreeSet::new();
     }
-    let to_relay = hosted.replica().read().state.state.to_relay();
-    to_relay.into_iter().filter(|(_, bytes)| *bytes > WAITING_BYTES_MAX as u64).map(|(group, _)| group).collect()
+    let to_relay = hosted.replica().read().state.state.pending_relays();
+    to_relay.into_iter().filter(|(_, bytes)| *bytes > PENDING_BYTES_MAX as u64).map(|(group, _)| group).collect()
 }
 
 /// Removes and returns the steps for the next log entry. Steps may be reordered, because no proposer has two
 /// order-dependent steps in flight.
-fn next_steps(waiting: &mut Vec<Waiting>, congested: &BTreeSet<InboxGroup>) -> Vec<Waiting> {
+fn next_steps(waiting: &mut Vec<PendingProposal>, congested: &BTreeSet<InboxGroup>) -> Vec<PendingProposal> {
     let mut bytes = 0;
-    let goes = |step: &mut Waiting| {
+    let goes = |step: &mut PendingProposal| {
         let with_it = bytes + step.proposal.encoded.len();
         let goes = (bytes == 0 || with_it <= BATCH_BYTES_MAX) && step.proposal.targets.is_disjoint(congested);
         if goes {
@@ -76,10 +81,10 @@ async fn commit(
     hosted: &HostedInboxes,
     term: u64,
     limits: Option<InboxLimits>,
-    steps: Vec<Waiting>,
+    steps: Vec<PendingProposal>,
 ) -> Option<Duration> {
     let begun = Instant::now();
-    let entry = entry(hosted.replica().now(), limits, &steps).ok()?;
+    let entry = encode_entry(hosted.replica().now(), limits, &steps).ok()?;
     let reply = write_in_term(hosted.handle(), entry, term).await.ok()?;
     let outcomes: Vec<StepOutcome> = payload::decode_up_to(INBOX_FORMAT_VERSION, &reply).ok()?;
     for (step, outcome) in steps.into_iter().zip(outcomes.into_iter().skip(usize::from(limits.is_some()))) {
@@ -89,8 +94,12 @@ async fn commit(
 }
 
 /// Builds an encoded [`rollcall_inbox::Command`] from steps that are already encoded.
-fn entry(now: ClusterTime, limits: Option<InboxLimits>, steps: &[Waiting]) -> Result<Vec<u8>, PayloadError> {
-    let limit = limits.map(|limits| Step::Housekeeping(Housekeeping::Limit(limits)));
+fn encode_entry(
+    now: ClusterTime,
+    limits: Option<InboxLimits>,
+    steps: &[PendingProposal],
+) -> Result<Vec<u8>, PayloadError> {
+    let limit = limits.map(|limits| Step::Maintenance(InboxMaintenance::SetLimits(limits)));
     let count = usize::from(limit.is_some()) + steps.len();
     let version = steps.iter().map(|step| step.proposal.version).max().unwrap_or(INBOX_FORMAT_VERSION);
     let mut entry = payload::encode_with_tail_as(version, &(now, count), limit.as_ref())?;
@@ -105,11 +114,11 @@ mod tests {
     use crate::inboxes::proposer::Proposal;
     use rollcall_inbox::Command;
 
-    fn waiting(proposal: Proposal) -> Waiting {
-        Waiting { proposal, reply: tokio::sync::oneshot::channel().0 }
+    fn waiting(proposal: Proposal) -> PendingProposal {
+        PendingProposal { proposal, reply: tokio::sync::oneshot::channel().0 }
     }
 
-    fn sized(bytes: usize, target: u16) -> Waiting {
+    fn sized(bytes: usize, target: u16) -> PendingProposal {
         waiting(Proposal {
             encoded: vec![0; bytes].into(),
             targets: [InboxGroup(target)].into(),
@@ -117,20 +126,21 @@ mod tests {
         })
     }
 
-    fn sizes(steps: &[Waiting]) -> Vec<usize> {
+    fn sizes(steps: &[PendingProposal]) -> Vec<usize> {
         steps.iter().map(|step| step.proposal.encoded.len()).collect()
     }
 
     #[test]
     fn merged_steps_have_the_bytes_of_a_command() {
-        let steps: Vec<Step> = (0..200).map(|n| Step::Housekeeping(Housekeeping::Expire(n))).collect();
-        let proposed: Vec<Waiting> = steps.iter().map(|step| waiting(Proposal::of(step).unwrap())).collect();
+        let steps: Vec<Step> = (0..200).map(|n| Step::Maintenance(InboxMaintenance::Expire(n))).collect();
+        let proposed: Vec<PendingProposal> =
+            steps.iter().map(|step| waiting(Proposal::from_step(step).unwrap())).collect();
         for limits in [None, Some(InboxLimits { messages: 1, bytes: 2, group_bytes: 3 })] {
-            let limit = limits.map(|limits| Step::Housekeeping(Housekeeping::Limit(limits)));
+            let limit = limits.map(|limits| Step::Maintenance(InboxMaintenance::SetLimits(limits)));
             let command =
                 Command { now: ClusterTime(1 << 40), steps: limit.into_iter().chain(steps.clone()).collect() };
             let whole = payload::encode_as(INBOX_FORMAT_VERSION, &command).unwrap();
-            assert_eq!(entry(command.now, limits, &proposed).unwrap(), whole);
+            assert_eq!(encode_entry(command.now, limits, &proposed).unwrap(), whole);
         }
     }
 

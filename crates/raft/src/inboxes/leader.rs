@@ -4,15 +4,15 @@
 //! All tasks end with the Raft term. None of them wakes up while the group and the cluster state are unchanged.
 
 use crate::{
-    config::HOUSEKEEPING_EVERY,
+    config::MAINTENANCE_INTERVAL,
     groups::{Groups, hosted::HostedInboxes},
-    inboxes::{entries, proposer::Waiting, relay},
+    inboxes::{entries, proposer::PendingProposal, relay},
     metrics::{INBOX_BYTES, INBOX_MESSAGES, INBOX_SESSIONS},
     payload::SECTIONS_FORMAT_VERSION,
 };
 use futures_util::future::{join_all, join4};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use rollcall_inbox::{Counts, Housekeeping};
+use rollcall_inbox::{InboxMaintenance, InboxStats};
 use rollcall_types::InboxGroup;
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -28,7 +28,7 @@ pub(crate) async fn run(
     groups: Arc<Groups>,
     group: InboxGroup,
     hosted: Arc<HostedInboxes>,
-    mut queue: mpsc::Receiver<Waiting>,
+    mut queue: mpsc::Receiver<PendingProposal>,
 ) {
     let mut changes = hosted.handle().raft.server_metrics();
     loop {
@@ -60,29 +60,32 @@ async fn lead(
     group: InboxGroup,
     hosted: &HostedInboxes,
     term: u64,
-    queue: &mut mpsc::Receiver<Waiting>,
+    queue: &mut mpsc::Receiver<PendingProposal>,
 ) {
     // The state and the clock reflect all commits of earlier leaders only after an entry of this term is applied.
     if hosted.replica().watch().wait_for(|position| position.term >= term).await.is_err() {
         return;
     }
-    let counted = hosted.replica().read().state.state.counts();
+    let last_counts = hosted.replica().read().state.state.counts();
     let entries = entries::run(hosted, term, groups.config().inbox_limits, queue);
     join4(
         entries,
         relay::run(groups, group, hosted),
-        housekeep(groups, hosted),
-        Report { hosted, counted, warned_at: None }.run(),
+        run_maintenance(groups, hosted),
+        MetricsReporter { hosted, last_counts, warned_at: None }.run(),
     )
     .await;
 }
 
-async fn housekeep(groups: &Groups, hosted: &HostedInboxes) {
+async fn run_maintenance(groups: &Groups, hosted: &HostedInboxes) {
     let mut cluster = groups.cluster().replica.watch();
     loop {
-        let applied = join_all(missing(groups, hosted).into_iter().map(|step| hosted.proposer.housekeep(step))).await;
+        let applied = join_all(
+            missing_maintenance_steps(groups, hosted).into_iter().map(|step| hosted.proposer.propose_maintenance(step)),
+        )
+        .await;
         if applied.contains(&false) {
-            sleep(HOUSEKEEPING_EVERY).await;
+            sleep(MAINTENANCE_INTERVAL).await;
         } else if cluster.changed().await.is_err() {
             return;
         }
@@ -91,38 +94,38 @@ async fn housekeep(groups: &Groups, hosted: &HostedInboxes) {
 
 /// Returns the steps that the group still lacks: fences from the cluster state, and this node's limits and queue
 /// policy.
-fn missing(groups: &Groups, hosted: &HostedInboxes) -> Vec<Housekeeping> {
+fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<InboxMaintenance> {
     let mut fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
     let has_policies = groups.cluster().replica.read().state.format_version_in_use() >= SECTIONS_FORMAT_VERSION;
     let state = &hosted.replica().read().state.state;
     let policy = Some(groups.config().queue_policy).filter(|policy| has_policies && state.policy() != Some(*policy));
     fences.retain(|(node, up_to)| state.fenced_up_to(*node).is_none_or(|fenced| fenced < *up_to));
     let limits = Some(groups.config().inbox_limits).filter(|limits| *limits != state.limits());
-    let fences = fences.into_iter().map(|(node, up_to)| Housekeeping::Fence { node, up_to });
-    fences.chain(limits.map(Housekeeping::Limit)).chain(policy.map(Housekeeping::Policy)).collect()
+    let fences = fences.into_iter().map(|(node, up_to)| InboxMaintenance::Fence { node, up_to });
+    fences.chain(limits.map(InboxMaintenance::SetLimits)).chain(policy.map(InboxMaintenance::SetPolicy)).collect()
 }
 
 /// Reports the group's metrics. Only the leader reports them, so that a sum over all nodes counts each group once.
-struct Report<'a> {
+struct MetricsReporter<'a> {
     hosted: &'a HostedInboxes,
-    counted: Counts,
+    last_counts: InboxStats,
     warned_at: Option<Instant>,
 }
 
-impl Report<'_> {
+impl MetricsReporter<'_> {
     async fn run(mut self) {
         let mut positions = self.hosted.replica().watch();
         positions.mark_changed();
         while positions.changed().await.is_ok() {
             self.count_drops();
-            self.set_gauges(self.counted);
+            self.set_gauges(self.last_counts);
             self.warn_if_half_full();
-            sleep(HOUSEKEEPING_EVERY).await;
+            sleep(MAINTENANCE_INTERVAL).await;
         }
     }
 
     fn warn_if_half_full(&mut self) {
-        let (bytes, limit) = (self.counted.bytes, self.hosted.replica().read().state.state.limits().group_bytes);
+        let (bytes, limit) = (self.last_counts.bytes, self.hosted.replica().read().state.state.limits().group_bytes);
         if bytes > limit / 2 && self.warned_at.is_none_or(|at| at.elapsed() >= HALF_FULL_WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
             tracing::warn!(
@@ -137,14 +140,14 @@ impl Report<'_> {
 
     fn count_drops(&mut self) {
         let now = self.hosted.replica().read().state.state.counts();
-        let before = std::mem::replace(&mut self.counted, now);
+        let before = std::mem::replace(&mut self.last_counts, now);
         metrics::counter!("rollcall_messages_dropped_total", "reason" => "queue_full")
             .increment(now.dropped_full.saturating_sub(before.dropped_full));
         metrics::counter!("rollcall_messages_dropped_total", "reason" => "expired")
             .increment(now.dropped_expired.saturating_sub(before.dropped_expired));
     }
 
-    fn set_gauges(&self, counts: Counts) {
+    fn set_gauges(&self, counts: InboxStats) {
         let label = self.hosted.handle().id().to_string();
         metrics::gauge!(INBOX_SESSIONS, "group" => label.clone()).set(counts.sessions as f64);
         metrics::gauge!(INBOX_MESSAGES, "group" => label.clone()).set(counts.messages as f64);
@@ -152,9 +155,9 @@ impl Report<'_> {
     }
 }
 
-impl Drop for Report<'_> {
+impl Drop for MetricsReporter<'_> {
     fn drop(&mut self) {
         self.count_drops();
-        self.set_gauges(Counts::default());
+        self.set_gauges(InboxStats::default());
     }
 }

@@ -2,24 +2,24 @@
 
 use crate::{
     groups::hosted::HostedInboxes,
-    inboxes::bounds::{ANSWER_BYTES_MAX, READ_SLICE},
+    inboxes::limits::{READ_TIME_BUDGET, RESPONSE_BYTES_MAX},
     writes::encoded_size::message_bytes,
 };
-use rollcall_contracts::Fetched;
-use rollcall_inbox::{Ask, Item, Page, Place};
+use rollcall_contracts::FetchedPage;
+use rollcall_inbox::{InboxReadRequest, Item, LogPosition, Page};
 use rollcall_types::Message;
 use std::{io, sync::Arc};
 use tokio::time::Instant;
 
 /// The size of an item in a response, excluding its message and its lists.
-const ITEM_BYTES: usize = 32;
+const ITEM_OVERHEAD_BYTES: usize = 32;
 
 /// Serves the page requests in order until the size or time budget is used up. Serves at least one request.
-pub(crate) async fn read(hosted: &HostedInboxes, asks: &[Ask]) -> io::Result<Vec<Fetched>> {
-    let until = Instant::now() + READ_SLICE;
+pub(crate) async fn read(hosted: &HostedInboxes, asks: &[InboxReadRequest]) -> io::Result<Vec<FetchedPage>> {
+    let until = Instant::now() + READ_TIME_BUDGET;
     let (mut pages, mut bytes) = (Vec::with_capacity(asks.len()), 0);
     for ask in asks {
-        let page = match page(hosted, ask).await {
+        let page = match read_page(hosted, ask).await {
             Ok(page) => page,
             Err(error) if pages.is_empty() => return Err(error),
             // The caller's next read starts with this request and gets the error then.
@@ -27,7 +27,7 @@ pub(crate) async fn read(hosted: &HostedInboxes, asks: &[Ask]) -> io::Result<Vec
         };
         bytes += page.iter().flat_map(|page| &page.items).map(item_bytes).sum::<usize>();
         pages.push(page);
-        if bytes >= ANSWER_BYTES_MAX || Instant::now() >= until {
+        if bytes >= RESPONSE_BYTES_MAX || Instant::now() >= until {
             break;
         }
     }
@@ -35,28 +35,28 @@ pub(crate) async fn read(hosted: &HostedInboxes, asks: &[Ask]) -> io::Result<Vec
 }
 
 /// Serves one page request. If the page skips a message number, the inbox no longer needs that message.
-pub(crate) async fn page(hosted: &HostedInboxes, ask: &Ask) -> io::Result<Fetched> {
-    let ask = Ask { bytes: ask.bytes.min(ANSWER_BYTES_MAX as u32), ..ask.clone() };
+pub(crate) async fn read_page(hosted: &HostedInboxes, ask: &InboxReadRequest) -> io::Result<FetchedPage> {
+    let ask = InboxReadRequest { max_bytes: ask.max_bytes.min(RESPONSE_BYTES_MAX as u32), ..ask.clone() };
     let now = hosted.replica().now();
     let look = || hosted.replica().read().state.state.read(&ask, now);
     let Some(page) = look() else { return Ok(None) };
-    let places: Vec<Place> = page.items.iter().filter_map(|item| item.message).collect();
+    let places: Vec<LogPosition> = page.items.iter().filter_map(|item| item.message).collect();
     let messages = if places.is_empty() { Vec::new() } else { hosted.messages().fetch(&places).await? };
     if messages.iter().all(Option::is_some) {
-        return filled(page, messages, None).map(Some);
+        return attach_messages(page, messages, None).map(Some);
     }
-    look().map(|later| filled(page, messages, Some(&later))).transpose()
+    look().map(|later| attach_messages(page, messages, Some(&later))).transpose()
 }
 
 /// Replaces the log positions in a page with their messages. A missing message is an error unless `later`, a second
 /// read of the same inbox, shows that it is no longer needed.
-fn filled(
-    page: Page<Place>,
+fn attach_messages(
+    page: Page<LogPosition>,
     messages: Vec<Option<Arc<Message>>>,
-    later: Option<&Page<Place>>,
+    later: Option<&Page<LogPosition>>,
 ) -> io::Result<Page<Arc<Message>>> {
-    let Page { items, next, more, missed_events } = page;
-    let mut page = Page { items: Vec::with_capacity(items.len()), next, more, missed_events };
+    let Page { items, next, has_more, missed_events } = page;
+    let mut page = Page { items: Vec::with_capacity(items.len()), next, has_more, missed_events };
     let mut messages = messages.into_iter();
     for Item { number, message: place, qos, retain, subscription_ids, shared, expires_in_ms, relay } in items {
         let message = place.and_then(|_| messages.next().flatten());
@@ -81,7 +81,7 @@ fn filled(
 fn item_bytes(item: &Item<Arc<Message>>) -> usize {
     let shared = item.shared.iter().chain(item.relay.iter().flat_map(|relay| &relay.0.shared));
     let lists = shared.map(|filter| filter.len()).sum::<usize>() + size_of_val(&item.subscription_ids[..]);
-    ITEM_BYTES + lists + item.message.as_deref().map_or(0, message_bytes)
+    ITEM_OVERHEAD_BYTES + lists + item.message.as_deref().map_or(0, message_bytes)
 }
 
 #[cfg(test)]
@@ -90,10 +90,10 @@ mod tests {
     use rollcall_types::{LogIndex, QoS};
 
     /// Numbers, and whether each has a message.
-    fn page(items: &[(u64, bool)], next: u64) -> Page<Place> {
+    fn page(items: &[(u64, bool)], next: u64) -> Page<LogPosition> {
         let item = |&(number, has_message): &(u64, bool)| Item {
             number,
-            message: has_message.then_some(Place { index: LogIndex(number), ordinal: 0 }),
+            message: has_message.then_some(LogPosition { index: LogIndex(number), ordinal: 0 }),
             qos: QoS::ExactlyOnce,
             retain: false,
             subscription_ids: Vec::new(),
@@ -101,13 +101,13 @@ mod tests {
             expires_in_ms: None,
             relay: None,
         };
-        Page { items: items.iter().map(item).collect(), next, more: false, missed_events: 0 }
+        Page { items: items.iter().map(item).collect(), next, has_more: false, missed_events: 0 }
     }
 
     #[test]
     fn a_message_that_is_gone_is_left_out_only_when_it_is_finished() {
-        let read = |later: Page<Place>| {
-            let page = filled(page(&[(4, false), (5, true)], 6), vec![None], Some(&later)).ok()?;
+        let read = |later: Page<LogPosition>| {
+            let page = attach_messages(page(&[(4, false), (5, true)], 6), vec![None], Some(&later)).ok()?;
             Some(page.items.iter().map(|item| item.number).collect::<Vec<_>>())
         };
         assert_eq!(read(page(&[(4, false)], 6)), Some(vec![4]), "finished");

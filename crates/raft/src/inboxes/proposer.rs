@@ -1,13 +1,13 @@
 //! Accepts proposals for an inbox group's log on its leader. `entries.rs` merges them into log entries.
 
 use crate::{
-    config::PROPOSE_TRY,
+    config::PROPOSE_ATTEMPT_TIMEOUT,
     groups::group::GroupHandle,
-    inboxes::bounds::{STEP_BYTES_MAX, STEPS_WAITING_MAX},
+    inboxes::limits::{PENDING_STEPS_MAX, STEP_BYTES_MAX},
     payload::{INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
 };
 use bytes::Bytes;
-use rollcall_inbox::{Housekeeping, Operation, Step, StepOutcome};
+use rollcall_inbox::{InboxMaintenance, Operation, Step, StepOutcome};
 use rollcall_types::{InboxGroup, NodeId};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
@@ -15,19 +15,19 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The reason why a node did not serve a request meant for the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum TurnedAway {
+pub(crate) enum LeaderCallError {
     /// The given node is the leader; the caller should retry there.
-    Elsewhere(NodeId),
+    Redirect(NodeId),
     /// The caller should retry. A proposed step may have been applied.
     Unavailable,
 }
 
-impl TurnedAway {
-    pub(crate) fn unless_leader(handle: &GroupHandle) -> Result<(), TurnedAway> {
+impl LeaderCallError {
+    pub(crate) fn require_leader(handle: &GroupHandle) -> Result<(), LeaderCallError> {
         if handle.is_leader() {
             return Ok(());
         }
-        Err(handle.leader().filter(|leader| *leader != handle.me).map_or(Self::Unavailable, Self::Elsewhere))
+        Err(handle.leader().filter(|leader| *leader != handle.me).map_or(Self::Unavailable, Self::Redirect))
     }
 }
 
@@ -43,12 +43,12 @@ pub(crate) struct Proposal {
 
 impl Proposal {
     /// Encodes a step. Returns `None` if it is too large to replicate in a log entry.
-    pub(crate) fn of(step: &Step) -> Option<Self> {
+    pub(crate) fn from_step(step: &Step) -> Option<Self> {
         Self::new(step, postcard::to_stdvec(step).ok()?.into())
     }
 
     /// Returns `None` unless the bytes decode to exactly one step. Invalid bytes in the log would stop every replica.
-    pub(crate) fn checked(encoded: Bytes) -> Option<Self> {
+    pub(crate) fn from_encoded(encoded: Bytes) -> Option<Self> {
         let (step, []) = postcard::take_from_bytes(&encoded).ok()? else { return None };
         Self::new(&step, encoded)
     }
@@ -61,8 +61,8 @@ impl Proposal {
         let mut targets = BTreeSet::new();
         if let Step::Batch(batch) = step {
             for operation in &batch.operations {
-                if let Operation::Accept { others, .. } = operation {
-                    targets.extend(others.iter().map(|(group, _)| *group));
+                if let Operation::Accept { other_groups, .. } = operation {
+                    targets.extend(other_groups.iter().map(|(group, _)| *group));
                 }
             }
         }
@@ -72,7 +72,7 @@ impl Proposal {
 }
 
 /// A proposal and the channel to its proposer. Dropping it tells the proposer that the outcome is unknown.
-pub(crate) struct Waiting {
+pub(crate) struct PendingProposal {
     pub(crate) proposal: Proposal,
     pub(crate) reply: oneshot::Sender<StepOutcome>,
 }
@@ -80,27 +80,31 @@ pub(crate) struct Waiting {
 /// Submits proposals to the leader tasks of an inbox group on this node.
 pub(crate) struct InboxProposer {
     handle: Arc<GroupHandle>,
-    steps: mpsc::Sender<Waiting>,
+    steps: mpsc::Sender<PendingProposal>,
 }
 
 impl InboxProposer {
     /// Returns the proposer and the receiving end of its queue, which the leader reads.
-    pub(crate) fn new(handle: Arc<GroupHandle>) -> (Self, mpsc::Receiver<Waiting>) {
-        let (steps, queue) = mpsc::channel(STEPS_WAITING_MAX);
+    pub(crate) fn new(handle: Arc<GroupHandle>) -> (Self, mpsc::Receiver<PendingProposal>) {
+        let (steps, queue) = mpsc::channel(PENDING_STEPS_MAX);
         (InboxProposer { handle, steps }, queue)
     }
 
     /// Makes one attempt to commit and apply a step.
-    pub(crate) async fn propose(&self, proposal: Proposal) -> Result<StepOutcome, TurnedAway> {
-        TurnedAway::unless_leader(&self.handle)?;
+    pub(crate) async fn propose(&self, proposal: Proposal) -> Result<StepOutcome, LeaderCallError> {
+        LeaderCallError::require_leader(&self.handle)?;
         let (reply, outcome) = oneshot::channel();
-        self.steps.try_send(Waiting { proposal, reply }).map_err(|_| TurnedAway::Unavailable)?;
-        tokio::time::timeout(PROPOSE_TRY, outcome).await.ok().and_then(Result::ok).ok_or(TurnedAway::Unavailable)
+        self.steps.try_send(PendingProposal { proposal, reply }).map_err(|_| LeaderCallError::Unavailable)?;
+        tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, outcome)
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .ok_or(LeaderCallError::Unavailable)
     }
 
     /// Makes one attempt to commit a maintenance step from the leader itself. Returns true if the step was applied.
-    pub(crate) async fn housekeep(&self, step: Housekeeping) -> bool {
-        let Some(proposal) = Proposal::of(&Step::Housekeeping(step)) else { return false };
+    pub(crate) async fn propose_maintenance(&self, step: InboxMaintenance) -> bool {
+        let Some(proposal) = Proposal::from_step(&Step::Maintenance(step)) else { return false };
         self.propose(proposal).await.is_ok()
     }
 }
@@ -111,10 +115,10 @@ mod tests {
 
     #[test]
     fn only_one_whole_step_of_a_peer_may_enter_the_log() {
-        let proposal = Proposal::of(&Step::Housekeeping(Housekeeping::Expire(1000))).unwrap();
+        let proposal = Proposal::from_step(&Step::Maintenance(InboxMaintenance::Expire(1000))).unwrap();
         let whole = proposal.encoded.clone();
-        assert_eq!(Proposal::checked(whole.clone()), Some(proposal));
-        assert_eq!(Proposal::checked(whole.slice(..whole.len() - 1)), None);
-        assert_eq!(Proposal::checked(whole.repeat(2).into()), None);
+        assert_eq!(Proposal::from_encoded(whole.clone()), Some(proposal));
+        assert_eq!(Proposal::from_encoded(whole.slice(..whole.len() - 1)), None);
+        assert_eq!(Proposal::from_encoded(whole.repeat(2).into()), None);
     }
 }

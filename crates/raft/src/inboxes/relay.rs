@@ -5,15 +5,15 @@
 //! needs no saved state: it starts at offset 0.
 
 use crate::{
-    config::UNANSWERED_PAUSE,
+    config::UNAVAILABLE_RETRY_DELAY,
     groups::{Groups, hosted::HostedInboxes},
     inboxes::{
-        bounds::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, RELAYED_AFTER},
+        limits::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, RELAY_CLEANUP_DELAY},
         pages, steps,
     },
 };
 use futures_util::{StreamExt as _, future::join, stream::FuturesUnordered};
-use rollcall_inbox::{Ask, Housekeeping, Item, Outcome, Publish, Reader, Source, Take};
+use rollcall_inbox::{InboxMaintenance, InboxReadRequest, Ingest, IngestSource, Item, Outcome, Publish, Reader};
 use rollcall_types::{InboxGroup, Message};
 use std::sync::Arc;
 use tokio::{
@@ -22,29 +22,36 @@ use tokio::{
 };
 
 /// Relays messages to one target group. A target without a quorum does not block the other targets.
-struct Relay<'a> {
+struct GroupRelay<'a> {
     groups: &'a Groups,
     hosted: &'a HostedInboxes,
     source: InboxGroup,
     target: InboxGroup,
-    filled: Notify,
+    has_pending: Notify,
     /// The offset that the target reported last.
-    taken: watch::Sender<u64>,
+    target_offset: watch::Sender<u64>,
 }
 
 /// Relays messages to all target groups. Never returns.
 pub(crate) async fn run(groups: &Groups, source: InboxGroup, hosted: &HostedInboxes) {
-    let relay = |target| Relay { groups, hosted, source, target, filled: Notify::new(), taken: watch::Sender::new(0) };
-    let relays: Vec<Relay> = InboxGroup::all(groups.topology().partitions).map(relay).collect();
+    let relay = |target| GroupRelay {
+        groups,
+        hosted,
+        source,
+        target,
+        has_pending: Notify::new(),
+        target_offset: watch::Sender::new(0),
+    };
+    let relays: Vec<GroupRelay> = InboxGroup::all(groups.topology().partitions).map(relay).collect();
     let mut running = FuturesUnordered::new();
     for relay in &relays {
-        running.push(join(relay.remove_taken(), relay.offer_all()));
+        running.push(join(relay.remove_relayed(), relay.send_batches()));
     }
     let mut positions = hosted.replica().watch();
     loop {
-        let to_relay = hosted.replica().read().state.state.to_relay();
+        let to_relay = hosted.replica().read().state.state.pending_relays();
         for relay in to_relay.iter().filter_map(|(target, _)| relays.get(usize::from(target.0))) {
-            relay.filled.notify_one();
+            relay.has_pending.notify_one();
         }
         tokio::select! {
             biased;
@@ -54,49 +61,49 @@ pub(crate) async fn run(groups: &Groups, source: InboxGroup, hosted: &HostedInbo
     }
 }
 
-impl Relay<'_> {
-    async fn offer_all(&self) {
+impl GroupRelay<'_> {
+    async fn send_batches(&self) {
         let mut is_failing = false;
         loop {
-            let offered = self.offer().await;
+            let offered = self.send_batch().await;
             let was_failing = std::mem::replace(&mut is_failing, offered.is_err());
             match offered {
-                Ok(Some(until)) => drop(self.taken.send_replace(until)),
-                Ok(None) => self.filled.notified().await,
+                Ok(Some(until)) => drop(self.target_offset.send_replace(until)),
+                Ok(None) => self.has_pending.notified().await,
                 Err(error) => {
                     if !was_failing {
                         tracing::warn!(from = %self.source, to = %self.target, %error, "cannot relay messages to another inbox group; retrying");
                     }
-                    sleep(UNANSWERED_PAUSE).await;
+                    sleep(UNAVAILABLE_RETRY_DELAY).await;
                 }
             }
         }
     }
 
     /// Sends the next pending messages and returns the target's offset, or `None` if no messages are pending.
-    async fn offer(&self) -> Result<Option<u64>, String> {
-        let from = *self.taken.borrow();
-        let (messages, bytes) = (BATCH_OPERATIONS_MAX as u32, BATCH_BYTES_MAX as u32);
-        let ask = Ask { reader: Reader::Group(self.target), from, messages, bytes };
-        let page = pages::page(self.hosted, &ask).await.map_err(|e| e.to_string())?;
-        let Some(page) = page.filter(|page| page.more || !page.items.is_empty()) else { return Ok(None) };
-        let source = Source::Group { group: self.source, from, until: page.next };
-        let messages = page.items.into_iter().filter_map(publish).collect();
-        let take = Take { source, messages, begun: Vec::new(), over: Vec::new() };
-        match steps::housekeep(self.groups, self.target, Housekeeping::Take(Box::new(take))).await {
-            Some(Outcome::TakenUntil(until)) => Ok(Some(until)),
+    async fn send_batch(&self) -> Result<Option<u64>, String> {
+        let from = *self.target_offset.borrow();
+        let (messages, max_bytes) = (BATCH_OPERATIONS_MAX as u32, BATCH_BYTES_MAX as u32);
+        let ask = InboxReadRequest { reader: Reader::Group(self.target), from, max_messages: messages, max_bytes };
+        let page = pages::read_page(self.hosted, &ask).await.map_err(|e| e.to_string())?;
+        let Some(page) = page.filter(|page| page.has_more || !page.items.is_empty()) else { return Ok(None) };
+        let source = IngestSource::Group { group: self.source, from, until: page.next };
+        let messages = page.items.into_iter().filter_map(to_publish).collect();
+        let take = Ingest { source, messages, new_sessions: Vec::new(), closed_connections: Vec::new() };
+        match steps::propose_maintenance(self.groups, self.target, InboxMaintenance::Ingest(Box::new(take))).await {
+            Some(Outcome::GroupOffset(until)) => Ok(Some(until)),
             _ => Err("no quorum responded in time".to_owned()),
         }
     }
 
     /// Removes the messages that the target has stored. This runs separately from sending, so that no message waits for
     /// this commit.
-    async fn remove_taken(&self) {
-        let mut taken = self.taken.subscribe();
+    async fn remove_relayed(&self) {
+        let mut taken = self.target_offset.subscribe();
         while taken.changed().await.is_ok() {
-            sleep(RELAYED_AFTER).await;
+            sleep(RELAY_CLEANUP_DELAY).await;
             let until = *taken.borrow_and_update();
-            if !self.hosted.proposer.housekeep(Housekeeping::Relayed(self.target, until)).await {
+            if !self.hosted.proposer.propose_maintenance(InboxMaintenance::Relayed(self.target, until)).await {
                 taken.mark_changed();
             }
         }
@@ -105,7 +112,7 @@ impl Relay<'_> {
 
 /// Converts a queued item into a publish for the target group. Expiry restarts at the transfer, so the message gets its
 /// remaining expiry interval, rounded up.
-fn publish(item: Item<Arc<Message>>) -> Option<Publish> {
+fn to_publish(item: Item<Arc<Message>>) -> Option<Publish> {
     let (mut message, (to, id)) = (item.message?, *item.relay?);
     let left_s = item.expires_in_ms.map(|ms| u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX));
     if left_s.is_some() && left_s != message.properties.expiry_s {

@@ -4,7 +4,7 @@
 //! A log entry costs about as much as 50 messages. Publishers that were just acknowledged usually publish again at
 //! once, so the next round lingers briefly for them. Otherwise the first of them would get a log entry to itself.
 
-use crate::inboxes::bounds::{GATHER_WITHIN, GATHERED_ENOUGH, ROUND_OPEN_FOR, ROUND_WITHIN};
+use crate::inboxes::limits::{LINGER_OPERATIONS_MAX, LINGER_TIMEOUT, ROUND_JOIN_WINDOW, ROUND_TIMEOUT};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use tokio::{
@@ -12,72 +12,74 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-pub(crate) struct Rounds {
+pub(crate) struct SendRounds {
     latest: Mutex<Round>,
     /// The number of operations, over all send queues, that are not in a batch yet.
     waiting: AtomicUsize,
     /// The next round stops lingering once this many operations are queued.
-    awaited: AtomicUsize,
+    linger_target: AtomicUsize,
     changed: Notify,
 }
 
 struct Round {
     number: u64,
-    began: Instant,
+    started_at: Instant,
     /// The time at which the next round may start, even if batches are still in flight or few operations are queued.
-    ends_by: Instant,
-    under_way: usize,
+    deadline: Instant,
+    batches_in_flight: usize,
     /// The number of operations in this round's batches; `None` once the first batch has completed.
     operations: Option<usize>,
 }
 
 /// A batch's permission to be sent, with the number of its round.
-pub(crate) struct Turn(u64);
+pub(crate) struct RoundTicket(u64);
 
-impl Rounds {
+impl SendRounds {
     pub(crate) fn new() -> Self {
         let now = Instant::now();
-        let latest = Mutex::new(Round { number: 0, began: now, ends_by: now, under_way: 0, operations: None });
-        Rounds { latest, waiting: AtomicUsize::new(0), awaited: AtomicUsize::new(0), changed: Notify::new() }
+        let latest =
+            Mutex::new(Round { number: 0, started_at: now, deadline: now, batches_in_flight: 0, operations: None });
+        SendRounds { latest, waiting: AtomicUsize::new(0), linger_target: AtomicUsize::new(0), changed: Notify::new() }
     }
 
     /// Counts a queued operation. Must be called before a batch can dequeue the operation.
-    pub(crate) fn count_waiting(&self) {
-        if self.waiting.fetch_add(1, SeqCst) + 1 == self.awaited.load(SeqCst) {
+    pub(crate) fn record_queued(&self) {
+        if self.waiting.fetch_add(1, SeqCst) + 1 == self.linger_target.load(SeqCst) {
             self.changed.notify_waiters();
         }
     }
 
     /// Waits until a batch may be sent. A full batch does not linger for more operations.
-    pub(crate) async fn turn(&self, is_full: bool) -> Turn {
+    pub(crate) async fn join_round(&self, is_full: bool) -> RoundTicket {
         let found = self.latest.lock().number;
         loop {
             let changed = self.changed.notified();
-            match self.try_turn(found, is_full) {
+            match self.try_join_round(found, is_full) {
                 Ok(turn) => return turn,
                 Err(ends_by) => drop(timeout_at(ends_by, changed).await),
             }
         }
     }
 
-    fn try_turn(&self, found: u64, is_full: bool) -> Result<Turn, Instant> {
+    fn try_join_round(&self, found: u64, is_full: bool) -> Result<RoundTicket, Instant> {
         let (mut round, now) = (self.latest.lock(), Instant::now());
-        let is_open = round.operations.is_some() && (round.number != found || now < round.began + ROUND_OPEN_FOR);
+        let is_open =
+            round.operations.is_some() && (round.number != found || now < round.started_at + ROUND_JOIN_WINDOW);
         if !is_open {
-            let is_gathered = is_full || self.waiting.load(SeqCst) >= self.awaited.load(SeqCst);
-            if now < round.ends_by && (round.under_way > 0 || !is_gathered) {
-                return Err(round.ends_by);
+            let is_gathered = is_full || self.waiting.load(SeqCst) >= self.linger_target.load(SeqCst);
+            if now < round.deadline && (round.batches_in_flight > 0 || !is_gathered) {
+                return Err(round.deadline);
             }
-            let (number, ends_by) = (round.number + 1, now + ROUND_WITHIN);
-            *round = Round { number, began: now, ends_by, under_way: 0, operations: Some(0) };
+            let (number, deadline) = (round.number + 1, now + ROUND_TIMEOUT);
+            *round = Round { number, started_at: now, deadline, batches_in_flight: 0, operations: Some(0) };
             self.changed.notify_waiters();
         }
-        round.under_way += 1;
-        Ok(Turn(round.number))
+        round.batches_in_flight += 1;
+        Ok(RoundTicket(round.number))
     }
 
     /// Records the number of operations that a batch has dequeued.
-    pub(crate) fn count_sent(&self, turn: &Turn, operations: usize) {
+    pub(crate) fn record_sent(&self, turn: &RoundTicket, operations: usize) {
         self.waiting.fetch_sub(operations, SeqCst);
         let mut round = self.latest.lock();
         if round.number == turn.0 {
@@ -88,19 +90,19 @@ impl Rounds {
     /// Records that a batch has completed. Call it before the batch's publishers are acknowledged. The next round
     /// lingers until three quarters as many operations as were in flight are queued again, but for at most half of this
     /// round's duration.
-    pub(crate) fn settle(&self, Turn(number): Turn) {
+    pub(crate) fn record_completed(&self, RoundTicket(number): RoundTicket) {
         let mut round = self.latest.lock();
         if round.number != number {
             return;
         }
         if let Some(operations) = round.operations.take() {
             let in_flight = operations + self.waiting.load(SeqCst);
-            self.awaited.store((in_flight * 3 / 4).min(GATHERED_ENOUGH), SeqCst);
+            self.linger_target.store((in_flight * 3 / 4).min(LINGER_OPERATIONS_MAX), SeqCst);
         }
-        round.under_way -= 1;
-        if round.under_way == 0 {
+        round.batches_in_flight -= 1;
+        if round.batches_in_flight == 0 {
             let now = Instant::now();
-            round.ends_by = now + GATHER_WITHIN.min((now - round.began) / 2);
+            round.deadline = now + LINGER_TIMEOUT.min((now - round.started_at) / 2);
             self.changed.notify_waiters();
         }
     }
@@ -113,51 +115,51 @@ mod tests {
     use tokio::{join, time::sleep};
 
     /// A lane that gets operations at one millisecond, and whose batch takes so long. Returns when the batch left.
-    async fn lane(rounds: &Rounds, at_ms: u64, operations: usize, takes_ms: u64) -> u128 {
+    async fn lane(rounds: &SendRounds, at_ms: u64, operations: usize, takes_ms: u64) -> u128 {
         let began = Instant::now();
         sleep(Duration::from_millis(at_ms)).await;
-        (0..operations).for_each(|_| rounds.count_waiting());
-        let turn = rounds.turn(false).await;
+        (0..operations).for_each(|_| rounds.record_queued());
+        let turn = rounds.join_round(false).await;
         let left = began.elapsed().as_millis();
-        rounds.count_sent(&turn, operations);
+        rounds.record_sent(&turn, operations);
         sleep(Duration::from_millis(takes_ms)).await;
-        rounds.settle(turn);
+        rounds.record_completed(turn);
         left
     }
 
     #[tokio::test(start_paused = true)]
     async fn lanes_that_miss_a_round_leave_together_when_its_last_batch_is_settled() {
-        let all = &Rounds::new();
+        let all = &SendRounds::new();
         let left = join!(lane(all, 0, 1, 3), lane(all, 0, 1, 5), lane(all, 1, 3, 1), lane(all, 4, 3, 1));
         assert_eq!(left, (0, 0, 5, 5));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_group_that_does_not_answer_holds_the_others_up_once_and_briefly() {
-        let all = &Rounds::new();
+        let all = &SendRounds::new();
         let left = join!(lane(all, 0, 1, 52), lane(all, 1, 1, 2), lane(all, 50, 1, 5), lane(all, 51, 3, 1));
-        assert_eq!(left, (0, ROUND_WITHIN.as_millis(), 50, 55), "its late answer ends no other round");
+        assert_eq!(left, (0, ROUND_TIMEOUT.as_millis(), 50, 55), "its late answer ends no other round");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_round_waits_for_most_of_those_just_answered_but_not_for_long_nor_for_a_lone_one() {
         let waited_ms = async |in_flight, took_ms, returning| {
-            let all = &Rounds::new();
+            let all = &SendRounds::new();
             lane(all, 0, in_flight, took_ms).await;
             join!(lane(all, 0, 1, 1), lane(all, 1, returning, 1)).0
         };
         assert_eq!(waited_ms(1, 6, 1).await, 0);
         assert_eq!(waited_ms(16, 6, 11).await, 1);
         assert_eq!(waited_ms(16, 6, 10).await, 3);
-        assert_eq!(waited_ms(16, 1000, 1).await, GATHER_WITHIN.as_millis());
+        assert_eq!(waited_ms(16, 1000, 1).await, LINGER_TIMEOUT.as_millis());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_full_batch_waits_for_no_more_operations() {
-        let all = &Rounds::new();
+        let all = &SendRounds::new();
         lane(all, 0, 16, 6).await;
         let began = Instant::now();
-        all.turn(true).await;
+        all.join_round(true).await;
         assert_eq!(began.elapsed(), Duration::ZERO);
     }
 }

@@ -6,101 +6,114 @@
 //! higher offset.
 
 use crate::{
-    config::PROPOSE_TRY,
+    config::PROPOSE_ATTEMPT_TIMEOUT,
     groups::Groups,
     inboxes::{
-        bounds::ANSWER_BYTES_MAX,
-        leader_search::ask_leader,
-        proposer::{Proposal, TurnedAway},
+        leader_search::call_leader,
+        limits::RESPONSE_BYTES_MAX,
+        proposer::{LeaderCallError, Proposal},
     },
     payload::{self, INBOX_FORMAT_VERSION},
 };
 use bytes::Bytes;
-use rollcall_inbox::{Housekeeping, Outcome, Source, Step, StepOutcome};
+use rollcall_inbox::{InboxMaintenance, IngestSource, Outcome, Step, StepOutcome};
 use rollcall_proto::Kind;
 use rollcall_types::{GroupId, InboxGroup, NodeId};
 use serde::{Serialize, de::DeserializeOwned};
 use std::time::Duration;
 
-type ReplyHead = Result<usize, TurnedAway>;
+type ReplyHeader = Result<usize, LeaderCallError>;
 
 /// Proposes a step and retries until its outcome is known. The caller must apply a timeout.
-pub(crate) async fn settle(groups: &Groups, group: InboxGroup, proposal: &Proposal) -> StepOutcome {
+pub(crate) async fn propose_with_retry(groups: &Groups, group: InboxGroup, proposal: &Proposal) -> StepOutcome {
     let try_at = |to| async move {
         if to == groups.me() {
-            return propose_here(groups, group, proposal.clone()).await;
+            return propose_local(groups, group, proposal.clone()).await;
         }
-        propose_there(groups, group, to, proposal).await
+        propose_remote(groups, group, to, proposal).await
     };
-    ask_leader(groups, group, Duration::ZERO, try_at).await
+    call_leader(groups, group, Duration::ZERO, try_at).await
 }
 
 /// Proposes a maintenance step. Returns `None` if its outcome is not known within the timeout of one attempt.
-pub(crate) async fn housekeep(groups: &Groups, group: InboxGroup, step: Housekeeping) -> Option<Outcome> {
+pub(crate) async fn propose_maintenance(groups: &Groups, group: InboxGroup, step: InboxMaintenance) -> Option<Outcome> {
     // Messages copied from a feed were selected using the local state. Never forward them: a deposed leader's state may
     // lack subscriptions.
-    let stays_here = matches!(&step, Housekeeping::Take(take) if matches!(take.source, Source::Feed { .. }));
-    let proposal = Proposal::of(&Step::Housekeeping(step))?;
+    let stays_here =
+        matches!(&step, InboxMaintenance::Ingest(take) if matches!(take.source, IngestSource::Feed { .. }));
+    let proposal = Proposal::from_step(&Step::Maintenance(step))?;
     let outcome = match stays_here {
-        true => propose_here(groups, group, proposal).await.ok()?,
-        false => tokio::time::timeout(PROPOSE_TRY, settle(groups, group, &proposal)).await.ok()?,
+        true => propose_local(groups, group, proposal).await.ok()?,
+        false => {
+            tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, propose_with_retry(groups, group, &proposal)).await.ok()?
+        }
     };
     match outcome {
-        StepOutcome::Housekeeping(outcome) => Some(outcome),
+        StepOutcome::Maintenance(outcome) => Some(outcome),
         StepOutcome::Batch(_) | StepOutcome::Refused => None,
     }
 }
 
-async fn propose_here(groups: &Groups, group: InboxGroup, proposal: Proposal) -> Result<StepOutcome, TurnedAway> {
-    groups.inbox_replica(group).ok_or(TurnedAway::Unavailable)?.proposer.propose(proposal).await
+async fn propose_local(groups: &Groups, group: InboxGroup, proposal: Proposal) -> Result<StepOutcome, LeaderCallError> {
+    groups.inbox_replica(group).ok_or(LeaderCallError::Unavailable)?.proposer.propose(proposal).await
 }
 
-async fn propose_there(
+async fn propose_remote(
     groups: &Groups,
     group: InboxGroup,
     to: NodeId,
     proposal: &Proposal,
-) -> Result<StepOutcome, TurnedAway> {
+) -> Result<StepOutcome, LeaderCallError> {
     let (mut outcome, mut length) = (Vec::new(), None);
     while length.is_none_or(|length| outcome.len() < length) {
-        let request = joined(&outcome.len(), &proposal.encoded).map_err(|_| TurnedAway::Unavailable)?;
-        let call =
-            groups.mesh().call(to, Kind::InboxPropose as u32, GroupId::inboxes(group).0, 0, request, PROPOSE_TRY);
-        let (head, part) =
-            call.await.ok().and_then(|reply| split::<ReplyHead>(&reply)).ok_or(TurnedAway::Unavailable)?;
+        let request =
+            encode_with_header(&outcome.len(), &proposal.encoded).map_err(|_| LeaderCallError::Unavailable)?;
+        let call = groups.mesh().call(
+            to,
+            Kind::InboxPropose as u32,
+            GroupId::inbox_group(group).0,
+            0,
+            request,
+            PROPOSE_ATTEMPT_TIMEOUT,
+        );
+        let (head, part) = call
+            .await
+            .ok()
+            .and_then(|reply| split_header::<ReplyHeader>(&reply))
+            .ok_or(LeaderCallError::Unavailable)?;
         let whole = head?;
         // A fence applied between two chunks changes the outcome.
         if *length.get_or_insert(whole) != whole || part.is_empty() {
-            return Err(TurnedAway::Unavailable);
+            return Err(LeaderCallError::Unavailable);
         }
         outcome.extend_from_slice(&part);
     }
-    payload::decode_body(&outcome).map_err(|_| TurnedAway::Unavailable)
+    payload::decode_body(&outcome).map_err(|_| LeaderCallError::Unavailable)
 }
 
 /// Handles a step that a peer proposes. The step is never forwarded to a third node.
-pub(crate) async fn answer_peer(groups: &Groups, group: InboxGroup, request: &Bytes) -> Result<Bytes, String> {
-    let (offset, step) = split::<usize>(request).ok_or("cannot decode the request")?;
-    let proposal = Proposal::checked(step).ok_or("cannot decode the proposed step")?;
-    let outcome = match propose_here(groups, group, proposal).await {
+pub(crate) async fn handle_peer_request(groups: &Groups, group: InboxGroup, request: &Bytes) -> Result<Bytes, String> {
+    let (offset, step) = split_header::<usize>(request).ok_or("cannot decode the request")?;
+    let proposal = Proposal::from_encoded(step).ok_or("cannot decode the proposed step")?;
+    let outcome = match propose_local(groups, group, proposal).await {
         Ok(outcome) => outcome,
-        Err(turned_away) => return joined(&ReplyHead::Err(turned_away), &[]),
+        Err(turned_away) => return encode_with_header(&ReplyHeader::Err(turned_away), &[]),
     };
     // A retried maintenance step has a different outcome, so its outcome is sent in one piece.
-    let most = if matches!(outcome, StepOutcome::Batch(_)) { ANSWER_BYTES_MAX } else { usize::MAX };
+    let max = if matches!(outcome, StepOutcome::Batch(_)) { RESPONSE_BYTES_MAX } else { usize::MAX };
     let outcome = postcard::to_stdvec(&outcome).map_err(|e| e.to_string())?;
     let rest = outcome.get(offset..).unwrap_or_default();
-    joined(&ReplyHead::Ok(outcome.len()), rest.get(..most).unwrap_or(rest))
+    encode_with_header(&ReplyHeader::Ok(outcome.len()), rest.get(..max).unwrap_or(rest))
 }
 
-fn joined(head: &impl Serialize, rest: &[u8]) -> Result<Bytes, String> {
+fn encode_with_header(head: &impl Serialize, rest: &[u8]) -> Result<Bytes, String> {
     let mut bytes = payload::encode_as(INBOX_FORMAT_VERSION, head).map_err(|e| e.to_string())?;
     bytes.extend_from_slice(rest);
     Ok(bytes.into())
 }
 
-fn split<T: DeserializeOwned>(bytes: &Bytes) -> Option<(T, Bytes)> {
-    let (_, body) = payload::version(bytes, INBOX_FORMAT_VERSION).ok()?;
+fn split_header<T: DeserializeOwned>(bytes: &Bytes) -> Option<(T, Bytes)> {
+    let (_, body) = payload::split_version(bytes, INBOX_FORMAT_VERSION).ok()?;
     let (head, rest) = postcard::take_from_bytes(body).ok()?;
     Some((head, bytes.slice_ref(rest)))
 }
@@ -111,15 +124,15 @@ mod tests {
 
     #[test]
     fn the_bytes_of_requests_and_replies_are_part_of_the_protocol() {
-        assert_eq!(joined(&300_usize, &[9]).unwrap()[..], [6, 0xac, 2, 9]);
-        let replies: [(ReplyHead, &[u8]); 3] = [
+        assert_eq!(encode_with_header(&300_usize, &[9]).unwrap()[..], [6, 0xac, 2, 9]);
+        let replies: [(ReplyHeader, &[u8]); 3] = [
             (Ok(1), &[6, 0, 1, 9]),
-            (Err(TurnedAway::Elsewhere(NodeId(7))), &[6, 1, 0, 7, 9]),
-            (Err(TurnedAway::Unavailable), &[6, 1, 1, 9]),
+            (Err(LeaderCallError::Redirect(NodeId(7))), &[6, 1, 0, 7, 9]),
+            (Err(LeaderCallError::Unavailable), &[6, 1, 1, 9]),
         ];
         for (head, bytes) in replies {
-            assert_eq!(joined(&head, &[9]).unwrap(), bytes);
-            assert_eq!(split(&Bytes::from_static(bytes)), Some((head, Bytes::from_static(&[9]))));
+            assert_eq!(encode_with_header(&head, &[9]).unwrap(), bytes);
+            assert_eq!(split_header(&Bytes::from_static(bytes)), Some((head, Bytes::from_static(&[9]))));
         }
     }
 }

@@ -10,47 +10,47 @@ use std::time::Duration;
 use tokio::{sync::Notify, time::Instant};
 
 /// Maximum time to wait for the requests of other lanes.
-const STEP_MAX: Duration = Duration::from_millis(2);
+const PACING_DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// A request that starts within this time after the first in-flight request does not wait.
-const TOGETHER: Duration = Duration::from_micros(200);
+const CONCURRENT_START_WINDOW: Duration = Duration::from_micros(200);
 
 /// Shared by all lanes of one reader.
 #[derive(Default)]
 pub(crate) struct BatchPacing {
-    under_way: Mutex<UnderWay>,
-    none: Notify,
+    in_flight: Mutex<InFlightRequests>,
+    idle: Notify,
 }
 
 #[derive(Default)]
-struct UnderWay {
+struct InFlightRequests {
     requests: usize,
     /// When the first of these requests started.
     since: Option<Instant>,
 }
 
 impl BatchPacing {
-    /// Waits until the lane may send a request. The caller must call [`Self::ended`] afterwards.
-    pub(crate) async fn turn(&self) {
-        let none = self.none.notified();
+    /// Waits until the lane may send a request. The caller must call [`Self::finish_request`] afterwards.
+    pub(crate) async fn begin_request(&self) {
+        let none = self.idle.notified();
         tokio::pin!(none);
         // Register before checking, so that a request that finishes in between is not missed.
         none.as_mut().enable();
-        let since = self.under_way.lock().since;
-        if since.is_some_and(|since| since.elapsed() > TOGETHER) {
-            let _ = tokio::time::timeout(STEP_MAX, none).await;
+        let since = self.in_flight.lock().since;
+        if since.is_some_and(|since| since.elapsed() > CONCURRENT_START_WINDOW) {
+            let _ = tokio::time::timeout(PACING_DELAY_MAX, none).await;
         }
-        let mut under_way = self.under_way.lock();
-        under_way.requests += 1;
-        under_way.since.get_or_insert_with(Instant::now);
+        let mut in_flight = self.in_flight.lock();
+        in_flight.requests += 1;
+        in_flight.since.get_or_insert_with(Instant::now);
     }
 
-    pub(crate) fn ended(&self) {
-        let mut under_way = self.under_way.lock();
-        under_way.requests = under_way.requests.saturating_sub(1);
-        if under_way.requests == 0 {
-            under_way.since = None;
-            self.none.notify_waiters();
+    pub(crate) fn finish_request(&self) {
+        let mut in_flight = self.in_flight.lock();
+        in_flight.requests = in_flight.requests.saturating_sub(1);
+        if in_flight.requests == 0 {
+            in_flight.since = None;
+            self.idle.notify_waiters();
         }
     }
 }
@@ -63,17 +63,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_lane_waits_for_the_others_but_not_for_ever() {
         let pace = BatchPacing::default();
-        assert!(pace.turn().now_or_never().is_some(), "nobody is under way");
-        assert!(pace.turn().now_or_never().is_some(), "they came at once");
-        pace.ended();
-        tokio::time::advance(TOGETHER * 2).await;
-        let second = pace.turn();
+        assert!(pace.begin_request().now_or_never().is_some(), "nobody is under way");
+        assert!(pace.begin_request().now_or_never().is_some(), "they came at once");
+        pace.finish_request();
+        tokio::time::advance(CONCURRENT_START_WINDOW * 2).await;
+        let second = pace.begin_request();
         tokio::pin!(second);
         assert!(second.as_mut().now_or_never().is_none());
-        pace.ended();
+        pace.finish_request();
         assert!(second.now_or_never().is_some(), "the first has ended");
-        tokio::time::advance(TOGETHER * 2).await;
+        tokio::time::advance(CONCURRENT_START_WINDOW * 2).await;
         // The second is under way and never ends: a third waits for a moment only.
-        tokio::time::timeout(STEP_MAX * 2, pace.turn()).await.unwrap_or_else(|_| panic!("held up"));
+        tokio::time::timeout(PACING_DELAY_MAX * 2, pace.begin_request()).await.unwrap_or_else(|_| panic!("held up"));
     }
 }

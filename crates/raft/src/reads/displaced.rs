@@ -2,31 +2,31 @@
 //! know yet that the claim has ended, and may still serve the client. By responding, the owner guarantees that it will
 //! only close the connection and send nothing else.
 
-use crate::{config::READ_TRY, groups::Groups};
+use crate::{config::READ_ATTEMPT_TIMEOUT, groups::Groups};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message as _;
-use rollcall_contracts::{CallError, EndingKind};
-use rollcall_presence::EndedByOther;
+use rollcall_contracts::{CallError, ClaimEndReason};
+use rollcall_presence::RevokedClaim;
 use rollcall_proto::{ClaimEnded, Kind};
 use rollcall_types::{ClientId, Epoch, NodeId, PartitionId};
 use std::time::Duration;
 
 /// A claim that was ended by a takeover or a kick.
-pub(crate) type Displaced = (ClientId, EndedByOther);
+pub(crate) type DisplacedClaim = (ClientId, RevokedClaim);
 
 /// Notifies the owners that these claims have ended. Returns true if all owners confirmed.
-pub(crate) async fn have_ended(groups: &Groups, partition: PartitionId, displaced: &[Displaced]) -> bool {
-    let ask = |(client_id, claim): &Displaced| {
-        let (client_id, EndedByOther { epoch, owner, kicked }) = (client_id.clone(), *claim);
+pub(crate) async fn confirm_with_owners(groups: &Groups, partition: PartitionId, displaced: &[DisplacedClaim]) -> bool {
+    let ask = |(client_id, claim): &DisplacedClaim| {
+        let (client_id, RevokedClaim { epoch, owner, kicked }) = (client_id.clone(), *claim);
         async move {
-            let how = if kicked { EndingKind::Kicked } else { EndingKind::Takeover };
+            let how = if kicked { ClaimEndReason::Kicked } else { ClaimEndReason::Takeover };
             if owner.node == groups.me() {
                 groups.connections.claim_ended(&client_id, epoch, how);
-            } else if notify(groups, owner.node, &client_id, epoch, how, READ_TRY).await.is_err() {
+            } else if notify(groups, owner.node, &client_id, epoch, how, READ_ATTEMPT_TIMEOUT).await.is_err() {
                 return false;
             }
-            groups.endings().note(partition, epoch);
+            groups.confirmed_claim_ends().record(partition, epoch);
             true
         }
     };
@@ -39,7 +39,7 @@ pub(crate) async fn notify(
     owner: NodeId,
     client_id: &ClientId,
     epoch: Epoch,
-    how: EndingKind,
+    how: ClaimEndReason,
     within: Duration,
 ) -> Result<Bytes, CallError> {
     let ended = ClaimEnded { client_id: client_id.as_str().to_owned(), epoch: epoch.0, kind: wire_number(how) };
@@ -47,9 +47,9 @@ pub(crate) async fn notify(
 }
 
 /// Handles a peer's [`notify`] call.
-pub(crate) fn answer_peer(groups: &Groups, ended: &ClaimEnded) -> Result<Bytes, String> {
+pub(crate) fn handle_peer_request(groups: &Groups, ended: &ClaimEnded) -> Result<Bytes, String> {
     let client_id = ClientId::new(&ended.client_id).map_err(|e| e.to_string())?;
-    let kinds = [EndingKind::Takeover, EndingKind::Kicked, EndingKind::NodeLost];
+    let kinds = [ClaimEndReason::Takeover, ClaimEndReason::Kicked, ClaimEndReason::NodeLost];
     let how = kinds
         .into_iter()
         .find(|kind| wire_number(*kind) == ended.kind)
@@ -58,10 +58,10 @@ pub(crate) fn answer_peer(groups: &Groups, ended: &ClaimEnded) -> Result<Bytes, 
     Ok(Bytes::new())
 }
 
-fn wire_number(kind: EndingKind) -> u32 {
+fn wire_number(kind: ClaimEndReason) -> u32 {
     match kind {
-        EndingKind::Takeover => 1,
-        EndingKind::Kicked => 2,
-        EndingKind::NodeLost => 3,
+        ClaimEndReason::Takeover => 1,
+        ClaimEndReason::Kicked => 2,
+        ClaimEndReason::NodeLost => 3,
     }
 }

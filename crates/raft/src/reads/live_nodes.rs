@@ -1,13 +1,13 @@
 //! Tracks which nodes are known to be alive. A node that has been unresponsive for too long is *suspected*, and queries
 //! never report its clients as online.
 //!
-//! `cluster::SignsOfLife` implements the rule. Every query needs the time until which no node is suspected, so that
+//! `cluster::PeerLiveness` implements the rule. Every query needs the time until which no node is suspected, so that
 //! time is cached in an atomic.
 
 use crate::clock::boot_time;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use rollcall_cluster::{LeaseTerms, SignsOfLife};
+use rollcall_cluster::{LeaseTerms, PeerLiveness};
 use rollcall_contracts::mutants::Mutant;
 use rollcall_presence::PartitionState;
 use rollcall_types::{Incarnation, NodeId, Owner};
@@ -16,29 +16,29 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
 /// This node's view of which nodes are alive.
-pub struct Living {
-    known: Mutex<(SignsOfLife, Option<LeaseTerms>)>,
-    sure_until: AtomicU64,
+pub struct NodeLiveness {
+    reports: Mutex<(PeerLiveness, Option<LeaseTerms>)>,
+    all_alive_until: AtomicU64,
     /// The latest retired incarnation of each node.
     retired: ArcSwap<BTreeMap<NodeId, Incarnation>>,
-    doubted: Notify,
+    suspect_found: Notify,
 }
 
-impl Default for Living {
+impl Default for NodeLiveness {
     fn default() -> Self {
-        Living {
-            known: Mutex::default(),
-            sure_until: AtomicU64::new(u64::MAX),
+        NodeLiveness {
+            reports: Mutex::default(),
+            all_alive_until: AtomicU64::new(u64::MAX),
             retired: ArcSwap::default(),
-            doubted: Notify::new(),
+            suspect_found: Notify::new(),
         }
     }
 }
 
-impl Living {
+impl NodeLiveness {
     /// Records the leader's report of unresponsive nodes, and the current lease terms.
     pub fn record_report(&self, unheard: impl IntoIterator<Item = (Owner, u32)>, terms: LeaseTerms) {
-        self.change(Some(terms), |signs| signs.record_report(boot_time(), unheard));
+        self.update(Some(terms), |signs| signs.record_report(boot_time(), unheard));
     }
 
     /// Records the incarnations that the leader reports as retired. Call it before [`Self::record_report`], whose
@@ -55,70 +55,70 @@ impl Living {
     }
 
     /// Returns true if any node has been unresponsive for too long.
-    pub fn doubts_any(&self) -> bool {
-        boot_time().0 >= self.sure_until.load(Ordering::Acquire)
+    pub fn suspects_any(&self) -> bool {
+        boot_time().0 >= self.all_alive_until.load(Ordering::Acquire)
     }
 
     /// Waits until a query encounters a suspected node.
-    pub async fn until_doubted(&self) {
-        self.doubted.notified().await;
+    pub async fn until_suspect_found(&self) {
+        self.suspect_found.notified().await;
     }
 
     /// Starts to expect liveness reports from the leader.
-    pub fn begin(&self, terms: LeaseTerms) {
-        self.change(Some(terms), |signs| signs.begin(boot_time()));
+    pub fn expect_reports(&self, terms: LeaseTerms) {
+        self.update(Some(terms), |signs| signs.expect_reports(boot_time()));
     }
 
     /// Records that the leader runs an older release, which sends no liveness reports.
-    pub fn unknown(&self) {
-        self.change(None, SignsOfLife::unknown);
+    pub fn stop_expecting_reports(&self) {
+        self.update(None, PeerLiveness::disable_reports);
     }
 
-    fn change(&self, terms: Option<LeaseTerms>, change: impl FnOnce(&mut SignsOfLife)) {
-        let mut known = self.known.lock();
+    fn update(&self, terms: Option<LeaseTerms>, change: impl FnOnce(&mut PeerLiveness)) {
+        let mut known = self.reports.lock();
         change(&mut known.0);
         known.1 = terms;
-        let until = terms.and_then(|terms| known.0.any_doubted_from(terms)).map_or(u64::MAX, |until| until.0);
-        self.sure_until.store(until, Ordering::Release);
+        let until = terms.and_then(|terms| known.0.any_suspected_from(terms)).map_or(u64::MAX, |until| until.0);
+        self.all_alive_until.store(until, Ordering::Release);
     }
 
     /// Returns the reports received so far, which this node uses if it becomes the leader.
     #[must_use]
-    pub fn signs(&self) -> SignsOfLife {
-        self.known.lock().0.clone()
+    pub fn reports(&self) -> PeerLiveness {
+        self.reports.lock().0.clone()
     }
 
     /// Returns the age of the leader's last report, or `None` if there is no report.
     #[must_use]
     pub fn report_age_ms(&self) -> Option<u64> {
-        self.known.lock().0.reported_at().map(|at| boot_time().since(at))
+        self.reports.lock().0.reported_at().map(|at| boot_time().since(at))
     }
 
     /// Returns an upper bound on the time since the leader last saw the incarnation, or `None` if there is no report.
     #[must_use]
-    pub fn heard_ago_ms_at_most(&self, owner: Owner) -> Option<u64> {
-        let known = self.known.lock();
+    pub fn last_seen_ms_max(&self, owner: Owner) -> Option<u64> {
+        let known = self.reports.lock();
         let (now, reported_at) = (boot_time(), known.0.reported_at()?);
-        let lately = now.since(reported_at) + known.1?.silent_after_ms();
-        Some(known.0.unheard_since(owner).map_or(lately, |since| now.since(since)))
+        let lately = now.since(reported_at) + known.1?.unresponsive_after_ms();
+        Some(known.0.unresponsive_since(owner).map_or(lately, |since| now.since(since)))
     }
 
     /// Returns true if the clients of `node` must not be reported as online: the node is suspected, or it is retired
     /// but not yet fenced in the partition.
-    pub(crate) fn doubts_in(&self, node: NodeId, partition: &PartitionState) -> bool {
-        if self.doubts(node) {
-            self.doubted.notify_one();
+    pub(crate) fn is_suspected_in(&self, node: NodeId, partition: &PartitionState) -> bool {
+        if self.is_suspected(node) {
+            self.suspect_found.notify_one();
             return true;
         }
         self.retired.load().get(&node).copied() > partition.fenced_up_to(node) && !Mutant::FencesForgotten.is_on()
     }
 
-    fn doubts(&self, node: NodeId) -> bool {
-        if !self.doubts_any() {
+    fn is_suspected(&self, node: NodeId) -> bool {
+        if !self.suspects_any() {
             return false;
         }
-        let known = self.known.lock();
-        let from = known.1.and_then(|terms| known.0.doubted_from(node, terms));
+        let known = self.reports.lock();
+        let from = known.1.and_then(|terms| known.0.suspected_from(node, terms));
         from.is_some_and(|from| boot_time() >= from)
     }
 }
@@ -131,30 +131,32 @@ mod tests {
 
     #[test]
     fn nobody_is_called_online_before_the_first_report_or_before_the_fence_of_a_retired_node() {
-        let (living, terms) = (Living::default(), LeaseTerms::new(5000).unwrap());
-        let partition =
-            crate::replica::partition::Partition::new(rollcall_types::PartitionId(0), crate::config::FEED_AT_FIRST)
-                .presence;
-        living.begin(terms);
-        assert!(living.doubts_in(NodeId(1), &partition));
+        let (living, terms) = (NodeLiveness::default(), LeaseTerms::new(5000).unwrap());
+        let partition = crate::replica::partition::Partition::new(
+            rollcall_types::PartitionId(0),
+            crate::config::INITIAL_FEED_LIMITS,
+        )
+        .presence;
+        living.expect_reports(terms);
+        assert!(living.is_suspected_in(NodeId(1), &partition));
         living.record_retired([(NodeId(2), Incarnation(1))].into_iter());
         living.record_report([], terms);
-        assert!(!living.doubts_in(NodeId(1), &partition) && living.doubts_in(NodeId(2), &partition));
+        assert!(!living.is_suspected_in(NodeId(1), &partition) && living.is_suspected_in(NodeId(2), &partition));
     }
 
     #[test]
     fn clients_of_a_silent_node_are_doubted_a_lease_and_a_second_after_it_was_heard() {
-        let living = Living::default();
+        let living = NodeLiveness::default();
         let terms = LeaseTerms::new(250).unwrap();
         let owner = |node| Owner { node: NodeId(node), incarnation: Incarnation(1) };
-        assert!(!living.doubts(NodeId(1)), "nobody tells");
+        assert!(!living.is_suspected(NodeId(1)), "nobody tells");
         living.record_report([(owner(1), 1_250), (owner(2), 100)], terms);
-        assert!(living.doubts(NodeId(1)));
-        assert!(!living.doubts(NodeId(2)) && !living.doubts(NodeId(3)));
+        assert!(living.is_suspected(NodeId(1)));
+        assert!(!living.is_suspected(NodeId(2)) && !living.is_suspected(NodeId(3)));
         // What a new leader has not heard of yet does not begin anew.
         living.record_report([(owner(1), 0)], terms);
-        assert!(living.doubts(NodeId(1)));
+        assert!(living.is_suspected(NodeId(1)));
         living.record_report([], terms);
-        assert!(!living.doubts(NodeId(1)));
+        assert!(!living.is_suspected(NodeId(1)));
     }
 }

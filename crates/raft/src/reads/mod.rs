@@ -1,8 +1,8 @@
 //! Linearizable reads. A status query starts in `reader.rs`.
 
 pub(crate) mod batch_pacing;
+pub(crate) mod confirmed_claim_ends;
 pub(crate) mod displaced;
-pub(crate) mod heard_endings;
 pub(crate) mod live_nodes;
 pub(crate) mod presence_reads;
 pub(crate) mod queries;

@@ -2,10 +2,10 @@
 //! either a complete result or an error.
 
 use crate::{
-    config::{BATCH_IDS_APART, BATCH_IDS_MAX, CLIENTS_PER_PAGE_MAX, UNANSWERED_PAUSE},
+    config::{BATCH_IDS_MAX, CLIENTS_PER_PAGE_MAX, OFFLOAD_THRESHOLD, UNAVAILABLE_RETRY_DELAY},
     groups::Groups,
     reads::{
-        presence_reads::{Look, PresenceReads, Seen, SeenWhat},
+        presence_reads::{PartitionQuery, PartitionQueryResult, PartitionResponse, PresenceReads},
         reader::Reader,
         waiters::Waiters,
     },
@@ -14,18 +14,19 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use rollcall_contracts::{
-    ClientsPage, ClientsQuestion, KnownClient, ListedClient, PresenceAnswer, PresenceQueries, StatusAnswer, StatusError,
+    ClientListQuery, ClientsPage, KnownClient, ListedClient, OnlineStatus, PresenceQueries, PresenceQueryResult,
+    StatusError,
 };
-use rollcall_presence::{ClientFacts, ClientFilter, ClientPage, Offline, OwedWill};
+use rollcall_presence::{ClientFilter, ClientPage, ClientSummary, Offline, PendingWill};
 use rollcall_types::{ClientId, NodeId, NodeName, PartitionId, partition_of};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 /// Minimum number of clients requested from each partition for a larger page. Smaller requests would not be cheaper.
-const SHARE_MIN: usize = 64;
+const PAGE_SHARE_MIN: usize = 64;
 
-type Looks = BTreeMap<PartitionId, Look>;
+type QueriesByPartition = BTreeMap<PartitionId, PartitionQuery>;
 
 /// Implements [`PresenceQueries`] over the groups.
 pub struct Queries {
@@ -48,13 +49,13 @@ impl Queries {
         &self.waiters
     }
 
-    pub(crate) async fn answer_peer(&self, partition: PartitionId, request: &[u8]) -> Result<Bytes, String> {
-        self.reads.answer_peer(partition, request).await
+    pub(crate) async fn handle_peer_request(&self, partition: PartitionId, request: &[u8]) -> Result<Bytes, String> {
+        self.reads.handle_peer_request(partition, request).await
     }
 
-    fn known(&self, facts: ClientFacts, last_end: Option<Offline>) -> KnownClient {
+    fn to_known_client(&self, facts: ClientSummary, last_disconnect: Option<Offline>) -> KnownClient {
         let node = facts.node.and_then(|node| self.groups.name_of(node));
-        KnownClient { facts, node, last_end }
+        KnownClient { facts, node, last_disconnect }
     }
 
     fn node_named(&self, name: &NodeName) -> Option<NodeId> {
@@ -62,9 +63,9 @@ impl Queries {
     }
 
     /// Returns a page of clients, even while the node waits for a restore.
-    pub async fn clients_on_record(&self, question: ClientsQuestion) -> Result<ClientsPage, StatusError> {
-        let limit = question.limit.clamp(1, CLIENTS_PER_PAGE_MAX);
-        let node = match &question.node {
+    pub async fn stored_clients(&self, query: ClientListQuery) -> Result<ClientsPage, StatusError> {
+        let limit = query.limit.clamp(1, CLIENTS_PER_PAGE_MAX);
+        let node = match &query.node {
             // An unknown node has no clients.
             Some(name) => match self.node_named(name) {
                 Some(node) => Some(node),
@@ -73,30 +74,34 @@ impl Queries {
             None => None,
         };
         let filter = ClientFilter {
-            prefix: question.prefix,
+            prefix: query.prefix,
             node,
-            username: question.username,
-            online: question.online,
-            since: question.since,
+            username: query.username,
+            online: query.online,
+            since: query.since,
         };
         let count = self.groups.topology().partitions;
         let share = share_of_page(limit, usize::from(count));
-        let look = Look::Page { filter, from: question.from, limit: u32::try_from(share).unwrap_or(u32::MAX) };
+        let look = PartitionQuery::Page { filter, from: query.from, limit: u32::try_from(share).unwrap_or(u32::MAX) };
         let partitions = (0..count).map(PartitionId);
         let looks = partitions.map(|partition| (partition, look.clone())).collect();
-        let seen = apart(ask_each(self.reads.clone(), looks)).await?;
+        let seen = offload(query_all_in_tasks(self.reads.clone(), looks)).await?;
         let mut parts = Vec::with_capacity(seen.len());
         let mut read_at = BTreeMap::new();
-        for (partition, Seen { index, what }) in seen {
-            let SeenWhat::Page(part) = what else { return Err(StatusError::NoQuorum) };
+        for (partition, PartitionResponse { index, result }) in seen {
+            let PartitionQueryResult::Page(part) = result else { return Err(StatusError::NoQuorum) };
             read_at.insert(partition, index);
             parts.push(part);
         }
         let page = ClientPage::merged(parts, limit);
-        let listed = |facts: ClientFacts| {
+        let listed = |facts: ClientSummary| {
             let partition = self.groups.partition_of(&facts.client_id);
             let last_end = facts.offline();
-            Some(ListedClient { index: *read_at.get(&partition)?, partition, client: self.known(facts, last_end) })
+            Some(ListedClient {
+                index: *read_at.get(&partition)?,
+                partition,
+                client: self.to_known_client(facts, last_end),
+            })
         };
         let clients = page.clients.into_iter().map(listed).collect::<Option<_>>().ok_or(StatusError::NoQuorum)?;
         Ok(ClientsPage { clients, next: page.next })
@@ -108,22 +113,28 @@ impl Queries {
 /// next page continues from its end.
 fn share_of_page(limit: usize, partitions: usize) -> usize {
     let mean = limit.div_ceil(partitions.max(1));
-    (mean + 5 * mean.isqrt()).max(SHARE_MIN).min(limit)
+    (mean + 5 * mean.isqrt()).max(PAGE_SHARE_MIN).min(limit)
 }
 
 /// Queries all partitions concurrently, and fails on the first error.
-async fn ask_all(reads: PresenceReads, looks: Looks) -> Result<BTreeMap<PartitionId, Seen>, StatusError> {
+async fn query_all(
+    reads: PresenceReads,
+    looks: QueriesByPartition,
+) -> Result<BTreeMap<PartitionId, PartitionResponse>, StatusError> {
     let reads = &reads;
-    let ask = |(partition, look)| async move { Ok((partition, reads.ask(partition, look).await?)) };
+    let ask = |(partition, look)| async move { Ok((partition, reads.query(partition, look).await?)) };
     Ok(try_join_all(looks.into_iter().map(ask)).await?.into_iter().collect())
 }
 
-/// Like [`ask_all`], but with one task per partition, for queries that take longer than the network round trip.
-async fn ask_each(reads: PresenceReads, looks: Looks) -> Result<BTreeMap<PartitionId, Seen>, StatusError> {
+/// Like [`query_all`], but with one task per partition, for queries that take longer than the network round trip.
+async fn query_all_in_tasks(
+    reads: PresenceReads,
+    looks: QueriesByPartition,
+) -> Result<BTreeMap<PartitionId, PartitionResponse>, StatusError> {
     let mut asking = JoinSet::new();
     for (partition, look) in looks {
         let reads = reads.clone();
-        asking.spawn(async move { (partition, reads.ask(partition, look).await) });
+        asking.spawn(async move { (partition, reads.query(partition, look).await) });
     }
     let mut seen = BTreeMap::new();
     while let Some(ended) = asking.join_next().await {
@@ -135,7 +146,7 @@ async fn ask_each(reads: PresenceReads, looks: Looks) -> Result<BTreeMap<Partiti
 
 /// Runs the future in a separate task, which is aborted if the caller stops waiting. The caller may have its own
 /// thread, which is expensive to wake, so it is woken only once, at the end.
-async fn apart<T: Send + 'static>(
+async fn offload<T: Send + 'static>(
     all: impl Future<Output = Result<T, StatusError>> + Send + 'static,
 ) -> Result<T, StatusError> {
     let mut waiting = JoinSet::new();
@@ -145,23 +156,23 @@ async fn apart<T: Send + 'static>(
 
 /// Merges the partitions' results into the order of the original batch. Each partition's results must be in request
 /// order. Returns `None` if a result is missing.
-fn in_order(
+fn merge_in_request_order(
     partitions: &[PartitionId],
-    seen: BTreeMap<PartitionId, Seen>,
+    seen: BTreeMap<PartitionId, PartitionResponse>,
     name_of: impl Fn(NodeId) -> Option<NodeName>,
-) -> Option<Vec<StatusAnswer>> {
+) -> Option<Vec<OnlineStatus>> {
     // A vector indexed by partition number avoids a map lookup for each client id.
     let mut answers = Vec::new();
     answers.resize_with(seen.last_key_value().map_or(0, |(last, _)| usize::from(last.0) + 1), || None);
-    for (partition, Seen { index, what }) in seen {
-        let SeenWhat::Statuses(statuses) = what else { return None };
+    for (partition, PartitionResponse { index, result }) in seen {
+        let PartitionQueryResult::Statuses(statuses) = result else { return None };
         answers[usize::from(partition.0)] = Some((index, statuses.into_iter()));
     }
     let mut ordered = Vec::with_capacity(partitions.len());
     for partition in partitions {
         let (index, statuses) = answers.get_mut(usize::from(partition.0))?.as_mut()?;
         let status = statuses.next()?;
-        ordered.push(StatusAnswer {
+        ordered.push(OnlineStatus {
             online: status.online,
             partition: *partition,
             index: *index,
@@ -174,8 +185,8 @@ fn in_order(
 
 #[async_trait]
 impl PresenceQueries for Queries {
-    async fn statuses(&self, client_ids: Vec<ClientId>) -> Result<Vec<StatusAnswer>, StatusError> {
-        self.groups.answering()?;
+    async fn statuses(&self, client_ids: Vec<ClientId>) -> Result<Vec<OnlineStatus>, StatusError> {
+        self.groups.check_queries_allowed()?;
         if client_ids.len() > BATCH_IDS_MAX {
             return Err(StatusError::Busy);
         }
@@ -186,47 +197,48 @@ impl PresenceQueries for Queries {
             ids.get_mut(usize::from(partition.0)).ok_or(StatusError::NotReady)?.push(client_id);
         }
         let asked = (0..).map(PartitionId).zip(ids).filter(|(_, ids)| !ids.is_empty());
-        let looks = asked.map(|(partition, ids)| (partition, Look::Statuses(ids))).collect();
-        let many = partitions.len() >= BATCH_IDS_APART;
-        let all = ask_all(self.reads.clone(), looks);
-        let seen = if many { apart(all).await? } else { all.await? };
+        let looks = asked.map(|(partition, ids)| (partition, PartitionQuery::Statuses(ids))).collect();
+        let many = partitions.len() >= OFFLOAD_THRESHOLD;
+        let all = query_all(self.reads.clone(), looks);
+        let seen = if many { offload(all).await? } else { all.await? };
         let topology = self.groups.topology();
-        in_order(&partitions, seen, |node| topology.names.get(&node).cloned()).ok_or(StatusError::NoQuorum)
+        merge_in_request_order(&partitions, seen, |node| topology.names.get(&node).cloned())
+            .ok_or(StatusError::NoQuorum)
     }
 
-    async fn presence(&self, client_id: ClientId) -> Result<PresenceAnswer, StatusError> {
-        self.groups.answering()?;
+    async fn presence(&self, client_id: ClientId) -> Result<PresenceQueryResult, StatusError> {
+        self.groups.check_queries_allowed()?;
         let partition = self.groups.partition_of(&client_id);
-        let seen = self.reads.ask(partition, Look::Client(client_id)).await?;
-        let SeenWhat::Client(client) = seen.what else { return Err(StatusError::NoQuorum) };
-        let client = client.map(|(facts, last_end)| self.known(facts, last_end));
+        let seen = self.reads.query(partition, PartitionQuery::Client(client_id)).await?;
+        let PartitionQueryResult::Client(client) = seen.result else { return Err(StatusError::NoQuorum) };
+        let client = client.map(|(facts, last_end)| self.to_known_client(facts, last_end));
         let lease_ms = self.groups.cluster().replica().read().state.granted_lease_ms();
-        Ok(PresenceAnswer { partition, index: seen.index, lease_ms, client })
+        Ok(PresenceQueryResult { partition, index: seen.index, lease_ms, client })
     }
 
-    async fn will(&self, client_id: ClientId) -> Result<Option<OwedWill>, StatusError> {
-        self.groups.answering()?;
+    async fn will(&self, client_id: ClientId) -> Result<Option<PendingWill>, StatusError> {
+        self.groups.check_queries_allowed()?;
         let partition = self.groups.partition_of(&client_id);
-        let seen = self.reads.ask(partition, Look::Will(client_id)).await?;
-        let SeenWhat::Will(will) = seen.what else { return Err(StatusError::NoQuorum) };
+        let seen = self.reads.query(partition, PartitionQuery::Will(client_id)).await?;
+        let PartitionQueryResult::Will(will) = seen.result else { return Err(StatusError::NoQuorum) };
         Ok(will)
     }
 
-    async fn clients(&self, question: ClientsQuestion) -> Result<ClientsPage, StatusError> {
-        self.groups.answering()?;
-        self.clients_on_record(question).await
+    async fn clients(&self, query: ClientListQuery) -> Result<ClientsPage, StatusError> {
+        self.groups.check_queries_allowed()?;
+        self.stored_clients(query).await
     }
 
-    async fn status_when(
+    async fn wait_for_status(
         &self,
         client_id: ClientId,
         online: bool,
         within: Duration,
-    ) -> Result<StatusAnswer, StatusError> {
-        self.groups.answering()?;
+    ) -> Result<OnlineStatus, StatusError> {
+        self.groups.check_queries_allowed()?;
         let until = Instant::now() + within;
         // Register before the first read, so that no later change is missed.
-        let mut waiting = self.waiters.enter(&client_id);
+        let mut waiting = self.waiters.register(&client_id);
         loop {
             let is_last = Instant::now() >= until;
             let answer = self.reader.status(client_id.clone()).await;
@@ -234,14 +246,14 @@ impl PresenceQueries for Queries {
                 Ok(known) if known.online == online || Instant::now() >= until => return answer,
                 Ok(_) => until,
                 // An election may finish before the deadline.
-                Err(_) if !is_last => until.min(Instant::now() + UNANSWERED_PAUSE),
+                Err(_) if !is_last => until.min(Instant::now() + UNAVAILABLE_RETRY_DELAY),
                 Err(_) => return answer,
             };
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return Err(StatusError::NotReady),
                 // After a wake-up or a timeout, the next read takes a new read point.
-                _ = tokio::time::timeout_at(again, waiting.woken()) => {}
+                _ = tokio::time::timeout_at(again, waiting.changed()) => {}
             }
         }
     }
@@ -252,12 +264,16 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::reads::presence_reads::SeenStatus;
+    use crate::reads::presence_reads::BatchStatusEntry;
     use rollcall_types::{Epoch, LogIndex};
 
-    fn seen(index: u64, epochs: &[u64]) -> Seen {
-        let status = |epoch: &u64| SeenStatus { online: true, epoch: Some(Epoch(*epoch)), node: Some(NodeId(*epoch)) };
-        Seen { index: LogIndex(index), what: SeenWhat::Statuses(epochs.iter().map(status).collect()) }
+    fn seen(index: u64, epochs: &[u64]) -> PartitionResponse {
+        let status =
+            |epoch: &u64| BatchStatusEntry { online: true, epoch: Some(Epoch(*epoch)), node: Some(NodeId(*epoch)) };
+        PartitionResponse {
+            index: LogIndex(index),
+            result: PartitionQueryResult::Statuses(epochs.iter().map(status).collect()),
+        }
     }
 
     #[test]
@@ -265,7 +281,7 @@ mod tests {
         let partitions = [PartitionId(1), PartitionId(0), PartitionId(1), PartitionId(1)];
         let answers = || BTreeMap::from([(PartitionId(0), seen(7, &[10])), (PartitionId(1), seen(9, &[20, 21, 22]))]);
         let name = |node: NodeId| (node.0 != 21).then(|| NodeName(format!("n{}", node.0)));
-        let ordered = in_order(&partitions, answers(), name).unwrap();
+        let ordered = merge_in_request_order(&partitions, answers(), name).unwrap();
         let actual: Vec<_> = ordered.iter().map(|a| (a.partition.0, a.index.0, a.epoch.unwrap().0)).collect();
         assert_eq!(actual, [(1, 9, 20), (0, 7, 10), (1, 9, 21), (1, 9, 22)]);
         assert_eq!(ordered[0].node, Some(NodeName("n20".into())));
@@ -291,8 +307,10 @@ mod tests {
     fn a_batch_with_a_missing_answer_is_no_answer() {
         let partitions = [PartitionId(0), PartitionId(1)];
         let name = |_| None;
-        assert!(in_order(&partitions, BTreeMap::from([(PartitionId(0), seen(7, &[10]))]), name).is_none());
+        assert!(
+            merge_in_request_order(&partitions, BTreeMap::from([(PartitionId(0), seen(7, &[10]))]), name).is_none()
+        );
         let short = BTreeMap::from([(PartitionId(0), seen(7, &[10])), (PartitionId(1), seen(9, &[]))]);
-        assert!(in_order(&partitions, short, name).is_none());
+        assert!(merge_in_request_order(&partitions, short, name).is_none());
     }
 }

@@ -17,7 +17,7 @@
 use crate::{
     groups::{Groups, quorum::is_quorum},
     reads::term_check::TermCheck,
-    replica::Position,
+    replica::AppliedPosition,
 };
 use futures_util::future::join_all;
 use rollcall_contracts::mutants::Mutant;
@@ -27,16 +27,16 @@ use tokio::time::Instant;
 
 /// A request for the read point of one group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Ask {
+pub struct ReadPointQuery {
     pub group: GroupId,
     /// The requester's saved term for this group, read after the queries that need the read point arrived. `None` if
     /// the requester has no replica of the group.
     pub saved_term: Option<u64>,
 }
 
-/// The response to [`Ask`].
+/// The response to [`ReadPointQuery`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PointAnswer {
+pub enum ReadPointResult {
     /// A read at this index or a later one is linearizable.
     Point {
         /// The leader's term.
@@ -44,7 +44,7 @@ pub enum PointAnswer {
         index: u64,
     },
     /// The given node is the leader.
-    Elsewhere(NodeId),
+    Redirect(NodeId),
     /// No leader is known, or no quorum confirmed this node's leadership.
     Unavailable,
 }
@@ -63,46 +63,49 @@ impl ReadPoints {
     }
 
     /// Returns one result per query, in order. Only quorum checks that start after this call are used.
-    pub async fn answer(&self, asker: NodeId, asks: &[Ask], within: Duration) -> Vec<PointAnswer> {
+    pub async fn resolve(&self, caller: NodeId, asks: &[ReadPointQuery], within: Duration) -> Vec<ReadPointResult> {
         let until = Instant::now() + within;
-        join_all(asks.iter().map(|ask| self.answer_one(asker, *ask, until))).await
+        join_all(asks.iter().map(|ask| self.resolve_one(caller, *ask, until))).await
     }
 
-    async fn answer_one(&self, asker: NodeId, ask: Ask, until: Instant) -> PointAnswer {
-        let Some(handle) = self.groups.handle(ask.group) else { return PointAnswer::Unavailable };
+    async fn resolve_one(&self, caller: NodeId, ask: ReadPointQuery, until: Instant) -> ReadPointResult {
+        let Some(handle) = self.groups.handle(ask.group) else { return ReadPointResult::Unavailable };
         let Some(term) = handle.leading_term().filter(|_| handle.is_active()) else {
             return match handle.leader() {
-                Some(leader) if leader != self.groups.me() => PointAnswer::Elsewhere(leader),
-                _ => PointAnswer::Unavailable,
+                Some(leader) if leader != self.groups.me() => ReadPointResult::Redirect(leader),
+                _ => ReadPointResult::Unavailable,
             };
         };
         let me = self.groups.me();
         // The cluster group is exempt so that leases are still renewed: a slow disk, or a hung disk on another node,
         // must not disconnect this node's clients.
-        let is_stuck = ask.group != GroupId::CLUSTER && !handle.commits();
+        let is_stuck = ask.group != GroupId::CLUSTER && !handle.check_commit_progress();
         if is_stuck || handle.log.saved_term() != term || ask.saved_term.is_some_and(|saved| saved > term) {
-            return PointAnswer::Unavailable;
+            return ReadPointResult::Unavailable;
         }
         let mut confirmed = BTreeSet::from([me]);
         if ask.saved_term.is_some() {
-            confirmed.insert(asker);
+            confirmed.insert(caller);
         }
         let voters = handle.voter_sets();
-        let mutant =
-            if ask.group == GroupId::CLUSTER { Mutant::HeartbeatsWithoutQuorum } else { Mutant::PointsWithoutQuorum };
+        let mutant = if ask.group == GroupId::CLUSTER {
+            Mutant::HeartbeatsWithoutQuorum
+        } else {
+            Mutant::ReadPointsWithoutQuorum
+        };
         let is_confirmed = is_quorum(&voters, &confirmed) || mutant.is_on();
-        let check = if ask.group.as_inboxes().is_some() { &self.inbox_check } else { &self.check };
+        let check = if ask.group.as_inbox_group().is_some() { &self.inbox_check } else { &self.check };
         if !is_confirmed && !check.confirm(ask.group, term, voters, confirmed, until).await {
-            return PointAnswer::Unavailable;
+            return ReadPointResult::Unavailable;
         }
         // A leader does not know the commit index of earlier terms until it has applied an entry of its own term.
-        let Some(applied) = self.applied_in_term(ask.group, term, until).await else {
-            return PointAnswer::Unavailable;
+        let Some(applied) = self.until_applied_in_term(ask.group, term, until).await else {
+            return ReadPointResult::Unavailable;
         };
-        PointAnswer::Point { term, index: applied.index.max(handle.outbound.commit_sent()) }
+        ReadPointResult::Point { term, index: applied.index.max(handle.outbound.highest_commit_sent()) }
     }
 
-    async fn applied_in_term(&self, group: GroupId, term: u64, until: Instant) -> Option<Position> {
+    async fn until_applied_in_term(&self, group: GroupId, term: u64, until: Instant) -> Option<AppliedPosition> {
         let mut watch = self.groups.watch(group)?;
         let now = *watch.borrow_and_update();
         if now.term == term {

@@ -1,27 +1,27 @@
 //! Delivers the result of a status query, either to a single waiter or to a receiver that accepts batches.
 
-use rollcall_contracts::{StatusAnswer, StatusError, StatusInbox};
+use rollcall_contracts::{OnlineStatus, StatusError, StatusReceiver};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-type Answer = Result<StatusAnswer, StatusError>;
+type StatusQueryResult = Result<OnlineStatus, StatusError>;
 
 /// The destination of one query's result.
-pub(crate) enum Reply {
+pub(crate) enum ReplyTarget {
     /// A caller that waits for this query only.
-    One(oneshot::Sender<Answer>),
+    One(oneshot::Sender<StatusQueryResult>),
     /// A caller with many queries in flight.
-    Inbox { inbox: Arc<dyn StatusInbox>, ticket: u64 },
+    Inbox { inbox: Arc<dyn StatusReceiver>, ticket: u64 },
 }
 
-impl Reply {
+impl ReplyTarget {
     /// Sends the result immediately. The result is discarded if the caller is no longer waiting.
-    pub(crate) fn send(self, answer: Answer) {
+    pub(crate) fn send(self, answer: StatusQueryResult) {
         match self {
-            Reply::One(waiter) => {
+            ReplyTarget::One(waiter) => {
                 let _ = waiter.send(answer);
             }
-            Reply::Inbox { inbox, ticket } => inbox.answers(vec![(ticket, answer)]),
+            ReplyTarget::Inbox { inbox, ticket } => inbox.deliver_results(vec![(ticket, answer)]),
         }
     }
 }
@@ -29,22 +29,22 @@ impl Reply {
 /// Collects results, and sends one batch to each receiver when dropped.
 #[derive(Default)]
 pub(crate) struct Outbox {
-    messages: Vec<Message>,
+    messages: Vec<ResultBatch>,
 }
 
-struct Message {
-    inbox: Arc<dyn StatusInbox>,
-    answers: Vec<(u64, Answer)>,
+struct ResultBatch {
+    inbox: Arc<dyn StatusReceiver>,
+    results: Vec<(u64, StatusQueryResult)>,
 }
 
 impl Outbox {
-    pub(crate) fn put(&mut self, reply: Reply, answer: Answer) {
+    pub(crate) fn push(&mut self, reply: ReplyTarget, answer: StatusQueryResult) {
         match reply {
-            Reply::One(_) => reply.send(answer),
-            Reply::Inbox { inbox, ticket } => {
+            ReplyTarget::One(_) => reply.send(answer),
+            ReplyTarget::Inbox { inbox, ticket } => {
                 match self.messages.iter_mut().find(|message| Arc::ptr_eq(&message.inbox, &inbox)) {
-                    Some(message) => message.answers.push((ticket, answer)),
-                    None => self.messages.push(Message { inbox, answers: vec![(ticket, answer)] }),
+                    Some(message) => message.results.push((ticket, answer)),
+                    None => self.messages.push(ResultBatch { inbox, results: vec![(ticket, answer)] }),
                 }
             }
         }
@@ -54,7 +54,7 @@ impl Outbox {
 impl Drop for Outbox {
     fn drop(&mut self) {
         for message in self.messages.drain(..) {
-            message.inbox.answers(message.answers);
+            message.inbox.deliver_results(message.results);
         }
     }
 }

@@ -2,7 +2,7 @@
 //! request for all waiting groups. A confirmation that arrives during a round joins the next round.
 
 use crate::{
-    config::READ_TRY,
+    config::READ_ATTEMPT_TIMEOUT,
     groups::{Groups, quorum::is_quorum},
 };
 use bytes::Bytes;
@@ -24,20 +24,20 @@ use tokio::{
 const WAITING_MAX: usize = 16_384;
 
 /// If a voter has not responded within this time, the next voter is queried as well.
-const PATIENCE: Duration = Duration::from_millis(5);
+const HEDGE_DELAY: Duration = Duration::from_millis(5);
 
 /// A handle for submitting confirmations to the term check task.
 #[derive(Clone)]
 pub(crate) struct TermCheck {
-    waiting: mpsc::Sender<Waiting>,
+    waiting: mpsc::Sender<PendingConfirmation>,
 }
 
-struct Waiting {
+struct PendingConfirmation {
     group: GroupId,
     term: u64,
     voters: Vec<BTreeSet<NodeId>>,
     confirmed: BTreeSet<NodeId>,
-    until: Instant,
+    deadline: Instant,
     reply: oneshot::Sender<bool>,
 }
 
@@ -56,28 +56,28 @@ impl TermCheck {
         term: u64,
         voters: Vec<BTreeSet<NodeId>>,
         confirmed: BTreeSet<NodeId>,
-        until: Instant,
+        deadline: Instant,
     ) -> bool {
         let (reply, answer) = oneshot::channel();
-        let waiting = Waiting { group, term, voters, confirmed, until, reply };
+        let waiting = PendingConfirmation { group, term, voters, confirmed, deadline, reply };
         if self.waiting.try_send(waiting).is_err() {
             return false;
         }
-        matches!(tokio::time::timeout_at(until, answer).await, Ok(Ok(true)))
+        matches!(tokio::time::timeout_at(deadline, answer).await, Ok(Ok(true)))
     }
 }
 
-async fn run(groups: Arc<Groups>, mut queue: mpsc::Receiver<Waiting>) {
+async fn run(groups: Arc<Groups>, mut queue: mpsc::Receiver<PendingConfirmation>) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, WAITING_MAX).await > 0 {
-        round(&groups, std::mem::take(&mut waiting)).await;
+        run_round(&groups, std::mem::take(&mut waiting)).await;
     }
 }
 
 /// Runs one round, which ends when every confirmation is decided or every voter has responded or failed.
-async fn round(groups: &Groups, mut waiting: Vec<Waiting>) {
+async fn run_round(groups: &Groups, mut waiting: Vec<PendingConfirmation>) {
     let now = Instant::now();
-    waiting.retain(|w| w.until > now && !w.reply.is_closed());
+    waiting.retain(|w| w.deadline > now && !w.reply.is_closed());
     let mut asks: BTreeMap<NodeId, BTreeMap<GroupId, u64>> = BTreeMap::new();
     for w in &waiting {
         for voter in w.voters.iter().flatten() {
@@ -88,16 +88,16 @@ async fn round(groups: &Groups, mut waiting: Vec<Waiting>) {
     }
     // One voter is usually enough. The next is queried only if the previous one fails or is slow.
     let mut peers: Vec<_> = asks.iter().collect();
-    peers.sort_by_key(|(peer, _)| !groups.mesh().is_reached(**peer));
+    peers.sort_by_key(|(peer, _)| !groups.mesh().is_reachable(**peer));
     let mut peers = peers.into_iter();
     let mut calls = FuturesUnordered::new();
-    calls.extend(peers.next().map(|(peer, terms)| ask(groups, *peer, terms)));
+    calls.extend(peers.next().map(|(peer, terms)| request_saved_terms(groups, *peer, terms)));
     while !waiting.is_empty() {
-        if let Ok(Some((peer, Some(reply)))) = tokio::time::timeout(PATIENCE, calls.next()).await {
-            waiting = settle(waiting, peer, &reply);
+        if let Ok(Some((peer, Some(reply)))) = tokio::time::timeout(HEDGE_DELAY, calls.next()).await {
+            waiting = apply_reply(waiting, peer, &reply);
         }
         match peers.next() {
-            Some((peer, terms)) if !waiting.is_empty() => calls.push(ask(groups, *peer, terms)),
+            Some((peer, terms)) if !waiting.is_empty() => calls.push(request_saved_terms(groups, *peer, terms)),
             None if calls.is_empty() => break,
             _ => {}
         }
@@ -107,19 +107,19 @@ async fn round(groups: &Groups, mut waiting: Vec<Waiting>) {
     }
 }
 
-pub(crate) async fn ask(
+pub(crate) async fn request_saved_terms(
     groups: &Groups,
     peer: NodeId,
     terms: &BTreeMap<GroupId, u64>,
 ) -> (NodeId, Option<ConfirmTermReply>) {
     let asks = terms.iter().map(|(g, t)| TermOf { group: g.0, term: *t }).collect();
     let request = Bytes::from(ConfirmTermRequest { asks }.encode_to_vec());
-    let reply = groups.mesh().call(peer, Kind::ConfirmTerm as u32, 0, 0, request, READ_TRY).await;
+    let reply = groups.mesh().call(peer, Kind::ConfirmTerm as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT).await;
     (peer, reply.ok().and_then(|bytes| ConfirmTermReply::decode(bytes).ok()))
 }
 
 /// Applies a voter's reply, and returns the confirmations that are still undecided.
-fn settle(waiting: Vec<Waiting>, peer: NodeId, reply: &ConfirmTermReply) -> Vec<Waiting> {
+fn apply_reply(waiting: Vec<PendingConfirmation>, peer: NodeId, reply: &ConfirmTermReply) -> Vec<PendingConfirmation> {
     let saved: BTreeMap<u32, u64> = reply.saved.iter().map(|s| (s.group, s.term)).collect();
     let mut still = Vec::with_capacity(waiting.len());
     for mut w in waiting {

@@ -14,44 +14,44 @@ use tokio::sync::watch;
 /// The clients that queries are waiting for. The size is bounded because callers limit the number of waiting queries.
 pub(crate) struct Waiters {
     groups: Arc<Groups>,
-    clients: Clients,
+    clients: WatchedClients,
 }
 
-type Clients = Arc<Mutex<HashMap<ClientId, watch::Sender<()>>>>;
+type WatchedClients = Arc<Mutex<HashMap<ClientId, watch::Sender<()>>>>;
 
 /// One query's registration for the changes of a client. Dropping it unregisters the query.
-pub(crate) struct Waiting {
+pub(crate) struct WaitRegistration {
     client_id: ClientId,
-    clients: Clients,
+    clients: WatchedClients,
     changes: watch::Receiver<()>,
 }
 
 impl Waiters {
     pub(crate) fn new(groups: Arc<Groups>) -> Self {
-        Waiters { groups, clients: Clients::default() }
+        Waiters { groups, clients: WatchedClients::default() }
     }
 
     /// Registers for the changes of this client from now on.
-    pub(crate) fn enter(&self, client_id: &ClientId) -> Waiting {
-        enter(&self.clients, client_id)
+    pub(crate) fn register(&self, client_id: &ClientId) -> WaitRegistration {
+        register(&self.clients, client_id)
     }
 }
 
-fn enter(clients: &Clients, client_id: &ClientId) -> Waiting {
+fn register(clients: &WatchedClients, client_id: &ClientId) -> WaitRegistration {
     let changes = clients.lock().entry(client_id.clone()).or_insert_with(|| watch::Sender::new(())).subscribe();
-    Waiting { client_id: client_id.clone(), clients: Arc::clone(clients), changes }
+    WaitRegistration { client_id: client_id.clone(), clients: Arc::clone(clients), changes }
 }
 
 /// Wakes the waiters of every client for which `concerned` returns true.
-fn wake(clients: &Clients, concerned: impl Fn(&ClientId) -> bool) {
+fn wake(clients: &WatchedClients, concerned: impl Fn(&ClientId) -> bool) {
     for (_, changes) in clients.lock().iter().filter(|(client_id, _)| concerned(client_id)) {
         changes.send_replace(());
     }
 }
 
-impl Waiting {
+impl WaitRegistration {
     /// Waits for a wake-up that occurred after the registration or the previous call.
-    pub(crate) async fn woken(&mut self) {
+    pub(crate) async fn changed(&mut self) {
         if self.changes.changed().await.is_err() {
             // The sender lives as long as any waiter, so this is unreachable. Blocking here guards against a busy loop.
             std::future::pending::<()>().await;
@@ -59,7 +59,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WaitRegistration {
     fn drop(&mut self) {
         let mut clients = self.clients.lock();
         if clients.get(&self.client_id).is_some_and(|changes| changes.receiver_count() <= 1) {
@@ -69,7 +69,7 @@ impl Drop for Waiting {
 }
 
 impl FeedSink for Waiters {
-    fn entries(&self, _partition: PartitionId, entries: &[Arc<FeedEntry>]) {
+    fn on_entries(&self, _partition: PartitionId, entries: &[Arc<FeedEntry>]) {
         let clients = self.clients.lock();
         if clients.is_empty() {
             return;
@@ -81,13 +81,13 @@ impl FeedSink for Waiters {
         }
     }
 
-    fn gap(&self, partition: PartitionId, _: FeedPosition) {
+    fn on_gap(&self, partition: PartitionId, _: FeedPosition) {
         wake(&self.clients, |client_id| self.groups.partition_of(client_id) == partition);
     }
 
-    fn began(&self, partition: PartitionId, at: FeedPosition) {
+    fn on_start(&self, partition: PartitionId, at: FeedPosition) {
         // Earlier changes will not be delivered as entries.
-        self.gap(partition, at);
+        self.on_gap(partition, at);
     }
 }
 
@@ -95,20 +95,20 @@ impl FeedSink for Waiters {
 pub(crate) struct FanOutSink(pub(crate) Vec<Arc<dyn FeedSink>>);
 
 impl FeedSink for FanOutSink {
-    fn entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
-        self.0.iter().for_each(|sink| sink.entries(partition, entries));
+    fn on_entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
+        self.0.iter().for_each(|sink| sink.on_entries(partition, entries));
     }
 
-    fn gap(&self, partition: PartitionId, until: FeedPosition) {
-        self.0.iter().for_each(|sink| sink.gap(partition, until));
+    fn on_gap(&self, partition: PartitionId, until: FeedPosition) {
+        self.0.iter().for_each(|sink| sink.on_gap(partition, until));
     }
 
-    fn began(&self, partition: PartitionId, at: FeedPosition) {
-        self.0.iter().for_each(|sink| sink.began(partition, at));
+    fn on_start(&self, partition: PartitionId, at: FeedPosition) {
+        self.0.iter().for_each(|sink| sink.on_start(partition, at));
     }
 
-    fn through(&self, partition: PartitionId, position: FeedPosition) {
-        self.0.iter().for_each(|sink| sink.through(partition, position));
+    fn on_progress(&self, partition: PartitionId, position: FeedPosition) {
+        self.0.iter().for_each(|sink| sink.on_progress(partition, position));
     }
 }
 
@@ -125,23 +125,23 @@ mod tests {
 
     #[test]
     fn everybody_who_waits_for_a_client_is_woken_and_nobody_else() {
-        let clients = Clients::default();
-        let (mut first, mut second) = (enter(&clients, &client("a")), enter(&clients, &client("a")));
-        let mut other = enter(&clients, &client("b"));
+        let clients = WatchedClients::default();
+        let (mut first, mut second) = (register(&clients, &client("a")), register(&clients, &client("a")));
+        let mut other = register(&clients, &client("b"));
         wake(&clients, |id| id.as_str() == "a");
-        assert!(first.woken().now_or_never().is_some() && second.woken().now_or_never().is_some());
-        assert!(first.woken().now_or_never().is_none(), "one change wakes once");
-        assert!(other.woken().now_or_never().is_none());
+        assert!(first.changed().now_or_never().is_some() && second.changed().now_or_never().is_some());
+        assert!(first.changed().now_or_never().is_none(), "one change wakes once");
+        assert!(other.changed().now_or_never().is_none());
     }
 
     #[test]
     fn a_client_is_kept_as_long_as_somebody_waits_for_it() {
-        let clients = Clients::default();
-        let first = enter(&clients, &client("a"));
-        let mut second = enter(&clients, &client("a"));
+        let clients = WatchedClients::default();
+        let first = register(&clients, &client("a"));
+        let mut second = register(&clients, &client("a"));
         drop(first);
         wake(&clients, |_| true);
-        assert!(second.woken().now_or_never().is_some());
+        assert!(second.changed().now_or_never().is_some());
         drop(second);
         assert!(clients.lock().is_empty());
     }

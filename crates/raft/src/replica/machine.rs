@@ -21,20 +21,20 @@ pub trait Snapshots: Send + Sync + 'static {
 }
 
 /// The openraft state machine of one replica.
-pub(crate) struct Machine {
+pub(crate) struct ReplicaStateMachine {
     replica: Arc<dyn AnyReplica>,
     snapshots: Arc<dyn Snapshots>,
 }
 
-impl Machine {
+impl ReplicaStateMachine {
     pub(crate) fn new(replica: Arc<dyn AnyReplica>, snapshots: Arc<dyn Snapshots>) -> Self {
-        Machine { replica, snapshots }
+        ReplicaStateMachine { replica, snapshots }
     }
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
+impl RaftStateMachine<TypeConfig> for ReplicaStateMachine {
     type SnapshotData = Vec<u8>;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = ReplicaSnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         Ok(self.replica.applied())
@@ -58,8 +58,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder { replica: Arc::clone(&self.replica), snapshots: Arc::clone(&self.snapshots) }
+    async fn get_snapshot_builder(&mut self) -> ReplicaSnapshotBuilder {
+        ReplicaSnapshotBuilder { replica: Arc::clone(&self.replica), snapshots: Arc::clone(&self.snapshots) }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Vec<u8>) -> Result<(), io::Error> {
@@ -73,17 +73,17 @@ impl RaftStateMachine<TypeConfig> for Machine {
 }
 
 /// Builds a snapshot while the state machine keeps running.
-pub(crate) struct Builder {
+pub(crate) struct ReplicaSnapshotBuilder {
     replica: Arc<dyn AnyReplica>,
     snapshots: Arc<dyn Snapshots>,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for ReplicaSnapshotBuilder {
     type SnapshotData = Vec<u8>;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let replica = Arc::clone(&self.replica);
-        let (last_log_id, last_membership, bytes) = beside(move || replica.snapshot()).await??;
+        let (last_log_id, last_membership, bytes) = run_blocking(move || replica.snapshot()).await??;
         let meta = SnapshotMeta { last_log_id, last_membership };
         self.snapshots.save(meta.clone(), bytes.clone()).await?;
         Ok(Snapshot { meta, snapshot: bytes })
@@ -91,7 +91,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 }
 
 /// Runs slow work, such as encoding a large state, on a blocking thread. Fails if the work panics.
-pub async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     #[cfg(feature = "simulation")]
     if rollcall_storage::simulation::now_ms().is_some() {
         // A separate thread would make the simulation nondeterministic.

@@ -8,12 +8,12 @@ pub(crate) mod read_guard;
 
 use crate::{
     clock::{GroupClock, wall_clock},
-    config::REAL_TIME_OFF_MS_MAX,
+    config::REAL_TIME_DRIFT_MS_MAX,
     payload::{
         self, ACCESS_FORMAT_VERSION, BACKUP_FORMAT_VERSION, CLUSTER_FORMAT_VERSION, FORMAT_VERSION,
         LIVENESS_FORMAT_VERSION, PayloadError, REAL_TIME_FORMAT_VERSION,
     },
-    replica::read_guard::Reading,
+    replica::read_guard::ReplicaReadGuard,
 };
 use openraft::entry::RaftEntry as _;
 use parking_lot::{Mutex, RwLock};
@@ -29,10 +29,10 @@ use std::{
 use tokio::sync::watch;
 
 /// A closure that encodes the state as it was when the closure was created.
-pub(crate) type Encoding = Box<dyn FnOnce() -> Result<Vec<u8>, PayloadError>>;
+pub(crate) type DeferredEncoding = Box<dyn FnOnce() -> Result<Vec<u8>, PayloadError>>;
 
 /// A state that is replicated through a log.
-pub trait Replicated: Sized + Send + Sync + 'static {
+pub trait ReplicatedState: Sized + Send + Sync + 'static {
     /// The content of a log entry.
     type Command;
     /// The result that the proposer of a command receives.
@@ -45,7 +45,7 @@ pub trait Replicated: Sized + Send + Sync + 'static {
     fn apply(&mut self, index: LogIndex, command: Self::Command) -> Self::Outcome;
     /// Copies the state and returns a closure that encodes the copy while further entries are applied. Implement it if
     /// copying is much faster than [`Self::encode`].
-    fn encode_later(&self) -> Option<Encoding> {
+    fn encode_later(&self) -> Option<DeferredEncoding> {
         None
     }
     /// Replaces this state with the state from a snapshot.
@@ -64,40 +64,40 @@ pub trait Replicated: Sized + Send + Sync + 'static {
 
 /// The state of one group on this node.
 pub struct Replica<S> {
-    applied: RwLock<Applied<S>>,
-    position: watch::Sender<Position>,
+    applied: RwLock<AppliedState<S>>,
+    position: watch::Sender<AppliedPosition>,
     clock: Arc<GroupClock>,
     /// Cached from the state, so that readers need not lock the state.
     real_time_ahead_ms: AtomicI64,
-    growth: Mutex<Growth>,
+    growth: Mutex<LogGrowth>,
 }
 
 /// The number and size of the commands applied since the last snapshot was taken or restored, and the size of that
 /// snapshot.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Growth {
+pub(crate) struct LogGrowth {
     pub(crate) entries: u64,
     pub(crate) bytes: u64,
     pub(crate) snapshot_bytes: u64,
 }
 
 /// The state and the last log entry applied to it.
-pub struct Applied<S> {
+pub struct AppliedState<S> {
     pub state: S,
     last: Option<LogId>,
     membership: StoredMembership,
-    restored: u64,
+    restore_count: u64,
 }
 
-impl<S> Applied<S> {
+impl<S> AppliedState<S> {
     #[cfg(test)]
-    pub(crate) fn of(state: S, restored: u64) -> Self {
-        Applied { state, last: None, membership: StoredMembership::default(), restored }
+    pub(crate) fn of(state: S, restore_count: u64) -> Self {
+        AppliedState { state, last: None, membership: StoredMembership::default(), restore_count }
     }
 
     /// Returns how many times a snapshot has replaced the state.
-    pub(crate) fn restored(&self) -> u64 {
-        self.restored
+    pub(crate) fn restore_count(&self) -> u64 {
+        self.restore_count
     }
 
     /// Returns the index of the last applied entry, or 0 before the first.
@@ -109,31 +109,36 @@ impl<S> Applied<S> {
 
 /// The index and term of the last entry that a replica has applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Position {
+pub struct AppliedPosition {
     pub index: u64,
     pub term: u64,
 }
 
-impl<S: Replicated> Replica<S> {
+impl<S: ReplicatedState> Replica<S> {
     /// Creates a replica that has not applied any entry.
     pub fn new(state: S) -> Self {
         Self::with_clock(state, Arc::default())
     }
 
     pub(crate) fn with_clock(state: S, clock: Arc<GroupClock>) -> Self {
-        clock.applied(state.time());
+        clock.record_applied(state.time());
         Replica {
-            real_time_ahead_ms: AtomicI64::new(state.real_time().ahead_ms()),
+            real_time_ahead_ms: AtomicI64::new(state.real_time().offset_ms()),
             clock,
             growth: Mutex::default(),
-            applied: RwLock::new(Applied { state, last: None, membership: StoredMembership::default(), restored: 0 }),
-            position: watch::Sender::new(Position::default()),
+            applied: RwLock::new(AppliedState {
+                state,
+                last: None,
+                membership: StoredMembership::default(),
+                restore_count: 0,
+            }),
+            position: watch::Sender::new(AppliedPosition::default()),
         }
     }
 
-    /// Locks the state for reading. A thread must not hold two guards for the same state; see [`Reading`].
-    pub fn read(&self) -> Reading<'_, Applied<S>> {
-        Reading::of(&self.applied)
+    /// Locks the state for reading. A thread must not hold two guards for the same state; see [`ReplicaReadGuard`].
+    pub fn read(&self) -> ReplicaReadGuard<'_, AppliedState<S>> {
+        ReplicaReadGuard::acquire(&self.applied)
     }
 
     /// Returns the current cluster time, which the leader puts into commands. Every replica tracks it, so that a new
@@ -149,22 +154,22 @@ impl<S: Replicated> Replica<S> {
 
     /// Returns the offset of this machine's wall clock from cluster time, in milliseconds, if it differs too much from
     /// the offset in the log. The leader then proposes the new offset.
-    pub fn real_time_to_note(&self) -> Option<i64> {
+    pub fn new_real_time_offset(&self) -> Option<i64> {
         let (clock, now) = (wall_clock(), self.now());
         let off_ms = clock.0.abs_diff(self.real_now().0);
-        (off_ms > REAL_TIME_OFF_MS_MAX).then(|| clock.0.wrapping_sub(now.0).cast_signed())
+        (off_ms > REAL_TIME_DRIFT_MS_MAX).then(|| clock.0.wrapping_sub(now.0).cast_signed())
     }
 
-    pub fn position(&self) -> Position {
+    pub fn position(&self) -> AppliedPosition {
         *self.position.borrow()
     }
 
-    pub(crate) fn growth(&self) -> Growth {
+    pub(crate) fn growth(&self) -> LogGrowth {
         *self.growth.lock()
     }
 
     /// Subscribes to changes of [`Self::position`].
-    pub fn watch(&self) -> watch::Receiver<Position> {
+    pub fn watch(&self) -> watch::Receiver<AppliedPosition> {
         self.position.subscribe()
     }
 }
@@ -178,22 +183,22 @@ pub(crate) trait AnyReplica: Send + Sync + 'static {
     fn restore(&self, last: Option<LogId>, membership: StoredMembership, bytes: &[u8]) -> io::Result<()>;
 }
 
-impl<S: Replicated> Replica<S> {
-    fn grown(&self, bytes: usize) {
+impl<S: ReplicatedState> Replica<S> {
+    fn record_growth(&self, bytes: usize) {
         let mut growth = self.growth.lock();
         growth.entries += 1;
         growth.bytes += bytes as u64;
     }
 
-    fn moved(&self, last: Option<&LogId>) {
+    fn publish_position(&self, last: Option<&LogId>) {
         if let Some(last) = last {
-            let position = Position { index: last.index, term: last.leader_id.term };
+            let position = AppliedPosition { index: last.index, term: last.leader_id.term };
             self.position.send_replace(position);
         }
     }
 }
 
-impl<S: Replicated> AnyReplica for Replica<S> {
+impl<S: ReplicatedState> AnyReplica for Replica<S> {
     fn apply(&self, entry: &Entry, is_awaited: bool) -> io::Result<Vec<u8>> {
         let log_id = entry.log_id();
         let outcome = match &entry.payload {
@@ -204,10 +209,10 @@ impl<S: Replicated> AnyReplica for Replica<S> {
                 let outcome = applied.state.apply(LogIndex(log_id.index), command);
                 applied.last = Some(log_id);
                 let time = applied.state.time();
-                self.real_time_ahead_ms.store(applied.state.real_time().ahead_ms(), Ordering::Relaxed);
+                self.real_time_ahead_ms.store(applied.state.real_time().offset_ms(), Ordering::Relaxed);
                 drop(applied);
-                self.clock.applied(time);
-                self.grown(bytes.as_ref().len());
+                self.clock.record_applied(time);
+                self.record_growth(bytes.as_ref().len());
                 if is_awaited { S::encode_outcome(&outcome).map_err(io::Error::other)? } else { Vec::new() }
             }
             EntryPayload::Blank => {
@@ -221,7 +226,7 @@ impl<S: Replicated> AnyReplica for Replica<S> {
                 Vec::new()
             }
         };
-        self.moved(Some(&log_id));
+        self.publish_position(Some(&log_id));
         Ok(outcome)
     }
 
@@ -233,7 +238,7 @@ impl<S: Replicated> AnyReplica for Replica<S> {
     fn snapshot(&self) -> io::Result<(Option<LogId>, StoredMembership, Vec<u8>)> {
         let applied = self.applied.read();
         let (last, membership) = (applied.last, applied.membership.clone());
-        *self.growth.lock() = Growth::default();
+        *self.growth.lock() = LogGrowth::default();
         let encoded = match applied.state.encode_later() {
             Some(encode) => {
                 drop(applied);
@@ -248,22 +253,22 @@ impl<S: Replicated> AnyReplica for Replica<S> {
 
     fn restore(&self, last: Option<LogId>, membership: StoredMembership, bytes: &[u8]) -> io::Result<()> {
         let state = S::decode(bytes).map_err(io::Error::other)?;
-        self.clock.applied(state.time());
-        self.real_time_ahead_ms.store(state.real_time().ahead_ms(), Ordering::Relaxed);
+        self.clock.record_applied(state.time());
+        self.real_time_ahead_ms.store(state.real_time().offset_ms(), Ordering::Relaxed);
         {
             let mut applied = self.applied.write();
             applied.state.replace(state);
             applied.last = last;
             applied.membership = membership;
-            applied.restored += 1;
+            applied.restore_count += 1;
         }
-        *self.growth.lock() = Growth { snapshot_bytes: bytes.len() as u64, ..Growth::default() };
-        self.moved(last.as_ref());
+        *self.growth.lock() = LogGrowth { snapshot_bytes: bytes.len() as u64, ..LogGrowth::default() };
+        self.publish_position(last.as_ref());
         Ok(())
     }
 }
 
-impl Replicated for rollcall_cluster::ClusterState {
+impl ReplicatedState for rollcall_cluster::ClusterState {
     type Command = rollcall_cluster::ClusterCommand;
     type Outcome = rollcall_cluster::ClusterOutcome;
     fn time(&self) -> ClusterTime {
@@ -281,7 +286,7 @@ impl Replicated for rollcall_cluster::ClusterState {
             let sections = Some(self.sections()).filter(|sections| !sections.is_empty());
             return payload::encode_with_tail_as(self.format_version_in_use(), &whole, sections.as_ref());
         }
-        if !self.real_time().is_unused() {
+        if !self.real_time().is_empty() {
             let whole = (self, self.access(), self.restore(), self.liveness(), self.real_time());
             return payload::encode_as(REAL_TIME_FORMAT_VERSION, &whole);
         }
@@ -296,7 +301,7 @@ impl Replicated for rollcall_cluster::ClusterState {
         payload::encode_with_tails(version, self, (true, self.access()), self.restore())
     }
     fn decode(bytes: &[u8]) -> Result<Self, PayloadError> {
-        match payload::version(bytes, CLUSTER_FORMAT_VERSION)? {
+        match payload::split_version(bytes, CLUSTER_FORMAT_VERSION)? {
             (FORMAT_VERSION, body) => payload::decode_body(body),
             (REAL_TIME_FORMAT_VERSION.., body) => {
                 let ((state, access, restore, liveness, real), inboxes, sections) =

@@ -10,7 +10,7 @@ use crate::{
         self, BACKUP_FORMAT_VERSION, COMMAND_FORMAT_VERSION, FORMAT_VERSION, INBOX_FORMAT_VERSION,
         PARTITION_FORMAT_VERSION, PayloadError, REAL_TIME_FORMAT_VERSION,
     },
-    replica::Replicated,
+    replica::ReplicatedState,
 };
 use rollcall_presence::{Outcome, PartitionCommand, PartitionLimits, PartitionState, PartitionStateV1};
 use rollcall_retained::{RetainedCommand, RetainedOutcome, RetainedState};
@@ -24,7 +24,7 @@ pub struct Partition {
     /// The retained messages of the partition's topics.
     pub retained: RetainedState,
     /// The progress of restoring a backup, if a restore was ever started.
-    pub restored: Option<PartitionRestore>,
+    pub restore_progress: Option<PartitionRestore>,
 }
 
 /// One log entry of a partition.
@@ -53,7 +53,7 @@ impl Partition {
     #[must_use]
     pub fn new(partition: PartitionId, limits: PartitionLimits) -> Partition {
         let presence = PartitionState::new(partition, limits);
-        Partition { presence, retained: RetainedState::default(), restored: None }
+        Partition { presence, retained: RetainedState::default(), restore_progress: None }
     }
 }
 
@@ -73,13 +73,13 @@ pub(crate) fn version_of_outcomes<'a>(outcomes: impl IntoIterator<Item = &'a Out
 
 impl PartitionOutcome {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, PayloadError> {
-        let body = payload::version(bytes, COMMAND_FORMAT_VERSION)?.1;
+        let body = payload::split_version(bytes, COMMAND_FORMAT_VERSION)?.1;
         let (presence, retained, restore) = payload::decode_body_with_tails(body)?;
         Ok(PartitionOutcome { presence, retained: retained.unwrap_or_default(), restore })
     }
 }
 
-impl Replicated for Partition {
+impl ReplicatedState for Partition {
     type Command = PartitionEntry;
     type Outcome = PartitionOutcome;
 
@@ -103,47 +103,47 @@ impl Replicated for Partition {
 
     fn encode(&self) -> Result<Vec<u8>, PayloadError> {
         let retained = (!self.retained.is_untouched(), &self.retained);
-        let whole = (&self.presence, &self.retained, &self.restored, self.presence.real_time());
+        let whole = (&self.presence, &self.retained, &self.restore_progress, self.presence.real_time());
         if let Some(sessions) = self.presence.session_epochs() {
             return payload::encode_as(INBOX_FORMAT_VERSION, &(whole, sessions));
         }
-        if !self.presence.real_time().is_unused() {
+        if !self.presence.real_time().is_empty() {
             return payload::encode_as(REAL_TIME_FORMAT_VERSION, &whole);
         }
-        let of_restore = if self.restored.is_some() { BACKUP_FORMAT_VERSION } else { FORMAT_VERSION };
+        let of_restore = if self.restore_progress.is_some() { BACKUP_FORMAT_VERSION } else { FORMAT_VERSION };
         let version = self.presence.format_version().max(of_restore);
-        payload::encode_with_tails(version, &self.presence, retained, self.restored.as_ref())
+        payload::encode_with_tails(version, &self.presence, retained, self.restore_progress.as_ref())
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, PayloadError> {
-        let (presence, retained, restored) = match payload::version(bytes, PARTITION_FORMAT_VERSION)? {
+        let (presence, retained, restore_progress) = match payload::split_version(bytes, PARTITION_FORMAT_VERSION)? {
             (1, body) => {
                 let (presence, retained) = payload::decode_body_with_tail::<PartitionStateV1, _>(body)?;
                 (presence.into(), retained, None)
             }
             (INBOX_FORMAT_VERSION.., body) => {
-                let (presence, retained, restored, real_time, sessions) =
+                let (presence, retained, restore_progress, real_time, sessions) =
                     payload::decode_body::<(PartitionState, _, _, _, _)>(body)?;
                 let unfit = || PayloadError::Malformed("records and sessions differ in number".to_owned());
                 let presence = presence.with_session_epochs(sessions).ok_or_else(unfit)?;
-                (presence.with_real_time(real_time), Some(retained), restored)
+                (presence.with_real_time(real_time), Some(retained), restore_progress)
             }
             (REAL_TIME_FORMAT_VERSION, body) => {
-                let (presence, retained, restored, real_time) =
+                let (presence, retained, restore_progress, real_time) =
                     payload::decode_body::<(PartitionState, _, _, _)>(body)?;
-                (presence.with_real_time(real_time), Some(retained), restored)
+                (presence.with_real_time(real_time), Some(retained), restore_progress)
             }
             (_, body) => payload::decode_body_with_tails::<PartitionState, _, _>(body)?,
         };
         Ok(Partition {
-            presence: presence.sharing_facts().recalling_displaced(),
+            presence: presence.with_shared_details().with_revoked_claims_rebuilt(),
             retained: retained.unwrap_or_default(),
-            restored,
+            restore_progress,
         })
     }
 
     fn decode_command(bytes: &[u8]) -> Result<PartitionEntry, PayloadError> {
-        let body = payload::version(bytes, COMMAND_FORMAT_VERSION)?.1;
+        let body = payload::split_version(bytes, COMMAND_FORMAT_VERSION)?.1;
         let (presence, retained, restore) = payload::decode_body_with_tails(body)?;
         Ok(PartitionEntry { presence, retained: retained.unwrap_or_default(), restore })
     }

@@ -8,17 +8,17 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use std::ops::Deref;
 
 /// A read lock on a replica's state. A thread must not hold two for the same state.
-pub struct Reading<'a, S> {
+pub struct ReplicaReadGuard<'a, S> {
     applied: RwLockReadGuard<'a, S>,
     #[cfg(debug_assertions)]
-    _held: held::Held,
+    _held: held::HeldLock,
 }
 
-impl<'a, S> Reading<'a, S> {
-    pub(crate) fn of(applied: &'a RwLock<S>) -> Self {
+impl<'a, S> ReplicaReadGuard<'a, S> {
+    pub(crate) fn acquire(applied: &'a RwLock<S>) -> Self {
         #[cfg(debug_assertions)]
-        let held = held::Held::new(std::ptr::from_ref(applied).addr());
-        Reading {
+        let held = held::HeldLock::new(std::ptr::from_ref(applied).addr());
+        ReplicaReadGuard {
             applied: applied.read(),
             #[cfg(debug_assertions)]
             _held: held,
@@ -26,7 +26,7 @@ impl<'a, S> Reading<'a, S> {
     }
 }
 
-impl<S> Deref for Reading<'_, S> {
+impl<S> Deref for ReplicaReadGuard<'_, S> {
     type Target = S;
 
     fn deref(&self) -> &S {
@@ -43,19 +43,19 @@ mod held {
     }
 
     /// Marks that this thread holds a read lock on the state at this address.
-    pub(crate) struct Held(usize);
+    pub(crate) struct HeldLock(usize);
 
-    impl Held {
+    impl HeldLock {
         pub(crate) fn new(address: usize) -> Self {
             HELD.with_borrow_mut(|held| {
                 assert!(!held.contains(&address), "this thread already holds a read lock on this replica's state");
                 held.push(address);
             });
-            Held(address)
+            HeldLock(address)
         }
     }
 
-    impl Drop for Held {
+    impl Drop for HeldLock {
         fn drop(&mut self) {
             // The thread-local list may already be destroyed when the thread exits.
             let _ = HELD.try_with(|held| held.borrow_mut().retain(|address| *address != self.0));
@@ -66,16 +66,16 @@ mod held {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::Applied;
+    use crate::replica::AppliedState;
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     #[test]
     fn a_second_look_at_the_same_state_is_refused_and_one_after_the_other_is_not() {
-        let (one, other) = (RwLock::new(Applied::of(1, 0)), RwLock::new(Applied::of(2, 0)));
+        let (one, other) = (RwLock::new(AppliedState::of(1, 0)), RwLock::new(AppliedState::of(2, 0)));
         for _ in 0..2 {
-            let looks = (Reading::of(&one), Reading::of(&other));
+            let looks = (ReplicaReadGuard::acquire(&one), ReplicaReadGuard::acquire(&other));
             assert_eq!((looks.0.state, looks.1.state), (1, 2));
-            let again = catch_unwind(AssertUnwindSafe(|| Reading::of(&one).state));
+            let again = catch_unwind(AssertUnwindSafe(|| ReplicaReadGuard::acquire(&one).state));
             assert_eq!(again.is_err(), cfg!(debug_assertions));
         }
     }

@@ -6,16 +6,16 @@ use crate::{
     groups::Groups,
     reads::reader::Reader,
     retained::{
-        pending::Turns,
+        pending::PendingChanges,
         queue::{QueuedRetained, RetainedQueue},
-        reads::RetainedReads,
+        reads::RetainedReader,
     },
     writes::encoded_size::retained_bytes,
 };
 use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use bytes::Bytes;
-use rollcall_contracts::{RetainError, RetainedPage, RetainedPlace, RetainedReadError, RetainedStore};
+use rollcall_contracts::{RetainError, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore};
 use rollcall_retained::RetainedOperation;
 use rollcall_types::{Message, Owner, PartitionId, partition_of};
 use std::{sync::Arc, time::Duration};
@@ -25,25 +25,25 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 /// Implements [`RetainedStore`] on top of the Raft groups.
 pub struct RetainedClient {
     groups: Arc<Groups>,
-    reads: RetainedReads,
-    serving: ArcSwapOption<Serving>,
+    reader: RetainedReader,
+    serving: ArcSwapOption<ServingTerm>,
 }
 
 /// The queues of the incarnation that currently serves clients.
-struct Serving {
-    queues: Vec<(mpsc::Sender<QueuedRetained>, Arc<Turns>)>,
+struct ServingTerm {
+    queues: Vec<(mpsc::Sender<QueuedRetained>, Arc<PendingChanges>)>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
 impl RetainedClient {
     pub(crate) fn new(groups: Arc<Groups>, reader: Arc<Reader>) -> Self {
-        let reads = RetainedReads { groups: Arc::clone(&groups), reader };
-        RetainedClient { groups, reads, serving: ArcSwapOption::empty() }
+        let reads = RetainedReader { groups: Arc::clone(&groups), reader };
+        RetainedClient { groups, reader: reads, serving: ArcSwapOption::empty() }
     }
 
     /// Starts the queues for a new incarnation.
-    pub fn begin(&self, source: Owner) {
+    pub fn start_serving(&self, source: Owner) {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
         let queues = (0..self.groups.topology().partitions)
@@ -56,23 +56,23 @@ impl RetainedClient {
             })
             .collect();
         tasks.close();
-        self.serving.store(Some(Arc::new(Serving { queues, stop, tasks })));
+        self.serving.store(Some(Arc::new(ServingTerm { queues, stop, tasks })));
     }
 
     /// Stops the incarnation's queues. Queued changes fail, and changes in flight have an unknown outcome.
-    pub async fn end(&self) {
+    pub async fn stop_serving(&self) {
         if let Some(serving) = self.serving.swap(None) {
             serving.stop.cancel();
             serving.tasks.wait().await;
         }
     }
 
-    fn enter(
+    fn enqueue(
         &self,
         message: &Message,
         reply: Option<oneshot::Sender<Result<(), RetainError>>>,
     ) -> Result<(), RetainError> {
-        let operation = RetainedOperation::of(message);
+        let operation = RetainedOperation::from_message(message);
         if retained_bytes(&operation) > OPERATION_BYTES_MAX {
             return Err(RetainError::TooLarge);
         }
@@ -80,18 +80,20 @@ impl RetainedClient {
         let serving = serving.as_ref().ok_or(RetainError::NotServing)?;
         let partition = self.partition_of(&message.topic);
         let (queue, turns) = serving.queues.get(usize::from(partition.0)).ok_or(RetainError::NotServing)?;
-        queue.try_send(QueuedRetained { operation, reply, turn: Some(turns.take()) }).map_err(|refused| match refused {
-            mpsc::error::TrySendError::Full(_) => RetainError::Busy,
-            mpsc::error::TrySendError::Closed(_) => RetainError::NotServing,
+        queue.try_send(QueuedRetained { operation, reply, pending_guard: Some(turns.register()) }).map_err(|refused| {
+            match refused {
+                mpsc::error::TrySendError::Full(_) => RetainError::Busy,
+                mpsc::error::TrySendError::Closed(_) => RetainError::NotServing,
+            }
         })
     }
 
     /// Waits for the outcome of the changes already submitted on this node, so that a later query on this node sees
     /// them.
-    async fn earlier_changes(&self, partition: PartitionId) {
+    async fn wait_for_earlier_changes(&self, partition: PartitionId) {
         let serving = self.serving.load_full();
         if let Some((_, turns)) = serving.as_ref().and_then(|serving| serving.queues.get(usize::from(partition.0))) {
-            turns.earlier_ones(self.groups.config().claim_deadline).await;
+            turns.wait_for_earlier(self.groups.config().claim_deadline).await;
         }
     }
 
@@ -100,16 +102,16 @@ impl RetainedClient {
     }
 
     /// Handles a query from a peer that has no replica of the partition.
-    pub(crate) async fn answer_peer(&self, partition: PartitionId, request: &[u8]) -> Result<Bytes, String> {
-        self.reads.answer_peer(partition, request).await
+    pub(crate) async fn handle_peer_request(&self, partition: PartitionId, request: &[u8]) -> Result<Bytes, String> {
+        self.reader.handle_peer_request(partition, request).await
     }
 }
 
 #[async_trait]
 impl RetainedStore for RetainedClient {
-    async fn keep(&self, message: Arc<Message>) -> Result<(), RetainError> {
+    async fn store_message(&self, message: Arc<Message>) -> Result<(), RetainError> {
         let (reply, answer) = oneshot::channel();
-        self.enter(&message, Some(reply))?;
+        self.enqueue(&message, Some(reply))?;
         match tokio::time::timeout(self.groups.config().claim_deadline, answer).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(RetainError::NotServing),
@@ -117,11 +119,11 @@ impl RetainedStore for RetainedClient {
         }
     }
 
-    fn keep_soon(&self, message: Arc<Message>) -> Result<(), RetainError> {
-        self.enter(&message, None)
+    fn store_in_background(&self, message: Arc<Message>) -> Result<(), RetainError> {
+        self.enqueue(&message, None)
     }
 
-    async fn matching(&self, filter: &str, from: RetainedPlace) -> Result<RetainedPage, RetainedReadError> {
+    async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError> {
         let partitions = self.groups.topology().partitions;
         let one = !filter.contains(['+', '#']);
         let partition = if one { self.partition_of(filter) } else { from.partition };
@@ -129,16 +131,16 @@ impl RetainedStore for RetainedClient {
             return Ok(RetainedPage::default());
         }
         if from.within.is_none() {
-            self.earlier_changes(partition).await;
+            self.wait_for_earlier_changes(partition).await;
         }
-        let page = self.reads.page(partition, filter, from.within).await.ok_or(RetainedReadError::NoQuorum)?;
+        let page = self.reader.read_page(partition, filter, from.within).await.ok_or(RetainedReadError::NoQuorum)?;
         let following = PartitionId(partition.0 + 1);
         let next = match page.next {
-            Some(within) => Some(RetainedPlace { partition, within: Some(within) }),
+            Some(within) => Some(RetainedPosition { partition, within: Some(within) }),
             None if one || following.0 >= partitions => None,
-            None => Some(RetainedPlace { partition: following, within: None }),
+            None => Some(RetainedPosition { partition: following, within: None }),
         };
-        let recent = page.recent.iter().map(|one| (one.place as usize, Duration::from_millis(one.ago_ms.into())));
+        let recent = page.recent.iter().map(|one| (one.index as usize, Duration::from_millis(one.age_ms.into())));
         Ok(RetainedPage { messages: page.messages, next, recent: recent.collect() })
     }
 }

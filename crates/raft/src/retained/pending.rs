@@ -8,46 +8,46 @@ use tokio::{sync::watch, time::timeout};
 /// The pending changes of one partition, in submission order. The capacity of the partition's queue limits their
 /// number.
 #[derive(Default)]
-pub(crate) struct Turns(watch::Sender<Waiting>);
+pub(crate) struct PendingChanges(watch::Sender<PendingNumbers>);
 
 #[derive(Default)]
-struct Waiting {
+struct PendingNumbers {
     next: u64,
-    turns: BTreeSet<u64>,
+    numbers: BTreeSet<u64>,
 }
 
 /// Marks one change as pending until the guard is dropped.
-pub(crate) struct Turn {
+pub(crate) struct PendingChangeGuard {
     number: u64,
-    turns: Arc<Turns>,
+    changes: Arc<PendingChanges>,
 }
 
-impl Turns {
+impl PendingChanges {
     /// Registers a newly submitted change.
-    pub(crate) fn take(self: &Arc<Self>) -> Turn {
+    pub(crate) fn register(self: &Arc<Self>) -> PendingChangeGuard {
         let mut number = 0;
         self.0.send_modify(|waiting| {
             number = waiting.next;
             waiting.next += 1;
-            waiting.turns.insert(number);
+            waiting.numbers.insert(number);
         });
-        Turn { number, turns: Arc::clone(self) }
+        PendingChangeGuard { number, changes: Arc::clone(self) }
     }
 
     /// Waits until every change registered before this call has an outcome, or until the timeout passes.
-    pub(crate) async fn earlier_ones(&self, within: Duration) {
+    pub(crate) async fn wait_for_earlier(&self, within: Duration) {
         let now = self.0.borrow().next;
         let mut turns = self.0.subscribe();
         // The timeout is ignored: a change that takes longer has no quorum, so the query will fail as well.
         let _ =
-            timeout(within, turns.wait_for(|waiting| waiting.turns.first().is_none_or(|first| *first >= now))).await;
+            timeout(within, turns.wait_for(|waiting| waiting.numbers.first().is_none_or(|first| *first >= now))).await;
     }
 }
 
-impl Drop for Turn {
+impl Drop for PendingChangeGuard {
     fn drop(&mut self) {
-        self.turns.0.send_modify(|waiting| {
-            waiting.turns.remove(&self.number);
+        self.changes.0.send_modify(|waiting| {
+            waiting.numbers.remove(&self.number);
         });
     }
 }
@@ -59,17 +59,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_question_waits_for_earlier_changes_and_not_for_later_ones() {
-        let turns = Arc::new(Turns::default());
-        let (earlier, other) = (turns.take(), turns.take());
+        let turns = Arc::new(PendingChanges::default());
+        let (earlier, other) = (turns.register(), turns.register());
         drop(other);
-        let question = turns.earlier_ones(Duration::from_secs(9));
-        tokio::pin!(question);
-        assert!(timeout(Duration::from_secs(1), &mut question).await.is_err(), "the first is not settled");
-        let _later = turns.take();
+        let query = turns.wait_for_earlier(Duration::from_secs(9));
+        tokio::pin!(query);
+        assert!(timeout(Duration::from_secs(1), &mut query).await.is_err(), "the first is not settled");
+        let _later = turns.register();
         drop(earlier);
         let began = Instant::now();
-        question.await;
-        turns.earlier_ones(Duration::from_secs(3)).await;
+        query.await;
+        turns.wait_for_earlier(Duration::from_secs(3)).await;
         assert_eq!(began.elapsed(), Duration::from_secs(3), "the later one counts now, and is not waited for for ever");
     }
 }

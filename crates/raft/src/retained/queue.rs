@@ -2,14 +2,17 @@
 //! one batch at a time, and a batch is retried with the same number until its outcome is known.
 
 use crate::{
-    config::{BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, FORWARD_HOPS_MAX, PROPOSE_TRY, RETAINED_WAITING_MAX, RETRY_PAUSE},
+    config::{
+        BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, FORWARD_HOPS_MAX, PROPOSE_ATTEMPT_TIMEOUT, RETAINED_WAITING_MAX,
+        RETRY_DELAY,
+    },
     groups::Groups,
     payload,
-    retained::pending::Turn,
+    retained::pending::PendingChangeGuard,
     writes::{
         encoded_size::retained_bytes,
-        operations::propose_reply,
-        proposer::{ProposeAnswer, RetainedAnswer},
+        operations::encode_propose_reply,
+        proposer::{ProposeResult, RetainedProposeResult},
     },
 };
 use bytes::Bytes;
@@ -27,7 +30,7 @@ pub(crate) struct QueuedRetained {
     pub(crate) operation: RetainedOperation,
     pub(crate) reply: Option<oneshot::Sender<Result<(), RetainError>>>,
     /// Queries on this node wait until this guard is dropped.
-    pub(crate) turn: Option<Turn>,
+    pub(crate) pending_guard: Option<PendingChangeGuard>,
 }
 
 /// The queue of changes to retained messages for one partition.
@@ -65,7 +68,7 @@ impl RetainedQueue {
             waiting.extend(received.drain(..));
             // Drop unsent changes whose callers have stopped waiting, so that those changes are never applied.
             waiting.retain(|queued| queued.reply.as_ref().is_none_or(|reply| !reply.is_closed()));
-            let operations = batch_of(&waiting);
+            let operations = next_batch(&waiting);
             if operations.is_empty() {
                 continue;
             }
@@ -75,17 +78,17 @@ impl RetainedQueue {
             let outcomes = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
-                outcomes = self.settle(&batch) => outcomes,
+                outcomes = self.propose_with_retry(&batch) => outcomes,
             };
             for (queued, outcome) in waiting.drain(..count).zip(outcomes) {
-                answer(queued, outcome);
+                complete_change(queued, outcome);
             }
         }
         // Dropping the remaining reply channels tells their callers that this node has stopped serving.
     }
 
     /// Proposes the batch and retries until its outcomes are known. The caller cancels it when the incarnation ends.
-    async fn settle(&self, batch: &RetainedBatch) -> Vec<RetainedOutcome> {
+    async fn propose_with_retry(&self, batch: &RetainedBatch) -> Vec<RetainedOutcome> {
         let group = GroupId::partition(self.partition);
         let count = batch.operations.len();
         let Ok(encoded) = payload::encode(batch).map(Bytes::from) else {
@@ -93,67 +96,74 @@ impl RetainedQueue {
         };
         let mut target = None;
         loop {
-            let to = target.take().or_else(|| self.groups.whom_to_ask(group));
+            let to = target.take().or_else(|| self.groups.request_target(group));
             let answer = match to {
-                None => Err(ProposeAnswer::Unavailable),
+                None => Err(ProposeResult::Unavailable),
                 Some(to) => self.propose(to, batch, &encoded).await,
             };
             match answer {
                 Ok(outcomes) if outcomes.len() == count => {
-                    self.groups.note_leader(group, to);
+                    self.groups.set_leader_hint(group, to);
                     return outcomes;
                 }
-                Err(ProposeAnswer::Elsewhere(leader)) => {
-                    self.groups.note_leader(group, Some(leader));
+                Err(ProposeResult::Redirect(leader)) => {
+                    self.groups.set_leader_hint(group, Some(leader));
                     if to == Some(leader) {
-                        tokio::time::sleep(RETRY_PAUSE).await;
+                        tokio::time::sleep(RETRY_DELAY).await;
                     }
                     target = Some(leader);
                 }
                 _ => {
-                    self.groups.note_leader(group, None);
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    self.groups.set_leader_hint(group, None);
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
-    async fn propose(&self, to: NodeId, batch: &RetainedBatch, encoded: &Bytes) -> RetainedAnswer {
+    async fn propose(&self, to: NodeId, batch: &RetainedBatch, encoded: &Bytes) -> RetainedProposeResult {
         if to == self.groups.me() {
-            let hosted = self.groups.replica_of(self.partition).ok_or(ProposeAnswer::Unavailable)?;
-            let proposed = hosted.proposer.retain(batch.clone());
-            return tokio::time::timeout(PROPOSE_TRY, proposed).await.unwrap_or(Err(ProposeAnswer::Unavailable));
+            let hosted = self.groups.replica_of(self.partition).ok_or(ProposeResult::Unavailable)?;
+            let proposed = hosted.proposer.propose_retained(batch.clone());
+            return tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, proposed)
+                .await
+                .unwrap_or(Err(ProposeResult::Unavailable));
         }
         let request = Bytes::from(ProposeRequest { hops: FORWARD_HOPS_MAX, command: encoded.clone() }.encode_to_vec());
         let group = GroupId::partition(self.partition).0;
-        match self.groups.mesh().call(to, Kind::RetainedPropose as u32, group, 0, request, PROPOSE_TRY).await {
-            Ok(reply) => retained_answer(&reply),
-            Err(_) => Err(ProposeAnswer::Unavailable),
+        match self
+            .groups
+            .mesh()
+            .call(to, Kind::RetainedPropose as u32, group, 0, request, PROPOSE_ATTEMPT_TIMEOUT)
+            .await
+        {
+            Ok(reply) => decode_retained_reply(&reply),
+            Err(_) => Err(ProposeResult::Unavailable),
         }
     }
 }
 
-fn retained_answer(reply: &[u8]) -> RetainedAnswer {
+fn decode_retained_reply(reply: &[u8]) -> RetainedProposeResult {
     match ProposeReply::decode(reply).ok().and_then(|r| r.answer) {
-        Some(propose_reply::Answer::Outcomes(bytes)) => payload::decode(&bytes).map_err(|_| ProposeAnswer::Unavailable),
-        Some(propose_reply::Answer::LeaderHint(leader)) => Err(ProposeAnswer::Elsewhere(NodeId(leader))),
-        Some(propose_reply::Answer::Unavailable(_)) | None => Err(ProposeAnswer::Unavailable),
+        Some(propose_reply::Answer::Outcomes(bytes)) => payload::decode(&bytes).map_err(|_| ProposeResult::Unavailable),
+        Some(propose_reply::Answer::LeaderHint(leader)) => Err(ProposeResult::Redirect(NodeId(leader))),
+        Some(propose_reply::Answer::Unavailable(_)) | None => Err(ProposeResult::Unavailable),
     }
 }
 
 /// Encodes the result of a batch as the reply to a peer.
-pub(crate) fn retained_reply(answer: RetainedAnswer) -> ProposeReply {
+pub(crate) fn encode_retained_reply(answer: RetainedProposeResult) -> ProposeReply {
     match answer {
         Ok(outcomes) => match payload::encode(&outcomes) {
             Ok(bytes) => ProposeReply { answer: Some(propose_reply::Answer::Outcomes(Bytes::from(bytes))) },
-            Err(_) => propose_reply(ProposeAnswer::Unavailable),
+            Err(_) => encode_propose_reply(ProposeResult::Unavailable),
         },
-        Err(turned_away) => propose_reply(turned_away),
+        Err(turned_away) => encode_propose_reply(turned_away),
     }
 }
 
 /// Returns the operations from the front of the queue that fit in one batch.
-fn batch_of(waiting: &VecDeque<QueuedRetained>) -> Vec<RetainedOperation> {
+fn next_batch(waiting: &VecDeque<QueuedRetained>) -> Vec<RetainedOperation> {
     let mut bytes = 0;
     let mut operations = Vec::new();
     for queued in waiting.iter().take(BATCH_OPERATIONS_MAX) {
@@ -166,9 +176,9 @@ fn batch_of(waiting: &VecDeque<QueuedRetained>) -> Vec<RetainedOperation> {
     operations
 }
 
-fn answer(queued: QueuedRetained, outcome: RetainedOutcome) {
+fn complete_change(queued: QueuedRetained, outcome: RetainedOutcome) {
     let result = match outcome {
-        RetainedOutcome::Kept | RetainedOutcome::Cleared => Ok(()),
+        RetainedOutcome::Stored | RetainedOutcome::Cleared => Ok(()),
         RetainedOutcome::Refused(refusal) => {
             tracing::debug!(
                 topic = queued.operation.topic(),
@@ -180,7 +190,7 @@ fn answer(queued: QueuedRetained, outcome: RetainedOutcome) {
         }
         RetainedOutcome::Superseded => Err(RetainError::NotServing),
     };
-    drop(queued.turn);
+    drop(queued.pending_guard);
     if let Some(reply) = queued.reply {
         let _ = reply.send(result);
     }
@@ -192,26 +202,26 @@ mod tests {
 
     fn waiting(count: usize, topic_bytes: usize) -> VecDeque<QueuedRetained> {
         let clear = RetainedOperation::Clear { topic: "t".repeat(topic_bytes) };
-        (0..count).map(|_| QueuedRetained { operation: clear.clone(), reply: None, turn: None }).collect()
+        (0..count).map(|_| QueuedRetained { operation: clear.clone(), reply: None, pending_guard: None }).collect()
     }
 
     #[test]
     fn a_batch_is_bounded_by_count_and_by_bytes_and_holds_at_least_one() {
-        assert_eq!(batch_of(&waiting(BATCH_OPERATIONS_MAX * 2, 1)).len(), BATCH_OPERATIONS_MAX);
-        let large = batch_of(&waiting(BATCH_OPERATIONS_MAX, 64 * 1024));
+        assert_eq!(next_batch(&waiting(BATCH_OPERATIONS_MAX * 2, 1)).len(), BATCH_OPERATIONS_MAX);
+        let large = next_batch(&waiting(BATCH_OPERATIONS_MAX, 64 * 1024));
         assert!(!large.is_empty() && large.len() <= BATCH_BYTES_MAX / (64 * 1024) + 1, "{}", large.len());
-        assert_eq!(batch_of(&waiting(3, BATCH_BYTES_MAX)).len(), 1);
+        assert_eq!(next_batch(&waiting(3, BATCH_BYTES_MAX)).len(), 1);
     }
 
     #[test]
     fn an_answer_survives_the_wire() {
-        let answers: [RetainedAnswer; 3] = [
-            Ok(vec![RetainedOutcome::Kept, RetainedOutcome::Superseded]),
-            Err(ProposeAnswer::Elsewhere(NodeId(7))),
-            Err(ProposeAnswer::Unavailable),
+        let answers: [RetainedProposeResult; 3] = [
+            Ok(vec![RetainedOutcome::Stored, RetainedOutcome::Superseded]),
+            Err(ProposeResult::Redirect(NodeId(7))),
+            Err(ProposeResult::Unavailable),
         ];
         for answer in answers {
-            assert_eq!(retained_answer(&retained_reply(answer.clone()).encode_to_vec()), answer);
+            assert_eq!(decode_retained_reply(&encode_retained_reply(answer.clone()).encode_to_vec()), answer);
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Proposes changes of the cluster state to the cluster group's leader, from any node.
 
 use crate::{
-    config::{FORWARD_HOPS_MAX, PROPOSE_TRY, RETRY_PAUSE},
+    config::{FORWARD_HOPS_MAX, PROPOSE_ATTEMPT_TIMEOUT, RETRY_DELAY},
     groups::Groups,
-    payload::{self, CLUSTER_FORMAT_VERSION, FORMAT_VERSION_READ_BY_ALL, PayloadError, SECTIONS_FORMAT_VERSION},
-    replica::Replicated,
-    writes::proposer::{ProposeAnswer, write, write_in_term},
+    payload::{self, BASELINE_FORMAT_VERSION, CLUSTER_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION},
+    replica::ReplicatedState,
+    writes::proposer::{ProposeResult, write, write_in_term},
 };
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 pub struct ClusterClient {
     groups: Arc<Groups>,
     /// Each member's incarnation and newest readable format version, as reported to this node while it was the leader.
-    reads: Mutex<BTreeMap<NodeId, (Incarnation, u8)>>,
+    readable_formats: Mutex<BTreeMap<NodeId, (Incarnation, u8)>>,
 }
 
 /// The reason why a change has no known outcome.
@@ -33,26 +33,26 @@ pub enum ChangeError {
 }
 
 /// The result of one attempt to propose a change at one node.
-enum Tried {
+enum AttemptResult {
     Outcome(ClusterOutcome),
-    Elsewhere(NodeId),
+    Redirect(NodeId),
     Unavailable,
 }
 
 impl ClusterClient {
     pub(crate) fn new(groups: Arc<Groups>) -> Self {
-        ClusterClient { groups, reads: Mutex::default() }
+        ClusterClient { groups, readable_formats: Mutex::default() }
     }
 
     /// Records the newest format version that a member can read. `version` is 0 if the member does not report one.
-    pub fn member_reads(&self, member: Owner, version: u32) {
-        let version = u8::try_from(version).unwrap_or(u8::MAX).max(FORMAT_VERSION_READ_BY_ALL);
-        self.reads.lock().insert(member.node, (member.incarnation, version));
+    pub fn record_readable_format(&self, member: Owner, version: u32) {
+        let version = u8::try_from(version).unwrap_or(u8::MAX).max(BASELINE_FORMAT_VERSION);
+        self.readable_formats.lock().insert(member.node, (member.incarnation, version));
     }
 
     /// Returns whether all serving members can read this format version, or `None` while that depends on a member that
     /// has not reported yet.
-    fn is_read_by_all(&self, version: u8) -> Option<bool> {
+    fn is_readable_by_all(&self, version: u8) -> Option<bool> {
         let applied = self.groups.cluster().replica.read();
         if version <= applied.state.format_version_in_use() {
             return Some(true);
@@ -61,30 +61,30 @@ impl ClusterClient {
             return Some(false);
         }
         let others = applied.state.alive_incarnations().filter(|(node, _)| *node != self.groups.me());
-        is_read_by(others, version, &self.reads.lock())
+        is_readable_by(others, version, &self.readable_formats.lock())
     }
 
     /// Returns true if changes in this format version may be proposed: all serving members can read it, and it does not
     /// prevent a rollback that must remain possible.
     #[must_use]
-    pub fn writes(&self, version: u8) -> bool {
-        version <= self.groups.format_version_max() && self.is_read_by_all(version) == Some(true)
+    pub fn can_write_format(&self, version: u8) -> bool {
+        version <= self.groups.format_version_max() && self.is_readable_by_all(version) == Some(true)
     }
 
     /// Returns the newest format version that all serving members can read, based on their reports to this node while
     /// it was the leader.
     #[must_use]
-    pub fn read_by_all(&self) -> u8 {
-        let newer = (FORMAT_VERSION_READ_BY_ALL..=CLUSTER_FORMAT_VERSION).rev();
+    pub fn newest_common_format(&self) -> u8 {
+        let newer = (BASELINE_FORMAT_VERSION..=CLUSTER_FORMAT_VERSION).rev();
         newer
             .into_iter()
-            .find(|version| self.is_read_by_all(*version) == Some(true))
-            .unwrap_or(FORMAT_VERSION_READ_BY_ALL)
+            .find(|version| self.is_readable_by_all(*version) == Some(true))
+            .unwrap_or(BASELINE_FORMAT_VERSION)
     }
 
     /// Proposes a change and waits for its outcome. An attempt with an unknown outcome is retried until the deadline,
     /// which is safe because every change is idempotent or harmless when repeated.
-    pub fn change<'a>(
+    pub fn propose_change<'a>(
         &'a self,
         change: &'a ClusterChange,
         deadline: Duration,
@@ -93,16 +93,16 @@ impl ClusterClient {
             let until = Instant::now() + deadline;
             let mut target = None;
             while Instant::now() < until {
-                let to = target.take().or_else(|| self.groups.whom_to_ask(GroupId::CLUSTER));
+                let to = target.take().or_else(|| self.groups.request_target(GroupId::CLUSTER));
                 let tried = match to {
-                    None => Tried::Unavailable,
-                    Some(to) if to == self.groups.me() => self.propose_here(change.clone()).await,
-                    Some(to) => self.propose_there(to, change, until).await,
+                    None => AttemptResult::Unavailable,
+                    Some(to) if to == self.groups.me() => self.propose_local(change.clone()).await,
+                    Some(to) => self.propose_remote(to, change, until).await,
                 };
                 match tried {
-                    Tried::Outcome(outcome) => return Ok(outcome),
-                    Tried::Elsewhere(leader) if Some(leader) != to => target = Some(leader),
-                    Tried::Elsewhere(_) | Tried::Unavailable => tokio::time::sleep(RETRY_PAUSE).await,
+                    AttemptResult::Outcome(outcome) => return Ok(outcome),
+                    AttemptResult::Redirect(leader) if Some(leader) != to => target = Some(leader),
+                    AttemptResult::Redirect(_) | AttemptResult::Unavailable => tokio::time::sleep(RETRY_DELAY).await,
                 }
             }
             Err(ChangeError::Unavailable)
@@ -111,7 +111,7 @@ impl ClusterClient {
 
     /// Proposes a change only if this node is the leader in exactly this Raft term. Fails if it is not, or if no quorum
     /// responds in time.
-    pub fn change_in_term(
+    pub fn propose_in_term(
         &self,
         change: ClusterChange,
         term: u64,
@@ -127,58 +127,58 @@ impl ClusterClient {
         })
     }
 
-    async fn propose_here(&self, change: ClusterChange) -> Tried {
+    async fn propose_local(&self, change: ClusterChange) -> AttemptResult {
         let group = self.groups.cluster();
         if !group.handle.is_leader() {
             return match group.handle.leader() {
-                Some(leader) if leader != self.groups.me() => Tried::Elsewhere(leader),
-                _ => Tried::Unavailable,
+                Some(leader) if leader != self.groups.me() => AttemptResult::Redirect(leader),
+                _ => AttemptResult::Unavailable,
             };
         }
         if change.format_version() > self.groups.format_version_max() {
-            return Tried::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers));
+            return AttemptResult::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers));
         }
-        match self.is_read_by_all(change.format_version()) {
+        match self.is_readable_by_all(change.format_version()) {
             // The proposer of this change has already checked with every member.
             _ if matches!(change, ClusterChange::AdoptFormat { .. }) => {}
             Some(true) => {}
-            Some(false) => return Tried::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers)),
-            None => return Tried::Unavailable,
+            Some(false) => return AttemptResult::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers)),
+            None => return AttemptResult::Unavailable,
         }
         let at = group.replica.now();
-        let Ok(bytes) = encode_command(ClusterCommand { at, change }) else { return Tried::Unavailable };
-        match tokio::time::timeout(PROPOSE_TRY, write(&group.handle, bytes)).await {
-            Ok(Ok(reply)) => decode_outcome(&reply).map_or(Tried::Unavailable, Tried::Outcome),
-            Ok(Err(ProposeAnswer::Elsewhere(leader))) => Tried::Elsewhere(leader),
-            Ok(Err(_)) | Err(_) => Tried::Unavailable,
+        let Ok(bytes) = encode_command(ClusterCommand { at, change }) else { return AttemptResult::Unavailable };
+        match tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, write(&group.handle, bytes)).await {
+            Ok(Ok(reply)) => decode_outcome(&reply).map_or(AttemptResult::Unavailable, AttemptResult::Outcome),
+            Ok(Err(ProposeResult::Redirect(leader))) => AttemptResult::Redirect(leader),
+            Ok(Err(_)) | Err(_) => AttemptResult::Unavailable,
         }
     }
 
-    async fn propose_there(&self, to: NodeId, change: &ClusterChange, until: Instant) -> Tried {
-        let Ok(bytes) = payload::encode_as(change.format_version(), change) else { return Tried::Unavailable };
+    async fn propose_remote(&self, to: NodeId, change: &ClusterChange, until: Instant) -> AttemptResult {
+        let Ok(bytes) = payload::encode_as(change.format_version(), change) else { return AttemptResult::Unavailable };
         let request =
             Bytes::from(ProposeRequest { hops: FORWARD_HOPS_MAX, command: Bytes::from(bytes) }.encode_to_vec());
-        let within = until.saturating_duration_since(Instant::now()).min(PROPOSE_TRY);
+        let within = until.saturating_duration_since(Instant::now()).min(PROPOSE_ATTEMPT_TIMEOUT);
         let reply = self.groups.mesh().call(to, Kind::ClusterPropose as u32, 0, 0, request, within).await;
         match reply.ok().and_then(|bytes| ProposeReply::decode(bytes).ok()).and_then(|r| r.answer) {
             Some(propose_reply::Answer::Outcomes(bytes)) => {
-                decode_outcome(&bytes).map_or(Tried::Unavailable, Tried::Outcome)
+                decode_outcome(&bytes).map_or(AttemptResult::Unavailable, AttemptResult::Outcome)
             }
-            Some(propose_reply::Answer::LeaderHint(leader)) => Tried::Elsewhere(NodeId(leader)),
-            Some(propose_reply::Answer::Unavailable(_)) | None => Tried::Unavailable,
+            Some(propose_reply::Answer::LeaderHint(leader)) => AttemptResult::Redirect(NodeId(leader)),
+            Some(propose_reply::Answer::Unavailable(_)) | None => AttemptResult::Unavailable,
         }
     }
 
     /// Handles a proposal from a peer. A node that is not the leader returns the leader's id instead of forwarding, so
     /// a proposal cannot loop between nodes.
-    pub(crate) async fn answer_peer(&self, request: &ProposeRequest) -> Result<ProposeReply, String> {
+    pub(crate) async fn handle_peer_request(&self, request: &ProposeRequest) -> Result<ProposeReply, String> {
         let change = payload::decode_up_to(CLUSTER_FORMAT_VERSION, &request.command).map_err(|e| e.to_string())?;
-        let answer = match self.propose_here(change).await {
-            Tried::Outcome(outcome) => propose_reply::Answer::Outcomes(Bytes::from(
+        let answer = match self.propose_local(change).await {
+            AttemptResult::Outcome(outcome) => propose_reply::Answer::Outcomes(Bytes::from(
                 ClusterState::encode_outcome(&outcome).map_err(|e| e.to_string())?,
             )),
-            Tried::Elsewhere(leader) => propose_reply::Answer::LeaderHint(leader.0),
-            Tried::Unavailable => propose_reply::Answer::Unavailable(String::new()),
+            AttemptResult::Redirect(leader) => propose_reply::Answer::LeaderHint(leader.0),
+            AttemptResult::Unavailable => propose_reply::Answer::Unavailable(String::new()),
         };
         Ok(ProposeReply { answer: Some(answer) })
     }
@@ -187,12 +187,12 @@ impl ClusterClient {
 /// Returns whether all `members` can read this format version, or `None` while that depends on a missing report.
 /// Offline members are not included: one that cannot read the change stops when it reaches it and reports that it must
 /// be upgraded.
-fn is_read_by(
+fn is_readable_by(
     members: impl Iterator<Item = (NodeId, Incarnation)>,
     version: u8,
     reads: &BTreeMap<NodeId, (Incarnation, u8)>,
 ) -> Option<bool> {
-    if version <= FORMAT_VERSION_READ_BY_ALL {
+    if version <= BASELINE_FORMAT_VERSION {
         return Some(true);
     }
     let reported = |(node, incarnation)| reads.get(&node).filter(|(of, _)| *of == incarnation).map(|(_, known)| *known);
@@ -219,7 +219,7 @@ mod tests {
     fn a_change_waits_until_all_who_serve_have_reported_that_they_read_it() {
         let (first, second) = ((NodeId(1), Incarnation(4)), (NodeId(2), Incarnation(7)));
         let asked = |version, reads: &[(NodeId, (Incarnation, u8))]| {
-            is_read_by([first, second].into_iter(), version, &reads.iter().copied().collect())
+            is_readable_by([first, second].into_iter(), version, &reads.iter().copied().collect())
         };
         let reported = |(node, incarnation): (NodeId, Incarnation), version| (node, (incarnation, version));
         assert_eq!(asked(2, &[]), Some(true), "every release reads it");
@@ -229,6 +229,6 @@ mod tests {
         // What an earlier process said does not count: its program may have been replaced.
         let before = (second.0, Incarnation(6));
         assert_eq!(asked(3, &[reported(first, 3), reported(before, 3)]), None);
-        assert_eq!(is_read_by(std::iter::empty(), 9, &BTreeMap::new()), Some(true), "nobody serves");
+        assert_eq!(is_readable_by(std::iter::empty(), 9, &BTreeMap::new()), Some(true), "nobody serves");
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn claim_bytes(details: &ClaimDetails) -> usize {
 /// Returns an upper bound on the encoded size of a change to a retained message.
 pub(crate) fn retained_bytes(operation: &RetainedOperation) -> usize {
     match operation {
-        RetainedOperation::Keep(message) => message_bytes(message),
+        RetainedOperation::Store(message) => message_bytes(message),
         RetainedOperation::Clear { topic } => FIXED_BYTES + topic.len(),
     }
 }
@@ -50,7 +50,7 @@ pub(crate) fn message_bytes(message: &Message) -> usize {
 /// Returns the smallest possible claim.
 #[cfg(test)]
 #[allow(clippy::expect_used)]
-pub(crate) fn bare_claim() -> ClaimDetails {
+pub(crate) fn minimal_claim() -> ClaimDetails {
     ClaimDetails {
         client_id: rollcall_types::ClientId::new("a").expect("an id"),
         username: String::new(),

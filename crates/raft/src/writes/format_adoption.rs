@@ -5,7 +5,7 @@
 //! or has just bootstrapped its cluster sends none but still holds replicas.
 
 use crate::{
-    config::{PROPOSE_TRY, RETRY_PAUSE},
+    config::{PROPOSE_ATTEMPT_TIMEOUT, RETRY_DELAY},
     groups::Groups,
     payload::{CLUSTER_FORMAT_VERSION, INBOX_FORMAT_VERSION},
     reads::term_check,
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 /// The maximum wait for a member that has never served clients. Such a member has nothing to roll back to, and must not
 /// prevent a new cluster from serving.
-const NEWCOMER_AWAITED: Duration = Duration::from_secs(2);
+const NEW_MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between two attempts by the cluster group's leader.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
@@ -29,11 +29,11 @@ const VERSIONS: [u8; 2] = [INBOX_FORMAT_VERSION, CLUSTER_FORMAT_VERSION];
 
 /// The reason why a format could not be adopted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-enum NotAdopted {
+enum AdoptionError {
     #[error("node {0} runs an earlier release, or has cluster.keep_way_back set")]
-    Unwilling(NodeId),
+    FormatNotSupported(NodeId),
     #[error("node {0} does not respond; start it, or remove it from the cluster")]
-    Absent(NodeId),
+    Unreachable(NodeId),
     #[error("the cluster group has not committed the change")]
     Uncommitted,
 }
@@ -43,7 +43,7 @@ pub(crate) async fn run(groups: Arc<Groups>, cluster: Arc<ClusterClient>) {
     for version in VERSIONS {
         tokio::select! {
             biased;
-            () = until_adopted(&groups, version) => {}
+            () = wait_until_adopted(&groups, version) => {}
             () = propose_while_leader(&groups, &cluster, version) => {}
         }
     }
@@ -53,7 +53,7 @@ pub(crate) async fn run(groups: Arc<Groups>, cluster: Arc<ClusterClient>) {
 pub(crate) async fn attempt_all(groups: &Groups, cluster: &ClusterClient) {
     for version in VERSIONS {
         if let Err(why) = attempt(groups, cluster, version).await {
-            return log(version, &why);
+            return log_not_adopted(version, &why);
         }
     }
 }
@@ -62,84 +62,85 @@ async fn propose_while_leader(groups: &Groups, cluster: &ClusterClient, version:
     let mut logged = None;
     loop {
         tokio::time::sleep(ATTEMPT_INTERVAL).await;
-        let is_formed = groups.cluster().replica.read().state.facts().is_some();
+        let is_formed = groups.cluster().replica.read().state.settings().is_some();
         if is_formed
             && groups.cluster().handle.is_leader()
             && let Err(why) = attempt(groups, cluster, version).await
             && logged.as_ref() != Some(&why)
         {
-            log(version, &why);
+            log_not_adopted(version, &why);
             logged = Some(why);
         }
     }
 }
 
-fn log(version: u8, why: &NotAdopted) {
+fn log_not_adopted(version: u8, why: &AdoptionError) {
     match version {
         INBOX_FORMAT_VERSION => tracing::info!(%why, "persistent sessions are not replicated yet"),
         _ => tracing::info!(%why, version, "the newest stored format is not in use yet"),
     }
 }
 
-async fn until_adopted(groups: &Groups, version: u8) {
+async fn wait_until_adopted(groups: &Groups, version: u8) {
     match version {
-        INBOX_FORMAT_VERSION => groups.until_inboxes_founded().await,
+        INBOX_FORMAT_VERSION => groups.until_inboxes_bootstrapped().await,
         _ => groups.until_format_adopted(version).await,
     }
 }
 
 /// Makes one attempt to adopt a format. Succeeds once this node has applied the change, regardless of which node
 /// proposed it.
-async fn attempt(groups: &Groups, cluster: &ClusterClient, version: u8) -> Result<(), NotAdopted> {
+async fn attempt(groups: &Groups, cluster: &ClusterClient, version: u8) -> Result<(), AdoptionError> {
     tokio::select! {
         biased;
-        () = until_adopted(groups, version) => Ok(()),
+        () = wait_until_adopted(groups, version) => Ok(()),
         why = propose(groups, cluster, version) => Err(why),
-        () = tokio::time::sleep(ATTEMPT_TIMEOUT) => Err(NotAdopted::Uncommitted),
+        () = tokio::time::sleep(ATTEMPT_TIMEOUT) => Err(AdoptionError::Uncommitted),
     }
 }
 
 /// Queries the members and proposes the format in a loop. Returns only when either step fails.
-async fn propose(groups: &Groups, cluster: &ClusterClient, version: u8) -> NotAdopted {
+async fn propose(groups: &Groups, cluster: &ClusterClient, version: u8) -> AdoptionError {
     if groups.format_version_max() < version {
-        return NotAdopted::Unwilling(groups.me());
+        return AdoptionError::FormatNotSupported(groups.me());
     }
     let (begun, no_terms) = (Instant::now(), BTreeMap::new());
     loop {
         let members = groups.cluster().replica.read().state.members().clone();
         let others = || members.iter().filter(|(node, _)| **node != groups.me());
-        let replies = join_all(others().map(|(node, _)| term_check::ask(groups, *node, &no_terms))).await;
+        let replies =
+            join_all(others().map(|(node, _)| term_check::request_saved_terms(groups, *node, &no_terms))).await;
         let mut is_complete = true;
         for ((_, member), (node, reply)) in others().zip(replies) {
-            match agrees(node, member, version, reply.map(|reply| reply.writes)) {
+            match check_agreement(node, member, version, reply.map(|reply| reply.writes)) {
                 Ok(agrees) => is_complete &= agrees,
                 Err(why) => return why,
             }
         }
-        if is_complete || begun.elapsed() >= NEWCOMER_AWAITED {
+        if is_complete || begun.elapsed() >= NEW_MEMBER_TIMEOUT {
             let asked = members.keys().copied().collect();
             let change = match version {
                 INBOX_FORMAT_VERSION => ClusterChange::FoundInboxes { asked },
                 _ => ClusterChange::AdoptFormat { version, asked },
             };
-            match cluster.change(&change, PROPOSE_TRY).await {
-                Ok(ClusterOutcome::Refused(_)) => return NotAdopted::Uncommitted,
+            match cluster.propose_change(&change, PROPOSE_ATTEMPT_TIMEOUT).await {
+                Ok(ClusterOutcome::Refused(_)) => return AdoptionError::Uncommitted,
                 // Wait for the entry to be applied on this node, which ends the attempt.
                 Ok(_) | Err(_) => tokio::time::sleep(ATTEMPT_INTERVAL).await,
             }
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 /// Checks whether a member agrees to `version`. `writes` is the newest format that it can write, or `None` if it did
 /// not respond. Returns `Ok(false)` for a member that may still be starting.
-fn agrees(node: NodeId, member: &Member, version: u8, writes: Option<u32>) -> Result<bool, NotAdopted> {
+fn check_agreement(node: NodeId, member: &Member, version: u8, writes: Option<u32>) -> Result<bool, AdoptionError> {
     match writes {
-        Some(writes) if writes < version.into() => Err(NotAdopted::Unwilling(node)),
+        Some(writes) if writes < version.into() => Err(AdoptionError::FormatNotSupported(node)),
         Some(_) => Ok(true),
         None if member.leaving => Ok(true),
         None if member.incarnation == Incarnation(0) => Ok(false),
-        None => Err(NotAdopted::Absent(node)),
+        None => Err(AdoptionError::Unreachable(node)),
     }
 }

@@ -4,12 +4,13 @@
 
 use crate::{
     config::{
-        BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, FORWARD_HOPS_MAX, OPERATIONS_WAITING_MAX, PROPOSE_TRY, RETRY_PAUSE,
+        BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, FORWARD_HOPS_MAX, OPERATIONS_WAITING_MAX, PROPOSE_ATTEMPT_TIMEOUT,
+        RETRY_DELAY,
     },
     groups::Groups,
     payload::{self, COMMAND_FORMAT_VERSION},
     replica::partition::version_of_outcomes,
-    writes::{encoded_size::operation_bytes, proposer::ProposeAnswer},
+    writes::{encoded_size::operation_bytes, proposer::ProposeResult},
 };
 use bytes::Bytes;
 use prost::Message as _;
@@ -30,37 +31,37 @@ use tracing::{Instrument as _, Span};
 
 /// The first format version in which a claim can guard the session of a disconnected client, and a session's expiry can
 /// change.
-pub(crate) const GUARDED_CLAIMS: u8 = 3;
+pub(crate) const GUARDED_CLAIMS_VERSION: u8 = 3;
 
 type ClaimOperation = fn(Box<ClaimDetails>) -> Operation;
 
 /// Counts this incarnation's pending operations over all partitions.
 #[derive(Default)]
-pub(crate) struct Outstanding {
+pub(crate) struct OutstandingOperations {
     count: AtomicUsize,
-    none: Notify,
+    idle: Notify,
 }
 
-impl Outstanding {
+impl OutstandingOperations {
     pub(crate) fn add(&self) {
         self.count.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Reverts [`Self::add`] for an operation that could not be queued.
-    pub(crate) fn give_up(&self) {
-        self.done(1);
+    pub(crate) fn undo_add(&self) {
+        self.record_completed(1);
     }
 
-    fn done(&self, n: usize) {
+    fn record_completed(&self, n: usize) {
         if n > 0 && self.count.fetch_sub(n, Ordering::SeqCst) == n {
-            self.none.notify_waiters();
+            self.idle.notify_waiters();
         }
     }
 
     /// Waits until no operations are pending.
-    pub(crate) async fn none(&self) {
+    pub(crate) async fn wait_until_idle(&self) {
         loop {
-            let notified = self.none.notified();
+            let notified = self.idle.notified();
             if self.count.load(Ordering::SeqCst) == 0 {
                 return;
             }
@@ -70,7 +71,7 @@ impl Outstanding {
 }
 
 /// A queued operation and the channel to its caller.
-pub(crate) enum Queued {
+pub(crate) enum QueuedOperation {
     /// Includes the tracing span of the CONNECT, if it is traced.
     Claim(Box<ClaimDetails>, oneshot::Sender<Result<ClaimGranted, ClaimError>>, Span),
     Release {
@@ -99,21 +100,21 @@ pub(crate) struct OperationQueue {
     pub(crate) partition: PartitionId,
     pub(crate) owner: Owner,
     pub(crate) groups: Arc<Groups>,
-    pub(crate) outstanding: Arc<Outstanding>,
+    pub(crate) outstanding: Arc<OutstandingOperations>,
     pub(crate) stop: CancellationToken,
 }
 
 impl OperationQueue {
     /// Returns the queue's sender and a task that the caller must run.
-    pub(crate) fn open(self) -> (mpsc::Sender<Queued>, impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn open(self) -> (mpsc::Sender<QueuedOperation>, impl Future<Output = ()> + Send + 'static) {
         let (sender, queue) = mpsc::channel(OPERATIONS_WAITING_MAX);
         (sender, self.run(queue))
     }
 
-    async fn run(self, mut queue: mpsc::Receiver<Queued>) {
+    async fn run(self, mut queue: mpsc::Receiver<QueuedOperation>) {
         let mut next = 1;
-        let mut waiting: VecDeque<Queued> = VecDeque::new();
-        let mut received: Vec<Queued> = Vec::new();
+        let mut waiting: VecDeque<QueuedOperation> = VecDeque::new();
+        let mut received: Vec<QueuedOperation> = Vec::new();
         loop {
             let room = BATCH_OPERATIONS_MAX.saturating_sub(waiting.len());
             if waiting.is_empty() {
@@ -129,22 +130,22 @@ impl OperationQueue {
                 received.push(more);
             }
             waiting.extend(received.drain(..));
-            let operations = batch_of(&waiting, self.claim_operation());
+            let operations = next_batch(&waiting, self.claim_operation());
             let count = operations.len();
             let batch = Batch { owner: self.owner, first: OperationNumber(next), operations };
             let mutant_since = Mutant::RetryUnderNewNumber.is_on().then(tokio::time::Instant::now);
             let outcomes = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
-                outcomes = self.settle(&batch).instrument(self.span(&waiting, count)) => outcomes,
+                outcomes = self.propose_with_retry(&batch).instrument(self.span(&waiting, count)) => outcomes,
             };
             next += count as u64;
-            if mutant_since.is_some_and(|since| since.elapsed() >= PROPOSE_TRY) {
+            if mutant_since.is_some_and(|since| since.elapsed() >= PROPOSE_ATTEMPT_TIMEOUT) {
                 continue;
             }
             let mut behind = Vec::new();
             for (queued, outcome) in waiting.drain(..count).zip(outcomes) {
-                if let Some(release) = answer(queued, outcome) {
+                if let Some(release) = complete_operation(queued, outcome) {
                     self.outstanding.add();
                     behind.push(release);
                 }
@@ -153,23 +154,23 @@ impl OperationQueue {
             for release in behind.into_iter().rev() {
                 waiting.push_front(release);
             }
-            self.outstanding.done(count);
+            self.outstanding.record_completed(count);
         }
         queue.close();
         let mut left = waiting.len();
-        waiting.into_iter().for_each(refuse);
+        waiting.into_iter().for_each(reject_not_serving);
         while let Ok(queued) = queue.try_recv() {
             left += 1;
-            refuse(queued);
+            reject_not_serving(queued);
         }
-        self.outstanding.done(left);
+        self.outstanding.record_completed(left);
     }
 
     /// Returns the newest kind of claim that the cluster supports.
     fn claim_operation(&self) -> ClaimOperation {
-        if self.groups.inboxes_founded() {
+        if self.groups.inboxes_bootstrapped() {
             Operation::SessionClaim
-        } else if self.groups.writes(GUARDED_CLAIMS) {
+        } else if self.groups.can_write_format(GUARDED_CLAIMS_VERSION) {
             Operation::GuardedClaim
         } else {
             Operation::Claim
@@ -177,19 +178,19 @@ impl OperationQueue {
     }
 
     /// Returns a tracing span for the batch, if a CONNECT in it is traced.
-    fn span(&self, waiting: &VecDeque<Queued>, count: usize) -> Span {
+    fn span(&self, waiting: &VecDeque<QueuedOperation>, count: usize) -> Span {
         let of_claims = waiting.iter().take(count).filter_map(|queued| match queued {
-            Queued::Claim(_, _, span) => Some(span),
+            QueuedOperation::Claim(_, _, span) => Some(span),
             _ => None,
         });
-        trace::shared(of_claims, |first| {
+        trace::batch_span(of_claims, |first| {
             let partition = self.partition.0;
             tracing::info_span!(target: trace::TRACE, parent: first, "claim", partition, operations = count)
         })
     }
 
     /// Proposes the batch and retries until its outcomes are known. The caller cancels it when the incarnation ends.
-    async fn settle(&self, batch: &Batch) -> Vec<Outcome> {
+    async fn propose_with_retry(&self, batch: &Batch) -> Vec<Outcome> {
         let group = GroupId::partition(self.partition);
         let encoded = match payload::encode_as(batch.format_version(), batch) {
             Ok(bytes) => Bytes::from(bytes),
@@ -200,104 +201,104 @@ impl OperationQueue {
         };
         let mut target = None;
         loop {
-            let to = target.take().or_else(|| self.groups.whom_to_ask(group));
+            let to = target.take().or_else(|| self.groups.request_target(group));
             let answer = match to {
-                None => ProposeAnswer::Unavailable,
+                None => ProposeResult::Unavailable,
                 Some(to) => self.propose(to, batch, &encoded).await,
             };
             match answer {
-                ProposeAnswer::Outcomes(outcomes) if outcomes.len() == batch.operations.len() => {
-                    self.groups.note_leader(group, to);
+                ProposeResult::Outcomes(outcomes) if outcomes.len() == batch.operations.len() => {
+                    self.groups.set_leader_hint(group, to);
                     return outcomes;
                 }
-                ProposeAnswer::Outcomes(outcomes) => {
+                ProposeResult::Outcomes(outcomes) => {
                     // The state machine rejected the rest of the batch because of a numbering gap or a fence. Those
                     // operations will never be applied.
                     let mut all = outcomes;
                     all.resize(batch.operations.len(), Outcome::Refused(Refusal::Fenced));
                     return all;
                 }
-                ProposeAnswer::Elsewhere(leader) => {
-                    self.groups.note_leader(group, Some(leader));
+                ProposeResult::Redirect(leader) => {
+                    self.groups.set_leader_hint(group, Some(leader));
                     if to == Some(leader) {
-                        tokio::time::sleep(RETRY_PAUSE).await;
+                        tokio::time::sleep(RETRY_DELAY).await;
                     }
                     target = Some(leader);
                 }
-                ProposeAnswer::Unavailable => {
-                    self.groups.note_leader(group, None);
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                ProposeResult::Unavailable => {
+                    self.groups.set_leader_hint(group, None);
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
-    async fn propose(&self, to: NodeId, batch: &Batch, encoded: &Bytes) -> ProposeAnswer {
+    async fn propose(&self, to: NodeId, batch: &Batch, encoded: &Bytes) -> ProposeResult {
         if to == self.groups.me() {
-            let Some(hosted) = self.groups.replica_of(self.partition) else { return ProposeAnswer::Unavailable };
+            let Some(hosted) = self.groups.replica_of(self.partition) else { return ProposeResult::Unavailable };
             let proposed = hosted.proposer.propose(batch.clone());
-            return tokio::time::timeout(PROPOSE_TRY, proposed).await.unwrap_or(ProposeAnswer::Unavailable);
+            return tokio::time::timeout(PROPOSE_ATTEMPT_TIMEOUT, proposed).await.unwrap_or(ProposeResult::Unavailable);
         }
         let request = Bytes::from(ProposeRequest { hops: FORWARD_HOPS_MAX, command: encoded.clone() }.encode_to_vec());
         let group = GroupId::partition(self.partition).0;
-        match self.groups.mesh().call(to, Kind::Propose as u32, group, 0, request, PROPOSE_TRY).await {
-            Ok(reply) => propose_answer(&reply),
-            Err(_) => ProposeAnswer::Unavailable,
+        match self.groups.mesh().call(to, Kind::Propose as u32, group, 0, request, PROPOSE_ATTEMPT_TIMEOUT).await {
+            Ok(reply) => decode_propose_reply(&reply),
+            Err(_) => ProposeResult::Unavailable,
         }
     }
 }
 
-fn propose_answer(reply: &[u8]) -> ProposeAnswer {
+fn decode_propose_reply(reply: &[u8]) -> ProposeResult {
     match ProposeReply::decode(reply).ok().and_then(|r| r.answer) {
         Some(propose_reply::Answer::Outcomes(bytes)) => {
             let outcomes = payload::decode_up_to(COMMAND_FORMAT_VERSION, &bytes);
-            outcomes.map_or(ProposeAnswer::Unavailable, ProposeAnswer::Outcomes)
+            outcomes.map_or(ProposeResult::Unavailable, ProposeResult::Outcomes)
         }
-        Some(propose_reply::Answer::LeaderHint(leader)) => ProposeAnswer::Elsewhere(NodeId(leader)),
-        Some(propose_reply::Answer::Unavailable(_)) | None => ProposeAnswer::Unavailable,
+        Some(propose_reply::Answer::LeaderHint(leader)) => ProposeResult::Redirect(NodeId(leader)),
+        Some(propose_reply::Answer::Unavailable(_)) | None => ProposeResult::Unavailable,
     }
 }
 
 /// Encodes the result of a proposal as the reply to a peer.
-pub(crate) fn propose_reply(answer: ProposeAnswer) -> ProposeReply {
+pub(crate) fn encode_propose_reply(answer: ProposeResult) -> ProposeReply {
     let unavailable = || propose_reply::Answer::Unavailable(String::new());
     let answer = match answer {
-        ProposeAnswer::Outcomes(outcomes) => match payload::encode_as(version_of_outcomes(&outcomes), &outcomes) {
+        ProposeResult::Outcomes(outcomes) => match payload::encode_as(version_of_outcomes(&outcomes), &outcomes) {
             Ok(bytes) => propose_reply::Answer::Outcomes(Bytes::from(bytes)),
             Err(_) => unavailable(),
         },
-        ProposeAnswer::Elsewhere(leader) => propose_reply::Answer::LeaderHint(leader.0),
-        ProposeAnswer::Unavailable => unavailable(),
+        ProposeResult::Redirect(leader) => propose_reply::Answer::LeaderHint(leader.0),
+        ProposeResult::Unavailable => unavailable(),
     };
     ProposeReply { answer: Some(answer) }
 }
 
 /// Returns the operations from the front of the queue that fit in one batch.
-fn batch_of(waiting: &VecDeque<Queued>, claim: ClaimOperation) -> Vec<Operation> {
+fn next_batch(waiting: &VecDeque<QueuedOperation>, claim: ClaimOperation) -> Vec<Operation> {
     let mut bytes = 0;
     let mut operations = Vec::new();
     for queued in waiting.iter().take(BATCH_OPERATIONS_MAX) {
         if bytes >= BATCH_BYTES_MAX {
             break;
         }
-        let operation = operation(queued, claim);
+        let operation = to_operation(queued, claim);
         bytes += operation_bytes(&operation);
         operations.push(operation);
     }
     operations
 }
 
-fn operation(queued: &Queued, claim: ClaimOperation) -> Operation {
+fn to_operation(queued: &QueuedOperation, claim: ClaimOperation) -> Operation {
     match queued {
-        Queued::Claim(details, ..) => claim(details.clone()),
-        Queued::Release { client_id, epoch, reason, .. } => {
+        QueuedOperation::Claim(details, ..) => claim(details.clone()),
+        QueuedOperation::Release { client_id, epoch, reason, .. } => {
             Operation::Release { client_id: client_id.clone(), epoch: *epoch, reason: *reason }
         }
-        Queued::Kick(client_id, _) => Operation::Kick { client_id: client_id.clone(), epoch: None },
-        Queued::KeepAlive { client_id, epoch, keep_alive_s, .. } => {
+        QueuedOperation::Kick(client_id, _) => Operation::Kick { client_id: client_id.clone(), epoch: None },
+        QueuedOperation::KeepAlive { client_id, epoch, keep_alive_s, .. } => {
             Operation::ChangeKeepAlive { client_id: client_id.clone(), epoch: *epoch, keep_alive_s: *keep_alive_s }
         }
-        Queued::SessionExpiry { client_id, epoch, session_expiry_s, .. } => Operation::ChangeSessionExpiry {
+        QueuedOperation::SessionExpiry { client_id, epoch, session_expiry_s, .. } => Operation::ChangeSessionExpiry {
             client_id: client_id.clone(),
             epoch: *epoch,
             session_expiry_s: *session_expiry_s,
@@ -307,9 +308,9 @@ fn operation(queued: &Queued, claim: ClaimOperation) -> Operation {
 
 /// Sends the outcome to the caller. If a claim was granted but its caller has stopped waiting, returns a release for
 /// that claim.
-fn answer(queued: Queued, outcome: Outcome) -> Option<Queued> {
+fn complete_operation(queued: QueuedOperation, outcome: Outcome) -> Option<QueuedOperation> {
     match queued {
-        Queued::Claim(details, reply, _) => {
+        QueuedOperation::Claim(details, reply, _) => {
             let result = match outcome {
                 Outcome::Claimed { epoch, displaced } => Ok(ClaimGranted { epoch, displaced, session: None }),
                 Outcome::SessionClaimed { epoch, displaced, session } => {
@@ -322,7 +323,7 @@ fn answer(queued: Queued, outcome: Outcome) -> Option<Queued> {
                 Outcome::Refused(Refusal::Fenced | Refusal::Gap { .. }) => Err(ClaimError::NotServing),
             };
             match reply.send(result) {
-                Err(Ok(granted)) => Some(Queued::Release {
+                Err(Ok(granted)) => Some(QueuedOperation::Release {
                     client_id: details.client_id,
                     epoch: granted.epoch,
                     reason: DisconnectReason::ConnectionLost,
@@ -331,11 +332,11 @@ fn answer(queued: Queued, outcome: Outcome) -> Option<Queued> {
                 _ => None,
             }
         }
-        Queued::Release { reply, .. } | Queued::Kick(_, reply) => {
+        QueuedOperation::Release { reply, .. } | QueuedOperation::Kick(_, reply) => {
             let _ = reply.send(Ok(matches!(outcome, Outcome::Ended { .. })));
             None
         }
-        Queued::KeepAlive { reply, .. } | Queued::SessionExpiry { reply, .. } => {
+        QueuedOperation::KeepAlive { reply, .. } | QueuedOperation::SessionExpiry { reply, .. } => {
             let _ = reply.send(match outcome {
                 Outcome::Refused(_) => Err(ClaimError::NotServing),
                 outcome => Ok(outcome == Outcome::Changed),
@@ -345,15 +346,15 @@ fn answer(queued: Queued, outcome: Outcome) -> Option<Queued> {
     }
 }
 
-fn refuse(queued: Queued) {
+fn reject_not_serving(queued: QueuedOperation) {
     match queued {
-        Queued::Claim(_, reply, _) => {
+        QueuedOperation::Claim(_, reply, _) => {
             let _ = reply.send(Err(ClaimError::NotServing));
         }
-        Queued::Kick(_, reply)
-        | Queued::Release { reply, .. }
-        | Queued::KeepAlive { reply, .. }
-        | Queued::SessionExpiry { reply, .. } => {
+        QueuedOperation::Kick(_, reply)
+        | QueuedOperation::Release { reply, .. }
+        | QueuedOperation::KeepAlive { reply, .. }
+        | QueuedOperation::SessionExpiry { reply, .. } => {
             let _ = reply.send(Err(ClaimError::NotServing));
         }
     }
@@ -366,7 +367,7 @@ mod tests {
     use super::*;
     use rollcall_types::{Message, MessageProperties, Protocol, QoS, Will};
 
-    fn waiting(count: usize, will_bytes: usize) -> VecDeque<Queued> {
+    fn waiting(count: usize, will_bytes: usize) -> VecDeque<QueuedOperation> {
         let message = Message {
             topic: "t".to_owned(),
             payload: vec![0; will_bytes],
@@ -385,14 +386,16 @@ mod tests {
             bind_account: true,
             will: Some(Will { message, delay_s: 0 }),
         };
-        (0..count).map(|_| Queued::Claim(Box::new(details.clone()), oneshot::channel().0, Span::none())).collect()
+        (0..count)
+            .map(|_| QueuedOperation::Claim(Box::new(details.clone()), oneshot::channel().0, Span::none()))
+            .collect()
     }
 
     #[test]
     fn a_batch_is_bounded_by_count_and_by_bytes_and_holds_at_least_one() {
-        assert_eq!(batch_of(&waiting(BATCH_OPERATIONS_MAX * 2, 0), Operation::Claim).len(), BATCH_OPERATIONS_MAX);
-        let large = batch_of(&waiting(BATCH_OPERATIONS_MAX, 64 * 1024), Operation::Claim);
+        assert_eq!(next_batch(&waiting(BATCH_OPERATIONS_MAX * 2, 0), Operation::Claim).len(), BATCH_OPERATIONS_MAX);
+        let large = next_batch(&waiting(BATCH_OPERATIONS_MAX, 64 * 1024), Operation::Claim);
         assert!(!large.is_empty() && large.len() <= BATCH_BYTES_MAX / (64 * 1024) + 1, "{}", large.len());
-        assert_eq!(batch_of(&waiting(3, BATCH_BYTES_MAX), Operation::Claim).len(), 1);
+        assert_eq!(next_batch(&waiting(3, BATCH_BYTES_MAX), Operation::Claim).len(), 1);
     }
 }

@@ -2,25 +2,25 @@
 //! queries even when no incarnation is serving.
 
 use crate::{
-    config::{NOTIFY_WITHIN, NOTIFYING_MAX, OPERATION_BYTES_MAX},
+    config::{OPERATION_BYTES_MAX, TAKEOVER_NOTIFY_CONCURRENCY, TAKEOVER_NOTIFY_TIMEOUT},
     groups::Groups,
     reads::{
         displaced::notify,
-        presence_reads::{Look, PresenceReads, SeenWhat},
+        presence_reads::{PartitionQuery, PartitionQueryResult, PresenceReads},
         reader::Reader,
     },
     writes::{
         encoded_size::claim_bytes,
-        operations::{GUARDED_CLAIMS, OperationQueue, Outstanding, Queued},
+        operations::{GUARDED_CLAIMS_VERSION, OperationQueue, OutstandingOperations, QueuedOperation},
     },
 };
 use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use rollcall_contracts::{
-    ClaimError, ClaimGranted, ClaimKnown, EndingKind, PresenceStore, Recorded, StatusAnswer, StatusError, StatusInbox,
-    trace,
+    ClaimEndReason, ClaimError, ClaimGranted, LocalClaimInfo, OnlineStatus, PresenceStore, RecordFuture, StatusError,
+    StatusReceiver, trace,
 };
-use rollcall_presence::{ClaimDetails, ClientFacts, Displaced, WILL_OWNER_FORMAT_VERSION};
+use rollcall_presence::{ClaimDetails, ClientSummary, ReplacedClaim, WILL_OWNER_FORMAT_VERSION};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, Owner, PartitionId};
 use std::{
     sync::Arc,
@@ -33,28 +33,28 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub struct PresenceClient {
     groups: Arc<Groups>,
     reader: Arc<Reader>,
-    serving: ArcSwapOption<Serving>,
-    notifying: TaskTracker,
+    serving: ArcSwapOption<ServingTerm>,
+    takeover_notifications: TaskTracker,
 }
 
 /// The queues of the incarnation that currently serves clients.
-struct Serving {
-    queues: Vec<mpsc::Sender<Queued>>,
-    outstanding: Arc<Outstanding>,
+struct ServingTerm {
+    queues: Vec<mpsc::Sender<QueuedOperation>>,
+    outstanding: Arc<OutstandingOperations>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
 impl PresenceClient {
     pub(crate) fn new(groups: Arc<Groups>, reader: Arc<Reader>) -> Self {
-        PresenceClient { groups, reader, serving: ArcSwapOption::empty(), notifying: TaskTracker::new() }
+        PresenceClient { groups, reader, serving: ArcSwapOption::empty(), takeover_notifications: TaskTracker::new() }
     }
 
     /// Starts the queues for a new incarnation. Operation numbers start at 1 on every partition.
-    pub fn begin(&self, owner: Owner) {
+    pub fn start_serving(&self, owner: Owner) {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
-        let outstanding = Arc::new(Outstanding::default());
+        let outstanding = Arc::new(OutstandingOperations::default());
         let queues = (0..self.groups.topology().partitions)
             .map(|p| {
                 let partition = PartitionId(p);
@@ -71,11 +71,11 @@ impl PresenceClient {
             })
             .collect();
         tasks.close();
-        self.serving.store(Some(Arc::new(Serving { queues, outstanding, stop, tasks })));
+        self.serving.store(Some(Arc::new(ServingTerm { queues, outstanding, stop, tasks })));
     }
 
     /// Stops the incarnation's queues; all queued operations fail. The fence ends the incarnation's claims.
-    pub async fn end(&self) {
+    pub async fn stop_serving(&self) {
         if let Some(serving) = self.serving.swap(None) {
             serving.stop.cancel();
             serving.tasks.wait().await;
@@ -83,21 +83,21 @@ impl PresenceClient {
     }
 
     pub(crate) async fn shutdown(&self) {
-        self.notifying.close();
-        self.notifying.wait().await;
-        self.end().await;
+        self.takeover_notifications.close();
+        self.takeover_notifications.wait().await;
+        self.stop_serving().await;
     }
 
     /// Notifies the previous owner of a takeover if it is on another node, so that it disconnects its client without
     /// waiting for the feed.
     fn notify_displaced(&self, client_id: ClientId, granted: &ClaimGranted) {
-        let Some(Displaced { owner, epoch }) = granted.displaced else { return };
-        if owner.node == self.groups.me() || self.notifying.len() >= NOTIFYING_MAX {
+        let Some(ReplacedClaim { owner, epoch }) = granted.displaced else { return };
+        if owner.node == self.groups.me() || self.takeover_notifications.len() >= TAKEOVER_NOTIFY_CONCURRENCY {
             return;
         }
         let groups = Arc::clone(&self.groups);
-        self.notifying.spawn(async move {
-            let notified = notify(&groups, owner.node, &client_id, epoch, EndingKind::Takeover, NOTIFY_WITHIN).await;
+        self.takeover_notifications.spawn(async move {
+            let notified = notify(&groups, owner.node, &client_id, epoch, ClaimEndReason::Takeover, TAKEOVER_NOTIFY_TIMEOUT).await;
             if let Err(error) = notified {
                 tracing::debug!(node = %owner.node, %error, "cannot notify the previous owner of a takeover; it will find the takeover in the feed");
             }
@@ -105,13 +105,13 @@ impl PresenceClient {
     }
 
     /// Queues an operation, and returns a future that resolves with its result or fails at the claim deadline.
-    fn record(
+    fn submit(
         &self,
         client_id: &ClientId,
-        queued: impl FnOnce(oneshot::Sender<Result<bool, ClaimError>>) -> Queued,
-    ) -> Result<Recorded, ClaimError> {
+        queued: impl FnOnce(oneshot::Sender<Result<bool, ClaimError>>) -> QueuedOperation,
+    ) -> Result<RecordFuture, ClaimError> {
         let (reply, answer) = oneshot::channel();
-        self.enter(client_id, queued(reply))?;
+        self.enqueue(client_id, queued(reply))?;
         let deadline = self.groups.config().claim_deadline;
         Ok(Box::pin(async move {
             match tokio::time::timeout(deadline, answer).await {
@@ -122,14 +122,14 @@ impl PresenceClient {
         }))
     }
 
-    fn enter(&self, client_id: &ClientId, queued: Queued) -> Result<(), ClaimError> {
+    fn enqueue(&self, client_id: &ClientId, queued: QueuedOperation) -> Result<(), ClaimError> {
         let serving = self.serving.load();
         let serving = serving.as_ref().ok_or(ClaimError::NotServing)?;
         let partition = self.groups.partition_of(client_id);
         let queue = serving.queues.get(usize::from(partition.0)).ok_or(ClaimError::NotServing)?;
         serving.outstanding.add();
         queue.try_send(queued).map_err(|refused| {
-            serving.outstanding.give_up();
+            serving.outstanding.undo_add();
             match refused {
                 mpsc::error::TrySendError::Full(_) => ClaimError::Busy,
                 mpsc::error::TrySendError::Closed(_) => ClaimError::NotServing,
@@ -146,7 +146,7 @@ impl PresenceStore for PresenceClient {
             return Err(ClaimError::TooLarge);
         }
         let client_id = details.client_id.clone();
-        self.enter(&client_id, Queued::Claim(Box::new(details), reply, trace::present()))?;
+        self.enqueue(&client_id, QueuedOperation::Claim(Box::new(details), reply, trace::current_span()))?;
         match tokio::time::timeout(self.groups.config().claim_deadline, answer).await {
             Ok(Ok(result)) => result.inspect(|granted| self.notify_displaced(client_id, granted)),
             Ok(Err(_)) => Err(ClaimError::NotServing),
@@ -155,9 +155,9 @@ impl PresenceStore for PresenceClient {
         }
     }
 
-    fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> Recorded {
-        let queued = |reply| Queued::Release { client_id: client_id.clone(), epoch, reason, reply };
-        self.record(&client_id, queued).unwrap_or_else(|error| {
+    fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> RecordFuture {
+        let queued = |reply| QueuedOperation::Release { client_id: client_id.clone(), epoch, reason, reply };
+        self.submit(&client_id, queued).unwrap_or_else(|error| {
             // If the incarnation has ended, the fence ends the claim. Otherwise the claim remains until reconciliation
             // finds that it has no socket and releases it.
             if error != ClaimError::NotServing {
@@ -169,7 +169,7 @@ impl PresenceStore for PresenceClient {
 
     async fn kick(&self, client_id: ClientId) -> Result<bool, ClaimError> {
         let (reply, answer) = oneshot::channel();
-        self.enter(&client_id, Queued::Kick(client_id.clone(), reply))?;
+        self.enqueue(&client_id, QueuedOperation::Kick(client_id.clone(), reply))?;
         match tokio::time::timeout(self.groups.config().claim_deadline, answer).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(ClaimError::NotServing),
@@ -177,8 +177,18 @@ impl PresenceStore for PresenceClient {
         }
     }
 
-    fn record_keep_alive(&self, client_id: &ClientId, epoch: Epoch, keep_alive_s: u16) -> Result<Recorded, ClaimError> {
-        self.record(client_id, |reply| Queued::KeepAlive { client_id: client_id.clone(), epoch, keep_alive_s, reply })
+    fn record_keep_alive(
+        &self,
+        client_id: &ClientId,
+        epoch: Epoch,
+        keep_alive_s: u16,
+    ) -> Result<RecordFuture, ClaimError> {
+        self.submit(client_id, |reply| QueuedOperation::KeepAlive {
+            client_id: client_id.clone(),
+            epoch,
+            keep_alive_s,
+            reply,
+        })
     }
 
     fn record_session_expiry(
@@ -186,50 +196,60 @@ impl PresenceStore for PresenceClient {
         client_id: &ClientId,
         epoch: Epoch,
         session_expiry_s: u32,
-    ) -> Result<Recorded, ClaimError> {
-        if !self.groups.writes(GUARDED_CLAIMS) {
+    ) -> Result<RecordFuture, ClaimError> {
+        if !self.groups.can_write_format(GUARDED_CLAIMS_VERSION) {
             return Ok(Box::pin(std::future::ready(Ok(false))));
         }
         let client = client_id.clone();
-        self.record(client_id, |reply| Queued::SessionExpiry { client_id: client, epoch, session_expiry_s, reply })
+        self.submit(client_id, |reply| QueuedOperation::SessionExpiry {
+            client_id: client,
+            epoch,
+            session_expiry_s,
+            reply,
+        })
     }
 
-    async fn last_claim(&self, client_id: ClientId) -> Result<Option<ClientFacts>, StatusError> {
-        self.groups.answering()?;
+    async fn last_claim(&self, client_id: ClientId) -> Result<Option<ClientSummary>, StatusError> {
+        self.groups.check_queries_allowed()?;
         let reads = PresenceReads { groups: Arc::clone(&self.groups), reader: Arc::clone(&self.reader) };
-        match reads.ask(self.groups.partition_of(&client_id), Look::Client(client_id)).await?.what {
-            SeenWhat::Client(client) => Ok(client.map(|(facts, _)| facts)),
+        match reads.query(self.groups.partition_of(&client_id), PartitionQuery::Client(client_id)).await?.result {
+            PartitionQueryResult::Client(client) => Ok(client.map(|(facts, _)| facts)),
             _ => Err(StatusError::NoQuorum),
         }
     }
 
     fn stores_will_owners(&self) -> bool {
-        self.groups.writes(WILL_OWNER_FORMAT_VERSION)
+        self.groups.can_write_format(WILL_OWNER_FORMAT_VERSION)
     }
 
-    fn claim_known(&self, client_id: &ClientId, epoch: Epoch) -> Option<ClaimKnown> {
+    fn local_claim_info(&self, client_id: &ClientId, epoch: Epoch) -> Option<LocalClaimInfo> {
         let partition = self.groups.partition_of(client_id);
         let connected_at = self.groups.replica_of(partition).and_then(|hosted| {
             let applied = hosted.replica().read();
             let presence = &applied.state.presence;
             let record = presence.record(client_id.as_str()).filter(|record| record.epoch() == epoch);
-            record.map(|record| presence.real_time().at(record.connected_at()))
+            record.map(|record| presence.real_time().to_wall_clock(record.connected_at()))
         });
-        Some(ClaimKnown { partition, connected_at })
+        Some(LocalClaimInfo { partition, connected_at })
     }
 
-    async fn status(&self, client_id: ClientId) -> Result<StatusAnswer, StatusError> {
-        self.groups.answering()?;
+    async fn status(&self, client_id: ClientId) -> Result<OnlineStatus, StatusError> {
+        self.groups.check_queries_allowed()?;
         self.reader.status(client_id).await
     }
 
-    fn ask(&self, client_id: &ClientId, ticket: u64, inbox: &Arc<dyn StatusInbox>) -> Option<Instant> {
-        self.groups.answering().ok()?;
-        Some(self.reader.ask_into(client_id, ticket, inbox).into_std())
+    fn submit_status_query(
+        &self,
+        client_id: &ClientId,
+        ticket: u64,
+        inbox: &Arc<dyn StatusReceiver>,
+    ) -> Option<Instant> {
+        self.groups.check_queries_allowed().ok()?;
+        Some(self.reader.submit(client_id, ticket, inbox).into_std())
     }
 
-    async fn released(&self, deadline: Duration) -> bool {
+    async fn wait_for_releases(&self, deadline: Duration) -> bool {
         let Some(serving) = self.serving.load_full() else { return true };
-        tokio::time::timeout(deadline, serving.outstanding.none()).await.is_ok()
+        tokio::time::timeout(deadline, serving.outstanding.wait_until_idle()).await.is_ok()
     }
 }

@@ -7,7 +7,7 @@ use openraft::{
     vote::RaftLeaderId as _,
 };
 use rollcall_contracts::trace;
-use rollcall_presence::{Batch, Housekeeping, Outcome};
+use rollcall_presence::{Batch, MaintenanceStep, Outcome};
 use rollcall_retained::{RetainedBatch, RetainedOutcome};
 use rollcall_storage::{LeaderId, TypeConfig};
 use rollcall_types::NodeId;
@@ -16,11 +16,11 @@ use tracing::Span;
 
 /// The result of proposing a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum ProposeAnswer {
+pub(crate) enum ProposeResult {
     /// The batch was applied. Contains one outcome for each operation that the state machine processed.
     Outcomes(Vec<Outcome>),
     /// The batch was not applied. The caller should propose it to the given leader.
-    Elsewhere(NodeId),
+    Redirect(NodeId),
     /// The batch is not known to be applied. The caller should retry with the same operation numbers.
     Unavailable,
 }
@@ -28,75 +28,78 @@ pub(crate) enum ProposeAnswer {
 /// Submits proposals to the task that writes a partition's log entries on this node.
 #[derive(Clone)]
 pub(crate) struct Proposer {
-    pub(crate) batches: mpsc::Sender<Waiting>,
+    pub(crate) batches: mpsc::Sender<PendingProposal>,
 }
 
 /// A proposal and the channel to its proposer.
-pub(crate) enum Waiting {
+pub(crate) enum PendingProposal {
     /// Includes the caller's tracing span, if the request is traced.
-    Batch(Batch, oneshot::Sender<ProposeAnswer>, Span),
-    Housekeeping(Vec<Housekeeping>, oneshot::Sender<ProposeAnswer>),
-    Retained(RetainedBatch, oneshot::Sender<RetainedAnswer>),
+    Batch(Batch, oneshot::Sender<ProposeResult>, Span),
+    Maintenance(Vec<MaintenanceStep>, oneshot::Sender<ProposeResult>),
+    Retained(RetainedBatch, oneshot::Sender<RetainedProposeResult>),
 }
 
-/// The result of proposing a batch of retained messages. An `Err` never holds [`ProposeAnswer::Outcomes`].
-pub(crate) type RetainedAnswer = Result<Vec<RetainedOutcome>, ProposeAnswer>;
+/// The result of proposing a batch of retained messages. An `Err` never holds [`ProposeResult::Outcomes`].
+pub(crate) type RetainedProposeResult = Result<Vec<RetainedOutcome>, ProposeResult>;
 
 impl Proposer {
     /// Proposes a batch and waits for the result.
-    pub(crate) async fn propose(&self, batch: Batch) -> ProposeAnswer {
-        self.enter(|reply| Waiting::Batch(batch, reply, trace::present())).await
+    pub(crate) async fn propose(&self, batch: Batch) -> ProposeResult {
+        self.submit(|reply| PendingProposal::Batch(batch, reply, trace::current_span())).await
     }
 
     /// Proposes maintenance steps and waits until they are applied.
-    pub(crate) async fn housekeep(&self, steps: Vec<Housekeeping>) -> ProposeAnswer {
-        self.enter(|reply| Waiting::Housekeeping(steps, reply)).await
+    pub(crate) async fn propose_maintenance(&self, steps: Vec<MaintenanceStep>) -> ProposeResult {
+        self.submit(|reply| PendingProposal::Maintenance(steps, reply)).await
     }
 
     /// Proposes a batch of retained messages and waits for the result.
-    pub(crate) async fn retain(&self, batch: RetainedBatch) -> RetainedAnswer {
+    pub(crate) async fn propose_retained(&self, batch: RetainedBatch) -> RetainedProposeResult {
         let (reply, answer) = oneshot::channel();
-        self.batches.try_send(Waiting::Retained(batch, reply)).map_err(|_| ProposeAnswer::Unavailable)?;
-        answer.await.unwrap_or(Err(ProposeAnswer::Unavailable))
+        self.batches.try_send(PendingProposal::Retained(batch, reply)).map_err(|_| ProposeResult::Unavailable)?;
+        answer.await.unwrap_or(Err(ProposeResult::Unavailable))
     }
 
-    async fn enter(&self, waiting: impl FnOnce(oneshot::Sender<ProposeAnswer>) -> Waiting) -> ProposeAnswer {
+    async fn submit(&self, waiting: impl FnOnce(oneshot::Sender<ProposeResult>) -> PendingProposal) -> ProposeResult {
         let (reply, answer) = oneshot::channel();
         if self.batches.try_send(waiting(reply)).is_err() {
-            return ProposeAnswer::Unavailable;
+            return ProposeResult::Unavailable;
         }
-        answer.await.unwrap_or(ProposeAnswer::Unavailable)
+        answer.await.unwrap_or(ProposeResult::Unavailable)
     }
 }
 
 /// Commits one log entry and returns its encoded outcome.
-pub(crate) async fn write(group: &GroupHandle, bytes: Vec<u8>) -> Result<Vec<u8>, ProposeAnswer> {
+pub(crate) async fn write(group: &GroupHandle, bytes: Vec<u8>) -> Result<Vec<u8>, ProposeResult> {
     match group.raft.client_write(bytes.into()).await {
         Ok(written) => Ok(written.data),
-        Err(error) => Err(turned_away(group, &error)),
+        Err(error) => Err(write_error_to_result(group, &error)),
     }
 }
 
 /// Commits one log entry only if this node is still the leader in `term`.
-pub(crate) async fn write_in_term(group: &GroupHandle, bytes: Vec<u8>, term: u64) -> Result<Vec<u8>, ProposeAnswer> {
+pub(crate) async fn write_in_term(group: &GroupHandle, bytes: Vec<u8>, term: u64) -> Result<Vec<u8>, ProposeResult> {
     let leader = LeaderId { term, voted_for: group.me.0 }.to_committed();
     let (responder, written) = ProgressResponder::complete_only();
     if group.raft.write(bytes.into()).with_leader(leader).responder(responder).await.is_err() {
-        return Err(ProposeAnswer::Unavailable);
+        return Err(ProposeResult::Unavailable);
     }
     match written.await {
         Ok(Ok(written)) => Ok(written.data),
-        Ok(Err(_)) | Err(_) => Err(ProposeAnswer::Unavailable),
+        Ok(Err(_)) | Err(_) => Err(ProposeResult::Unavailable),
     }
 }
 
-fn turned_away(group: &GroupHandle, error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeAnswer {
+fn write_error_to_result(
+    group: &GroupHandle,
+    error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>,
+) -> ProposeResult {
     if let RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) = error
         && let Some(leader) = forward.leader_id
         && leader != group.me.0
     {
-        return ProposeAnswer::Elsewhere(NodeId(leader));
+        return ProposeResult::Redirect(NodeId(leader));
     }
     tracing::debug!(group = %group.id, %error, "a log entry was not committed");
-    ProposeAnswer::Unavailable
+    ProposeResult::Unavailable
 }

@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rollcall_cluster::{ClusterChange, DirectoryId, Founding, FoundingMember, NodeAddresses, planner};
-use rollcall_contracts::{ConnectionEnding, EndingKind, PeerCall, PeerHandler, PresenceStore as _};
+use rollcall_cluster::{BootstrapMember, ClusterBootstrap, ClusterChange, DirectoryId, NodeAddresses, planner};
+use rollcall_contracts::{ClaimEndListener, ClaimEndReason, PeerCall, PeerHandler, PresenceStore as _};
 use rollcall_inbox::InboxLimits;
 use rollcall_mesh::{HelloSource, Mesh, MeshConfig};
 use rollcall_presence::ClaimDetails;
@@ -50,22 +50,22 @@ impl PeerHandler for Calls {
         let kind = Kind::try_from(i32::try_from(call.kind).unwrap()).unwrap();
         let fault = self.1.lock().as_mut().and_then(|faults| faults(kind, GroupId(call.group)));
         match fault {
-            None => replication.answer_peer(kind, call).await,
+            None => replication.handle_peer_request(kind, call).await,
             Some(Fault::Refused) => Err("refused".to_owned()),
             Some(Fault::NeverAnswered) => std::future::pending().await,
-            Some(Fault::ReplyLost) => replication.answer_peer(kind, call).await.and(Err("lost".to_owned())),
+            Some(Fault::ReplyLost) => replication.handle_peer_request(kind, call).await.and(Err("lost".to_owned())),
         }
     }
 
     async fn install_snapshot(&self, _from: NodeId, group: u32, head: Bytes, data: Bytes) -> Result<Bytes, String> {
-        self.0.get().ok_or("starting")?.answer_snapshot(group, &head, data).await
+        self.0.get().ok_or("starting")?.receive_snapshot(group, &head, data).await
     }
 }
 
 struct NoConnections;
 
-impl ConnectionEnding for NoConnections {
-    fn claim_ended(&self, _: &ClientId, _: Epoch, _: EndingKind) {}
+impl ClaimEndListener for NoConnections {
+    fn claim_ended(&self, _: &ClientId, _: Epoch, _: ClaimEndReason) {}
 }
 
 struct NoHello;
@@ -125,7 +125,7 @@ impl Cluster {
             partitions,
             cluster_voters: planner::cluster_group_voters(&ids, &[]),
             placement: planner::initial_placement(&ids, partitions, replicas),
-            former: BTreeMap::new(),
+            former_replicas: BTreeMap::new(),
             names: ids.iter().map(|id| (*id, NodeName(format!("n{id}")))).collect(),
         };
         let listeners: BTreeMap<NodeId, TcpListener> =
@@ -144,13 +144,13 @@ impl Cluster {
     /// A formed cluster whose nodes serve, and whose inbox groups have leaders.
     pub(crate) async fn with_inboxes(count: u64, partitions: u16, replicas: u8) -> Cluster {
         let cluster = Cluster::start(count, partitions, replicas).await;
-        let member = |(id, name): (&NodeId, &NodeName)| FoundingMember {
+        let member = |(id, name): (&NodeId, &NodeName)| BootstrapMember {
             id: *id,
             name: name.clone(),
             directory: DirectoryId([id.0 as u8; 16]),
             addresses: NodeAddresses::default(),
         };
-        let founding = Founding {
+        let founding = ClusterBootstrap {
             cluster_id: "test-cluster".to_owned(),
             name: "test".to_owned(),
             partitions,
@@ -162,11 +162,17 @@ impl Cluster {
             policies: Vec::new(),
             offline_record_keep_s: 3600,
         };
-        cluster.node(1).replication.cluster().change(&ClusterChange::Form(Box::new(founding)), WITHIN).await.unwrap();
-        cluster.node(1).replication.found_inboxes().await;
+        cluster
+            .node(1)
+            .replication
+            .cluster()
+            .propose_change(&ClusterChange::Form(Box::new(founding)), WITHIN)
+            .await
+            .unwrap();
+        cluster.node(1).replication.bootstrap_inbox_groups().await;
         for group in InboxGroup::all(partitions) {
-            for node in &cluster.topology.placement[&group.placed_with()] {
-                let replica = || cluster.nodes[node].replication.groups().answering_inbox_replica(group);
+            for node in &cluster.topology.placement[&group.placement_partition()] {
+                let replica = || cluster.nodes[node].replication.groups().readable_inbox_replica(group);
                 eventually("every replica knows its leader", || {
                     replica().is_some_and(|r| r.handle().leader().is_some())
                 })
@@ -210,9 +216,9 @@ impl Cluster {
     pub(crate) fn serve(&self) {
         for (id, node) in &self.nodes {
             let owner = Owner { node: *id, incarnation: Incarnation(1) };
-            node.replication.presence().begin(owner);
-            node.replication.retained().begin(owner);
-            node.replication.inboxes().begin(owner);
+            node.replication.presence().start_serving(owner);
+            node.replication.retained().start_serving(owner);
+            node.replication.inboxes().start_serving(owner);
         }
     }
 }
@@ -272,7 +278,7 @@ pub(crate) fn claim(text: &str) -> ClaimDetails {
 }
 
 /// Asks until there is an answer; refusals are allowed only for a while.
-pub(crate) async fn answered(node: &TestNode, text: &str) -> rollcall_contracts::StatusAnswer {
+pub(crate) async fn answered(node: &TestNode, text: &str) -> rollcall_contracts::OnlineStatus {
     let until = Instant::now() + WITHIN;
     loop {
         match node.replication.presence().status(id(text)).await {

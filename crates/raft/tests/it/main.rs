@@ -67,7 +67,7 @@ async fn a_claim_that_nobody_waits_for_is_released_by_itself() {
     // Polled once, so that it is queued, then dropped.
     let dropped = tokio::time::timeout(Duration::ZERO, presence.claim(claim("gone"))).await;
     assert!(dropped.is_err());
-    assert!(presence.released(WITHIN).await);
+    assert!(presence.wait_for_releases(WITHIN).await);
     let answer = answered(cluster.node(1), "gone").await;
     assert!(!answer.online);
     assert!(answer.epoch.is_some(), "it was claimed before it was released");
@@ -109,7 +109,11 @@ async fn a_node_without_a_replica_answers_and_claims() {
                 .nodes
                 .iter()
                 .find(|(_, n)| {
-                    n.replication.groups().hosted().get(&PartitionId(p)).is_some_and(|g| g.handle().is_leader())
+                    n.replication
+                        .groups()
+                        .hosted_partitions()
+                        .get(&PartitionId(p))
+                        .is_some_and(|g| g.handle().is_leader())
                 })
                 .unwrap();
             node.replication.groups().me()
@@ -179,7 +183,7 @@ async fn a_vote_is_granted_only_after_the_saved_term_was_raised() {
             payload: payload::encode(&request).unwrap().into(),
             deadline_ms: 1000,
         };
-        let reply = node.replication.answer_peer(Kind::RaftVote, call).await.unwrap();
+        let reply = node.replication.handle_peer_request(Kind::RaftVote, call).await.unwrap();
         let response: VoteResponse<TypeConfig> = payload::decode(&reply).unwrap();
         if response.vote_granted {
             assert!(handle.saved_term() >= term);
@@ -199,7 +203,7 @@ async fn a_replica_that_was_away_knows_from_its_leader_how_much_it_lacks() {
     let group = GroupId::partition(PartitionId(0));
     let node = cluster.node(2);
     let handle = node.replication.groups().handle(group).unwrap();
-    eventually("it lacks nothing", || handle.behind() == Some(0)).await;
+    eventually("it lacks nothing", || handle.apply_lag() == Some(0)).await;
     cluster.node(1).stop().await;
     cluster.node(3).stop().await;
     let term = handle.saved_term() + 1;
@@ -217,8 +221,8 @@ async fn a_replica_that_was_away_knows_from_its_leader_how_much_it_lacks() {
         payload: payload::encode(&heartbeat).unwrap().into(),
         deadline_ms: 1000,
     };
-    node.replication.answer_peer(Kind::RaftAppend, call).await.unwrap();
-    eventually("it lacks almost all", || handle.behind().is_some_and(|behind| behind > 99_000)).await;
+    node.replication.handle_peer_request(Kind::RaftAppend, call).await.unwrap();
+    eventually("it lacks almost all", || handle.apply_lag().is_some_and(|behind| behind > 99_000)).await;
     assert!(handle.progress().1 < 1000, "its own log has nothing of it");
 }
 
@@ -238,7 +242,7 @@ async fn an_erased_replica_votes_only_for_a_candidate_that_has_its_last_entry() 
         let request: VoteRequest<TypeConfig> = VoteRequest::new(Vote::new(term + 1, 3), Some(last));
         let payload = payload::encode(&request).unwrap().into();
         let call = PeerCall { from: NodeId(3), kind: kind as u32, group: group.0, payload, deadline_ms: 1000 };
-        let reply = replication.answer_peer(kind, call).await;
+        let reply = replication.handle_peer_request(kind, call).await;
         reply.is_ok_and(|reply| payload::decode::<VoteResponse<TypeConfig>>(&reply).unwrap().vote_granted)
     };
     for kind in [Kind::RaftPreVote, Kind::RaftVote] {

@@ -16,7 +16,7 @@ async fn states(node: &TestNode) -> Vec<(LogIndex, Bytes)> {
     for partition in (0..PARTITIONS).map(PartitionId) {
         let until = tokio::time::Instant::now() + WITHIN;
         states.push(loop {
-            match node.replication.states().state_of(GroupId::partition(partition)).await {
+            match node.replication.state_reads().read_state(GroupId::partition(partition)).await {
                 Ok(state) => break state,
                 Err(error) => assert!(tokio::time::Instant::now() < until, "no state: {error}"),
             }
@@ -27,8 +27,8 @@ async fn states(node: &TestNode) -> Vec<(LogIndex, Bytes)> {
 
 async fn propose(node: &TestNode, partition: PartitionId, part: RestorePart) -> RestoreOutcome {
     let fences = (1..=4).map(|node| (NodeId(node), Incarnation(1))).collect();
-    let proposal = RestoreProposal { at_least: rollcall_types::ClusterTime(0), fences, part };
-    node.replication.restore().part(partition, &proposal, WITHIN).await.unwrap()
+    let proposal = RestoreProposal { min_time: rollcall_types::ClusterTime(0), fences, part };
+    node.replication.restore().propose_part(partition, &proposal, WITHIN).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,7 +43,7 @@ async fn what_one_cluster_was_another_goes_on_from() {
     keep(old.node(3), "plant/1", "kept").await;
     // Also of partitions that have no replica on the node that is asked; and all nodes tell the same.
     let states_of_4 = states(old.node(4)).await;
-    assert!(old.node(4).replication.groups().hosted().len() < usize::from(PARTITIONS));
+    assert!(old.node(4).replication.groups().hosted_partitions().len() < usize::from(PARTITIONS));
     assert_eq!(
         states(old.node(1)).await.iter().map(|s| &s.1).collect::<Vec<_>>(),
         states_of_4.iter().map(|s| &s.1).collect::<Vec<_>>()
@@ -57,11 +57,11 @@ async fn what_one_cluster_was_another_goes_on_from() {
         for part in &parts {
             let next = part.number + 1;
             let outcome = propose(new.node(1), partition, part.clone()).await;
-            assert_eq!(outcome, RestoreOutcome::At { next, done: part.last });
+            assert_eq!(outcome, RestoreOutcome::Progress { next, done: part.last });
         }
         // Once more, from another node: nothing happens.
         let outcome = propose(new.node(2), partition, parts[0].clone()).await;
-        assert_eq!(outcome, RestoreOutcome::At { next: parts.last().unwrap().number + 1, done: true });
+        assert_eq!(outcome, RestoreOutcome::Progress { next: parts.last().unwrap().number + 1, done: true });
         let other = RestorePart { backup: BackupId([8; 16]), ..parts[0].clone() };
         assert_eq!(propose(new.node(2), partition, other).await, RestoreOutcome::OtherBackup);
         assert_eq!(propose(old.node(1), partition, parts[0].clone()).await, RestoreOutcome::NotEmpty);
@@ -74,7 +74,7 @@ async fn what_one_cluster_was_another_goes_on_from() {
     // Fenced incarnations bring nothing any more; the next ones go on above all epochs.
     for (id, node) in &new.nodes {
         let owner = rollcall_types::Owner { node: *id, incarnation: Incarnation(2) };
-        node.replication.presence().begin(owner);
+        node.replication.presence().start_serving(owner);
     }
     let again = new.node(1).replication.presence().claim(claim("device-0")).await.unwrap();
     assert!(again.epoch.0 > last && again.displaced.is_none(), "{} after {last}", again.epoch);

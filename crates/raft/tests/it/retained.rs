@@ -1,7 +1,7 @@
 //! Retained messages of real groups: kept from any node, found from every node, and there when a node is gone.
 
 use crate::cluster::{Cluster, RETAINED_LIMITS, TestNode, WITHIN};
-use rollcall_contracts::{RetainError, RetainedPlace, RetainedReadError, RetainedStore as _};
+use rollcall_contracts::{RetainError, RetainedPosition, RetainedReadError, RetainedStore as _};
 use rollcall_types::{Message, MessageProperties, QoS};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -17,14 +17,14 @@ fn message(topic: &str, payload: &str) -> Arc<Message> {
 }
 
 pub(crate) async fn keep(node: &TestNode, topic: &str, payload: &str) {
-    node.replication.retained().keep(message(topic, payload)).await.unwrap();
+    node.replication.retained().store_message(message(topic, payload)).await.unwrap();
 }
 
 /// All that matches, page by page; refusals are allowed only for a while.
 pub(crate) async fn found(node: &TestNode, filter: &str) -> Vec<(String, String)> {
     let until = Instant::now() + WITHIN;
     let mut found = Vec::new();
-    let mut place = RetainedPlace::default();
+    let mut place = RetainedPosition::default();
     loop {
         match node.replication.retained().matching(filter, place.clone()).await {
             Ok(page) => {
@@ -58,7 +58,8 @@ async fn what_one_node_keeps_every_node_finds_whether_or_not_it_has_a_replica() 
     for node in cluster.nodes.values() {
         loop {
             keep(cluster.node(2), "plant/0/other", "x").await;
-            let page = node.replication.retained().matching("plant/0/other", RetainedPlace::default()).await.unwrap();
+            let page =
+                node.replication.retained().matching("plant/0/other", RetainedPosition::default()).await.unwrap();
             // A busy machine may take longer than a moment.
             match page.recent[..] {
                 [(place, _)] => break assert_eq!(place, 0),
@@ -97,8 +98,8 @@ async fn a_kept_message_survives_any_node_and_without_a_quorum_nothing_is_said()
     keep(cluster.node(2), "e", "e").await;
     cluster.node(3).stop().await;
     let alone = cluster.node(2).replication.retained();
-    assert_eq!(alone.matching("#", RetainedPlace::default()).await, Err(RetainedReadError::NoQuorum));
-    assert_eq!(alone.keep(message("f", "f")).await, Err(RetainError::Unavailable));
+    assert_eq!(alone.matching("#", RetainedPosition::default()).await, Err(RetainedReadError::NoQuorum));
+    assert_eq!(alone.store_message(message("f", "f")).await, Err(RetainError::Unavailable));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -107,17 +108,17 @@ async fn many_messages_come_in_bounded_pages_and_beyond_the_limit_they_are_refus
     cluster.serve();
     let retained = cluster.node(1).replication.retained();
     for n in 0..RETAINED_LIMITS.messages {
-        retained.keep_soon(message(&format!("many/{n}"), "x")).unwrap();
+        retained.store_in_background(message(&format!("many/{n}"), "x")).unwrap();
     }
     // Behind all of them in the queue.
-    assert_eq!(retained.keep(message("one more", "x")).await, Err(RetainError::LimitReached));
-    let first = retained.matching("#", RetainedPlace::default()).await.unwrap();
+    assert_eq!(retained.store_message(message("one more", "x")).await, Err(RetainError::LimitReached));
+    let first = retained.matching("#", RetainedPosition::default()).await.unwrap();
     assert!(first.next.is_some() && first.messages.len() < 1000, "{}", first.messages.len());
     assert_eq!(found(cluster.node(1), "many/+").await.len() as u64, RETAINED_LIMITS.messages);
-    assert_eq!(retained.keep(message("many/7", "")).await, Ok(()));
-    assert_eq!(retained.keep(message("one more", "x")).await, Ok(()), "room again");
+    assert_eq!(retained.store_message(message("many/7", "")).await, Ok(()));
+    assert_eq!(retained.store_message(message("one more", "x")).await, Ok(()), "room again");
     let large = message("large", &"x".repeat(3 << 20));
-    assert_eq!(retained.keep(large).await, Err(RetainError::TooLarge));
+    assert_eq!(retained.store_message(large).await, Err(RetainError::TooLarge));
 }
 
 /// Nobody is told when such a message is kept; the next question on the same node finds it all the same.
@@ -127,7 +128,7 @@ async fn what_was_published_without_an_answer_is_found_by_the_next_question_on_t
     cluster.serve();
     for node in [1, 2, 3] {
         for payload in ["x", "", "y"] {
-            cluster.node(node).replication.retained().keep_soon(message("soon", payload)).unwrap();
+            cluster.node(node).replication.retained().store_in_background(message("soon", payload)).unwrap();
             let expected = if payload.is_empty() { vec![] } else { pairs(&[("soon", payload)]) };
             assert_eq!(found(cluster.node(node), "soon").await, expected);
         }
@@ -138,10 +139,10 @@ async fn what_was_published_without_an_answer_is_found_by_the_next_question_on_t
 async fn a_node_that_does_not_serve_keeps_nothing() {
     let cluster = Cluster::start(1, 2, 1).await;
     let retained = cluster.node(1).replication.retained();
-    assert_eq!(retained.keep(message("a", "x")).await, Err(RetainError::NotServing));
+    assert_eq!(retained.store_message(message("a", "x")).await, Err(RetainError::NotServing));
     cluster.serve();
     keep(cluster.node(1), "a", "x").await;
-    retained.end().await;
-    assert_eq!(retained.keep(message("a", "y")).await, Err(RetainError::NotServing));
+    retained.stop_serving().await;
+    assert_eq!(retained.store_message(message("a", "y")).await, Err(RetainError::NotServing));
     assert_eq!(found(cluster.node(1), "a").await, pairs(&[("a", "x")]));
 }

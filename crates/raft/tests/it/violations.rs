@@ -39,7 +39,7 @@ async fn a_group_whose_state_breaks_a_promise_fails_by_name_and_is_counted() {
     let last = LogId::new(CommittedLeaderId::new(1000), 70_000);
     let head = (Vote::new_committed(1000, 2), Some(last), StoredMembership::default());
     let head = payload::encode(&head).unwrap();
-    node.replication.answer_snapshot(GroupId::CLUSTER.0, &head, Bytes::from(impossible())).await.unwrap();
+    node.replication.receive_snapshot(GroupId::CLUSTER.0, &head, Bytes::from(impossible())).await.unwrap();
 
     eventually("the broken promise is named", || handle.failure().is_some()).await;
     assert_eq!(handle.failure().unwrap(), "the invariant placement_names_members is violated");

@@ -10,7 +10,7 @@ use rollcall_types::ClusterTime;
 fn the_newest_message_of_a_topic_is_kept_and_an_empty_one_clears_it() {
     let mut state = RetainedState::default();
     let done = apply(&mut state, 0, NO_LIMITS, batch(1, 1, 1, &[message("a", "1"), message("a", "2")]));
-    assert_eq!(done, [RetainedOutcome::Kept; 2]);
+    assert_eq!(done, [RetainedOutcome::Stored; 2]);
     let page = state.matching("a", None, ClusterTime(0), WIDE);
     assert_eq!(page.messages, [message("a", "2")]);
     assert_eq!(apply(&mut state, 0, NO_LIMITS, batch(2, 1, 1, &[message("a", "")])), [RetainedOutcome::Cleared]);
@@ -47,7 +47,7 @@ fn a_retry_is_answered_as_the_first_try_was_and_never_undoes_a_later_message() {
     let mut state = RetainedState::default();
     let limits = RetainedLimits { messages: 1, bytes: 0 };
     let first = batch(1, 1, 1, &[message("a", "old"), message("b", "too many")]);
-    let answer = [RetainedOutcome::Kept, RetainedOutcome::Refused(RetainedRefusal::Messages)];
+    let answer = [RetainedOutcome::Stored, RetainedOutcome::Refused(RetainedRefusal::Messages)];
     assert_eq!(apply(&mut state, 0, limits, first.clone()), answer);
     apply(&mut state, 0, limits, batch(2, 1, 1, &[message("a", "new")]));
     assert_eq!(apply(&mut state, 0, limits, first.clone()), answer, "the retry");
@@ -65,7 +65,7 @@ fn nothing_of_a_dead_incarnation_is_applied() {
     let batches = vec![batch(1, 1, 1, &[message("a", "1")]), batch(2, 1, 1, &[message("b", "1")])];
     let command = RetainedCommand { limits: NO_LIMITS, batches };
     let done = state.apply(ClusterTime(0), command, |source| source.node.0 == 1);
-    assert_eq!(done, [[RetainedOutcome::Superseded], [RetainedOutcome::Kept]]);
+    assert_eq!(done, [[RetainedOutcome::Superseded], [RetainedOutcome::Stored]]);
     assert_eq!(topics(&state, "#", 0), ["b"]);
 }
 
@@ -80,14 +80,14 @@ fn limits_refuse_what_would_pass_them_and_let_a_topic_be_replaced_or_shrunk() {
         apply(&mut state, 0, limits, batch(2, 1, 1, &tries)),
         [
             refused(RetainedRefusal::Messages),
-            RetainedOutcome::Kept,
+            RetainedOutcome::Stored,
             refused(RetainedRefusal::Bytes),
             RetainedOutcome::Cleared
         ]
     );
     let tight = RetainedLimits { messages: 0, bytes: 1 };
     let smaller = apply(&mut state, 0, tight, batch(2, 1, 2, &[message("a", "1"), message("a", "33")]));
-    assert_eq!(smaller, [RetainedOutcome::Kept, refused(RetainedRefusal::Bytes)], "no larger than before is let in");
+    assert_eq!(smaller, [RetainedOutcome::Stored, refused(RetainedRefusal::Bytes)], "no larger than before is let in");
 }
 
 #[test]

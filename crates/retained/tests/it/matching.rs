@@ -2,7 +2,7 @@
 
 use crate::world::{NO_LIMITS, WIDE, apply, batch, keeping, message, topics};
 use proptest::prelude::*;
-use rollcall_retained::{PageLimits, RECENT_MS, Recent, RetainedState};
+use rollcall_retained::{PageLimits, RECENT_MS, RecentMessage, RetainedState};
 use rollcall_types::{ClusterTime, check_topic_filter, check_topic_name};
 use std::collections::BTreeSet;
 
@@ -52,7 +52,7 @@ fn a_wildcard_looks_at_what_it_can_match_and_not_at_all_topics() {
         .collect();
     let state = keeping(&names.iter().map(String::as_str).collect::<Vec<_>>());
     let looks = |filter: &str, most: usize| {
-        let limits = PageLimits { looks: most, ..WIDE };
+        let limits = PageLimits { keys_scanned: most, ..WIDE };
         let page = state.matching(filter, None, ClusterTime(0), limits);
         (page.messages.len(), page.next.is_none())
     };
@@ -68,7 +68,7 @@ fn a_page_says_which_messages_were_kept_a_moment_ago_unless_they_came_with_a_sna
     let mut state = keeping(&["a", "b"]);
     apply(&mut state, 5000, NO_LIMITS, batch(1, 1, 2, &[message("b", "new"), message("c", "new")]));
     let recent = |state: &RetainedState, now: u64| state.matching("#", None, ClusterTime(now), WIDE).recent;
-    let both = |ago_ms| [1, 2].map(|place| Recent { place, ago_ms });
+    let both = |age_ms| [1, 2].map(|index| RecentMessage { index, age_ms });
     assert_eq!(recent(&state, 5007), both(7));
     assert_eq!(recent(&state, 4999), both(0), "the clock of another replica");
     assert_eq!(recent(&state, 5000 + RECENT_MS), Vec::new());
@@ -108,14 +108,14 @@ proptest! {
         names in prop::collection::btree_set(topic(), 0..40),
         filter in filter(),
         messages in 1usize..5,
-        looks in 1usize..9,
+        keys_scanned in 1usize..9,
     ) {
         let state = keeping(&names.iter().map(String::as_str).collect::<Vec<_>>());
         let expected: BTreeSet<String> = names.into_iter().filter(|name| naive(&filter, name)).collect();
         let mut found = Vec::new();
         let mut cursor = None;
         loop {
-            let limits = PageLimits { messages, bytes: usize::MAX, looks };
+            let limits = PageLimits { messages, bytes: usize::MAX, keys_scanned };
             let page = state.matching(&filter, cursor.as_ref(), ClusterTime(0), limits);
             prop_assert!(page.messages.len() <= messages);
             found.extend(page.messages.into_iter().map(|message| message.topic));

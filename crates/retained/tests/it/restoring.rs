@@ -29,7 +29,7 @@ fn messages_are_taken_over_with_what_is_left_of_their_time() {
     assert!(
         matches!(
             outcomes[..],
-            [rollcall_retained::RetainedOutcome::Kept, rollcall_retained::RetainedOutcome::Refused(_)]
+            [rollcall_retained::RetainedOutcome::Stored, rollcall_retained::RetainedOutcome::Refused(_)]
         ),
         "{outcomes:?}"
     );

@@ -6,7 +6,7 @@ use rollcall_retained::{
 use rollcall_types::{ClusterTime, Incarnation, Message, MessageProperties, NodeId, Owner, QoS};
 
 pub(crate) const NO_LIMITS: RetainedLimits = RetainedLimits { messages: 0, bytes: 0 };
-pub(crate) const WIDE: PageLimits = PageLimits { messages: usize::MAX, bytes: usize::MAX, looks: usize::MAX };
+pub(crate) const WIDE: PageLimits = PageLimits { messages: usize::MAX, bytes: usize::MAX, keys_scanned: usize::MAX };
 
 pub(crate) fn message(topic: &str, payload: &str) -> Message {
     Message {
@@ -25,7 +25,7 @@ pub(crate) fn expiring(topic: &str, expiry_s: u32) -> Message {
 
 pub(crate) fn batch(node: u64, incarnation: u64, number: u64, messages: &[Message]) -> RetainedBatch {
     let source = Owner { node: NodeId(node), incarnation: Incarnation(incarnation) };
-    RetainedBatch { source, number, operations: messages.iter().map(RetainedOperation::of).collect() }
+    RetainedBatch { source, number, operations: messages.iter().map(RetainedOperation::from_message).collect() }
 }
 
 pub(crate) fn apply(

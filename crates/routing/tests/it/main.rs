@@ -6,7 +6,7 @@ mod routes;
 mod shared;
 
 use proptest::{collection::vec, prelude::*};
-use rollcall_routing::{Added, SubscriptionTable, check_topic_filter, check_topic_name, filter_matches};
+use rollcall_routing::{AddOutcome, SubscriptionTable, check_topic_filter, check_topic_name, filter_matches};
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ proptest! {
                 Change::Add(session, filter, options) => {
                     let added = table.add(session, &filter, options);
                     let known = model.insert((session, filter), options).is_some();
-                    prop_assert_eq!(added, if known { Added::Replaced } else { Added::New });
+                    prop_assert_eq!(added, if known { AddOutcome::Replaced } else { AddOutcome::New });
                 }
                 Change::Remove(session, filter) => {
                     let removed = table.remove(&session, &filter);
@@ -115,7 +115,7 @@ fn topics_with_a_dollar_are_hidden_from_leading_wildcards() {
 fn a_session_is_visited_once_for_each_filter_that_matches() {
     let mut table = SubscriptionTable::new();
     for (filter, options) in [("a/b", 1), ("a/+", 2), ("#", 3), ("a/b/#", 4), ("b", 5)] {
-        assert_eq!(table.add(9, filter, options), Added::New);
+        assert_eq!(table.add(9, filter, options), AddOutcome::New);
     }
     assert_eq!(matches(&table, "a/b"), vec![(9, 1), (9, 2), (9, 3), (9, 4)]);
     assert_eq!(table.options_of(&9, "a/+"), Some(&2));

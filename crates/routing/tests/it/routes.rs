@@ -2,10 +2,10 @@
 
 use proptest::{collection::vec, prelude::*};
 use rollcall_routing::{
-    Draw, OwnRoutes, PeerRoutes, Route, RouteChange, RouteDigest, RouteSnapshot, Strategy as Choice, UpdateOutcome,
-    filter_matches, split_shared,
+    OwnRoutes, PeerRoutes, Route, RouteChange, RouteDigest, RouteSnapshot, SelectionInput, Strategy as Choice,
+    UpdateOutcome, filter_matches, split_shared,
 };
-use rollcall_types::{Home, Incarnation, NodeId, QoS};
+use rollcall_types::{Destination, Incarnation, NodeId, QoS};
 use std::collections::{BTreeMap, BTreeSet};
 
 const PEER: NodeId = NodeId(2);
@@ -66,7 +66,7 @@ proptest! {
     #[test]
     fn tables_converge_whatever_is_lost_repeated_or_reordered(steps in vec(step(), 0..80)) {
         let (mut own, mut incarnation) = (OwnRoutes::new(), 1);
-        own.begin(Incarnation(incarnation));
+        own.begin_empty(Incarnation(incarnation));
         let mut model = BTreeMap::<&str, u32>::new();
         let mut routes = PeerRoutes::new();
         routes.set_peers(&alive(incarnation));
@@ -89,13 +89,13 @@ proptest! {
                 }
                 Step::Restart => {
                     incarnation += 1;
-                    own.begin(Incarnation(incarnation));
+                    own.begin_empty(Incarnation(incarnation));
                     model.clear();
                 }
                 Step::Arrives { place, again } if !under_way.is_empty() => {
                     let place = place % under_way.len();
                     let sent = if again { under_way[place].clone() } else { under_way.remove(place) };
-                    if tell(&mut routes, &sent) == UpdateOutcome::Missing {
+                    if tell(&mut routes, &sent) == UpdateOutcome::NeedsSnapshot {
                         under_way.push(Sent::All(own.snapshot()));
                     }
                 }
@@ -111,14 +111,14 @@ proptest! {
         for sent in under_way {
             let _ = tell(&mut routes, &sent);
         }
-        if tell(&mut routes, &Sent::Short(own.digest())) == UpdateOutcome::Missing {
-            prop_assert_eq!(tell(&mut routes, &Sent::All(own.snapshot())), UpdateOutcome::Known);
+        if tell(&mut routes, &Sent::Short(own.digest())) == UpdateOutcome::NeedsSnapshot {
+            prop_assert_eq!(tell(&mut routes, &Sent::All(own.snapshot())), UpdateOutcome::InSync);
         }
-        prop_assert_eq!(tell(&mut routes, &Sent::Short(own.digest())), UpdateOutcome::Known);
+        prop_assert_eq!(tell(&mut routes, &Sent::Short(own.digest())), UpdateOutcome::InSync);
         model.retain(|_, count| *count > 0);
         for topic in TOPICS {
             let wants = |filter: &str| filter_matches(split_shared(filter).map_or(filter, |(_, bare)| bare), topic);
-            let found = routes.interested(topic, QOS);
+            let found = routes.matching_routes(topic, QOS);
             let plain = model.keys().any(|filter| split_shared(filter).is_none() && wants(filter));
             prop_assert_eq!(found.nodes.contains(&PEER), plain, "{}", topic);
             let groups: BTreeSet<&str> =
@@ -135,29 +135,29 @@ proptest! {
 fn who_has_not_told_its_routes_wants_everything_and_a_fenced_one_nothing() {
     let mut routes = PeerRoutes::new();
     routes.set_peers(&alive(3));
-    assert_eq!(routes.interested("x", QOS).nodes, BTreeSet::from([PEER]));
+    assert_eq!(routes.matching_routes("x", QOS).nodes, BTreeSet::from([PEER]));
     let mut own = OwnRoutes::new();
-    own.begin(Incarnation(3));
+    own.begin_empty(Incarnation(3));
     own.add("a", false);
     own.add("$share/g/x", false);
-    assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::Known);
-    assert!(routes.knows(PEER, Incarnation(3)) && !routes.knows(PEER, Incarnation(4)));
-    assert_eq!(routes.interested("a", QOS).nodes, BTreeSet::from([PEER]));
-    assert!(routes.interested("x", QOS).nodes.is_empty() && routes.interested("x", QOS).groups.len() == 1);
+    assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::InSync);
+    assert!(routes.has_routes_of(PEER, Incarnation(3)) && !routes.has_routes_of(PEER, Incarnation(4)));
+    assert_eq!(routes.matching_routes("a", QOS).nodes, BTreeSet::from([PEER]));
+    assert!(routes.matching_routes("x", QOS).nodes.is_empty() && routes.matching_routes("x", QOS).groups.len() == 1);
     routes.fence(PEER, Incarnation(3));
-    assert_eq!(routes.interested("a", QOS), Default::default());
-    assert_eq!(routes.interested("x", QOS), Default::default());
-    assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::Over, "it never revives");
+    assert_eq!(routes.matching_routes("a", QOS), Default::default());
+    assert_eq!(routes.matching_routes("x", QOS), Default::default());
+    assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::Stale, "it never revives");
     routes.set_peers(&alive(4));
-    assert_eq!(routes.interested("a", QOS).nodes, BTreeSet::from([PEER]), "the next one has not told yet");
+    assert_eq!(routes.matching_routes("a", QOS).nodes, BTreeSet::from([PEER]), "the next one has not told yet");
     routes.set_peers(&BTreeMap::new());
-    assert_eq!(routes.interested("a", QOS), Default::default());
+    assert_eq!(routes.matching_routes("a", QOS), Default::default());
 }
 
 #[test]
 fn only_the_coming_and_going_of_a_plain_filter_is_told_and_each_change_of_a_shared_one() {
     let mut own = OwnRoutes::new();
-    own.begin(Incarnation(1));
+    own.begin_empty(Incarnation(1));
     let told: Vec<Option<u32>> =
         ["a", "a", "$share/g/a", "$share/g/a"].map(|f| own.add(f, false).map(|c| c.route.count)).to_vec();
     assert_eq!(told, [Some(1), None, Some(1), Some(2)]);
@@ -166,7 +166,7 @@ fn only_the_coming_and_going_of_a_plain_filter_is_told_and_each_change_of_a_shar
     assert_eq!(told, [None, Some(0), None, Some(1)]);
     assert_eq!(
         own.snapshot().routes,
-        [Route { filter: "$share/g/a".to_owned(), count: 1, away: false, qos_0_only: 0 }]
+        [Route { filter: "$share/g/a".to_owned(), count: 1, offline: false, qos_0_only: 0 }]
     );
     assert_eq!(own.snapshot().sequence, 5);
 }
@@ -179,32 +179,32 @@ proptest! {
         let nodes: Vec<NodeId> = (2..).take(there.len()).map(NodeId).collect();
         let mut routes = PeerRoutes::new();
         routes.set_peers(&nodes.iter().map(|node| (*node, Some(Incarnation(1)))).collect());
-        routes.set_own(GROUP, here, false, 0);
-        routes.set_own("a/+", 7, false, 0);
-        let mut members = BTreeMap::from([(Home::Here, here)]);
+        routes.set_local_members(GROUP, here, false, 0);
+        routes.set_local_members("a/+", 7, false, 0);
+        let mut members = BTreeMap::from([(Destination::Local, here)]);
         for (node, count) in nodes.iter().zip(&there) {
-            let told = (*count > 0).then(|| Route { filter: GROUP.to_owned(), count: *count, away: false, qos_0_only: 0 });
+            let told = (*count > 0).then(|| Route { filter: GROUP.to_owned(), count: *count, offline: false, qos_0_only: 0 });
             let snapshot =
                 RouteSnapshot { incarnation: Incarnation(1), sequence: 0, routes: told.into_iter().collect() };
-            prop_assert_eq!(routes.install(*node, &snapshot), UpdateOutcome::Known);
-            members.insert(Home::Peer(*node), *count);
+            prop_assert_eq!(routes.install(*node, &snapshot), UpdateOutcome::InSync);
+            members.insert(Destination::Peer(*node), *count);
         }
         members.retain(|_, count| *count > 0);
-        let draw = Draw { random: 0, client_hash: 0 };
-        let mut chosen = BTreeMap::<Home, u32>::new();
+        let draw = SelectionInput { random: 0, client_hash: 0 };
+        let mut chosen = BTreeMap::<Destination, u32>::new();
         for _ in 0..members.values().sum::<u32>() * rounds {
             let home = routes.choose(GROUP, QOS, Choice::RoundRobin, draw, &BTreeSet::new());
             *chosen.entry(home.unwrap()).or_default() += 1;
         }
         prop_assert_eq!(chosen, members.iter().map(|(home, count)| (*home, count * rounds)).collect::<BTreeMap<_, _>>());
-        let found = routes.interested("a/b", QOS);
+        let found = routes.matching_routes("a/b", QOS);
         prop_assert_eq!(!found.groups.is_empty(), there.iter().any(|count| *count > 0));
         prop_assert!(found.nodes.is_empty() && found.unannounced.is_empty());
-        prop_assert_eq!(routes.own_groups("a/b", QOS).count(), usize::from(here > 0));
-        prop_assert_eq!(routes.own_groups("b/b", QOS).count(), 0);
+        prop_assert_eq!(routes.matching_local_groups("a/b", QOS).count(), usize::from(here > 0));
+        prop_assert_eq!(routes.matching_local_groups("b/b", QOS).count(), 0);
         // A node that is fenced is chosen no more, and its members do not come back.
         routes.fence(nodes[0], Incarnation(1));
-        members.remove(&Home::Peer(nodes[0]));
+        members.remove(&Destination::Peer(nodes[0]));
         let mut tried = BTreeSet::new();
         while let Some(home) = routes.choose(GROUP, QOS, Choice::RoundRobin, draw, &tried) {
             prop_assert!(tried.insert(home));
@@ -217,28 +217,32 @@ proptest! {
 fn whether_all_members_are_away_is_told_and_matters_while_others_are_left() {
     const GROUP: &str = "$share/g/a";
     let mut own = OwnRoutes::new();
-    own.begin(Incarnation(1));
+    own.begin_empty(Incarnation(1));
     own.set_members(GROUP, 2, false, 0);
     let mut routes = PeerRoutes::new();
     routes.set_peers(&alive(1));
-    routes.set_own(GROUP, 1, true, 0);
-    assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::Known);
-    let draw = Draw { random: 0, client_hash: 0 };
-    let chosen = |routes: &PeerRoutes, tried: &[Home]| {
+    routes.set_local_members(GROUP, 1, true, 0);
+    assert_eq!(routes.install(PEER, &own.snapshot()), UpdateOutcome::InSync);
+    let draw = SelectionInput { random: 0, client_hash: 0 };
+    let chosen = |routes: &PeerRoutes, tried: &[Destination]| {
         let tried = tried.iter().copied().collect();
         (0..12).filter_map(|_| routes.choose(GROUP, QOS, Choice::RoundRobin, draw, &tried)).collect::<BTreeSet<_>>()
     };
-    assert_eq!(chosen(&routes, &[]), BTreeSet::from([Home::Peer(PEER)]));
-    assert_eq!(chosen(&routes, &[Home::Peer(PEER)]), BTreeSet::from([Home::Here]), "nobody else is left");
+    assert_eq!(chosen(&routes, &[]), BTreeSet::from([Destination::Peer(PEER)]));
+    assert_eq!(
+        chosen(&routes, &[Destination::Peer(PEER)]),
+        BTreeSet::from([Destination::Local]),
+        "nobody else is left"
+    );
     assert_eq!(own.set_members(GROUP, 2, false, 0), None, "nothing new");
     let gone = own.set_members(GROUP, 2, true, 0).unwrap();
-    assert_eq!(gone.route, Route { filter: GROUP.to_owned(), count: 2, away: true, qos_0_only: 0 });
-    assert_eq!(routes.apply(PEER, &gone), UpdateOutcome::Known);
-    assert_eq!(chosen(&routes, &[]), BTreeSet::from([Home::Here, Home::Peer(PEER)]));
-    assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::Known);
+    assert_eq!(gone.route, Route { filter: GROUP.to_owned(), count: 2, offline: true, qos_0_only: 0 });
+    assert_eq!(routes.apply(PEER, &gone), UpdateOutcome::InSync);
+    assert_eq!(chosen(&routes, &[]), BTreeSet::from([Destination::Local, Destination::Peer(PEER)]));
+    assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::InSync);
     let left = own.set_members(GROUP, 0, true, 0).unwrap();
-    assert!(!left.route.away);
-    assert_eq!(routes.apply(PEER, &left), UpdateOutcome::Known);
-    assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::Known);
-    assert_eq!(chosen(&routes, &[]), BTreeSet::from([Home::Here]));
+    assert!(!left.route.offline);
+    assert_eq!(routes.apply(PEER, &left), UpdateOutcome::InSync);
+    assert_eq!(routes.compare(PEER, own.digest()), UpdateOutcome::InSync);
+    assert_eq!(chosen(&routes, &[]), BTreeSet::from([Destination::Local]));
 }

@@ -1,7 +1,7 @@
 //! The choice of a member of a shared subscription.
 
 use proptest::{collection::btree_map, prelude::*};
-use rollcall_routing::{Draw, Group, Strategy as Choice};
+use rollcall_routing::{Group, SelectionInput, Strategy as Choice};
 use std::collections::{BTreeMap, BTreeSet};
 
 fn group(members: &BTreeMap<u8, u32>) -> Group<u8> {
@@ -22,7 +22,7 @@ proptest! {
         let group = group(&members);
         let mut given = BTreeMap::<u8, u32>::new();
         for _ in 0..group.weight() * u64::from(rounds) {
-            let draw = Draw { random: 0, client_hash: 0 };
+            let draw = SelectionInput { random: 0, client_hash: 0 };
             *given.entry(group.choose(Choice::RoundRobin, draw, &BTreeSet::new()).unwrap()).or_default() += 1;
         }
         let expected: BTreeMap<u8, u32> = members.iter().map(|(m, weight)| (*m, weight * rounds)).collect();
@@ -32,7 +32,7 @@ proptest! {
     #[test]
     fn the_hash_decides_alone(members in members(), client_hash: u64, random: u64) {
         let group = group(&members);
-        let choose = |random| group.choose(Choice::HashOfClient, Draw { random, client_hash }, &BTreeSet::new());
+        let choose = |random| group.choose(Choice::HashOfClient, SelectionInput { random, client_hash }, &BTreeSet::new());
         prop_assert_eq!(choose(random), choose(!random));
     }
 
@@ -40,7 +40,7 @@ proptest! {
     fn chance_reaches_every_member_and_none_else(members in members()) {
         let group = group(&members);
         let reached: BTreeSet<u8> = (0..group.weight())
-            .filter_map(|random| group.choose(Choice::Random, Draw { random, client_hash: 0 }, &BTreeSet::new()))
+            .filter_map(|random| group.choose(Choice::Random, SelectionInput { random, client_hash: 0 }, &BTreeSet::new()))
             .collect();
         prop_assert_eq!(reached, members.keys().copied().collect::<BTreeSet<u8>>());
     }
@@ -50,7 +50,7 @@ proptest! {
         for choice in [Choice::RoundRobin, Choice::Random, Choice::HashOfClient] {
             let group = group(&members);
             let mut tried = BTreeSet::new();
-            while let Some(chosen) = group.choose(choice, Draw { random, client_hash }, &tried) {
+            while let Some(chosen) = group.choose(choice, SelectionInput { random, client_hash }, &tried) {
                 prop_assert!(tried.insert(chosen), "no member twice");
             }
             prop_assert_eq!(tried.len(), members.len());
@@ -68,7 +68,7 @@ fn by_the_hash_all_choose_alike_whatever_they_call_the_members() {
         _ => 1,
     };
     for client_hash in 0..12 {
-        let draw = Draw { random: 0, client_hash };
+        let draw = SelectionInput { random: 0, client_hash };
         let chosen = there.choose_ranked(Choice::HashOfClient, draw, &BTreeSet::new(), others).map(|one| others(&one));
         assert_eq!(here.choose(Choice::HashOfClient, draw, &BTreeSet::new()), chosen);
     }

@@ -13,14 +13,14 @@ use tokio::{sync::oneshot, task::JoinSet, time::Instant};
 
 const KEEP_ALIVE_S: u16 = 30;
 /// How long a device retries connecting. A newly bootstrapped cluster may reject the first attempts.
-const CONNECT_MAX: Duration = Duration::from_secs(20);
-const RETRY_EVERY: Duration = Duration::from_millis(100);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The connected devices. Dropping this closes their connections without a DISCONNECT.
 #[derive(Default)]
 pub(super) struct Devices {
     tasks: JoinSet<()>,
-    leave: BTreeMap<String, oneshot::Sender<()>>,
+    disconnect_senders: BTreeMap<String, oneshot::Sender<()>>,
 }
 
 impl Devices {
@@ -29,8 +29,8 @@ impl Devices {
     pub(super) async fn connect(&mut self, id: &str, node: &NodeProcess) -> Result<(), Failure> {
         let target = SocketAddr::from((Ipv4Addr::LOCALHOST, node.ports().mqtt));
         let connect = Connect::new(Version::V311, id).keep_alive(KEEP_ALIVE_S).account(Some(USERNAME), Some(PASSWORD));
-        let deadline = Instant::now() + CONNECT_MAX;
-        let mut tries = tokio::time::interval(RETRY_EVERY);
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
+        let mut tries = tokio::time::interval(RETRY_INTERVAL);
         let connection = loop {
             tries.tick().await;
             match MqttConnection::open(target, None, &connect, deadline).await {
@@ -43,7 +43,7 @@ impl Devices {
         };
         let (leave, left) = oneshot::channel();
         // On a takeover, this drops the old connection's sender. The node closes that connection.
-        self.leave.insert(id.to_owned(), leave);
+        self.disconnect_senders.insert(id.to_owned(), leave);
         self.tasks.spawn(async move {
             let leave = async {
                 if left.await.is_err() {
@@ -59,7 +59,7 @@ impl Devices {
 
     /// Signals the device's task to send DISCONNECT. Does not wait for the packet to be sent.
     pub(super) fn disconnect(&mut self, id: &str) {
-        if let Some(leave) = self.leave.remove(id) {
+        if let Some(leave) = self.disconnect_senders.remove(id) {
             // The node may have closed the connection already.
             let _ = leave.send(());
         }
@@ -68,7 +68,7 @@ impl Devices {
     /// Removes devices whose node was killed. Their tasks exit when their connections close.
     pub(super) fn forget(&mut self, ids: &[&str]) {
         for id in ids {
-            self.leave.remove(*id);
+            self.disconnect_senders.remove(*id);
         }
     }
 }

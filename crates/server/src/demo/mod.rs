@@ -1,35 +1,35 @@
 //! `rollcall demo`: runs three nodes on loopback, connects and disconnects MQTT devices, and kills one node. Each cell
 //! of the printed tables is a response from that node's own HTTP port.
 //!
-//! The steps and their checks are in `story.rs`, the child processes in `node_process.rs`, and the status queries in
-//! `asking.rs`.
+//! The steps and their checks are in `scenario.rs`, the child processes in `node_process.rs`, and the status queries in
+//! `queries.rs`.
 
-mod asking;
+mod checker;
 mod devices;
 mod node_process;
 mod ports;
-mod story;
-mod verdict;
+mod queries;
+mod scenario;
 
 use crate::{cli::DemoArguments, signals::StopRequests};
 use node_process::NodeProcess;
 use ports::NodePorts;
 use rollcall_terminal::{failure::Failure, open_files, output};
+use scenario::Scenario;
 use std::{path::Path, time::Duration};
-use story::Story;
 use tempfile::TempDir;
 
 const USERNAME: &str = "user0";
 const PASSWORD: &str = "secret0";
-const NODES: usize = 3;
+const NODE_COUNT: usize = 3;
 /// The lease duration of the demo's nodes, which equals Rollcall's default.
 const LEASE_MS: u64 = 5_000;
 /// The maximum number of cluster starts. A start is retried if another process binds a chosen port first.
 const START_ATTEMPTS: usize = 3;
 /// How long the new cluster may take until every node serves status queries.
-const FORMING_MAX: Duration = Duration::from_secs(60);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the nodes may take to drain when the demo exits.
-const DRAIN_MAX: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the demo until it finishes, fails or is interrupted. The node processes always exit with it.
 pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
@@ -46,7 +46,7 @@ pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
             .tempdir()
             .map_err(|error| Failure::io("cannot create a temporary directory", &error))?;
         let outcome = tokio::select! {
-            outcome = run_story(&folder, arguments.once) => outcome,
+            outcome = run_scenario(&folder, arguments.once) => outcome,
             request = stops.next() => {
                 output::line(format_args!("\n{request}: stopping the demo"))?;
                 match arguments.once {
@@ -62,21 +62,21 @@ pub(crate) fn run(arguments: &DemoArguments) -> Result<(), Failure> {
     })
 }
 
-async fn run_story(folder: &TempDir, once: bool) -> Result<(), Failure> {
+async fn run_scenario(folder: &TempDir, once: bool) -> Result<(), Failure> {
     output::line(format_args!(
         "Three nodes on loopback, data under {}, user {USERNAME}, password {PASSWORD}",
         folder.path().display()
     ))?;
     let nodes = start_cluster(folder.path()).await?;
-    let mut story = Story::new(nodes);
-    story.play().await?;
+    let mut story = Scenario::new(nodes);
+    story.run().await?;
     if once {
         output::line("All checks passed.")?;
     } else {
         output::line("The cluster stays up until Ctrl-C.")?;
-        story.stay().await?;
+        story.keep_running().await?;
     }
-    story.end(DRAIN_MAX).await;
+    story.shut_down(DRAIN_TIMEOUT).await;
     Ok(())
 }
 
@@ -84,8 +84,8 @@ async fn run_story(folder: &TempDir, once: bool) -> Result<(), Failure> {
 async fn start_cluster(folder: &Path) -> Result<Vec<NodeProcess>, Failure> {
     let mut attempt = 1;
     loop {
-        let ports = ports::choose(NODES)?;
-        let mut nodes = Vec::with_capacity(NODES);
+        let ports = ports::choose(NODE_COUNT)?;
+        let mut nodes = Vec::with_capacity(NODE_COUNT);
         for (index, of_node) in ports.iter().enumerate() {
             nodes.push(NodeProcess::new(&folder.join(format!("attempt{attempt}")), index, *of_node, &ports)?);
         }
@@ -100,12 +100,12 @@ async fn start_cluster(folder: &Path) -> Result<Vec<NodeProcess>, Failure> {
             })
             .collect();
         output::line(shown.join("\n"))?;
-        match asking::wait_until_all_answer(&mut nodes, FORMING_MAX).await {
+        match queries::wait_until_all_respond(&mut nodes, BOOTSTRAP_TIMEOUT).await {
             Ok(()) => return Ok(nodes),
-            Err(failure) if attempt < START_ATTEMPTS && nodes.iter().any(NodeProcess::lost_its_port) => {
+            Err(failure) if attempt < START_ATTEMPTS && nodes.iter().any(NodeProcess::had_port_conflict) => {
                 output::line(format_args!(
                     "Another process took a port ({}); retrying.",
-                    failure.sentences().join(" ")
+                    failure.messages().join(" ")
                 ))?;
                 attempt += 1;
             }
@@ -119,14 +119,14 @@ fn show_logs(folder: &Path) {
     const LINES: usize = 15;
     let Ok(attempts) = std::fs::read_dir(folder) else { return };
     for attempt in attempts.flatten() {
-        for index in 0..NODES {
+        for index in 0..NODE_COUNT {
             let path = node_process::log_path(&attempt.path(), index);
             let Ok(log) = std::fs::read(&path) else { continue };
             let log = String::from_utf8_lossy(&log);
             let lines: Vec<&str> = log.lines().collect();
-            output::complain(format_args!("the last lines of {}:", path.display()));
+            output::print_stderr(format_args!("the last lines of {}:", path.display()));
             for line in &lines[lines.len().saturating_sub(LINES)..] {
-                output::complain(format_args!("  {line}"));
+                output::print_stderr(format_args!("  {line}"));
             }
         }
     }

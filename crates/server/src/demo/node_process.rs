@@ -12,7 +12,7 @@ use std::{
 use tokio::time::{MissedTickBehavior, interval};
 
 /// The interval between checks whether a stopping process has exited.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A node's child process with its configuration and log files. Dropping it kills the process.
 pub(super) struct NodeProcess {
@@ -21,7 +21,7 @@ pub(super) struct NodeProcess {
     config: PathBuf,
     log: PathBuf,
     child: Option<Child>,
-    ended: Option<ExitStatus>,
+    exit_status: Option<ExitStatus>,
 }
 
 pub(super) fn log_path(folder: &Path, index: usize) -> PathBuf {
@@ -42,7 +42,7 @@ impl NodeProcess {
         fs::create_dir_all(folder)
             .and_then(|()| fs::write(&config, configuration(&name, &data, ports, all)))
             .map_err(|error| Failure::io(format_args!("cannot write {}", config.display()), &error))?;
-        Ok(NodeProcess { log: log_path(folder, index), name, ports, config, child: None, ended: None })
+        Ok(NodeProcess { log: log_path(folder, index), name, ports, config, child: None, exit_status: None })
     }
 
     pub(super) fn name(&self) -> &str {
@@ -79,18 +79,18 @@ impl NodeProcess {
             }
         }
         self.child = Some(command.spawn().map_err(|error| failed(&error))?);
-        self.ended = None;
+        self.exit_status = None;
         Ok(())
     }
 
     /// Returns an error if the process has exited since the last check.
-    pub(super) fn check(&mut self) -> Result<(), Failure> {
+    pub(super) fn check_running(&mut self) -> Result<(), Failure> {
         let Some(child) = &mut self.child else { return Ok(()) };
         match child.try_wait() {
             Ok(None) => Ok(()),
             Ok(Some(status)) => {
                 self.child = None;
-                self.ended = Some(status);
+                self.exit_status = Some(status);
                 Err(Failure::new(format!("node {} exited unexpectedly ({status})", self.name)))
             }
             Err(error) => Err(Failure::io(format_args!("cannot check whether node {} is running", self.name), &error)),
@@ -98,13 +98,13 @@ impl NodeProcess {
     }
 
     /// Returns true if the process exited because another process had bound one of its ports.
-    pub(super) fn lost_its_port(&self) -> bool {
+    pub(super) fn had_port_conflict(&self) -> bool {
         let said_so = || {
             let log = fs::read(&self.log).unwrap_or_default();
             let log = String::from_utf8_lossy(&log).to_lowercase();
             log.contains("address already in use") || log.contains("address in use")
         };
-        self.ended.is_some() && said_so()
+        self.exit_status.is_some() && said_so()
     }
 
     /// Sends SIGKILL and waits for the process to exit.
@@ -118,7 +118,7 @@ impl NodeProcess {
     }
 
     /// Sends SIGTERM, which makes the node drain and exit.
-    pub(super) fn ask_to_stop(&self) {
+    pub(super) fn terminate(&self) {
         let pid = self.child.as_ref().and_then(|child| i32::try_from(child.id()).ok()).and_then(Pid::from_raw);
         if let Some(pid) = pid {
             // The process may have exited already.
@@ -128,12 +128,12 @@ impl NodeProcess {
 
     /// Waits for the process to exit, and kills it at the deadline.
     pub(super) async fn wait(&mut self, deadline: Instant) {
-        let mut looks = interval(LOOK_EVERY);
+        let mut looks = interval(EXIT_POLL_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while self.child.is_some() && Instant::now() < deadline {
             looks.tick().await;
             // The error only reports the exit, which is expected here.
-            let _ = self.check();
+            let _ = self.check_running();
         }
         let _ = self.kill();
     }

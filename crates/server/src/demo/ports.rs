@@ -12,7 +12,7 @@ pub(super) struct NodePorts {
 }
 
 /// The preferred ports of the first node. Each further node adds its index to them.
-const WANTED: NodePorts = NodePorts { mqtt: 1881, http: 8080, admin: 8190, mesh: 7401 };
+const PREFERRED_PORTS: NodePorts = NodePorts { mqtt: 1881, http: 8080, admin: 8190, mesh: 7401 };
 
 /// Returns distinct, currently free ports for the given number of nodes.
 pub(super) fn choose(nodes: usize) -> Result<Vec<NodePorts>, Failure> {
@@ -31,10 +31,10 @@ pub(super) fn choose(nodes: usize) -> Result<Vec<NodePorts>, Failure> {
     (0..nodes)
         .map(|node| {
             Ok(NodePorts {
-                mqtt: pick(WANTED.mqtt, node)?,
-                http: pick(WANTED.http, node)?,
-                admin: pick(WANTED.admin, node)?,
-                mesh: pick(WANTED.mesh, node)?,
+                mqtt: pick(PREFERRED_PORTS.mqtt, node)?,
+                http: pick(PREFERRED_PORTS.http, node)?,
+                admin: pick(PREFERRED_PORTS.admin, node)?,
+                mesh: pick(PREFERRED_PORTS.mesh, node)?,
             })
         })
         .collect()

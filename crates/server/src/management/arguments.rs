@@ -11,7 +11,7 @@ pub(crate) struct ManagementArguments {
     pub(crate) url: String,
     #[command(flatten)]
     pub(crate) account: AccountArguments,
-    /// Authenticate with the cluster secret from this node configuration file instead of a user.
+    /// Authenticate with the cluster secret from this node configuration file instead of a user. Loopback only.
     #[arg(long, value_name = "FILE", env = "ROLLCALL_AS_NODE")]
     pub(crate) as_node: Option<PathBuf>,
     /// Print JSON, one object per line.
@@ -295,7 +295,7 @@ pub(crate) struct PolicyPlaceArguments {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum AskedAction {
+pub(crate) enum ExplainAction {
     /// Connect.
     Connect,
     /// Publish.
@@ -308,7 +308,7 @@ pub(crate) enum AskedAction {
 pub(crate) struct PolicyExplainArguments {
     /// The action to test.
     #[arg(value_enum, value_name = "ACTION")]
-    pub(crate) action: AskedAction,
+    pub(crate) action: ExplainAction,
     /// The topic for `pub`, or the filter for `sub`.
     #[arg(value_name = "TOPIC", required_if_eq_any = [("action", "pub"), ("action", "sub")])]
     pub(crate) topic: Option<String>,

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::web_client;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use rollcall_node::backup_file::{BackupHead, BackupReader, Part};
+use rollcall_node::backup_file::{BackupHeader, BackupPart, BackupReader};
 use rollcall_terminal::{failure::Failure, output};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -21,23 +21,23 @@ use ureq::SendBody;
 
 /// How long a node may send no data. It covers an election, the loss of a node, and the time that a restore waits for
 /// all nodes to stop serving.
-const SILENCE_MAX: Duration = Duration::from_secs(120);
-const PIECE_BYTES: usize = 256 * 1024;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const READ_BUFFER_BYTES: usize = 256 * 1024;
 /// The file name that means standard output.
 const STDOUT: &str = "-";
 /// Only the owner may read a backup, because its password hashes allow offline guessing.
-const MODE: u32 = 0o600;
+const FILE_MODE: u32 = 0o600;
 
 /// Downloads a backup to a file or to standard output.
 pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
-    let api = Api::with_agent(&arguments.api, web_client::streaming(&arguments.api.url, SILENCE_MAX)?)?;
+    let api = Api::with_agent(&arguments.api, web_client::streaming(&arguments.api.url, IDLE_TIMEOUT)?)?;
     let source = |api: &Api| Ok::<_, Failure>(api.stream("backup")?.into_with_config().limit(u64::MAX).reader());
     if arguments.output == Path::new(STDOUT) {
-        let checked = copy(&mut source(&api)?, &mut io::stdout().lock())?;
+        let checked = copy_and_verify(&mut source(&api)?, &mut io::stdout().lock())?;
         // The summary goes to standard error, because standard output carries the backup.
         match arguments.api.json {
-            true => output::complain(checked.object(None)),
-            false => output::complain(checked.summary()),
+            true => output::print_stderr(checked.to_json(None)),
+            false => output::print_stderr(checked.summary()),
         }
         return Ok(());
     }
@@ -45,40 +45,41 @@ pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
     if path.exists() && !arguments.force {
         return Err(Failure::new(format!("{} already exists; use --force to overwrite it", path.display())));
     }
-    let checked = Unfinished::beside(path)?.filled(|file| copy(&mut source(&api)?, file))?;
+    let checked =
+        PartialFile::create_beside(path)?.write_and_commit(|file| copy_and_verify(&mut source(&api)?, file))?;
     let sentence = format!("{}: {}", path.display(), checked.summary());
-    output::done(arguments.api.json, &checked.object(Some(path)), sentence)
+    output::print_result(arguments.api.json, &checked.to_json(Some(path)), sentence)
 }
 
 /// An output file that has a temporary name until it is complete and synced.
-struct Unfinished<'p> {
+struct PartialFile<'p> {
     path: &'p Path,
-    part: PathBuf,
+    temp_path: PathBuf,
     file: File,
 }
 
-impl<'p> Unfinished<'p> {
-    fn beside(path: &'p Path) -> Result<Self, Failure> {
+impl<'p> PartialFile<'p> {
+    fn create_beside(path: &'p Path) -> Result<Self, Failure> {
         let name = path.file_name().ok_or_else(|| Failure::new(format!("{} is not a file name", path.display())))?;
-        let part = path.with_file_name(format!(".{}.{}.part", name.to_string_lossy(), std::process::id()));
-        let file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(&part);
-        let file = file.map_err(|error| Failure::io(format!("cannot write {}", part.display()), &error))?;
-        Ok(Unfinished { path, part, file })
+        let temp_path = path.with_file_name(format!(".{}.{}.part", name.to_string_lossy(), std::process::id()));
+        let file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&temp_path);
+        let file = file.map_err(|error| Failure::io(format!("cannot write {}", temp_path.display()), &error))?;
+        Ok(PartialFile { path, temp_path, file })
     }
 
     /// Writes the file with `fill` and gives it its final name. Removes the temporary file on failure.
-    fn filled<T>(mut self, fill: impl FnOnce(&mut File) -> Result<T, Failure>) -> Result<T, Failure> {
-        let done = fill(&mut self.file).and_then(|filled| self.named().map(|()| filled));
+    fn write_and_commit<T>(mut self, fill: impl FnOnce(&mut File) -> Result<T, Failure>) -> Result<T, Failure> {
+        let done = fill(&mut self.file).and_then(|filled| self.sync_and_rename().map(|()| filled));
         if done.is_err() {
-            let _gone = fs::remove_file(&self.part);
+            let _gone = fs::remove_file(&self.temp_path);
         }
         done
     }
 
-    fn named(&self) -> Result<(), Failure> {
+    fn sync_and_rename(&self) -> Result<(), Failure> {
         let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let named = self.file.sync_all();
-        let named = named.and_then(|()| fs::rename(&self.part, self.path));
+        let named = named.and_then(|()| fs::rename(&self.temp_path, self.path));
         named
             .and_then(|()| File::open(folder)?.sync_all())
             .map_err(|error| Failure::io(format!("cannot write {}", self.path.display()), &error))
@@ -86,35 +87,35 @@ impl<'p> Unfinished<'p> {
 }
 
 /// The header and size of a backup that was read and verified completely.
-struct Checked {
-    head: BackupHead,
+struct VerifiedBackup {
+    header: BackupHeader,
     bytes: u64,
 }
 
-impl Checked {
+impl VerifiedBackup {
     fn summary(&self) -> String {
-        let BackupHead { id, partitions, cluster_name, .. } = &self.head;
+        let BackupHeader { id, partitions, cluster_name, .. } = &self.header;
         format!("backup {id} of cluster {cluster_name:?}, {partitions} partitions, {} bytes", self.bytes)
     }
 
-    fn object(&self, file: Option<&Path>) -> Value {
+    fn to_json(&self, file: Option<&Path>) -> Value {
         json!({
             "file": file.map(Path::to_string_lossy),
-            "backup": self.head.id.to_string(),
-            "cluster": self.head.cluster_name,
-            "partitions": self.head.partitions,
+            "backup": self.header.id.to_string(),
+            "cluster": self.header.cluster_name,
+            "partitions": self.header.partitions,
             "bytes": self.bytes,
         })
     }
 }
 
 /// Copies a backup and verifies all of its content.
-fn copy(from: &mut impl Read, to: &mut impl Write) -> Result<Checked, Failure> {
-    let progress = bar(0, "{bar:40} {pos}/{len} groups  {msg}");
+fn copy_and_verify(from: &mut impl Read, to: &mut impl Write) -> Result<VerifiedBackup, Failure> {
+    let progress = progress_bar(0, "{bar:40} {pos}/{len} groups  {msg}");
     let mut reader = BackupReader::default();
-    let mut head = None;
+    let mut header = None;
     let mut bytes = 0_u64;
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut piece = vec![0; READ_BUFFER_BYTES];
     loop {
         let read = match from.read(&mut piece) {
             Ok(0) => break,
@@ -124,14 +125,14 @@ fn copy(from: &mut impl Read, to: &mut impl Write) -> Result<Checked, Failure> {
         };
         bytes += read as u64;
         reader.push(&piece[..read]);
-        while let Some(part) = reader.part().map_err(|error| Failure::new(error.to_string()))? {
+        while let Some(part) = reader.next_part().map_err(|error| Failure::new(error.to_string()))? {
             match part {
-                Part::Head(decoded) => {
-                    progress.set_length(u64::from(decoded.groups()));
-                    head = Some(decoded);
+                BackupPart::Header(decoded) => {
+                    progress.set_length(u64::from(decoded.group_count()));
+                    header = Some(decoded);
                 }
-                Part::Group { .. } => progress.inc(1),
-                Part::Sessions { .. } | Part::End => {}
+                BackupPart::Group { .. } => progress.inc(1),
+                BackupPart::Sessions { .. } | BackupPart::End => {}
             }
         }
         progress.set_message(format!("{} KiB", bytes / 1024));
@@ -139,12 +140,12 @@ fn copy(from: &mut impl Read, to: &mut impl Write) -> Result<Checked, Failure> {
     }
     progress.finish_and_clear();
     reader.finish().map_err(|error| Failure::new(error.to_string()))?;
-    let head = head.ok_or_else(|| Failure::new("the backup has no header"))?;
-    Ok(Checked { head, bytes })
+    let header = header.ok_or_else(|| Failure::new("the backup has no header"))?;
+    Ok(VerifiedBackup { header, bytes })
 }
 
 #[derive(Serialize, Deserialize)]
-struct Restored {
+struct RestoreSummary {
     backup: String,
     cluster: String,
     accounts: u64,
@@ -161,31 +162,31 @@ struct Restored {
 pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     let path = &arguments.file;
     let open = || File::open(path).map_err(|error| Failure::io(format!("cannot read {}", path.display()), &error));
-    let checked = copy(&mut open()?, &mut io::sink()).map_err(|failure| {
-        Failure::of(failure.sentences().iter().map(|why| format!("{}: {why}", path.display())).collect())
+    let checked = copy_and_verify(&mut open()?, &mut io::sink()).map_err(|failure| {
+        Failure::from_messages(failure.messages().iter().map(|why| format!("{}: {why}", path.display())).collect())
     })?;
     if arguments.check {
         let sentence = format!("{}: {}, verified", path.display(), checked.summary());
-        return output::done(arguments.api.json, &checked.object(Some(path)), sentence);
+        return output::print_result(arguments.api.json, &checked.to_json(Some(path)), sentence);
     }
-    let api = Api::with_agent(&arguments.api, web_client::streaming(&arguments.api.url, SILENCE_MAX)?)?;
-    let progress = bar(checked.bytes, "{bar:40} {bytes}/{total_bytes}  restoring");
+    let api = Api::with_agent(&arguments.api, web_client::streaming(&arguments.api.url, IDLE_TIMEOUT)?)?;
+    let progress = progress_bar(checked.bytes, "{bar:40} {bytes}/{total_bytes}  restoring");
     let body = progress.wrap_read(open()?);
     let answer = api.post_file("backup", checked.bytes, SendBody::from_owned_reader(body));
     progress.finish_and_clear();
-    let restored: Restored = serde_json::from_slice(&answer?)
+    let restored: RestoreSummary = serde_json::from_slice(&answer?)
         .map_err(|_| Failure::new("unexpected response; check that --url is a node's admin address"))?;
-    let Restored { backup, cluster, accounts, clients, messages, sessions, queued_messages } = &restored;
+    let RestoreSummary { backup, cluster, accounts, clients, messages, sessions, queued_messages } = &restored;
     let sentence = format!(
         "restored backup {backup} of cluster {cluster:?}: {accounts} users, policies and records, {clients} clients \
          (all offline), {messages} retained messages, {sessions} sessions with {queued_messages} queued messages\n\
          The cluster now has the users from the backup."
     );
-    output::done(arguments.api.json, &json!(restored), sentence)
+    output::print_result(arguments.api.json, &json!(restored), sentence)
 }
 
 /// Creates a progress bar that is drawn only if standard error is a terminal.
-fn bar(total: u64, template: &str) -> ProgressBar {
+fn progress_bar(total: u64, template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::stderr()).with_style(style)
 }
@@ -201,25 +202,25 @@ mod tests {
     fn a_file_gets_its_name_when_it_is_whole_and_nobody_else_may_read_it() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.backup");
-        let failed: Result<(), Failure> = Unfinished::beside(&path).unwrap().filled(|file| {
+        let failed: Result<(), Failure> = PartialFile::create_beside(&path).unwrap().write_and_commit(|file| {
             file.write_all(b"half").unwrap();
             Err(Failure::new("cut"))
         });
         assert!(failed.is_err() && fs::read_dir(folder.path()).unwrap().next().is_none());
-        Unfinished::beside(&path)
+        PartialFile::create_beside(&path)
             .unwrap()
-            .filled(|file| file.write_all(b"x").map_err(|e| Failure::io("", &e)))
+            .write_and_commit(|file| file.write_all(b"x").map_err(|e| Failure::io("", &e)))
             .unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"x");
-        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, MODE);
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, FILE_MODE);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
     #[test]
     fn what_is_no_whole_backup_is_not_copied_as_one() {
-        let refused = |bytes: &[u8]| match copy(&mut &bytes[..], &mut io::sink()) {
+        let refused = |bytes: &[u8]| match copy_and_verify(&mut &bytes[..], &mut io::sink()) {
             Ok(_) => panic!("copied"),
-            Err(failure) => failure.sentences().join(" "),
+            Err(failure) => failure.messages().join(" "),
         };
         assert_eq!(refused(b"{}"), "the file is not a Rollcall backup");
         assert!(refused(b"rollcall backup\n\x01").contains("is truncated"));

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// The number of clients per request.
-const PAGE: u64 = 1000;
+const PAGE_SIZE: u64 = 1000;
 const HEADER: [&str; 6] = ["client", "state", "node", "account", "protocol", "since"];
 
 #[derive(Deserialize)]
@@ -39,7 +39,7 @@ pub(crate) fn list(arguments: &ClientsArguments) -> Result<(), Failure> {
     let mut left = arguments.limit.unwrap_or(u64::MAX);
     let (mut cursor, mut widths, mut with_header) = (String::new(), Vec::new(), true);
     while left > 0 {
-        let page: Page = api.read(&format!("clients?limit={}{filters}{cursor}", PAGE.min(left)))?;
+        let page: Page = api.read(&format!("clients?limit={}{filters}{cursor}", PAGE_SIZE.min(left)))?;
         left -= u64::try_from(page.clients.len()).unwrap_or(u64::MAX).min(left);
         if arguments.api.json {
             for client in &page.clients {
@@ -80,7 +80,7 @@ pub(crate) fn kick(arguments: &KickArguments) -> Result<(), Failure> {
     let and_session = if arguments.delete_session { "?delete_session=true" } else { "" };
     Api::new(&arguments.api)?.delete(&format!("clients/{}{and_session}", encode_segment(&arguments.id)))?;
     let what = if arguments.delete_session { "disconnected and session deleted" } else { "disconnected" };
-    output::done(
+    output::print_result(
         arguments.api.json,
         &json!({ "client_id": arguments.id, "kicked": true, "session_deleted": arguments.delete_session }),
         format_args!("{}: {what}", printable(&arguments.id)),

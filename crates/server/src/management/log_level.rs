@@ -22,5 +22,5 @@ pub(crate) fn log_level(arguments: &LogLevelArguments) -> Result<(), Failure> {
         }
     };
     let level: Level = serde_json::from_slice(&answer).map_err(|_| Failure::new("the response is not a log level"))?;
-    output::done(arguments.api.json, &json!(level), &level.directives)
+    output::print_result(arguments.api.json, &json!(level), &level.directives)
 }

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 struct Cluster {
@@ -37,13 +37,13 @@ struct Partition {
 /// Waits until a node is a member, serves clients and has its share of the partitions.
 pub(crate) fn join(arguments: &JoinArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
-    wait(&arguments.wait, || {
+    poll_until_done(&arguments.wait, || {
         let cluster = api.read("cluster")?;
         let Partitions { partitions } = api.read("partitions")?;
-        Ok(joined(&arguments.name, &cluster, &partitions))
+        Ok(pending_join_step(&arguments.name, &cluster, &partitions))
     })?;
     let name = &arguments.name;
-    output::done(
+    output::print_result(
         arguments.api.json,
         &json!({ "name": name, "state": "joined" }),
         format_args!("{name} is a member, serves clients and has its share of the partitions"),
@@ -55,42 +55,45 @@ pub(crate) fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
     let name = &arguments.name;
     api.delete(&format!("nodes/{name}"))?;
     if !arguments.until_gone {
-        return output::done(
+        return output::print_result(
             arguments.api.json,
             &json!({ "name": name, "state": "leaving" }),
             format_args!("{name} is leaving: it disconnects its clients, transfers its replicas and then exits"),
         );
     }
-    wait(&arguments.wait, || Ok(left(name, &api.read("cluster")?)))?;
+    poll_until_done(&arguments.wait, || Ok(pending_leave_step(name, &api.read("cluster")?)))?;
     let gone = json!({ "name": name, "state": "left" });
-    output::done(arguments.api.json, &gone, format_args!("{name} has left the cluster"))
+    output::print_result(arguments.api.json, &gone, format_args!("{name} has left the cluster"))
 }
 
 /// Polls until `look` returns `None`, and prints the pending condition whenever it changes. Errors are retried until
 /// the timeout, because an unreachable node may recover.
-fn wait(arguments: &WaitArguments, look: impl Fn() -> Result<Option<String>, Failure>) -> Result<(), Failure> {
+fn poll_until_done(
+    arguments: &WaitArguments,
+    look: impl Fn() -> Result<Option<String>, Failure>,
+) -> Result<(), Failure> {
     let until = Instant::now() + Duration::from_secs(arguments.timeout_s);
     let mut last_printed = String::new();
     loop {
         let waits = match look() {
             Ok(None) => return Ok(()),
             Ok(Some(waits)) => waits,
-            Err(failure) => failure.sentences().join("; "),
+            Err(failure) => failure.messages().join("; "),
         };
         if waits != last_printed {
-            output::complain(&waits);
+            output::print_stderr(&waits);
             last_printed = waits;
         }
-        if Instant::now() + LOOK_EVERY > until {
+        if Instant::now() + POLL_INTERVAL > until {
             return Err(Failure::new(format!("timed out after {} s: {last_printed}", arguments.timeout_s)));
         }
         #[allow(clippy::disallowed_methods, reason = "polls another process, which sends no change notifications")]
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Describes what the join is still waiting for. Returns `None` once the node has joined.
-fn joined(name: &str, cluster: &Cluster, partitions: &[Partition]) -> Option<String> {
+fn pending_join_step(name: &str, cluster: &Cluster, partitions: &[Partition]) -> Option<String> {
     // A replaced member with the same name may still be leaving.
     let named = cluster.members.iter().filter(|member| member.name == name);
     let Some(member) = named.min_by_key(|member| member.leaving) else {
@@ -121,7 +124,7 @@ fn joined(name: &str, cluster: &Cluster, partitions: &[Partition]) -> Option<Str
 }
 
 /// Describes what the removal is still waiting for. Returns `None` once the node has left.
-fn left(name: &str, cluster: &Cluster) -> Option<String> {
+fn pending_leave_step(name: &str, cluster: &Cluster) -> Option<String> {
     let member = cluster.members.iter().find(|member| member.name == name && member.leaving);
     let there = cluster.members.iter().any(|member| member.name == name && !member.leaving);
     match member {
@@ -155,7 +158,7 @@ mod tests {
         let waits = |cluster: &Cluster, moving: bool| {
             let partitions =
                 [Partition { replicas: vec![1, 2, 4], moving }, Partition { replicas: vec![1], moving: true }];
-            joined("n4", cluster, &partitions).unwrap_or_default()
+            pending_join_step("n4", cluster, &partitions).unwrap_or_default()
         };
         assert!(waits(&cluster(others().collect()), false).contains("not a member yet"));
         assert!(waits(&with(Node { alive: false, ..node(4, 0) }), false).contains("does not serve clients yet"));
@@ -172,10 +175,10 @@ mod tests {
 
     #[test]
     fn a_node_has_left_when_it_is_listed_no_more() {
-        let waits = |member: Node| left("n4", &cluster(vec![node(1, 6), member])).unwrap_or_default();
+        let waits = |member: Node| pending_leave_step("n4", &cluster(vec![node(1, 6), member])).unwrap_or_default();
         assert!(waits(node(4, 2)).contains("not marked as leaving"));
         assert!(waits(Node { leaving: true, ..node(4, 2) }).contains("2 partitions"));
         assert!(waits(Node { leaving: true, ..node(4, 0) }).contains("hands over"));
-        assert_eq!(left("n4", &cluster(vec![node(1, 6)])), None);
+        assert_eq!(pending_leave_step("n4", &cluster(vec![node(1, 6)])), None);
     }
 }

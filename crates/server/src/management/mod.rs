@@ -20,8 +20,8 @@ use std::{path::Path, time::Duration};
 use ureq::{Agent, http::Response};
 
 /// Longer than a node's own quorum timeout, so that the node can report that error first.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Deserialize)]
 struct Nodes {
@@ -101,11 +101,11 @@ pub(crate) fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
             )
         }
     };
-    output::done(arguments.api.json, &json!({ "name": name, "draining": !arguments.undo }), sentence)
+    output::print_result(arguments.api.json, &json!({ "name": name, "draining": !arguments.undo }), sentence)
 }
 
 /// Returns the `Authorization` value for `--as-node`, derived from the cluster secret in this configuration file.
-fn proof_of(file: &Path) -> Result<String, Failure> {
+fn node_authorization(file: &Path) -> Result<String, Failure> {
     let config = configuration::load(Some(file))?.config;
     let secret = config.cluster.secret.ok_or_else(|| {
         Failure::new(format!("{}: cluster.secret is not set, but --as-node needs it to authenticate", file.display()))
@@ -129,13 +129,13 @@ struct Api {
 
 impl Api {
     fn new(arguments: &ManagementArguments) -> Result<Api, Failure> {
-        Api::with_agent(arguments, web_client::agent(&arguments.url, ANSWER_WITHIN)?)
+        Api::with_agent(arguments, web_client::agent(&arguments.url, REQUEST_TIMEOUT)?)
     }
 
     /// Uses the given HTTP agent, for transfers that take longer than the normal request timeout.
     fn with_agent(arguments: &ManagementArguments, agent: Agent) -> Result<Api, Failure> {
         let authorization = match &arguments.as_node {
-            Some(file) => Some(proof_of(file)?),
+            Some(file) => Some(node_authorization(file)?),
             None => arguments.account.authorization()?,
         };
         let base = format!("{}/api/v1", arguments.url.trim_end_matches('/'));
@@ -151,7 +151,7 @@ impl Api {
         };
         match answer {
             Ok(answer) if answer.status().is_success() => Ok(answer.into_body()),
-            refused => self.finish(refused).and(Err(Failure::new(format!("{}: no response", self.base)))),
+            refused => self.read_response(refused).and(Err(Failure::new(format!("{}: no response", self.base)))),
         }
     }
 
@@ -161,12 +161,12 @@ impl Api {
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
-        self.finish(request.header("Content-Type", "application/octet-stream").send(body))
+        self.read_response(request.header("Content-Type", "application/octet-stream").send(body))
     }
 
     fn get(&self, path: &str) -> Result<Vec<u8>, Failure> {
         let request = self.agent.get(format!("{}/{path}", self.base));
-        self.finish(match &self.authorization {
+        self.read_response(match &self.authorization {
             Some(authorization) => request.header("Authorization", authorization).call(),
             None => request.call(),
         })
@@ -174,7 +174,7 @@ impl Api {
 
     fn delete(&self, path: &str) -> Result<Vec<u8>, Failure> {
         let request = self.agent.delete(format!("{}/{path}", self.base));
-        self.finish(match &self.authorization {
+        self.read_response(match &self.authorization {
             Some(authorization) => request.header("Authorization", authorization).call(),
             None => request.call(),
         })
@@ -193,7 +193,7 @@ impl Api {
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
-        self.finish(request.header("Content-Type", "application/json").send(body))
+        self.read_response(request.header("Content-Type", "application/json").send(body))
     }
 
     /// Sends a GET request and parses the response as JSON.
@@ -202,10 +202,10 @@ impl Api {
         serde_json::from_slice(&body).map_err(|error| Failure::new(format!("{}: {error}", self.base)))
     }
 
-    fn finish(&self, answer: Result<Response<ureq::Body>, ureq::Error>) -> Result<Vec<u8>, Failure> {
+    fn read_response(&self, answer: Result<Response<ureq::Body>, ureq::Error>) -> Result<Vec<u8>, Failure> {
         let failed = |error: ureq::Error| Failure::new(format!("{}: {error}", self.base));
         let mut response = answer.map_err(failed)?;
-        let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec().map_err(failed)?;
+        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec().map_err(failed)?;
         if response.status().is_success() {
             return Ok(body);
         }

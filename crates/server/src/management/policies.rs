@@ -3,7 +3,7 @@
 use super::{
     Api, Method,
     arguments::{
-        AskedAction, ListArguments, NamedArguments, PoliciesCommand, PolicyExplainArguments, PolicyPlaceArguments,
+        ExplainAction, ListArguments, NamedArguments, PoliciesCommand, PolicyExplainArguments, PolicyPlaceArguments,
         PolicySetArguments,
     },
 };
@@ -28,7 +28,7 @@ struct Policies {
 }
 
 #[derive(Deserialize)]
-struct Explained {
+struct Explanation {
     allowed: bool,
     decided_by: String,
     rule: Option<String>,
@@ -42,7 +42,7 @@ pub(crate) fn run(command: &PoliciesCommand) -> Result<(), Failure> {
         PoliciesCommand::List(arguments) => list(arguments),
         PoliciesCommand::Show(arguments) => show(arguments),
         PoliciesCommand::Set(arguments) => set(arguments),
-        PoliciesCommand::Place(arguments) => place(arguments),
+        PoliciesCommand::Place(arguments) => set_position(arguments),
         PoliciesCommand::Remove(arguments) => remove(arguments),
         PoliciesCommand::Explain(arguments) => explain(arguments),
     }
@@ -61,26 +61,26 @@ fn show(arguments: &NamedArguments) -> Result<(), Failure> {
     }
 }
 
-fn place(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
+fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
     let PolicyPlaceArguments { name, place, api } = arguments;
     let body = json!({ "place": place }).to_string();
     Api::new(api)?.send(Method::Put, &format!("{}/place", path(name)), &[], &body)?;
     let sentence = format!("moved {} to position {place}, or to the end if the list is shorter", printable(name));
-    output::done(api.json, &json!({ "name": name, "place": place }), sentence)
+    output::print_result(api.json, &json!({ "name": name, "place": place }), sentence)
 }
 
 fn remove(arguments: &NamedArguments) -> Result<(), Failure> {
     let name = &arguments.name;
     Api::new(&arguments.api)?.delete(&path(name))?;
     if name == "default_policy" && !arguments.api.json {
-        output::complain(
+        output::print_stderr(
             "connecting, publishing and subscribing now depend on the other policies and \
              auth.policy_default_effect, for administrators too; check a user's access with `rollcall \
              policies explain`",
         );
     }
     let removed = json!({ "name": name, "removed": true });
-    output::done(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))
+    output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))
 }
 
 fn list(arguments: &ListArguments) -> Result<(), Failure> {
@@ -105,12 +105,14 @@ fn row(policy: &Value) -> Vec<String> {
 
 fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
-    let policies = read(&arguments.file)?;
+    let policies = read_policies(&arguments.file)?;
     for policy in &policies {
         let name = policy["name"].as_str().ok_or_else(|| Failure::new("a policy in the file has no name"))?;
         let put = api.send(Method::Put, &path(name), &[], &policy.to_string());
-        put.map_err(|failure| Failure::of(failure.sentences().iter().map(|why| format!("{name}: {why}")).collect()))?;
-        output::done(
+        put.map_err(|failure| {
+            Failure::from_messages(failure.messages().iter().map(|why| format!("{name}: {why}")).collect())
+        })?;
+        output::print_result(
             arguments.api.json,
             &json!({ "name": name, "set": true }),
             format_args!("{} is set", printable(name)),
@@ -119,7 +121,7 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-fn read(file: &Path) -> Result<Vec<Value>, Failure> {
+fn read_policies(file: &Path) -> Result<Vec<Value>, Failure> {
     let name = file.display();
     let mut bytes = Vec::new();
     let read = match file.as_os_str() == "-" {
@@ -127,7 +129,7 @@ fn read(file: &Path) -> Result<Vec<Value>, Failure> {
         false => fs::read(file).map(|read| bytes = read),
     };
     read.map_err(|error| Failure::io(format_args!("cannot read {name}"), &error))?;
-    let text = rollcall_text_files::text(&bytes).map_err(|error| Failure::new(format!("{name}: {error}")))?;
+    let text = rollcall_text_files::decode_text(&bytes).map_err(|error| Failure::new(format!("{name}: {error}")))?;
     let value: Value =
         serde_json::from_str(&text).map_err(|error| Failure::new(format!("{name} is not valid JSON: {error}")))?;
     match value {
@@ -143,11 +145,11 @@ fn read(file: &Path) -> Result<Vec<Value>, Failure> {
 
 fn explain(arguments: &PolicyExplainArguments) -> Result<(), Failure> {
     let action = match arguments.action {
-        AskedAction::Connect => "connect",
-        AskedAction::Pub => "pub",
-        AskedAction::Sub => "sub",
+        ExplainAction::Connect => "connect",
+        ExplainAction::Pub => "pub",
+        ExplainAction::Sub => "sub",
     };
-    let mut question = json!({"action": action, "qos": arguments.qos, "retain": arguments.retain});
+    let mut query = json!({"action": action, "qos": arguments.qos, "retain": arguments.retain});
     let texts = [
         ("topic", arguments.topic.clone()),
         ("client_id", arguments.client_id.clone()),
@@ -156,19 +158,19 @@ fn explain(arguments: &PolicyExplainArguments) -> Result<(), Failure> {
     ];
     for (name, text) in texts {
         if let Some(text) = text {
-            question[name] = Value::String(text);
+            query[name] = Value::String(text);
         }
     }
-    let body = Api::new(&arguments.api)?.send(Method::Post, "policies/explain", &[], &question.to_string())?;
+    let body = Api::new(&arguments.api)?.send(Method::Post, "policies/explain", &[], &query.to_string())?;
     if arguments.api.json {
         return output::json(String::from_utf8_lossy(&body));
     }
-    let explained: Explained =
+    let explained: Explanation =
         serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a policy explanation"))?;
     let rule = explained.rule.map(|rule| format!(" {}", printable(&rule))).unwrap_or_default();
     let verdict = if explained.allowed { "allowed" } else { "denied" };
     if let (Some(username), Some(false)) = (&arguments.username, explained.stored_user) {
-        output::complain(format_args!(
+        output::print_stderr(format_args!(
             "no stored user is named {username}: it can connect only if another authenticator accepts it"
         ));
     }

@@ -24,7 +24,7 @@ pub(crate) fn list(arguments: &RefusalsArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let found: Refusals = api.read(&format!("refusals?limit={}&text={text}", arguments.limit))?;
     for node in &found.unanswered {
-        output::complain(format_args!(
+        output::print_stderr(format_args!(
             "{} did not respond: connections that it rejected are not listed",
             printable(node)
         ));

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// The number of sessions per request.
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 const HEADER: [&str; 8] = ["client", "state", "account", "subscriptions", "queued", "bytes", "expires", "dropped"];
 
 #[derive(Deserialize)]
@@ -32,7 +32,7 @@ pub(crate) fn run(command: &SessionsCommand) -> Result<(), Failure> {
         SessionsCommand::Delete(SessionArguments { id, api }) => {
             Api::new(api)?.delete(&path(id))?;
             let done = json!({ "client_id": id, "session_deleted": true });
-            output::done(api.json, &done, format_args!("{}: its session is deleted", printable(id)))
+            output::print_result(api.json, &done, format_args!("{}: its session is deleted", printable(id)))
         }
     }
 }
@@ -42,7 +42,7 @@ fn list(arguments: &SessionListArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let (mut left, mut after, mut widths) = (arguments.limit.unwrap_or(usize::MAX), String::new(), Vec::new());
     while left > 0 {
-        let page: Page = api.read(&format!("sessions?limit={}{after}", PAGE.min(left)))?;
+        let page: Page = api.read(&format!("sessions?limit={}{after}", PAGE_SIZE.min(left)))?;
         left = left.saturating_sub(page.sessions.len());
         print(&page.sessions, arguments.api.json, &mut widths)?;
         let Some(next) = page.next else { break };

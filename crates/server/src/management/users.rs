@@ -17,7 +17,7 @@ use serde_json::json;
 use std::io;
 
 /// The number of users per request.
-const PAGE: u64 = 1000;
+const PAGE_SIZE: u64 = 1000;
 
 #[derive(Deserialize)]
 struct Page {
@@ -49,7 +49,7 @@ fn list(arguments: &ListArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let (mut users, mut after) = (Vec::new(), String::new());
     loop {
-        let page: Page = api.read(&format!("users?limit={PAGE}{after}"))?;
+        let page: Page = api.read(&format!("users?limit={PAGE_SIZE}{after}"))?;
         users.extend(page.users);
         match page.next {
             Some(next) => after = format!("&after={}", encode_segment(&next)),
@@ -69,7 +69,7 @@ fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
     let body = json!({"role": role, "password": password(&arguments.new)?});
     // `If-None-Match` prevents overwriting an existing user's password.
     let sent = Api::new(&arguments.api)?.send(Method::Put, &path(name), &[("If-None-Match", "*")], &body.to_string());
-    sent.map_err(|failure| match failure.sentences() {
+    sent.map_err(|failure| match failure.messages() {
         [why] if why.starts_with("412") => Failure::new(format!(
             "412: {} already exists; change it with `rollcall users role` or `rollcall users password`",
             printable(name)
@@ -77,7 +77,7 @@ fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
         _ => failure,
     })?;
     let added = json!({ "username": name, "role": role });
-    output::done(arguments.api.json, &added, format_args!("{} is added with role {role}", printable(name)))
+    output::print_result(arguments.api.json, &added, format_args!("{} is added with role {role}", printable(name)))
 }
 
 fn change_role(arguments: &UserRoleArguments) -> Result<(), Failure> {
@@ -87,14 +87,14 @@ fn change_role(arguments: &UserRoleArguments) -> Result<(), Failure> {
     api.get(&path)?;
     api.send(Method::Put, &path, &[("If-Match", "*")], &json!({ "role": role }).to_string())?;
     let changed = json!({ "username": name, "role": role });
-    output::done(arguments.api.json, &changed, format_args!("{} has role {role}", printable(name)))
+    output::print_result(arguments.api.json, &changed, format_args!("{} has role {role}", printable(name)))
 }
 
 fn remove(arguments: &NamedArguments) -> Result<(), Failure> {
     let name = &arguments.name;
     Api::new(&arguments.api)?.delete(&path(name))?;
     let removed = json!({ "username": name, "removed": true });
-    output::done(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))
+    output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))
 }
 
 fn change_password(arguments: &UserPasswordArguments) -> Result<(), Failure> {
@@ -102,7 +102,7 @@ fn change_password(arguments: &UserPasswordArguments) -> Result<(), Failure> {
     let name = &arguments.name;
     Api::new(&arguments.api)?.send(Method::Put, &format!("{}/password", path(name)), &[], &body.to_string())?;
     let changed = json!({ "username": name, "password_changed": true });
-    output::done(arguments.api.json, &changed, format_args!("changed the password of {}", printable(name)))
+    output::print_result(arguments.api.json, &changed, format_args!("changed the password of {}", printable(name)))
 }
 
 fn password(arguments: &NewPasswordArguments) -> Result<String, Failure> {

@@ -11,7 +11,7 @@ const HEADINGS: [&str; 10] =
 
 /// The interpretation of a line that is not a known client id.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Reading<'a> {
+pub(super) enum ParsedLine<'a> {
     /// An id, without the padding, quotes and empty columns around it.
     Id(String),
     /// An id or other text, such as a title. The line is queried as an id and the user gets a warning.
@@ -24,26 +24,28 @@ pub(super) enum Reading<'a> {
 }
 
 /// Parses one line. `number` starts at 1; only the first line can be a heading.
-pub(super) fn read(number: usize, line: &str) -> Reading<'_> {
+pub(super) fn parse_line(number: usize, line: &str) -> ParsedLine<'_> {
     let cell = line.trim_matches(|c| is_padding(c) || SEPARATORS.contains(&c));
     if cell.is_empty() || cell == "\"\"" || (number == 1 && cell == "sep=") {
-        return Reading::Blank;
+        return ParsedLine::Blank;
     }
     let letters = cell.chars().filter(|c| c.is_alphanumeric()).map(|c| c.to_ascii_lowercase());
     if number == 1 && HEADINGS.iter().any(|heading| heading.chars().eq(letters.clone())) {
-        return Reading::Heading;
+        return ParsedLine::Heading;
     }
     if let Some(id) = unquoted(cell) {
-        return if id.is_empty() { Reading::Blank } else { Reading::Id(id) };
+        return if id.is_empty() { ParsedLine::Blank } else { ParsedLine::Id(id) };
     }
     if is_rounded_number(cell) {
-        Reading::Ambiguous("is a number that a spreadsheet has rounded; format the column as text and export it again")
+        ParsedLine::Ambiguous(
+            "is a number that a spreadsheet has rounded; format the column as text and export it again",
+        )
     } else if cell.contains(SEPARATORS) {
-        Reading::Ambiguous("has several columns; keep only the ids, or put an id with a separator in double quotes")
+        ParsedLine::Ambiguous("has several columns; keep only the ids, or put an id with a separator in double quotes")
     } else if cell.contains(is_unusual) {
-        Reading::Doubtful(cell)
+        ParsedLine::Doubtful(cell)
     } else {
-        Reading::Id(cell.to_owned())
+        ParsedLine::Id(cell.to_owned())
     }
 }
 
@@ -95,27 +97,27 @@ mod tests {
             "V1\u{1a}",
         ];
         for line in lines {
-            assert_eq!(read(2, line), Reading::Id("V1".to_owned()), "{line:?}");
+            assert_eq!(parse_line(2, line), ParsedLine::Id("V1".to_owned()), "{line:?}");
         }
-        assert_eq!(read(2, r#""CN=a,O=""b""""#), Reading::Id(r#"CN=a,O="b""#.to_owned()));
+        assert_eq!(parse_line(2, r#""CN=a,O=""b""""#), ParsedLine::Id(r#"CN=a,O="b""#.to_owned()));
     }
 
     #[test]
     fn several_columns_and_rounded_numbers_are_not_guessed_at() {
         for line in ["V1;hall 2", "V1,2", "V1\thall", r#""V1","hall""#, "3.56938E+14", "3,56938E+14"] {
-            assert!(matches!(read(2, line), Reading::Ambiguous(_)), "{line:?}");
+            assert!(matches!(parse_line(2, line), ParsedLine::Ambiguous(_)), "{line:?}");
         }
         for line in ["V1 hall", "V1|hall", "'V1", "# fleet", "```csv", "za\u{308}hler"] {
-            assert_eq!(read(2, line), Reading::Doubtful(line));
+            assert_eq!(parse_line(2, line), ParsedLine::Doubtful(line));
         }
     }
 
     #[test]
     fn a_heading_counts_only_in_the_first_line() {
-        assert_eq!(read(1, "\"Client ID\""), Reading::Heading);
-        assert_eq!(read(2, "client_id"), Reading::Id("client_id".to_owned()));
+        assert_eq!(parse_line(1, "\"Client ID\""), ParsedLine::Heading);
+        assert_eq!(parse_line(2, "client_id"), ParsedLine::Id("client_id".to_owned()));
         for line in ["sep=;", " ", ";;", "\"\""] {
-            assert_eq!(read(1, line), Reading::Blank, "{line:?}");
+            assert_eq!(parse_line(1, line), ParsedLine::Blank, "{line:?}");
         }
     }
 }

@@ -2,12 +2,12 @@
 //! The exit code is 1 if any client's status is unknown. An offline client is not a failure.
 
 mod id_list;
-mod question;
+mod query;
 
 use crate::cli::StatusArguments;
-use id_list::Reading;
+use id_list::ParsedLine;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use question::{Answer, NoAnswer, Questioner, Together};
+use query::{BatchOutcome, ClientStatus, QueryError, StatusClient};
 use rollcall_terminal::{failure::Failure, output};
 use serde_json::json;
 use std::{
@@ -24,7 +24,7 @@ const BATCH_IDS: usize = 1000;
 /// A batch is sent once its ids reach this size. A request is limited to 1 MiB, including quotes and escapes.
 const BATCH_BYTES: usize = 256 * 1024;
 /// Batches up to this size use concurrent single queries, which also return each client's partition and log index.
-const ONE_BY_ONE_MAX: usize = 16;
+const SINGLE_QUERIES_MAX: usize = 16;
 /// The minimum number of ids for which a progress bar is shown.
 const PROGRESS_IDS_MIN: usize = 64;
 /// The id argument that means standard input.
@@ -33,28 +33,28 @@ const STDIN: &str = "-";
 /// The maximum number of printed warnings about input lines.
 const WARNINGS_MAX: usize = 10;
 
-type Outcome = Result<Answer, NoAnswer>;
+type QueryResult = Result<ClientStatus, QueryError>;
 
 /// The line number, if the id came from standard input, and the unmodified id.
-type Given = (Option<usize>, String);
+type InputId = (Option<usize>, String);
 
 /// Queries all ids and prints the results in input order.
 pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     let authorization = arguments.account.authorization()?;
-    let questioner = Questioner::new(&arguments.url, authorization, arguments.retries, arguments.timeout_ms)?;
+    let questioner = StatusClient::new(&arguments.url, authorization, arguments.retries, arguments.timeout_ms)?;
     let progress = progress(arguments);
-    let mut printer = Printer { json: arguments.json, widths: Vec::new(), begun: false };
+    let mut printer = Printer { json: arguments.json, widths: Vec::new(), header_printed: false };
     let mut failed = 0_u64;
     let mut batch = Vec::with_capacity(BATCH_IDS);
     let mut warnings = 0;
     let mut warn = |warning: String| {
         warnings += 1;
         if warnings <= WARNINGS_MAX {
-            progress.suspend(|| output::complain(warning));
+            progress.suspend(|| output::print_stderr(warning));
         }
     };
-    let mut finish = |batch: &mut Vec<Given>| -> Result<(), Failure> {
-        let query = |ids: &[String]| ask(&questioner, ids, usize::from(arguments.concurrency), &progress);
+    let mut finish = |batch: &mut Vec<InputId>| -> Result<(), Failure> {
+        let query = |ids: &[String]| query_ids(&questioner, ids, usize::from(arguments.concurrency), &progress);
         let (ids, outcomes) = resolve(std::mem::take(batch), query, &mut warn);
         failed += outcomes.iter().filter(|outcome| outcome.is_err()).count() as u64;
         if ids.is_empty() { Ok(()) } else { progress.suspend(|| printer.print(&ids, &outcomes)) }
@@ -81,8 +81,8 @@ pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
 }
 
 /// Returns the ids on the command line, with `-` replaced by the non-empty lines of standard input.
-fn ids(arguments: &[String]) -> impl Iterator<Item = Result<Given, Failure>> {
-    arguments.iter().flat_map(|argument| -> Box<dyn Iterator<Item = Result<Given, Failure>>> {
+fn ids(arguments: &[String]) -> impl Iterator<Item = Result<InputId, Failure>> {
+    arguments.iter().flat_map(|argument| -> Box<dyn Iterator<Item = Result<InputId, Failure>>> {
         if argument != STDIN {
             return Box::new(std::iter::once(Ok((None, argument.clone()))));
         }
@@ -97,10 +97,10 @@ fn ids(arguments: &[String]) -> impl Iterator<Item = Result<Given, Failure>> {
 /// Queries a batch of unmodified ids. Lines that are not known clients are then parsed by [`id_list`], and queried
 /// again if that yields a different id. Returns the rows to print.
 fn resolve(
-    batch: Vec<Given>,
-    query: impl Fn(&[String]) -> Vec<Outcome>,
+    batch: Vec<InputId>,
+    query: impl Fn(&[String]) -> Vec<QueryResult>,
     mut warn: impl FnMut(String),
-) -> (Vec<String>, Vec<Outcome>) {
+) -> (Vec<String>, Vec<QueryResult>) {
     let (numbers, texts): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
     let first = query(&texts);
     let (mut ids, mut outcomes, mut changed) = (Vec::new(), Vec::new(), Vec::new());
@@ -108,22 +108,22 @@ fn resolve(
         // A 400 means that the line is too long for a client id, as a row with many columns can be.
         let is_unknown = matches!(
             &outcome,
-            Ok(Answer { epoch: None, online: false, .. }) | Err(NoAnswer::Refused { status: 400, .. })
+            Ok(ClientStatus { epoch: None, online: false, .. }) | Err(QueryError::Refused { status: 400, .. })
         );
-        let id = match number.filter(|_| is_unknown).map(|number| (number, id_list::read(number, &text))) {
+        let id = match number.filter(|_| is_unknown).map(|number| (number, id_list::parse_line(number, &text))) {
             None => text.clone(),
-            Some((_, Reading::Id(id))) => id,
-            Some((_, Reading::Blank)) => continue,
-            Some((number, Reading::Heading)) => {
+            Some((_, ParsedLine::Id(id))) => id,
+            Some((_, ParsedLine::Blank)) => continue,
+            Some((number, ParsedLine::Heading)) => {
                 warn(format!("line {number} ({text:?}) is skipped as a column heading"));
                 continue;
             }
-            Some((number, Reading::Doubtful(id))) => {
+            Some((number, ParsedLine::Doubtful(id))) => {
                 warn(format!("line {number} ({text:?}) is read as one id; put it in double quotes if it is one"));
                 id.to_owned()
             }
-            Some((number, Reading::Ambiguous(why))) => {
-                outcome = Err(NoAnswer::AmbiguousLine { number, why });
+            Some((number, ParsedLine::Ambiguous(why))) => {
+                outcome = Err(QueryError::AmbiguousLine { number, why });
                 text.clone()
             }
         };
@@ -156,16 +156,21 @@ fn progress(arguments: &StatusArguments) -> ProgressBar {
 
 /// Queries the ids with one batch request if there are enough of them and the server supports it, otherwise
 /// individually.
-fn ask(questioner: &Questioner, ids: &[String], concurrency: usize, progress: &ProgressBar) -> Vec<Outcome> {
+fn query_ids(
+    questioner: &StatusClient,
+    ids: &[String],
+    concurrency: usize,
+    progress: &ProgressBar,
+) -> Vec<QueryResult> {
     let together = match ids.len() {
-        ..=ONE_BY_ONE_MAX => Together::OneByOne { retries: questioner.retries() },
-        _ => questioner.ask_together(ids),
+        ..=SINGLE_QUERIES_MAX => BatchOutcome::QueryIndividually { retries: questioner.retries() },
+        _ => questioner.query_batch(ids),
     };
     let outcomes = match together {
-        Together::Answered(answers) => answers.into_iter().map(Ok).collect(),
-        Together::Unanswered(no_answer) => ids.iter().map(|_| Err(no_answer.clone())).collect(),
-        Together::OneByOne { retries } => {
-            return ask_one_by_one(|id| questioner.ask(id, retries), ids, concurrency, progress);
+        BatchOutcome::Statuses(answers) => answers.into_iter().map(Ok).collect(),
+        BatchOutcome::Failed(no_answer) => ids.iter().map(|_| Err(no_answer.clone())).collect(),
+        BatchOutcome::QueryIndividually { retries } => {
+            return query_individually(|id| questioner.query(id, retries), ids, concurrency, progress);
         }
     };
     progress.inc(ids.len() as u64);
@@ -173,12 +178,12 @@ fn ask(questioner: &Questioner, ids: &[String], concurrency: usize, progress: &P
 }
 
 /// Queries the ids individually from several threads and returns the results in the order of the ids.
-fn ask_one_by_one(
-    ask: impl Fn(&str) -> Outcome + Sync,
+fn query_individually(
+    ask: impl Fn(&str) -> QueryResult + Sync,
     ids: &[String],
     concurrency: usize,
     progress: &ProgressBar,
-) -> Vec<Outcome> {
+) -> Vec<QueryResult> {
     let next = AtomicUsize::new(0);
     let outcomes = Mutex::new(Vec::with_capacity(ids.len()));
     thread::scope(|scope| {
@@ -203,11 +208,11 @@ fn ask_one_by_one(
 struct Printer {
     json: bool,
     widths: Vec<usize>,
-    begun: bool,
+    header_printed: bool,
 }
 
 impl Printer {
-    fn print(&mut self, ids: &[String], outcomes: &[Outcome]) -> Result<(), Failure> {
+    fn print(&mut self, ids: &[String], outcomes: &[QueryResult]) -> Result<(), Failure> {
         if self.json {
             let lines: Vec<String> =
                 ids.iter().zip(outcomes).map(|(id, outcome)| as_json(id, outcome).to_string()).collect();
@@ -215,13 +220,13 @@ impl Printer {
         }
         let rows: Vec<Vec<String>> = ids.iter().zip(outcomes).map(|(id, outcome)| as_row(id, outcome)).collect();
         let header = ["client id", "status", "node", "epoch"];
-        let text = output::table(&header, &rows, &mut self.widths, !self.begun);
-        self.begun = true;
+        let text = output::table(&header, &rows, &mut self.widths, !self.header_printed);
+        self.header_printed = true;
         output::print(text)
     }
 }
 
-fn as_row(id: &str, outcome: &Outcome) -> Vec<String> {
+fn as_row(id: &str, outcome: &QueryResult) -> Vec<String> {
     match outcome {
         Ok(answer) => vec![
             id.to_owned(),
@@ -233,7 +238,7 @@ fn as_row(id: &str, outcome: &Outcome) -> Vec<String> {
     }
 }
 
-fn as_json(id: &str, outcome: &Outcome) -> serde_json::Value {
+fn as_json(id: &str, outcome: &QueryResult) -> serde_json::Value {
     match outcome {
         Ok(answer) => json!({
             "client_id": id,
@@ -261,7 +266,7 @@ mod tests {
     fn rows(lines: &[&str]) -> (Vec<String>, Vec<String>) {
         let answer = |id: &String| {
             let online = ["V1", "a,b "].contains(&id.as_str());
-            Ok(Answer { online, node: None, epoch: online.then_some(1), partition: None, index: None })
+            Ok(ClientStatus { online, node: None, epoch: online.then_some(1), partition: None, index: None })
         };
         let batch = (1..).zip(lines).map(|(number, line)| (Some(number), (*line).to_owned())).collect();
         let mut warnings = Vec::new();

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 /// The fields of an event's data that are printed as columns.
 #[derive(Deserialize)]
-struct Shown {
+struct EventFields {
     timestamp: u64,
     clientid: String,
     online: bool,
@@ -24,7 +24,7 @@ pub(super) fn json_line(event: &Event) -> String {
 
 /// Formats an event as columns. Returns `None` if the event is not about a client.
 pub(super) fn columns(event: &Event) -> Option<String> {
-    let shown: Shown = serde_json::from_str(&event.data).ok()?;
+    let shown: EventFields = serde_json::from_str(&event.data).ok()?;
     let state = if shown.online { "online" } else { "offline" };
     let line = format!(
         "{}  {:<24}  {state:<7}  {:<8}  {}",

@@ -17,12 +17,12 @@ use std::{
 use ureq::Agent;
 
 /// A stream that sends nothing for this long is dead: a live node would have sent a `stalled` event and then closed it.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The initial retry delay after every node has failed once.
-const PAUSE_MIN: Duration = Duration::from_millis(200);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
 /// The upper limit of the retry delay, which doubles after each failed round.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-const REFUSAL_BYTES_MAX: u64 = 1 << 16;
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+const ERROR_BODY_BYTES_MAX: u64 = 1 << 16;
 
 /// Prints events until the process is interrupted or a permanent error occurs.
 pub(crate) fn run(arguments: &WatchArguments) -> Result<(), Failure> {
@@ -41,25 +41,25 @@ struct Watch<'a> {
 }
 
 /// The reason why a stream ended or could not be opened.
-enum Over {
+enum StreamEnd {
     /// The stream can resume on another node, or on this one later.
-    Ended(String),
+    Interrupted(String),
     /// The events after the current position are no longer available.
     Gap(String),
     /// The address is unreachable, or the server did not send a valid event stream.
-    NotReached(String),
+    Unreachable(String),
     /// The node rejected the request, and any other node would too.
     Refused(Failure),
 }
 
 #[derive(Deserialize)]
-struct Refusal {
+struct ErrorBody {
     code: String,
     detail: String,
 }
 
 #[derive(Deserialize)]
-struct End {
+struct EndEventData {
     reason: String,
 }
 
@@ -67,7 +67,11 @@ impl<'a> Watch<'a> {
     fn new(arguments: &'a WatchArguments) -> Result<Watch<'a>, Failure> {
         Ok(Watch {
             arguments,
-            nodes: arguments.url.iter().map(|url| web_client::streaming(url, SILENCE_MAX)).collect::<Result<_, _>>()?,
+            nodes: arguments
+                .url
+                .iter()
+                .map(|url| web_client::streaming(url, IDLE_TIMEOUT))
+                .collect::<Result<_, _>>()?,
             authorization: arguments.account.authorization()?,
             from: arguments.from.clone(),
         })
@@ -85,18 +89,18 @@ impl<'a> Watch<'a> {
             }
             let url = &self.arguments.url[place];
             match over {
-                Over::Refused(failure) => return Err(failure),
-                Over::Gap(why) => {
+                StreamEnd::Refused(failure) => return Err(failure),
+                StreamEnd::Gap(why) => {
                     // A stream without a token can start on any node, so reconnect to the same node immediately.
                     (self.from, reached) = (None, true);
-                    sink(self.gap(&why))?;
+                    sink(self.gap_notice(&why))?;
                     continue;
                 }
-                Over::Ended(why) => {
+                StreamEnd::Interrupted(why) => {
                     reached = true;
-                    output::complain(format_args!("{url}: {why}"));
+                    output::print_stderr(format_args!("{url}: {why}"));
                 }
-                Over::NotReached(why) => output::complain(format_args!("{url}: {why}")),
+                StreamEnd::Unreachable(why) => output::print_stderr(format_args!("{url}: {why}")),
             }
             failed += 1;
             place = (place + 1) % self.nodes.len();
@@ -107,46 +111,46 @@ impl<'a> Watch<'a> {
                 return Err(Failure::new("no node could be reached; check that --url is a node's HTTP address"));
             }
             let rounds = u32::try_from(failed / self.nodes.len() - 1).unwrap_or(u32::MAX);
-            back_off(pause(rounds));
+            back_off(retry_delay(rounds));
         }
     }
 
     /// Reads one node's stream until it ends.
-    fn follow(&mut self, place: usize, received: &mut bool, sink: &mut Sink<'_>) -> Result<Over, Failure> {
-        let (agent, target) = (&self.nodes[place], self.target(&self.arguments.url[place]));
+    fn follow(&mut self, place: usize, received: &mut bool, sink: &mut Sink<'_>) -> Result<StreamEnd, Failure> {
+        let (agent, target) = (&self.nodes[place], self.stream_url(&self.arguments.url[place]));
         let mut request = agent.get(target).header("Accept", "text/event-stream");
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization);
         }
         let mut response = match request.call() {
             Ok(response) => response,
-            Err(error) => return Ok(Over::NotReached(error.to_string())),
+            Err(error) => return Ok(StreamEnd::Unreachable(error.to_string())),
         };
         let status = response.status().as_u16();
         if status != 200 {
-            let body = response.body_mut().with_config().limit(REFUSAL_BYTES_MAX).read_to_vec().unwrap_or_default();
-            return Ok(refused(status, &body));
+            let body = response.body_mut().with_config().limit(ERROR_BODY_BYTES_MAX).read_to_vec().unwrap_or_default();
+            return Ok(classify_error(status, &body));
         }
         let mut stream = BufReader::new(response.body_mut().as_reader());
         loop {
             let event = match next_event(&mut stream) {
                 Ok(Some(event)) => event,
-                Ok(None) => return Ok(Over::Ended("the stream was interrupted".to_owned())),
+                Ok(None) => return Ok(StreamEnd::Interrupted("the stream was interrupted".to_owned())),
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    return Ok(Over::NotReached(error.to_string()));
+                    return Ok(StreamEnd::Unreachable(error.to_string()));
                 }
-                Err(error) => return Ok(Over::Ended(format!("the stream was interrupted: {error}"))),
+                Err(error) => return Ok(StreamEnd::Interrupted(format!("the stream was interrupted: {error}"))),
             };
             *received = true;
             if let Some(id) = &event.id {
                 self.from = Some(id.clone()).filter(|id| !id.is_empty());
             }
             match event.kind.as_str() {
-                "gap" => return Ok(Over::Gap("the events have expired".to_owned())),
+                "gap" => return Ok(StreamEnd::Gap("the events have expired".to_owned())),
                 "end" => {
-                    let reason = serde_json::from_str::<End>(&event.data).map(|end| end.reason);
+                    let reason = serde_json::from_str::<EndEventData>(&event.data).map(|end| end.reason);
                     let reason = reason.unwrap_or_else(|_| "no reason given".to_owned());
-                    return Ok(Over::Ended(format!("the node ended the stream: {reason}")));
+                    return Ok(StreamEnd::Interrupted(format!("the node ended the stream: {reason}")));
                 }
                 _ => self.show(&event, sink)?,
             }
@@ -158,20 +162,22 @@ impl<'a> Watch<'a> {
             return sink(line::json_line(event));
         }
         match event.kind.as_str() {
-            "stalled" => output::complain("the stream is stalled: the node cannot confirm that it has sent all events"),
+            "stalled" => {
+                output::print_stderr("the stream is stalled: the node cannot confirm that it has sent all events")
+            }
             _ => return line::columns(event).map_or(Ok(()), sink),
         }
         Ok(())
     }
 
-    fn gap(&self, why: &str) -> String {
+    fn gap_notice(&self, why: &str) -> String {
         match self.arguments.json {
             true => serde_json::json!({ "id": null, "event": "gap", "data": { "detail": why } }).to_string(),
             false => format!("-- gap: {why}; query the current status again --"),
         }
     }
 
-    fn target(&self, url: &str) -> String {
+    fn stream_url(&self, url: &str) -> String {
         let WatchArguments { client, prefix, .. } = self.arguments;
         let parameters = [("client_id", client), ("prefix", prefix), ("from", &self.from)];
         let given = parameters.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)));
@@ -181,14 +187,16 @@ impl<'a> Watch<'a> {
 }
 
 /// Classifies a response whose status is not 200.
-fn refused(status: u16, body: &[u8]) -> Over {
-    let said = serde_json::from_slice::<Refusal>(body);
+fn classify_error(status: u16, body: &[u8]) -> StreamEnd {
+    let said = serde_json::from_slice::<ErrorBody>(body);
     let detail = said.as_ref().map_or_else(|_| "is this a node's HTTP address?".to_owned(), |said| said.detail.clone());
     match (status, said.map(|said| said.code).as_deref()) {
-        (410, Ok("other_history")) => Over::Gap("the token belongs to a different history of the cluster".to_owned()),
-        (410, Ok(_)) => Over::Gap("the events have expired".to_owned()),
-        (429 | 500..=599, _) => Over::Ended(format!("{status}: {detail}")),
-        _ => Over::Refused(Failure::new(format!("{status}: {detail}"))),
+        (410, Ok("other_history")) => {
+            StreamEnd::Gap("the token belongs to a different history of the cluster".to_owned())
+        }
+        (410, Ok(_)) => StreamEnd::Gap("the events have expired".to_owned()),
+        (429 | 500..=599, _) => StreamEnd::Interrupted(format!("{status}: {detail}")),
+        _ => StreamEnd::Refused(Failure::new(format!("{status}: {detail}"))),
     }
 }
 
@@ -198,8 +206,8 @@ fn back_off(pause: Duration) {
     thread::sleep(pause);
 }
 
-fn pause(rounds: u32) -> Duration {
-    PAUSE_MIN.saturating_mul(2_u32.saturating_pow(rounds)).min(PAUSE_MAX)
+fn retry_delay(rounds: u32) -> Duration {
+    RETRY_DELAY_MIN.saturating_mul(2_u32.saturating_pow(rounds)).min(RETRY_DELAY_MAX)
 }
 
 #[cfg(test)]
@@ -273,7 +281,7 @@ mod tests {
         let shown = |id: &str| format!("1970-01-01T00:00:00.000Z  {id:<24}  online   n1");
         let gap = "-- gap: the events have expired; query the current status again --".to_owned();
         assert_eq!(lines, [shown("a"), shown("b"), shown("c"), gap, shown("d")]);
-        assert_eq!(failure.sentences(), ["403: because"]);
+        assert_eq!(failure.messages(), ["403: because"]);
         let asked = |from: &str| format!("GET /presence/events?prefix=x%2Fy{from} HTTP/1.1");
         assert_eq!(at_one.join().unwrap(), [asked(""), asked("&from=T2"), asked("")]);
         assert_eq!(at_two.join().unwrap(), [asked("&from=T1"), asked("&from=T9")]);
@@ -287,7 +295,7 @@ mod tests {
         let (lines, failure) = watch(&["--client", "a b", "--from", "T0", "--json", "--url", &url]);
         assert_eq!(lines.len(), 2);
         assert!(lines[0].contains(r#""event":"gap""#) && lines[1].contains(r#""id":"T1""#), "{lines:?}");
-        assert_eq!(failure.sentences(), ["401: because"]);
+        assert_eq!(failure.messages(), ["401: because"]);
         let asked = asked.join().unwrap();
         assert!(asked[1].contains("client_id=a%20b&from=T0") && asked[2].contains("client_id=a%20b HTTP"), "{asked:?}");
     }
@@ -295,11 +303,11 @@ mod tests {
     #[test]
     fn where_no_node_is_it_ends() {
         let (lines, failure) = watch(&["--url", "http://127.0.0.1:1", "--url", "http://127.0.0.1:2"]);
-        assert!(lines.is_empty() && failure.sentences()[0].starts_with("no node could be reached"));
+        assert!(lines.is_empty() && failure.messages()[0].starts_with("no node could be reached"));
     }
 
     #[test]
     fn pauses_grow_to_their_bound() {
-        assert_eq!([0, 1, 4, 5, 40].map(|n| pause(n).as_millis()), [200, 400, 3200, 5000, 5000]);
+        assert_eq!([0, 1, 4, 5, 40].map(|n| retry_delay(n).as_millis()), [200, 400, 3200, 5000, 5000]);
     }
 }

@@ -40,7 +40,7 @@ fn wrong_usage_ends_with_2() {
     assert!(out(&run(&["--version"])).starts_with("rollcall "));
 }
 
-/// Every verb in a place where it cannot succeed: nobody listens at `NOBODY`, and `/nowhere` does not exist.
+/// Every verb in a place where it cannot succeed: nobody listens at `PROBE_CLIENT_ID`, and `/nowhere` does not exist.
 const IN_VAIN: &[&str] = &[
     "server --config /nowhere/a.toml",
     "demo --once",

@@ -2,10 +2,10 @@
 //! claims to local sessions, and delivers due wills to local subscribers. It also reports its read position to
 //! `feeds.rs`.
 
-use crate::events::{feeds::EventFeeds, portion::has_fired};
+use crate::events::{feeds::EventFeeds, ingest_batch::is_will_trigger};
 use parking_lot::Mutex;
 use rollcall_broker::Broker;
-use rollcall_contracts::{ConnectionEnding as _, EndingKind, mutants::Mutant};
+use rollcall_contracts::{ClaimEndListener as _, ClaimEndReason, mutants::Mutant};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::{FeedSink, Groups, payload::LIVENESS_FORMAT_VERSION};
 use rollcall_types::{DisconnectReason, FeedPosition, GroupId, NodeId, PartitionId};
@@ -29,32 +29,32 @@ impl FeedReader {
     fn deliver_held_will(&self, partition: PartitionId, next: Option<&Arc<FeedEntry>>) {
         let held = self.held_wills.lock().remove(&partition);
         if let Some(held) = held {
-            self.will_due(partition, &held, next);
+            self.deliver_due_will(partition, &held, next);
         }
     }
 
     /// Delivers a due will. If a new claim of the same client triggered it, only that claim's node publishes it.
-    fn will_due(&self, partition: PartitionId, entry: &FeedEntry, next: Option<&Arc<FeedEntry>>) {
+    fn deliver_due_will(&self, partition: PartitionId, entry: &FeedEntry, next: Option<&Arc<FeedEntry>>) {
         let Transition::WillDue(will) = &entry.transition else { return };
-        let Some(message) = self.broker.wills.authorized_will(&entry.client_id, will).map(Arc::new) else {
+        let Some(message) = self.broker.wills.message_if_authorized(&entry.client_id, will).map(Arc::new) else {
             if self.groups.handle(GroupId::partition(partition)).is_some_and(|own| own.is_leader()) {
-                self.broker.wills.count_unauthorized_will(&entry.client_id);
+                self.broker.wills.count_unauthorized(&entry.client_id);
             }
             return;
         };
         // While the cluster writes an older format version, every node delivers the will to its own subscribers.
-        let next = next.filter(|_| self.groups.writes(LIVENESS_FORMAT_VERSION));
-        match next.filter(|next| has_fired(next, entry)).map(|claim| claim.owner.node) {
-            Some(node) if node == self.me => self.broker.wills.will_of_displaced(&entry.client_id, message),
+        let next = next.filter(|_| self.groups.can_write_format(LIVENESS_FORMAT_VERSION));
+        match next.filter(|next| is_will_trigger(next, entry)).map(|claim| claim.owner.node) {
+            Some(node) if node == self.me => self.broker.wills.publish_after_takeover(&entry.client_id, message),
             Some(_) => {}
             None => {
-                self.broker.wills.note_due_will(partition, entry, &message);
+                self.broker.wills.record_due(partition, entry, &message);
                 // Only the partition leader stores a retained will. A will that is due during a leader change may not
                 // be retained.
                 let leader = self.groups.handle(GroupId::partition(partition)).is_some_and(|own| own.is_leader());
-                self.broker.wills.will_due(&entry.client_id, &message, leader);
+                self.broker.wills.deliver_due(&entry.client_id, &message, leader);
                 if leader && Mutant::WillFiredByLeaderToo.is_on() {
-                    self.broker.wills.will_due(&entry.client_id, &message, leader);
+                    self.broker.wills.deliver_due(&entry.client_id, &message, leader);
                 }
             }
         }
@@ -62,22 +62,22 @@ impl FeedReader {
 }
 
 impl FeedSink for FeedReader {
-    fn entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
+    fn on_entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
         self.deliver_held_will(partition, entries.first());
         for (place, entry) in entries.iter().enumerate() {
             match &entry.transition {
                 Transition::Disconnected(reason) if entry.owner.node == self.me => {
                     let how = match reason {
-                        DisconnectReason::Takeovered | DisconnectReason::Discarded => EndingKind::Takeover,
-                        DisconnectReason::Kicked => EndingKind::Kicked,
-                        DisconnectReason::NodeLost => EndingKind::NodeLost,
+                        DisconnectReason::Takeovered | DisconnectReason::Discarded => ClaimEndReason::Takeover,
+                        DisconnectReason::Kicked => ClaimEndReason::Kicked,
+                        DisconnectReason::NodeLost => ClaimEndReason::NodeLost,
                         // This node's own release.
                         _ => continue,
                     };
                     self.broker.connections.claim_ended(&entry.client_id, entry.epoch, how);
                 }
                 Transition::WillDue(_) => match entries.get(place + 1) {
-                    Some(next) => self.will_due(partition, entry, Some(next)),
+                    Some(next) => self.deliver_due_will(partition, entry, Some(next)),
                     // The next entry determines which node publishes the will.
                     None => drop(self.held_wills.lock().insert(partition, Arc::clone(entry))),
                 },
@@ -86,26 +86,26 @@ impl FeedSink for FeedReader {
             }
         }
         if let Some(last) = entries.last() {
-            self.events.reached(partition, last.position);
+            self.events.record_reached(partition, last.position);
         }
     }
 
-    fn gap(&self, partition: PartitionId, until: FeedPosition) {
+    fn on_gap(&self, partition: PartitionId, until: FeedPosition) {
         tracing::warn!(%partition, "missed part of the feed; reconciling sockets and claims");
         self.reconcile.notify_one();
-        self.events.reached(partition, until);
+        self.events.record_reached(partition, until);
     }
 
-    fn began(&self, partition: PartitionId, at: FeedPosition) {
-        self.events.reached(partition, at);
+    fn on_start(&self, partition: PartitionId, at: FeedPosition) {
+        self.events.record_reached(partition, at);
     }
 
-    fn through(&self, partition: PartitionId, position: FeedPosition) {
+    fn on_progress(&self, partition: PartitionId, position: FeedPosition) {
         // Once the feed is past the held will's log entry, no claim from that entry can follow.
         let is_over = self.held_wills.lock().get(&partition).is_some_and(|held| position > held.position);
         if is_over {
             self.deliver_held_will(partition, None);
         }
-        self.events.marks.through(partition, position);
+        self.events.progress.record_complete_through(partition, position);
     }
 }

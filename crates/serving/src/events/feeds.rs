@@ -3,7 +3,7 @@
 //!
 //! The feed follower (`feed_reader.rs`) always runs and reports how far each feed can be read.
 
-use crate::events::progress::EventMarks;
+use crate::events::progress::EventDeliveryProgress;
 use rollcall_broker::Broker;
 use rollcall_contracts::{ClientEvent, EventKind, MissingEvents};
 use rollcall_presence::FeedEntry;
@@ -18,29 +18,29 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 /// Counts reads whose cursor was older than the oldest entry that the feed retains.
-pub(crate) const MISSED: &str = "rollcall_event_feed_gaps_total";
+pub(crate) const FEED_GAPS: &str = "rollcall_event_feed_gaps_total";
 /// How long a starting node waits for all feed followers to start before it serves clients.
-const BEGIN_WITHIN: Duration = Duration::from_secs(5);
+const FOLLOWER_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before a failed feed read is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(15);
-/// The maximum saved-up time for which one feed may stall for slow subscribers; see also [`WAITING_SHARE`].
-const PATIENCE_MAX: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(15);
+/// The maximum saved-up time for which one feed may stall for slow subscribers; see also [`STALL_REFILL_DIVISOR`].
+const STALL_BUDGET_MAX: Duration = Duration::from_secs(10);
 /// The stall budget refills by the elapsed time divided by this value, which limits stalls in the long run.
-const WAITING_SHARE: u32 = 2;
+const STALL_REFILL_DIVISOR: u32 = 2;
 
 /// Turns the feeds of all partitions into client events.
 pub(crate) struct EventFeeds {
     broker: Arc<Broker>,
     groups: Arc<Groups>,
     /// The range that each feed's follower has read; `None` before the follower starts.
-    followed: BTreeMap<PartitionId, watch::Sender<Option<Followed>>>,
+    followed: BTreeMap<PartitionId, watch::Sender<Option<FollowedRange>>>,
     /// Delivery progress, which session handovers wait on.
-    pub(crate) marks: Arc<EventMarks>,
+    pub(crate) progress: Arc<EventDeliveryProgress>,
 }
 
 /// The range that a feed's follower has read.
 #[derive(Clone, Copy)]
-struct Followed {
+struct FollowedRange {
     /// The start position (exclusive).
     from: FeedPosition,
     /// The last position read (inclusive).
@@ -53,7 +53,7 @@ pub(crate) struct FeedWatch {
     pub(crate) partition: PartitionId,
     /// The follower's position when this watch was created; `None` if it had not started.
     start: Option<FeedPosition>,
-    followed: watch::Receiver<Option<Followed>>,
+    followed: watch::Receiver<Option<FollowedRange>>,
 }
 
 impl FeedWatch {
@@ -65,62 +65,62 @@ impl FeedWatch {
     }
 
     /// Waits until the follower is past the cursor. Returns `None` if the node stops.
-    pub(crate) async fn passed(&mut self, cursor: FeedPosition) -> Option<()> {
+    pub(crate) async fn wait_until_past(&mut self, cursor: FeedPosition) -> Option<()> {
         self.followed.wait_for(|now| now.is_some_and(|now| now.reached > cursor)).await.ok().map(drop)
     }
 }
 
 /// The remaining time for which a feed may stall for slow subscribers. The budget refills over time, so a subscriber
 /// that never keeps up cannot delay the others for long.
-pub(crate) struct Patience {
-    left: Duration,
-    seen: Instant,
+pub(crate) struct StallBudget {
+    remaining: Duration,
+    updated_at: Instant,
 }
 
-impl Patience {
+impl StallBudget {
     pub(crate) fn new(now: Instant) -> Self {
-        Patience { left: PATIENCE_MAX, seen: now }
+        StallBudget { remaining: STALL_BUDGET_MAX, updated_at: now }
     }
 
     /// Refills the budget and returns the remaining time.
-    pub(crate) fn at(&mut self, now: Instant) -> Duration {
-        let gained = now.saturating_duration_since(self.seen) / WAITING_SHARE;
-        self.left = (self.left + gained).min(PATIENCE_MAX);
-        self.seen = now;
-        self.left
+    pub(crate) fn remaining_at(&mut self, now: Instant) -> Duration {
+        let gained = now.saturating_duration_since(self.updated_at) / STALL_REFILL_DIVISOR;
+        self.remaining = (self.remaining + gained).min(STALL_BUDGET_MAX);
+        self.updated_at = now;
+        self.remaining
     }
 
     /// Deducts a stall of length `waited` that ended at `now`.
-    pub(crate) fn used(&mut self, waited: Duration, now: Instant) {
-        self.left = self.left.saturating_sub(waited);
-        self.seen = now;
+    pub(crate) fn spend(&mut self, waited: Duration, now: Instant) {
+        self.remaining = self.remaining.saturating_sub(waited);
+        self.updated_at = now;
     }
 }
 
 impl EventFeeds {
-    pub(crate) fn new(broker: Arc<Broker>, groups: Arc<Groups>, marks: Arc<EventMarks>) -> Self {
+    pub(crate) fn new(broker: Arc<Broker>, groups: Arc<Groups>, progress: Arc<EventDeliveryProgress>) -> Self {
         metrics::describe_counter!(
-            MISSED,
+            FEED_GAPS,
             metrics::Unit::Count,
             "times that events expired before this node read them for its subscribers"
         );
-        metrics::counter!(MISSED).increment(0);
+        metrics::counter!(FEED_GAPS).increment(0);
         let partitions = (0..groups.topology().partitions).map(PartitionId);
         let followed = partitions.map(|partition| (partition, watch::Sender::new(None))).collect();
-        EventFeeds { broker, groups, followed, marks }
+        EventFeeds { broker, groups, followed, progress }
     }
 
     /// Records that this feed's follower has read up to `position`. Never blocks.
-    pub(crate) fn reached(&self, partition: PartitionId, position: FeedPosition) {
+    pub(crate) fn record_reached(&self, partition: PartitionId, position: FeedPosition) {
         // Record the position first, so that delivery cannot skip past a position that is not recorded yet.
-        self.marks.reached(partition, position);
+        self.progress.record_reached(partition, position);
         let Some(followed) = self.followed.get(&partition) else { return };
         let from = followed.borrow().map(|followed| followed.from);
-        if from.is_none() && self.is_wanted() {
+        if from.is_none() && self.has_subscribers() {
             // This feed was unavailable when the first clients subscribed, so they may have missed events.
-            self.broker.events.events_missing(MissingEvents { partition, from: None, to: position });
+            self.broker.events.report_gap(MissingEvents { partition, from: None, to: position });
         }
-        followed.send_replace(Some(Followed { from: from.unwrap_or(position), reached: position }));
+        followed.send_replace(Some(FollowedRange { from: from.unwrap_or(position), reached: position }));
     }
 
     pub(crate) fn watch(&self, partition: PartitionId) -> Option<FeedWatch> {
@@ -131,13 +131,13 @@ impl EventFeeds {
 
     /// Waits until all feed followers have started, so that a new subscriber receives every event committed after it
     /// subscribes. Gives up after a timeout; subscribers of an unavailable feed are notified of the gap later.
-    pub(crate) async fn began(&self) {
+    pub(crate) async fn wait_until_started(&self) {
         let all = async {
             for followed in self.followed.values() {
                 let _ = followed.subscribe().wait_for(Option::is_some).await;
             }
         };
-        if timeout(BEGIN_WITHIN, all).await.is_err() {
+        if timeout(FOLLOWER_START_TIMEOUT, all).await.is_err() {
             tracing::warn!("some event feeds are not readable yet; serving clients anyway");
         }
     }
@@ -153,23 +153,23 @@ impl EventFeeds {
     }
 
     /// Delivers one partition's entries in log order, each exactly once.
-    async fn follow(self: Arc<Self>, partition: PartitionId, mut followed: watch::Receiver<Option<Followed>>) {
+    async fn follow(self: Arc<Self>, partition: PartitionId, mut followed: watch::Receiver<Option<FollowedRange>>) {
         let mut read = None;
-        let mut patience = Patience::new(Instant::now());
+        let mut patience = StallBudget::new(Instant::now());
         loop {
             // Read the position before checking for subscribers, so that a client that subscribes after the check
             // misses no later entry.
             let latest = *followed.borrow_and_update();
-            if let Some(Followed { from, reached }) = latest {
+            if let Some(FollowedRange { from, reached }) = latest {
                 let mut cursor = read.unwrap_or(from);
-                if !self.is_wanted() {
+                if !self.has_subscribers() {
                     // Never move the cursor back: entries read ahead of the follower were already delivered.
                     cursor = cursor.max(reached);
                 }
-                self.marks.delivered(partition, cursor);
+                self.progress.record_delivered(partition, cursor);
                 while cursor < reached {
-                    cursor = self.read_on(partition, cursor, &mut patience).await;
-                    self.marks.delivered(partition, cursor);
+                    cursor = self.deliver_next_batch(partition, cursor, &mut patience).await;
+                    self.progress.record_delivered(partition, cursor);
                 }
                 read = Some(cursor);
             }
@@ -179,24 +179,31 @@ impl EventFeeds {
         }
     }
 
-    fn is_wanted(&self) -> bool {
-        [EventKind::Connected, EventKind::Disconnected].iter().any(|kind| self.broker.events.wants_event(kind.topic()))
+    fn has_subscribers(&self) -> bool {
+        [EventKind::Connected, EventKind::Disconnected]
+            .iter()
+            .any(|kind| self.broker.events.has_subscribers(kind.topic()))
     }
 
     /// Delivers the next batch of entries and returns the new cursor.
-    async fn read_on(&self, partition: PartitionId, from: FeedPosition, patience: &mut Patience) -> FeedPosition {
+    async fn deliver_next_batch(
+        &self,
+        partition: PartitionId,
+        from: FeedPosition,
+        patience: &mut StallBudget,
+    ) -> FeedPosition {
         let Some(FeedRead { entries, gap, last }) = read_feed(&self.groups, partition, from).await else {
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             return from;
         };
         if gap {
-            metrics::counter!(MISSED).increment(1);
+            metrics::counter!(FEED_GAPS).increment(1);
             tracing::warn!(%partition, "events expired before they were read; notifying subscribers of the gap");
-            self.broker.events.events_missing(MissingEvents { partition, from: Some(from), to: last });
+            self.broker.events.report_gap(MissingEvents { partition, from: Some(from), to: last });
             return last;
         }
         if let Some(last) = entries.last() {
-            self.marks.begun(partition, last.position);
+            self.progress.record_delivery_started(partition, last.position);
         }
         for entry in entries {
             self.deliver_entry(partition, &entry, patience).await;
@@ -204,22 +211,22 @@ impl EventFeeds {
         last
     }
 
-    async fn deliver_entry(&self, partition: PartitionId, entry: &FeedEntry, patience: &mut Patience) {
+    async fn deliver_entry(&self, partition: PartitionId, entry: &FeedEntry, patience: &mut StallBudget) {
         let node = self.groups.name_of(entry.owner.node);
-        let Some(event) = ClientEvent::of(partition, entry, node.as_ref()) else { return };
+        let Some(event) = ClientEvent::from_entry(partition, entry, node.as_ref()) else { return };
         let topic = event.kind().topic();
-        if !self.broker.events.wants_event(topic) {
+        if !self.broker.events.has_subscribers(topic) {
             return;
         }
-        let Some(eased) = self.broker.events.deliver_event(topic, &entry.client_id, event.to_json()) else { return };
+        let Some(eased) = self.broker.events.deliver(topic, &entry.client_id, event.to_json()) else { return };
         let began = Instant::now();
-        let most = patience.at(began);
+        let max = patience.remaining_at(began);
         // When the budget is exhausted, a subscriber with a full queue loses events. It can detect that through
         // `prev_epoch`.
-        if !most.is_zero() {
-            let _ = timeout(most, eased).await;
+        if !max.is_zero() {
+            let _ = timeout(max, eased).await;
             let now = Instant::now();
-            patience.used(now.saturating_duration_since(began), now);
+            patience.spend(now.saturating_duration_since(began), now);
         }
     }
 }
@@ -232,21 +239,21 @@ mod tests {
     fn who_never_keeps_up_is_waited_for_half_of_the_time_in_the_long_run() {
         let start = Instant::now();
         let mut now = start;
-        let mut patience = Patience::new(now);
+        let mut patience = StallBudget::new(now);
         let mut waited = Duration::ZERO;
         let step = Duration::from_millis(100);
         // It would be waited for all the time.
         for _ in 0..3000 {
-            let wait = patience.at(now).min(step);
+            let wait = patience.remaining_at(now).min(step);
             now += wait;
-            patience.used(wait, now);
+            patience.spend(wait, now);
             waited += wait;
             now += step - wait;
         }
         let share = waited.as_secs_f64() / now.duration_since(start).as_secs_f64();
         assert!((0.30..0.55).contains(&share), "{share}");
         // And who is slow now and then is waited for at once, and for long.
-        now += PATIENCE_MAX * WAITING_SHARE;
-        assert_eq!(patience.at(now), PATIENCE_MAX);
+        now += STALL_BUDGET_MAX * STALL_REFILL_DIVISOR;
+        assert_eq!(patience.remaining_at(now), STALL_BUDGET_MAX);
     }
 }

@@ -1,6 +1,6 @@
 //! Runs one feed ingester for each inbox group that this node leads, and restarts it when the Raft term changes.
 
-use crate::events::{feeds::EventFeeds, taker::Taker};
+use crate::events::{feeds::EventFeeds, ingester::FeedIngester};
 use futures_util::future::join_all;
 use rollcall_broker::Broker;
 use rollcall_raft::Replication;
@@ -10,17 +10,17 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// How often the node checks which inbox groups it leads.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Ingests wills and client events into the inbox groups until `stop` is cancelled.
-pub(crate) async fn take_feeds(
+pub(crate) async fn ingest_feeds(
     replication: Arc<Replication>,
     broker: Arc<Broker>,
     events: Arc<EventFeeds>,
     stop: CancellationToken,
 ) {
     let groups = replication.groups();
-    if stop.run_until_cancelled(groups.until_inboxes_founded()).await.is_none() {
+    if stop.run_until_cancelled(groups.until_inboxes_bootstrapped()).await.is_none() {
         return;
     }
     let partitions = groups.topology().partitions;
@@ -28,19 +28,19 @@ pub(crate) async fn take_feeds(
     let mut led: BTreeMap<InboxGroup, (Option<u64>, JoinSet<()>)> = BTreeMap::new();
     while !stop.is_cancelled() {
         for group in InboxGroup::all(partitions) {
-            let term = groups.handle(GroupId::inboxes(group)).and_then(|handle| handle.leading_term());
+            let term = groups.handle(GroupId::inbox_group(group)).and_then(|handle| handle.leading_term());
             let (known, takers) = led.entry(group).or_default();
             if std::mem::replace(known, term) == term {
                 continue;
             }
             takers.shutdown().await;
             let Some(term) = term else { continue };
-            let taker = Arc::new(Taker::new(Arc::clone(&replication), Arc::clone(&broker), group, term));
+            let taker = Arc::new(FeedIngester::new(Arc::clone(&replication), Arc::clone(&broker), group, term));
             for feed in &feeds {
                 takers.spawn(Arc::clone(&taker).follow(feed.clone()));
             }
         }
-        stop.run_until_cancelled(tokio::time::sleep(LOOK_EVERY)).await;
+        stop.run_until_cancelled(tokio::time::sleep(LEADER_CHECK_INTERVAL)).await;
     }
     join_all(led.values_mut().map(|(_, takers)| takers.shutdown())).await;
 }

@@ -3,6 +3,6 @@
 pub(crate) mod feed_reader;
 pub(crate) mod feeds;
 pub(crate) mod inbox_leaders;
-mod portion;
+mod ingest_batch;
+mod ingester;
 pub(crate) mod progress;
-mod taker;

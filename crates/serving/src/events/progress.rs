@@ -9,56 +9,61 @@ use tokio::sync::Notify;
 
 /// Tracks, per partition, how far this node has delivered client events.
 #[derive(Default)]
-pub struct EventMarks {
-    partitions: Mutex<BTreeMap<PartitionId, Mark>>,
-    moved: Notify,
+pub struct EventDeliveryProgress {
+    partitions: Mutex<BTreeMap<PartitionId, PartitionProgress>>,
+    advanced: Notify,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Mark {
+struct PartitionProgress {
     /// The last position that the follower has read. Delivery may skip to here while there are no event subscribers.
     reached: FeedPosition,
     /// The feed has no entries after `reached` up to this position.
-    through: FeedPosition,
+    complete_through: FeedPosition,
     /// Events up to this position may be in flight to the clients that were subscribed at the time.
-    begun: FeedPosition,
+    delivery_started: FeedPosition,
     /// Events up to this position are in the subscribers' queues.
     delivered: FeedPosition,
 }
 
-impl Mark {
+impl PartitionProgress {
     fn is_delivered(&self, until: FeedPosition) -> bool {
-        self.delivered >= until || (self.through >= until && self.delivered >= self.reached)
+        self.delivered >= until || (self.complete_through >= until && self.delivered >= self.reached)
     }
 }
 
-impl EventMarks {
+impl EventDeliveryProgress {
     /// Records that the follower has read entries up to this position.
-    pub(crate) fn reached(&self, partition: PartitionId, at: FeedPosition) {
-        self.note(partition, |mark| &mut mark.reached, at);
+    pub(crate) fn record_reached(&self, partition: PartitionId, at: FeedPosition) {
+        self.advance(partition, |mark| &mut mark.reached, at);
     }
 
     /// Records that the follower has seen every entry up to this position.
-    pub(crate) fn through(&self, partition: PartitionId, at: FeedPosition) {
-        self.note(partition, |mark| &mut mark.through, at);
+    pub(crate) fn record_complete_through(&self, partition: PartitionId, at: FeedPosition) {
+        self.advance(partition, |mark| &mut mark.complete_through, at);
     }
 
     /// Records that the delivery of events up to this position is starting.
-    pub(crate) fn begun(&self, partition: PartitionId, at: FeedPosition) {
-        self.note(partition, |mark| &mut mark.begun, at);
+    pub(crate) fn record_delivery_started(&self, partition: PartitionId, at: FeedPosition) {
+        self.advance(partition, |mark| &mut mark.delivery_started, at);
     }
 
     /// Records that events up to this position were delivered or had no subscribers.
-    pub(crate) fn delivered(&self, partition: PartitionId, at: FeedPosition) {
-        self.note(partition, |mark| &mut mark.delivered, at);
+    pub(crate) fn record_delivered(&self, partition: PartitionId, at: FeedPosition) {
+        self.advance(partition, |mark| &mut mark.delivered, at);
     }
 
-    fn note(&self, partition: PartitionId, which: impl FnOnce(&mut Mark) -> &mut FeedPosition, at: FeedPosition) {
+    fn advance(
+        &self,
+        partition: PartitionId,
+        which: impl FnOnce(&mut PartitionProgress) -> &mut FeedPosition,
+        at: FeedPosition,
+    ) {
         let mut partitions = self.partitions.lock();
         let place = which(partitions.entry(partition).or_default());
         *place = at.max(*place);
         drop(partitions);
-        self.moved.notify_waiters();
+        self.advanced.notify_waiters();
     }
 
     fn is_delivered(&self, until: &[(PartitionId, FeedPosition)]) -> bool {
@@ -68,15 +73,15 @@ impl EventMarks {
 }
 
 #[async_trait]
-impl EventProgress for EventMarks {
-    fn begun(&self) -> Vec<(PartitionId, FeedPosition)> {
+impl EventProgress for EventDeliveryProgress {
+    fn start_positions(&self) -> Vec<(PartitionId, FeedPosition)> {
         let partitions = self.partitions.lock();
-        partitions.iter().map(|(partition, mark)| (*partition, mark.begun.max(mark.reached))).collect()
+        partitions.iter().map(|(partition, mark)| (*partition, mark.delivery_started.max(mark.reached))).collect()
     }
 
     async fn wait_delivered(&self, until: &[(PartitionId, FeedPosition)]) {
         loop {
-            let moved = self.moved.notified();
+            let moved = self.advanced.notified();
             tokio::pin!(moved);
             // Register for the notification before checking, so that no update is missed.
             moved.as_mut().enable();
@@ -99,7 +104,7 @@ mod tests {
         FeedPosition { index: LogIndex(index), ordinal: 1 }
     }
 
-    fn is_delivered(marks: &EventMarks, until: FeedPosition) -> bool {
+    fn is_delivered(marks: &EventDeliveryProgress, until: FeedPosition) -> bool {
         let until = [(P, until)];
         let wait = std::pin::pin!(EventProgress::wait_delivered(marks, &until));
         wait.poll(&mut std::task::Context::from_waker(std::task::Waker::noop())).is_ready()
@@ -107,38 +112,42 @@ mod tests {
 
     #[test]
     fn what_another_node_delivers_from_its_place_on_is_delivered_here_up_to_it() {
-        let (old, new) = (EventMarks::default(), EventMarks::default());
+        let (old, new) = (EventDeliveryProgress::default(), EventDeliveryProgress::default());
         for marks in [&old, &new] {
-            marks.reached(P, at(5));
-            marks.delivered(P, at(5));
+            marks.record_reached(P, at(5));
+            marks.record_delivered(P, at(5));
         }
-        new.reached(P, at(9));
-        assert_eq!(EventProgress::begun(&new), [(P, at(9))], "before anybody is told: nobody may have wanted them");
-        new.begun(P, at(12));
-        assert_eq!(EventProgress::begun(&new), [(P, at(12))], "read ahead of the follower");
+        new.record_reached(P, at(9));
+        assert_eq!(
+            EventProgress::start_positions(&new),
+            [(P, at(9))],
+            "before anybody is told: nobody may have wanted them"
+        );
+        new.record_delivery_started(P, at(12));
+        assert_eq!(EventProgress::start_positions(&new), [(P, at(12))], "read ahead of the follower");
         assert!(is_delivered(&old, at(5)) && !is_delivered(&old, at(9)));
-        old.reached(P, at(9));
-        old.through(P, FeedPosition::behind(LogIndex(9)));
+        old.record_reached(P, at(9));
+        old.record_complete_through(P, FeedPosition::end_of_entry(LogIndex(9)));
         assert!(!is_delivered(&old, at(9)), "known, and not told");
-        old.delivered(P, at(9));
+        old.record_delivered(P, at(9));
         assert!(is_delivered(&old, at(9)) && !is_delivered(&old, at(12)));
     }
 
     #[test]
     fn where_nothing_happens_nobody_waits_for_an_event() {
-        let marks = EventMarks::default();
+        let marks = EventDeliveryProgress::default();
         assert!(!is_delivered(&marks, at(0)), "nothing is known yet");
-        marks.reached(P, at(5));
-        marks.delivered(P, at(5));
-        marks.through(P, FeedPosition::behind(LogIndex(20)));
+        marks.record_reached(P, at(5));
+        marks.record_delivered(P, at(5));
+        marks.record_complete_through(P, FeedPosition::end_of_entry(LogIndex(20)));
         assert!(is_delivered(&marks, at(20)) && !is_delivered(&marks, at(21)));
     }
 
     #[tokio::test]
     async fn who_waits_is_woken() {
-        let marks = EventMarks::default();
+        let marks = EventDeliveryProgress::default();
         let until = [(P, at(1))];
         let wait = EventProgress::wait_delivered(&marks, &until);
-        let (_, ()) = tokio::join!(wait, async { marks.delivered(P, at(1)) });
+        let (_, ()) = tokio::join!(wait, async { marks.record_delivered(P, at(1)) });
     }
 }

@@ -14,12 +14,12 @@ pub(crate) struct IncomingAliases(BTreeMap<u16, Arc<str>>);
 impl IncomingAliases {
     /// Fills in the topic if the client sent only an alias, and otherwise stores the mapping. `most` is the Topic Alias
     /// Maximum announced to the client, which bounds the size of the map.
-    pub(crate) fn resolve(&mut self, alias: Option<u16>, message: &mut Message, most: u16) -> Result<(), Fault> {
+    pub(crate) fn resolve(&mut self, alias: Option<u16>, message: &mut Message, max: u16) -> Result<(), Fault> {
         let Some(alias) = alias else {
             // MQTT 5.0, 3.3.2.1: an empty topic requires an alias.
             return if message.topic.is_empty() { Err(Fault::ProtocolError) } else { Ok(()) };
         };
-        if alias == 0 || alias > most {
+        if alias == 0 || alias > max {
             return Err(Fault::TopicAliasInvalid); // MQTT-3.3.2-8, MQTT-3.3.2-9
         }
         if message.topic.is_empty() {
@@ -35,24 +35,24 @@ impl IncomingAliases {
 /// The aliases used in packets to the client. The first topics sent get an alias, and aliases are never reassigned.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OutgoingAliases {
-    most: u16,
-    known: Vec<Box<str>>,
+    max: u16,
+    topics: Vec<Box<str>>,
 }
 
 impl OutgoingAliases {
     pub(crate) fn new(most: u16) -> Self {
-        OutgoingAliases { most: most.min(OUTGOING_MAX), known: Vec::new() }
+        OutgoingAliases { max: most.min(OUTGOING_MAX), topics: Vec::new() }
     }
 
-    pub(crate) fn of(&mut self, topic: &str) -> Option<OutgoingAlias> {
-        if self.most == 0 {
+    pub(crate) fn get_or_assign(&mut self, topic: &str) -> Option<OutgoingAlias> {
+        if self.max == 0 {
             return None;
         }
-        let (place, is_new) = match self.known.iter().position(|known| **known == *topic) {
+        let (place, is_new) = match self.topics.iter().position(|known| **known == *topic) {
             Some(place) => (place, false),
-            None if self.known.len() < usize::from(self.most) => {
-                self.known.push(topic.into());
-                (self.known.len() - 1, true)
+            None if self.topics.len() < usize::from(self.max) => {
+                self.topics.push(topic.into());
+                (self.topics.len() - 1, true)
             }
             None => return None,
         };
@@ -61,9 +61,9 @@ impl OutgoingAliases {
     }
 
     /// Undoes the latest alias assignment, because the packet that would have announced the alias was not sent.
-    pub(crate) fn not_sent(&mut self, alias: OutgoingAlias) {
-        if alias.is_new && usize::from(alias.alias.get()) == self.known.len() {
-            self.known.pop();
+    pub(crate) fn undo_assignment(&mut self, alias: OutgoingAlias) {
+        if alias.is_new && usize::from(alias.alias.get()) == self.topics.len() {
+            self.topics.pop();
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Enhanced authentication (MQTT 5.0, 4.12): the exchange of AUTH packets before CONNACK, and re-authentication on an
 //! open connection. The caller's authenticators interpret the data and identify the user.
 
-use crate::{Cause, ConnAck, ConnectRefusal, ConnectRequest, Connection, Effect, Fault, Order, Outgoing};
+use crate::{
+    CloseReason, ConnAck, ConnectRefusal, ConnectRequest, Connection, DisconnectCause, Effect, Fault, Outgoing,
+};
 use rollcall_types::{BootTime, ClientId};
 
 /// Maximum number of AUTH packets from the client in one exchange. More close the connection.
@@ -25,12 +27,12 @@ pub enum AuthPurpose {
     /// The exchange continues.
     Continue = 0x18,
     /// The client starts re-authentication on an open connection.
-    Again = 0x19,
+    ReAuthenticate = 0x19,
 }
 
 /// The data with which a client starts an authentication exchange.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Authenticating {
+pub struct AuthExchangeStart {
     /// Authentication method.
     pub method: String,
     pub data: Vec<u8>,
@@ -41,7 +43,7 @@ pub struct Authenticating {
 
 /// An authenticator's response to the client's authentication data.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum AuthAnswer {
+pub enum AuthStepResult {
     /// No authenticator supports the method.
     UnknownMethod,
     /// A challenge that the client must respond to.
@@ -55,7 +57,7 @@ pub enum AuthAnswer {
 /// The authentication method from CONNECT, and the exchange in progress, if any.
 #[derive(Clone, Debug)]
 pub(crate) struct Authentication {
-    start: Authenticating,
+    start: AuthExchangeStart,
     exchange: Option<Exchange>,
 }
 
@@ -64,7 +66,7 @@ struct Exchange {
     /// The CONNECT and the prepared CONNACK. `None` during re-authentication.
     connect: Option<(Box<ConnectRequest>, Box<ConnAck>)>,
     /// True while waiting for the authenticator, false while waiting for the client.
-    is_asked: bool,
+    awaits_authenticator: bool,
     rounds: u8,
     deadline: Option<BootTime>,
 }
@@ -72,7 +74,7 @@ struct Exchange {
 impl Authentication {
     pub(crate) fn new(method: String, data: Vec<u8>, request: &ConnectRequest) -> Self {
         let (client_id, username) = (request.client_id.clone(), request.username.clone());
-        Authentication { start: Authenticating { method, data, client_id, username }, exchange: None }
+        Authentication { start: AuthExchangeStart { method, data, client_id, username }, exchange: None }
     }
 
     /// Returns the time by which the exchange must finish.
@@ -81,13 +83,13 @@ impl Authentication {
     }
 
     /// Extends the deadline by `ms`, the time during which the broker did not read from the client.
-    pub(crate) fn not_counted(&mut self, ms: u64) {
+    pub(crate) fn extend_deadline(&mut self, ms: u64) {
         if let Some(deadline) = self.exchange.as_mut().and_then(|exchange| exchange.deadline.as_mut()) {
             *deadline = deadline.plus_ms(ms);
         }
     }
 
-    fn auth(&self, purpose: AuthPurpose, data: Vec<u8>) -> Vec<Effect> {
+    fn send_auth(&self, purpose: AuthPurpose, data: Vec<u8>) -> Vec<Effect> {
         let method = self.start.method.clone(); // MQTT-4.12.0-5
         vec![Effect::Send(Outgoing::Auth(Box::new(Auth { purpose, method, data })))]
     }
@@ -95,28 +97,28 @@ impl Authentication {
     /// Starts an exchange by passing the client's initial data to the authenticator.
     fn begin(&mut self, exchange: Exchange, data: Vec<u8>) -> Vec<Effect> {
         self.exchange = Some(exchange);
-        vec![Effect::BeginAuthentication(Box::new(Authenticating { data, ..self.start.clone() }))]
+        vec![Effect::BeginAuthentication(Box::new(AuthExchangeStart { data, ..self.start.clone() }))]
     }
 
     /// Passes the client's response to a challenge on to the authenticator.
-    fn go_on(&mut self, auth: Auth) -> Result<Vec<Effect>, Cause> {
-        let Some(exchange) = self.exchange.as_mut().filter(|exchange| !exchange.is_asked) else {
-            return Err(Cause::Fault(Fault::ProtocolError)); // no challenge is outstanding
+    fn continue_exchange(&mut self, auth: Auth) -> Result<Vec<Effect>, DisconnectCause> {
+        let Some(exchange) = self.exchange.as_mut().filter(|exchange| !exchange.awaits_authenticator) else {
+            return Err(DisconnectCause::Fault(Fault::ProtocolError)); // no challenge is outstanding
         };
         exchange.rounds += 1;
         if exchange.rounds > ROUNDS_MAX {
-            return Err(refusal(exchange));
+            return Err(failure_cause(exchange));
         }
-        exchange.is_asked = true;
+        exchange.awaits_authenticator = true;
         Ok(vec![Effect::ContinueAuthentication(auth.data)])
     }
 }
 
 /// Returns the disconnect cause for a failed exchange (MQTT-4.12.0-4, MQTT-4.12.1-2).
-fn refusal(exchange: &Exchange) -> Cause {
+fn failure_cause(exchange: &Exchange) -> DisconnectCause {
     match exchange.connect {
-        Some(_) => Cause::Refused(ConnectRefusal::NotAuthorized),
-        None => Cause::Ordered(Order::NotAuthorized),
+        Some(_) => DisconnectCause::Refused(ConnectRefusal::NotAuthorized),
+        None => DisconnectCause::ClosedByBroker(CloseReason::NotAuthorized),
     }
 }
 
@@ -130,7 +132,7 @@ impl Connection {
         connack: Box<ConnAck>,
         deadline: Option<BootTime>,
     ) -> Vec<Effect> {
-        let exchange = Exchange { connect: Some((request, connack)), is_asked: true, rounds: 0, deadline };
+        let exchange = Exchange { connect: Some((request, connack)), awaits_authenticator: true, rounds: 0, deadline };
         let data = std::mem::take(&mut authentication.start.data);
         let effects = authentication.begin(exchange, data);
         self.authentication = Some(Box::new(authentication));
@@ -138,48 +140,54 @@ impl Connection {
     }
 
     /// Handles an AUTH packet from the client, before CONNACK or on an open connection.
-    pub(crate) fn auth(&mut self, auth: Auth, is_open: bool, now: BootTime) -> Vec<Effect> {
+    pub(crate) fn handle_auth(&mut self, auth: Auth, is_open: bool, now: BootTime) -> Vec<Effect> {
         let within_ms = self.limits.connect_timeout_ms;
         let deadline = (within_ms > 0).then(|| now.plus_ms(within_ms));
         // AUTH requires a method in CONNECT (MQTT-4.12.0-7), and the method must not change (MQTT-4.12.0-5,
         // MQTT-4.12.1-1).
         let known = self.authentication.as_mut().filter(|known| known.start.method == auth.method);
-        let Some(known) = known else { return self.fault(Fault::ProtocolError) };
+        let Some(known) = known else { return self.end_with_fault(Fault::ProtocolError) };
         let outcome = match auth.purpose {
-            AuthPurpose::Continue => known.go_on(auth), // MQTT-4.12.0-3
-            AuthPurpose::Again if is_open && known.exchange.is_none() => {
-                let exchange = Exchange { connect: None, is_asked: true, rounds: 0, deadline };
+            AuthPurpose::Continue => known.continue_exchange(auth), // MQTT-4.12.0-3
+            AuthPurpose::ReAuthenticate if is_open && known.exchange.is_none() => {
+                let exchange = Exchange { connect: None, awaits_authenticator: true, rounds: 0, deadline };
                 Ok(known.begin(exchange, auth.data))
             }
-            AuthPurpose::Again | AuthPurpose::Success => Err(Cause::Fault(Fault::ProtocolError)),
+            AuthPurpose::ReAuthenticate | AuthPurpose::Success => Err(DisconnectCause::Fault(Fault::ProtocolError)),
         };
         outcome.unwrap_or_else(|cause| self.end(cause))
     }
 
-    pub(crate) fn authenticated(&mut self, answer: AuthAnswer) -> Vec<Effect> {
+    pub(crate) fn handle_auth_result(&mut self, answer: AuthStepResult) -> Vec<Effect> {
         let Some(known) = self.authentication.as_mut() else { return Vec::new() };
-        let Some(mut exchange) = known.exchange.take().filter(|exchange| exchange.is_asked) else { return Vec::new() };
+        let Some(mut exchange) = known.exchange.take().filter(|exchange| exchange.awaits_authenticator) else {
+            return Vec::new();
+        };
         match answer {
-            AuthAnswer::Continue(data) => {
-                exchange.is_asked = false;
+            AuthStepResult::Continue(data) => {
+                exchange.awaits_authenticator = false;
                 known.exchange = Some(exchange);
-                known.auth(AuthPurpose::Continue, data) // MQTT-4.12.0-2
+                known.send_auth(AuthPurpose::Continue, data) // MQTT-4.12.0-2
             }
-            AuthAnswer::Success(data) => match exchange.connect {
-                None => known.auth(AuthPurpose::Success, data),
+            AuthStepResult::Success(data) => match exchange.connect {
+                None => known.send_auth(AuthPurpose::Success, data),
                 Some((request, mut connack)) => {
                     connack.authentication = Some((known.start.method.clone(), data));
                     self.claim(request, connack)
                 }
             },
-            AuthAnswer::UnknownMethod if exchange.connect.is_some() => self.fault(Fault::BadAuthenticationMethod),
-            AuthAnswer::Refused(refusal) if exchange.connect.is_some() => self.end(Cause::Refused(refusal)),
-            AuthAnswer::UnknownMethod | AuthAnswer::Refused(_) => self.end(refusal(&exchange)),
+            AuthStepResult::UnknownMethod if exchange.connect.is_some() => {
+                self.end_with_fault(Fault::BadAuthenticationMethod)
+            }
+            AuthStepResult::Refused(refusal) if exchange.connect.is_some() => {
+                self.end(DisconnectCause::Refused(refusal))
+            }
+            AuthStepResult::UnknownMethod | AuthStepResult::Refused(_) => self.end(failure_cause(&exchange)),
         }
     }
 
     /// Returns true if an exchange is in progress and has passed its deadline.
-    pub(crate) fn authentication_is_late(&self, now: BootTime) -> bool {
+    pub(crate) fn has_authentication_timed_out(&self, now: BootTime) -> bool {
         self.authentication.as_ref().and_then(|known| known.deadline()).is_some_and(|deadline| now >= deadline)
     }
 }

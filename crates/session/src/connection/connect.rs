@@ -1,6 +1,6 @@
 //! Validates a decoded CONNECT and builds the admission request for the broker.
 
-use crate::{ClientLimit, Connect, EXPIRY_NEVER_S, Fault, INFLIGHT_V3, Limits, LinkTerms, Password};
+use crate::{AttachParams, ClientLimit, Connect, EXPIRY_NEVER_S, Fault, INFLIGHT_V3, Limits, Password};
 use rollcall_types::{ClientId, ClientIdError, MessageProperties, Protocol, TopicNameError, Will, check_topic_name};
 use std::num::NonZeroU16;
 
@@ -32,8 +32,8 @@ pub struct ConnectRequest {
 impl ConnectRequest {
     /// Returns the parameters with which this connection attaches to its session.
     #[must_use]
-    pub fn link_terms(&self) -> LinkTerms {
-        LinkTerms {
+    pub fn attach_params(&self) -> AttachParams {
+        AttachParams {
             session_expiry_s: self.session_expiry_s,
             receive_maximum: self.receive_maximum,
             topic_alias_maximum: self.topic_alias_maximum,
@@ -60,15 +60,15 @@ pub(crate) fn check(connect: Connect, limits: &Limits, seed: u128) -> Result<Con
         username: connect.username,
         password: connect.password,
         clean_start: connect.clean_start,
-        keep_alive_s: keep_alive_in_force(connect.protocol, connect.keep_alive_s, limits),
+        keep_alive_s: effective_keep_alive(connect.protocol, connect.keep_alive_s, limits),
         session_expiry_s: match connect.protocol {
             Protocol::V5 => limits.session_expiry_s(connect.session_expiry_s),
             Protocol::V31 | Protocol::V311 if connect.clean_start => 0,
             Protocol::V31 | Protocol::V311 => limits.session_expiry_s(EXPIRY_NEVER_S),
         },
         receive_maximum: match (connect.protocol, limits.client_inflight) {
-            (Protocol::V5, most) => most.map_or(u16::MAX, NonZeroU16::get).min(connect.receive_maximum),
-            (Protocol::V31 | Protocol::V311, most) => most.map_or(INFLIGHT_V3, NonZeroU16::get),
+            (Protocol::V5, max) => max.map_or(u16::MAX, NonZeroU16::get).min(connect.receive_maximum),
+            (Protocol::V31 | Protocol::V311, max) => max.map_or(INFLIGHT_V3, NonZeroU16::get),
         },
         topic_alias_maximum: connect.topic_alias_maximum,
         will: connect.will,
@@ -77,26 +77,26 @@ pub(crate) fn check(connect: Connect, limits: &Limits, seed: u128) -> Result<Con
 }
 
 /// Returns the limit that the CONNECT exceeds, if any.
-pub(crate) fn passed(connect: &Connect, limits: &Limits) -> Option<ClientLimit> {
+pub(crate) fn exceeded_limit(connect: &Connect, limits: &Limits) -> Option<ClientLimit> {
     if connect.client_id.len() > limits.client_id_bytes_max {
         return Some(ClientLimit::ClientIdBytes);
     }
     let message = &connect.will.as_ref()?.message;
     limits
-        .passed_by_topic(&message.topic)
+        .exceeded_topic_limit(&message.topic)
         .or_else(|| (!limits.payload_fits(&message.payload)).then_some(ClientLimit::PayloadBytes))
 }
 
 /// MQTT 5 lets the server override the keep-alive (MQTT-3.1.2-21). MQTT 3 clients keep their own value, because they
 /// cannot be notified and would time out.
-fn keep_alive_in_force(protocol: Protocol, asked_s: u16, limits: &Limits) -> u16 {
-    let most = limits.keep_alive_max_s;
-    if protocol != Protocol::V5 || most == 0 {
+fn effective_keep_alive(protocol: Protocol, asked_s: u16, limits: &Limits) -> u16 {
+    let max = limits.keep_alive_max_s;
+    if protocol != Protocol::V5 || max == 0 {
         asked_s
     } else if asked_s == 0 {
-        most
+        max
     } else {
-        asked_s.min(most)
+        asked_s.min(max)
     }
 }
 
@@ -111,7 +111,7 @@ fn client_id(connect: &Connect, limits: &Limits, seed: u128) -> Result<(ClientId
             return Err(Fault::ClientIdInvalid);
         }
         // 24 base-32 digits encode 120 of the 128 bits.
-        let id: String = "auto-".chars().chain((0..24).map(|digit| letter(seed >> (digit * 5)))).collect();
+        let id: String = "auto-".chars().chain((0..24).map(|digit| base32_digit(seed >> (digit * 5)))).collect();
         return ClientId::new(&id).map(|id| (id, true)).map_err(|_| Fault::ClientIdInvalid);
     }
     if connect.client_id.len() > limits.client_id_bytes_max {
@@ -124,7 +124,7 @@ fn client_id(connect: &Connect, limits: &Limits, seed: u128) -> Result<(ClientId
     }
 }
 
-fn letter(bits: u128) -> char {
+fn base32_digit(bits: u128) -> char {
     const ALPHABET: [char; 32] = [
         '0', '1', '2', '3', '4', '5', '6', '7', '8', '9', 'a', 'b', 'c', 'd', 'e', 'f', 'g', 'h', 'j', 'k', 'm', 'n',
         'p', 'q', 'r', 's', 't', 'v', 'w', 'x', 'y', 'z',

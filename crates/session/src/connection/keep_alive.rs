@@ -8,24 +8,24 @@ use rollcall_types::BootTime;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeepAlive {
     keep_alive_s: u16,
-    last_heard: BootTime,
+    last_seen: BootTime,
 }
 
 impl KeepAlive {
     /// Starts the timer at `now`. A keep-alive of 0 disables it.
     #[must_use]
     pub fn new(keep_alive_s: u16, now: BootTime) -> Self {
-        KeepAlive { keep_alive_s, last_heard: now }
+        KeepAlive { keep_alive_s, last_seen: now }
     }
 
     /// Records that a packet, or part of one, arrived at this time.
-    pub fn heard(&mut self, at: BootTime) {
-        self.last_heard = self.last_heard.max(at);
+    pub fn record_activity(&mut self, at: BootTime) {
+        self.last_seen = self.last_seen.max(at);
     }
 
     /// Extends the deadline by `ms`, the length of a pause in reading that ended at `now`.
-    pub fn not_counted(&mut self, ms: u64, now: BootTime) {
-        self.last_heard = self.last_heard.plus_ms(ms).min(now);
+    pub fn extend_deadline(&mut self, ms: u64, now: BootTime) {
+        self.last_seen = self.last_seen.plus_ms(ms).min(now);
     }
 
     /// Changes the keep-alive to a nonzero value without timing out a live connection. If the value is shorter, the
@@ -35,7 +35,7 @@ impl KeepAlive {
             && keep_alive_s < self.keep_alive_s
         {
             let until = before.min(now.plus_ms(u64::from(keep_alive_s) * 1500));
-            self.last_heard = BootTime(until.0.saturating_sub(u64::from(keep_alive_s) * 1500));
+            self.last_seen = BootTime(until.0.saturating_sub(u64::from(keep_alive_s) * 1500));
         }
         self.keep_alive_s = keep_alive_s;
     }
@@ -43,11 +43,11 @@ impl KeepAlive {
     /// Returns when the connection times out unless a packet arrives, or `None` if keep-alive is disabled.
     #[must_use]
     pub fn deadline(&self) -> Option<BootTime> {
-        (self.keep_alive_s > 0).then(|| self.last_heard.plus_ms(u64::from(self.keep_alive_s) * 1500))
+        (self.keep_alive_s > 0).then(|| self.last_seen.plus_ms(u64::from(self.keep_alive_s) * 1500))
     }
 
     #[must_use]
-    pub fn is_over(&self, now: BootTime) -> bool {
+    pub fn has_expired(&self, now: BootTime) -> bool {
         self.deadline().is_some_and(|deadline| now >= deadline)
     }
 }
@@ -60,11 +60,11 @@ mod tests {
     fn a_keep_alive_ends_after_one_and_a_half_times_its_seconds() {
         let mut keep_alive = KeepAlive::new(5, BootTime(1000));
         assert_eq!(keep_alive.deadline(), Some(BootTime(8500)));
-        assert!(!keep_alive.is_over(BootTime(8499)));
-        assert!(keep_alive.is_over(BootTime(8500)));
-        keep_alive.heard(BootTime(8000));
-        assert!(!keep_alive.is_over(BootTime(15_499)));
-        assert!(keep_alive.is_over(BootTime(15_500)));
+        assert!(!keep_alive.has_expired(BootTime(8499)));
+        assert!(keep_alive.has_expired(BootTime(8500)));
+        keep_alive.record_activity(BootTime(8000));
+        assert!(!keep_alive.has_expired(BootTime(15_499)));
+        assert!(keep_alive.has_expired(BootTime(15_500)));
     }
 
     #[test]
@@ -79,7 +79,7 @@ mod tests {
         let mut keep_alive = KeepAlive::new(1200, BootTime(1000));
         keep_alive.change(30, BootTime(501_000));
         assert_eq!(keep_alive.deadline(), Some(BootTime(546_000)), "45 s from the change");
-        keep_alive.heard(BootTime(510_000));
+        keep_alive.record_activity(BootTime(510_000));
         assert_eq!(keep_alive.deadline(), Some(BootTime(555_000)), "and 45 s from each packet");
         let mut keep_alive = KeepAlive::new(1200, BootTime(1000));
         keep_alive.change(600, BootTime(1_800_000));
@@ -92,9 +92,9 @@ mod tests {
     #[test]
     fn time_in_which_nothing_was_read_does_not_count() {
         let mut keep_alive = KeepAlive::new(2, BootTime(1000));
-        keep_alive.not_counted(10_000, BootTime(13_000));
+        keep_alive.extend_deadline(10_000, BootTime(13_000));
         assert_eq!(keep_alive.deadline(), Some(BootTime(14_000)), "silent for 2 s beside it");
-        keep_alive.not_counted(10_000, BootTime(15_000));
+        keep_alive.extend_deadline(10_000, BootTime(15_000));
         assert_eq!(keep_alive.deadline(), Some(BootTime(18_000)), "never from a time to come");
     }
 
@@ -102,6 +102,6 @@ mod tests {
     fn a_keep_alive_of_zero_is_off() {
         let keep_alive = KeepAlive::new(0, BootTime(0));
         assert_eq!(keep_alive.deadline(), None);
-        assert!(!keep_alive.is_over(BootTime(u64::MAX)));
+        assert!(!keep_alive.has_expired(BootTime(u64::MAX)));
     }
 }

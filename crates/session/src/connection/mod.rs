@@ -7,12 +7,12 @@ pub(crate) mod keep_alive;
 pub(crate) mod publishing;
 
 use crate::{
-    Cause, ClientLimit, ConnAck, Connect, ConnectRefusal, DecodeFault, Effect, Event, Fault, KeepAlive, Limits, Order,
-    Outgoing, Packet, Phase, ReasonCode, RequestedSubscription, RetainHandling, Session, Subscribe, SubscribeAnswer,
-    UserProperties,
+    ClientLimit, CloseReason, ConnAck, Connect, ConnectRefusal, DecodeFault, DisconnectCause, Effect, Event, Fault,
+    KeepAlive, Limits, Outgoing, Packet, Phase, ReasonCode, RequestedSubscription, RetainHandling, Session, Subscribe,
+    SubscribeResult, UserProperties,
     connection::{alias::IncomingAliases, authentication::Authentication, connect::ConnectRequest},
-    ending::ending,
-    state::window::Acknowledged,
+    disconnect::disconnect_plan,
+    state::window::AckResult,
 };
 use rollcall_types::{BootTime, Protocol, TopicFilterError, check_topic_filter};
 use std::{
@@ -97,7 +97,7 @@ impl Connection {
 
     /// Makes CONNACK announce a session expiry of 0, regardless of what the client requested. Call this before
     /// [`Event::Admitted`].
-    pub fn session_is_not_kept(&mut self) {
+    pub fn announce_transient_session(&mut self) {
         if let State::Claiming(connack) = &mut self.state
             && self.session_expiry_s > 0
         {
@@ -107,56 +107,56 @@ impl Connection {
 
     /// Returns true if the broker throttles this client by pausing reads. MQTT 3 has no "quota exceeded" reason code.
     #[must_use]
-    pub fn is_slowed_by_not_reading(&self) -> bool {
+    pub fn is_throttled_by_pausing(&self) -> bool {
         self.protocol != Some(Protocol::V5)
     }
 
     /// Handles one event and returns the effects that the caller must perform.
     ///
     /// Pass the client's `session` from admission on, for as long as this connection serves it. With `None`, for
-    /// example after a takeover, the session is not modified. Only events for which [`Event::concerns_session`] is true
+    /// example after a takeover, the session is not modified. Only events for which [`Event::needs_session`] is true
     /// need the session.
     pub fn handle(&mut self, event: Event, session: Option<&mut Session>, now: BootTime) -> Vec<Effect> {
         if matches!(self.state, State::Ended) {
             return Vec::new();
         }
         match event {
-            Event::Packet(packet) => self.packet(packet, session, now),
-            Event::Undecodable(fault) => self.undecodable(fault),
-            Event::PeerGone => self.end(Cause::PeerGone),
+            Event::Packet(packet) => self.handle_packet(packet, session, now),
+            Event::Undecodable(fault) => self.handle_decode_fault(fault),
+            Event::ConnectionLost => self.end(DisconnectCause::ConnectionLost),
             Event::Tick => self.tick(now),
-            Event::AmidPacket(last_bytes) => {
-                self.keep_alive.heard(last_bytes);
+            Event::TickDuringPacket(last_bytes) => {
+                self.keep_alive.record_activity(last_bytes);
                 self.tick(now)
             }
-            Event::NotRead(ms) => {
-                self.keep_alive.not_counted(ms, now);
+            Event::ReadingResumed(ms) => {
+                self.keep_alive.extend_deadline(ms, now);
                 if let Some(authentication) = &mut self.authentication {
-                    authentication.not_counted(ms);
+                    authentication.extend_deadline(ms);
                 }
                 Vec::new()
             }
-            Event::AnswerTooLarge => self.end(Cause::AnswerTooLarge),
-            Event::Admitted { session_present } => self.admitted(session_present, now),
-            Event::Refused(refusal) => self.end(Cause::Refused(refusal)),
-            Event::Published { receipt, verdict } => self.published(receipt, verdict, session),
-            Event::Subscribed { packet_id, subscription_id, filters, answers } => {
-                subscribed(packet_id, subscription_id, filters, answers)
+            Event::ResponseTooLarge => self.end(DisconnectCause::ResponseTooLarge),
+            Event::Admitted { session_present } => self.handle_admitted(session_present, now),
+            Event::Refused(refusal) => self.end(DisconnectCause::Refused(refusal)),
+            Event::Published { receipt, outcome } => self.handle_publish_result(receipt, outcome, session),
+            Event::Subscribed { packet_id, subscription_id, filters, results } => {
+                handle_subscribed(packet_id, subscription_id, filters, results)
             }
-            Event::Unsubscribed { packet_id, answers } => send(Outgoing::UnsubAck(packet_id, answers)),
-            Event::Authenticated(answer) => self.authenticated(answer),
-            Event::KeepAlive(keep_alive_s) => {
+            Event::Unsubscribed { packet_id, results } => send(Outgoing::UnsubAck(packet_id, results)),
+            Event::Authenticated(answer) => self.handle_auth_result(answer),
+            Event::KeepAliveChanged(keep_alive_s) => {
                 self.keep_alive.change(keep_alive_s, now);
                 Vec::new()
             }
-            Event::Order(order) => self.end(Cause::Ordered(order)),
+            Event::Close(order) => self.end(DisconnectCause::ClosedByBroker(order)),
         }
     }
 
     /// Returns the disconnect to report if the caller cannot continue, for example because its task was dropped.
     #[must_use]
-    pub fn abandoned(&self) -> crate::Ending {
-        ending(Cause::PeerGone, self.phase(), self.protocol)
+    pub fn plan_for_abort(&self) -> crate::DisconnectPlan {
+        disconnect_plan(DisconnectCause::ConnectionLost, self.phase(), self.protocol)
     }
 
     fn phase(&self) -> Phase {
@@ -167,51 +167,59 @@ impl Connection {
         }
     }
 
-    pub(crate) fn end(&mut self, cause: Cause) -> Vec<Effect> {
-        let ending = ending(cause, self.phase(), self.protocol);
+    pub(crate) fn end(&mut self, cause: DisconnectCause) -> Vec<Effect> {
+        let ending = disconnect_plan(cause, self.phase(), self.protocol);
         self.state = State::Ended;
         vec![Effect::End(ending)]
     }
 
-    pub(crate) fn fault(&mut self, fault: Fault) -> Vec<Effect> {
-        self.end(Cause::Fault(fault))
+    pub(crate) fn end_with_fault(&mut self, fault: Fault) -> Vec<Effect> {
+        self.end(DisconnectCause::Fault(fault))
     }
 
     /// Ends the connection with a fault, and first reports the exceeded limit that caused it, if any.
-    pub(crate) fn fault_at(&mut self, passed: Option<ClientLimit>, fault: Fault) -> Vec<Effect> {
-        passed.map(Effect::LimitReached).into_iter().chain(self.fault(fault)).collect()
+    pub(crate) fn end_with_limit_fault(&mut self, passed: Option<ClientLimit>, fault: Fault) -> Vec<Effect> {
+        passed.map(Effect::LimitReached).into_iter().chain(self.end_with_fault(fault)).collect()
     }
 
-    fn undecodable(&mut self, fault: DecodeFault) -> Vec<Effect> {
+    fn handle_decode_fault(&mut self, fault: DecodeFault) -> Vec<Effect> {
         let passed = matches!(fault, DecodeFault::TooLarge(_)).then_some(ClientLimit::PacketBytes);
-        passed.map(Effect::LimitReached).into_iter().chain(self.end(Cause::Undecodable(fault))).collect()
+        passed.map(Effect::LimitReached).into_iter().chain(self.end(DisconnectCause::Undecodable(fault))).collect()
     }
 
     fn tick(&mut self, now: BootTime) -> Vec<Effect> {
         match &self.state {
-            State::AwaitingConnect { deadline: Some(deadline) } if now >= *deadline => self.end(Cause::ConnectTimedOut),
-            State::Authenticating if self.authentication_is_late(now) => self.end(Cause::ConnectTimedOut),
-            State::Open if self.authentication_is_late(now) => self.end(Cause::Ordered(Order::NotAuthorized)),
-            State::Open if self.keep_alive.is_over(now) => self.end(Cause::KeepAliveExpired),
+            State::AwaitingConnect { deadline: Some(deadline) } if now >= *deadline => {
+                self.end(DisconnectCause::ConnectTimedOut)
+            }
+            State::Authenticating if self.has_authentication_timed_out(now) => {
+                self.end(DisconnectCause::ConnectTimedOut)
+            }
+            State::Open if self.has_authentication_timed_out(now) => {
+                self.end(DisconnectCause::ClosedByBroker(CloseReason::NotAuthorized))
+            }
+            State::Open if self.keep_alive.has_expired(now) => self.end(DisconnectCause::KeepAliveExpired),
             _ => Vec::new(),
         }
     }
 
-    fn packet(&mut self, packet: Packet, session: Option<&mut Session>, now: BootTime) -> Vec<Effect> {
-        self.keep_alive.heard(now);
+    fn handle_packet(&mut self, packet: Packet, session: Option<&mut Session>, now: BootTime) -> Vec<Effect> {
+        self.keep_alive.record_activity(now);
         match (&self.state, packet) {
             (State::AwaitingConnect { .. }, Packet::Connect(connect)) => self.connect(*connect),
-            (State::AwaitingConnect { .. }, _) => self.fault(Fault::ConnectMissing),
-            (_, Packet::Connect(_)) => self.fault(Fault::SecondConnect),
+            (State::AwaitingConnect { .. }, _) => self.end_with_fault(Fault::ConnectMissing),
+            (_, Packet::Connect(_)) => self.end_with_fault(Fault::SecondConnect),
             // The caller reads no packets while the claim is in flight, so a packet in this state is out of order.
-            (State::Claiming(_), _) => self.fault(Fault::ProtocolError),
-            (State::Authenticating, Packet::Disconnect { reason, .. }) => self.end(Cause::ClientLeft(reason)),
+            (State::Claiming(_), _) => self.end_with_fault(Fault::ProtocolError),
+            (State::Authenticating, Packet::Disconnect { reason, .. }) => {
+                self.end(DisconnectCause::ClientDisconnected(reason))
+            }
             (state, Packet::Auth(auth)) => {
                 let is_open = matches!(state, State::Open);
-                self.auth(*auth, is_open, now)
+                self.handle_auth(*auth, is_open, now)
             }
-            (State::Authenticating, _) => self.fault(Fault::ProtocolError), // MQTT-3.1.2-30
-            (_, packet) => self.open_packet(packet, session),
+            (State::Authenticating, _) => self.end_with_fault(Fault::ProtocolError), // MQTT-3.1.2-30
+            (_, packet) => self.handle_packet_when_open(packet, session),
         }
     }
 
@@ -221,10 +229,10 @@ impl Connection {
         let data = std::mem::take(&mut connect.authentication_data);
         let asked_keep_alive_s = connect.keep_alive_s;
         let asked_expiry_s = connect.session_expiry_s;
-        let passed = connect::passed(&connect, &self.limits);
+        let passed = connect::exceeded_limit(&connect, &self.limits);
         let request = match connect::check(connect, &self.limits, self.seed) {
             Ok(request) => request,
-            Err(fault) => return self.fault_at(passed, fault),
+            Err(fault) => return self.end_with_limit_fault(passed, fault),
         };
         let mut effects = Vec::with_capacity(1);
         if self.protocol == Some(Protocol::V5) {
@@ -264,15 +272,15 @@ impl Connection {
             packet_bytes_max: self.limits.packet_bytes_max,
             topic_alias_maximum: self.limits.topic_alias_maximum,
             authentication: None,
-            why: "",
+            reason_string: "",
         }
     }
 
-    fn admitted(&mut self, session_present: bool, now: BootTime) -> Vec<Effect> {
+    fn handle_admitted(&mut self, session_present: bool, now: BootTime) -> Vec<Effect> {
         match std::mem::replace(&mut self.state, State::Open) {
             State::Claiming(mut connack) => {
                 connack.session_present = session_present;
-                self.keep_alive.heard(now);
+                self.keep_alive.record_activity(now);
                 send(Outgoing::ConnAck(connack))
             }
             other => {
@@ -282,7 +290,7 @@ impl Connection {
         }
     }
 
-    fn open_packet(&mut self, packet: Packet, session: Option<&mut Session>) -> Vec<Effect> {
+    fn handle_packet_when_open(&mut self, packet: Packet, session: Option<&mut Session>) -> Vec<Effect> {
         match packet {
             Packet::Publish(publish) => self.publish(publish, session),
             Packet::Subscribe(subscribe) => self.subscribe(subscribe),
@@ -293,21 +301,21 @@ impl Connection {
             },
             Packet::Disconnect { reason, session_expiry_s } => self.disconnect(reason, session_expiry_s, session),
             Packet::PubAck(_)
-            | Packet::PubAckRefusing(_)
+            | Packet::PubAckError(_)
             | Packet::PubRec { .. }
             | Packet::PubRel(_)
             | Packet::PubComp(_) => match session {
-                Some(session) => self.acknowledgement(packet, session),
+                Some(session) => self.handle_ack(packet, session),
                 None => Vec::new(),
             },
-            Packet::Auth(_) | Packet::ServerOnly | Packet::Connect(_) => self.fault(Fault::ProtocolError),
+            Packet::Auth(_) | Packet::ServerOnly | Packet::Connect(_) => self.end_with_fault(Fault::ProtocolError),
         }
     }
 
-    fn acknowledgement(&mut self, packet: Packet, session: &mut Session) -> Vec<Effect> {
+    fn handle_ack(&mut self, packet: Packet, session: &mut Session) -> Vec<Effect> {
         let (acknowledged, unknown) = match packet {
             Packet::PubAck(packet_id) => (session.puback(packet_id, false), None),
-            Packet::PubAckRefusing(packet_id) => (session.puback(packet_id, true), None),
+            Packet::PubAckError(packet_id) => (session.puback(packet_id, true), None),
             Packet::PubComp(packet_id) => (session.pubcomp(packet_id), None),
             Packet::PubRec { packet_id, refused } => {
                 // For an unknown id, PUBREL lets the client discard its state. A rejecting PUBREC ends the handshake by
@@ -315,41 +323,41 @@ impl Connection {
                 let forget = Outgoing::PubRel(packet_id, ReasonCode::PacketIdentifierNotFound);
                 (session.pubrec(packet_id, refused), (!refused).then_some(forget))
             }
-            Packet::PubRel(packet_id) => (Acknowledged::Done(session.pubrel(packet_id)), None),
+            Packet::PubRel(packet_id) => (AckResult::Done(session.pubrel(packet_id)), None),
             _ => return Vec::new(),
         };
         match acknowledged {
-            Acknowledged::Done(answer) => answer.map(send).unwrap_or_default(),
-            Acknowledged::Unknown => unknown.map(send).unwrap_or_default(),
-            Acknowledged::Misplaced => self.fault(Fault::ProtocolError),
+            AckResult::Done(answer) => answer.map(send).unwrap_or_default(),
+            AckResult::Unknown => unknown.map(send).unwrap_or_default(),
+            AckResult::UnexpectedType => self.end_with_fault(Fault::ProtocolError),
         }
     }
 
     /// Handles DISCONNECT. If CONNECT set a session expiry of 0, DISCONNECT must not raise it (MQTT 5.0, 3.14.2.2.2).
     fn disconnect(&mut self, reason: u8, expiry_s: Option<u32>, session: Option<&mut Session>) -> Vec<Effect> {
         if self.session_expiry_s == 0 && expiry_s.is_some_and(|seconds| seconds > 0) {
-            return self.fault(Fault::ProtocolError);
+            return self.end_with_fault(Fault::ProtocolError);
         }
         if let (Some(expiry_s), Some(session)) = (expiry_s, session) {
             session.set_expiry(self.limits.session_expiry_s(expiry_s));
         }
-        self.end(Cause::ClientLeft(reason))
+        self.end(DisconnectCause::ClientDisconnected(reason))
     }
 
     fn subscribe(&mut self, subscribe: Subscribe) -> Vec<Effect> {
         if subscribe.filters.is_empty() {
-            return self.fault(Fault::ProtocolError); // MQTT-3.8.3-2
+            return self.end_with_fault(Fault::ProtocolError); // MQTT-3.8.3-2
         }
         let mut filters = Vec::with_capacity(subscribe.filters.len());
         let mut effects = Vec::with_capacity(1);
         for requested in subscribe.filters {
             if let Err(fault) = check_filter(&requested.filter) {
-                return self.fault(fault);
+                return self.end_with_fault(fault);
             }
             if requested.no_local && rollcall_types::split_shared(&requested.filter).is_some() {
-                return self.fault(Fault::ProtocolError); // MQTT-3.8.3-4
+                return self.end_with_fault(Fault::ProtocolError); // MQTT-3.8.3-4
             }
-            let passed = self.limits.passed_by_topic(&requested.filter);
+            let passed = self.limits.exceeded_topic_limit(&requested.filter);
             effects.extend(passed.map(Effect::LimitReached));
             let refused = passed.map(|_| ReasonCode::TopicFilterInvalid);
             filters.push((requested, refused));
@@ -361,11 +369,11 @@ impl Connection {
 
     fn unsubscribe(&mut self, packet_id: NonZeroU16, filters: Vec<String>, user: UserProperties) -> Vec<Effect> {
         if filters.is_empty() {
-            return self.fault(Fault::ProtocolError); // MQTT-3.10.3-2
+            return self.end_with_fault(Fault::ProtocolError); // MQTT-3.10.3-2
         }
         for filter in &filters {
             if let Err(fault) = check_filter(filter) {
-                return self.fault(fault);
+                return self.end_with_fault(fault);
             }
         }
         vec![Effect::Unsubscribe { packet_id, filters, user }]
@@ -384,22 +392,22 @@ impl RequestedSubscription {
     /// Returns true if retained messages must be sent for this result (MQTT 5.0, 3.3.1.3). Shared subscriptions never
     /// get them; other subscriptions follow their Retain Handling option.
     #[must_use]
-    pub fn gets_retained(&self, answer: &SubscribeAnswer) -> bool {
+    pub fn gets_retained(&self, answer: &SubscribeResult) -> bool {
         match (self.retain_handling, answer) {
-            (_, SubscribeAnswer::Refused(_)) | (RetainHandling::Never, _) => false,
+            (_, SubscribeResult::Refused(_)) | (RetainHandling::Never, _) => false,
             _ if rollcall_types::split_shared(&self.filter).is_some() => false,
             (RetainHandling::AtSubscribe, _) => true,
-            (RetainHandling::AtNewSubscribe, SubscribeAnswer::Granted { is_new, .. }) => *is_new,
+            (RetainHandling::AtNewSubscribe, SubscribeResult::Granted { is_new, .. }) => *is_new,
         }
     }
 }
 
 /// Returns the effects that send SUBACK and then the retained messages.
-fn subscribed(
+fn handle_subscribed(
     packet_id: NonZeroU16,
     subscription_id: Option<NonZeroU32>,
     filters: Vec<RequestedSubscription>,
-    answers: Vec<SubscribeAnswer>,
+    answers: Vec<SubscribeResult>,
 ) -> Vec<Effect> {
     let filters: Vec<_> = filters
         .into_iter()
@@ -425,8 +433,8 @@ impl From<ConnectRefusal> for Event {
     }
 }
 
-impl From<Order> for Event {
-    fn from(order: Order) -> Self {
-        Event::Order(order)
+impl From<CloseReason> for Event {
+    fn from(order: CloseReason) -> Self {
+        Event::Close(order)
     }
 }

@@ -1,10 +1,10 @@
 //! Validates, deduplicates and acknowledges PUBLISH packets from a client.
 
 use crate::{
-    Cause, ClientLimit, Connection, Effect, Fault, Order, Outgoing, Publish, PublishVerdict, ReasonCode, Receipt,
-    Session,
+    ClientLimit, CloseReason, Connection, DisconnectCause, Effect, Fault, Outgoing, Publish, PublishOutcome,
+    ReasonCode, Receipt, Session,
     connection::{connect, send},
-    state::inbound::{Arrival, Arriving},
+    state::inbound::{InboundDecision, InboundPublish},
 };
 use rollcall_types::{Protocol, QoS};
 use std::sync::Arc;
@@ -15,36 +15,38 @@ const INBOUND_MAX_V3: usize = 65_535;
 impl Connection {
     pub(crate) fn publish(&mut self, mut publish: Publish, session: Option<&mut Session>) -> Vec<Effect> {
         if let Err(fault) = self.check_publish(&mut publish) {
-            return self.fault_at(self.passed(fault, &publish), fault);
+            return self.end_with_limit_fault(self.exceeded_limit(fault, &publish), fault);
         }
         let Publish { message, packet_id, dup, .. } = publish;
         let Some(packet_id) = packet_id else {
             return vec![Effect::Publish { message, receipt: None }];
         };
         let Some(session) = session else { return Vec::new() };
-        let most = match self.protocol {
+        let max = match self.protocol {
             Some(Protocol::V5) => usize::from(self.limits.receive_maximum),
             _ => INBOUND_MAX_V3,
         };
         let exactly_once = message.qos == QoS::ExactlyOnce;
-        let arriving = Arriving { exactly_once, dup, bytes: message.payload.len() };
-        match session.arrive(packet_id, &arriving, most) {
-            Arrival::New => {
+        let arriving = InboundPublish { exactly_once, dup, bytes: message.payload.len() };
+        match session.receive_publish(packet_id, &arriving, max) {
+            InboundDecision::New => {
                 let receipt = Receipt { packet_id, exactly_once };
                 vec![Effect::Publish { message, receipt: Some(receipt) }]
             }
-            Arrival::Pending => Vec::new(),
-            Arrival::RepeatedTooOften => self.fault(Fault::ProtocolError),
-            Arrival::Repeated if exactly_once => send(Outgoing::PubRec(packet_id, ReasonCode::Success)),
-            Arrival::Repeated => send(Outgoing::PubAck(packet_id, ReasonCode::PacketIdentifierInUse)),
-            Arrival::TooMany => self.fault_at(Some(ClientLimit::ReceiveMaximum), Fault::ReceiveMaximumExceeded),
+            InboundDecision::Pending => Vec::new(),
+            InboundDecision::TooManyDuplicates => self.end_with_fault(Fault::ProtocolError),
+            InboundDecision::Duplicate if exactly_once => send(Outgoing::PubRec(packet_id, ReasonCode::Success)),
+            InboundDecision::Duplicate => send(Outgoing::PubAck(packet_id, ReasonCode::PacketIdentifierInUse)),
+            InboundDecision::TooManyInFlight => {
+                self.end_with_limit_fault(Some(ClientLimit::ReceiveMaximum), Fault::ReceiveMaximumExceeded)
+            }
         }
     }
 
     /// Returns the exceeded limit that caused the fault, if any.
-    fn passed(&self, fault: Fault, publish: &Publish) -> Option<ClientLimit> {
+    fn exceeded_limit(&self, fault: Fault, publish: &Publish) -> Option<ClientLimit> {
         match fault {
-            Fault::TopicNameInvalid => self.limits.passed_by_topic(&publish.message.topic),
+            Fault::TopicNameInvalid => self.limits.exceeded_topic_limit(&publish.message.topic),
             Fault::PacketTooLarge => Some(ClientLimit::PayloadBytes),
             Fault::TopicAliasInvalid if publish.topic_alias != Some(0) => Some(ClientLimit::TopicAliases),
             _ => None,
@@ -70,42 +72,42 @@ impl Connection {
         if self.limits.payload_fits(&message.payload) { Ok(()) } else { Err(Fault::PacketTooLarge) }
     }
 
-    pub(crate) fn published(
+    pub(crate) fn handle_publish_result(
         &mut self,
         receipt: Receipt,
-        verdict: PublishVerdict,
+        verdict: PublishOutcome,
         session: Option<&mut Session>,
     ) -> Vec<Effect> {
         let Some(session) = session else { return Vec::new() };
         let speaks_5 = self.protocol == Some(Protocol::V5);
         let code = match verdict {
             // Other brokers do not send this code in PUBREC, and clients are tested against those brokers.
-            PublishVerdict::Accepted { matched: false } if speaks_5 && !receipt.exactly_once => {
+            PublishOutcome::Accepted { matched: false } if speaks_5 && !receipt.exactly_once => {
                 ReasonCode::NoMatchingSubscribers
             }
-            PublishVerdict::Accepted { .. } => ReasonCode::Success,
-            PublishVerdict::NotAuthorized if speaks_5 => ReasonCode::NotAuthorized,
+            PublishOutcome::Accepted { .. } => ReasonCode::Success,
+            PublishOutcome::NotAuthorized if speaks_5 => ReasonCode::NotAuthorized,
             // MQTT 3 cannot report this; the broker must either acknowledge or disconnect (3.1.1, MQTT-3.3.5-2).
-            PublishVerdict::NotAuthorized => ReasonCode::Success,
-            PublishVerdict::OverQuota { .. } => ReasonCode::QuotaExceeded,
-            PublishVerdict::NoReceiver | PublishVerdict::RetainedLimit if !speaks_5 => ReasonCode::Success,
-            PublishVerdict::NoReceiver => ReasonCode::NoMatchingSubscribers,
-            PublishVerdict::RetainedLimit => ReasonCode::QuotaExceeded,
-            PublishVerdict::QueueFull { .. } if speaks_5 => ReasonCode::QuotaExceeded,
-            PublishVerdict::Failed | PublishVerdict::Unavailable { .. } if speaks_5 => ReasonCode::UnspecifiedError,
+            PublishOutcome::NotAuthorized => ReasonCode::Success,
+            PublishOutcome::OverQuota { .. } => ReasonCode::QuotaExceeded,
+            PublishOutcome::NoReceiver | PublishOutcome::RetainedLimit if !speaks_5 => ReasonCode::Success,
+            PublishOutcome::NoReceiver => ReasonCode::NoMatchingSubscribers,
+            PublishOutcome::RetainedLimit => ReasonCode::QuotaExceeded,
+            PublishOutcome::QueueFull { .. } if speaks_5 => ReasonCode::QuotaExceeded,
+            PublishOutcome::Failed | PublishOutcome::Unavailable { .. } if speaks_5 => ReasonCode::UnspecifiedError,
             // Without an acknowledgement, an MQTT 3 client resends the message on its next connection, where it is
             // processed again.
-            PublishVerdict::QueueFull { .. } => {
-                session.inbound.settle(receipt.packet_id, false);
-                return self.end(Cause::Ordered(Order::QuotaExceeded));
+            PublishOutcome::QueueFull { .. } => {
+                session.inbound.finish_dispatch(receipt.packet_id, false);
+                return self.end(DisconnectCause::ClosedByBroker(CloseReason::QuotaExceeded));
             }
-            PublishVerdict::Failed | PublishVerdict::Unavailable { .. } => {
-                session.inbound.settle(receipt.packet_id, false);
-                return self.end(Cause::Ordered(Order::NodeLost));
+            PublishOutcome::Failed | PublishOutcome::Unavailable { .. } => {
+                session.inbound.finish_dispatch(receipt.packet_id, false);
+                return self.end(DisconnectCause::ClosedByBroker(CloseReason::NodeLost));
             }
         };
         let accepted = matches!(code, ReasonCode::Success | ReasonCode::NoMatchingSubscribers);
-        session.inbound.settle(receipt.packet_id, receipt.exactly_once && accepted);
+        session.inbound.finish_dispatch(receipt.packet_id, receipt.exactly_once && accepted);
         if receipt.exactly_once {
             send(Outgoing::PubRec(receipt.packet_id, code))
         } else {

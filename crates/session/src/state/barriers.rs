@@ -5,17 +5,17 @@
 
 use std::collections::VecDeque;
 
-use crate::{Delivery, Filled, Offered, QueueLimits};
+use crate::{Delivery, OfferResult, QueueLimits, QueueUsage};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Barriers {
-    waiting: VecDeque<Waiting>,
-    filled: Filled,
+    waiting: VecDeque<BarrierQueueItem>,
+    usage: QueueUsage,
     placed: u64,
 }
 
 #[derive(Clone, Debug)]
-enum Waiting {
+enum BarrierQueueItem {
     /// A barrier whose position is not known yet. Holds its sequence number on this connection.
     Unresolved(u64),
     /// Later messages wait until the inbox has been read up to this message number.
@@ -36,36 +36,41 @@ impl Barriers {
     /// number of barriers.
     pub(crate) fn place(&mut self) {
         self.placed += 1;
-        self.waiting.pop_back_if(|last| !matches!(last, Waiting::Message(_)));
-        self.waiting.push_back(Waiting::Unresolved(self.placed));
+        self.waiting.pop_back_if(|last| !matches!(last, BarrierQueueItem::Message(_)));
+        self.waiting.push_back(BarrierQueueItem::Unresolved(self.placed));
     }
 
     /// Sets the position of each unresolved barrier among the first `placed` to `end`.
     pub(crate) fn resolve(&mut self, placed: u64, end: u64) {
         for waiting in &mut self.waiting {
-            if matches!(waiting, Waiting::Unresolved(count) if *count <= placed) {
-                *waiting = Waiting::Barrier(end);
+            if matches!(waiting, BarrierQueueItem::Unresolved(count) if *count <= placed) {
+                *waiting = BarrierQueueItem::Barrier(end);
             }
         }
     }
 
-    pub(crate) fn hold(&mut self, delivery: Delivery, limits: QueueLimits) -> Offered {
-        if !self.filled.leaves_room(limits) {
-            return Offered::Full;
+    pub(crate) fn hold(&mut self, delivery: Delivery, limits: QueueLimits) -> OfferResult {
+        if !self.usage.has_capacity(limits) {
+            return OfferResult::Full;
         }
-        self.filled = self.filled + Filled { messages: 1, bytes: delivery.bytes() };
-        self.waiting.push_back(Waiting::Message(delivery));
-        Offered::Queued
+        self.usage = self.usage + QueueUsage { messages: 1, bytes: delivery.bytes() };
+        self.waiting.push_back(BarrierQueueItem::Message(delivery));
+        OfferResult::Queued
     }
 
     /// Removes and returns the next unblocked message, given that all inbox messages below `read` are queued.
     pub(crate) fn release(&mut self, read: u64) -> Option<Delivery> {
-        while self.waiting.pop_front_if(|first| matches!(first, Waiting::Barrier(end) if *end <= read)).is_some() {}
-        let Waiting::Message(delivery) = self.waiting.pop_front_if(|first| matches!(first, Waiting::Message(_)))?
+        while self
+            .waiting
+            .pop_front_if(|first| matches!(first, BarrierQueueItem::Barrier(end) if *end <= read))
+            .is_some()
+        {}
+        let BarrierQueueItem::Message(delivery) =
+            self.waiting.pop_front_if(|first| matches!(first, BarrierQueueItem::Message(_)))?
         else {
             return None;
         };
-        self.filled = Filled { messages: self.filled.messages - 1, bytes: self.filled.bytes - delivery.bytes() };
+        self.usage = QueueUsage { messages: self.usage.messages - 1, bytes: self.usage.bytes - delivery.bytes() };
         Some(delivery)
     }
 }

@@ -1,6 +1,6 @@
 //! A message for one client, as the session stores it until the client acknowledges it.
 
-use crate::Kept;
+use crate::DeliveryCharge;
 use rollcall_types::{BootTime, Message, QoS};
 use std::{
     num::{NonZeroU16, NonZeroU32},
@@ -29,7 +29,7 @@ pub struct Delivery {
     /// Identifies the message across nodes; 0 if unknown.
     pub id: u64,
     /// This delivery's share of the node's queue memory, if it is tracked.
-    pub kept: Option<Kept>,
+    pub memory_charge: Option<DeliveryCharge>,
 }
 
 impl Delivery {
@@ -45,7 +45,7 @@ impl Delivery {
             expires_at,
             group: None,
             id: 0,
-            kept: None,
+            memory_charge: None,
         }
     }
 
@@ -56,7 +56,7 @@ impl Delivery {
     /// Returns the size that counts against the queue limit. A shared message counts fully in every queue, so that one
     /// client's limit does not depend on other clients.
     pub(crate) fn bytes(&self) -> usize {
-        bytes_of(&self.message)
+        message_bytes(&self.message)
     }
 
     /// Returns true if both deliveries carry the same message. Compares the contents if an id is missing, as with
@@ -67,7 +67,7 @@ impl Delivery {
 }
 
 /// Returns the size of the topic, payload and properties, plus a fixed overhead.
-pub(crate) fn bytes_of(message: &Message) -> usize {
+pub(crate) fn message_bytes(message: &Message) -> usize {
     let properties = &message.properties;
     let texts = [&properties.content_type, &properties.response_topic];
     let texts: usize = texts.iter().map(|text| text.as_ref().map_or(0, String::len)).sum();

@@ -9,7 +9,7 @@ pub(crate) struct Inbound {
     waiting: BTreeMap<NonZeroU16, Stage>,
     /// The number of messages carried over from earlier connections. They do not count against Receive Maximum, which
     /// restarts with each connection (MQTT 5.0, 4.9).
-    earlier: usize,
+    carried_over: usize,
     /// True if the connection is about to close. New QoS 2 messages are then left for the next connection.
     pub(crate) is_closing: bool,
 }
@@ -18,24 +18,24 @@ pub(crate) struct Inbound {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stage {
     /// The message is being dispatched, and the outcome is not known yet.
-    Handing {
+    Dispatching {
         /// True for QoS 2, false for QoS 1.
         exactly_once: bool,
         /// True if the client resent the message on a later connection, which must get the acknowledgement.
-        asked_again: bool,
+        resent: bool,
     },
     /// QoS 2: the broker sent PUBREC and is waiting for PUBREL (MQTT-4.3.3-10).
     Received {
         /// The payload size of the last resend without the DUP flag on the current connection, if any.
-        repeated: Option<usize>,
+        resent_bytes: Option<usize>,
     },
 }
 
-const RECEIVED: Stage = Stage::Received { repeated: None };
+const RECEIVED: Stage = Stage::Received { resent_bytes: None };
 
 /// The fields of a QoS 1 or 2 PUBLISH that handshake tracking needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Arriving {
+pub(crate) struct InboundPublish {
     /// True for QoS 2, false for QoS 1.
     pub(crate) exactly_once: bool,
     pub(crate) dup: bool,
@@ -45,46 +45,51 @@ pub(crate) struct Arriving {
 
 /// How to handle a QoS 1 or 2 PUBLISH.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Arrival {
+pub(crate) enum InboundDecision {
     /// The message is new and must be dispatched.
     New,
     /// Send no response now: the message is still being dispatched, or is left for the next connection.
     Pending,
     /// A duplicate of a received QoS 2 message. Acknowledge it again, but do not dispatch it (MQTT-4.3.3-10).
-    Repeated,
+    Duplicate,
     /// A received QoS 2 message was resent more than once on this connection without the DUP flag (MQTT-3.3.1-1). The
     /// client is ignoring the acknowledgements and would resend forever.
-    RepeatedTooOften,
+    TooManyDuplicates,
     /// The client has more messages in flight than allowed (MQTT-3.3.4-7).
-    TooMany,
+    TooManyInFlight,
 }
 
 impl Inbound {
-    pub(crate) fn arrive(&mut self, packet_id: NonZeroU16, publish: &Arriving, most: usize) -> Arrival {
-        let under_way = self.waiting.len();
+    pub(crate) fn receive_publish(
+        &mut self,
+        packet_id: NonZeroU16,
+        publish: &InboundPublish,
+        max: usize,
+    ) -> InboundDecision {
+        let in_flight = self.waiting.len();
         match self.waiting.get_mut(&packet_id) {
-            Some(Stage::Handing { asked_again, .. }) => {
+            Some(Stage::Dispatching { resent: asked_again, .. }) => {
                 *asked_again = true;
-                Arrival::Pending
+                InboundDecision::Pending
             }
-            Some(Stage::Received { .. }) if publish.dup => Arrival::Repeated,
-            Some(Stage::Received { repeated }) => match repeated.replace(publish.bytes) {
-                Some(bytes) if bytes == publish.bytes => Arrival::RepeatedTooOften,
-                _ => Arrival::Repeated,
+            Some(Stage::Received { .. }) if publish.dup => InboundDecision::Duplicate,
+            Some(Stage::Received { resent_bytes }) => match resent_bytes.replace(publish.bytes) {
+                Some(bytes) if bytes == publish.bytes => InboundDecision::TooManyDuplicates,
+                _ => InboundDecision::Duplicate,
             },
-            None if under_way >= most.saturating_add(self.earlier) => Arrival::TooMany,
-            None if self.is_closing && publish.exactly_once => Arrival::Pending,
+            None if in_flight >= max.saturating_add(self.carried_over) => InboundDecision::TooManyInFlight,
+            None if self.is_closing && publish.exactly_once => InboundDecision::Pending,
             None => {
                 self.waiting
-                    .insert(packet_id, Stage::Handing { exactly_once: publish.exactly_once, asked_again: false });
-                Arrival::New
+                    .insert(packet_id, Stage::Dispatching { exactly_once: publish.exactly_once, resent: false });
+                InboundDecision::New
             }
         }
     }
 
     /// Finishes the dispatch of a message. `keep` is true for an accepted QoS 2 message, whose identifier stays in use
     /// until PUBREL.
-    pub(crate) fn settle(&mut self, packet_id: NonZeroU16, keep: bool) {
+    pub(crate) fn finish_dispatch(&mut self, packet_id: NonZeroU16, keep: bool) {
         if keep {
             self.waiting.insert(packet_id, RECEIVED);
         } else {
@@ -94,12 +99,12 @@ impl Inbound {
 
     /// Finishes the dispatch of a QoS 2 message after its connection has ended. Returns true if a later connection is
     /// waiting for the acknowledgement.
-    pub(crate) fn settle_late(&mut self, packet_id: NonZeroU16, accepted: bool) -> bool {
-        let Some(Stage::Handing { exactly_once: true, asked_again }) = self.waiting.get(&packet_id).copied() else {
+    pub(crate) fn finish_late_dispatch(&mut self, packet_id: NonZeroU16, accepted: bool) -> bool {
+        let Some(Stage::Dispatching { exactly_once: true, resent }) = self.waiting.get(&packet_id).copied() else {
             return false;
         };
-        self.settle(packet_id, accepted);
-        asked_again
+        self.finish_dispatch(packet_id, accepted);
+        resent
     }
 
     /// Handles PUBREL by freeing the identifier. Returns false if no PUBREL was expected.
@@ -113,14 +118,14 @@ impl Inbound {
 
     /// Handles the end of the connection. Drops QoS 1 state, because resent messages count as new, and retains QoS 2
     /// state.
-    pub(crate) fn end_link(&mut self) {
-        self.waiting.retain(|_, stage| !matches!(stage, Stage::Handing { exactly_once: false, .. }));
+    pub(crate) fn end_connection(&mut self) {
+        self.waiting.retain(|_, stage| !matches!(stage, Stage::Dispatching { exactly_once: false, .. }));
         for stage in self.waiting.values_mut() {
-            if let Stage::Received { repeated } = stage {
-                *repeated = None;
+            if let Stage::Received { resent_bytes } = stage {
+                *resent_bytes = None;
             }
         }
-        self.earlier = self.waiting.len();
+        self.carried_over = self.waiting.len();
         self.is_closing = false;
     }
 
@@ -132,12 +137,12 @@ impl Inbound {
     }
 
     /// Returns true if a QoS 2 message is still being dispatched.
-    pub(crate) fn is_handing_on(&self) -> bool {
-        self.waiting.values().any(|stage| matches!(stage, Stage::Handing { exactly_once: true, .. }))
+    pub(crate) fn is_dispatching(&self) -> bool {
+        self.waiting.values().any(|stage| matches!(stage, Stage::Dispatching { exactly_once: true, .. }))
     }
 
     pub(crate) fn restore(received: impl IntoIterator<Item = NonZeroU16>) -> Self {
         let waiting: BTreeMap<_, _> = received.into_iter().map(|packet_id| (packet_id, RECEIVED)).collect();
-        Inbound { earlier: waiting.len(), waiting, is_closing: false }
+        Inbound { carried_over: waiting.len(), waiting, is_closing: false }
     }
 }

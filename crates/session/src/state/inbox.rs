@@ -10,16 +10,16 @@ use std::num::NonZeroU16;
 
 use rollcall_types::QoS;
 
-use crate::state::window::{Acknowledged, IDENTIFIERS, WINDOW_MAX, packet_id};
+use crate::state::window::{AckResult, PACKET_ID_COUNT, WINDOW_MAX, packet_id};
 use crate::{Outgoing, ReasonCode};
 
 /// A report becomes due immediately after this many finished messages, to free capacity in the inbox.
-const REPORTED_AFTER: usize = 1024;
+const REPORT_THRESHOLD: usize = 1024;
 /// A list shrinks to this capacity when it becomes empty.
-const KEPT_CAPACITY: usize = 16;
+const IDLE_CAPACITY: usize = 16;
 /// Messages whose numbers differ by less than this never share a packet identifier, even if one of them borrowed its
 /// identifier.
-const DISTINCT_IDS_SPAN: u64 = IDENTIFIERS - 2 * WINDOW_MAX as u64;
+const DISTINCT_IDS_SPAN: u64 = PACKET_ID_COUNT - 2 * WINDOW_MAX as u64;
 
 /// The state of an inbox at the time a connection attaches to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct InboxStart {
 
 /// The delivery progress since the last report to the inbox.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct InboxProgressReport {
     /// All messages with lower numbers are finished.
     pub below: u64,
     /// Finished messages with higher numbers.
@@ -65,13 +65,13 @@ pub struct InboxCursor {
     /// Items that were read but not sent. Except for PUBRELs, their messages are in the session's queue in the same
     /// order.
     unsent: VecDeque<Unsent>,
-    under_way: VecDeque<InFlight>,
+    in_flight: VecDeque<InFlight>,
     next_read: u64,
     sent_earlier: u64,
     sent: u64,
     committed_below: u64,
     unreported_max: u64,
-    report: Report,
+    report: InboxProgressReport,
     due: ReportDue,
     /// Identifiers whose PUBCOMP is waiting for a commit.
     releasing: BTreeSet<NonZeroU16>,
@@ -101,7 +101,7 @@ struct Uncommitted {
 struct InFlight {
     number: u64,
     id: NonZeroU16,
-    awaits: Awaits,
+    awaiting: Awaiting,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +111,7 @@ struct Unsent {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Awaits {
+enum Awaiting {
     PubAck,
     PubRec,
     Commit,
@@ -146,11 +146,11 @@ impl InboxCursor {
         self.due
     }
 
-    pub(crate) fn read(&mut self, number: u64, is_pubrel: bool) {
+    pub(crate) fn push_unsent(&mut self, number: u64, is_pubrel: bool) {
         self.unsent.push_back(Unsent { number, is_pubrel });
     }
 
-    pub(crate) fn read_until(&mut self, next: u64) {
+    pub(crate) fn advance_read_position(&mut self, next: u64) {
         self.next_read = self.next_read.max(next);
     }
 
@@ -158,37 +158,39 @@ impl InboxCursor {
         self.unsent.front().map_or(self.next_read, |unsent| unsent.number)
     }
 
-    fn below(&self) -> u64 {
-        self.under_way.front().map_or_else(|| self.first_unsent(), |first| first.number)
+    fn first_unfinished(&self) -> u64 {
+        self.in_flight.front().map_or_else(|| self.first_unsent(), |first| first.number)
     }
 
     /// Returns the next item if it is a PUBREL that is pending from an earlier connection.
     pub(crate) fn next_pubrel(&mut self) -> Option<Outgoing> {
         let Unsent { number, .. } = self.unsent.pop_front_if(|unsent| unsent.is_pubrel)?;
-        self.under_way.push_back(InFlight { number, id: packet_id(number), awaits: Awaits::PubComp });
+        self.in_flight.push_back(InFlight { number, id: packet_id(number), awaiting: Awaiting::PubComp });
         Some(Outgoing::PubRel(packet_id(number), ReasonCode::Success))
     }
 
     /// Returns true if an earlier connection may already have sent the next message.
-    pub(crate) fn repeats(&self) -> bool {
+    pub(crate) fn is_next_redelivery(&self) -> bool {
         self.first_unsent() < self.sent_earlier
     }
 
     /// Returns true if another message may be in flight to the client.
-    pub(crate) fn has_room(&self, most: usize) -> bool {
-        self.under_way.len() < most.min(WINDOW_MAX)
+    pub(crate) fn has_capacity(&self, max: usize) -> bool {
+        self.in_flight.len() < max.min(WINDOW_MAX)
     }
 
     /// Returns true if the next message must wait until a report is committed. Makes a report due if that would unblock
     /// the message.
     pub(crate) fn awaits_report(&mut self) -> bool {
         let outstanding = match self.is_bounded_by_count {
-            true => self.under_way.len() as u64 + self.unreported.finished + self.reported.finished,
+            true => self.in_flight.len() as u64 + self.unreported.finished + self.reported.finished,
             false => self.first_unsent().saturating_sub(self.committed_below),
         };
         let awaits =
             outstanding >= self.unreported_max || self.unreported.frees_packet_id || self.reported.frees_packet_id;
-        if awaits && (!self.has_reported || self.unreported.finished > 0 || self.below() > self.committed_below) {
+        if awaits
+            && (!self.has_reported || self.unreported.finished > 0 || self.first_unfinished() > self.committed_below)
+        {
             self.due = ReportDue::Now;
         }
         awaits
@@ -199,7 +201,7 @@ impl InboxCursor {
     /// connection.
     pub(crate) fn next_packet_id(&self, qos: QoS) -> Option<NonZeroU16> {
         let number = self.first_unsent();
-        if number - self.below() < DISTINCT_IDS_SPAN {
+        if number - self.first_unfinished() < DISTINCT_IDS_SPAN {
             return Some(packet_id(number));
         }
         let candidates = if qos == QoS::ExactlyOnce { 1 } else { WINDOW_MAX + 1 };
@@ -210,56 +212,56 @@ impl InboxCursor {
     pub(crate) fn send(&mut self, id: NonZeroU16, qos: QoS) {
         let Some(number) = self.pop_unsent() else { return };
         self.sent = number + 1;
-        let awaits = if qos == QoS::ExactlyOnce { Awaits::PubRec } else { Awaits::PubAck };
-        self.under_way.push_back(InFlight { number, id, awaits });
+        let awaiting = if qos == QoS::ExactlyOnce { Awaiting::PubRec } else { Awaiting::PubAck };
+        self.in_flight.push_back(InFlight { number, id, awaiting });
     }
 
     /// Marks the next message as finished without sending it.
     pub(crate) fn skip(&mut self) {
         if let Some(number) = self.pop_unsent() {
-            self.finished(number);
+            self.record_finished(number);
         }
     }
 
     fn pop_unsent(&mut self) -> Option<u64> {
         let number = self.unsent.pop_front()?.number;
         if self.unsent.is_empty() {
-            self.unsent.shrink_to(KEPT_CAPACITY);
+            self.unsent.shrink_to(IDLE_CAPACITY);
         }
         Some(number)
     }
 
-    fn find(&self, id: NonZeroU16) -> Option<(usize, Awaits)> {
-        let place = self.under_way.iter().position(|one| one.id == id)?;
-        Some((place, self.under_way[place].awaits))
+    fn find(&self, id: NonZeroU16) -> Option<(usize, Awaiting)> {
+        let place = self.in_flight.iter().position(|one| one.id == id)?;
+        Some((place, self.in_flight[place].awaiting))
     }
 
-    fn finish(&mut self, place: usize) -> Acknowledged {
-        if let Some(InFlight { number, .. }) = self.under_way.remove(place) {
+    fn finish(&mut self, place: usize) -> AckResult {
+        if let Some(InFlight { number, .. }) = self.in_flight.remove(place) {
             self.unreported.frees_packet_id |= self.first_unsent() - number >= DISTINCT_IDS_SPAN - self.unreported_max;
-            self.finished(number);
+            self.record_finished(number);
         }
-        if self.under_way.is_empty() {
-            self.under_way.shrink_to(KEPT_CAPACITY);
+        if self.in_flight.is_empty() {
+            self.in_flight.shrink_to(IDLE_CAPACITY);
         }
-        Acknowledged::Done(None)
+        AckResult::Done(None)
     }
 
-    fn finished(&mut self, number: u64) {
+    fn record_finished(&mut self, number: u64) {
         self.report.finished.push(number);
         self.unreported.finished += 1;
-        let is_much = self.report.finished.len() >= REPORTED_AFTER;
+        let is_much = self.report.finished.len() >= REPORT_THRESHOLD;
         self.due = self.due.max(if is_much { ReportDue::Now } else { ReportDue::Soon });
     }
 
-    pub(crate) fn puback(&mut self, id: NonZeroU16, refused: bool) -> Acknowledged {
+    pub(crate) fn puback(&mut self, id: NonZeroU16, refused: bool) -> AckResult {
         match self.find(id) {
-            Some((place, Awaits::PubAck)) if refused => self.refuse(place),
-            _ => self.last_packet(id, Awaits::PubAck),
+            Some((place, Awaiting::PubAck)) if refused => self.refuse(place),
+            _ => self.handle_final_ack(id, Awaiting::PubAck),
         }
     }
 
-    fn refuse(&mut self, place: usize) -> Acknowledged {
+    fn refuse(&mut self, place: usize) -> AckResult {
         (self.unreported.has_refusal, self.due) = (true, ReportDue::Now);
         self.finish(place)
     }
@@ -271,39 +273,39 @@ impl InboxCursor {
         waits_for.map(|one| one.pings = one.pings.saturating_add(1)).is_some()
     }
 
-    pub(crate) fn pubcomp(&mut self, id: NonZeroU16) -> Acknowledged {
-        self.last_packet(id, Awaits::PubComp)
+    pub(crate) fn pubcomp(&mut self, id: NonZeroU16) -> AckResult {
+        self.handle_final_ack(id, Awaiting::PubComp)
     }
 
-    fn last_packet(&mut self, id: NonZeroU16, came: Awaits) -> Acknowledged {
+    fn handle_final_ack(&mut self, id: NonZeroU16, came: Awaiting) -> AckResult {
         match self.find(id) {
             Some((place, awaits)) if awaits == came => self.finish(place),
-            Some(_) => Acknowledged::Misplaced,
-            None => Acknowledged::Unknown,
+            Some(_) => AckResult::UnexpectedType,
+            None => AckResult::Unknown,
         }
     }
 
-    pub(crate) fn pubrec(&mut self, id: NonZeroU16, refused: bool) -> Acknowledged {
+    pub(crate) fn pubrec(&mut self, id: NonZeroU16, refused: bool) -> AckResult {
         match self.find(id) {
             // The PUBREC may be for a message that has yet to be resent. After a PUBREL, the client would treat the
             // resend as a new message.
-            None if self.repeats() => Acknowledged::Done(None),
-            None => Acknowledged::Unknown,
-            Some((_, Awaits::PubAck)) => Acknowledged::Misplaced,
+            None if self.is_next_redelivery() => AckResult::Done(None),
+            None => AckResult::Unknown,
+            Some((_, Awaiting::PubAck)) => AckResult::UnexpectedType,
             Some((place, _)) if refused => self.refuse(place),
-            Some((place, Awaits::PubRec)) => {
-                self.under_way[place].awaits = Awaits::Commit;
-                self.report.received.push(self.under_way[place].number);
+            Some((place, Awaiting::PubRec)) => {
+                self.in_flight[place].awaiting = Awaiting::Commit;
+                self.report.received.push(self.in_flight[place].number);
                 self.due = ReportDue::Now;
-                Acknowledged::Done(None)
+                AckResult::Done(None)
             }
-            Some((_, Awaits::Commit)) => Acknowledged::Done(None),
-            Some((_, Awaits::PubComp)) => Acknowledged::Done(Some(Outgoing::PubRel(id, ReasonCode::Success))),
+            Some((_, Awaiting::Commit)) => AckResult::Done(None),
+            Some((_, Awaiting::PubComp)) => AckResult::Done(Some(Outgoing::PubRel(id, ReasonCode::Success))),
         }
     }
 
     /// Finishes a message that cannot be sent to this client.
-    pub(crate) fn give_up(&mut self, id: NonZeroU16) {
+    pub(crate) fn discard(&mut self, id: NonZeroU16) {
         if let Some((place, _)) = self.find(id) {
             self.finish(place);
         }
@@ -319,16 +321,16 @@ impl InboxCursor {
     }
 
     /// Returns true if a PUBCOMP is waiting for a commit.
-    pub(crate) fn is_releasing(&self) -> bool {
+    pub(crate) fn has_pending_pubcomp(&self) -> bool {
         !self.releasing.is_empty()
     }
 
-    pub(crate) fn take_report(&mut self) -> Report {
-        let below = self.below();
+    pub(crate) fn take_report(&mut self) -> InboxProgressReport {
+        let below = self.first_unfinished();
         self.due = ReportDue::Never;
         (self.reported, self.has_reported) = (std::mem::take(&mut self.unreported), true);
         self.report.finished.retain(|number| *number >= below);
-        Report { below, ..std::mem::take(&mut self.report) }
+        InboxProgressReport { below, ..std::mem::take(&mut self.report) }
     }
 
     pub(crate) fn bound_by_count(&mut self) {
@@ -336,11 +338,11 @@ impl InboxCursor {
     }
 
     /// Handles a committed report by appending the packets that waited for it to `packets`.
-    pub(crate) fn committed(&mut self, report: &Report, packets: &mut VecDeque<Outgoing>) {
+    pub(crate) fn handle_report_committed(&mut self, report: &InboxProgressReport, packets: &mut VecDeque<Outgoing>) {
         self.committed_below = self.committed_below.max(report.below);
         for number in &report.received {
-            if let Ok(place) = self.under_way.binary_search_by_key(number, |one| one.number) {
-                self.under_way[place].awaits = Awaits::PubComp;
+            if let Ok(place) = self.in_flight.binary_search_by_key(number, |one| one.number) {
+                self.in_flight[place].awaiting = Awaiting::PubComp;
                 packets.push_back(Outgoing::PubRel(packet_id(*number), ReasonCode::Success));
             }
         }

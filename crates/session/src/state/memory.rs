@@ -3,7 +3,7 @@
 //! A message queued for many clients is counted once, plus a small amount per delivery. The bytes are released on drop,
 //! so no path out of a queue can leak them. The broker sets the limit and decides which messages to track.
 
-use crate::state::delivery::bytes_of;
+use crate::state::delivery::message_bytes;
 use rollcall_types::Message;
 use std::sync::{
     Arc,
@@ -19,17 +19,17 @@ pub struct QueueMemory(AtomicUsize);
 
 /// Counts a message against the queue memory, once for all recipients, until the last clone is dropped.
 #[derive(Clone, Debug)]
-pub struct Weighed(Arc<Weight>);
+pub struct MessageCharge(Arc<ChargedBytes>);
 
 #[derive(Debug)]
-struct Weight {
+struct ChargedBytes {
     memory: Arc<QueueMemory>,
     bytes: usize,
 }
 
 /// Counts one delivery of a message against the queue memory until it is dropped.
 #[derive(Debug)]
-pub struct Kept(Weighed);
+pub struct DeliveryCharge(MessageCharge);
 
 impl QueueMemory {
     /// Returns the number of bytes in use.
@@ -40,48 +40,48 @@ impl QueueMemory {
 
     /// Adds a message's size to the counter.
     #[must_use]
-    pub fn weigh(self: &Arc<Self>, message: &Message) -> Weighed {
-        let bytes = bytes_of(message);
+    pub fn charge_message(self: &Arc<Self>, message: &Message) -> MessageCharge {
+        let bytes = message_bytes(message);
         self.0.fetch_add(bytes, Ordering::Relaxed);
-        Weighed(Arc::new(Weight { memory: self.clone(), bytes }))
+        MessageCharge(Arc::new(ChargedBytes { memory: self.clone(), bytes }))
     }
 }
 
-impl Weighed {
+impl MessageCharge {
     /// Adds the overhead of one delivery of this message to the counter.
     #[must_use]
-    pub fn keep(&self) -> Kept {
+    pub fn charge_delivery(&self) -> DeliveryCharge {
         self.0.memory.0.fetch_add(DELIVERY_BYTES, Ordering::Relaxed);
-        Kept(self.clone())
+        DeliveryCharge(self.clone())
     }
 }
 
-impl Drop for Weight {
+impl Drop for ChargedBytes {
     fn drop(&mut self) {
         self.memory.0.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
-impl Clone for Kept {
+impl Clone for DeliveryCharge {
     fn clone(&self) -> Self {
-        self.0.keep()
+        self.0.charge_delivery()
     }
 }
 
-impl Drop for Kept {
+impl Drop for DeliveryCharge {
     fn drop(&mut self) {
         self.0.0.memory.0.fetch_sub(DELIVERY_BYTES, Ordering::Relaxed);
     }
 }
 
 /// Always equal, so that memory accounting does not affect comparisons of deliveries.
-impl PartialEq for Kept {
+impl PartialEq for DeliveryCharge {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Kept {}
+impl Eq for DeliveryCharge {}
 
 #[cfg(test)]
 mod tests {
@@ -94,10 +94,10 @@ mod tests {
         let properties = MessageProperties::default();
         let message =
             Message { topic: "t".into(), payload: vec![0; 1000], qos: QoS::AtLeastOnce, retain: false, properties };
-        let weighed = memory.weigh(&message);
+        let weighed = memory.charge_message(&message);
         let alone = memory.used();
         assert!((1000..1200).contains(&alone), "{alone}");
-        let first = weighed.keep();
+        let first = weighed.charge_delivery();
         let both = [first.clone(), first];
         drop(weighed);
         assert_eq!(memory.used(), alone + 2 * DELIVERY_BYTES);

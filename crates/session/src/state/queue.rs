@@ -10,7 +10,7 @@ use std::{collections::VecDeque, ops::Add};
 
 /// A queue with a larger capacity frees its buffer when it becomes empty, so that an idle session holds no memory from
 /// a burst.
-const KEPT_CAPACITY: usize = 8;
+const IDLE_CAPACITY: usize = 8;
 
 /// The limits of one client's queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,20 +22,20 @@ pub struct QueueLimits {
 
 /// The result of offering a message to a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Offered {
+pub enum OfferResult {
     Queued,
     /// The message was queued after this many QoS 0 messages were evicted.
-    QueuedInsteadOf(usize),
+    QueuedWithEvictions(usize),
     /// The message was dropped because the queue is full.
     Full,
     /// The session does not store the message: it is QoS 0 and the client is offline, or it is QoS 1 or 2 and belongs
     /// in the inbox.
-    NotKept,
+    NotStored,
 }
 
 /// The amount of data in a queue, or in several queues of one client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Filled {
+pub struct QueueUsage {
     pub messages: usize,
     /// Bytes as [`QueueLimits`] counts them.
     pub bytes: usize,
@@ -46,34 +46,34 @@ pub struct Filled {
 pub struct Queue {
     waiting: VecDeque<Delivery>,
     bytes: usize,
-    at_most_once: usize,
-    at_most_once_bytes: usize,
+    qos_0_count: usize,
+    qos_0_bytes: usize,
 }
 
 impl Queue {
     /// Queues a message. A QoS 1 or 2 message evicts QoS 0 messages if necessary.
-    pub fn offer(&mut self, delivery: Delivery, limits: QueueLimits) -> Offered {
+    pub fn offer(&mut self, delivery: Delivery, limits: QueueLimits) -> OfferResult {
         let bytes = delivery.bytes();
         let mut dropped = 0;
-        while !self.has_room(bytes, limits) {
+        while !self.has_capacity(bytes, limits) {
             if delivery.qos == QoS::AtMostOnce || !self.drop_oldest_of_qos_0() {
-                return Offered::Full;
+                return OfferResult::Full;
             }
             dropped += 1;
         }
         self.bytes += bytes;
         if delivery.qos == QoS::AtMostOnce {
-            self.at_most_once += 1;
-            self.at_most_once_bytes += bytes;
+            self.qos_0_count += 1;
+            self.qos_0_bytes += bytes;
         }
         self.waiting.push_back(delivery);
-        if dropped == 0 { Offered::Queued } else { Offered::QueuedInsteadOf(dropped) }
+        if dropped == 0 { OfferResult::Queued } else { OfferResult::QueuedWithEvictions(dropped) }
     }
 
     /// Evicts the oldest messages to make space for `delivery`, and returns how many were evicted.
     pub(crate) fn drop_oldest_for(&mut self, delivery: &Delivery, limits: QueueLimits) -> usize {
         let mut dropped = 0;
-        while !self.has_room(delivery.bytes(), limits)
+        while !self.has_capacity(delivery.bytes(), limits)
             && (self.drop_oldest_of_qos_0() || delivery.qos != QoS::AtMostOnce && self.pop().is_some())
         {
             dropped += 1;
@@ -82,12 +82,12 @@ impl Queue {
     }
 
     /// An empty queue accepts a message of any size, so that the byte limit never makes a message undeliverable.
-    fn has_room(&self, bytes: usize, limits: QueueLimits) -> bool {
+    fn has_capacity(&self, bytes: usize, limits: QueueLimits) -> bool {
         self.waiting.len() < limits.messages && (self.waiting.is_empty() || self.bytes + bytes <= limits.bytes)
     }
 
     fn drop_oldest_of_qos_0(&mut self) -> bool {
-        if self.at_most_once == 0 {
+        if self.qos_0_count == 0 {
             return false;
         }
         let Some(place) = self.waiting.iter().position(|delivery| delivery.qos == QoS::AtMostOnce) else {
@@ -96,8 +96,8 @@ impl Queue {
         if let Some(delivery) = self.waiting.remove(place) {
             let bytes = delivery.bytes();
             self.bytes -= bytes;
-            self.at_most_once -= 1;
-            self.at_most_once_bytes -= bytes;
+            self.qos_0_count -= 1;
+            self.qos_0_bytes -= bytes;
         }
         true
     }
@@ -112,22 +112,22 @@ impl Queue {
         let bytes = delivery.bytes();
         self.bytes -= bytes;
         if delivery.qos == QoS::AtMostOnce {
-            self.at_most_once -= 1;
-            self.at_most_once_bytes -= bytes;
+            self.qos_0_count -= 1;
+            self.qos_0_bytes -= bytes;
         }
-        if self.waiting.is_empty() && self.waiting.capacity() > KEPT_CAPACITY {
+        if self.waiting.is_empty() && self.waiting.capacity() > IDLE_CAPACITY {
             self.waiting = VecDeque::new();
         }
         Some(delivery)
     }
 
     /// Drops all QoS 0 messages, which are not stored for an offline client.
-    pub(crate) fn forget_qos_0(&mut self) {
-        if self.at_most_once > 0 {
+    pub(crate) fn drop_qos_0(&mut self) {
+        if self.qos_0_count > 0 {
             self.waiting.retain(|delivery| delivery.qos != QoS::AtMostOnce);
-            self.bytes -= self.at_most_once_bytes;
-            self.at_most_once = 0;
-            self.at_most_once_bytes = 0;
+            self.bytes -= self.qos_0_bytes;
+            self.qos_0_count = 0;
+            self.qos_0_bytes = 0;
         }
         if self.waiting.is_empty() {
             self.waiting = VecDeque::new();
@@ -135,23 +135,23 @@ impl Queue {
     }
 
     /// Drops the expired messages and returns their number.
-    pub(crate) fn forget_expired(&mut self, now: BootTime) -> usize {
+    pub(crate) fn drop_expired(&mut self, now: BootTime) -> usize {
         let before = self.waiting.len();
         if self.waiting.iter().any(|delivery| delivery.has_expired(now)) {
             self.waiting.retain(|delivery| !delivery.has_expired(now));
             self.bytes = self.waiting.iter().map(Delivery::bytes).sum();
             let of_qos_0 = || self.waiting.iter().filter(|delivery| delivery.qos == QoS::AtMostOnce);
-            self.at_most_once = of_qos_0().count();
-            self.at_most_once_bytes = of_qos_0().map(Delivery::bytes).sum();
+            self.qos_0_count = of_qos_0().count();
+            self.qos_0_bytes = of_qos_0().map(Delivery::bytes).sum();
         }
         before - self.waiting.len()
     }
 
     /// Returns the queue's usage. QoS 0 messages count only if `of_all` is true, because other messages can evict them.
-    pub fn filled(&self, of_all: bool) -> Filled {
-        let all = Filled { messages: self.waiting.len(), bytes: self.bytes };
-        let (messages, bytes) = if of_all { (0, 0) } else { (self.at_most_once, self.at_most_once_bytes) };
-        Filled { messages: all.messages - messages, bytes: all.bytes - bytes }
+    pub fn usage(&self, of_all: bool) -> QueueUsage {
+        let all = QueueUsage { messages: self.waiting.len(), bytes: self.bytes };
+        let (messages, bytes) = if of_all { (0, 0) } else { (self.qos_0_count, self.qos_0_bytes) };
+        QueueUsage { messages: all.messages - messages, bytes: all.bytes - bytes }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -167,7 +167,7 @@ impl Queue {
 impl QueueLimits {
     /// Returns the limits that remain after subtracting the usage of another queue.
     #[must_use]
-    pub fn beside(self, filled: Filled) -> QueueLimits {
+    pub fn remaining_after(self, filled: QueueUsage) -> QueueLimits {
         QueueLimits {
             messages: self.messages.saturating_sub(filled.messages),
             bytes: self.bytes.saturating_sub(filled.bytes),
@@ -176,7 +176,7 @@ impl QueueLimits {
 
     /// Returns limits that stop the queue from growing beyond the given message count.
     #[must_use]
-    pub fn no_more_than(self, filled: Filled) -> QueueLimits {
+    pub fn capped_at(self, filled: QueueUsage) -> QueueLimits {
         QueueLimits { messages: self.messages.min(filled.messages), ..self }
     }
 
@@ -187,30 +187,30 @@ impl QueueLimits {
     }
 }
 
-impl Filled {
+impl QueueUsage {
     /// Returns true if the limits allow one more message. An empty queue allows a message of any size.
     #[must_use]
-    pub fn leaves_room(self, limits: QueueLimits) -> bool {
+    pub fn has_capacity(self, limits: QueueLimits) -> bool {
         self.messages < limits.messages && (self.messages == 0 || self.bytes < limits.bytes)
     }
 
     /// Returns a value that rises from 0 at half of the limits to 1000 at the full limits.
     #[must_use]
     pub fn pressure(self, limits: QueueLimits) -> u32 {
-        beyond_half(self.messages, limits.messages).max(beyond_half(self.bytes, limits.bytes))
+        per_mille_above_half(self.messages, limits.messages).max(per_mille_above_half(self.bytes, limits.bytes))
     }
 }
 
-impl Add for Filled {
-    type Output = Filled;
+impl Add for QueueUsage {
+    type Output = QueueUsage;
 
-    fn add(self, other: Filled) -> Filled {
-        Filled { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
+    fn add(self, other: QueueUsage) -> QueueUsage {
+        QueueUsage { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
     }
 }
 
 /// Returns a value that rises from 0 at half of `limit` to 1000 at `limit`.
-fn beyond_half(filled: usize, limit: usize) -> u32 {
+fn per_mille_above_half(filled: usize, limit: usize) -> u32 {
     let half = limit / 2;
     if filled <= half {
         return 0;

@@ -3,15 +3,15 @@
 //! At most one connection is attached to a session at a time. Per-connection state (the client's Receive Maximum and
 //! topic aliases) ends with that connection. The broker stores and matches the subscriptions.
 
-use crate::state::inbox::{InboxCursor, InboxStart, Report};
+use crate::state::inbox::{InboxCursor, InboxProgressReport, InboxStart};
 use crate::{
-    Delivery, Offered, Outgoing, OutgoingPublish, QueueLimits, ReasonCode,
+    Delivery, OfferResult, Outgoing, OutgoingPublish, QueueLimits, ReasonCode,
     connection::alias::OutgoingAliases,
     state::{
         barriers::Barriers,
-        inbound::{Arrival, Arriving, Inbound},
-        queue::{Filled, Queue},
-        window::{Acknowledged, Stage, Window},
+        inbound::{Inbound, InboundDecision, InboundPublish},
+        queue::{Queue, QueueUsage},
+        window::{AckResult, Stage, Window},
     },
 };
 use rollcall_types::{BootTime, QoS};
@@ -33,7 +33,7 @@ pub struct Session {
     inbox: Option<Box<InboxCursor>>,
     /// Set once a barrier is placed, which happens only for sessions with an inbox.
     barriers: Option<Box<Barriers>>,
-    link: Option<Box<Link>>,
+    connection: Option<Box<AttachedConnection>>,
     expired: usize,
     /// True if a message was blocked by a full in-flight window and no message has been sent since.
     is_stalled: bool,
@@ -42,17 +42,17 @@ pub struct Session {
 
 /// State that belongs only to the attached connection.
 #[derive(Clone, Debug)]
-struct Link {
+struct AttachedConnection {
     receive_maximum: usize,
     aliases: OutgoingAliases,
     /// Responses that were waiting for a dispatch from an earlier connection or for a commit. There is at most one per
     /// packet identifier and direction.
-    answers: VecDeque<Outgoing>,
+    responses: VecDeque<Outgoing>,
 }
 
 /// The parameters with which a connection attaches to its session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LinkTerms {
+pub struct AttachParams {
     /// Effective session expiry in seconds.
     pub session_expiry_s: u32,
     /// Maximum number of in-flight QoS 1 and 2 messages to the client.
@@ -77,17 +77,17 @@ impl Session {
 
     /// Queues the inbox items with numbers below `next`. An item without a delivery is a PUBREL. The caller must limit
     /// the number of items.
-    pub fn take_from_inbox(&mut self, items: Vec<(u64, Option<Delivery>)>, next: u64) {
+    pub fn enqueue_from_inbox(&mut self, items: Vec<(u64, Option<Delivery>)>, next: u64) {
         for (number, delivery) in items {
             self.release_held(number);
             let Some(inbox) = &mut self.inbox else { return };
-            inbox.read(number, delivery.is_none());
+            inbox.push_unsent(number, delivery.is_none());
             if let Some(delivery) = delivery {
                 self.queue.offer(delivery, UNLIMITED);
             }
         }
         if let Some(inbox) = &mut self.inbox {
-            inbox.read_until(next);
+            inbox.advance_read_position(next);
         }
         self.release_held(next);
     }
@@ -127,41 +127,41 @@ impl Session {
     }
 
     /// Takes the progress that has not been reported to the inbox yet.
-    pub fn take_report(&mut self) -> Option<Report> {
+    pub fn take_report(&mut self) -> Option<InboxProgressReport> {
         self.inbox.as_mut().map(|inbox| inbox.take_report())
     }
 
     /// Releases the packets that were waiting for this report to be committed.
-    pub fn report_committed(&mut self, report: &Report) {
-        if let (Some(inbox), Some(link)) = (&mut self.inbox, &mut self.link) {
-            inbox.committed(report, &mut link.answers);
+    pub fn report_committed(&mut self, report: &InboxProgressReport) {
+        if let (Some(inbox), Some(link)) = (&mut self.inbox, &mut self.connection) {
+            inbox.handle_report_committed(report, &mut link.responses);
         }
     }
 
     /// Attaches a connection to the session, replacing any previous one.
-    pub fn attach(&mut self, terms: LinkTerms) {
-        if self.link.is_some() {
+    pub fn attach(&mut self, terms: AttachParams) {
+        if self.connection.is_some() {
             self.detach();
         }
         self.expiry_s = terms.session_expiry_s;
-        self.window.begin_link();
-        self.link = Some(Box::new(Link {
+        self.window.begin_connection();
+        self.connection = Some(Box::new(AttachedConnection {
             receive_maximum: usize::from(terms.receive_maximum.max(1)),
             aliases: OutgoingAliases::new(terms.topic_alias_maximum),
-            answers: VecDeque::new(),
+            responses: VecDeque::new(),
         }));
     }
 
     /// Detaches the connection and drops the queued QoS 0 messages.
     pub fn detach(&mut self) {
-        self.link = None;
-        self.queue.forget_qos_0();
-        self.inbound.end_link();
+        self.connection = None;
+        self.queue.drop_qos_0();
+        self.inbound.end_connection();
     }
 
     #[must_use]
     pub fn is_attached(&self) -> bool {
-        self.link.is_some()
+        self.connection.is_some()
     }
 
     /// Returns how many seconds the session outlives its connection.
@@ -176,69 +176,73 @@ impl Session {
 
     /// Returns the number of queued and in-flight messages.
     #[must_use]
-    pub fn messages(&self) -> usize {
+    pub fn message_count(&self) -> usize {
         self.queue.len() + self.window.len()
     }
 
-    /// Returns the queue's usage as [`Queue::filled`] counts it, or zero if the client is offline.
+    /// Returns the queue's usage as [`Queue::usage`] counts it, or zero if the client is offline.
     #[must_use]
-    pub fn filled(&self, of_all: bool) -> Filled {
-        if self.is_attached() { self.waiting(of_all) } else { Filled::default() }
+    pub fn online_queue_usage(&self, of_all: bool) -> QueueUsage {
+        if self.is_attached() { self.queue_usage(of_all) } else { QueueUsage::default() }
     }
 
     /// Returns the queue's usage, even if the client is offline.
     #[must_use]
-    pub fn waiting(&self, of_all: bool) -> Filled {
-        self.queue.filled(of_all)
+    pub fn queue_usage(&self, of_all: bool) -> QueueUsage {
+        self.queue.usage(of_all)
     }
 
     /// Returns true if a QoS 2 message from the client is still being dispatched, so that it is not yet known whether
     /// it was accepted.
     #[must_use]
-    pub fn is_handing_on(&self) -> bool {
-        self.inbound.is_handing_on()
+    pub fn is_dispatching(&self) -> bool {
+        self.inbound.is_dispatching()
     }
 
     /// Stops responding to new QoS 2 messages, so that the client resends them on its next connection.
-    pub fn begin_no_handshakes(&mut self) {
+    pub fn stop_new_handshakes(&mut self) {
         self.inbound.is_closing = true;
     }
 
     /// Returns true if the client has started a QoS 2 handshake whose PUBCOMP has not been sent.
     #[must_use]
     pub fn has_open_handshakes(&self) -> bool {
-        self.inbound.is_handing_on()
+        self.inbound.is_dispatching()
             || self.inbound.received().next().is_some()
-            || self.inbox().is_some_and(InboxCursor::is_releasing)
-            || self.link.iter().flat_map(|link| &link.answers).any(|answer| matches!(answer, Outgoing::PubComp(..)))
+            || self.inbox().is_some_and(InboxCursor::has_pending_pubcomp)
+            || self
+                .connection
+                .iter()
+                .flat_map(|link| &link.responses)
+                .any(|answer| matches!(answer, Outgoing::PubComp(..)))
     }
 
     /// Returns true if there are messages that have not been sent yet.
     #[must_use]
-    pub fn has_waiting(&self) -> bool {
+    pub fn has_queued_messages(&self) -> bool {
         self.queue.front().is_some()
     }
 
     /// Returns the shared subscription of each queued or unacknowledged message that has one.
-    pub fn shared(&self) -> impl Iterator<Item = &Arc<str>> {
-        let under_way = self.window.iter().filter_map(|one| match &one.stage {
+    pub fn pending_shared_groups(&self) -> impl Iterator<Item = &Arc<str>> {
+        let in_flight = self.window.iter().filter_map(|one| match &one.stage {
             Stage::Published(delivery) => delivery.group.as_ref(),
             Stage::Released => None,
         });
-        under_way.chain(self.queue.iter().filter_map(|delivery| delivery.group.as_ref()))
+        in_flight.chain(self.queue.iter().filter_map(|delivery| delivery.group.as_ref()))
     }
 
     /// Queues a message for the client. A session with an inbox accepts only QoS 0 messages this way.
-    pub fn offer(&mut self, delivery: Delivery, limits: QueueLimits, now: BootTime) -> Offered {
-        let is_kept = if delivery.qos == QoS::AtMostOnce { self.link.is_some() } else { self.inbox.is_none() };
+    pub fn offer(&mut self, delivery: Delivery, limits: QueueLimits, now: BootTime) -> OfferResult {
+        let is_kept = if delivery.qos == QoS::AtMostOnce { self.connection.is_some() } else { self.inbox.is_none() };
         if !is_kept {
-            return Offered::NotKept;
+            return OfferResult::NotStored;
         }
         if let Some(barriers) = self.barriers.as_mut().filter(|barriers| !barriers.is_empty()) {
             return barriers.hold(delivery, limits);
         }
         if self.queue.len() >= limits.messages && self.inbox.is_none() {
-            self.expired += self.queue.forget_expired(now);
+            self.expired += self.queue.drop_expired(now);
         }
         self.queue.offer(delivery, limits)
     }
@@ -247,7 +251,7 @@ impl Session {
     /// evicted first, and a QoS 0 message never evicts QoS 1 or 2 messages.
     pub fn drop_oldest_for(&mut self, delivery: &Delivery, limits: QueueLimits) -> usize {
         let is_held = self.barriers.as_ref().is_some_and(|barriers| !barriers.is_empty());
-        let is_kept = if delivery.qos == QoS::AtMostOnce { self.link.is_some() } else { self.inbox.is_none() };
+        let is_kept = if delivery.qos == QoS::AtMostOnce { self.connection.is_some() } else { self.inbox.is_none() };
         if is_kept && !is_held { self.queue.drop_oldest_for(delivery, limits) } else { 0 }
     }
 
@@ -255,19 +259,20 @@ impl Session {
     /// messages. Messages are sent strictly in order, so a message that is blocked by the client's Receive Maximum also
     /// blocks later QoS 0 messages.
     pub fn next_outgoing(&mut self, now: BootTime) -> Option<Outgoing> {
-        let link = self.link.as_deref_mut()?;
-        if let Some(answer) = link.answers.pop_front() {
+        let link = self.connection.as_deref_mut()?;
+        if let Some(answer) = link.responses.pop_front() {
             return Some(answer);
         }
         if self.inbox.is_some() {
-            return self.next_of_inbox(now);
+            return self.next_from_inbox(now);
         }
-        if let Some(mut again) = self.window.send_again(link.receive_maximum, now) {
-            link.name_topic(&mut again);
+        if let Some(mut again) = self.window.next_resend(link.receive_maximum, now) {
+            link.apply_topic_alias(&mut again);
             return Some(again);
         }
         while let Some(next) = self.queue.front() {
-            if next.qos != QoS::AtMostOnce && !self.window.has_room(link.receive_maximum) && !next.has_expired(now) {
+            if next.qos != QoS::AtMostOnce && !self.window.has_capacity(link.receive_maximum) && !next.has_expired(now)
+            {
                 self.stalls += usize::from(!self.is_stalled);
                 self.is_stalled = true;
                 return None;
@@ -280,21 +285,21 @@ impl Session {
             }
             let packet_id = (delivery.qos != QoS::AtMostOnce).then(|| self.window.send_new(delivery.clone()));
             let mut outgoing = Outgoing::Publish(OutgoingPublish::new(delivery, packet_id, false, now));
-            link.name_topic(&mut outgoing);
+            link.apply_topic_alias(&mut outgoing);
             return Some(outgoing);
         }
         None
     }
 
-    fn next_of_inbox(&mut self, now: BootTime) -> Option<Outgoing> {
-        let (link, inbox) = (self.link.as_deref_mut()?, self.inbox.as_deref_mut()?);
+    fn next_from_inbox(&mut self, now: BootTime) -> Option<Outgoing> {
+        let (link, inbox) = (self.connection.as_deref_mut()?, self.inbox.as_deref_mut()?);
         loop {
             if let Some(pubrel) = inbox.next_pubrel() {
                 return Some(pubrel);
             }
             let next = self.queue.front()?;
             let is_numbered = next.qos != QoS::AtMostOnce;
-            let dup = is_numbered && inbox.repeats();
+            let dup = is_numbered && inbox.is_next_redelivery();
             // Resend a QoS 2 message even if it has expired: the client may hold its identifier until PUBREL.
             if next.has_expired(now) && !(dup && next.qos == QoS::ExactlyOnce) {
                 self.queue.pop();
@@ -304,7 +309,7 @@ impl Session {
                 }
                 continue;
             }
-            if is_numbered && !inbox.has_room(link.receive_maximum) {
+            if is_numbered && !inbox.has_capacity(link.receive_maximum) {
                 self.stalls += usize::from(!std::mem::replace(&mut self.is_stalled, true));
                 return None;
             }
@@ -318,21 +323,21 @@ impl Session {
                 inbox.send(id, delivery.qos);
             }
             let mut outgoing = Outgoing::Publish(OutgoingPublish::new(delivery, packet_id, dup, now));
-            link.name_topic(&mut outgoing);
+            link.apply_topic_alias(&mut outgoing);
             return Some(outgoing);
         }
     }
 
     /// Discards a PUBLISH from [`Session::next_outgoing`] that exceeds the client's Maximum Packet Size, as if the
     /// client had acknowledged it (MQTT-3.1.2-25).
-    pub fn not_sent(&mut self, publish: &OutgoingPublish) {
-        if let (Some(link), Some(alias)) = (self.link.as_deref_mut(), publish.alias) {
-            link.aliases.not_sent(alias);
+    pub fn discard_oversized(&mut self, publish: &OutgoingPublish) {
+        if let (Some(link), Some(alias)) = (self.connection.as_deref_mut(), publish.alias) {
+            link.aliases.undo_assignment(alias);
         }
         if let Some(packet_id) = publish.packet_id {
             match &mut self.inbox {
-                Some(inbox) => inbox.give_up(packet_id),
-                None => self.window.give_up(packet_id),
+                Some(inbox) => inbox.discard(packet_id),
+                None => self.window.discard(packet_id),
             }
         }
     }
@@ -349,12 +354,12 @@ impl Session {
 
     /// Finishes the dispatch of a QoS 2 publish after its connection has ended. Returns true if a PUBREC is now ready
     /// to send.
-    pub fn settle_late(&mut self, packet_id: NonZeroU16, accepted: bool) -> bool {
-        let wanted = self.inbound.settle_late(packet_id, accepted);
-        match self.link.as_deref_mut() {
+    pub fn finish_late_dispatch(&mut self, packet_id: NonZeroU16, accepted: bool) -> bool {
+        let wanted = self.inbound.finish_late_dispatch(packet_id, accepted);
+        match self.connection.as_deref_mut() {
             Some(link) if wanted => {
                 let code = if accepted { ReasonCode::Success } else { ReasonCode::UnspecifiedError };
-                link.answers.push_back(Outgoing::PubRec(packet_id, code));
+                link.responses.push_back(Outgoing::PubRec(packet_id, code));
                 true
             }
             _ => false,
@@ -381,15 +386,20 @@ impl Session {
 
     /// Ends the local copy of a session that has moved to another node. The last `newest` messages were queued after
     /// the export; returns those that came from shared subscriptions, for delivery to other group members.
-    pub fn end_here(&mut self, newest: usize) -> Vec<Delivery> {
+    pub fn end_after_handover(&mut self, newest: usize) -> Vec<Delivery> {
         let known = self.queue.len().saturating_sub(newest);
         let orphans = self.queue.iter().skip(known).filter(|delivery| delivery.group.is_some()).cloned().collect();
         *self = Session::default();
         orphans
     }
 
-    pub(crate) fn arrive(&mut self, packet_id: NonZeroU16, publish: &Arriving, most: usize) -> Arrival {
-        self.inbound.arrive(packet_id, publish, most)
+    pub(crate) fn receive_publish(
+        &mut self,
+        packet_id: NonZeroU16,
+        publish: &InboundPublish,
+        max: usize,
+    ) -> InboundDecision {
+        self.inbound.receive_publish(packet_id, publish, max)
     }
 
     /// Returns true if the PINGRESP is deferred until an inbox report is committed.
@@ -397,14 +407,14 @@ impl Session {
         self.inbox.as_mut().is_some_and(|inbox| inbox.defer_ping())
     }
 
-    pub(crate) fn puback(&mut self, packet_id: NonZeroU16, refused: bool) -> Acknowledged {
+    pub(crate) fn puback(&mut self, packet_id: NonZeroU16, refused: bool) -> AckResult {
         match &mut self.inbox {
             Some(inbox) => inbox.puback(packet_id, refused),
             None => self.window.puback(packet_id),
         }
     }
 
-    pub(crate) fn pubrec(&mut self, packet_id: NonZeroU16, refused: bool) -> Acknowledged {
+    pub(crate) fn pubrec(&mut self, packet_id: NonZeroU16, refused: bool) -> AckResult {
         match &mut self.inbox {
             Some(inbox) => inbox.pubrec(packet_id, refused),
             None => self.window.pubrec(packet_id, refused),
@@ -419,7 +429,7 @@ impl Session {
         (!waits).then_some(Outgoing::PubComp(packet_id, code))
     }
 
-    pub(crate) fn pubcomp(&mut self, packet_id: NonZeroU16) -> Acknowledged {
+    pub(crate) fn pubcomp(&mut self, packet_id: NonZeroU16) -> AckResult {
         match &mut self.inbox {
             Some(inbox) => inbox.pubcomp(packet_id),
             None => self.window.pubcomp(packet_id),
@@ -427,10 +437,10 @@ impl Session {
     }
 }
 
-impl Link {
-    fn name_topic(&mut self, outgoing: &mut Outgoing) {
+impl AttachedConnection {
+    fn apply_topic_alias(&mut self, outgoing: &mut Outgoing) {
         if let Outgoing::Publish(publish) = outgoing {
-            publish.alias = self.aliases.of(&publish.delivery.message.topic);
+            publish.alias = self.aliases.get_or_assign(&publish.delivery.message.topic);
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::{
     state::{
         inbound::Inbound,
         queue::QueueLimits,
-        window::{Stage, UnderWay, Window},
+        window::{InFlightMessage, Stage, Window},
     },
 };
 use rollcall_types::{BootTime, Message, QoS};
@@ -25,7 +25,7 @@ pub struct SessionState {
     /// The queued messages, in order.
     pub queue: Vec<StoredDelivery>,
     /// The in-flight messages to the client, in the order they were sent.
-    pub under_way: Vec<StoredUnderWay>,
+    pub in_flight: Vec<StoredInFlight>,
     /// The sequence number from which the next packet identifier is derived.
     pub next_sequence: u64,
     /// Identifiers of the client's QoS 2 messages that must not be dispatched again.
@@ -35,16 +35,16 @@ pub struct SessionState {
 /// Per-message data that the first version of [`SessionState`] lacks, in the same order as its messages. Missing
 /// entries default to unknown.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct SessionMarks {
+pub struct SessionMessageMetadata {
     /// One entry per queued message.
-    pub queue: Vec<DeliveryMark>,
+    pub queue: Vec<DeliveryMetadata>,
     /// One entry per in-flight message to the client.
-    pub under_way: Vec<DeliveryMark>,
+    pub in_flight: Vec<DeliveryMetadata>,
 }
 
 /// A message's id, and the shared subscription to return it to if the session ends.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct DeliveryMark {
+pub struct DeliveryMetadata {
     /// See [`Delivery::id`].
     pub id: u64,
     /// The full filter of the shared subscription that delivered the message.
@@ -64,7 +64,7 @@ pub struct StoredDelivery {
 
 /// The serialized form of an in-flight message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct StoredUnderWay {
+pub struct StoredInFlight {
     /// Determines the message's packet identifier and its order.
     pub sequence: u64,
     /// `None` once PUBREL was sent.
@@ -73,20 +73,20 @@ pub struct StoredUnderWay {
 
 impl Session {
     /// Exports the state that another node needs to resume this session. Do not call this while
-    /// [`Session::is_handing_on`] is true: the other node would treat a resend of the message being dispatched as a new
+    /// [`Session::is_dispatching`] is true: the other node would treat a resend of the message being dispatched as a new
     /// message.
     #[must_use]
-    pub fn export(&self, now: BootTime) -> (SessionState, SessionMarks) {
+    pub fn export(&self, now: BootTime) -> (SessionState, SessionMessageMetadata) {
         let kept = self.queue.iter().filter(|delivery| delivery.qos != QoS::AtMostOnce && !delivery.has_expired(now));
         let kept: Vec<&Delivery> = kept.collect();
-        let marks = SessionMarks {
-            queue: kept.iter().map(|delivery| DeliveryMark::of(delivery)).collect(),
-            under_way: self.window.iter().map(|one| DeliveryMark::of_stage(&one.stage)).collect(),
+        let marks = SessionMessageMetadata {
+            queue: kept.iter().map(|delivery| DeliveryMetadata::from_delivery(delivery)).collect(),
+            in_flight: self.window.iter().map(|one| DeliveryMetadata::from_stage(&one.stage)).collect(),
         };
         let state = SessionState {
             expiry_s: self.expiry_s,
-            queue: kept.into_iter().map(|delivery| StoredDelivery::of(delivery, now)).collect(),
-            under_way: self.window.iter().map(|one| StoredUnderWay::of(one, now)).collect(),
+            queue: kept.into_iter().map(|delivery| StoredDelivery::from_delivery(delivery, now)).collect(),
+            in_flight: self.window.iter().map(|one| StoredInFlight::from_in_flight(one, now)).collect(),
             next_sequence: self.window.next_sequence(),
             received: self.inbound.received().collect(),
         };
@@ -96,18 +96,23 @@ impl Session {
     /// Resumes a session that another node exported. Drops the newest messages that exceed this node's queue limits,
     /// and also returns how many were dropped.
     #[must_use]
-    pub fn import(state: SessionState, marks: SessionMarks, limits: QueueLimits, now: BootTime) -> (Session, usize) {
+    pub fn import(
+        state: SessionState,
+        marks: SessionMessageMetadata,
+        limits: QueueLimits,
+        now: BootTime,
+    ) -> (Session, usize) {
         let mut session = Session::default();
         session.expiry_s = state.expiry_s;
-        let marked = marks.under_way.into_iter().chain(repeat_with(DeliveryMark::default));
-        let under_way = state.under_way.into_iter().zip(marked).map(|(one, mark)| one.restore(mark, now)).collect();
-        session.window = Window::restore(under_way, state.next_sequence);
+        let marked = marks.in_flight.into_iter().chain(repeat_with(DeliveryMetadata::default));
+        let in_flight = state.in_flight.into_iter().zip(marked).map(|(one, mark)| one.restore(mark, now)).collect();
+        session.window = Window::restore(in_flight, state.next_sequence);
         session.inbound = Inbound::restore(state.received);
         let mut left_out = 0;
-        let marked = marks.queue.into_iter().chain(repeat_with(DeliveryMark::default));
+        let marked = marks.queue.into_iter().chain(repeat_with(DeliveryMetadata::default));
         for (stored, mark) in state.queue.into_iter().zip(marked) {
             let offered = session.queue.offer(stored.restore(mark, now), limits);
-            left_out += usize::from(offered == crate::Offered::Full);
+            left_out += usize::from(offered == crate::OfferResult::Full);
         }
         (session, left_out)
     }
@@ -129,14 +134,14 @@ impl Session {
                 known.remove(place);
                 continue;
             }
-            left_out += usize::from(self.queue.offer(delivery.clone(), limits) == crate::Offered::Full);
+            left_out += usize::from(self.queue.offer(delivery.clone(), limits) == crate::OfferResult::Full);
         }
         left_out
     }
 }
 
 impl StoredDelivery {
-    fn of(delivery: &Delivery, now: BootTime) -> Self {
+    fn from_delivery(delivery: &Delivery, now: BootTime) -> Self {
         StoredDelivery {
             message: delivery.message.clone(),
             qos: delivery.qos,
@@ -146,7 +151,7 @@ impl StoredDelivery {
         }
     }
 
-    fn restore(self, mark: DeliveryMark, now: BootTime) -> Delivery {
+    fn restore(self, mark: DeliveryMetadata, now: BootTime) -> Delivery {
         Delivery {
             message: self.message,
             qos: self.qos,
@@ -155,38 +160,38 @@ impl StoredDelivery {
             expires_at: self.expires_in_ms.map(|ms| now.plus_ms(ms)),
             group: mark.group,
             id: mark.id,
-            kept: None,
+            memory_charge: None,
         }
     }
 }
 
-impl DeliveryMark {
-    fn of(delivery: &Delivery) -> Self {
-        DeliveryMark { id: delivery.id, group: delivery.group.clone() }
+impl DeliveryMetadata {
+    fn from_delivery(delivery: &Delivery) -> Self {
+        DeliveryMetadata { id: delivery.id, group: delivery.group.clone() }
     }
 
-    fn of_stage(stage: &Stage) -> Self {
+    fn from_stage(stage: &Stage) -> Self {
         match stage {
-            Stage::Published(delivery) => DeliveryMark::of(delivery),
-            Stage::Released => DeliveryMark::default(),
+            Stage::Published(delivery) => DeliveryMetadata::from_delivery(delivery),
+            Stage::Released => DeliveryMetadata::default(),
         }
     }
 }
 
-impl StoredUnderWay {
-    fn of(one: &UnderWay, now: BootTime) -> Self {
+impl StoredInFlight {
+    fn from_in_flight(one: &InFlightMessage, now: BootTime) -> Self {
         let delivery = match &one.stage {
-            Stage::Published(delivery) => Some(StoredDelivery::of(delivery, now)),
+            Stage::Published(delivery) => Some(StoredDelivery::from_delivery(delivery, now)),
             Stage::Released => None,
         };
-        StoredUnderWay { sequence: one.sequence, delivery }
+        StoredInFlight { sequence: one.sequence, delivery }
     }
 
-    fn restore(self, mark: DeliveryMark, now: BootTime) -> UnderWay {
+    fn restore(self, mark: DeliveryMetadata, now: BootTime) -> InFlightMessage {
         let stage = match self.delivery {
             Some(stored) => Stage::Published(stored.restore(mark, now)),
             None => Stage::Released,
         };
-        UnderWay { sequence: self.sequence, stage }
+        InFlightMessage { sequence: self.sequence, stage }
     }
 }

@@ -2,27 +2,27 @@
 
 use crate::steps::{EVERY_PROTOCOL, at, connect, ended, fresh, will};
 use rollcall_session::{
-    AuthPurpose, ClientLimit, Connect, ConnectRefusal, ConnectRequest, DecodeFault, EXPIRY_NEVER_S, Effect, Event,
-    Farewell, Limits, Outgoing, Packet, Password, ReasonCode,
+    AuthPurpose, ClientLimit, Connect, ConnectRefusal, ConnectRequest, DecodeFault, DisconnectPacket, EXPIRY_NEVER_S,
+    Effect, Event, Limits, Outgoing, Packet, Password, ReasonCode,
 };
 use rollcall_types::Protocol;
 use std::num::NonZeroU16;
 
-fn ask(connect: Connect) -> Result<ConnectRequest, Farewell> {
+fn ask(connect: Connect) -> Result<ConnectRequest, DisconnectPacket> {
     ask_with(Limits::default(), connect)
 }
 
-fn ask_with(limits: Limits, connect: Connect) -> Result<ConnectRequest, Farewell> {
+fn ask_with(limits: Limits, connect: Connect) -> Result<ConnectRequest, DisconnectPacket> {
     let effects = fresh(limits).handle(Event::Packet(Packet::Connect(Box::new(connect))), at(0));
     match &effects[..] {
         [.., Effect::Admit(request)] => Ok((**request).clone()),
-        other => Err(ended(other).farewell),
+        other => Err(ended(other).disconnect_packet),
     }
 }
 
 #[test]
 fn an_empty_client_id_is_assigned_or_refused_by_version_and_clean_session() {
-    let refused = |protocol| Err(Farewell::ConnAck(protocol, ReasonCode::ClientIdentifierNotValid));
+    let refused = |protocol| Err(DisconnectPacket::ConnAck(protocol, ReasonCode::ClientIdentifierNotValid));
     for (protocol, clean_start, assigned) in [
         (Protocol::V31, true, false),
         (Protocol::V31, false, false),
@@ -109,7 +109,7 @@ fn the_keep_alive_of_mqtt_3_is_left_alone_since_it_cannot_learn_of_another() {
 fn messages_under_way_to_a_client_are_bounded_by_what_it_takes_and_by_what_is_set() {
     let in_force = |client_inflight, protocol, receive_maximum| {
         let limits = Limits { client_inflight: NonZeroU16::new(client_inflight), ..Limits::default() };
-        ask_with(limits, Connect { receive_maximum, ..connect(protocol) }).unwrap().link_terms().receive_maximum
+        ask_with(limits, Connect { receive_maximum, ..connect(protocol) }).unwrap().attach_params().receive_maximum
     };
     for protocol in [Protocol::V31, Protocol::V311] {
         assert_eq!(in_force(0, protocol, u16::MAX), 16);
@@ -156,7 +156,7 @@ fn long_client_ids_are_taken_by_every_version() {
 
 #[test]
 fn what_is_not_acceptable_in_connect_is_refused_with_its_code() {
-    let refused = |code| Farewell::ConnAck(Protocol::V5, code);
+    let refused = |code| DisconnectPacket::ConnAck(Protocol::V5, code);
     let base = || connect(Protocol::V5);
     let named = |topic: &str| Some(will(topic));
     let mut odd_response = will("w");
@@ -174,7 +174,7 @@ fn what_is_not_acceptable_in_connect_is_refused_with_its_code() {
     ] {
         assert_eq!(ask(asked.clone()).unwrap_err(), v5, "{asked:?}");
         // MQTT 3 has no such code: the connection is closed without an answer.
-        assert_eq!(ask(Connect { protocol: Protocol::V311, ..asked }).unwrap_err(), Farewell::Silent);
+        assert_eq!(ask(Connect { protocol: Protocol::V311, ..asked }).unwrap_err(), DisconnectPacket::NoPacket);
     }
 }
 
@@ -182,8 +182,8 @@ fn what_is_not_acceptable_in_connect_is_refused_with_its_code() {
 fn a_password_without_a_user_name_is_for_mqtt_5_only() {
     let with = |protocol| Connect { password: Some(Password(b"p".to_vec())), ..connect(protocol) };
     assert!(ask(with(Protocol::V5)).is_ok());
-    assert_eq!(ask(with(Protocol::V311)).unwrap_err(), Farewell::Silent);
-    assert_eq!(ask(with(Protocol::V31)).unwrap_err(), Farewell::Silent);
+    assert_eq!(ask(with(Protocol::V311)).unwrap_err(), DisconnectPacket::NoPacket);
+    assert_eq!(ask(with(Protocol::V31)).unwrap_err(), DisconnectPacket::NoPacket);
 }
 
 #[test]
@@ -204,8 +204,8 @@ fn an_unknown_protocol_level_is_answered_in_a_form_its_client_can_read() {
         (0x84, Protocol::V311),
     ] {
         let effects = fresh(Limits::default()).handle(Event::Undecodable(DecodeFault::UnsupportedLevel(level)), at(0));
-        let wanted = Farewell::ConnAck(protocol, ReasonCode::UnsupportedProtocolVersion);
-        assert_eq!(ended(&effects).farewell, wanted, "level {level}");
+        let wanted = DisconnectPacket::ConnAck(protocol, ReasonCode::UnsupportedProtocolVersion);
+        assert_eq!(ended(&effects).disconnect_packet, wanted, "level {level}");
     }
     assert_eq!(ReasonCode::UnsupportedProtocolVersion.v3_return_code(), Some(1));
 }
@@ -215,11 +215,11 @@ fn the_first_packet_must_be_connect() {
     // MQTT-3.1.0-1
     for first in [
         Packet::PingReq,
-        crate::steps::auth(AuthPurpose::Again, "x"),
+        crate::steps::auth(AuthPurpose::ReAuthenticate, "x"),
         Packet::Disconnect { reason: 0, session_expiry_s: None },
     ] {
         let effects = fresh(Limits::default()).handle(Event::Packet(first), at(0));
-        assert_eq!(ended(&effects).farewell, Farewell::Silent);
+        assert_eq!(ended(&effects).disconnect_packet, DisconnectPacket::NoPacket);
     }
 }
 
@@ -228,7 +228,7 @@ fn a_refused_connect_is_told_in_the_code_of_its_version() {
     let told = |protocol, refusal| {
         let mut connection = fresh(Limits::default());
         connection.handle(Event::Packet(Packet::Connect(Box::new(connect(protocol)))), at(0));
-        ended(&connection.handle(Event::Refused(refusal), at(1))).farewell
+        ended(&connection.handle(Event::Refused(refusal), at(1))).disconnect_packet
     };
     for (refusal, v5, v3) in [
         (ConnectRefusal::RateExceeded, Some(0x9F), Some(3)),
@@ -249,10 +249,10 @@ fn a_refused_connect_is_told_in_the_code_of_its_version() {
         (ConnectRefusal::LeaseLost, None, None),
     ] {
         let code = |farewell| match farewell {
-            Farewell::ConnAck(Protocol::V5, code) => Some(code.byte()),
-            Farewell::ConnAck(_, code) => code.v3_return_code(),
-            Farewell::Silent => None,
-            Farewell::Disconnect(_) => panic!("no DISCONNECT before CONNACK"),
+            DisconnectPacket::ConnAck(Protocol::V5, code) => Some(code.byte()),
+            DisconnectPacket::ConnAck(_, code) => code.v3_return_code(),
+            DisconnectPacket::NoPacket => None,
+            DisconnectPacket::Disconnect(_) => panic!("no DISCONNECT before CONNACK"),
         };
         assert_eq!(code(told(Protocol::V5, refusal)), v5, "{refusal:?}");
         assert_eq!(code(told(Protocol::V311, refusal)), v3, "{refusal:?}");

@@ -2,7 +2,8 @@
 
 use crate::steps::{at, connect, ended, fresh, open, open_with, packet, publish};
 use rollcall_session::{
-    AuthPurpose, Connect, DecodeFault, Effect, Event, Farewell, Limits, Order, Packet, Publish, ReasonCode, ending,
+    AuthPurpose, CloseReason, Connect, DecodeFault, DisconnectPacket, Effect, Event, Limits, Packet, Publish,
+    ReasonCode, disconnect_plan,
 };
 use rollcall_types::{DisconnectReason as Reason, Protocol, QoS};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ const OPEN_ENDINGS: &[(&str, Drive, Reason, Option<ReasonCode>, bool)] = &[
     ("DISCONNECT 0x00", |p| left(p, 0), Reason::Normal, None, false),
     ("DISCONNECT 0x04", |p| left(p, 4), Reason::NormalWithWill, None, true),
     ("DISCONNECT 0x80", |p| left(p, 0x80), Reason::NormalWithWill, None, true),
-    ("peer gone", |p| event(p, Event::PeerGone), Reason::ConnectionLost, None, true),
+    ("peer gone", |p| event(p, Event::ConnectionLost), Reason::ConnectionLost, None, true),
     ("keep-alive", keep_alive, Reason::KeepaliveTimeout, Some(ReasonCode::KeepAliveTimeout), true),
     (
         "malformed",
@@ -40,7 +41,7 @@ const OPEN_ENDINGS: &[(&str, Drive, Reason, Option<ReasonCode>, bool)] = &[
     ("second CONNECT", second_connect, Reason::ProtocolError, Some(ReasonCode::ProtocolError), true),
     (
         "AUTH",
-        |p| packet(&mut open(p), crate::steps::auth(AuthPurpose::Again, "x")),
+        |p| packet(&mut open(p), crate::steps::auth(AuthPurpose::ReAuthenticate, "x")),
         Reason::ProtocolError,
         Some(ReasonCode::ProtocolError),
         true,
@@ -55,33 +56,51 @@ const OPEN_ENDINGS: &[(&str, Drive, Reason, Option<ReasonCode>, bool)] = &[
     ("wildcard topic", |p| published(p, "a/#"), Reason::ProtocolError, Some(ReasonCode::TopicNameInvalid), true),
     ("topic alias", topic_alias, Reason::ProtocolError, Some(ReasonCode::TopicAliasInvalid), true),
     ("payload", large_payload, Reason::ProtocolError, Some(ReasonCode::PacketTooLarge), true),
-    ("takeover", |p| event(p, Order::Takeover.into()), Reason::Takeovered, Some(ReasonCode::SessionTakenOver), true),
-    ("kick", |p| event(p, Order::Kick.into()), Reason::Kicked, Some(ReasonCode::AdministrativeAction), true),
-    ("node lost", |p| event(p, Order::NodeLost.into()), Reason::NodeLost, None, true),
+    (
+        "takeover",
+        |p| event(p, CloseReason::Takeover.into()),
+        Reason::Takeovered,
+        Some(ReasonCode::SessionTakenOver),
+        true,
+    ),
+    ("kick", |p| event(p, CloseReason::Kick.into()), Reason::Kicked, Some(ReasonCode::AdministrativeAction), true),
+    ("node lost", |p| event(p, CloseReason::NodeLost.into()), Reason::NodeLost, None, true),
     (
         "drain that can be undone",
-        |p| event(p, Order::Drained.into()),
+        |p| event(p, CloseReason::Drained.into()),
         Reason::ServerShutdown,
         Some(ReasonCode::UseAnotherServer),
         true,
     ),
-    ("leave", |p| event(p, Order::Moved.into()), Reason::ServerShutdown, Some(ReasonCode::ServerMoved), true),
-    ("drain", |p| event(p, Order::Shutdown.into()), Reason::ServerShutdown, Some(ReasonCode::ServerShuttingDown), true),
+    ("leave", |p| event(p, CloseReason::Moved.into()), Reason::ServerShutdown, Some(ReasonCode::ServerMoved), true),
+    (
+        "drain",
+        |p| event(p, CloseReason::Shutdown.into()),
+        Reason::ServerShutdown,
+        Some(ReasonCode::ServerShuttingDown),
+        true,
+    ),
     (
         "permission gone",
-        |p| event(p, Order::NotAuthorized.into()),
+        |p| event(p, CloseReason::NotAuthorized.into()),
         Reason::NotAuthorized,
         Some(ReasonCode::NotAuthorized),
         true,
     ),
     (
         "credentials expired",
-        |p| event(p, Order::AuthenticationExpired.into()),
+        |p| event(p, CloseReason::AuthenticationExpired.into()),
         Reason::AuthenticationExpired,
         Some(ReasonCode::NotAuthorized),
         true,
     ),
-    ("limit", |p| event(p, Order::QuotaExceeded.into()), Reason::QuotaExceeded, Some(ReasonCode::QuotaExceeded), true),
+    (
+        "limit",
+        |p| event(p, CloseReason::QuotaExceeded.into()),
+        Reason::QuotaExceeded,
+        Some(ReasonCode::QuotaExceeded),
+        true,
+    ),
 ];
 
 fn event(protocol: Protocol, event: Event) -> Vec<Effect> {
@@ -123,14 +142,14 @@ fn b_056_every_ending_of_an_open_connection_has_its_reason_farewell_and_will() {
         for protocol in crate::steps::EVERY_PROTOCOL {
             let got = ended(&drive(protocol));
             let farewell = match code {
-                Some(code) if protocol == Protocol::V5 => Farewell::Disconnect(*code),
-                _ => Farewell::Silent,
+                Some(code) if protocol == Protocol::V5 => DisconnectPacket::Disconnect(*code),
+                _ => DisconnectPacket::NoPacket,
             };
             assert_eq!(got.reason, *reason, "{name} {protocol:?}");
-            assert_eq!(got.farewell, farewell, "{name} {protocol:?}");
-            assert_eq!(got.owes_will, *owes_will, "{name} {protocol:?}");
-            assert_eq!(got.owes_will, got.reason.owes_will(), "the release tells the same: {name}");
-            assert!(!got.why.is_empty() || code.is_none(), "a code without words: {name}");
+            assert_eq!(got.disconnect_packet, farewell, "{name} {protocol:?}");
+            assert_eq!(got.triggers_will, *owes_will, "{name} {protocol:?}");
+            assert_eq!(got.triggers_will, got.reason.triggers_will(), "the release tells the same: {name}");
+            assert!(!got.reason_string.is_empty() || code.is_none(), "a code without words: {name}");
         }
     }
 }
@@ -139,13 +158,13 @@ fn b_056_every_ending_of_an_open_connection_has_its_reason_farewell_and_will() {
 fn b_056_an_ended_connection_does_nothing_more() {
     for protocol in crate::steps::EVERY_PROTOCOL {
         let mut connection = open(protocol);
-        ended(&connection.handle(Order::Takeover.into(), at(1)));
+        ended(&connection.handle(CloseReason::Takeover.into(), at(1)));
         for late in [
-            Event::PeerGone,
+            Event::ConnectionLost,
             Event::Tick,
             Event::Admitted { session_present: false },
             Event::Packet(Packet::PingReq),
-            Event::Order(Order::Kick),
+            Event::Close(CloseReason::Kick),
             Event::Undecodable(DecodeFault::NotMqtt),
         ] {
             assert_eq!(connection.handle(late, at(2)), vec![]);
@@ -159,7 +178,7 @@ fn b_123_a_connection_without_connect_ends_at_its_deadline_without_a_word() {
     let mut connection = fresh(Limits { connect_timeout_ms: 500, ..Limits::default() });
     assert_eq!(connection.next_deadline(), Some(at(500)));
     assert_eq!(connection.handle(Event::Tick, at(499)), vec![]);
-    assert_eq!(ended(&connection.handle(Event::Tick, at(500))).farewell, Farewell::Silent);
+    assert_eq!(ended(&connection.handle(Event::Tick, at(500))).disconnect_packet, DisconnectPacket::NoPacket);
 }
 
 #[test]
@@ -167,20 +186,20 @@ fn before_connack_faults_are_told_by_connack_and_orders_other_than_a_drain_by_th
     let farewell = |event: Event| {
         let mut connection = fresh(Limits::default());
         connection.handle(Event::Packet(Packet::Connect(Box::new(connect(Protocol::V5)))), at(0));
-        ended(&connection.handle(event, at(1))).farewell
+        ended(&connection.handle(event, at(1))).disconnect_packet
     };
-    assert_eq!(farewell(Order::Takeover.into()), Farewell::Silent);
-    assert_eq!(farewell(Order::NodeLost.into()), Farewell::Silent);
-    assert_eq!(farewell(Event::PeerGone), Farewell::Silent);
-    let drain = Farewell::ConnAck(Protocol::V5, ReasonCode::ServerUnavailable);
-    assert_eq!(farewell(Order::Shutdown.into()), drain);
+    assert_eq!(farewell(CloseReason::Takeover.into()), DisconnectPacket::NoPacket);
+    assert_eq!(farewell(CloseReason::NodeLost.into()), DisconnectPacket::NoPacket);
+    assert_eq!(farewell(Event::ConnectionLost), DisconnectPacket::NoPacket);
+    let drain = DisconnectPacket::ConnAck(Protocol::V5, ReasonCode::ServerUnavailable);
+    assert_eq!(farewell(CloseReason::Shutdown.into()), drain);
     // A malformed CONNECT of MQTT 5 is answered, one of MQTT 3 is not.
     let malformed = |protocol| {
         let fault = DecodeFault::Malformed(Some(protocol));
-        ended(&fresh(Limits::default()).handle(Event::Undecodable(fault), at(0))).farewell
+        ended(&fresh(Limits::default()).handle(Event::Undecodable(fault), at(0))).disconnect_packet
     };
-    assert_eq!(malformed(Protocol::V5), Farewell::ConnAck(Protocol::V5, ReasonCode::MalformedPacket));
-    assert_eq!(malformed(Protocol::V311), Farewell::Silent);
+    assert_eq!(malformed(Protocol::V5), DisconnectPacket::ConnAck(Protocol::V5, ReasonCode::MalformedPacket));
+    assert_eq!(malformed(Protocol::V311), DisconnectPacket::NoPacket);
 }
 
 #[test]
@@ -191,8 +210,8 @@ fn a_session_that_ends_with_its_connection_cannot_be_prolonged_by_disconnect() {
         let mut connection = open_with(Limits::default(), asked);
         ended(&packet(&mut connection, Packet::Disconnect { reason: 0, session_expiry_s: Some(disconnect_expiry_s) }))
     };
-    assert_eq!(end(0, 10).farewell, Farewell::Disconnect(ReasonCode::ProtocolError));
-    assert!(end(0, 10).owes_will);
+    assert_eq!(end(0, 10).disconnect_packet, DisconnectPacket::Disconnect(ReasonCode::ProtocolError));
+    assert!(end(0, 10).triggers_will);
     assert_eq!(end(0, 0).reason, Reason::Normal);
     assert_eq!(end(10, 0).reason, Reason::Normal);
     assert_eq!(end(10, 99).reason, Reason::Normal);
@@ -201,16 +220,21 @@ fn a_session_that_ends_with_its_connection_cannot_be_prolonged_by_disconnect() {
 #[test]
 fn an_answer_that_the_client_cannot_take_ends_its_connection() {
     // It may not be sent (MQTT-3.1.2-24), and the client would wait for it for ever.
-    let ending = ended(&open(Protocol::V5).handle(Event::AnswerTooLarge, at(1)));
-    assert_eq!(ending.farewell, Farewell::Disconnect(ReasonCode::PacketTooLarge));
-    assert_eq!((ending.reason, ending.owes_will), (Reason::ProtocolError, true));
+    let ending = ended(&open(Protocol::V5).handle(Event::ResponseTooLarge, at(1)));
+    assert_eq!(ending.disconnect_packet, DisconnectPacket::Disconnect(ReasonCode::PacketTooLarge));
+    assert_eq!((ending.reason, ending.triggers_will), (Reason::ProtocolError, true));
 }
 
 #[test]
 fn a_connection_whose_task_is_dropped_counts_as_lost() {
-    assert_eq!(open(Protocol::V5).connection.abandoned().reason, Reason::ConnectionLost);
+    assert_eq!(open(Protocol::V5).connection.plan_for_abort().reason, Reason::ConnectionLost);
     assert_eq!(
-        ending(rollcall_session::Cause::PeerGone, rollcall_session::Phase::Open, Some(Protocol::V5)).farewell,
-        Farewell::Silent
+        disconnect_plan(
+            rollcall_session::DisconnectCause::ConnectionLost,
+            rollcall_session::Phase::Open,
+            Some(Protocol::V5)
+        )
+        .disconnect_packet,
+        DisconnectPacket::NoPacket
     );
 }

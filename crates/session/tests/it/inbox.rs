@@ -2,7 +2,8 @@
 
 use crate::steps::{Machine, at, connect, delivery, fresh, id, open, packet, publish, terms};
 use rollcall_session::{
-    Connect, Delivery, Effect, Event, InboxStart, Limits, Outgoing, Packet, QueueLimits, Report, ReportDue, Session,
+    Connect, Delivery, Effect, Event, InboxProgressReport, InboxStart, Limits, Outgoing, Packet, QueueLimits,
+    ReportDue, Session,
 };
 use rollcall_types::{Protocol, QoS};
 
@@ -12,7 +13,7 @@ fn attached(first: u64, sent: u64, items: Vec<(u64, Option<Delivery>)>) -> Machi
     machine.session = Session::with_inbox(InboxStart { first, sent, unreported_max: 4, accepted: vec![id(9)] }, 60);
     machine.session.attach(terms(10));
     let next = items.last().map_or(first, |(number, _)| number + 1);
-    machine.session.take_from_inbox(items, next);
+    machine.session.enqueue_from_inbox(items, next);
     machine
 }
 
@@ -33,7 +34,7 @@ fn sent(machine: &mut Machine) -> Vec<String> {
 }
 
 /// Commits a report that must be due at once, before which nothing leaves.
-fn commit(machine: &mut Machine) -> Report {
+fn commit(machine: &mut Machine) -> InboxProgressReport {
     assert!(sent(machine).is_empty());
     assert_eq!(machine.session.inbox().unwrap().report_due(), ReportDue::Now);
     let report = machine.session.take_report().unwrap();
@@ -56,14 +57,17 @@ fn pubrel_and_pubcomp_wait_for_the_commit_however_often_the_client_asks() {
         assert_eq!(packet(&mut machine, Packet::PubRec { packet_id: id(1), refused: false }), []);
         assert_eq!(packet(&mut machine, Packet::PubRel(id(9))), []);
     }
-    assert_eq!(commit(&mut machine), Report { received: vec![0], released: vec![id(9)], ..Report::default() });
+    assert_eq!(
+        commit(&mut machine),
+        InboxProgressReport { received: vec![0], released: vec![id(9)], ..InboxProgressReport::default() }
+    );
     assert_eq!(sent(&mut machine), ["PUBREL 1", "PUBCOMP 9"]);
 }
 
 #[test]
 fn a_closing_connection_finishes_its_handshakes_and_begins_no_new_one() {
     let mut machine = attached(0, 0, Vec::new());
-    machine.session.begin_no_handshakes();
+    machine.session.stop_new_handshakes();
     assert_eq!(packet(&mut machine, Packet::Publish(publish("t", QoS::ExactlyOnce, Some(10)))), []);
     let effects = packet(&mut machine, Packet::Publish(publish("t", QoS::AtLeastOnce, Some(11))));
     assert!(matches!(effects[..], [Effect::Publish { .. }]), "{effects:?}");
@@ -87,7 +91,10 @@ fn no_more_is_sent_beyond_the_last_report_than_a_successor_would_repeat() {
     assert_eq!(sent(&mut machine), ["1", "2", "3", "4"]);
     packet(&mut machine, Packet::PubAck(id(3)));
     packet(&mut machine, Packet::PubAck(id(1)));
-    assert_eq!(commit(&mut machine), Report { below: 1, finished: vec![2], ..Report::default() });
+    assert_eq!(
+        commit(&mut machine),
+        InboxProgressReport { below: 1, finished: vec![2], ..InboxProgressReport::default() }
+    );
     assert_eq!(sent(&mut machine), ["5"]);
 }
 
@@ -104,14 +111,17 @@ fn an_expired_message_is_sent_only_where_its_qos_2_handshake_may_have_begun() {
     let items = vec![expired(0, QoS::AtLeastOnce), expired(1, QoS::ExactlyOnce), expired(2, QoS::ExactlyOnce)];
     let mut machine = attached(0, 2, items);
     assert_eq!(sent(&mut machine), ["2 again"]);
-    assert_eq!(machine.session.take_report(), Some(Report { below: 1, finished: vec![2], ..Report::default() }));
+    assert_eq!(
+        machine.session.take_report(),
+        Some(InboxProgressReport { below: 1, finished: vec![2], ..InboxProgressReport::default() })
+    );
 }
 
 #[test]
 fn connack_says_when_a_session_gets_no_inbox() {
     let mut machine = fresh(Limits::default());
     packet(&mut machine, Packet::Connect(Box::new(Connect { session_expiry_s: 60, ..connect(Protocol::V5) })));
-    machine.connection.session_is_not_kept();
+    machine.connection.announce_transient_session();
     let effects = machine.handle(Event::Admitted { session_present: false }, at(1));
     assert!(matches!(&effects[..], [Effect::Send(Outgoing::ConnAck(connack))] if connack.session_expiry_s == Some(0)));
 }
@@ -146,7 +156,7 @@ fn an_identifier_that_an_old_message_holds_is_replaced_at_qos_1_and_awaited_at_q
 fn pingresp_waits_until_a_refusal_is_committed() {
     let mut machine = attached(0, 0, vec![item(0, QoS::AtLeastOnce)]);
     assert_eq!(sent(&mut machine), ["1"]);
-    packet(&mut machine, Packet::PubAckRefusing(id(1)));
+    packet(&mut machine, Packet::PubAckError(id(1)));
     assert_eq!(packet(&mut machine, Packet::PingReq), []);
     assert_eq!(commit(&mut machine).below, 1);
     assert_eq!(sent(&mut machine), ["PINGRESP"]);
@@ -161,6 +171,6 @@ fn a_qos_0_message_behind_a_barrier_comes_at_the_position_of_the_barrier() {
     assert!(sent(&mut machine).is_empty());
     machine.session.resolve_barriers(machine.session.barriers_placed(), 1);
     assert!(sent(&mut machine).is_empty());
-    machine.session.take_from_inbox(vec![item(0, QoS::AtLeastOnce), item(1, QoS::AtLeastOnce)], 2);
+    machine.session.enqueue_from_inbox(vec![item(0, QoS::AtLeastOnce), item(1, QoS::AtLeastOnce)], 2);
     assert_eq!(sent(&mut machine), ["1", "online", "2"]);
 }

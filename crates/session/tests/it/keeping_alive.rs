@@ -12,7 +12,7 @@ fn b_007_a_silent_client_ends_at_one_and_a_half_times_its_keep_alive() {
         assert_eq!(connection.handle(Event::Tick, at(7499)), vec![]);
         let ending = ended(&connection.handle(Event::Tick, at(7500)));
         assert_eq!(ending.reason, DisconnectReason::KeepaliveTimeout);
-        assert!(ending.owes_will);
+        assert!(ending.triggers_will);
     }
 }
 
@@ -31,16 +31,16 @@ fn b_120_any_packet_of_the_client_counts_and_what_it_is_sent_does_not() {
 #[test]
 fn a_packet_that_is_still_on_its_way_is_a_sign_of_life() {
     let mut connection = open_with(Limits::default(), Connect { keep_alive_s: 5, ..connect(Protocol::V5) });
-    assert_eq!(connection.handle(Event::AmidPacket(at(6000)), at(7500)), vec![]);
+    assert_eq!(connection.handle(Event::TickDuringPacket(at(6000)), at(7500)), vec![]);
     assert_eq!(connection.next_deadline(), Some(at(13_500)), "from its last bytes");
-    let ending = ended(&connection.handle(Event::AmidPacket(at(6000)), at(13_500)));
+    let ending = ended(&connection.handle(Event::TickDuringPacket(at(6000)), at(13_500)));
     assert_eq!(ending.reason, DisconnectReason::KeepaliveTimeout, "no more of it came");
 }
 
 #[test]
 fn while_nothing_is_read_from_a_client_its_time_stands_still() {
     let mut connection = open_with(Limits::default(), Connect { keep_alive_s: 5, ..connect(Protocol::V5) });
-    assert_eq!(connection.handle(Event::NotRead(60_000), at(62_000)), vec![]);
+    assert_eq!(connection.handle(Event::ReadingResumed(60_000), at(62_000)), vec![]);
     assert_eq!(connection.next_deadline(), Some(at(67_500)));
     let ending = ended(&connection.handle(Event::Tick, at(67_500)));
     assert_eq!(ending.reason, DisconnectReason::KeepaliveTimeout, "a silent one is found all the same");
@@ -69,10 +69,10 @@ fn another_keep_alive_is_in_force_at_once_and_ends_nobody_by_itself() {
     for protocol in crate::steps::EVERY_PROTOCOL {
         let mut connection = open_with(Limits::default(), Connect { keep_alive_s: 30, ..connect(protocol) });
         assert_eq!(connection.next_deadline(), Some(at(45_000)));
-        assert_eq!(connection.handle(Event::KeepAlive(1200), at(40_000)), vec![]);
+        assert_eq!(connection.handle(Event::KeepAliveChanged(1200), at(40_000)), vec![]);
         assert_eq!(connection.next_deadline(), Some(at(1_800_000)), "from its last packet");
         assert_eq!(connection.handle(Event::Tick, at(45_000)), vec![]);
-        assert_eq!(connection.handle(Event::KeepAlive(30), at(1_000_000)), vec![]);
+        assert_eq!(connection.handle(Event::KeepAliveChanged(30), at(1_000_000)), vec![]);
         assert_eq!(connection.next_deadline(), Some(at(1_045_000)), "silent for longer, and not cut off");
         assert_eq!(connection.handle(Event::Tick, at(1_044_999)), vec![]);
         let ending = ended(&connection.handle(Event::Tick, at(1_045_000)));

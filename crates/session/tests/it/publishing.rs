@@ -2,13 +2,13 @@
 
 use crate::steps::{EVERY_PROTOCOL, Machine, at, connect, ended, id, open, open_with, packet, publish};
 use rollcall_session::{
-    ClientLimit, DecodeFault, Effect, Event, Farewell, Limits, Outgoing, Packet, Publish, PublishVerdict, ReasonCode,
-    Receipt,
+    ClientLimit, DecodeFault, DisconnectPacket, Effect, Event, Limits, Outgoing, Packet, Publish, PublishOutcome,
+    ReasonCode, Receipt,
 };
 use rollcall_types::{DisconnectReason, Protocol, QoS};
 use std::sync::Arc;
 
-const ACCEPTED: PublishVerdict = PublishVerdict::Accepted { matched: true };
+const ACCEPTED: PublishOutcome = PublishOutcome::Accepted { matched: true };
 
 fn hand_on(connection: &mut Machine, qos: QoS, number: u16) -> Vec<Effect> {
     packet(connection, Packet::Publish(publish("a", qos, Some(number))))
@@ -18,8 +18,8 @@ fn receipt(number: u16, exactly_once: bool) -> Receipt {
     Receipt { packet_id: id(number), exactly_once }
 }
 
-fn verdict(connection: &mut Machine, receipt: Receipt, verdict: PublishVerdict) -> Vec<Effect> {
-    connection.handle(Event::Published { receipt, verdict }, at(2))
+fn verdict(connection: &mut Machine, receipt: Receipt, verdict: PublishOutcome) -> Vec<Effect> {
+    connection.handle(Event::Published { receipt, outcome: verdict }, at(2))
 }
 
 #[test]
@@ -74,14 +74,14 @@ fn a_second_repeat_that_is_not_marked_as_one_ends_the_connection() {
         let ending = ended(&again(&mut connection, false));
         assert_eq!(ending.reason, DisconnectReason::ProtocolError);
         if protocol == Protocol::V5 {
-            assert_eq!(ending.farewell, Farewell::Disconnect(ReasonCode::ProtocolError));
+            assert_eq!(ending.disconnect_packet, DisconnectPacket::Disconnect(ReasonCode::ProtocolError));
         }
     }
 }
 
 #[test]
 fn mqtt_5_is_told_that_nobody_subscribes() {
-    let nobody = PublishVerdict::Accepted { matched: false };
+    let nobody = PublishOutcome::Accepted { matched: false };
     for protocol in EVERY_PROTOCOL {
         let code = if protocol == Protocol::V5 { ReasonCode::NoMatchingSubscribers } else { ReasonCode::Success };
         let mut connection = open(protocol);
@@ -118,9 +118,9 @@ fn acknowledgements_of_messages_never_sent_do_no_harm() {
 #[test]
 fn a_refused_publish_is_told_by_mqtt_5_and_acknowledged_by_mqtt_3() {
     for (protocol, given, code) in [
-        (Protocol::V5, PublishVerdict::NotAuthorized, ReasonCode::NotAuthorized),
-        (Protocol::V5, PublishVerdict::OverQuota { retry_after_ms: 1 }, ReasonCode::QuotaExceeded),
-        (Protocol::V311, PublishVerdict::NotAuthorized, ReasonCode::Success),
+        (Protocol::V5, PublishOutcome::NotAuthorized, ReasonCode::NotAuthorized),
+        (Protocol::V5, PublishOutcome::OverQuota { retry_after_ms: 1 }, ReasonCode::QuotaExceeded),
+        (Protocol::V311, PublishOutcome::NotAuthorized, ReasonCode::Success),
     ] {
         for exactly_once in [false, true] {
             let mut connection = open(protocol);
@@ -143,7 +143,7 @@ fn what_mqtt_3_cannot_be_told_ends_its_connection_and_is_taken_anew_on_the_next(
         let mut connection = open(Protocol::V311);
         connection.session.attach(crate::steps::terms(16));
         hand_on(&mut connection, qos, 4);
-        ended(&verdict(&mut connection, receipt(4, exactly_once), PublishVerdict::Failed));
+        ended(&verdict(&mut connection, receipt(4, exactly_once), PublishOutcome::Failed));
         connection.session.detach();
         connection.connection = open(Protocol::V311).connection;
         let again = Publish { dup: true, ..publish("a", qos, Some(4)) };
@@ -165,7 +165,7 @@ fn more_under_way_than_receive_maximum_ends_with_0x93() {
     assert_eq!(hand_on(&mut connection, QoS::ExactlyOnce, 2), pubrec, "a repeat is not one more");
     let effects = hand_on(&mut connection, QoS::AtLeastOnce, 3);
     assert_eq!(effects[0], Effect::LimitReached(ClientLimit::ReceiveMaximum));
-    assert_eq!(ended(&effects).farewell, Farewell::Disconnect(ReasonCode::ReceiveMaximumExceeded));
+    assert_eq!(ended(&effects).disconnect_packet, DisconnectPacket::Disconnect(ReasonCode::ReceiveMaximumExceeded));
 
     let mut v3 = open_with(limits(), connect(Protocol::V311));
     for number in 1..=50 {
@@ -236,6 +236,6 @@ fn a_publish_that_breaks_a_rule_ends_the_connection_with_its_code() {
         (odd_response, ReasonCode::ProtocolError),
     ] {
         let ending = ended(&packet(&mut open(Protocol::V5), Packet::Publish(bad.clone())));
-        assert_eq!(ending.farewell, Farewell::Disconnect(code), "{bad:?}");
+        assert_eq!(ending.disconnect_packet, DisconnectPacket::Disconnect(code), "{bad:?}");
     }
 }

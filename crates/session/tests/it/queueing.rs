@@ -1,7 +1,9 @@
 //! What waits for a client: bounds, expiry, windows, aliases.
 
 use crate::steps::{ROOM, at, delivery, id, message, terms};
-use rollcall_session::{Delivery, Event, LinkTerms, Offered, Outgoing, OutgoingPublish, Packet, QueueLimits, Session};
+use rollcall_session::{
+    AttachParams, Delivery, Event, OfferResult, Outgoing, OutgoingPublish, Packet, QueueLimits, Session,
+};
 use rollcall_types::QoS;
 use std::sync::Arc;
 
@@ -29,13 +31,13 @@ fn a_full_queue_drops_qos_0_first_and_then_refuses_what_is_new() {
     let limits = QueueLimits { messages: 3, bytes: 1_000_000 };
     let mut session = attached(10);
     let mut offer = |topic: &str, qos| session.offer(delivery(topic, qos), limits, at(0));
-    assert_eq!(offer("0a", QoS::AtMostOnce), Offered::Queued);
-    assert_eq!(offer("1", QoS::AtLeastOnce), Offered::Queued);
-    assert_eq!(offer("0b", QoS::AtMostOnce), Offered::Queued);
-    assert_eq!(offer("0c", QoS::AtMostOnce), Offered::Full);
-    assert_eq!(offer("2", QoS::ExactlyOnce), Offered::QueuedInsteadOf(1));
-    assert_eq!(offer("3", QoS::AtLeastOnce), Offered::QueuedInsteadOf(1));
-    assert_eq!(offer("4", QoS::AtLeastOnce), Offered::Full);
+    assert_eq!(offer("0a", QoS::AtMostOnce), OfferResult::Queued);
+    assert_eq!(offer("1", QoS::AtLeastOnce), OfferResult::Queued);
+    assert_eq!(offer("0b", QoS::AtMostOnce), OfferResult::Queued);
+    assert_eq!(offer("0c", QoS::AtMostOnce), OfferResult::Full);
+    assert_eq!(offer("2", QoS::ExactlyOnce), OfferResult::QueuedWithEvictions(1));
+    assert_eq!(offer("3", QoS::AtLeastOnce), OfferResult::QueuedWithEvictions(1));
+    assert_eq!(offer("4", QoS::AtLeastOnce), OfferResult::Full);
     assert_eq!(topics(&mut session, 0), ["1", "2", "3"]);
 }
 
@@ -47,21 +49,21 @@ fn what_waits_presses_from_half_of_a_limit_on_and_only_while_the_client_is_there
     for number in 0..11 {
         session.offer(delivery("0", QoS::AtMostOnce), limits, at(0));
         session.offer(delivery(&number.to_string(), QoS::AtLeastOnce), limits, at(0));
-        pressures.push(session.filled(false).pressure(limits));
+        pressures.push(session.online_queue_usage(false).pressure(limits));
     }
     assert_eq!(pressures, [0, 0, 0, 0, 0, 200, 400, 600, 800, 1000, 1000], "QoS 0 makes room");
     let few_bytes = QueueLimits { messages: 100, bytes: 1000 };
-    assert_eq!(session.filled(false).pressure(few_bytes), 320, "10 messages of 66 bytes");
+    assert_eq!(session.online_queue_usage(false).pressure(few_bytes), 320, "10 messages of 66 bytes");
     session.detach();
-    assert_eq!((session.filled(false).pressure(limits), session.messages()), (0, 10));
+    assert_eq!((session.online_queue_usage(false).pressure(limits), session.message_count()), (0, 10));
     session.attach(terms(100));
-    assert_eq!(session.filled(false).pressure(limits), 1000);
+    assert_eq!(session.online_queue_usage(false).pressure(limits), 1000);
     for pressure in [800, 600, 400, 200, 0, 0, 0, 0, 0, 0] {
         session.next_outgoing(at(0));
-        assert_eq!(session.filled(false).pressure(limits), pressure);
+        assert_eq!(session.online_queue_usage(false).pressure(limits), pressure);
     }
     session.offer(delivery("0", QoS::AtMostOnce), limits, at(0));
-    assert_eq!(session.filled(false).pressure(QueueLimits { messages: 1, bytes: 1 }), 0);
+    assert_eq!(session.online_queue_usage(false).pressure(QueueLimits { messages: 1, bytes: 1 }), 0);
 }
 
 #[test]
@@ -73,11 +75,11 @@ fn bytes_are_bounded_and_a_large_message_alone_still_passes() {
         large.payload = vec![0; bytes];
         Delivery::new(Arc::new(large), QoS::AtLeastOnce, at(0))
     };
-    assert_eq!(session.offer(large(1000), limits, at(0)), Offered::Queued);
-    assert_eq!(session.offer(large(1), limits, at(0)), Offered::Full);
+    assert_eq!(session.offer(large(1000), limits, at(0)), OfferResult::Queued);
+    assert_eq!(session.offer(large(1), limits, at(0)), OfferResult::Full);
     assert_eq!(publishes(&mut session, 0).len(), 1);
-    assert_eq!(session.offer(large(100), limits, at(0)), Offered::Queued);
-    assert_eq!(session.offer(large(100), limits, at(0)), Offered::Full);
+    assert_eq!(session.offer(large(100), limits, at(0)), OfferResult::Queued);
+    assert_eq!(session.offer(large(100), limits, at(0)), OfferResult::Full);
 }
 
 #[test]
@@ -91,7 +93,7 @@ fn no_more_is_under_way_than_the_clients_receive_maximum() {
     let ids: Vec<_> = sent.iter().map(|publish| publish.packet_id.unwrap()).collect();
     assert_eq!(ids, [id(1), id(2)]);
     assert!(sent.iter().all(|publish| !publish.dup));
-    session.not_sent(&sent[0]);
+    session.discard_oversized(&sent[0]);
     assert_eq!(topics(&mut session, 0), ["3"], "one that cannot be sent gives its place back");
 }
 
@@ -134,7 +136,7 @@ fn qos_0_is_not_kept_for_a_client_that_is_away() {
     session.offer(delivery("0", QoS::AtMostOnce), ROOM, at(0));
     session.offer(delivery("1", QoS::AtLeastOnce), ROOM, at(0));
     session.detach();
-    assert_eq!(session.offer(delivery("0", QoS::AtMostOnce), ROOM, at(0)), Offered::NotKept);
+    assert_eq!(session.offer(delivery("0", QoS::AtMostOnce), ROOM, at(0)), OfferResult::NotStored);
     session.attach(terms(10));
     assert_eq!(topics(&mut session, 0), ["1"]);
 }
@@ -143,7 +145,7 @@ fn qos_0_is_not_kept_for_a_client_that_is_away() {
 fn topics_get_aliases_up_to_the_clients_maximum_and_the_topic_goes_along_once() {
     // MQTT-3.1.2-26
     let mut session = Session::default();
-    session.attach(LinkTerms { topic_alias_maximum: 1, ..terms(10) });
+    session.attach(AttachParams { topic_alias_maximum: 1, ..terms(10) });
     for topic in ["a", "b", "a"] {
         session.offer(delivery(topic, QoS::AtMostOnce), ROOM, at(0));
     }
@@ -151,7 +153,7 @@ fn topics_get_aliases_up_to_the_clients_maximum_and_the_topic_goes_along_once() 
         publishes(&mut session, 0).iter().map(|sent| sent.alias.map(|alias| (alias.alias, alias.is_new))).collect();
     assert_eq!(aliases, [Some((id(1), true)), None, Some((id(1), false))]);
     session.offer(delivery("a", QoS::AtMostOnce), ROOM, at(0));
-    session.attach(LinkTerms { topic_alias_maximum: 1, ..terms(10) });
+    session.attach(AttachParams { topic_alias_maximum: 1, ..terms(10) });
     session.offer(delivery("a", QoS::AtMostOnce), ROOM, at(0));
     assert!(publishes(&mut session, 0)[0].alias.unwrap().is_new, "aliases end with their connection");
 }
@@ -159,12 +161,12 @@ fn topics_get_aliases_up_to_the_clients_maximum_and_the_topic_goes_along_once() 
 #[test]
 fn an_alias_whose_first_packet_was_too_large_is_told_again() {
     let mut session = Session::default();
-    session.attach(LinkTerms { topic_alias_maximum: 1, ..terms(10) });
+    session.attach(AttachParams { topic_alias_maximum: 1, ..terms(10) });
     for _ in 0..2 {
         session.offer(delivery("a", QoS::AtMostOnce), ROOM, at(0));
         let sent = publishes(&mut session, 0).remove(0);
         assert!(sent.alias.unwrap().is_new);
-        session.not_sent(&sent);
+        session.discard_oversized(&sent);
     }
 }
 
@@ -179,7 +181,7 @@ fn what_a_shared_subscription_brought_is_given_back_when_the_session_ends_unackn
     let orphans = session.end();
     let orphans: Vec<_> = orphans.iter().map(|delivery| delivery.message.topic.as_str()).collect();
     assert_eq!(orphans, ["under way", "waits"]);
-    assert_eq!(session.messages(), 0);
+    assert_eq!(session.message_count(), 0);
 }
 
 /// MQTT-4.8.2-5: the client may have it already.
@@ -223,7 +225,7 @@ fn a_message_that_only_says_the_same_is_another_one() {
         collected.offer(known(id), ROOM, at(0));
     }
     assert_eq!(session.append(&collected, ROOM), 0);
-    assert_eq!(session.messages(), 4);
+    assert_eq!(session.message_count(), 4);
 }
 
 #[test]
@@ -233,6 +235,6 @@ fn a_session_that_goes_on_elsewhere_gives_back_only_what_did_not_go_with_it() {
         let shared = Delivery { group: group.map(Into::into), ..delivery(topic, QoS::AtLeastOnce) };
         session.offer(shared, ROOM, at(0));
     }
-    let orphans = session.end_here(2);
+    let orphans = session.end_after_handover(2);
     assert_eq!(orphans.iter().map(|delivery| delivery.message.topic.as_str()).collect::<Vec<_>>(), ["late"]);
 }

@@ -3,7 +3,8 @@
 use crate::steps::{Machine, ROOM, at, connect, delivery, id, open, packet, publish, terms};
 use proptest::{collection::vec, prelude::*};
 use rollcall_session::{
-    Effect, Event, Limits, Outgoing, Packet, PublishVerdict, ReasonCode, Receipt, Session, SessionMarks, SessionState,
+    Effect, Event, Limits, Outgoing, Packet, PublishOutcome, ReasonCode, Receipt, Session, SessionMessageMetadata,
+    SessionState,
 };
 use rollcall_types::{Protocol, QoS};
 use std::{collections::BTreeSet, num::NonZeroU16};
@@ -56,8 +57,8 @@ fn a_qos_2_message_of_the_client_is_not_handed_on_again_after_a_reconnect() {
     let twice = || Packet::Publish(publish("a", QoS::ExactlyOnce, Some(5)));
     packet(&mut first, twice());
     let receipt = Receipt { packet_id: id(5), exactly_once: true };
-    let accepted = PublishVerdict::Accepted { matched: true };
-    first.handle(Event::Published { receipt, verdict: accepted }, at(1));
+    let accepted = PublishOutcome::Accepted { matched: true };
+    first.handle(Event::Published { receipt, outcome: accepted }, at(1));
     first.session.detach();
     let mut second = Machine { session: first.session, ..open(Protocol::V311) };
     assert_eq!(packet(&mut second, twice()), [Effect::Send(Outgoing::PubRec(id(5), ReasonCode::Success))]);
@@ -74,7 +75,7 @@ fn a_verdict_that_comes_after_the_connection_answers_the_next_one() {
     let mut second = Machine { session: first.session, ..open(Protocol::V5) };
     second.session.attach(terms(9));
     assert_eq!(packet(&mut second, twice()), [], "still being handed on");
-    assert!(second.session.settle_late(id(5), true));
+    assert!(second.session.finish_late_dispatch(id(5), true));
     let pubrec = Outgoing::PubRec(id(5), ReasonCode::Success);
     assert_eq!(second.session.next_outgoing(at(0)), Some(pubrec.clone()));
     assert_eq!(packet(&mut second, twice()), [Effect::Send(pubrec)]);
@@ -83,19 +84,19 @@ fn a_verdict_that_comes_after_the_connection_answers_the_next_one() {
 #[test]
 fn a_message_whose_verdict_is_not_in_does_not_move_as_received() {
     let mut machine = open(Protocol::V5);
-    for (number, verdict) in [(5, None), (6, Some(PublishVerdict::Accepted { matched: true }))] {
+    for (number, outcome) in [(5, None), (6, Some(PublishOutcome::Accepted { matched: true }))] {
         packet(&mut machine, Packet::Publish(publish("a", QoS::ExactlyOnce, Some(number))));
-        assert!(machine.session.is_handing_on());
-        if let Some(verdict) = verdict {
+        assert!(machine.session.is_dispatching());
+        if let Some(outcome) = outcome {
             machine.handle(
-                Event::Published { receipt: Receipt { packet_id: id(number), exactly_once: true }, verdict },
+                Event::Published { receipt: Receipt { packet_id: id(number), exactly_once: true }, outcome },
                 at(1),
             );
         }
     }
     assert_eq!(machine.session.export(at(1)).0.received, [id(6)]);
-    machine.session.settle_late(id(5), true);
-    assert!(!machine.session.is_handing_on());
+    machine.session.finish_late_dispatch(id(5), true);
+    assert!(!machine.session.is_dispatching());
     assert_eq!(machine.session.export(at(1)).0.received, [id(5), id(6)]);
 }
 
@@ -217,7 +218,7 @@ proptest! {
                 }
                 Step::Move => {
                     let bytes = postcard::to_stdvec(&machine.session.export(at(0))).unwrap();
-                    let (state, marks): (SessionState, SessionMarks) = postcard::from_bytes(&bytes).unwrap();
+                    let (state, marks): (SessionState, SessionMessageMetadata) = postcard::from_bytes(&bytes).unwrap();
                     let (session, left_out) = Session::import(state, marks, ROOM, at(0));
                     prop_assert_eq!(left_out, 0);
                     machine.session = session;
@@ -226,7 +227,7 @@ proptest! {
             }
         }
         while exchange(&mut machine, &mut client, true) {}
-        prop_assert_eq!(machine.session.messages(), 0);
+        prop_assert_eq!(machine.session.message_count(), 0);
         // First arrivals are in the order of publishing, per QoS and over all; QoS 2 has no second.
         let mut seen = BTreeSet::new();
         let first: Vec<_> = client.got.iter().filter(|got| seen.insert((*got).clone())).cloned().collect();

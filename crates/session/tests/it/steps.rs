@@ -1,8 +1,8 @@
 //! Short words for the steps of a test.
 
 use rollcall_session::{
-    Auth, AuthPurpose, Connect, Connection, Delivery, Effect, Ending, Event, Limits, LinkTerms, Outgoing, Packet,
-    Publish, QueueLimits, RequestedSubscription, RetainHandling, Session, Subscribe,
+    AttachParams, Auth, AuthPurpose, Connect, Connection, Delivery, DisconnectPlan, Effect, Event, Limits, Outgoing,
+    Packet, Publish, QueueLimits, RequestedSubscription, RetainHandling, Session, Subscribe,
 };
 use rollcall_types::{BootTime, Message, MessageProperties, Protocol, QoS, Will};
 use std::{num::NonZeroU16, sync::Arc};
@@ -128,7 +128,7 @@ pub(crate) fn packet(connection: &mut Machine, packet: Packet) -> Vec<Effect> {
 }
 
 /// The one ending among the effects.
-pub(crate) fn ended(effects: &[Effect]) -> Ending {
+pub(crate) fn ended(effects: &[Effect]) -> DisconnectPlan {
     match effects {
         [Effect::End(ending)] | [Effect::LimitReached(_), Effect::End(ending)] => *ending,
         other => panic!("expected the end, got {other:?}"),
@@ -138,8 +138,8 @@ pub(crate) fn ended(effects: &[Effect]) -> Ending {
 /// Room enough in a session's queue.
 pub(crate) const ROOM: QueueLimits = QueueLimits { messages: 1000, bytes: 1_000_000 };
 
-pub(crate) fn terms(receive_maximum: u16) -> LinkTerms {
-    LinkTerms { session_expiry_s: 3600, receive_maximum, topic_alias_maximum: 0 }
+pub(crate) fn terms(receive_maximum: u16) -> AttachParams {
+    AttachParams { session_expiry_s: 3600, receive_maximum, topic_alias_maximum: 0 }
 }
 
 pub(crate) fn delivery(topic: &str, qos: QoS) -> Delivery {

@@ -3,8 +3,8 @@
 use crate::steps::{Machine, at, connect, id, publish, subscribe};
 use proptest::{collection::vec, prelude::*};
 use rollcall_session::{
-    AuthAnswer, AuthPurpose, ConnectRefusal, DecodeFault, Effect, Event, Limits, Order, Outgoing, Packet, Publish,
-    PublishVerdict, Receipt,
+    AuthPurpose, AuthStepResult, CloseReason, ConnectRefusal, DecodeFault, Effect, Event, Limits, Outgoing, Packet,
+    Publish, PublishOutcome, Receipt,
 };
 use rollcall_types::{Protocol, QoS};
 
@@ -36,7 +36,7 @@ fn client_packet() -> impl Strategy<Value = Packet> {
         Just(Packet::PingReq),
         (any::<u8>(), proptest::option::of(0..3u32))
             .prop_map(|(reason, session_expiry_s)| Packet::Disconnect { reason, session_expiry_s }),
-        prop_oneof![Just(AuthPurpose::Success), Just(AuthPurpose::Continue), Just(AuthPurpose::Again)]
+        prop_oneof![Just(AuthPurpose::Success), Just(AuthPurpose::Continue), Just(AuthPurpose::ReAuthenticate)]
             .prop_map(|purpose| crate::steps::auth(purpose, "x")),
         Just(Packet::ServerOnly),
     ]
@@ -47,19 +47,19 @@ fn event() -> impl Strategy<Value = Event> {
         8 => client_packet().prop_map(Event::Packet),
         4 => Just(Event::Admitted { session_present: false }),
         1 => Just(Event::Refused(ConnectRefusal::Busy)),
-        1 => Just(Event::PeerGone),
+        1 => Just(Event::ConnectionLost),
         2 => Just(Event::Tick),
         1 => Just(Event::Undecodable(DecodeFault::NotMqtt)),
         2 => prop_oneof![
-            Just(AuthAnswer::Continue(vec![1])),
-            Just(AuthAnswer::Success(vec![])),
-            Just(AuthAnswer::UnknownMethod)
+            Just(AuthStepResult::Continue(vec![1])),
+            Just(AuthStepResult::Success(vec![])),
+            Just(AuthStepResult::UnknownMethod)
         ]
         .prop_map(Event::Authenticated),
-        1 => Just(Event::Order(Order::Takeover)),
+        1 => Just(Event::Close(CloseReason::Takeover)),
         3 => (1..4u16, any::<bool>()).prop_map(|(number, exactly_once)| Event::Published {
             receipt: Receipt { packet_id: id(number), exactly_once },
-            verdict: PublishVerdict::Accepted { matched: false },
+            outcome: PublishOutcome::Accepted { matched: false },
         }),
     ]
 }
@@ -106,8 +106,8 @@ proptest! {
                 prop_assert_eq!(handed_on, held.insert(number));
                 if handed_on {
                     let receipt = Receipt { packet_id: id(number), exactly_once: true };
-                    let verdict = PublishVerdict::Accepted { matched: true };
-                    connection.handle(Event::Published { receipt, verdict }, at(1));
+                    let outcome = PublishOutcome::Accepted { matched: true };
+                    connection.handle(Event::Published { receipt, outcome }, at(1));
                 }
             }
         }

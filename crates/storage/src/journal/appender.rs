@@ -6,13 +6,13 @@
 
 use crate::{
     config::StoreConfig,
-    error::disk,
+    error::disk_error,
     journal::{
         index::Index,
-        record::{self, Commit, Head, Key},
-        segment::{Folder, Location, Segment},
+        record::{self, Commit, RecordHeader, RecordKey},
+        segment::{RecordLocation, Segment, SegmentDirectory},
     },
-    log::{record::Mark, witness::Witness},
+    log::{record::LogMetadata, witness::Witness},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ use std::{
 };
 
 /// With each write, compaction copies this many bytes plus twice the size of the write, so it keeps up with any load.
-const COPY_BYTES: u64 = 512 << 10;
+const COMPACTION_STEP_BYTES: u64 = 512 << 10;
 
 /// Zero padding after a small write that extends the file. Later writes then leave the file length unchanged, so their
 /// syncs avoid a file system metadata commit, which takes several times as long.
@@ -36,15 +36,15 @@ const PADDING_BYTES: u64 = 128 << 10;
 const PADDED_WRITE_BYTES_MAX: u64 = PADDING_BYTES / 8;
 
 /// Buffer space reserved for the record headers and log metadata of a typical write.
-const HEADS_BYTES: usize = 4096;
+const RECORD_OVERHEAD_BYTES: usize = 4096;
 
 /// The state of the journal after all commits so far.
 #[derive(Default)]
-pub(crate) struct Contents {
+pub(crate) struct JournalState {
     pub(crate) index: Arc<Mutex<Index>>,
-    pub(crate) marks: BTreeMap<GroupId, Mark>,
+    pub(crate) log_metadata: BTreeMap<GroupId, LogMetadata>,
     /// The offset at which each segment's last commit ends, by segment number.
-    pub(crate) ends: BTreeMap<u64, u64>,
+    pub(crate) segment_ends: BTreeMap<u64, u64>,
     /// The sequence number of the last commit; 0 before the first.
     pub(crate) sequence: u64,
     pub(crate) first_segment: u64,
@@ -52,123 +52,135 @@ pub(crate) struct Contents {
 
 /// The only writer of the journal's files. It must not be used again after an error.
 pub(crate) struct Appender {
-    pub(crate) contents: Contents,
+    pub(crate) state: JournalState,
     pub(crate) witness: Witness,
-    folder: Folder,
+    folder: SegmentDirectory,
     config: StoreConfig,
-    last: Arc<Segment>,
+    active_segment: Arc<Segment>,
     /// The size of the active segment, including padding.
     file_bytes: u64,
     /// Groups whose log metadata must be included in the next write.
-    changed: BTreeSet<GroupId>,
+    dirty_groups: BTreeSet<GroupId>,
     /// Records that compaction still has to copy from the oldest segment, sorted by descending offset.
-    to_copy: Vec<(u64, Key)>,
+    to_copy: Vec<(u64, RecordKey)>,
 }
 
 impl Appender {
-    /// The segment `last` must already be truncated to the end of its last commit.
+    /// The segment `active_segment` must already be truncated to the end of its last commit.
     pub(crate) fn new(
-        folder: Folder,
+        folder: SegmentDirectory,
         witness: Witness,
-        contents: Contents,
-        last: Arc<Segment>,
+        state: JournalState,
+        active_segment: Arc<Segment>,
         config: StoreConfig,
     ) -> Self {
-        let file_bytes = contents.ends.get(&last.number).copied().unwrap_or(0);
-        Appender { contents, witness, folder, config, last, file_bytes, changed: BTreeSet::new(), to_copy: Vec::new() }
+        let file_bytes = state.segment_ends.get(&active_segment.number).copied().unwrap_or(0);
+        Appender {
+            state,
+            witness,
+            folder,
+            config,
+            active_segment,
+            file_bytes,
+            dirty_groups: BTreeSet::new(),
+            to_copy: Vec::new(),
+        }
     }
 
     /// Returns a group's log metadata for modification. The next write stores it.
-    pub(crate) fn mark(&mut self, group: GroupId) -> &mut Mark {
-        self.changed.insert(group);
-        self.contents.marks.entry(group).or_default()
+    pub(crate) fn metadata_mut(&mut self, group: GroupId) -> &mut LogMetadata {
+        self.dirty_groups.insert(group);
+        self.state.log_metadata.entry(group).or_default()
     }
 
     /// Returns true if the oldest segment should be compacted or deleted. Each write advances that work.
-    pub(crate) fn is_compacting(&self) -> bool {
-        let Contents { index, ends, first_segment, .. } = &self.contents;
+    pub(crate) fn needs_compaction(&self) -> bool {
+        let JournalState { index, segment_ends, first_segment, .. } = &self.state;
         let index = index.lock();
-        let allowed = self.config.journal_slack_bytes.max(2 * index.live_bytes());
-        *first_segment < self.last.number && (!index.is_live(*first_segment) || ends.values().sum::<u64>() > allowed)
+        let allowed = self.config.compaction_threshold_bytes.max(2 * index.live_bytes());
+        *first_segment < self.active_segment.number
+            && (!index.has_live_records(*first_segment) || segment_ends.values().sum::<u64>() > allowed)
     }
 
     /// Writes the values and the changed log metadata with one sync, then makes them readable. Returns the bytes
     /// written.
-    pub(crate) fn commit(&mut self, values: Vec<(Key, Bytes)>) -> io::Result<u64> {
+    pub(crate) fn commit(&mut self, values: Vec<(RecordKey, Bytes)>) -> io::Result<u64> {
         // Compacted records come first, so that a new value with the same key replaces them.
         let mut all = self.compact(values.iter().map(|(_, body)| body.len() as u64).sum())?;
         all.extend(values);
-        let start = self.next_offset().map_err(|error| disk("creating a journal segment", &error))?;
-        let mut buffer = Vec::with_capacity(HEADS_BYTES + all.iter().map(|(_, body)| body.len()).sum::<usize>());
+        let start = self.next_offset().map_err(|error| disk_error("creating a journal segment", &error))?;
+        let mut buffer =
+            Vec::with_capacity(RECORD_OVERHEAD_BYTES + all.iter().map(|(_, body)| body.len()).sum::<usize>());
         let mut located = Vec::with_capacity(all.len());
         for (key, body) in all {
-            self.changed.insert(key.group);
+            self.dirty_groups.insert(key.group);
             let offset = start + buffer.len() as u64;
-            let length = record::encode(&mut buffer, self.last.address(offset), &Head::Value(key), &body)?;
-            let segment = Arc::clone(&self.last);
-            located.push((key, Location { segment, offset, length, is_excerpt: key.is_excerpt }));
+            let length =
+                record::encode(&mut buffer, self.active_segment.address(offset), &RecordHeader::Value(key), &body)?;
+            let segment = Arc::clone(&self.active_segment);
+            located.push((key, RecordLocation { segment, offset, length, is_excerpt: key.is_excerpt }));
         }
-        let marks = self.next_marks();
-        self.contents.sequence += 1;
-        let Contents { sequence, first_segment, .. } = self.contents;
-        let address = self.last.address(start + buffer.len() as u64);
+        let marks = self.take_dirty_metadata();
+        self.state.sequence += 1;
+        let JournalState { sequence, first_segment, .. } = self.state;
+        let address = self.active_segment.address(start + buffer.len() as u64);
         record::encode(
             &mut buffer,
             address,
-            &Head::Commit(Commit { sequence, first_segment, marks: marks.clone() }),
+            &RecordHeader::Commit(Commit { sequence, first_segment, marks: marks.clone() }),
             &[],
         )?;
         let bytes = buffer.len() as u64;
-        self.write(start, buffer).map_err(|error| disk("writing the journal", &error))?;
-        self.sync().map_err(|error| disk("syncing the journal", &error))?;
+        self.write(start, buffer).map_err(|error| disk_error("writing the journal", &error))?;
+        self.sync().map_err(|error| disk_error("syncing the journal", &error))?;
         let revisions = marks.iter().map(|(group, mark)| (*group, mark.revision));
-        self.witness.write(revisions).map_err(|error| disk("writing the witness", &error))?;
-        if self.config.witness_sync.is_zero() {
+        self.witness.write(revisions).map_err(|error| disk_error("writing the witness", &error))?;
+        if self.config.witness_sync_delay.is_zero() {
             self.sync_witness()?;
         }
-        self.contents.ends.insert(self.last.number, start + bytes);
-        self.contents.index.lock().commit(located, &marks);
+        self.state.segment_ends.insert(self.active_segment.number, start + bytes);
+        self.state.index.lock().commit(located, &marks);
         Ok(bytes)
     }
 
     /// Deletes the segments before the first segment named by the last commit.
-    pub(crate) fn delete_retired(&mut self) -> io::Result<()> {
-        let Contents { ends, first_segment, .. } = &mut self.contents;
-        while let Some(retired) = ends.first_entry().filter(|first| *first.key() < *first_segment) {
+    pub(crate) fn delete_obsolete_segments(&mut self) -> io::Result<()> {
+        let JournalState { segment_ends, first_segment, .. } = &mut self.state;
+        while let Some(retired) = segment_ends.first_entry().filter(|first| *first.key() < *first_segment) {
             let deleted = self.folder.delete(retired.remove_entry().0);
-            deleted.map_err(|error| disk("deleting a segment of the journal", &error))?;
+            deleted.map_err(|error| disk_error("deleting a segment of the journal", &error))?;
         }
         Ok(())
     }
 
     pub(crate) fn sync_witness(&mut self) -> io::Result<()> {
-        self.witness.sync().map_err(|error| disk("syncing the witness", &error))
+        self.witness.sync().map_err(|error| disk_error("syncing the witness", &error))
     }
 
     /// Runs the compaction step for a write of `new_bytes`. Returns the live records that must be rewritten.
-    fn compact(&mut self, new_bytes: u64) -> io::Result<Vec<(Key, Bytes)>> {
+    fn compact(&mut self, new_bytes: u64) -> io::Result<Vec<(RecordKey, Bytes)>> {
         let mut copies = Vec::new();
-        if !self.is_compacting() {
+        if !self.needs_compaction() {
             return Ok(copies);
         }
-        let first = self.contents.first_segment;
-        if !self.contents.index.lock().is_live(first) {
-            self.contents.first_segment += 1;
-            self.changed.extend(self.contents.marks.keys());
+        let first = self.state.first_segment;
+        if !self.state.index.lock().has_live_records(first) {
+            self.state.first_segment += 1;
+            self.dirty_groups.extend(self.state.log_metadata.keys());
             self.to_copy = Vec::new();
             return Ok(copies);
         }
         if self.to_copy.is_empty() {
-            self.to_copy = self.contents.index.lock().keys_in(first);
+            self.to_copy = self.state.index.lock().live_keys_in_segment(first);
             self.to_copy.sort_unstable_by_key(|(offset, _)| Reverse(*offset));
         }
         let mut copied = 0;
-        while copied < COPY_BYTES + 2 * new_bytes
+        while copied < COMPACTION_STEP_BYTES + 2 * new_bytes
             && let Some((_, key)) = self.to_copy.pop()
         {
-            let location = self.contents.index.lock().get(key).cloned();
+            let location = self.state.index.lock().get(key).cloned();
             if let Some(location) = location.filter(|location| location.segment.number == first) {
-                copied += location.bytes();
+                copied += location.disk_bytes();
                 copies.push((key, location.read(key)?));
             }
         }
@@ -177,24 +189,24 @@ impl Appender {
 
     /// Returns the offset of the next write. Starts a new segment if the active one is full.
     fn next_offset(&mut self) -> io::Result<u64> {
-        let end = self.contents.ends.get(&self.last.number).copied().unwrap_or(0);
+        let end = self.state.segment_ends.get(&self.active_segment.number).copied().unwrap_or(0);
         if end < self.config.segment_bytes.max(1) {
             return Ok(end);
         }
-        self.last = self.folder.create(self.last.number + 1)?;
+        self.active_segment = self.folder.create(self.active_segment.number + 1)?;
         self.file_bytes = 0;
         Ok(0)
     }
 
-    fn next_marks(&mut self) -> Vec<(GroupId, Mark)> {
+    fn take_dirty_metadata(&mut self) -> Vec<(GroupId, LogMetadata)> {
         let next = |group| {
-            let mark = self.contents.marks.entry(group).or_default();
+            let mark = self.state.log_metadata.entry(group).or_default();
             mark.revision += 1;
             #[cfg(feature = "mutants")]
             mark.vote.take_if(|_| rollcall_contracts::mutants::Mutant::VoteNotSaved.is_on());
             (group, *mark)
         };
-        std::mem::take(&mut self.changed).into_iter().map(next).collect()
+        std::mem::take(&mut self.dirty_groups).into_iter().map(next).collect()
     }
 
     fn write(&mut self, start: u64, mut buffer: Vec<u8>) -> io::Result<()> {
@@ -207,7 +219,7 @@ impl Appender {
         self.file_bytes = self.file_bytes.max(start + buffer.len() as u64);
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("before_append");
-        self.last.file.write_all_at(&buffer, start)
+        self.active_segment.file.write_all_at(&buffer, start)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -217,7 +229,7 @@ impl Appender {
         if rollcall_contracts::mutants::Mutant::NoSync.is_on() {
             return Ok(());
         }
-        self.last.file.sync_data()?;
+        self.active_segment.file.sync_data()?;
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("synced");
         Ok(())

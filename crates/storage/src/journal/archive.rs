@@ -2,8 +2,8 @@
 //! Other groups have no archive.
 
 use crate::{
-    journal::record::Key,
-    log::{log_store::LogStore, queue::OpKind, record::ENTRY_BYTES_MAX},
+    journal::record::RecordKey,
+    log::{log_store::LogStore, queue::WriteOpKind, record::ENTRY_BYTES_MAX},
     raft_types::Entry,
 };
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 /// The stored form of a log entry: either the complete entry or its excerpt.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Kept {
+pub enum EntryOrExcerpt {
     Entry(Entry),
     /// The bytes last passed to [`LogStore::save_excerpts`] for this entry.
     Excerpt(Bytes),
@@ -24,20 +24,20 @@ impl LogStore {
     ///
     /// # Errors
     /// Fails if the store has failed. A damaged record also marks the store as failed.
-    pub async fn read_kept(&self, index: u64) -> io::Result<Option<Kept>> {
+    pub async fn read_entry_or_excerpt(&self, index: u64) -> io::Result<Option<EntryOrExcerpt>> {
         self.shared.health.check()?;
         let Some(journal) = &self.journal else { return Ok(None) };
         // Check the cache first: an entry is evicted only after it has been added to the journal's index.
         let cached = self.group.view().cache.read(index..index.saturating_add(1), None).next();
-        let [excerpt, entry] = [true, false].map(|is_excerpt| Key { group: self.group.id, index, is_excerpt });
+        let [excerpt, entry] = [true, false].map(|is_excerpt| RecordKey { group: self.group.id, index, is_excerpt });
         let location = {
             let records = journal.index.lock();
             records.get(excerpt).or_else(|| records.get(entry).filter(|_| cached.is_none())).cloned()
         };
-        let Some(location) = location else { return Ok(cached.map(Kept::Entry)) };
+        let Some(location) = location else { return Ok(cached.map(EntryOrExcerpt::Entry)) };
         let reading = tokio::task::spawn_blocking(move || match location.is_excerpt {
-            true => location.read(excerpt).map(Kept::Excerpt),
-            false => location.read_entry(entry).map(Kept::Entry),
+            true => location.read(excerpt).map(EntryOrExcerpt::Excerpt),
+            false => location.read_entry(entry).map(EntryOrExcerpt::Entry),
         });
         let read = reading.await.map_err(io::Error::other)?;
         Ok(Some(read.inspect_err(|error| self.shared.health.fail(&error.clone().into()))?))
@@ -52,29 +52,31 @@ impl LogStore {
         if excerpts.iter().any(|(_, body)| body.len() > ENTRY_BYTES_MAX) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "an excerpt exceeds the maximum log entry size"));
         }
-        let permit = self.room(excerpts.iter().map(|(_, body)| body.len()).sum()).await?;
+        let permit = self.reserve_capacity(excerpts.iter().map(|(_, body)| body.len()).sum()).await?;
         let (done, waiting) = oneshot::channel();
         // If the queue is closed, the sender is dropped and the wait below returns an error.
-        drop(self.push(OpKind::Excerpts { excerpts, done }, permit));
-        self.durable(waiting).await
+        drop(self.push(WriteOpKind::Excerpts { excerpts, done }, permit));
+        self.wait_until_durable(waiting).await
     }
 
     /// Returns true if a durable excerpt of this entry exists.
     #[must_use]
     pub fn has_excerpt(&self, index: u64) -> bool {
-        let key = Key { group: self.group.id, index, is_excerpt: true };
+        let key = RecordKey { group: self.group.id, index, is_excerpt: true };
         self.journal.as_ref().is_some_and(|journal| journal.index.lock().get(key).is_some())
     }
 
-    /// Returns the log index and size on disk of up to `most` archived entries, in ascending order starting at `from`.
+    /// Returns the log index and size on disk of up to `max` archived entries, in ascending order starting at `from`.
     #[must_use]
-    pub fn archived(&self, from: u64, most: usize) -> Vec<(u64, u64)> {
-        self.journal.as_ref().map_or_else(Vec::new, |journal| journal.index.lock().archived(self.group.id, from, most))
+    pub fn list_archived(&self, from: u64, max: usize) -> Vec<(u64, u64)> {
+        self.journal
+            .as_ref()
+            .map_or_else(Vec::new, |journal| journal.index.lock().list_archived(self.group.id, from, max))
     }
 
     /// Removes purged entries from the archive. This changes only memory, so after a restart they reappear unless their
     /// segment has been deleted.
-    pub fn release(&self, indexes: &[u64]) {
+    pub fn release_archived(&self, indexes: &[u64]) {
         if let Some(journal) = &self.journal {
             journal.index.lock().release(self.group.id, indexes);
         }

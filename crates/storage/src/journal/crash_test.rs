@@ -6,7 +6,7 @@
 use crate::{
     config::StoreConfig,
     directory::DataDirectory,
-    journal::{appender::Appender, record::Key, recovery},
+    journal::{appender::Appender, record::RecordKey, recovery},
     raft_types::{CommittedLeaderId, LogId, Vote},
 };
 use bytes::Bytes;
@@ -29,7 +29,8 @@ struct Disk {
 impl Disk {
     fn new(segment_bytes: u64) -> Disk {
         let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
-        let config = StoreConfig { segment_bytes, journal_slack_bytes: 2 * segment_bytes, ..StoreConfig::default() };
+        let config =
+            StoreConfig { segment_bytes, compaction_threshold_bytes: 2 * segment_bytes, ..StoreConfig::default() };
         Disk { directory: DataDirectory::open(folder.path()).unwrap(), config, folder }
     }
 
@@ -65,8 +66,8 @@ fn log_id(index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(1), index)
 }
 
-fn key(index: u64) -> Key {
-    Key { group: BUSY, index, is_excerpt: false }
+fn key(index: u64) -> RecordKey {
+    RecordKey { group: BUSY, index, is_excerpt: false }
 }
 
 fn body(index: u64, bytes: usize) -> Bytes {
@@ -74,12 +75,12 @@ fn body(index: u64, bytes: usize) -> Bytes {
 }
 
 fn append(appender: &mut Appender, index: u64, bytes: usize) -> usize {
-    appender.mark(BUSY).extent.append(index, log_id(index));
+    appender.metadata_mut(BUSY).extent.append(index, log_id(index));
     appender.commit(vec![(key(index), body(index, bytes))]).unwrap() as usize
 }
 
-fn read(appender: &Appender, key: Key) -> Option<Bytes> {
-    appender.contents.index.lock().get(key).map(|location| location.read(key).unwrap())
+fn read(appender: &Appender, key: RecordKey) -> Option<Bytes> {
+    appender.state.index.lock().get(key).map(|location| location.read(key).unwrap())
 }
 
 /// The file cut before a byte, and with that byte flipped.
@@ -95,7 +96,7 @@ fn a_last_write_with_any_byte_cut_or_flipped_is_dropped_whole_unless_it_was_ackn
     let mut appender = disk.open().unwrap();
     let start = append(&mut appender, 0, 20);
     let before = disk.files();
-    appender.mark(IDLE).vote = Some(Vote::new(3, 1));
+    appender.metadata_mut(IDLE).vote = Some(Vote::new(3, 1));
     let end = start + append(&mut appender, 1, 20);
     let after = disk.files();
     for file in (start..end).flat_map(|at| spoiled(&after[&segment(0)], at)) {
@@ -104,7 +105,7 @@ fn a_last_write_with_any_byte_cut_or_flipped_is_dropped_whole_unless_it_was_ackn
 
         let mut torn = disk.open_from(&with(&before, &segment(0), &file)).unwrap();
         assert_eq!([read(&torn, key(0)), read(&torn, key(1))], [Some(body(0, 20)), None]);
-        assert!(!torn.contents.marks.contains_key(&IDLE));
+        assert!(!torn.state.log_metadata.contains_key(&IDLE));
         append(&mut torn, 1, 5);
         assert_eq!(read(&disk.open().unwrap(), key(1)), Some(body(1, 5)));
     }
@@ -115,7 +116,7 @@ fn damage_to_a_full_segment_and_the_loss_of_any_file_are_refused_even_where_all_
     let disk = Disk::new(100);
     let mut appender = disk.open().unwrap();
     for index in 0..6 {
-        appender.mark(BUSY).extent.purge(log_id(index));
+        appender.metadata_mut(BUSY).extent.purge(log_id(index));
         append(&mut appender, index, 40);
     }
     let files = disk.files();
@@ -140,26 +141,27 @@ fn a_crash_at_any_step_of_compaction_loses_no_live_record_and_no_vote() {
     const LIVE: [u64; 6] = [0, 1, 2, 3, 8, 19];
     let disk = Disk::new(1 << 20);
     let mut appender = disk.open().unwrap();
-    let excerpt = Key { is_excerpt: true, ..key(4) };
-    appender.mark(IDLE).vote = Some(Vote::new(3, 1));
+    let excerpt = RecordKey { is_excerpt: true, ..key(4) };
+    appender.metadata_mut(IDLE).vote = Some(Vote::new(3, 1));
     appender.commit(vec![(excerpt, body(4, 10))]).unwrap();
     for index in 0..20 {
         append(&mut appender, index, BYTES);
     }
-    appender.mark(BUSY).extent.purge(log_id(18));
+    appender.metadata_mut(BUSY).extent.purge(log_id(18));
     appender.commit(Vec::new()).unwrap();
     let dead: Vec<u64> = (5..19).filter(|index| !LIVE.contains(index)).collect();
-    appender.contents.index.lock().release(BUSY, &dead);
+    appender.state.index.lock().release(BUSY, &dead);
 
     let mut crashes = Vec::new();
-    while appender.is_compacting() {
+    while appender.needs_compaction() {
         assert!(crashes.len() < 50, "compaction does not end");
         let before = disk.files();
         let written = appender.commit(Vec::new()).unwrap() as usize;
         let after = disk.files();
-        let (last, end) = appender.contents.ends.last_key_value().map(|(n, end)| (segment(*n), *end as usize)).unwrap();
+        let (last, end) =
+            appender.state.segment_ends.last_key_value().map(|(n, end)| (segment(*n), *end as usize)).unwrap();
         crashes.extend([written, written / 2, 0].map(|lost| with(&before, &last, &after[&last][..end - lost])));
-        appender.delete_retired().unwrap();
+        appender.delete_obsolete_segments().unwrap();
         crashes.extend([after, disk.files()]);
     }
     assert!(crashes.len() >= 25 && !disk.files().contains_key(&segment(2)));
@@ -168,7 +170,7 @@ fn a_crash_at_any_step_of_compaction_loses_no_live_record_and_no_vote() {
         let back = disk.open_from(files).unwrap_or_else(|error| panic!("step {step}: {error}"));
         assert!(LIVE.iter().all(|index| read(&back, key(*index)) == Some(body(*index, BYTES))), "step {step}");
         assert_eq!(read(&back, excerpt), Some(body(4, 10)), "step {step}");
-        assert_eq!(back.contents.marks[&IDLE].vote, Some(Vote::new(3, 1)), "step {step}");
-        assert_eq!(disk.files().keys().nth(1), Some(&segment(back.contents.first_segment)), "step {step}");
+        assert_eq!(back.state.log_metadata[&IDLE].vote, Some(Vote::new(3, 1)), "step {step}");
+        assert_eq!(disk.files().keys().nth(1), Some(&segment(back.state.first_segment)), "step {step}");
     }
 }

@@ -2,8 +2,8 @@
 //! commits.
 
 use crate::{
-    journal::{record::Key, segment::Location},
-    log::record::Mark,
+    journal::{record::RecordKey, segment::RecordLocation},
+    log::record::LogMetadata,
 };
 use rollcall_types::GroupId;
 use std::collections::BTreeMap;
@@ -11,16 +11,16 @@ use std::collections::BTreeMap;
 /// The live records of all groups.
 #[derive(Default)]
 pub(crate) struct Index {
-    groups: BTreeMap<GroupId, Records>,
+    groups: BTreeMap<GroupId, GroupRecords>,
     live: LiveBytes,
 }
 
 /// The live records of one group, by log index.
 #[derive(Default)]
-struct Records {
-    log: BTreeMap<u64, Location>,
+struct GroupRecords {
+    log: BTreeMap<u64, RecordLocation>,
     /// Purged entries, and excerpts.
-    archive: BTreeMap<u64, Location>,
+    archive: BTreeMap<u64, RecordLocation>,
     /// The index after the last purged entry.
     purged_end: u64,
 }
@@ -30,14 +30,14 @@ struct Records {
 struct LiveBytes(BTreeMap<u64, u64>);
 
 impl LiveBytes {
-    fn add(&mut self, location: &Location) {
-        *self.0.entry(location.segment.number).or_default() += location.bytes();
+    fn add(&mut self, location: &RecordLocation) {
+        *self.0.entry(location.segment.number).or_default() += location.disk_bytes();
     }
 
-    fn subtract(&mut self, dead: impl IntoIterator<Item = Location>) {
+    fn subtract(&mut self, dead: impl IntoIterator<Item = RecordLocation>) {
         for location in dead {
             let bytes = self.0.entry(location.segment.number).or_default();
-            *bytes -= location.bytes();
+            *bytes -= location.disk_bytes();
             if *bytes == 0 {
                 self.0.remove(&location.segment.number);
             }
@@ -47,14 +47,14 @@ impl LiveBytes {
 
 impl Index {
     /// Applies one durable write to the index.
-    pub(crate) fn commit(&mut self, values: Vec<(Key, Location)>, marks: &[(GroupId, Mark)]) {
+    pub(crate) fn commit(&mut self, values: Vec<(RecordKey, RecordLocation)>, marks: &[(GroupId, LogMetadata)]) {
         for (key, location) in values {
             let records = self.groups.entry(key.group).or_default();
             let target = if key.is_excerpt { &mut records.archive } else { &mut records.log };
             self.live.add(&location);
             self.live.subtract(target.insert(key.index, location));
         }
-        for (group, Mark { extent, .. }) in marks {
+        for (group, LogMetadata { extent, .. }) in marks {
             let records = self.groups.entry(*group).or_default();
             while let Some(truncated) = records.log.last_entry().filter(|last| *last.key() >= extent.end()) {
                 self.live.subtract([truncated.remove()]);
@@ -74,17 +74,17 @@ impl Index {
         }
     }
 
-    pub(crate) fn get(&self, key: Key) -> Option<&Location> {
+    pub(crate) fn get(&self, key: RecordKey) -> Option<&RecordLocation> {
         let records = self.groups.get(&key.group)?;
         let mut found = [&records.log, &records.archive].into_iter().filter_map(|part| part.get(&key.index));
         found.find(|location| location.is_excerpt == key.is_excerpt)
     }
 
-    /// Returns the log index and size of up to `most` archived entries, starting at `from`.
-    pub(crate) fn archived(&self, group: GroupId, from: u64, most: usize) -> Vec<(u64, u64)> {
+    /// Returns the log index and size of up to `max` archived entries, starting at `from`.
+    pub(crate) fn list_archived(&self, group: GroupId, from: u64, max: usize) -> Vec<(u64, u64)> {
         let Some(records) = self.groups.get(&group) else { return Vec::new() };
         let purged = records.archive.range(from.min(records.purged_end)..records.purged_end);
-        purged.take(most).map(|(index, location)| (*index, location.bytes())).collect()
+        purged.take(max).map(|(index, location)| (*index, location.disk_bytes())).collect()
     }
 
     pub(crate) fn release(&mut self, group: GroupId, indexes: &[u64]) {
@@ -108,16 +108,16 @@ impl Index {
         self.live.0.values().sum()
     }
 
-    pub(crate) fn is_live(&self, segment: u64) -> bool {
+    pub(crate) fn has_live_records(&self, segment: u64) -> bool {
         self.live.0.contains_key(&segment)
     }
 
     /// Returns the offset and key of each live record in a segment. Scans the entire index.
-    pub(crate) fn keys_in(&self, segment: u64) -> Vec<(u64, Key)> {
+    pub(crate) fn live_keys_in_segment(&self, segment: u64) -> Vec<(u64, RecordKey)> {
         let mut keys = Vec::new();
         for (&group, records) in &self.groups {
             let within = records.log.iter().chain(&records.archive).filter(|(_, at)| at.segment.number == segment);
-            keys.extend(within.map(|(&index, at)| (at.offset, Key { group, index, is_excerpt: at.is_excerpt })));
+            keys.extend(within.map(|(&index, at)| (at.offset, RecordKey { group, index, is_excerpt: at.is_excerpt })));
         }
         keys
     }

@@ -5,9 +5,9 @@
 //! Records count only once a [`Commit`] follows them, which makes one write atomic over all groups.
 
 use crate::{
-    envelope::{EnvelopeError, Place},
+    envelope::{ChecksumScope, EnvelopeError},
     header::DirectoryId,
-    log::record::{ENTRY_BYTES_MAX, EncodedEntry, Mark},
+    log::record::{ENTRY_BYTES_MAX, EncodedEntry, LogMetadata},
     raft_types::Entry,
 };
 use rollcall_types::GroupId;
@@ -23,15 +23,15 @@ pub(crate) const RECORD_BYTES_MAX: usize = ENTRY_BYTES_MAX + 64;
 const DOMAIN: &str = "rollcall journal";
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Head {
+pub(crate) enum RecordHeader {
     /// The record's body replaces any earlier value with this key.
-    Value(Key),
+    Value(RecordKey),
     Commit(Commit),
 }
 
 /// Identifies a log entry or its excerpt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Key {
+pub(crate) struct RecordKey {
     pub(crate) group: GroupId,
     pub(crate) index: u64,
     pub(crate) is_excerpt: bool,
@@ -45,12 +45,12 @@ pub(crate) struct Commit {
     /// Segments before this one contain no live records.
     pub(crate) first_segment: u64,
     /// The log metadata of the groups that this write changed.
-    pub(crate) marks: Vec<(GroupId, Mark)>,
+    pub(crate) marks: Vec<(GroupId, LogMetadata)>,
 }
 
 /// The position at which a record starts.
 #[derive(Clone, Copy)]
-pub(crate) struct Address {
+pub(crate) struct RecordAddress {
     pub(crate) directory: DirectoryId,
     pub(crate) segment: u64,
     pub(crate) offset: u64,
@@ -64,7 +64,7 @@ pub(crate) enum RecordError {
     Malformed(#[from] postcard::Error),
 }
 
-impl Address {
+impl RecordAddress {
     fn bytes(self) -> [u8; 32] {
         let mut bytes = [0; 32];
         bytes[..16].copy_from_slice(&self.directory.0);
@@ -75,19 +75,24 @@ impl Address {
 }
 
 /// Appends a record to `buffer`. Returns its length, excluding the length prefix.
-pub(crate) fn encode(buffer: &mut Vec<u8>, address: Address, head: &Head, body: &[u8]) -> io::Result<u32> {
+pub(crate) fn encode(
+    buffer: &mut Vec<u8>,
+    address: RecordAddress,
+    head: &RecordHeader,
+    body: &[u8],
+) -> io::Result<u32> {
     let head = postcard::to_allocvec(head).map_err(io::Error::other)?;
     let start = buffer.len();
     buffer.extend_from_slice(&[0; LENGTH_BYTES]);
-    Place { domain: DOMAIN, at: &address.bytes() }.seal_onto(buffer, &[&head, body]);
+    ChecksumScope { domain: DOMAIN, location: &address.bytes() }.seal_into(buffer, &[&head, body]);
     let length = u32::try_from(buffer.len() - start - LENGTH_BYTES).map_err(io::Error::other)?;
     buffer[start..start + LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
     Ok(length)
 }
 
 /// Decodes the header and body of a record. `sealed` excludes the length prefix.
-pub(crate) fn decode(address: Address, sealed: &[u8]) -> Result<(Head, &[u8]), RecordError> {
-    Ok(postcard::take_from_bytes(Place { domain: DOMAIN, at: &address.bytes() }.open(sealed)?)?)
+pub(crate) fn decode(address: RecordAddress, sealed: &[u8]) -> Result<(RecordHeader, &[u8]), RecordError> {
+    Ok(postcard::take_from_bytes(ChecksumScope { domain: DOMAIN, location: &address.bytes() }.unseal(sealed)?)?)
 }
 
 /// Encodes a log entry as a record body. Journal entries always consist of a single part.

@@ -10,9 +10,9 @@ use crate::{
     envelope::EnvelopeError,
     error::{CorruptLog, StoreError},
     journal::{
-        appender::{Appender, Contents},
-        record::{self, Head, Key, LENGTH_BYTES, RECORD_BYTES_MAX, RecordError},
-        segment::{Folder, Location, Segment},
+        appender::{Appender, JournalState},
+        record::{self, LENGTH_BYTES, RECORD_BYTES_MAX, RecordError, RecordHeader, RecordKey},
+        segment::{RecordLocation, Segment, SegmentDirectory},
     },
     log::witness::Witness,
     page_cache,
@@ -22,17 +22,17 @@ use std::{
     sync::Arc,
 };
 
-const READ_BYTES: usize = 1 << 20;
+const READ_BUFFER_BYTES: usize = 1 << 20;
 
 /// Returns true if the data directory contains the journal's directory or its witness.
 pub(crate) fn exists(directory: &DataDirectory) -> bool {
-    let folder = Folder::new(directory.path(), directory.id());
+    let folder = SegmentDirectory::new(directory.path(), directory.id());
     folder.path.exists() || folder.witness_path().exists()
 }
 
 /// Replays and verifies the journal, or creates it if it does not exist. Blocks on disk I/O.
 pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Appender, StoreError> {
-    let folder = Folder::new(directory.path(), directory.id());
+    let folder = SegmentDirectory::new(directory.path(), directory.id());
     let path = folder.path.clone();
     let io = |source: io::Error| StoreError::Io { path: path.clone(), source };
     let numbers = folder.list().map_err(io)?;
@@ -41,7 +41,7 @@ pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Ap
         None if numbers.is_empty() => Witness::create(&folder.witness_path(), directory.id())?,
         None => return Err(StoreError::Witness { path: folder.witness_path(), reason: "it is missing".to_owned() }),
     };
-    let mut contents = Contents::default();
+    let mut contents = JournalState::default();
     let mut last = None;
     for number in &numbers {
         let segment = folder.open(*number).map_err(io)?;
@@ -50,29 +50,34 @@ pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Ap
         if is_last {
             page_cache::evict(&segment.file).map_err(io)?;
         }
-        scan(&folder, &segment, is_last, &mut contents)?;
+        replay_segment(&folder, &segment, is_last, &mut contents)?;
         last = Some(segment);
     }
     let mut expected = contents.first_segment..numbers.last().copied().unwrap_or(0);
-    if let Some(lost) = expected.find(|number| !contents.ends.contains_key(number)) {
-        return Err(StoreError::Journal { path: folder.path_of(lost), reason: "the file is missing".to_owned() });
+    if let Some(lost) = expected.find(|number| !contents.segment_ends.contains_key(number)) {
+        return Err(StoreError::Journal { path: folder.segment_path(lost), reason: "the file is missing".to_owned() });
     }
     check_groups(&contents, &witness)?;
     let last = last.map_or_else(|| folder.create(0), Ok).map_err(io)?;
-    last.file.set_len(contents.ends.get(&last.number).copied().unwrap_or(0)).map_err(io)?;
+    last.file.set_len(contents.segment_ends.get(&last.number).copied().unwrap_or(0)).map_err(io)?;
     // If the previous process was killed, the segment's directory entry may not be durable yet.
     last.file.sync_data().and_then(|()| atomic_file::sync_directory(&path)).map_err(io)?;
     let mut appender = Appender::new(folder, witness, contents, last, config.clone());
-    appender.delete_retired().map_err(io)?;
+    appender.delete_obsolete_segments().map_err(io)?;
     Ok(appender)
 }
 
 /// Applies the complete commits of a segment to `contents`.
-fn scan(folder: &Folder, segment: &Arc<Segment>, is_last: bool, contents: &mut Contents) -> Result<(), StoreError> {
-    let io = |source: io::Error| StoreError::Io { path: folder.path_of(segment.number), source };
-    let damaged = |reason: String| StoreError::Journal { path: folder.path_of(segment.number), reason };
+fn replay_segment(
+    folder: &SegmentDirectory,
+    segment: &Arc<Segment>,
+    is_last: bool,
+    contents: &mut JournalState,
+) -> Result<(), StoreError> {
+    let io = |source: io::Error| StoreError::Io { path: folder.segment_path(segment.number), source };
+    let damaged = |reason: String| StoreError::Journal { path: folder.segment_path(segment.number), reason };
     let file_bytes = segment.file.metadata().map_err(io)?.len();
-    let mut reader = BufReader::with_capacity(READ_BYTES, &segment.file);
+    let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, &segment.file);
     let (mut offset, mut end) = (0, 0);
     let (mut sealed, mut values) = (Vec::new(), Vec::new());
     while offset + LENGTH_BYTES as u64 <= file_bytes {
@@ -86,11 +91,13 @@ fn scan(folder: &Folder, segment: &Arc<Segment>, is_last: bool, contents: &mut C
         sealed.resize(length as usize, 0);
         reader.read_exact(&mut sealed).map_err(io)?;
         match record::decode(segment.address(offset), &sealed) {
-            Ok((Head::Value(key), _)) => {
-                values
-                    .push((key, Location { segment: Arc::clone(segment), offset, length, is_excerpt: key.is_excerpt }));
+            Ok((RecordHeader::Value(key), _)) => {
+                values.push((
+                    key,
+                    RecordLocation { segment: Arc::clone(segment), offset, length, is_excerpt: key.is_excerpt },
+                ));
             }
-            Ok((Head::Commit(commit), _)) => {
+            Ok((RecordHeader::Commit(commit), _)) => {
                 if contents.sequence != 0 && commit.sequence != contents.sequence + 1 {
                     return Err(damaged(format!(
                         "unexpected sequence number: commit {} follows commit {}",
@@ -98,10 +105,10 @@ fn scan(folder: &Folder, segment: &Arc<Segment>, is_last: bool, contents: &mut C
                     )));
                 }
                 contents.index.lock().commit(std::mem::take(&mut values), &commit.marks);
-                contents.marks.extend(commit.marks);
+                contents.log_metadata.extend(commit.marks);
                 (contents.sequence, contents.first_segment, end) = (commit.sequence, commit.first_segment, next);
             }
-            Err(RecordError::Envelope(EnvelopeError::Short | EnvelopeError::Checksum)) => break,
+            Err(RecordError::Envelope(EnvelopeError::Truncated | EnvelopeError::ChecksumMismatch)) => break,
             Err(error) => return Err(damaged(format!("invalid record at byte {offset}: {error}"))),
         }
         offset = next;
@@ -109,22 +116,22 @@ fn scan(folder: &Folder, segment: &Arc<Segment>, is_last: bool, contents: &mut C
     if !is_last && (end == 0 || end != file_bytes) {
         return Err(damaged(format!("the record at byte {offset} is damaged or truncated")));
     }
-    contents.ends.insert(segment.number, end);
+    contents.segment_ends.insert(segment.number, end);
     Ok(())
 }
 
 /// Checks that each group has reached the revision recorded in the witness and that its log has no gaps.
-fn check_groups(contents: &Contents, witness: &Witness) -> Result<(), CorruptLog> {
+fn check_groups(contents: &JournalState, witness: &Witness) -> Result<(), CorruptLog> {
     for (&group, &witnessed) in witness.revisions() {
-        let revision = contents.marks.get(&group).map_or(0, |mark| mark.revision);
+        let revision = contents.log_metadata.get(&group).map_or(0, |mark| mark.revision);
         if revision < witnessed {
             let reason = format!("write {witnessed} was acknowledged, but the journal ends with write {revision}");
             return Err(CorruptLog { group, index: None, reason });
         }
     }
     let records = contents.index.lock();
-    for (&group, mark) in &contents.marks {
-        let is_missing = |&index: &u64| records.get(Key { group, index, is_excerpt: false }).is_none();
+    for (&group, mark) in &contents.log_metadata {
+        let is_missing = |&index: &u64| records.get(RecordKey { group, index, is_excerpt: false }).is_none();
         if let Some(index) = (mark.extent.first..mark.extent.end()).find(is_missing) {
             return Err(CorruptLog { group, index: Some(index), reason: "the entry is missing".to_owned() });
         }

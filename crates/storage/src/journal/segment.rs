@@ -4,7 +4,7 @@ use crate::{
     atomic_file,
     error::CorruptLog,
     header::DirectoryId,
-    journal::record::{self, Address, Head, Key, LENGTH_BYTES},
+    journal::record::{self, LENGTH_BYTES, RecordAddress, RecordHeader, RecordKey},
     raft_types::Entry,
 };
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use std::{
     sync::Arc,
 };
 
-pub(crate) struct Folder {
+pub(crate) struct SegmentDirectory {
     pub(crate) path: PathBuf,
     directory: DirectoryId,
 }
@@ -31,16 +31,16 @@ pub(crate) struct Segment {
 
 /// The position and size of the record that stores an entry or an excerpt.
 #[derive(Clone)]
-pub(crate) struct Location {
+pub(crate) struct RecordLocation {
     pub(crate) segment: Arc<Segment>,
     pub(crate) offset: u64,
     pub(crate) length: u32,
     pub(crate) is_excerpt: bool,
 }
 
-impl Folder {
-    pub(crate) fn new(data: &Path, directory: DirectoryId) -> Folder {
-        Folder { path: data.join("journal"), directory }
+impl SegmentDirectory {
+    pub(crate) fn new(data: &Path, directory: DirectoryId) -> SegmentDirectory {
+        SegmentDirectory { path: data.join("journal"), directory }
     }
 
     /// The witness is stored outside the segment directory, so that losing either of them is detected.
@@ -48,7 +48,7 @@ impl Folder {
         self.path.with_file_name("journal-witness")
     }
 
-    pub(crate) fn path_of(&self, number: u64) -> PathBuf {
+    pub(crate) fn segment_path(&self, number: u64) -> PathBuf {
         self.path.join(format!("segment-{number:012}"))
     }
 
@@ -68,56 +68,56 @@ impl Folder {
     }
 
     pub(crate) fn open(&self, number: u64) -> io::Result<Arc<Segment>> {
-        let file = OpenOptions::new().read(true).write(true).open(self.path_of(number))?;
+        let file = OpenOptions::new().read(true).write(true).open(self.segment_path(number))?;
         Ok(Arc::new(Segment { number, file, directory: self.directory }))
     }
 
     /// Durably creates an empty segment.
     pub(crate) fn create(&self, number: u64) -> io::Result<Arc<Segment>> {
         atomic_file::create_directory(&self.path)?;
-        File::create_new(self.path_of(number))?;
+        File::create_new(self.segment_path(number))?;
         atomic_file::sync_directory(&self.path)?;
         self.open(number)
     }
 
     /// Deletes a segment durably, so that it cannot reappear after a crash when its successor is already deleted.
     pub(crate) fn delete(&self, number: u64) -> io::Result<()> {
-        atomic_file::remove_if_there(&self.path_of(number))?;
+        atomic_file::remove_if_exists(&self.segment_path(number))?;
         atomic_file::sync_directory(&self.path)
     }
 }
 
 impl Segment {
-    pub(crate) fn address(&self, offset: u64) -> Address {
-        Address { directory: self.directory, segment: self.number, offset }
+    pub(crate) fn address(&self, offset: u64) -> RecordAddress {
+        RecordAddress { directory: self.directory, segment: self.number, offset }
     }
 }
 
-impl Location {
+impl RecordLocation {
     /// Returns the record's size on disk, including the length prefix.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(crate) fn disk_bytes(&self) -> u64 {
         u64::from(self.length) + LENGTH_BYTES as u64
     }
 
     /// Reads and verifies the record's body. Blocks on disk I/O.
-    pub(crate) fn read(&self, key: Key) -> Result<Bytes, CorruptLog> {
+    pub(crate) fn read(&self, key: RecordKey) -> Result<Bytes, CorruptLog> {
         let mut sealed = vec![0; self.length as usize];
         let read = self.segment.file.read_exact_at(&mut sealed, self.offset + LENGTH_BYTES as u64);
-        read.map_err(|error| self.damaged(key, &error))?;
+        read.map_err(|error| self.corruption_error(key, &error))?;
         let sealed = Bytes::from(sealed);
         match record::decode(self.segment.address(self.offset), &sealed) {
-            Ok((head, body)) if head == Head::Value(key) => Ok(sealed.slice_ref(body)),
-            Ok(_) => Err(self.damaged(key, &"the record has an unexpected key or type")),
-            Err(error) => Err(self.damaged(key, &error)),
+            Ok((head, body)) if head == RecordHeader::Value(key) => Ok(sealed.slice_ref(body)),
+            Ok(_) => Err(self.corruption_error(key, &"the record has an unexpected key or type")),
+            Err(error) => Err(self.corruption_error(key, &error)),
         }
     }
 
     /// Reads and decodes the log entry in the record. Blocks on disk I/O.
-    pub(crate) fn read_entry(&self, key: Key) -> Result<Entry, CorruptLog> {
-        postcard::from_bytes(&self.read(key)?).map_err(|error| self.damaged(key, &error))
+    pub(crate) fn read_entry(&self, key: RecordKey) -> Result<Entry, CorruptLog> {
+        postcard::from_bytes(&self.read(key)?).map_err(|error| self.corruption_error(key, &error))
     }
 
-    fn damaged(&self, key: Key, reason: &dyn Display) -> CorruptLog {
+    fn corruption_error(&self, key: RecordKey, reason: &dyn Display) -> CorruptLog {
         let reason = format!("byte {} of segment {} of the journal: {reason}", self.offset, self.segment.number);
         CorruptLog { group: key.group, index: Some(key.index), reason }
     }

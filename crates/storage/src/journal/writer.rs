@@ -3,10 +3,10 @@
 
 use crate::{
     error::CorruptLog,
-    journal::{appender::Appender, index::Index, record::Key},
+    journal::{appender::Appender, index::Index, record::RecordKey},
     log::{
-        queue::{Op, OpKind, Queue, UNAWAITED_DELAY, Waiting},
-        writer::Shared,
+        queue::{BACKGROUND_WRITE_DELAY, Queue, WriteOp, WriteOpKind, WriteWaiter},
+        writer::SharedState,
     },
     raft_types::Entry,
     writes_in_progress::WriterThread,
@@ -27,7 +27,7 @@ use std::{
 use tokio::task::yield_now;
 
 /// How often an idle writer checks whether released records allow compaction.
-const COMPACTION_LOOK_EVERY: Duration = Duration::from_secs(1);
+const COMPACTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// State shared between the writer thread and the logs of the inbox groups.
 pub(crate) struct Journal {
@@ -37,16 +37,16 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// Starts the writer. It runs until the queue is closed and empty, or the store fails.
-    pub(crate) fn start(appender: Appender, shared: &Arc<Shared>) -> io::Result<(Arc<Journal>, JoinHandle<()>)> {
-        let journal = Arc::new(Journal { queue: Queue::new(), index: Arc::clone(&appender.contents.index) });
+    pub(crate) fn start(appender: Appender, shared: &Arc<SharedState>) -> io::Result<(Arc<Journal>, JoinHandle<()>)> {
+        let journal = Arc::new(Journal { queue: Queue::new(), index: Arc::clone(&appender.state.index) });
         let writer = Writer { shared: Arc::clone(shared), journal: Arc::clone(&journal), appender, staged: Vec::new() };
         Ok((journal, thread::Builder::new().name("rollcall-journal".to_owned()).spawn(move || writer.run())?))
     }
 
     /// Queues a write, or returns it if the queue is closed. The writer is woken only after all ready tasks have run:
     /// appends for several groups arrive in one packet, and otherwise all but the first would wait for a second sync.
-    pub(crate) fn push(self: &Arc<Self>, op: Op) -> Result<(), Op> {
-        if self.queue.push_quietly(op)? {
+    pub(crate) fn push(self: &Arc<Self>, op: WriteOp) -> Result<(), WriteOp> {
+        if self.queue.push_without_waking(op)? {
             // `yield_now` makes tokio call the waker after the ready tasks have run, so the caller does not have to
             // wait for that.
             let _ = pin!(yield_now()).poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
@@ -59,7 +59,7 @@ impl Journal {
     pub(crate) fn read(&self, group: GroupId, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for index in range {
-            let key = Key { group, index, is_excerpt: false };
+            let key = RecordKey { group, index, is_excerpt: false };
             let missing = || CorruptLog { group, index: Some(index), reason: "the entry is missing".to_owned() };
             let location = self.index.lock().get(key).cloned().ok_or_else(missing)?;
             bytes += location.length as usize;
@@ -79,41 +79,47 @@ impl Wake for Journal {
 }
 
 struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     journal: Arc<Journal>,
     appender: Appender,
     /// Writes that have been dequeued but are not yet durable.
-    staged: Vec<Op>,
+    staged: Vec<WriteOp>,
 }
 
 impl Writer {
     fn run(mut self) {
-        match catch_unwind(AssertUnwindSafe(|| self.serve())) {
+        match catch_unwind(AssertUnwindSafe(|| self.write_loop())) {
             Ok(Ok(())) => {}
             Ok(Err(error)) => self.shared.health.fail(&error),
             Err(_) => self.shared.health.fail(&io::Error::other("the journal thread panicked")),
         }
-        self.shared.refuse_all(&self.journal.queue, self.staged.into_iter().filter_map(|op| Waiting::of(op.kind)));
+        self.shared.fail_pending_writes(
+            &self.journal.queue,
+            self.staged.into_iter().filter_map(|op| WriteWaiter::from_op(op.kind)),
+        );
     }
 
-    fn serve(&mut self) -> io::Result<()> {
+    fn write_loop(&mut self) -> io::Result<()> {
         let (shared, mut commit_due, mut witness_due) = (Arc::clone(&self.shared), None, None);
         loop {
-            let is_compacting = self.appender.is_compacting();
-            let look = Instant::now() + if is_compacting { Duration::ZERO } else { COMPACTION_LOOK_EVERY };
-            let taken = self.journal.queue.take([Some(look), commit_due, witness_due].into_iter().flatten().min());
+            let is_compacting = self.appender.needs_compaction();
+            let look = Instant::now() + if is_compacting { Duration::ZERO } else { COMPACTION_CHECK_INTERVAL };
+            let taken = self.journal.queue.pop_batch([Some(look), commit_due, witness_due].into_iter().flatten().min());
             let _write = shared.writes.start(WriterThread::Journal);
-            let is_awaited = taken.ops.iter().any(|op| op.kind.is_awaited());
+            let is_awaited = taken.ops.iter().any(|op| op.kind.has_waiter());
             self.staged.extend(taken.ops);
             self.shared.health.check()?;
             let now = Instant::now();
             let is_due = |due: &mut Option<Instant>, delay| taken.closed || now >= *due.get_or_insert(now + delay);
-            if is_awaited || is_compacting || (!self.staged.is_empty() && is_due(&mut commit_due, UNAWAITED_DELAY)) {
+            if is_awaited
+                || is_compacting
+                || (!self.staged.is_empty() && is_due(&mut commit_due, BACKGROUND_WRITE_DELAY))
+            {
                 self.commit()?;
-                self.appender.delete_retired()?;
+                self.appender.delete_obsolete_segments()?;
                 commit_due = None;
             }
-            if self.appender.witness.is_unsynced() && is_due(&mut witness_due, self.shared.config.witness_sync) {
+            if self.appender.witness.is_unsynced() && is_due(&mut witness_due, self.shared.config.witness_sync_delay) {
                 self.appender.sync_witness()?;
                 witness_due = None;
             }
@@ -136,19 +142,19 @@ impl Writer {
         metrics.commit_bytes.record(bytes as f64);
         self.shared.commits.fetch_add(1, Ordering::Relaxed);
         for op in self.staged.drain(..) {
-            if matches!(op.kind, OpKind::Erase { .. }) {
+            if matches!(op.kind, WriteOpKind::Erase { .. }) {
                 self.journal.index.lock().release_all(op.group.id);
             }
             let mut view = op.group.view();
             match &op.kind {
-                OpKind::Append { last, truncations, .. } if *truncations == view.truncations => {
-                    view.cache.durable(last.index + 1);
+                WriteOpKind::Append { last, truncations, .. } if *truncations == view.truncations => {
+                    view.cache.mark_durable(last.index + 1);
                 }
-                OpKind::Vote { vote, .. } => view.vote = Some(*vote),
+                WriteOpKind::Vote { vote, .. } => view.vote = Some(*vote),
                 _ => {}
             }
             drop(view);
-            if let Some(waiting) = Waiting::of(op.kind) {
+            if let Some(waiting) = WriteWaiter::from_op(op.kind) {
                 waiting.complete(Ok(()));
             }
         }
@@ -156,30 +162,31 @@ impl Writer {
     }
 
     /// Applies the staged writes to the log metadata and moves their records into the result.
-    fn take_values(&mut self) -> Vec<(Key, Bytes)> {
+    fn take_values(&mut self) -> Vec<(RecordKey, Bytes)> {
         let mut values = Vec::new();
         for op in &mut self.staged {
             let group = op.group.id;
-            let mark = self.appender.mark(group);
+            let mark = self.appender.metadata_mut(group);
             match &mut op.kind {
-                OpKind::Append { entries, last, .. } => {
+                WriteOpKind::Append { entries, last, .. } => {
                     if let Some(first) = entries.first() {
                         mark.extent.append(first.index, *last);
                     }
                     for entry in entries.drain(..) {
-                        let key = Key { group, index: entry.index, is_excerpt: false };
+                        let key = RecordKey { group, index: entry.index, is_excerpt: false };
                         values.extend(entry.parts.into_iter().map(|body| (key, body.into())));
                     }
                 }
-                OpKind::Excerpts { excerpts, .. } => {
-                    values
-                        .extend(excerpts.drain(..).map(|(index, body)| (Key { group, index, is_excerpt: true }, body)));
+                WriteOpKind::Excerpts { excerpts, .. } => {
+                    values.extend(
+                        excerpts.drain(..).map(|(index, body)| (RecordKey { group, index, is_excerpt: true }, body)),
+                    );
                 }
-                OpKind::Vote { vote, .. } => mark.vote = Some(*vote),
-                OpKind::Truncate { after, .. } => mark.extent.truncate_after(*after),
-                OpKind::Erase { .. } => mark.erase(),
-                OpKind::Purge { upto } => mark.extent.purge(*upto),
-                OpKind::Committed { committed } => mark.committed = *committed,
+                WriteOpKind::Vote { vote, .. } => mark.vote = Some(*vote),
+                WriteOpKind::Truncate { after, .. } => mark.extent.truncate_after(*after),
+                WriteOpKind::Erase { .. } => mark.erase(),
+                WriteOpKind::Purge { upto } => mark.extent.purge(*upto),
+                WriteOpKind::Committed { committed } => mark.committed = *committed,
             }
         }
         values

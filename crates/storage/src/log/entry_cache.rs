@@ -5,7 +5,7 @@ use std::{collections::VecDeque, ops::Range};
 
 /// Memory overhead per cached entry: its slot in the queue and one allocation. Most entries are small, so ignoring this
 /// would exceed the size limit several times over.
-const BESIDE_BYTES: usize = size_of::<(Entry, usize)>() + 48;
+const ENTRY_OVERHEAD_BYTES: usize = size_of::<(Entry, usize)>() + 48;
 
 /// Consecutive entries that end with the last entry of the log.
 #[derive(Default, Debug)]
@@ -27,7 +27,7 @@ impl EntryCache {
     }
 
     /// Returns the index of the first cached entry, or of the next entry if the cache is empty.
-    pub(crate) fn first(&self) -> u64 {
+    pub(crate) fn first_index(&self) -> u64 {
         self.first
     }
 
@@ -37,14 +37,14 @@ impl EntryCache {
             self.first = index;
         }
         self.entries.push_back((entry, bytes));
-        self.bytes += bytes + BESIDE_BYTES;
+        self.bytes += bytes + ENTRY_OVERHEAD_BYTES;
     }
 
     /// Removes the entries from index `end` onwards.
     pub(crate) fn truncate(&mut self, end: u64) {
         while self.first + self.entries.len() as u64 > end {
             match self.entries.pop_back() {
-                Some((_, bytes)) => self.bytes -= bytes + BESIDE_BYTES,
+                Some((_, bytes)) => self.bytes -= bytes + ENTRY_OVERHEAD_BYTES,
                 None => {
                     self.first = end;
                     break;
@@ -60,7 +60,7 @@ impl EntryCache {
         while self.first < start {
             match self.entries.pop_front() {
                 Some((_, bytes)) => {
-                    self.bytes -= bytes + BESIDE_BYTES;
+                    self.bytes -= bytes + ENTRY_OVERHEAD_BYTES;
                     self.first += 1;
                 }
                 None => self.first = start,
@@ -69,12 +69,12 @@ impl EntryCache {
     }
 
     /// Marks the entries below `end` as durable and evicts durable entries until the cache is within its limit.
-    pub(crate) fn durable(&mut self, end: u64) {
+    pub(crate) fn mark_durable(&mut self, end: u64) {
         self.durable_end = self.durable_end.max(end);
         while self.bytes > self.bytes_max && self.first < self.durable_end {
             match self.entries.pop_front() {
                 Some((_, bytes)) => {
-                    self.bytes -= bytes + BESIDE_BYTES;
+                    self.bytes -= bytes + ENTRY_OVERHEAD_BYTES;
                     self.first += 1;
                 }
                 None => break,
@@ -83,7 +83,7 @@ impl EntryCache {
     }
 
     /// Sets the end of the log after recovery has added the entries found on disk.
-    pub(crate) fn settle(&mut self, end: u64) {
+    pub(crate) fn finish_recovery(&mut self, end: u64) {
         if self.entries.is_empty() {
             self.first = end;
         }
@@ -117,7 +117,7 @@ mod tests {
     use openraft::entry::RaftEntry as _;
 
     fn cache(indexes: std::ops::Range<u64>) -> EntryCache {
-        let mut cache = EntryCache::new(3 * (10 + BESIDE_BYTES));
+        let mut cache = EntryCache::new(3 * (10 + ENTRY_OVERHEAD_BYTES));
         for index in indexes {
             let entry = Entry::new(LogId::new(CommittedLeaderId::new(1), index), EntryPayload::Blank);
             cache.push(index, entry, 10);
@@ -129,22 +129,22 @@ mod tests {
     fn only_durable_entries_leave_and_only_beyond_the_bound() {
         let mut cache = cache(1..9);
         assert_eq!(cache.indexes().len(), 8);
-        cache.durable(3);
-        assert_eq!((cache.first(), cache.indexes().len()), (3, 6));
-        cache.durable(9);
+        cache.mark_durable(3);
+        assert_eq!((cache.first_index(), cache.indexes().len()), (3, 6));
+        cache.mark_durable(9);
         assert_eq!(cache.indexes(), [6, 7, 8]);
     }
 
     #[test]
     fn what_replaces_truncated_entries_is_not_durable() {
         let mut cache = cache(1..5);
-        cache.durable(5);
+        cache.mark_durable(5);
         cache.truncate(3);
         for index in 3..9 {
             let entry = Entry::new(LogId::new(CommittedLeaderId::new(2), index), EntryPayload::Blank);
             cache.push(index, entry, 10);
         }
-        cache.durable(0);
+        cache.mark_durable(0);
         assert_eq!(cache.indexes(), [3, 4, 5, 6, 7, 8]);
     }
 
@@ -152,10 +152,10 @@ mod tests {
     fn purging_and_truncating_beyond_the_ends_leaves_an_empty_cache_in_the_right_place() {
         let mut purged = cache(1..5);
         purged.purge(20);
-        assert_eq!((purged.first(), purged.indexes().len()), (20, 0));
+        assert_eq!((purged.first_index(), purged.indexes().len()), (20, 0));
         let mut truncated = cache(3..5);
         truncated.truncate(1);
-        assert_eq!((truncated.first(), truncated.indexes().len()), (1, 0));
+        assert_eq!((truncated.first_index(), truncated.indexes().len()), (1, 0));
     }
 
     #[test]

@@ -119,8 +119,8 @@ async fn a_full_disk_and_an_exceeded_quota_allow_a_restart_and_other_errors_do_n
         let sync = Box::new(move || Err(errno.into()));
         let store = Store::open_with(&directory, StoreConfig::default(), Some(sync)).unwrap();
         let (mut log, _) = store.group(GroupId(1)).unwrap();
-        assert!(!store.has_room_again());
+        assert!(!store.has_free_space_again());
         assert!(append(&mut log, 0).await.is_err());
-        assert_eq!(store.has_room_again(), restarts, "{errno}");
+        assert_eq!(store.has_free_space_again(), restarts, "{errno}");
     }
 }

@@ -3,7 +3,7 @@
 use crate::{
     log::{
         entry_cache::EntryCache,
-        record::{Extent, Mark},
+        record::{LogExtent, LogMetadata},
     },
     raft_types::{LogId, Vote},
 };
@@ -15,20 +15,20 @@ use std::{
 };
 
 /// One Raft group's log state, shared by its handles and the writer thread.
-pub(crate) struct Group {
+pub(crate) struct GroupLog {
     pub(crate) id: GroupId,
     /// See [`LogStore::saved_term`](crate::LogStore::saved_term).
     saved_term: AtomicU64,
     /// `None` if the log is stored in the journal or the store is closed. Remaining handles must not keep a closed
     /// database open.
     tree: RwLock<Option<sled::Tree>>,
-    view: Mutex<View>,
-    written: Mutex<Written>,
+    view: Mutex<LogView>,
+    writer_state: Mutex<WriterState>,
 }
 
 /// The log as openraft sees it, including writes that are not yet durable.
-pub(crate) struct View {
-    pub(crate) extent: Extent,
+pub(crate) struct LogView {
+    pub(crate) extent: LogExtent,
     pub(crate) cache: EntryCache,
     /// The last durable vote.
     pub(crate) vote: Option<Vote>,
@@ -38,40 +38,46 @@ pub(crate) struct View {
 }
 
 /// The log state that only the writer thread uses.
-pub(crate) struct Written {
+pub(crate) struct WriterState {
     /// The log metadata that the next batch will store.
-    pub(crate) mark: Mark,
+    pub(crate) metadata: LogMetadata,
     /// The indexes of purged entries that may still be in the sled tree. This covers only purges that have been written
     /// to the tree: deleting entries earlier could leave a log without its first entries after a crash.
-    pub(crate) leftover: Option<Range<u64>>,
+    pub(crate) pending_deletion: Option<Range<u64>>,
 }
 
-impl Written {
+impl WriterState {
     /// Schedules the purged entries from `from` onwards for deletion. Call it after the purge has been written to the
     /// tree.
-    pub(crate) fn purge(&mut self, from: u64, extent: Extent) {
-        let from = self.leftover.as_ref().map_or(from, |leftover| leftover.start.min(from));
-        self.leftover = extent.purged.map(|purged| from..purged.index.saturating_add(1));
+    pub(crate) fn schedule_deletion(&mut self, from: u64, extent: LogExtent) {
+        let from = self.pending_deletion.as_ref().map_or(from, |leftover| leftover.start.min(from));
+        self.pending_deletion = extent.purged.map(|purged| from..purged.index.saturating_add(1));
     }
 }
 
-impl Group {
+impl GroupLog {
     /// Creates the state from the data found on disk. `leftover` is the range of purged entries that are still in the
     /// tree.
     pub(crate) fn new(
         id: GroupId,
         tree: Option<sled::Tree>,
-        mark: Mark,
-        leftover: Option<Range<u64>>,
+        metadata: LogMetadata,
+        pending_deletion: Option<Range<u64>>,
         cache: EntryCache,
     ) -> Self {
-        let view = View { extent: mark.extent, cache, vote: mark.vote, committed: mark.committed, truncations: 0 };
-        Group {
+        let view = LogView {
+            extent: metadata.extent,
+            cache,
+            vote: metadata.vote,
+            committed: metadata.committed,
+            truncations: 0,
+        };
+        GroupLog {
             id,
-            saved_term: AtomicU64::new(mark.vote.map_or(0, |vote| vote.leader_id.term)),
+            saved_term: AtomicU64::new(metadata.vote.map_or(0, |vote| vote.leader_id.term)),
             tree: RwLock::new(tree),
             view: Mutex::new(view),
-            written: Mutex::new(Written { mark, leftover }),
+            writer_state: Mutex::new(WriterState { metadata, pending_deletion }),
         }
     }
 
@@ -91,11 +97,11 @@ impl Group {
         self.tree.write().take()
     }
 
-    pub(crate) fn view(&self) -> parking_lot::MutexGuard<'_, View> {
+    pub(crate) fn view(&self) -> parking_lot::MutexGuard<'_, LogView> {
         self.view.lock()
     }
 
-    pub(crate) fn written(&self) -> parking_lot::MutexGuard<'_, Written> {
-        self.written.lock()
+    pub(crate) fn writer_state(&self) -> parking_lot::MutexGuard<'_, WriterState> {
+        self.writer_state.lock()
     }
 }

@@ -4,13 +4,13 @@
 //! lock, so the queue order is the log order. Reads use the entry cache and fall back to the disk.
 
 use crate::{
-    error::{CorruptLog, disk},
+    error::{CorruptLog, disk_error},
     journal::{self, writer::Journal},
     log::{
-        group::Group,
-        queue::{Op, OpKind, Queue},
+        group::GroupLog,
+        queue::{Queue, WriteOp, WriteOpKind},
         record::{self, EntryDecoder, entry_key, parse_entry_key},
-        writer::Shared,
+        writer::SharedState,
     },
     raft_types::{Entry, LogId, TypeConfig, Vote},
 };
@@ -39,8 +39,8 @@ const READ_ATTEMPTS: u32 = 8;
 /// Requires a tokio runtime, because uncached entries are read on its blocking threads.
 #[derive(Clone)]
 pub struct LogStore {
-    pub(crate) group: Arc<Group>,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) group: Arc<GroupLog>,
+    pub(crate) shared: Arc<SharedState>,
     /// Set for inbox groups. All other groups store their logs in sled.
     pub(crate) journal: Option<Arc<Journal>>,
 }
@@ -66,25 +66,25 @@ impl LogStore {
         self.journal.as_ref().map_or(&self.shared.queue, |journal| &journal.queue)
     }
 
-    pub(crate) async fn room(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
+    pub(crate) async fn reserve_capacity(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
         self.shared.health.check()?;
-        self.queue().room(bytes).await.ok_or_else(|| self.unavailable())
+        self.queue().reserve_capacity(bytes).await.ok_or_else(|| self.unavailable_error())
     }
 
-    fn unavailable(&self) -> io::Error {
+    fn unavailable_error(&self) -> io::Error {
         self.shared.health.check().err().unwrap_or_else(|| io::Error::other("the store is closed"))
     }
 
-    pub(crate) fn push(&self, kind: OpKind, permit: OwnedSemaphorePermit) -> Result<(), Op> {
-        let op = Op { group: Arc::clone(&self.group), kind, permit };
+    pub(crate) fn push(&self, kind: WriteOpKind, permit: OwnedSemaphorePermit) -> Result<(), WriteOp> {
+        let op = WriteOp { group: Arc::clone(&self.group), kind, permit };
         match &self.journal {
             Some(journal) => journal.push(op),
             None => self.shared.queue.push(op),
         }
     }
 
-    pub(crate) async fn durable(&self, waiting: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
-        waiting.await.unwrap_or_else(|_| Err(self.unavailable()))
+    pub(crate) async fn wait_until_durable(&self, waiting: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
+        waiting.await.unwrap_or_else(|_| Err(self.unavailable_error()))
     }
 
     /// Encodes and queues the entries. On an error, returns the callback to the caller.
@@ -99,30 +99,30 @@ impl LogStore {
         };
         let (next, truncations) = {
             let view = self.group.view();
-            (view.extent.next(), view.truncations)
+            (view.extent.next_append_position(), view.truncations)
         };
         let encoded = match self.encode(&entries, next) {
             Ok(encoded) => encoded,
             Err(error) => return Err((error, callback)),
         };
-        let permit = match self.room(encoded.iter().map(|entry| entry.bytes).sum()).await {
+        let permit = match self.reserve_capacity(encoded.iter().map(|entry| entry.bytes).sum()).await {
             Ok(permit) => permit,
             Err(error) => return Err((error, callback)),
         };
         let mut view = self.group.view();
-        if view.extent.next() != next || view.truncations != truncations {
+        if view.extent.next_append_position() != next || view.truncations != truncations {
             let error =
                 io::Error::new(io::ErrorKind::InvalidInput, "the log was modified by another writer during an append");
             return Err((error, callback));
         }
         let sizes: Vec<(u64, usize)> = encoded.iter().map(|entry| (entry.index, entry.bytes)).collect();
-        let kind = OpKind::Append { entries: encoded, last, truncations, done: callback };
+        let kind = WriteOpKind::Append { entries: encoded, last, truncations, done: callback };
         if let Err(refused) = self.push(kind, permit) {
             let callback = match refused.kind {
-                OpKind::Append { done, .. } => done,
+                WriteOpKind::Append { done, .. } => done,
                 _ => IOFlushed::noop(),
             };
-            return Err((self.unavailable(), callback));
+            return Err((self.unavailable_error(), callback));
         }
         for ((index, bytes), entry) in sizes.into_iter().zip(entries) {
             view.extent.append(index, entry.log_id);
@@ -181,19 +181,19 @@ impl LogStore {
                     return Ok(None);
                 }
                 let end = range.end.min(view.extent.end());
-                if at >= end || at >= view.cache.first() || (bytes_max.is_some() && !entries.is_empty()) {
+                if at >= end || at >= view.cache.first_index() || (bytes_max.is_some() && !entries.is_empty()) {
                     if bytes_max.is_none() || entries.is_empty() {
                         entries.extend(view.cache.read(at..end, bytes_max));
                     }
                     return Ok(Some(entries));
                 }
-                at..end.min(view.cache.first())
+                at..end.min(view.cache.first_index())
             };
             at = stored.end;
-            match self.read_stored(stored.clone(), bytes_max).await {
+            match self.read_from_disk(stored.clone(), bytes_max).await {
                 Ok(more) => entries.extend(more),
                 // A concurrent truncation or purge may have removed the missing entries.
-                Err(_) if self.changed_under(&stored, truncations) => return Ok(None),
+                Err(_) if self.changed_during_read(&stored, truncations) => return Ok(None),
                 Err(error) => {
                     let is_open = self.journal.is_some() || self.group.tree().is_some();
                     if error.kind() != io::ErrorKind::Interrupted && is_open {
@@ -205,22 +205,22 @@ impl LogStore {
         }
     }
 
-    fn changed_under(&self, stored: &Range<u64>, truncations: u64) -> bool {
+    fn changed_during_read(&self, stored: &Range<u64>, truncations: u64) -> bool {
         let view = self.group.view();
         view.truncations != truncations || view.extent.first > stored.start
     }
 
-    async fn read_stored(&self, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
+    async fn read_from_disk(&self, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Vec<Entry>> {
         let group = self.group.id;
         let reading = match (self.journal.clone(), self.group.tree()) {
             (Some(journal), _) => tokio::task::spawn_blocking(move || journal.read(group, range, bytes_max)),
             (None, Some(tree)) => tokio::task::spawn_blocking(move || read_tree(group, &tree, range, bytes_max)),
-            (None, None) => return Err(self.unavailable()),
+            (None, None) => return Err(self.unavailable_error()),
         };
         reading.await.map_err(|error| match error.is_cancelled() {
             // The runtime is shutting down, which is not a disk failure.
             true => io::Error::new(io::ErrorKind::Interrupted, error),
-            false => disk("reading the database", &error),
+            false => disk_error("reading the database", &error),
         })?
     }
 }
@@ -232,12 +232,12 @@ fn read_tree(group: GroupId, tree: &sled::Tree, range: Range<u64>, bytes_max: Op
     let mut expected = range.start;
     let mut bytes = 0;
     for item in tree.range(entry_key(range.start, 0)..entry_key(range.end, 0)) {
-        let (key, value) = item.map_err(|error| disk("reading the database", &error))?;
+        let (key, value) = item.map_err(|error| disk_error("reading the database", &error))?;
         let Some((index, part)) = parse_entry_key(&key) else { continue };
         if index != expected {
             break;
         }
-        if let Some(stored) = decoder.take(index, part, &value)? {
+        if let Some(stored) = decoder.push_part(index, part, &value)? {
             bytes += stored.bytes;
             if bytes_max.is_some_and(|max| bytes > max) && !entries.is_empty() {
                 return Ok(entries);
@@ -297,17 +297,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         // This must happen before the vote is queued; see `saved_term`.
         self.group.raise_saved_term(vote.leader_id.term);
-        let permit = self.room(0).await?;
+        let permit = self.reserve_capacity(0).await?;
         let (done, waiting) = oneshot::channel();
         // If the queue is closed, the sender is dropped and the wait below returns an error.
-        drop(self.push(OpKind::Vote { vote: *vote, done }, permit));
-        self.durable(waiting).await
+        drop(self.push(WriteOpKind::Vote { vote: *vote, done }, permit));
+        self.wait_until_durable(waiting).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        let permit = self.room(0).await?;
+        let permit = self.reserve_capacity(0).await?;
         let mut view = self.group.view();
-        self.push(OpKind::Committed { committed }, permit).map_err(|_| self.unavailable())?;
+        self.push(WriteOpKind::Committed { committed }, permit).map_err(|_| self.unavailable_error())?;
         view.committed = committed;
         Ok(())
     }
@@ -333,24 +333,24 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, after: Option<LogId>) -> io::Result<()> {
-        let permit = self.room(0).await?;
+        let permit = self.reserve_capacity(0).await?;
         let (done, waiting) = oneshot::channel();
         {
             let mut view = self.group.view();
-            if self.push(OpKind::Truncate { after, done }, permit).is_ok() {
+            if self.push(WriteOpKind::Truncate { after, done }, permit).is_ok() {
                 view.extent.truncate_after(after);
                 let end = view.extent.end();
                 view.cache.truncate(end);
                 view.truncations += 1;
             }
         }
-        self.durable(waiting).await
+        self.wait_until_durable(waiting).await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let permit = self.room(0).await?;
+        let permit = self.reserve_capacity(0).await?;
         let mut view = self.group.view();
-        self.push(OpKind::Purge { upto }, permit).map_err(|_| self.unavailable())?;
+        self.push(WriteOpKind::Purge { upto }, permit).map_err(|_| self.unavailable_error())?;
         view.extent.purge(upto);
         let first = view.extent.first;
         view.cache.purge(first);

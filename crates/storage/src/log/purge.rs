@@ -6,9 +6,9 @@
 //! usage bounded.
 
 use crate::{
-    error::disk,
+    error::disk_error,
     log::{
-        group::Group,
+        group::GroupLog,
         record::{entry_key, parse_entry_key},
     },
 };
@@ -24,13 +24,13 @@ const VALUES_PER_ENTRY: u64 = 2;
 #[derive(Default)]
 pub(crate) struct Purger {
     /// A round-robin queue that contains each group at most once.
-    groups: VecDeque<Arc<Group>>,
+    groups: VecDeque<Arc<GroupLog>>,
     credit: u64,
 }
 
 impl Purger {
     /// Registers a group that has purged entries to delete.
-    pub(crate) fn add(&mut self, group: &Arc<Group>) {
+    pub(crate) fn add(&mut self, group: &Arc<GroupLog>) {
         if !self.groups.iter().any(|known| Arc::ptr_eq(known, group)) {
             self.groups.push_back(Arc::clone(group));
         }
@@ -41,13 +41,13 @@ impl Purger {
     }
 
     /// Increases the deletion budget in proportion to the number of entries written.
-    pub(crate) fn pay(&mut self, entries: u64) {
+    pub(crate) fn add_credit(&mut self, entries: u64) {
         self.credit += entries * VALUES_PER_ENTRY;
     }
 
     /// Runs one step if the store is idle, otherwise as many as the budget allows. Returns the number of deleted
     /// values.
-    pub(crate) fn work(&mut self, idle: bool) -> io::Result<u64> {
+    pub(crate) fn run_steps(&mut self, idle: bool) -> io::Result<u64> {
         let mut deleted = 0;
         let step = PURGE_STEP as u64;
         if idle && self.credit < step {
@@ -68,22 +68,22 @@ impl Purger {
 
     fn step(&mut self) -> io::Result<u64> {
         let Some(group) = self.groups.pop_front() else { return Ok(0) };
-        let Some(leftover) = group.written().leftover.clone() else { return Ok(0) };
+        let Some(leftover) = group.writer_state().pending_deletion.clone() else { return Ok(0) };
         let tree = group.tree().ok_or_else(|| io::Error::other("the store is closed"))?;
         let mut removed = 0;
         let mut next = None;
         for key in tree.range(entry_key(leftover.start, 0)..entry_key(leftover.end, 0)).keys() {
-            let key = key.map_err(|error| disk("reading the database", &error))?;
+            let key = key.map_err(|error| disk_error("reading the database", &error))?;
             if removed == PURGE_STEP {
                 next = parse_entry_key(&key).map(|(index, _)| index);
                 break;
             }
             // Keys are deleted individually: it does not matter which ones survive a crash, and an atomic batch costs
             // more.
-            tree.remove(&key).map_err(|error| disk("deleting purged entries", &error))?;
+            tree.remove(&key).map_err(|error| disk_error("deleting purged entries", &error))?;
             removed += 1;
         }
-        group.written().leftover = next.map(|next| next..leftover.end);
+        group.writer_state().pending_deletion = next.map(|next| next..leftover.end);
         if next.is_some() {
             self.groups.push_back(group);
         }

@@ -1,7 +1,7 @@
 //! The bounded queue between the groups' handles and the writer thread.
 
 use crate::{
-    log::{group::Group, record::EncodedEntry},
+    log::{group::GroupLog, record::EncodedEntry},
     raft_types::{LogId, TypeConfig, Vote},
 };
 use bytes::Bytes;
@@ -27,16 +27,16 @@ pub(crate) const COMMIT_UNITS_MAX: u32 = 8_192;
 
 /// How long a commit index update or a purge may wait to share a group commit with other writes before it gets its own.
 /// It may first spend the same time in the queue.
-pub(crate) const UNAWAITED_DELAY: Duration = Duration::from_millis(50);
+pub(crate) const BACKGROUND_WRITE_DELAY: Duration = Duration::from_millis(50);
 
 /// One write to a group's log. A group's writes are applied in the order in which they were queued.
-pub(crate) struct Op {
-    pub(crate) group: Arc<Group>,
-    pub(crate) kind: OpKind,
+pub(crate) struct WriteOp {
+    pub(crate) group: Arc<GroupLog>,
+    pub(crate) kind: WriteOpKind,
     pub(crate) permit: OwnedSemaphorePermit,
 }
 
-pub(crate) enum OpKind {
+pub(crate) enum WriteOpKind {
     /// Appends consecutive entries at the end of the log.
     Append {
         entries: Vec<EncodedEntry>,
@@ -47,20 +47,20 @@ pub(crate) enum OpKind {
     },
     Vote {
         vote: Vote,
-        done: Done,
+        done: CompletionSender,
     },
     Truncate {
         after: Option<LogId>,
-        done: Done,
+        done: CompletionSender,
     },
     /// Stores excerpts. Only the journal supports this.
     Excerpts {
         excerpts: Vec<(u64, Bytes)>,
-        done: Done,
+        done: CompletionSender,
     },
     /// Erases the log but keeps the vote.
     Erase {
-        done: Done,
+        done: CompletionSender,
     },
     Purge {
         upto: LogId,
@@ -71,38 +71,38 @@ pub(crate) enum OpKind {
 }
 
 /// Sends the result of a write to the waiting caller.
-pub(crate) type Done = oneshot::Sender<io::Result<()>>;
+pub(crate) type CompletionSender = oneshot::Sender<io::Result<()>>;
 
-impl OpKind {
+impl WriteOpKind {
     /// Returns true if a caller waits for this write to become durable.
-    pub(crate) fn is_awaited(&self) -> bool {
-        !matches!(self, OpKind::Purge { .. } | OpKind::Committed { .. })
+    pub(crate) fn has_waiter(&self) -> bool {
+        !matches!(self, WriteOpKind::Purge { .. } | WriteOpKind::Committed { .. })
     }
 }
 
 /// A caller that waits for a write to become durable.
-pub(crate) enum Waiting {
+pub(crate) enum WriteWaiter {
     Append(IOFlushed<TypeConfig>),
-    Other(Done),
+    Other(CompletionSender),
 }
 
-impl Waiting {
-    pub(crate) fn of(kind: OpKind) -> Option<Waiting> {
+impl WriteWaiter {
+    pub(crate) fn from_op(kind: WriteOpKind) -> Option<WriteWaiter> {
         match kind {
-            OpKind::Append { done, .. } => Some(Waiting::Append(done)),
-            OpKind::Vote { done, .. }
-            | OpKind::Truncate { done, .. }
-            | OpKind::Excerpts { done, .. }
-            | OpKind::Erase { done } => Some(Waiting::Other(done)),
-            OpKind::Purge { .. } | OpKind::Committed { .. } => None,
+            WriteOpKind::Append { done, .. } => Some(WriteWaiter::Append(done)),
+            WriteOpKind::Vote { done, .. }
+            | WriteOpKind::Truncate { done, .. }
+            | WriteOpKind::Excerpts { done, .. }
+            | WriteOpKind::Erase { done } => Some(WriteWaiter::Other(done)),
+            WriteOpKind::Purge { .. } | WriteOpKind::Committed { .. } => None,
         }
     }
 
     pub(crate) fn complete(self, result: io::Result<()>) {
         match self {
-            Waiting::Append(done) => done.io_completed(result),
+            WriteWaiter::Append(done) => done.io_completed(result),
             // The send fails only if the caller has stopped waiting.
-            Waiting::Other(done) => drop(done.send(result)),
+            WriteWaiter::Other(done) => drop(done.send(result)),
         }
     }
 }
@@ -111,18 +111,18 @@ impl Waiting {
 pub(crate) struct Queue {
     units: Arc<Semaphore>,
     state: Mutex<State>,
-    filled: Condvar,
+    not_empty: Condvar,
 }
 
 struct State {
-    ops: VecDeque<Op>,
+    ops: VecDeque<WriteOp>,
     closed: bool,
     /// True while the writer is in a short timed wait. Only a write with a waiting caller wakes it early.
-    is_dozing: bool,
+    is_in_short_wait: bool,
 }
 
-pub(crate) struct Taken {
-    pub(crate) ops: Vec<Op>,
+pub(crate) struct DequeuedBatch {
+    pub(crate) ops: Vec<WriteOp>,
     /// True if the queue is closed and this is the last batch.
     pub(crate) closed: bool,
 }
@@ -131,57 +131,57 @@ impl Queue {
     pub(crate) fn new() -> Self {
         Queue {
             units: Arc::new(Semaphore::new(QUEUE_UNITS as usize)),
-            state: Mutex::new(State { ops: VecDeque::new(), closed: false, is_dozing: false }),
-            filled: Condvar::new(),
+            state: Mutex::new(State { ops: VecDeque::new(), closed: false, is_in_short_wait: false }),
+            not_empty: Condvar::new(),
         }
     }
 
     /// Waits until the queue has capacity for `bytes` of records. Returns `None` if the queue is closed.
-    pub(crate) async fn room(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn reserve_capacity(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(QUEUE_UNITS).clamp(1, QUEUE_UNITS);
         Arc::clone(&self.units).acquire_many_owned(units).await.ok()
     }
 
     /// Queues a write, or returns it if the queue is closed.
-    pub(crate) fn push(&self, op: Op) -> Result<(), Op> {
-        if self.push_quietly(op)? {
+    pub(crate) fn push(&self, op: WriteOp) -> Result<(), WriteOp> {
+        if self.push_without_waking(op)? {
             self.wake_writer();
         }
         Ok(())
     }
 
     /// Queues a write like [`Self::push`]. Returns true if the caller must wake the writer.
-    pub(crate) fn push_quietly(&self, op: Op) -> Result<bool, Op> {
+    pub(crate) fn push_without_waking(&self, op: WriteOp) -> Result<bool, WriteOp> {
         let mut state = self.state.lock();
         if state.closed {
             return Err(op);
         }
-        let wakes = op.kind.is_awaited() || !state.is_dozing;
+        let wakes = op.kind.has_waiter() || !state.is_in_short_wait;
         state.ops.push_back(op);
         Ok(wakes)
     }
 
     pub(crate) fn wake_writer(&self) {
-        self.filled.notify_one();
+        self.not_empty.notify_one();
     }
 
     /// Dequeues writes up to [`COMMIT_UNITS_MAX`]. If the queue is empty, blocks until `deadline`, or indefinitely if
     /// there is none.
-    pub(crate) fn take(&self, deadline: Option<Instant>) -> Taken {
+    pub(crate) fn pop_batch(&self, deadline: Option<Instant>) -> DequeuedBatch {
         let mut state = self.state.lock();
         // Each append is followed by a commit index update. Under load, this short wait batches the update with the
         // next append.
         if state.ops.is_empty() && !state.closed {
-            let soon = Instant::now() + UNAWAITED_DELAY;
-            state.is_dozing = true;
-            self.filled.wait_until(&mut state, deadline.map_or(soon, |deadline| deadline.min(soon)));
-            state.is_dozing = false;
+            let soon = Instant::now() + BACKGROUND_WRITE_DELAY;
+            state.is_in_short_wait = true;
+            self.not_empty.wait_until(&mut state, deadline.map_or(soon, |deadline| deadline.min(soon)));
+            state.is_in_short_wait = false;
         }
         while state.ops.is_empty() && !state.closed {
             match deadline {
-                None => self.filled.wait(&mut state),
+                None => self.not_empty.wait(&mut state),
                 Some(deadline) => {
-                    if self.filled.wait_until(&mut state, deadline).timed_out() {
+                    if self.not_empty.wait_until(&mut state, deadline).timed_out() {
                         break;
                     }
                 }
@@ -196,13 +196,13 @@ impl Queue {
             }
             ops.extend(state.ops.pop_front());
         }
-        Taken { closed: state.closed && state.ops.is_empty(), ops }
+        DequeuedBatch { closed: state.closed && state.ops.is_empty(), ops }
     }
 
     /// Rejects all further writes. Writes that are already queued can still be dequeued.
     pub(crate) fn close(&self) {
         self.units.close();
         self.state.lock().closed = true;
-        self.filled.notify_all();
+        self.not_empty.notify_all();
     }
 }

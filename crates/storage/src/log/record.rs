@@ -5,7 +5,7 @@
 //! group and, for an entry, the index and part.
 
 use crate::{
-    envelope::{EnvelopeError, Place},
+    envelope::{ChecksumScope, EnvelopeError},
     error::CorruptLog,
     raft_types::{Entry, LogId, Vote},
 };
@@ -20,7 +20,7 @@ pub(crate) const PART_BYTES_MAX: usize = 4096;
 /// The maximum size of an encoded log entry. Larger entries are rejected before anything is written.
 pub const ENTRY_BYTES_MAX: usize = 64 << 20;
 
-pub(crate) const MARK_KEY: [u8; 1] = [1];
+pub(crate) const METADATA_KEY: [u8; 1] = [1];
 
 /// The sled key of one part of a log entry.
 pub(crate) type EntryKey = [u8; 11];
@@ -104,9 +104,9 @@ impl EntryDecoder {
     }
 
     /// Adds the next part. Returns the entry once its last part has been added.
-    pub(crate) fn take(&mut self, index: u64, part: u16, value: &[u8]) -> Result<Option<StoredEntry>, CorruptLog> {
+    pub(crate) fn push_part(&mut self, index: u64, part: u16, value: &[u8]) -> Result<Option<StoredEntry>, CorruptLog> {
         let damaged = |reason: String| CorruptLog { group: self.group, index: Some(index), reason };
-        let content = open_entry(self.group, index, part, value).map_err(|error| damaged(error.to_string()))?;
+        let content = unseal_entry(self.group, index, part, value).map_err(|error| damaged(error.to_string()))?;
         let Some((&count, chunk)) = content.split_first_chunk::<2>() else {
             return Err(damaged("a part of the entry is too short".to_owned()));
         };
@@ -133,12 +133,12 @@ impl EntryDecoder {
         Ok(Some(stored))
     }
 
-    pub(crate) fn is_within_an_entry(&self) -> bool {
+    pub(crate) fn has_partial_entry(&self) -> bool {
         self.next_part > 0
     }
 }
 
-fn entry_place(group: GroupId, index: u64, part: u16) -> [u8; 14] {
+fn entry_location(group: GroupId, index: u64, part: u16) -> [u8; 14] {
     let mut place = [0; 14];
     place[..4].copy_from_slice(&group.0.to_be_bytes());
     place[4..12].copy_from_slice(&index.to_be_bytes());
@@ -147,16 +147,16 @@ fn entry_place(group: GroupId, index: u64, part: u16) -> [u8; 14] {
 }
 
 fn seal_entry(group: GroupId, index: u64, part: u16, content: &[u8]) -> Vec<u8> {
-    Place { domain: "rollcall entry", at: &entry_place(group, index, part) }.seal(content)
+    ChecksumScope { domain: "rollcall entry", location: &entry_location(group, index, part) }.seal(content)
 }
 
-fn open_entry(group: GroupId, index: u64, part: u16, value: &[u8]) -> Result<&[u8], EnvelopeError> {
-    Place { domain: "rollcall entry", at: &entry_place(group, index, part) }.open(value)
+fn unseal_entry(group: GroupId, index: u64, part: u16, value: &[u8]) -> Result<&[u8], EnvelopeError> {
+    ChecksumScope { domain: "rollcall entry", location: &entry_location(group, index, part) }.unseal(value)
 }
 
 /// The range of entries in a log, and the position up to which it has been purged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Extent {
+pub(crate) struct LogExtent {
     /// The index of the first entry. Meaningless if the log is empty.
     pub(crate) first: u64,
     /// The id of the last entry, or of the last purged entry if the log is empty.
@@ -165,7 +165,7 @@ pub(crate) struct Extent {
     pub(crate) purged: Option<LogId>,
 }
 
-impl Extent {
+impl LogExtent {
     /// Returns the index after the last entry.
     pub(crate) fn end(&self) -> u64 {
         self.last.map_or(0, |last| last.index + 1)
@@ -173,7 +173,7 @@ impl Extent {
 
     /// Returns the index of the next entry and the term of the last one. Returns `None` if the log may start at any
     /// index.
-    pub(crate) fn next(&self) -> Option<(u64, u64)> {
+    pub(crate) fn next_append_position(&self) -> Option<(u64, u64)> {
         self.last.map(|last| (last.index + 1, last.leader_id.term))
     }
 
@@ -209,29 +209,29 @@ impl Extent {
 
 /// All stored state of a group's log except its entries. It is written atomically with every batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub(crate) struct LogMetadata {
     /// Increases by one with each batch of the group. The witness records the last acknowledged revision.
     pub(crate) revision: u64,
-    pub(crate) extent: Extent,
+    pub(crate) extent: LogExtent,
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
 }
 
-impl Mark {
+impl LogMetadata {
     /// Resets the log but keeps the vote, and the revision because the witness has recorded it.
     pub(crate) fn erase(&mut self) {
-        (self.extent, self.committed) = (Extent::default(), None);
+        (self.extent, self.committed) = (LogExtent::default(), None);
     }
 
     pub(crate) fn encode(&self, group: GroupId) -> Result<Vec<u8>, String> {
         let body = postcard::to_allocvec(self).map_err(|error| error.to_string())?;
-        Ok(Place { domain: "rollcall mark", at: &group.0.to_be_bytes() }.seal(&body))
+        Ok(ChecksumScope { domain: "rollcall mark", location: &group.0.to_be_bytes() }.seal(&body))
     }
 
-    pub(crate) fn decode(group: GroupId, value: &[u8]) -> Result<Mark, CorruptLog> {
+    pub(crate) fn decode(group: GroupId, value: &[u8]) -> Result<LogMetadata, CorruptLog> {
         let damaged = |reason: String| CorruptLog { group, index: None, reason };
-        let body = Place { domain: "rollcall mark", at: &group.0.to_be_bytes() }
-            .open(value)
+        let body = ChecksumScope { domain: "rollcall mark", location: &group.0.to_be_bytes() }
+            .unseal(value)
             .map_err(|error| damaged(format!("invalid log metadata: {error}")))?;
         postcard::from_bytes(body).map_err(|error| damaged(format!("the log metadata cannot be decoded: {error}")))
     }
@@ -257,7 +257,7 @@ mod tests {
         let mut decoder = EntryDecoder::new(GROUP);
         let mut last = None;
         for (part, value) in (0..).zip(&encoded.parts) {
-            last = decoder.take(encoded.index, part, value)?;
+            last = decoder.push_part(encoded.index, part, value)?;
         }
         Ok(last)
     }
@@ -287,30 +287,30 @@ mod tests {
         let stored = [1, 0xd5, 0xfa, 0x42, 0xc4, 0, 1, 1, 1, 2, 9, 1, 2, 7, 8];
         let encoded = encode_entry(GROUP, Some(1), &entry).unwrap();
         assert_eq!(encoded.parts, [stored]);
-        let mark = Mark {
+        let mark = LogMetadata {
             revision: 300,
-            extent: Extent { first: 4, last: Some(log_id(2, 9)), purged: Some(log_id(1, 3)) },
+            extent: LogExtent { first: 4, last: Some(log_id(2, 9)), purged: Some(log_id(1, 3)) },
             vote: Some(Vote::new_committed(2, 5)),
             committed: Some(log_id(2, 8)),
         };
         let stored = [1, 0x20, 0xe7, 0xd8, 0x36, 0xac, 2, 4, 1, 2, 9, 1, 1, 3, 1, 2, 1, 5, 1, 1, 2, 8];
         assert_eq!(mark.encode(GROUP).unwrap(), stored);
-        assert_eq!(Mark::decode(GROUP, &stored), Ok(mark));
+        assert_eq!(LogMetadata::decode(GROUP, &stored), Ok(mark));
     }
 
     #[test]
     fn keys_sort_as_the_log_does() {
-        assert!(MARK_KEY.as_slice() < entry_key(0, 0).as_slice());
+        assert!(METADATA_KEY.as_slice() < entry_key(0, 0).as_slice());
         assert!(entry_key(1, u16::MAX) < entry_key(2, 0));
         assert!(entry_key(255, 0) < entry_key(256, 0));
         assert_eq!(parse_entry_key(&entry_key(258, 3)), Some((258, 3)));
-        assert_eq!(parse_entry_key(&MARK_KEY), None);
+        assert_eq!(parse_entry_key(&METADATA_KEY), None);
     }
 
     #[test]
     fn an_extent_follows_append_truncate_and_purge() {
-        let mut extent = Extent::default();
-        assert_eq!(extent.next(), None);
+        let mut extent = LogExtent::default();
+        assert_eq!(extent.next_append_position(), None);
         extent.append(2, log_id(1, 5));
         assert_eq!((extent.first, extent.end()), (2, 6));
         extent.truncate_after(Some(log_id(1, 9)));
@@ -328,6 +328,6 @@ mod tests {
         extent.purge(log_id(4, 10));
         assert_eq!(extent.purged, Some(log_id(4, 20)));
         extent.append(21, log_id(5, 21));
-        assert_eq!((extent.first, extent.next()), (21, Some((22, 5))));
+        assert_eq!((extent.first, extent.next_append_position()), (21, Some((22, 5))));
     }
 }

@@ -12,8 +12,8 @@ use crate::{
     error::{CorruptLog, StoreError},
     log::{
         entry_cache::EntryCache,
-        group::Group,
-        record::{EntryDecoder, MARK_KEY, Mark, StoredEntry, parse_entry_key},
+        group::GroupLog,
+        record::{EntryDecoder, LogMetadata, METADATA_KEY, StoredEntry, parse_entry_key},
     },
     raft_types::LogId,
 };
@@ -27,11 +27,11 @@ pub(crate) fn recover(
     witnessed: u64,
     cache_bytes: usize,
     path: &Path,
-) -> Result<Group, StoreError> {
+) -> Result<GroupLog, StoreError> {
     let database = |error: sled::Error| StoreError::Database { path: path.to_owned(), reason: error.to_string() };
     let damaged = |index: Option<u64>, reason: String| CorruptLog { group: id, index, reason };
-    let mark = match tree.get(MARK_KEY).map_err(database)? {
-        Some(value) => Some(Mark::decode(id, &value)?),
+    let mark = match tree.get(METADATA_KEY).map_err(database)? {
+        Some(value) => Some(LogMetadata::decode(id, &value)?),
         None => None,
     };
     let revision = mark.as_ref().map_or(0, |mark| mark.revision);
@@ -41,13 +41,13 @@ pub(crate) fn recover(
     }
     let mark = mark.unwrap_or_default();
     let extent = mark.extent;
-    let mut chain = Chain { group: id, expected: extent.first, last: None, before: extent.purged };
+    let mut chain = ChainValidator { group: id, next_index: extent.first, last: None, last_purged: extent.purged };
     let mut decoder = EntryDecoder::new(id);
     let mut cache = EntryCache::new(cache_bytes);
     let mut leftover = None;
     for item in tree.iter() {
         let (key, value) = item.map_err(database)?;
-        if key.as_ref() == MARK_KEY {
+        if key.as_ref() == METADATA_KEY {
             continue;
         }
         let Some((index, part)) = parse_entry_key(&key) else {
@@ -57,65 +57,67 @@ pub(crate) fn recover(
             leftover.get_or_insert(index);
             continue;
         }
-        if let Some(stored) = decoder.take(index, part, &value)? {
-            chain.take(&stored)?;
+        if let Some(stored) = decoder.push_part(index, part, &value)? {
+            chain.check_entry(&stored)?;
             cache.push(index, stored.entry, stored.bytes);
-            cache.durable(index + 1);
+            cache.mark_durable(index + 1);
         }
     }
-    if decoder.is_within_an_entry() {
-        return Err(damaged(Some(chain.expected), "the last part of the entry is missing".to_owned()).into());
+    if decoder.has_partial_entry() {
+        return Err(damaged(Some(chain.next_index), "the last part of the entry is missing".to_owned()).into());
     }
-    chain.end(extent.last)?;
-    cache.settle(extent.end());
+    chain.check_last_entry(extent.last)?;
+    cache.finish_recovery(extent.end());
     let leftover = leftover.zip(extent.purged).map(|(from, purged)| from..purged.index.saturating_add(1));
-    Ok(Group::new(id, Some(tree), mark, leftover, cache))
+    Ok(GroupLog::new(id, Some(tree), mark, leftover, cache))
 }
 
 /// Verifies that entries are consecutive and that each one names its predecessor's term.
-struct Chain {
+struct ChainValidator {
     group: GroupId,
-    expected: u64,
+    next_index: u64,
     last: Option<LogId>,
     /// The last purged entry, which precedes the first stored one.
-    before: Option<LogId>,
+    last_purged: Option<LogId>,
 }
 
-impl Chain {
-    fn take(&mut self, stored: &StoredEntry) -> Result<(), CorruptLog> {
+impl ChainValidator {
+    fn check_entry(&mut self, stored: &StoredEntry) -> Result<(), CorruptLog> {
         let log_id = stored.entry.log_id;
-        if log_id.index != self.expected {
-            return Err(self.damaged(self.expected, format!("the entry is missing, the next one is {}", log_id.index)));
+        if log_id.index != self.next_index {
+            return Err(self
+                .corruption_error(self.next_index, format!("the entry is missing, the next one is {}", log_id.index)));
         }
         let before = match self.last {
             Some(last) => Some(last.leader_id.term),
             // The first entry ever appended names no previous term, even if a purge was later recorded before it.
             None if stored.previous_term.is_none() => None,
-            None => self.before.map(|before| before.leader_id.term),
+            None => self.last_purged.map(|before| before.leader_id.term),
         };
         if stored.previous_term != before {
             let named = stored.previous_term.map_or_else(|| "none".to_owned(), |term| term.to_string());
             let found = before.map_or_else(|| "none".to_owned(), |term| term.to_string());
             let reason =
                 format!("the entry expects a predecessor with term {named}, but the previous entry has term {found}");
-            return Err(self.damaged(log_id.index, reason));
+            return Err(self.corruption_error(log_id.index, reason));
         }
         self.last = Some(log_id);
-        self.expected += 1;
+        self.next_index += 1;
         Ok(())
     }
 
-    fn end(self, last: Option<LogId>) -> Result<(), CorruptLog> {
-        let found = self.last.or(self.before);
+    fn check_last_entry(self, last: Option<LogId>) -> Result<(), CorruptLog> {
+        let found = self.last.or(self.last_purged);
         if found == last {
             return Ok(());
         }
         let show = |log_id: Option<LogId>| log_id.map_or_else(|| "nothing".to_owned(), |log_id| log_id.to_string());
-        let index = last.map_or(self.expected, |last| last.index);
-        Err(self.damaged(index, format!("the log ends with {}, it should end with {}", show(found), show(last))))
+        let index = last.map_or(self.next_index, |last| last.index);
+        Err(self
+            .corruption_error(index, format!("the log ends with {}, it should end with {}", show(found), show(last))))
     }
 
-    fn damaged(&self, index: u64, reason: String) -> CorruptLog {
+    fn corruption_error(&self, index: u64, reason: String) -> CorruptLog {
         CorruptLog { group: self.group, index: Some(index), reason }
     }
 }

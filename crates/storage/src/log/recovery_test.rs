@@ -4,7 +4,7 @@
 
 use crate::{
     DataDirectory, LogId, LogPayload, LogStore, Store, StoreConfig, StoreError, TypeConfig, Vote,
-    log::record::{MARK_KEY, encode_entry, entry_key},
+    log::record::{METADATA_KEY, encode_entry, entry_key},
     raft_types::{CommittedLeaderId, Entry, EntryPayload},
 };
 use openraft::{
@@ -118,7 +118,7 @@ async fn a_large_entry_without_its_end_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_mark_is_a_lost_vote() {
-    let refusal = refusal_after(|tree| drop(tree.remove(MARK_KEY).unwrap())).await;
+    let refusal = refusal_after(|tree| drop(tree.remove(METADATA_KEY).unwrap())).await;
     assert_says(&refusal, &["was acknowledged, but the database ends with write 0"]);
 }
 

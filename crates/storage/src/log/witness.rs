@@ -10,7 +10,7 @@
 
 use crate::{
     atomic_file,
-    envelope::{EnvelopeError, Place},
+    envelope::{ChecksumScope, EnvelopeError},
     error::StoreError,
     header::DirectoryId,
     page_cache,
@@ -30,7 +30,7 @@ const SLOT_BYTES: usize = 4096;
 
 /// The content of one slot.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Statement {
+pub(crate) struct WitnessRecord {
     /// Increases with each write, which identifies the newer slot.
     pub(crate) sequence: u64,
     /// The last acknowledged revision of each group.
@@ -40,7 +40,7 @@ pub(crate) struct Statement {
 pub(crate) struct Witness {
     file: File,
     directory: DirectoryId,
-    statement: Statement,
+    record: WitnessRecord,
     /// The slot that the next write goes to.
     slot: usize,
     /// True if there was a write since the last sync.
@@ -55,14 +55,14 @@ impl Witness {
         // Eviction also syncs the file. If the previous process was killed, the newest slot may not be on disk yet, and
         // the other slot is about to be overwritten.
         page_cache::evict_path(path).map_err(io)?;
-        let Some(bytes) = atomic_file::read_if_there(path).map_err(io)? else {
+        let Some(bytes) = atomic_file::read_if_exists(path).map_err(io)? else {
             return Ok(None);
         };
         if bytes.len() != 2 * SLOT_BYTES {
             return Err(refuse(format!("it has {} bytes instead of {}", bytes.len(), 2 * SLOT_BYTES)));
         }
         let (left, right) = bytes.split_at(SLOT_BYTES);
-        let (newest, statement) = match (decode(left, directory), decode(right, directory)) {
+        let (newest, record) = match (decode(left, directory), decode(right, directory)) {
             (Ok(left), Ok(right)) if left.sequence > right.sequence => (0, left),
             (Ok(_), Ok(right)) => (1, right),
             (Ok(left), Err(error)) => {
@@ -76,29 +76,29 @@ impl Witness {
             (Err(left), Err(right)) => return Err(refuse(format!("both of its slots are damaged: {left}; {right}"))),
         };
         let file = OpenOptions::new().read(true).write(true).open(path).map_err(io)?;
-        Ok(Some(Witness { file, directory, statement, slot: 1 - newest, unsynced: false }))
+        Ok(Some(Witness { file, directory, record, slot: 1 - newest, unsynced: false }))
     }
 
     /// Durably creates an empty witness.
     pub(crate) fn create(path: &Path, directory: DirectoryId) -> Result<Witness, StoreError> {
         let io = |source: io::Error| StoreError::Io { path: path.to_owned(), source };
-        let statement = Statement::default();
-        let slot = encode(&statement, directory).map_err(io)?;
+        let record = WitnessRecord::default();
+        let slot = encode(&record, directory).map_err(io)?;
         atomic_file::replace(path, &[&slot, &slot]).map_err(io)?;
         let file = OpenOptions::new().read(true).write(true).open(path).map_err(io)?;
-        Ok(Witness { file, directory, statement, slot: 0, unsynced: false })
+        Ok(Witness { file, directory, record, slot: 0, unsynced: false })
     }
 
     /// Returns the last acknowledged revision of each group.
     pub(crate) fn revisions(&self) -> &BTreeMap<GroupId, u64> {
-        &self.statement.revisions
+        &self.record.revisions
     }
 
     /// Records the revisions. They survive a process crash immediately, and a machine crash after [`Witness::sync`].
     pub(crate) fn write(&mut self, revisions: impl IntoIterator<Item = (GroupId, u64)>) -> io::Result<()> {
-        self.statement.revisions.extend(revisions);
-        self.statement.sequence += 1;
-        let slot = encode(&self.statement, self.directory)?;
+        self.record.revisions.extend(revisions);
+        self.record.sequence += 1;
+        let slot = encode(&self.record, self.directory)?;
         let offset = if self.slot == 0 { 0 } else { SLOT_BYTES as u64 };
         self.file.write_all_at(&slot, offset)?;
         self.unsynced = true;
@@ -121,9 +121,9 @@ impl Witness {
 }
 
 /// Encodes a slot: the envelope's length (little-endian), the envelope with the record, and zero padding.
-pub(crate) fn encode(statement: &Statement, directory: DirectoryId) -> io::Result<Vec<u8>> {
+pub(crate) fn encode(statement: &WitnessRecord, directory: DirectoryId) -> io::Result<Vec<u8>> {
     let body = postcard::to_allocvec(statement).map_err(io::Error::other)?;
-    let sealed = place(&directory).seal(&body);
+    let sealed = checksum_scope(&directory).seal(&body);
     let length = u16::try_from(sealed.len()).map_err(io::Error::other)?;
     let mut slot = Vec::with_capacity(SLOT_BYTES);
     slot.extend_from_slice(&length.to_le_bytes());
@@ -135,16 +135,16 @@ pub(crate) fn encode(statement: &Statement, directory: DirectoryId) -> io::Resul
     Ok(slot)
 }
 
-pub(crate) fn decode(slot: &[u8], directory: DirectoryId) -> Result<Statement, String> {
-    let (length, rest) = slot.split_first_chunk::<2>().ok_or_else(|| EnvelopeError::Short.to_string())?;
+pub(crate) fn decode(slot: &[u8], directory: DirectoryId) -> Result<WitnessRecord, String> {
+    let (length, rest) = slot.split_first_chunk::<2>().ok_or_else(|| EnvelopeError::Truncated.to_string())?;
     let sealed =
-        rest.get(..usize::from(u16::from_le_bytes(*length))).ok_or_else(|| EnvelopeError::Short.to_string())?;
-    let body = place(&directory).open(sealed).map_err(|error| error.to_string())?;
+        rest.get(..usize::from(u16::from_le_bytes(*length))).ok_or_else(|| EnvelopeError::Truncated.to_string())?;
+    let body = checksum_scope(&directory).unseal(sealed).map_err(|error| error.to_string())?;
     postcard::from_bytes(body).map_err(|error| error.to_string())
 }
 
-fn place(directory: &DirectoryId) -> Place<'_> {
-    Place { domain: "rollcall witness", at: &directory.0 }
+fn checksum_scope(directory: &DirectoryId) -> ChecksumScope<'_> {
+    ChecksumScope { domain: "rollcall witness", location: &directory.0 }
 }
 
 pub(crate) fn witness_path(directory: &Path) -> PathBuf {
@@ -216,6 +216,6 @@ mod tests {
     #[test]
     fn a_slot_has_room_for_every_group_a_store_takes() {
         let revisions = (0..crate::GROUPS_MAX as u32).map(|group| (GroupId(u32::MAX - group), u64::MAX)).collect();
-        encode(&Statement { sequence: u64::MAX, revisions }, DIRECTORY).unwrap();
+        encode(&WitnessRecord { sequence: u64::MAX, revisions }, DIRECTORY).unwrap();
     }
 }

@@ -6,13 +6,13 @@
 
 use crate::{
     config::StoreConfig,
-    error::disk,
+    error::disk_error,
     health::Health,
     log::{
-        group::Group,
+        group::GroupLog,
         purge::Purger,
-        queue::{Op, OpKind, Queue, UNAWAITED_DELAY, Waiting},
-        record::{EntryKey, MARK_KEY, entry_key, parse_entry_key},
+        queue::{BACKGROUND_WRITE_DELAY, Queue, WriteOp, WriteOpKind, WriteWaiter},
+        record::{EntryKey, METADATA_KEY, entry_key, parse_entry_key},
         witness::Witness,
     },
     metrics::Metrics,
@@ -40,7 +40,7 @@ use tokio::sync::OwnedSemaphorePermit;
 pub(crate) type SyncDatabase = Box<dyn FnMut() -> io::Result<()> + Send>;
 
 /// State shared between the writer threads, the store and its handles.
-pub(crate) struct Shared {
+pub(crate) struct SharedState {
     pub(crate) queue: Queue,
     pub(crate) health: Arc<Health>,
     pub(crate) metrics: Arc<Metrics>,
@@ -50,17 +50,17 @@ pub(crate) struct Shared {
     pub(crate) config: StoreConfig,
 }
 
-impl Shared {
+impl SharedState {
     /// Closes the queue and fails all staged and queued writes. A writer thread calls this when it exits.
-    pub(crate) fn refuse_all(&self, queue: &Queue, staged: impl IntoIterator<Item = Waiting>) {
+    pub(crate) fn fail_pending_writes(&self, queue: &Queue, staged: impl IntoIterator<Item = WriteWaiter>) {
         queue.close();
         let error = || self.health.check().err().unwrap_or_else(|| io::Error::other("the store is closed"));
         for waiting in staged {
             waiting.complete(Err(error()));
         }
         loop {
-            let taken = queue.take(None);
-            for waiting in taken.ops.into_iter().filter_map(|op| Waiting::of(op.kind)) {
+            let taken = queue.pop_batch(None);
+            for waiting in taken.ops.into_iter().filter_map(|op| WriteWaiter::from_op(op.kind)) {
                 waiting.complete(Err(error()));
             }
             if taken.closed {
@@ -71,7 +71,7 @@ impl Shared {
 }
 
 pub(crate) struct Writer {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<SharedState>,
     pub(crate) database: sled::Db,
     pub(crate) sync_database: SyncDatabase,
     pub(crate) witness: Witness,
@@ -80,24 +80,24 @@ pub(crate) struct Writer {
 
 /// Writes that have been dequeued but are not yet durable.
 #[derive(Default)]
-struct Staged {
+struct StagedWrites {
     groups: BTreeMap<GroupId, StagedGroup>,
-    waiting: Vec<Waiting>,
+    waiters: Vec<WriteWaiter>,
     permits: Vec<OwnedSemaphorePermit>,
     entries: u64,
     bytes: usize,
     /// When the first write without a waiting caller was staged.
-    unawaited_since: Option<Instant>,
-    awaited: bool,
+    first_background_write_at: Option<Instant>,
+    has_waiter: bool,
 }
 
 struct StagedGroup {
-    group: Arc<Group>,
+    group: Arc<GroupLog>,
     /// The values to write; `None` deletes the key.
     values: BTreeMap<EntryKey, Option<Vec<u8>>>,
     /// The end of the durable log after this commit, and the truncation count for which that end is valid.
-    durable: Option<(u64, u64)>,
-    vote: bool,
+    durable_end: Option<(u64, u64)>,
+    has_vote: bool,
     /// The first index removed by a staged purge.
     purge_from: Option<u64>,
 }
@@ -106,24 +106,24 @@ impl Writer {
     /// Runs until the queue is closed and empty, or the store fails.
     pub(crate) fn run(mut self) {
         let shared = Arc::clone(&self.shared);
-        let mut staged = Staged::default();
-        let panicked = catch_unwind(AssertUnwindSafe(|| self.serve(&mut staged))).is_err();
+        let mut staged = StagedWrites::default();
+        let panicked = catch_unwind(AssertUnwindSafe(|| self.write_loop(&mut staged))).is_err();
         if panicked {
             shared.health.fail(&io::Error::other("the storage thread panicked"));
             // sled may be in any state: running its destructors could hang or write.
             std::mem::forget(self);
         }
-        shared.refuse_all(&shared.queue, staged.waiting);
+        shared.fail_pending_writes(&shared.queue, staged.waiters);
     }
 
-    fn serve(&mut self, staged: &mut Staged) {
+    fn write_loop(&mut self, staged: &mut StagedWrites) {
         let (shared, mut witness_due) = (Arc::clone(&self.shared), None);
         loop {
-            let taken = self.shared.queue.take(self.wake_at(staged, witness_due));
+            let taken = self.shared.queue.pop_batch(self.next_deadline(staged, witness_due));
             let _write = shared.writes.start(WriterThread::Database);
             let idle = taken.ops.is_empty();
-            let step = self.step(taken.ops, taken.closed, staged).and_then(|()| {
-                let deleted = self.purger.work(idle && !taken.closed)?;
+            let step = self.process_batch(taken.ops, taken.closed, staged).and_then(|()| {
+                let deleted = self.purger.run_steps(idle && !taken.closed)?;
                 self.shared.purged_values.fetch_add(deleted, Ordering::Relaxed);
                 self.shared.metrics.purged.increment(deleted);
                 self.sync_witness(taken.closed, &mut witness_due)
@@ -140,52 +140,52 @@ impl Writer {
 
     /// Returns the deadline for waiting on the queue: now if purged entries remain to be deleted, otherwise the next
     /// delayed commit or witness sync.
-    fn wake_at(&self, staged: &Staged, witness_due: Option<Instant>) -> Option<Instant> {
+    fn next_deadline(&self, staged: &StagedWrites, witness_due: Option<Instant>) -> Option<Instant> {
         if self.purger.has_work() {
             return Some(Instant::now());
         }
-        let unawaited_due = staged.unawaited_since.map(|since| since + UNAWAITED_DELAY);
+        let unawaited_due = staged.first_background_write_at.map(|since| since + BACKGROUND_WRITE_DELAY);
         match (unawaited_due, witness_due) {
             (Some(a), Some(b)) => Some(a.min(b)),
             (a, b) => a.or(b),
         }
     }
 
-    fn step(&mut self, ops: Vec<Op>, closing: bool, staged: &mut Staged) -> io::Result<()> {
+    fn process_batch(&mut self, ops: Vec<WriteOp>, closing: bool, staged: &mut StagedWrites) -> io::Result<()> {
         let mut ops = ops.into_iter();
         for op in ops.by_ref() {
             if let Err(error) = self.stage(op, staged) {
                 // The remaining callers receive the error together with those already staged.
-                staged.waiting.extend(ops.filter_map(|op| Waiting::of(op.kind)));
+                staged.waiters.extend(ops.filter_map(|op| WriteWaiter::from_op(op.kind)));
                 return Err(error);
             }
         }
-        let overdue = staged.unawaited_since.is_some_and(|since| since.elapsed() >= UNAWAITED_DELAY);
-        if staged.awaited || overdue || (closing && !staged.groups.is_empty()) {
+        let overdue = staged.first_background_write_at.is_some_and(|since| since.elapsed() >= BACKGROUND_WRITE_DELAY);
+        if staged.has_waiter || overdue || (closing && !staged.groups.is_empty()) {
             self.commit(staged)?;
         }
         Ok(())
     }
 
-    fn stage(&mut self, op: Op, staged: &mut Staged) -> io::Result<()> {
-        if op.kind.is_awaited() {
-            staged.awaited = true;
+    fn stage(&mut self, op: WriteOp, staged: &mut StagedWrites) -> io::Result<()> {
+        if op.kind.has_waiter() {
+            staged.has_waiter = true;
         } else {
-            staged.unawaited_since.get_or_insert_with(Instant::now);
+            staged.first_background_write_at.get_or_insert_with(Instant::now);
         }
-        let Op { group, kind, permit } = op;
+        let WriteOp { group, kind, permit } = op;
         staged.permits.push(permit);
         let target = staged.groups.entry(group.id).or_insert_with(|| StagedGroup {
             group: Arc::clone(&group),
             values: BTreeMap::new(),
-            durable: None,
-            vote: false,
+            durable_end: None,
+            has_vote: false,
             purge_from: None,
         });
-        let mut written = group.written();
-        let mark = &mut written.mark;
+        let mut written = group.writer_state();
+        let mark = &mut written.metadata;
         match kind {
-            OpKind::Append { entries, last, truncations, done } => {
+            WriteOpKind::Append { entries, last, truncations, done } => {
                 if let Some(first) = entries.first() {
                     mark.extent.append(first.index, last);
                 }
@@ -196,46 +196,46 @@ impl Writer {
                         target.values.insert(entry_key(entry.index, part), Some(value));
                     }
                 }
-                target.durable = Some((mark.extent.end(), truncations));
-                staged.waiting.push(Waiting::Append(done));
+                target.durable_end = Some((mark.extent.end(), truncations));
+                staged.waiters.push(WriteWaiter::Append(done));
             }
-            OpKind::Vote { vote, done } => {
+            WriteOpKind::Vote { vote, done } => {
                 mark.vote = Some(vote);
-                target.vote = true;
-                staged.waiting.push(Waiting::Other(done));
+                target.has_vote = true;
+                staged.waiters.push(WriteWaiter::Other(done));
             }
-            OpKind::Truncate { after, done } => {
-                staged.waiting.push(Waiting::Other(done));
+            WriteOpKind::Truncate { after, done } => {
+                staged.waiters.push(WriteWaiter::Other(done));
                 mark.extent.truncate_after(after);
                 target.remove_from(mark.extent.end())?;
             }
-            OpKind::Erase { done } => {
-                staged.waiting.push(Waiting::Other(done));
+            WriteOpKind::Erase { done } => {
+                staged.waiters.push(WriteWaiter::Other(done));
                 mark.erase();
-                (written.leftover, target.purge_from, target.durable) = (None, None, None);
+                (written.pending_deletion, target.purge_from, target.durable_end) = (None, None, None);
                 target.remove_from(0)?;
             }
-            OpKind::Excerpts { done, .. } => drop(done.send(Err(io::ErrorKind::Unsupported.into()))),
-            OpKind::Purge { upto } => {
+            WriteOpKind::Excerpts { done, .. } => drop(done.send(Err(io::ErrorKind::Unsupported.into()))),
+            WriteOpKind::Purge { upto } => {
                 target.purge_from.get_or_insert(mark.extent.first);
                 mark.extent.purge(upto);
             }
-            OpKind::Committed { committed } => mark.committed = committed,
+            WriteOpKind::Committed { committed } => mark.committed = committed,
         }
         Ok(())
     }
 
     /// Makes all staged writes durable, then acknowledges them. On an error, none is acknowledged.
-    fn commit(&mut self, staged: &mut Staged) -> io::Result<()> {
+    fn commit(&mut self, staged: &mut StagedWrites) -> io::Result<()> {
         let begun = Instant::now();
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("before_append");
         #[cfg(feature = "mutants")]
-        let votes = staged.groups.values().any(|target| target.vote);
+        let votes = staged.groups.values().any(|target| target.has_vote);
         let revisions = self.apply(staged)?;
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("appended");
-        self.database.flush().map_err(|error| disk("flushing the database", &error))?;
+        self.database.flush().map_err(|error| disk_error("flushing the database", &error))?;
         #[cfg(feature = "mutants")]
         if rollcall_contracts::mutants::Mutant::NoSync.is_on() {
             self.sync_database = Box::new(|| Ok(()));
@@ -244,16 +244,16 @@ impl Writer {
         if votes {
             rollcall_contracts::crash_points::pass("before_vote_sync");
         }
-        (self.sync_database)().map_err(|error| disk("syncing the database", &error))?;
+        (self.sync_database)().map_err(|error| disk_error("syncing the database", &error))?;
         #[cfg(feature = "mutants")]
         if votes {
             rollcall_contracts::crash_points::pass("vote_synced");
         }
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("synced");
-        self.witness.write(revisions).map_err(|error| disk("writing the witness", &error))?;
-        if self.shared.config.witness_sync.is_zero() {
-            self.witness.sync().map_err(|error| disk("syncing the witness", &error))?;
+        self.witness.write(revisions).map_err(|error| disk_error("writing the witness", &error))?;
+        if self.shared.config.witness_sync_delay.is_zero() {
+            self.witness.sync().map_err(|error| disk_error("syncing the witness", &error))?;
         }
         #[cfg(feature = "mutants")]
         rollcall_contracts::crash_points::pass("witness_written");
@@ -267,20 +267,20 @@ impl Writer {
         for target in staged.groups.values() {
             target.publish();
         }
-        for waiting in staged.waiting {
+        for waiting in staged.waiters {
             waiting.complete(Ok(()));
         }
-        self.purger.pay(staged.entries);
+        self.purger.add_credit(staged.entries);
         Ok(())
     }
 
     /// Applies the staged writes of all groups in one transaction. Returns each group's new revision.
-    fn apply(&mut self, staged: &mut Staged) -> io::Result<Vec<(GroupId, u64)>> {
+    fn apply(&mut self, staged: &mut StagedWrites) -> io::Result<Vec<(GroupId, u64)>> {
         let mut trees = Vec::with_capacity(staged.groups.len());
         let mut batches = Vec::with_capacity(staged.groups.len());
         let mut revisions = Vec::with_capacity(staged.groups.len());
         for target in staged.groups.values_mut() {
-            let (batch, revision) = target.batch()?;
+            let (batch, revision) = target.build_batch()?;
             trees.push(target.tree()?);
             batches.push(batch);
             revisions.push((target.group.id, revision));
@@ -294,14 +294,14 @@ impl Writer {
         });
         match applied {
             Ok(()) => {}
-            Err(TransactionError::Storage(error)) => return Err(disk("writing to the database", &error)),
+            Err(TransactionError::Storage(error)) => return Err(disk_error("writing to the database", &error)),
             Err(TransactionError::Abort(never)) => match never {},
         }
         for target in staged.groups.values() {
             if let Some(from) = target.purge_from {
-                let mut written = target.group.written();
-                let extent = written.mark.extent;
-                written.purge(from, extent);
+                let mut written = target.group.writer_state();
+                let extent = written.metadata.extent;
+                written.schedule_deletion(from, extent);
                 self.purger.add(&target.group);
             }
         }
@@ -315,9 +315,9 @@ impl Writer {
             return Ok(());
         }
         let now = Instant::now();
-        let at = *due.get_or_insert_with(|| now + self.shared.config.witness_sync);
+        let at = *due.get_or_insert_with(|| now + self.shared.config.witness_sync_delay);
         if closing || now >= at {
-            self.witness.sync().map_err(|error| disk("syncing the witness", &error))?;
+            self.witness.sync().map_err(|error| disk_error("syncing the witness", &error))?;
             *due = None;
         }
         Ok(())
@@ -333,7 +333,7 @@ impl StagedGroup {
         }
         let tree = self.tree()?;
         for key in tree.range(start..).keys() {
-            let key = key.map_err(|error| disk("reading the database", &error))?;
+            let key = key.map_err(|error| disk_error("reading the database", &error))?;
             if let (Some(_), Ok(key)) = (parse_entry_key(&key), EntryKey::try_from(key.as_ref())) {
                 self.values.insert(key, None);
             }
@@ -342,14 +342,14 @@ impl StagedGroup {
     }
 
     /// Builds the group's sled batch, including its log metadata. Returns the batch and its revision.
-    fn batch(&mut self) -> io::Result<(sled::Batch, u64)> {
+    fn build_batch(&mut self) -> io::Result<(sled::Batch, u64)> {
         let mark = {
-            let mut written = self.group.written();
-            written.mark.revision += 1;
-            written.mark
+            let mut written = self.group.writer_state();
+            written.metadata.revision += 1;
+            written.metadata
         };
         #[cfg(feature = "mutants")]
-        let mark = crate::log::record::Mark {
+        let mark = crate::log::record::LogMetadata {
             vote: mark.vote.filter(|_| !rollcall_contracts::mutants::Mutant::VoteNotSaved.is_on()),
             ..mark
         };
@@ -360,21 +360,21 @@ impl StagedGroup {
                 None => batch.remove(&key),
             }
         }
-        batch.insert(&MARK_KEY, mark.encode(self.group.id).map_err(io::Error::other)?);
+        batch.insert(&METADATA_KEY, mark.encode(self.group.id).map_err(io::Error::other)?);
         Ok((batch, mark.revision))
     }
 
     /// Updates the readers' view with the vote and entries that are now durable.
     fn publish(&self) {
-        let vote = self.vote.then(|| self.group.written().mark.vote).flatten();
+        let vote = self.has_vote.then(|| self.group.writer_state().metadata.vote).flatten();
         let mut view = self.group.view();
         if vote.is_some() {
             view.vote = vote;
         }
-        if let Some((end, truncations)) = self.durable
+        if let Some((end, truncations)) = self.durable_end
             && truncations == view.truncations
         {
-            view.cache.durable(end);
+            view.cache.mark_durable(end);
         }
     }
 

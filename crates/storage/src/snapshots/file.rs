@@ -4,7 +4,7 @@
 //! content.
 
 use crate::{
-    envelope::Place,
+    envelope::ChecksumScope,
     raft_types::{LogId, SnapshotMeta},
 };
 use rollcall_types::GroupId;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 const MAGIC: &[u8; 4] = b"RCSN";
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Head {
+struct SnapshotHeader {
     meta: SnapshotMeta,
     /// The size of the content in bytes.
     length: u64,
@@ -22,10 +22,10 @@ struct Head {
 }
 
 /// Encodes the bytes that precede the content in the file.
-pub(crate) fn encode_head(group: GroupId, meta: &SnapshotMeta, content: &[u8]) -> Result<Vec<u8>, String> {
-    let head = Head { meta: meta.clone(), length: content.len() as u64, checksum: crc32fast::hash(content) };
+pub(crate) fn encode_header(group: GroupId, meta: &SnapshotMeta, content: &[u8]) -> Result<Vec<u8>, String> {
+    let head = SnapshotHeader { meta: meta.clone(), length: content.len() as u64, checksum: crc32fast::hash(content) };
     let body = postcard::to_allocvec(&head).map_err(|error| error.to_string())?;
-    let sealed = place(&group.0.to_be_bytes()).seal(&body);
+    let sealed = checksum_scope(&group.0.to_be_bytes()).seal(&body);
     let length = u32::try_from(sealed.len()).map_err(|error| error.to_string())?;
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&length.to_le_bytes());
@@ -41,8 +41,8 @@ pub(crate) fn decode(group: GroupId, file: &[u8]) -> Result<(SnapshotMeta, usize
     let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(short)?;
     let length = usize::try_from(u32::from_le_bytes(*length)).map_err(|error| error.to_string())?;
     let (sealed, content) = rest.split_at_checked(length).ok_or_else(short)?;
-    let body = place(&group.0.to_be_bytes()).open(sealed).map_err(|error| error.to_string())?;
-    let head: Head = postcard::from_bytes(body).map_err(|error| error.to_string())?;
+    let body = checksum_scope(&group.0.to_be_bytes()).unseal(sealed).map_err(|error| error.to_string())?;
+    let head: SnapshotHeader = postcard::from_bytes(body).map_err(|error| error.to_string())?;
     if content.len() as u64 != head.length {
         return Err(format!("it has {} bytes of content instead of {}", content.len(), head.length));
     }
@@ -52,8 +52,8 @@ pub(crate) fn decode(group: GroupId, file: &[u8]) -> Result<(SnapshotMeta, usize
     Ok((head.meta, file.len() - content.len()))
 }
 
-fn place(group: &[u8; 4]) -> Place<'_> {
-    Place { domain: "rollcall snapshot", at: group }
+fn checksum_scope(group: &[u8; 4]) -> ChecksumScope<'_> {
+    ChecksumScope { domain: "rollcall snapshot", location: group }
 }
 
 /// Returns a snapshot's file name. Names sort by log position.
@@ -62,7 +62,7 @@ pub(crate) fn file_name(last: Option<LogId>) -> String {
     format!("snapshot-{index:020}-{term:020}")
 }
 
-pub(crate) fn is_file_name(name: &str) -> bool {
+pub(crate) fn is_snapshot_file_name(name: &str) -> bool {
     name.strip_prefix("snapshot-")
         .is_some_and(|rest| rest.len() == 41 && rest.bytes().all(|b| b.is_ascii_digit() || b == b'-'))
 }
@@ -81,7 +81,7 @@ mod tests {
     }
 
     fn file() -> Vec<u8> {
-        let mut file = encode_head(GroupId(1), &meta(), b"content").unwrap();
+        let mut file = encode_header(GroupId(1), &meta(), b"content").unwrap();
         file.extend_from_slice(b"content");
         file
     }
@@ -110,7 +110,7 @@ mod tests {
     fn names_sort_as_positions_do() {
         let name = |term, index| file_name(Some(LogId::new(CommittedLeaderId::new(term), index)));
         assert!(name(9, 99) < name(1, 100));
-        assert!(is_file_name(&name(9, 99)));
-        assert!(!is_file_name("snapshot-1.unfinished"));
+        assert!(is_snapshot_file_name(&name(9, 99)));
+        assert!(!is_snapshot_file_name("snapshot-1.unfinished"));
     }
 }

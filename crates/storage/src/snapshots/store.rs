@@ -2,7 +2,7 @@
 
 use crate::{
     atomic_file,
-    error::{SnapshotError, disk},
+    error::{SnapshotError, disk_error},
     health::Health,
     raft_types::{CommittedLeaderId, LogId, SnapshotMeta},
     snapshots::file,
@@ -54,15 +54,15 @@ impl SnapshotStore {
             Err(error) => return Err(io(error)),
         }
         names.sort();
-        let newest = names.iter().rfind(|name| name.to_str().is_some_and(file::is_file_name)).cloned();
+        let newest = names.iter().rfind(|name| name.to_str().is_some_and(file::is_snapshot_file_name)).cloned();
         if newest.is_some() {
             // The previous process may have exited after the rename but before syncing the directory.
             atomic_file::sync_directory(&directory).map_err(io)?;
         }
         for name in names.iter().filter(|name| Some(*name) != newest.as_ref()) {
-            let ours = name.to_str().and_then(|name| name.split('.').next()).is_some_and(file::is_file_name);
+            let ours = name.to_str().and_then(|name| name.split('.').next()).is_some_and(file::is_snapshot_file_name);
             if ours {
-                atomic_file::remove_if_there(&directory.join(name)).map_err(io)?;
+                atomic_file::remove_if_exists(&directory.join(name)).map_err(io)?;
             }
         }
         let newest = newest.map(|name| directory.join(name));
@@ -94,7 +94,7 @@ impl SnapshotStore {
         // This error stops the group. Fail the store too, because only a failed store makes the node restart once disk
         // space is free.
         if let Err(SnapshotError::Io { source, .. }) = &saved {
-            self.health.fail(&disk("writing a snapshot", source));
+            self.health.fail(&disk_error("writing a snapshot", source));
         }
         Ok(saved?)
     }
@@ -128,10 +128,10 @@ impl Inner {
         }
         let path = self.directory.join(file::file_name(meta.last_log_id));
         let io = |source: io::Error| SnapshotError::Io { group: self.group, path: path.clone(), source };
-        let head = file::encode_head(self.group, meta, content).map_err(|error| io(io::Error::other(error)))?;
+        let head = file::encode_header(self.group, meta, content).map_err(|error| io(io::Error::other(error)))?;
         // Every startup installs the snapshot that it has just loaded. Skip that write, because a second copy would
         // need free space.
-        if newest.as_ref().is_some_and(|(_, kept)| begins_with(kept, &head)) {
+        if newest.as_ref().is_some_and(|(_, kept)| file_starts_with(kept, &head)) {
             return Ok(());
         }
         atomic_file::create_directory(&self.directory).map_err(io)?;
@@ -142,7 +142,7 @@ impl Inner {
         rollcall_contracts::crash_points::pass("snapshot_named");
         let before = newest.replace((meta.last_log_id, path.clone()));
         match before {
-            Some((_, before)) if before != path => atomic_file::remove_if_there(&before).map_err(io),
+            Some((_, before)) if before != path => atomic_file::remove_if_exists(&before).map_err(io),
             _ => Ok(()),
         }
     }
@@ -161,7 +161,7 @@ impl Inner {
 
 /// Returns true if the file starts with `head`. The header identifies a snapshot: it holds the log position and the
 /// content's length and checksum.
-fn begins_with(path: &Path, head: &[u8]) -> bool {
+fn file_starts_with(path: &Path, head: &[u8]) -> bool {
     let mut stored = vec![0; head.len()];
     File::open(path).and_then(|mut file| file.read_exact(&mut stored)).is_ok() && stored == head
 }

@@ -8,9 +8,9 @@
 use super::Store;
 use crate::{
     atomic_file,
-    envelope::Place,
+    envelope::ChecksumScope,
     error::StoreError,
-    log::{group::Group, log_store::LogStore, queue::OpKind, record::Extent},
+    log::{group::GroupLog, log_store::LogStore, queue::WriteOpKind, record::LogExtent},
     raft_types::LogId,
     snapshots::file,
 };
@@ -34,8 +34,8 @@ impl Store {
     /// Fails if the store has failed or on an I/O error. The call can be retried.
     pub async fn erase(&self, id: GroupId) -> io::Result<bool> {
         let (log, snapshots) = {
-            let mut open = self.open.lock();
-            let journal = open.journal.clone().filter(|_| id.as_inboxes().is_some());
+            let mut open = self.state.lock();
+            let journal = open.journal.clone().filter(|_| id.as_inbox_group().is_some());
             let Some((group, snapshots)) = open.groups.get_mut(&id) else { return Ok(false) };
             (LogStore { group: Arc::clone(group), shared: Arc::clone(&self.shared), journal }, snapshots.take())
         };
@@ -61,13 +61,13 @@ impl Store {
 
     /// Returns the id of the last log entry of the group's erased replica, as stored in its tombstone. Blocks on disk
     /// I/O.
-    pub fn last_erased(&self, group: GroupId) -> Result<Option<LogId>, StoreError> {
+    pub fn last_erased_log_id(&self, group: GroupId) -> Result<Option<LogId>, StoreError> {
         let tombstone = self.tombstone(group);
         tombstone.read().map_err(|source| StoreError::Io { path: tombstone.directory, source })
     }
 
     /// Completes an interrupted erasure, if there is one.
-    pub(super) fn finish_erasure(&self, log: &Group) -> Result<(), StoreError> {
+    pub(super) fn finish_erasure(&self, log: &GroupLog) -> Result<(), StoreError> {
         let tombstone = self.tombstone(log.id);
         let is_log_erased = log.view().extent.last.is_none();
         tombstone.finish(is_log_erased).map_err(|source| StoreError::Io { path: tombstone.directory, source })
@@ -80,18 +80,18 @@ impl Store {
 
 impl LogStore {
     async fn erase(&self) -> io::Result<()> {
-        let permit = self.room(0).await?;
+        let permit = self.reserve_capacity(0).await?;
         let (done, waiting) = oneshot::channel();
         {
             let mut view = self.group.view();
             // If the queue is closed, the sender is dropped and the wait below returns an error.
-            if self.push(OpKind::Erase { done }, permit).is_ok() {
-                (view.extent, view.committed) = (Extent::default(), None);
+            if self.push(WriteOpKind::Erase { done }, permit).is_ok() {
+                (view.extent, view.committed) = (LogExtent::default(), None);
                 view.cache.truncate(0);
                 view.truncations += 1;
             }
         }
-        self.durable(waiting).await
+        self.wait_until_durable(waiting).await
     }
 }
 
@@ -108,7 +108,7 @@ impl Tombstone {
     }
 
     fn read_file(&self, name: &str) -> io::Result<Option<LogId>> {
-        let Some(sealed) = atomic_file::read_if_there(&self.directory.join(name))? else { return Ok(None) };
+        let Some(sealed) = atomic_file::read_if_exists(&self.directory.join(name))? else { return Ok(None) };
         let damaged = |why| io::Error::other(format!("the file `{name}` is damaged ({why}); empty the data directory"));
         decode(self.group, &sealed).map_err(damaged)
     }
@@ -127,7 +127,7 @@ impl Tombstone {
             return Ok(());
         }
         if is_log_erased {
-            self.snapshots()?.iter().try_for_each(|path| atomic_file::remove_if_there(path))?;
+            self.snapshots()?.iter().try_for_each(|path| atomic_file::remove_if_exists(path))?;
             atomic_file::sync_directory(&self.directory)?;
         }
         fs::rename(erasing, self.directory.join(ERASED))?;
@@ -139,7 +139,8 @@ impl Tombstone {
         if !self.directory.try_exists()? {
             return Ok(Vec::new());
         }
-        let is_snapshot = |path: &Path| path.file_stem().and_then(|stem| stem.to_str()).is_some_and(file::is_file_name);
+        let is_snapshot =
+            |path: &Path| path.file_stem().and_then(|stem| stem.to_str()).is_some_and(file::is_snapshot_file_name);
         let mut paths = fs::read_dir(&self.directory)?.map(|item| Ok(item?.path())).collect::<io::Result<Vec<_>>>()?;
         paths.retain(|path| is_snapshot(path));
         Ok(paths)
@@ -148,11 +149,13 @@ impl Tombstone {
 
 fn encode(group: GroupId, last: Option<LogId>) -> io::Result<Vec<u8>> {
     let body = postcard::to_allocvec(&last).map_err(io::Error::other)?;
-    Ok(Place { domain: DOMAIN, at: &group.0.to_be_bytes() }.seal(&body))
+    Ok(ChecksumScope { domain: DOMAIN, location: &group.0.to_be_bytes() }.seal(&body))
 }
 
 fn decode(group: GroupId, sealed: &[u8]) -> Result<Option<LogId>, String> {
-    let body = Place { domain: DOMAIN, at: &group.0.to_be_bytes() }.open(sealed).map_err(|error| error.to_string())?;
+    let body = ChecksumScope { domain: DOMAIN, location: &group.0.to_be_bytes() }
+        .unseal(sealed)
+        .map_err(|error| error.to_string())?;
     postcard::from_bytes(body).map_err(|error| error.to_string())
 }
 

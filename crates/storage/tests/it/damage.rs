@@ -59,7 +59,7 @@ fn scene(killed: bool) -> Scene {
     let (before, after) = (place.path().join("before"), place.path().join("after"));
     runtime().block_on(async {
         let directory = DataDirectory::open(&live).unwrap();
-        directory.adopt(ClusterId(77), NodeId(1), b"founding".to_vec()).unwrap();
+        directory.set_identity(ClusterId(77), NodeId(1), b"founding".to_vec()).unwrap();
         let mut store = Store::open(&directory, StoreConfig::default()).unwrap();
         {
             let (mut other, _) = store.group(GroupId::CLUSTER).unwrap();
@@ -98,7 +98,7 @@ fn scene(killed: bool) -> Scene {
 
 /// Opens a directory and reads everything.
 async fn answer(path: &Path) -> Result<(), Box<dyn Error>> {
-    let directory = DataDirectory::open_for(path, ClusterId(77))?;
+    let directory = DataDirectory::open_for_cluster(path, ClusterId(77))?;
     let identity = directory.identity().ok_or("a new directory, though it was adopted")?;
     assert_eq!((identity.node, identity.founding.as_slice()), (NodeId(1), b"founding".as_slice()));
     let store = Store::open(&directory, StoreConfig { group_cache_bytes: 0, ..StoreConfig::default() })?;

@@ -25,12 +25,12 @@ async fn fill(store: &Store, group: GroupId) {
 async fn assert_erased(store: &Store, group: GroupId) {
     let (mut log, snapshots) = store.group(group).unwrap();
     assert_eq!(log.read_vote().await.unwrap(), Some(vote(3, 2)));
-    assert_eq!(store.last_erased(group).unwrap(), Some(log_id(3, 7)));
+    assert_eq!(store.last_erased_log_id(group).unwrap(), Some(log_id(3, 7)));
     assert_eq!(log.get_log_state().await.unwrap().last_log_id, None);
     assert_eq!(log.read_committed().await.unwrap(), None);
     assert!(snapshots.load().await.unwrap().is_none());
     for index in 0..8 {
-        assert_eq!(log.read_kept(index).await.unwrap(), None, "{group}: entry {index}");
+        assert_eq!(log.read_entry_or_excerpt(index).await.unwrap(), None, "{group}: entry {index}");
     }
 }
 

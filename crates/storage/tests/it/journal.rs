@@ -5,7 +5,7 @@ use crate::logs::{
 };
 use bytes::Bytes;
 use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
-use rollcall_storage::{Kept, StoreConfig};
+use rollcall_storage::{EntryOrExcerpt, StoreConfig};
 use rollcall_types::GroupId;
 use std::{fs, path::Path};
 
@@ -26,7 +26,7 @@ async fn there_is_no_journal_before_an_inbox_group_and_a_small_one_then() {
     append(&mut store.group(GROUP).unwrap().0, entries(1, 0..5)).await.unwrap();
     assert!((1..256 << 10).contains(&journal_bytes(place.path())));
     drop(store);
-    assert_eq!(open(place.path()).log_ends(), [(GroupId(1), 2), (GROUP, 4)].into());
+    assert_eq!(open(place.path()).last_log_indexes(), [(GroupId(1), 2), (GROUP, 4)].into());
 }
 
 #[tokio::test]
@@ -40,7 +40,7 @@ async fn appends_of_several_groups_that_are_ready_together_share_one_sync() {
         futures_util::future::try_join_all(appends).await.unwrap();
     }
     // The writer also looks by itself now and then.
-    assert!(store.commits() < ROUNDS * 5 / 4, "{} syncs", store.commits());
+    assert!(store.commit_count() < ROUNDS * 5 / 4, "{} syncs", store.commit_count());
 }
 
 #[tokio::test]
@@ -53,7 +53,7 @@ async fn purged_entries_and_excerpts_outlive_a_restart_and_truncated_entries_do_
     log.truncate_after(Some(log_id(1, 3))).await.unwrap();
     append(&mut log, entries(2, 4..6)).await.unwrap();
     log.save_excerpts(vec![(1, excerpt.clone()), (3, excerpt.clone()), (90, excerpt.clone())]).await.unwrap();
-    assert_eq!(log.read_kept(3).await.unwrap(), Some(Kept::Excerpt(excerpt.clone())));
+    assert_eq!(log.read_entry_or_excerpt(3).await.unwrap(), Some(EntryOrExcerpt::Excerpt(excerpt.clone())));
     snapshots.save(snapshot_meta(1, 2), Vec::new()).await.unwrap();
     log.purge(log_id(1, 2)).await.unwrap();
     log.save_committed(Some(log_id(2, 4))).await.unwrap();
@@ -63,19 +63,20 @@ async fn purged_entries_and_excerpts_outlive_a_restart_and_truncated_entries_do_
     let (mut log, _) = store.group(GROUP).unwrap();
     assert_eq!(read_all(&mut log).await.unwrap(), [entry(1, 3), entry(2, 4), entry(2, 5)]);
     assert_eq!(log.read_committed().await.unwrap(), Some(log_id(2, 4)));
-    assert_eq!(log.read_kept(0).await.unwrap(), Some(Kept::Entry(entry(1, 0))));
-    assert_eq!(log.read_kept(1).await.unwrap(), Some(Kept::Excerpt(excerpt)));
-    assert_eq!(log.read_kept(6).await.unwrap(), None);
+    assert_eq!(log.read_entry_or_excerpt(0).await.unwrap(), Some(EntryOrExcerpt::Entry(entry(1, 0))));
+    assert_eq!(log.read_entry_or_excerpt(1).await.unwrap(), Some(EntryOrExcerpt::Excerpt(excerpt)));
+    assert_eq!(log.read_entry_or_excerpt(6).await.unwrap(), None);
     assert!(log.has_excerpt(90) && !log.has_excerpt(2));
-    log.release(&[0]);
-    assert_eq!(log.read_kept(0).await.unwrap(), None);
-    assert_eq!(log.archived(0, 10).iter().map(|(index, _)| *index).collect::<Vec<_>>(), [1, 2]);
+    log.release_archived(&[0]);
+    assert_eq!(log.read_entry_or_excerpt(0).await.unwrap(), None);
+    assert_eq!(log.list_archived(0, 10).iter().map(|(index, _)| *index).collect::<Vec<_>>(), [1, 2]);
 }
 
 #[tokio::test]
 async fn the_disk_stays_bounded_beside_old_needed_entries_and_a_group_that_never_purges() {
     let place = fast_directory();
-    let config = StoreConfig { segment_bytes: 32 << 10, journal_slack_bytes: 128 << 10, ..StoreConfig::default() };
+    let config =
+        StoreConfig { segment_bytes: 32 << 10, compaction_threshold_bytes: 128 << 10, ..StoreConfig::default() };
     let store = open_with(place.path(), config);
     let (mut idle, _) = store.group(OTHER).unwrap();
     idle.save_vote(&vote(7, 2)).await.unwrap();
@@ -85,8 +86,8 @@ async fn the_disk_stays_bounded_beside_old_needed_entries_and_a_group_that_never
     for index in 0..2000 {
         append(&mut log, vec![sized_entry(1, index, 2000)]).await.unwrap();
         log.purge(log_id(1, index)).await.unwrap();
-        let archived = log.archived(0, 100).into_iter().map(|(index, _)| index);
-        log.release(&archived.filter(|index| index % 100 != 0).collect::<Vec<_>>());
+        let archived = log.list_archived(0, 100).into_iter().map(|(index, _)| index);
+        log.release_archived(&archived.filter(|index| index % 100 != 0).collect::<Vec<_>>());
         assert!(journal_bytes(place.path()) < 256 << 10, "at entry {index}");
     }
     drop(store);
@@ -94,7 +95,10 @@ async fn the_disk_stays_bounded_beside_old_needed_entries_and_a_group_that_never
     let store = open(place.path());
     let [log, mut idle] = [GROUP, OTHER].map(|group| store.group(group).unwrap().0);
     for index in (0..2000).step_by(100) {
-        assert_eq!(log.read_kept(index).await.unwrap(), Some(Kept::Entry(sized_entry(1, index, 2000))));
+        assert_eq!(
+            log.read_entry_or_excerpt(index).await.unwrap(),
+            Some(EntryOrExcerpt::Entry(sized_entry(1, index, 2000)))
+        );
     }
     assert_eq!(idle.read_vote().await.unwrap(), Some(vote(7, 2)));
     assert_eq!(read_all(&mut idle).await.unwrap(), entries(7, 0..3));
@@ -110,7 +114,7 @@ async fn a_record_that_is_damaged_while_the_node_runs_fails_the_whole_store() {
     let mut bytes = fs::read(&path).unwrap();
     bytes[30] ^= 1;
     fs::write(&path, bytes).unwrap();
-    assert!(log.read_kept(0).await.is_err());
+    assert!(log.read_entry_or_excerpt(0).await.is_err());
     let reason = store.health().unwrap_err();
     assert!(reason.contains("the log of inboxes-0 is damaged at index 0"), "{reason}");
     assert!(reason.contains("empty the data directory") && reason.contains("never restore an older copy"), "{reason}");

@@ -31,7 +31,7 @@ async fn a_restart_reads_back_log_vote_committed_position_purge_and_snapshot() {
         let (mut other, _) = store.group(GroupId::CLUSTER).unwrap();
         append(&mut other, entries(1, 0..3)).await.unwrap();
     }
-    let strict = StoreConfig { witness_sync: Duration::ZERO, ..StoreConfig::default() };
+    let strict = StoreConfig { witness_sync_delay: Duration::ZERO, ..StoreConfig::default() };
     for config in [StoreConfig::default(), without_cache(), strict] {
         let store = open_with(place.path(), config);
         assert_eq!(store.groups(), [GroupId::CLUSTER, GROUP]);
@@ -129,7 +129,7 @@ async fn one_commit_serves_many_appends_of_many_groups() {
         });
     }
     tasks.join_all().await;
-    let commits = store.commits();
+    let commits = store.commit_count();
     assert!((1..2_100 / 10).contains(&commits), "{commits} commits for 2100 appends");
 }
 
@@ -193,10 +193,10 @@ async fn a_committed_position_nobody_waits_for_reaches_the_disk_by_itself() {
     let store = open(place.path());
     let (mut log, _) = store.group(GROUP).unwrap();
     append(&mut log, entries(1, 0..3)).await.unwrap();
-    let commits = store.commits();
+    let commits = store.commit_count();
     log.save_committed(Some(log_id(1, 2))).await.unwrap();
     let deadline = std::time::Instant::now() + Duration::from_secs(20);
-    while store.commits() == commits {
+    while store.commit_count() == commits {
         assert!(std::time::Instant::now() < deadline);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

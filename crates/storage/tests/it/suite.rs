@@ -105,5 +105,5 @@ async fn the_log_store_passes_openrafts_suite_from_the_database() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_store_passes_openrafts_suite_from_the_journal() {
-    Suite::test_all(Fresh { group: GroupId::inboxes(InboxGroup(0)), group_cache_bytes: 0 }).await.unwrap();
+    Suite::test_all(Fresh { group: GroupId::inbox_group(InboxGroup(0)), group_cache_bytes: 0 }).await.unwrap();
 }

@@ -1,12 +1,12 @@
 //! Files that say they are backups: nothing but what was written is taken for whole, and the pieces in which a file comes
 //! do not matter.
 
-use rollcall_backup::{BackupFileError, BackupHead, BackupReader, BackupWriter, Part};
+use rollcall_backup::{BackupFileError, BackupHeader, BackupPart, BackupReader, BackupWriter};
 use rollcall_test_fuzzing::{Effort, Plan, Target, run, search, shape};
 use rollcall_types::{BackupId, ClusterTime, GroupId, LogIndex};
 
 fn written() -> Vec<u8> {
-    let head = BackupHead {
+    let head = BackupHeader {
         id: BackupId([7; 16]),
         taken_at: ClusterTime(1_000),
         partitions: 1,
@@ -30,7 +30,7 @@ fn read(bytes: &[u8], piece: usize) -> Reading {
     for piece in bytes.chunks(piece) {
         reader.push(piece);
         loop {
-            match reader.part() {
+            match reader.next_part() {
                 Ok(Some(part)) => parts.push(part),
                 Ok(None) => break,
                 Err(error) => return (parts, Err(error)),
@@ -48,7 +48,7 @@ fn target(examples: &[Vec<u8>]) -> Target<'_> {
     Target { name: "fuzzed_backups", examples, bytes_max: 400, cases: 60_000 }
 }
 
-type Reading = (Vec<Part>, Result<(), BackupFileError>);
+type Reading = (Vec<BackupPart>, Result<(), BackupFileError>);
 
 fn check(input: &[u8], whole: &[u8], read: impl Fn(&[u8], usize) -> Reading) -> Result<u64, String> {
     let (parts, end) = read(input, usize::MAX);
@@ -72,7 +72,7 @@ fn fuzzed_backups_are_whole_exactly_where_they_are_what_was_written() {
 fn a_reader_that_does_not_look_behind_the_end_is_noticed() {
     let whole = written();
     let wrong = |input: &[u8], piece| match read(input, piece) {
-        (parts, Err(BackupFileError::GoesOn)) => (parts, Ok(())),
+        (parts, Err(BackupFileError::TrailingData)) => (parts, Ok(())),
         right => right,
     };
     let plan = Plan { seed: 1, effort: Effort::Cases(200_000) };

@@ -2,7 +2,7 @@
 //! index of the compiled form leaves none out and prefers none.
 
 use crate::examples;
-use rollcall_cluster::{Action, CompiledPolicies, Decision, Effect, Policy, Request, Role};
+use rollcall_cluster::{AccessRequest, Action, CompiledPolicies, Decision, Effect, Policy, Role};
 use rollcall_routing::{check_topic_filter, check_topic_name};
 use rollcall_test_fuzzing::{Choices, Effort, Plan, Target, run, search, shape};
 use rollcall_types::QoS;
@@ -36,7 +36,7 @@ const ADDRESSES: [&str; 6] = ["10.0.0.1", "10.0.0.0/8", "10.0.0.1/33", "::1", "0
 const POLICIES_MAX: usize = 12;
 const WORDS_MAX: u8 = 5;
 
-type Decide = for<'p> fn(&'p CompiledPolicies, &Request<'p>) -> Decision<'p>;
+type Decide = for<'p> fn(&'p CompiledPolicies, &AccessRequest<'p>) -> Decision<'p>;
 
 fn text(choices: &mut Choices<'_>) -> Option<String> {
     let words = choices.below(WORDS_MAX)?;
@@ -82,7 +82,7 @@ fn check(input: &[u8], decide: Decide) -> Result<u64, String> {
         return Ok(0);
     }
     let last = choices.byte().unwrap_or(1);
-    let request = Request {
+    let request = AccessRequest {
         action,
         resource: if action == Action::Connect { "" } else { &resource },
         client_id: client_id.as_deref(),
@@ -92,7 +92,7 @@ fn check(input: &[u8], decide: Decide) -> Result<u64, String> {
         qos: QoS::AtLeastOnce,
         retain: last.is_multiple_of(2),
         superuser: false,
-        own_rules: None,
+        credential_rules: None,
         certificate: None,
     };
     let all = CompiledPolicies::new(&policies, Effect::Deny);
@@ -105,7 +105,13 @@ fn check(input: &[u8], decide: Decide) -> Result<u64, String> {
     if !policies.is_empty() && (together.allowed, together.rule) != (first.is_some() && allowed, rule) {
         return Err(format!("{policies:?} decide {request:?} as {together:?}; one after the other: {first:?}"));
     }
-    Ok(shape((action as u8, together.allowed, rule.is_some(), all.problems().len().min(3), policies.len().min(3))))
+    Ok(shape((
+        action as u8,
+        together.allowed,
+        rule.is_some(),
+        all.compile_errors().len().min(3),
+        policies.len().min(3),
+    )))
 }
 
 fn target(examples: &[Vec<u8>]) -> Target<'_> {

@@ -93,14 +93,14 @@ fn fuzzed_commands_of_a_partition_break_no_invariant() {
 /// The same for the cluster group.
 fn check_changes(mut input: &[u8]) -> Result<u64, String> {
     let mut state = ClusterState::default();
-    let mut watch = rollcall_cluster::invariants::Watch::default();
+    let mut watch = rollcall_cluster::invariants::InvariantChecker::default();
     let mut applied = Vec::new();
     while let Ok((command, rest)) = take_from_bytes::<ClusterCommand>(input) {
         input = rest;
         let index = LogIndex(applied.len() as u64 + 1);
         let outcome = state.apply(index, command);
         applied.push(to_stdvec(&outcome).map_err(|error| error.to_string())?.first().copied());
-        if let Some(violation) = watch.look(&state).first() {
+        if let Some(violation) = watch.check(&state).first() {
             return Err(format!("{violation:?} at {index:?}"));
         }
         if input.is_empty() || applied.len() == 16 {

@@ -1,4 +1,4 @@
-//! A process that is a whole member: the parts of `crates/node/src/parts.rs` that presence depends on.
+//! A process that is a whole member: the parts of `crates/node/src/components.rs` that presence depends on.
 
 use crate::{
     cluster::surroundings::Surroundings,
@@ -9,12 +9,12 @@ use crate::{
 };
 use async_trait::async_trait;
 use rollcall_broker::{Broker, BrokerConfig, Connections, Dependencies, Extensions, MemorySessions};
-use rollcall_cluster::{LeaseTerms, Process};
-use rollcall_contracts::{OfCapacities, OfRates};
+use rollcall_cluster::{LeaseTerms, ProcessIdentity};
+use rollcall_contracts::{PerCapacity, PerRate};
 use rollcall_controller::NodeLeaseGate;
 use rollcall_presence::FeedEntry;
 use rollcall_raft::FeedSink;
-use rollcall_serving::{Listeners, Member, MemberConfig, Serving};
+use rollcall_serving::{Listeners, Member, MemberConfig, ServingLoop};
 use rollcall_types::{FeedPosition, NodeId, PartitionId};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -33,10 +33,10 @@ pub(super) async fn run(boot: Boot, changed_lease_ms: Option<u32>) {
     let config = MemberConfig {
         directory: boot.founder().directory,
         addresses: boot.founder().addresses.clone(),
-        process: Process::new(boot.number, &boot.founder().name.0, boot.number),
+        process: ProcessIdentity::new(boot.number, &boot.founder().name.0, boot.number),
         lease: LeaseTerms::new(lease_ms).unwrap(),
-        rates: OfRates::default(),
-        capacities: OfCapacities::default(),
+        rates: PerRate::default(),
+        capacities: PerCapacity::default(),
         drain_budget: DRAIN_BUDGET,
         sys_interval: Duration::ZERO,
     };
@@ -59,12 +59,12 @@ pub(super) async fn run(boot: Boot, changed_lease_ms: Option<u32>) {
     boot.seat.member.get_or_init(|| member.clone());
     boot.seat.handler.get_or_init(|| member.clone());
     let duties = CancellationToken::new();
-    member.spawn_duties(&TaskTracker::new(), &duties);
+    member.spawn_background_tasks(&TaskTracker::new(), &duties);
     boot.found(&replication).await;
-    let serving = Serving { member: &member, others: &Surroundings, leaving: &watch::Sender::new(false) };
+    let serving = ServingLoop { member: &member, others: &Surroundings, leaving: &watch::Sender::new(false) };
     serving.run(&mut &*boot.seat, boot.seat.stop.clone()).await.unwrap();
     duties.cancel();
-    replication.hand_leadership_over().await;
+    replication.resign_leadership().await;
     boot.seat.exited.store(true, Ordering::SeqCst);
 }
 
@@ -86,15 +86,15 @@ impl Listeners for &Seat {
 struct Witness(NodeId, Journal);
 
 impl FeedSink for Witness {
-    fn entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
+    fn on_entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]) {
         entries.iter().for_each(|entry| self.1.note(Event::FeedRead(self.0, partition, Arc::clone(entry))));
     }
 
-    fn gap(&self, partition: PartitionId, until: FeedPosition) {
-        self.began(partition, until);
+    fn on_gap(&self, partition: PartitionId, until: FeedPosition) {
+        self.on_start(partition, until);
     }
 
-    fn began(&self, partition: PartitionId, at: FeedPosition) {
+    fn on_start(&self, partition: PartitionId, at: FeedPosition) {
         self.1.note(Event::FeedBegan(self.0, partition, at));
     }
 }

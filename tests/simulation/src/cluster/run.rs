@@ -19,7 +19,7 @@ use crate::{
 use rollcall_broker::BrokerConfig;
 use rollcall_cluster::ClusterChange;
 use rollcall_contracts::{
-    PresenceStore as _, StatusAnswer, StatusError,
+    OnlineStatus, PresenceStore as _, StatusError,
     mutants::{Mutant, SIMULATED},
 };
 use rollcall_types::{ClientId, GroupId, NodeId};
@@ -146,7 +146,7 @@ enum Phase {
     Quiet,
 }
 
-type Answer = Pending<Result<StatusAnswer, StatusError>>;
+type Answer = Pending<Result<OnlineStatus, StatusError>>;
 
 struct Run {
     plan: Plan,
@@ -218,7 +218,8 @@ impl Run {
                 served(!run.world.runs(node), || format!("node {node} does not exit"))
             })?;
             self.pass(TRIES_END_MS)?;
-            let founded = self.world.nodes.values().filter_map(Node::replication).any(|r| r.groups().inboxes_founded());
+            let founded =
+                self.world.nodes.values().filter_map(Node::replication).any(|r| r.groups().inboxes_bootstrapped());
             served(!founded, || format!("inbox groups are founded without node {node}"))?;
             self.world.node(node).upgrade();
             self.world.start(node);
@@ -233,7 +234,7 @@ impl Run {
         let last = self.plan.nodes;
         for node in (1..last).map(NodeId) {
             self.world.on(last, |at| async move {
-                at.cluster().change(&ClusterChange::Leave { node }, ms(SERVES_WITHIN_MS)).await
+                at.cluster().propose_change(&ClusterChange::Leave { node }, ms(SERVES_WITHIN_MS)).await
             });
             self.within(SETTLED_WITHIN_MS, |run| {
                 let cluster = run.world.replication(last).unwrap().groups().cluster();
@@ -364,6 +365,6 @@ fn served(holds: bool, otherwise: impl FnOnce() -> String) -> Verdict {
 }
 
 fn is_ready(node: &Node) -> Verdict {
-    let reasons = node.member().map(|member| node.at_its_time(|| member.not_ready()));
+    let reasons = node.member().map(|member| node.at_its_time(|| member.not_ready_reasons()));
     served(reasons == Some(Vec::new()), || format!("node {} is not ready: {reasons:?}", node.id))
 }

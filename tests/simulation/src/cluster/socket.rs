@@ -6,9 +6,11 @@ use crate::world::{
     journal::{Event, Journal},
     ms,
 };
-use rollcall_broker::{Broker, ClosingSignal, Connection, HeldClaim, ToConnection};
+use rollcall_broker::{Broker, ClosingSignal, Connection, ConnectionCommand, HeldClaim};
 use rollcall_contracts::mutants::Mutant;
-use rollcall_session::{Cause, ConnectRequest, Outgoing, Phase, RequestedSubscription, RetainHandling, ending};
+use rollcall_session::{
+    ConnectRequest, DisconnectCause, Outgoing, Phase, RequestedSubscription, RetainHandling, disconnect_plan,
+};
 use rollcall_types::{DisconnectReason, NodeId, Protocol, QoS};
 use std::{
     future::poll_fn,
@@ -80,7 +82,7 @@ impl Accepted {
         let peer = SocketAddr::from(([10, 0, 0, 1], u16::try_from(self.socket).unwrap()));
         let connected = tokio::select! {
             biased;
-            () = closing.closing() => return,
+            () = closing.wait() => return,
             _ = self.from_client.recv() => return,
             connected = broker.connector.connect(request, peer) => connected,
         };
@@ -96,22 +98,22 @@ impl Accepted {
         };
         drop(broker.subscriber.subscribe(held.connection(), None, &[], &[(wills, None)]));
         let cause = self.converse(held.connection()).await;
-        self.finish(held, ending(cause, Phase::Open, Some(Protocol::V5)).reason, closing).await;
+        self.finish(held, disconnect_plan(cause, Phase::Open, Some(Protocol::V5)).reason, closing).await;
     }
 
-    async fn converse(&mut self, connection: &Connection) -> Cause {
+    async fn converse(&mut self, connection: &Connection) -> DisconnectCause {
         let socket = self.socket;
         loop {
             let next = tokio::select! {
                 biased;
                 next = poll_fn(|cx| connection.poll_next(cx, true)) => Some(next),
-                said = self.from_client.recv() => return said.map_or(Cause::PeerGone, Cause::ClientLeft),
+                said = self.from_client.recv() => return said.map_or(DisconnectCause::ConnectionLost, DisconnectCause::ClientDisconnected),
                 () = sleep(ms(PACKET_MS)) => None,
             };
             match next {
-                Some(ToConnection::End(order)) => return Cause::Ordered(order),
+                Some(ConnectionCommand::Close(order)) => return DisconnectCause::ClosedByBroker(order),
                 _ if !connection.may_send() => continue,
-                Some(ToConnection::Send(Outgoing::Publish(will))) => {
+                Some(ConnectionCommand::Send(Outgoing::Publish(will))) => {
                     let of = u64::from_be_bytes(will.delivery.message.payload[..].try_into().unwrap());
                     self.journal.note(Event::Will { socket, of });
                 }
@@ -127,7 +129,7 @@ impl Accepted {
             held.release(reason);
             return sleep(ms(SWAPPED_MS)).await;
         }
-        if !reason.is_said_by_client() {
+        if !reason.is_client_initiated() {
             sleep(ms(1 + socket % CLOSE_MS_MAX)).await;
             drop(self);
             return held.release(reason);
@@ -138,11 +140,11 @@ impl Accepted {
             left();
             sleep(ms(SWAPPED_MS)).await;
         }
-        closing.forget_earlier();
+        closing.ignore_earlier();
         let Some(released) = held.release_before_close(reason) else { return };
         tokio::select! {
             biased;
-            () = closing.closing() => {}
+            () = closing.wait() => {}
             recorded = timeout(ms(RELEASE_MS), released) => if matches!(recorded, Ok(Ok(true))) { left(); }
         }
     }

@@ -8,7 +8,9 @@ use crate::{
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{InboxLog, LeaseGate as _};
-use rollcall_inbox::{Ask, Attach, Operation, Outcome, Progress, Publish, Reader, Recipients, Subscription};
+use rollcall_inbox::{
+    Attach, InboxReadRequest, Operation, Outcome, Progress, Publish, Reader, Recipients, Subscription,
+};
 use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation, Message, MessageProperties, NodeId, QoS};
 use std::sync::{
     Arc,
@@ -55,7 +57,8 @@ impl Subscribers {
                 continue;
             }
             let node = &world.nodes[&NodeId(self.chance.between(1, plan.nodes))];
-            let member = node.member().filter(|member| node.serves() && member.replication.groups().inboxes_founded());
+            let member =
+                node.member().filter(|member| node.serves() && member.replication.groups().inboxes_bootstrapped());
             let Some(member) = member.cloned() else { continue };
             self.serial += 1;
             let (session, serial) = (Arc::clone(session), self.serial);
@@ -115,7 +118,7 @@ impl Session {
             username: "".into(),
             identity: Vec::new(),
             expiry_s: EXPIRY_S,
-            imports: false,
+            expects_import: false,
         };
         let Ok(Outcome::Attached(inbox)) = propose(Operation::Attach(Box::new(attach))).await else { return None };
         let attachment = inbox.attachment;
@@ -125,15 +128,20 @@ impl Session {
         } else if !inbox.resumed {
             self.messages.lock().session_lost();
         }
-        let ask = Ask { reader: Reader::Connection(attachment), from: inbox.first, messages: 1000, bytes: 1 << 20 };
+        let ask = InboxReadRequest {
+            reader: Reader::Connection(attachment),
+            from: inbox.first,
+            max_messages: 1000,
+            max_bytes: 1 << 20,
+        };
         let page = log.read(self.group, inbox.index, vec![ask]).await.ok()?.pop()??;
         for item in page.items {
             let serial = u64::from_be_bytes(item.message?.payload[..].try_into().unwrap());
             self.messages.lock().received(item.number, serial);
         }
         let (finished, received, released) = Default::default();
-        let progress = Progress { attachment, below: page.next, finished, received, released };
-        propose(Operation::Detach { progress, sent: page.next, expiry_s: EXPIRY_S }).await.ok().map(drop)
+        let progress = Progress { attachment, finished_below: page.next, finished, received, released };
+        propose(Operation::Detach { progress, sent_below: page.next, expiry_s: EXPIRY_S }).await.ok().map(drop)
     }
 }
 

@@ -2,14 +2,15 @@
 //! node; no member objects to another.
 
 use async_trait::async_trait;
-use rollcall_cluster::Objection;
+use rollcall_cluster::RejoinRejection;
 use rollcall_contracts::{
-    Account, Admission, Announced, Asked, AuthError, ConnectPermission, Explanation, FanOut, InboxRouteSink, LevelUse,
-    NodeDelivery, OfCapacities, OfRates, PeerPublisher, PendingAcks, Presented, QueryRefusal, Queueing, QuotaGranted,
-    QuotaShare, QuotaUse, Rated, SourceAddress, Unserved,
+    Account, Admission, AuthError, CapacityUsage, ConnectPermission, EnqueueFuture, Explanation, FanOut,
+    InboxRouteSink, NodeDelivery, PeerPublisher, PendingAcks, PerCapacity, PerRate, PermissionRequest,
+    PresentedCredentials, QuotaGranted, QuotaRefusal, QuotaShare, RateLimitedPacket, RateUsage, RoutePropagation,
+    SourceAddress, UnservedGroup,
 };
 use rollcall_serving::OtherMembers;
-use rollcall_types::{ClientId, Home, InboxGroup, Incarnation, Message, NodeId, QoS};
+use rollcall_types::{ClientId, Destination, InboxGroup, Incarnation, Message, NodeId, QoS};
 use std::sync::Arc;
 
 pub(super) struct Surroundings;
@@ -22,7 +23,7 @@ impl Admission for Surroundings {
     async fn authenticate_basic(&self, _: Option<&[u8]>, _: SourceAddress) -> Result<Arc<Account>, AuthError> {
         Err(AuthError::Rejected)
     }
-    async fn authenticate_mqtt(&self, _: &Presented<'_>) -> Result<Arc<Account>, AuthError> {
+    async fn authenticate_mqtt(&self, _: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
         Ok(Arc::new(Account::anonymous()))
     }
     fn authenticate_bearer(&self, _: &[u8], _: SourceAddress) -> Result<Arc<Account>, AuthError> {
@@ -31,23 +32,23 @@ impl Admission for Surroundings {
     fn may_connect(&self, _: &Account, _: Option<&str>, _: SourceAddress) -> ConnectPermission {
         ConnectPermission::Allowed
     }
-    fn may(&self, _: &Account, _: &Asked<'_>) -> bool {
+    fn is_action_allowed(&self, _: &Account, _: &PermissionRequest<'_>) -> bool {
         true
     }
-    fn explain(&self, _: &Account, _: &Asked<'_>) -> Explanation {
-        Explanation { allowed: true, by: "default", rule: None }
+    fn explain(&self, _: &Account, _: &PermissionRequest<'_>) -> Explanation {
+        Explanation { allowed: true, decided_by: "default", rule: None }
     }
-    fn is_known(&self, _: &Account) -> bool {
+    fn account_exists(&self, _: &Account) -> bool {
         true
     }
     fn access_version(&self) -> u64 {
         1
     }
-    fn charge(&self, _: u32) -> Result<(), QueryRefusal> {
+    fn charge(&self, _: u32) -> Result<(), QuotaRefusal> {
         Ok(())
     }
-    fn owe(&self, _: u32) {}
-    fn admit(&self, _: Rated) -> Result<(), QueryRefusal> {
+    fn charge_with_debt(&self, _: u32) {}
+    fn admit(&self, _: RateLimitedPacket) -> Result<(), QuotaRefusal> {
         Ok(())
     }
     fn bind_account(&self) -> bool {
@@ -56,11 +57,11 @@ impl Admission for Surroundings {
 }
 
 impl QuotaShare for Surroundings {
-    fn report(&self) -> OfRates<Option<QuotaUse>> {
-        OfRates::default()
+    fn report(&self) -> PerRate<Option<RateUsage>> {
+        PerRate::default()
     }
-    fn report_capacities(&self) -> OfCapacities<LevelUse> {
-        OfCapacities::default()
+    fn report_capacities(&self) -> PerCapacity<CapacityUsage> {
+        PerCapacity::default()
     }
     fn apply_grant(&self, _: QuotaGranted) -> bool {
         false
@@ -76,37 +77,37 @@ impl InboxRouteSink for Surroundings {
 }
 
 impl PeerPublisher for Surroundings {
-    fn spread(&self, _: &str, _: QoS, _: u64) -> FanOut {
-        FanOut::here()
+    fn plan_fan_out(&self, _: &str, _: QoS, _: u64) -> FanOut {
+        FanOut::local_only()
     }
-    fn spread_about(&self, _: &str, _: &ClientId) -> FanOut {
-        FanOut::here()
+    fn plan_event_fan_out(&self, _: &str, _: &ClientId) -> FanOut {
+        FanOut::local_only()
     }
-    fn choose_again(&self, _: &Unserved) -> Option<Home> {
+    fn choose_next_destination(&self, _: &UnservedGroup) -> Option<Destination> {
         None
     }
-    fn member_homes(&self, _: &str) -> Vec<(Home, bool)> {
+    fn member_destinations(&self, _: &str) -> Vec<(Destination, bool)> {
         Vec::new()
     }
-    fn inbox_routes_pending(&self) -> Option<Announced> {
+    fn inbox_routes_pending(&self) -> Option<RoutePropagation> {
         None
     }
     fn publish_to_peers(&self, _: Arc<Message>, _: Vec<(NodeId, NodeDelivery)>) {}
-    fn publish(self: Arc<Self>, _: Arc<Message>, _: FanOut) -> Queueing {
-        PendingAcks::none().queued()
+    fn publish(self: Arc<Self>, _: Arc<Message>, _: FanOut) -> EnqueueFuture {
+        PendingAcks::none().into_ready()
     }
-    fn concerns_nobody(&self, _: &FanOut) -> bool {
+    fn has_no_remote_targets(&self, _: &FanOut) -> bool {
         true
     }
 }
 
 #[async_trait]
 impl OtherMembers for Surroundings {
-    async fn introduce(&self) -> Result<(), Objection> {
+    async fn wait_until_accepted(&self) -> Result<(), RejoinRejection> {
         Ok(())
     }
-    async fn objection(&self) -> Option<Objection> {
+    async fn current_rejection(&self) -> Option<RejoinRejection> {
         None
     }
-    async fn routes_known(&self, _: Incarnation) {}
+    async fn wait_for_routes(&self, _: Incarnation) {}
 }

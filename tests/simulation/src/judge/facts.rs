@@ -3,9 +3,9 @@
 use crate::world::World;
 use rollcall_cluster::ClusterState;
 use rollcall_presence::{
-    ClaimDetails, FeedEntry, Housekeeping, Operation, PartitionCommand, PartitionState, Status, Transition,
+    ClaimDetails, FeedEntry, MaintenanceStep, Operation, PartitionCommand, PartitionState, Status, Transition,
 };
-use rollcall_raft::FEED_AT_FIRST;
+use rollcall_raft::INITIAL_FEED_LIMITS;
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, GroupId, LogIndex, NodeId, OperationNumber, Owner, PartitionId,
     partition_of,
@@ -59,7 +59,7 @@ fn applied_claims<'a>(command: &'a PartitionCommand, before: &PartitionState) ->
     let dead = |owner: Owner| {
         before.is_fenced(owner)
             || command.housekeeping.iter().any(|step| {
-                matches!(step, Housekeeping::Fence { node, up_to } if *node == owner.node && owner.incarnation <= *up_to)
+                matches!(step, MaintenanceStep::Fence { node, up_to } if *node == owner.node && owner.incarnation <= *up_to)
             })
     };
     let mut last: BTreeMap<Owner, OperationNumber> = BTreeMap::new();
@@ -147,7 +147,7 @@ impl Facts {
             cluster: ClusterState::default(),
             partitions: (0..partitions)
                 .map(PartitionId)
-                .map(|id| (id, PartitionState::new(id, FEED_AT_FIRST)))
+                .map(|id| (id, PartitionState::new(id, INITIAL_FEED_LIMITS)))
                 .collect(),
             committed: BTreeMap::new(),
             claims: BTreeMap::new(),
@@ -247,7 +247,9 @@ impl Facts {
             ended,
             Some(DisconnectReason::Takeovered | DisconnectReason::Discarded | DisconnectReason::Kicked)
         );
-        connection.open && world.has_lease(connection.owner) && (!by_others || connection.served.ordered().is_none())
+        connection.open
+            && world.has_lease(connection.owner)
+            && (!by_others || connection.served.close_reason().is_none())
     }
 }
 

@@ -15,9 +15,9 @@ use invariants::{
     will_fires_once,
 };
 use rollcall_cluster::ClusterState;
-use rollcall_contracts::StatusAnswer;
+use rollcall_contracts::OnlineStatus;
 use rollcall_presence::Transition;
-use rollcall_raft::{Partition, Replicated};
+use rollcall_raft::{Partition, ReplicatedState};
 use rollcall_storage::{Entry, EntryPayload};
 use rollcall_types::{ClientId, GroupId, LogIndex, NodeId, PartitionId};
 
@@ -55,7 +55,7 @@ impl Judge {
     fn happened(&mut self, world: &World, event: Event) -> Verdict {
         match event {
             // Inbox groups are judged by what their subscribers get.
-            Event::Committed(group, _) if group.as_inboxes().is_some() => {}
+            Event::Committed(group, _) if group.as_inbox_group().is_some() => {}
             Event::Committed(group, entry) => self.committed(world, group, &entry)?,
             Event::Connack { socket, connection: served } => {
                 let client_id = served.client_id().clone();
@@ -142,7 +142,7 @@ impl Judge {
         Query { client_id, partition, node, at_ms: world.elapsed(), least, held }
     }
 
-    pub(crate) fn answered(&mut self, world: &World, query: &Query, answer: &StatusAnswer) -> Verdict {
+    pub(crate) fn answered(&mut self, world: &World, query: &Query, answer: &OnlineStatus) -> Verdict {
         reads_are_linearizable::of_answer(&self.facts, query, answer)?;
         no_false_offline::of_answer(world, &self.facts, query, answer)?;
         self.reads.answered(query, answer);

@@ -5,7 +5,7 @@ use crate::{
     world::chance::Chance,
 };
 use rollcall_contracts::{
-    ClaimError, ClaimGranted, PresenceQueries as _, PresenceStore as _, StatusAnswer, StatusError,
+    ClaimError, ClaimGranted, OnlineStatus, PresenceQueries as _, PresenceStore as _, StatusError,
 };
 use rollcall_presence::ClaimDetails;
 use rollcall_raft::Replication;
@@ -62,13 +62,13 @@ impl Client {
         async move {
             let presence = client.replication.presence();
             drop(presence.release(id, epoch, DisconnectReason::Normal));
-            let released = presence.released(RELEASED_WITHIN).await;
+            let released = presence.wait_for_releases(RELEASED_WITHIN).await;
             client.history.end(number, if released { Outcome::Released(epoch) } else { Outcome::Unknown });
             released
         }
     }
 
-    pub(crate) fn status(&self, key: &str) -> impl Future<Output = Result<StatusAnswer, StatusError>> + Send + use<> {
+    pub(crate) fn status(&self, key: &str) -> impl Future<Output = Result<OnlineStatus, StatusError>> + Send + use<> {
         let (number, client, id) = (self.begin(key), self.clone(), id(key));
         async move {
             let result = client.replication.presence().status(id).await;
@@ -84,7 +84,7 @@ impl Client {
     /// Asks for all of these at once; in the history each is an operation of its own.
     async fn statuses(&self, keys: Vec<String>) {
         let numbers: Vec<usize> = keys.iter().map(|key| self.begin(key)).collect();
-        let outcomes = match self.replication.questions().statuses(keys.iter().map(|key| id(key)).collect()).await {
+        let outcomes = match self.replication.queries().statuses(keys.iter().map(|key| id(key)).collect()).await {
             Ok(answers) => answers.iter().map(|answer| Outcome::Answered(Known::from(answer))).collect(),
             Err(error) => vec![Outcome::Refused(error.to_string()); keys.len()],
         };

@@ -4,7 +4,7 @@
 //! happened is known exactly, and is used as real time. That is stricter than milliseconds, which many things share.
 
 use parking_lot::Mutex;
-use rollcall_contracts::StatusAnswer;
+use rollcall_contracts::OnlineStatus;
 use rollcall_types::{Epoch, LogIndex, NodeId, PartitionId};
 use std::sync::Arc;
 
@@ -60,8 +60,8 @@ pub struct Known {
     pub epoch: Option<Epoch>,
 }
 
-impl From<&StatusAnswer> for Known {
-    fn from(answer: &StatusAnswer) -> Self {
+impl From<&OnlineStatus> for Known {
+    fn from(answer: &OnlineStatus) -> Self {
         Known { online: answer.online, index: answer.index, epoch: answer.epoch }
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     },
     world::{Pending, Setting, WITHIN, World, journal::Journal, node::Node},
 };
-use rollcall_contracts::{ClaimError, ClaimGranted, StatusAnswer, StatusError};
+use rollcall_contracts::{ClaimError, ClaimGranted, OnlineStatus, StatusError};
 use rollcall_types::Epoch;
 use std::sync::{
     Arc,
@@ -52,7 +52,7 @@ impl World {
     }
 
     /// A node is asked whether a client is online.
-    pub fn status(&self, node: u64, key: &str) -> Pending<Result<StatusAnswer, StatusError>> {
+    pub fn status(&self, node: u64, key: &str) -> Pending<Result<OnlineStatus, StatusError>> {
         self.client(node, |client| client.status(key))
     }
 
@@ -68,7 +68,7 @@ impl World {
     }
 
     /// A question that must be answered, and is waited for. Asked again while it is refused.
-    pub fn answered(&mut self, node: u64, key: &str) -> StatusAnswer {
+    pub fn answered(&mut self, node: u64, key: &str) -> OnlineStatus {
         self.insist("an answer", |world| world.status(node, key))
     }
 

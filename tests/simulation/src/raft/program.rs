@@ -38,7 +38,7 @@ pub(super) async fn run(boot: Boot, history: History, load: Arc<AtomicBool>) {
     }
     boot.found(&replication).await;
     let incarnation = register(&boot, &replication).await;
-    replication.presence().begin(Owner { node: boot.me, incarnation });
+    replication.presence().start_serving(Owner { node: boot.me, incarnation });
     boot.seat.serves.store(true, Ordering::SeqCst);
     let mut clients = JoinSet::new();
     for number in 0..CLIENTS {
@@ -59,7 +59,7 @@ async fn register(boot: &Boot, replication: &Replication) -> Incarnation {
             addresses: member.addresses.clone(),
             after,
         };
-        match replication.cluster().change(&change, PROPOSE_WITHIN).await {
+        match replication.cluster().propose_change(&change, PROPOSE_WITHIN).await {
             Ok(ClusterOutcome::Registered { incarnation }) => return incarnation,
             Ok(ClusterOutcome::Refused(ClusterRefusal::NotTheLast { last })) => after = last,
             _ => sleep(PAUSE).await,
@@ -72,10 +72,10 @@ struct Calls(Arc<Replication>);
 #[async_trait]
 impl PeerHandler for Calls {
     async fn handle(&self, call: PeerCall) -> Result<Bytes, String> {
-        self.0.answer_peer(Kind::from_number(call.kind).ok_or("no such call")?, call).await
+        self.0.handle_peer_request(Kind::from_number(call.kind).ok_or("no such call")?, call).await
     }
 
     async fn install_snapshot(&self, _from: NodeId, group: u32, head: Bytes, data: Bytes) -> Result<Bytes, String> {
-        self.0.answer_snapshot(group, &head, data).await
+        self.0.receive_snapshot(group, &head, data).await
     }
 }

@@ -5,7 +5,7 @@ use crate::world::chance::Chance;
 use bytes::Bytes;
 use openraft::entry::RaftEntry as _;
 use parking_lot::Mutex;
-use rollcall_storage::{Entry, Kept, LogId, SnapshotMeta, Vote};
+use rollcall_storage::{Entry, EntryOrExcerpt, LogId, SnapshotMeta, Vote};
 use rollcall_types::GroupId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -57,7 +57,7 @@ pub(crate) struct Image {
     pub(crate) purged: Option<LogId>,
     pub(crate) entries: BTreeMap<u64, Entry>,
     /// Purged entries and excerpts. Only inbox groups read and release them.
-    pub(crate) archive: BTreeMap<u64, Kept>,
+    pub(crate) archive: BTreeMap<u64, EntryOrExcerpt>,
     pub(crate) snapshot: Option<(SnapshotMeta, Vec<u8>)>,
 }
 
@@ -92,12 +92,12 @@ impl Image {
             Change::Purge { upto } => {
                 let later = self.entries.split_off(&(upto.index + 1));
                 for (index, entry) in std::mem::replace(&mut self.entries, later) {
-                    self.archive.entry(index).or_insert(Kept::Entry(entry));
+                    self.archive.entry(index).or_insert(EntryOrExcerpt::Entry(entry));
                 }
                 self.purged = self.purged.max(Some(upto));
             }
             Change::Excerpts(excerpts) => {
-                self.archive.extend(excerpts.into_iter().map(|(index, bytes)| (index, Kept::Excerpt(bytes))));
+                self.archive.extend(excerpts.into_iter().map(|(index, bytes)| (index, EntryOrExcerpt::Excerpt(bytes))));
             }
             Change::Release(indexes) => self.archive.retain(|index, _| !indexes.contains(index)),
             Change::Committed(committed) => self.committed = committed,

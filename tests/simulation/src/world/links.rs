@@ -157,7 +157,7 @@ impl PeerLinks for Links {
         self.ask(to, Body::Snapshot { group, head, data, deadline_ms }, deadline.min(SNAPSHOT_SILENCE)).await
     }
 
-    fn is_reached(&self, peer: NodeId) -> bool {
+    fn is_reachable(&self, peer: NodeId) -> bool {
         !self.pending.lock().silent.contains(&peer)
     }
 }

@@ -17,7 +17,7 @@ use openraft::{
 use parking_lot::Mutex;
 use rollcall_contracts::mutants::Mutant;
 use rollcall_raft::{Archive, DiskStatus, SavedTerm, Snapshots, Stores};
-use rollcall_storage::{Entry, EntryPayload, Kept, LogId, SnapshotMeta, TypeConfig, Vote};
+use rollcall_storage::{Entry, EntryOrExcerpt, EntryPayload, LogId, SnapshotMeta, TypeConfig, Vote};
 use rollcall_types::GroupId;
 use std::{
     collections::BTreeMap,
@@ -70,7 +70,7 @@ impl Stores for MemoryStores {
         Ok((log.clone(), snapshots))
     }
 
-    fn known(&self) -> Vec<GroupId> {
+    fn stored_groups(&self) -> Vec<GroupId> {
         self.disk.groups()
     }
 
@@ -200,10 +200,10 @@ impl SavedTerm for MemoryLog {
 
 #[async_trait]
 impl Archive for MemoryLog {
-    async fn read_kept(&self, index: u64) -> io::Result<Option<Kept>> {
+    async fn read_entry_or_excerpt(&self, index: u64) -> io::Result<Option<EntryOrExcerpt>> {
         self.writer.check()?;
         let view = self.view.lock();
-        Ok(view.archive.get(&index).cloned().or_else(|| view.entries.get(&index).cloned().map(Kept::Entry)))
+        Ok(view.archive.get(&index).cloned().or_else(|| view.entries.get(&index).cloned().map(EntryOrExcerpt::Entry)))
     }
 
     async fn save_excerpts(&self, excerpts: Vec<(u64, Bytes)>) -> io::Result<()> {
@@ -215,21 +215,21 @@ impl Archive for MemoryLog {
     }
 
     fn has_excerpt(&self, index: u64) -> bool {
-        matches!(self.view.lock().archive.get(&index), Some(Kept::Excerpt(_)))
+        matches!(self.view.lock().archive.get(&index), Some(EntryOrExcerpt::Excerpt(_)))
     }
 
-    fn archived(&self, from: u64, most: usize) -> Vec<(u64, u64)> {
-        let bytes = |kept: &Kept| match kept {
-            Kept::Excerpt(bytes) => bytes.len(),
-            Kept::Entry(Entry { payload: EntryPayload::Normal(command), .. }) => command.0.len(),
-            Kept::Entry(_) => 0,
+    fn list_archived(&self, from: u64, most: usize) -> Vec<(u64, u64)> {
+        let bytes = |kept: &EntryOrExcerpt| match kept {
+            EntryOrExcerpt::Excerpt(bytes) => bytes.len(),
+            EntryOrExcerpt::Entry(Entry { payload: EntryPayload::Normal(command), .. }) => command.0.len(),
+            EntryOrExcerpt::Entry(_) => 0,
         };
         let view = self.view.lock();
         let end = view.purged.map_or(0, |purged| purged.index + 1);
         view.archive.range(from.min(end)..end).take(most).map(|(index, kept)| (*index, bytes(kept) as u64)).collect()
     }
 
-    fn release(&self, indexes: &[u64]) {
+    fn release_archived(&self, indexes: &[u64]) {
         if !indexes.is_empty() {
             self.change(Change::Release(indexes.to_vec()), Done::Nobody);
         }

@@ -25,8 +25,8 @@ use crate::{
         watch::Watch,
     },
 };
-use rollcall_cluster::{DirectoryId, Founding, FoundingMember, NodeAddresses, planner};
-use rollcall_raft::{GroupsConfig, Hosted, Replication, payload::INBOX_FORMAT_VERSION};
+use rollcall_cluster::{BootstrapMember, ClusterBootstrap, DirectoryId, NodeAddresses, planner};
+use rollcall_raft::{GroupsConfig, HostedPartition, Replication, payload::INBOX_FORMAT_VERSION};
 use rollcall_storage::simulation;
 use rollcall_types::{GroupId, NodeId, NodeName, Owner, PartitionId};
 use std::{
@@ -119,13 +119,13 @@ impl World {
         let holders: Vec<NodeId> = (1..=setting.holders).map(NodeId).collect();
         let placement = planner::initial_placement(&holders, setting.partitions, setting.replicas);
         let names: BTreeMap<NodeId, NodeName> = ids.iter().map(|id| (*id, NodeName(format!("n{id}")))).collect();
-        let members = ids.iter().map(|id| FoundingMember {
+        let members = ids.iter().map(|id| BootstrapMember {
             id: *id,
             name: names[id].clone(),
             directory: DirectoryId([u8::try_from(id.0).unwrap(); 16]),
             addresses: NodeAddresses { mesh: format!("n{id}:7400"), mqtt: None, http: None, admin: None, zone: None },
         });
-        let founding = Founding {
+        let founding = ClusterBootstrap {
             cluster_id: "0".repeat(32),
             name: "simulation".to_owned(),
             partitions: setting.partitions,
@@ -137,7 +137,7 @@ impl World {
             policies: Vec::new(),
             offline_record_keep_s: 604_800,
         };
-        let config = GroupsConfig { snapshot_every: setting.snapshot_every, ..setting.groups.clone() };
+        let config = GroupsConfig { entries_per_snapshot: setting.snapshot_every, ..setting.groups.clone() };
         let (seed, network) = (setting.seed, Network::new(setting.seed));
         let common = Common { seed, network: network.clone(), journal, founding, config, program };
         let mut world = World {
@@ -161,7 +161,7 @@ impl World {
     }
 
     /// The replicas of a partition in the processes that there are.
-    pub(crate) fn replicas(&self, partition: PartitionId) -> impl Iterator<Item = (&Node, Arc<Hosted>)> {
+    pub(crate) fn replicas(&self, partition: PartitionId) -> impl Iterator<Item = (&Node, Arc<HostedPartition>)> {
         self.nodes.values().filter_map(move |node| Some((node, node.replication()?.groups().replica_of(partition)?)))
     }
 

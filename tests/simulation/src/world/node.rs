@@ -5,7 +5,7 @@
 use crate::world::{chance::Chance, disk::Disk, journal::Journal, links::Links, log::MemoryStores, network::Network};
 use futures_util::future::BoxFuture;
 use rollcall_broker::Connections;
-use rollcall_cluster::{Founding, FoundingMember};
+use rollcall_cluster::{BootstrapMember, ClusterBootstrap};
 use rollcall_contracts::PeerHandler;
 use rollcall_raft::{AnyStores, GroupsConfig, Replication};
 use rollcall_serving::{Member, ServeError};
@@ -41,7 +41,7 @@ pub(crate) struct Common {
     pub(crate) seed: u64,
     pub(crate) network: Network,
     pub(crate) journal: Journal,
-    pub(crate) founding: Founding,
+    pub(crate) founding: ClusterBootstrap,
     pub(crate) config: GroupsConfig,
     pub(crate) program: Program,
 }
@@ -210,9 +210,9 @@ impl Node {
 impl Process {
     fn run(&mut self, now_ms: u64, until: impl Future<Output = ()>) {
         simulation::set_now_ms(now_ms);
-        let others = simulation::swap_chance(self.chance);
+        let others = simulation::swap_rng_state(self.chance);
         self.runtime.block_on(until);
-        self.chance = simulation::swap_chance(others);
+        self.chance = simulation::swap_rng_state(others);
     }
 }
 
@@ -231,7 +231,7 @@ impl Boot {
     /// Opens the groups; `None` where the disk fails meanwhile.
     pub(crate) async fn replication(&self, connections: &Connections) -> Option<Arc<Replication>> {
         let (topology, config) = (rollcall_serving::topology(&self.common.founding), self.common.config.clone());
-        let (stores, connections) = (AnyStores::of(self.stores.clone()), Arc::new(connections.clone()));
+        let (stores, connections) = (AnyStores::new(self.stores.clone()), Arc::new(connections.clone()));
         let started = Replication::start(self.me, topology, stores, self.links.clone(), connections, config).await;
         let started = started.inspect_err(|error| assert!(self.stores.failed(), "node {}: {error}", self.me)).ok()?;
         Some(Arc::clone(self.seat.replication.get_or_init(|| started)))
@@ -240,10 +240,12 @@ impl Boot {
     /// Returns once the cluster is formed.
     pub(crate) async fn found(&self, replication: &Replication) {
         let founding = &self.common.founding;
-        rollcall_serving::found::<ServeError>(replication, founding, async { Ok(founding.clone()) }).await.unwrap();
+        rollcall_serving::bootstrap_cluster::<ServeError>(replication, founding, async { Ok(founding.clone()) })
+            .await
+            .unwrap();
     }
 
-    pub(crate) fn founder(&self) -> &FoundingMember {
+    pub(crate) fn founder(&self) -> &BootstrapMember {
         self.common.founding.members.iter().find(|member| member.id == self.me).unwrap()
     }
 }

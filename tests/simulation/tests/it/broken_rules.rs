@@ -80,12 +80,12 @@ fn status_read_without_a_read_point_is_found() {
 
 #[test]
 fn read_points_of_a_deposed_leader_are_found() {
-    is_found_in(Mutant::PointsWithoutQuorum, &["reads_are_linearizable"], only(Fault::CutNode));
+    is_found_in(Mutant::ReadPointsWithoutQuorum, &["reads_are_linearizable"], only(Fault::CutNode));
 }
 
 #[test]
 fn a_read_point_used_twice_is_found() {
-    is_found_by(Mutant::PointReused, &["reads_are_linearizable"]);
+    is_found_by(Mutant::ReadPointReused, &["reads_are_linearizable"]);
 }
 
 #[test]
@@ -100,12 +100,12 @@ fn a_close_before_the_release_of_a_client_that_has_left_is_found() {
 
 #[test]
 fn a_displaced_connection_that_does_not_hang_up_is_found() {
-    is_found_by(Mutant::DisplacedStays, &["one_owner_per_client", "no_false_offline"]);
+    is_found_by(Mutant::DisplacedStaysOpen, &["one_owner_per_client", "no_false_offline"]);
 }
 
 #[test]
 fn a_displaced_owner_that_is_not_asked_is_found() {
-    is_found_in(Mutant::DisplacedNotAsked, &["no_false_offline"], |plan| {
+    is_found_in(Mutant::FormerOwnerNotChecked, &["no_false_offline"], |plan| {
         only(Fault::CutNode)(plan);
         plan.lease_ms = 5000;
     });
@@ -113,7 +113,7 @@ fn a_displaced_owner_that_is_not_asked_is_found() {
 
 #[test]
 fn a_silent_node_that_is_acknowledged_at_once_is_found() {
-    is_found_in(Mutant::SilentAcknowledged, &["no_false_offline"], only(Fault::Pause));
+    is_found_in(Mutant::UnresponsiveNodeAcknowledged, &["no_false_offline"], only(Fault::Pause));
 }
 
 #[test]

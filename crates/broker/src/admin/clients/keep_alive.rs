@@ -6,19 +6,19 @@ use rollcall_contracts::{ClaimError, KeepAliveError};
 use rollcall_types::{ClientId, Epoch};
 
 /// Maximum number of owner lookups for one change. The lookup is repeated if the client reconnects in the meantime.
-const OWNERS_ASKED_MAX: usize = 3;
+const LOOKUP_ATTEMPTS: usize = 3;
 
 impl ClientAdmin {
     /// Changes the keep-alive of the connection that holds the client id, on this node or another one.
-    pub(crate) async fn change_keep_alive_anywhere(
+    pub(crate) async fn change_keep_alive(
         &self,
         client_id: &ClientId,
         keep_alive_s: u16,
     ) -> Result<(), KeepAliveError> {
-        for _ in 0..OWNERS_ASKED_MAX {
+        for _ in 0..LOOKUP_ATTEMPTS {
             let status = self.store.status(client_id.clone()).await?;
             let (true, Some(epoch)) = (status.online, status.epoch) else { return Err(KeepAliveError::NotConnected) };
-            let mut changed = self.change_keep_alive_here(client_id, epoch, keep_alive_s).await;
+            let mut changed = self.change_local_keep_alive(client_id, epoch, keep_alive_s).await;
             if changed == Err(KeepAliveError::NotConnected)
                 && let (Some(node), Some(owners)) = (&status.node, self.owners.as_ref())
             {
@@ -35,7 +35,7 @@ impl ClientAdmin {
     /// Changes the keep-alive of the local connection with this epoch, or returns [`KeepAliveError::NotConnected`] if
     /// there is none. The new value applies as soon as the write is queued, so that a write that commits late still
     /// matches the connection.
-    pub async fn change_keep_alive_here(
+    pub async fn change_local_keep_alive(
         &self,
         client_id: &ClientId,
         epoch: Epoch,
@@ -46,13 +46,13 @@ impl ClientAdmin {
         let recorded = {
             let mut in_force = connection.keep_alive_s.lock();
             if *in_force == 0 {
-                return Err(KeepAliveError::Off);
+                return Err(KeepAliveError::Disabled);
             }
             // Write under the lock, so that the connection and the record see concurrent changes in the same order.
             let recorded = self.store.record_keep_alive(client_id, epoch, keep_alive_s);
             let recorded = recorded.map_err(|_| KeepAliveError::Unavailable { may_have_happened: false })?;
             *in_force = keep_alive_s;
-            connection.standing_order.change_keep_alive(keep_alive_s);
+            connection.signals.change_keep_alive(keep_alive_s);
             recorded
         };
         match recorded.await {

@@ -12,48 +12,49 @@ use crate::{
     instance_limits::InstanceLimits,
     peers::{
         PeerClient,
-        wire::{Done, MovedSubscription, Reply, Request},
+        wire::{PeerReply, PeerRequest, SessionChangeResult, WireSubscription},
     },
     resources::Resources,
     retained::Retained,
     sessions::Sessions,
-    subscribe::{SubscribeHandler, announce::Subscribed},
+    subscribe::{SubscribeHandler, announce::SubscribeProgress},
     subscriptions::Subscriptions,
 };
 use async_trait::async_trait;
 use rollcall_contracts::{
-    ClientControl, ControlError, HeldSubscription, LeaseGate, OwnerLinks, PersistentSession, PresenceStore, SessionPage,
+    ClientControl, ControlError, LeaseGate, OwnerLinks, PersistentSession, PresenceStore, SessionPage,
+    SessionSubscription,
 };
 use rollcall_inbox::{Operation, Outcome, SessionView, Subscription};
-use rollcall_session::{Order, ReasonCode, RequestedSubscription, RetainHandling, SubscribeAnswer};
+use rollcall_session::{CloseReason, ReasonCode, RequestedSubscription, RetainHandling, SubscribeResult};
 use rollcall_types::{ClientId, Epoch, NodeId, split_shared};
 use std::{sync::Arc, time::Duration};
 
 /// Timeout for a subscription change. It includes announcing a new subscription to all nodes.
-const CHANGE_WITHIN: Duration = Duration::from_secs(6);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(6);
 /// Time to wait for a kicked client to go offline, in addition to one lease. A dead node is fenced by then.
-const GONE_WITHIN: Duration = Duration::from_secs(5);
-const ASKED_AGAIN_AFTER: Duration = Duration::from_millis(50);
+const KICK_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Maximum number of attempts to unsubscribe a session whose inbox group has not yet learned of the disconnect.
-const UNSUBSCRIBE_TRIES: usize = 3;
+const UNSUBSCRIBE_ATTEMPTS: usize = 3;
 
 /// A client's current session and its location.
-struct Found {
-    at: Place,
+struct CurrentSession {
+    location: Location,
     /// The epoch of the session's last connection.
     epoch: Epoch,
-    subscriptions: Vec<MovedSubscription>,
+    subscriptions: Vec<WireSubscription>,
 }
 
-enum Place {
-    Here,
-    There(NodeId),
+enum Location {
+    Local,
+    Remote(NodeId),
     /// The session exists only in its inbox, not on any node.
     Inbox,
 }
 
 /// The error for an unavailable service when nothing was changed.
-const NOT_NOW: ControlError = ControlError::Unavailable { may_have_happened: false };
+const UNAVAILABLE: ControlError = ControlError::Unavailable { may_have_happened: false };
 
 /// Runs operator requests for one client, on any node.
 pub struct ClientAdmin {
@@ -94,52 +95,57 @@ impl ClientAdmin {
         })
     }
 
-    async fn find_session(&self, client_id: &ClientId) -> Result<Found, ControlError> {
+    async fn find_session(&self, client_id: &ClientId) -> Result<CurrentSession, ControlError> {
         let last = self.store.status(client_id.clone()).await?.epoch;
         let Some(last) = last else {
             // A restored inbox may be a little newer than the restored record of its client.
-            return self.inboxes.session_in_inbox(client_id).await?.map(Found::from).ok_or(ControlError::NoSession);
+            return self
+                .inboxes
+                .find_session(client_id)
+                .await?
+                .map(CurrentSession::from)
+                .ok_or(ControlError::NoSession);
         };
-        let (in_inbox, mut silent) = match self.inboxes.session_in_inbox(client_id).await {
+        let (in_inbox, mut silent) = match self.inboxes.find_session(client_id).await {
             Ok(Some(away)) if away.epoch >= last && away.expires_in_ms.is_some() => return Ok(away.into()),
             Ok(session) => (session, false),
             Err(_) => (None, true),
         };
         let mut found = None;
-        match self.sessions.held_or_kept(client_id).await {
+        match self.sessions.find(client_id).await {
             Ok(Some(session)) => {
-                let (epoch, subscriptions) = (session.epoch(), self.subscriptions.of(&session));
-                found = Some(Found { at: Place::Here, epoch, subscriptions });
+                let (epoch, subscriptions) = (session.epoch(), self.subscriptions.export(&session));
+                found = Some(CurrentSession { location: Location::Local, epoch, subscriptions });
             }
             Ok(None) => {}
             Err(_) => silent = true,
         }
         if found.as_ref().is_none_or(|found| found.epoch < last) {
-            let request = Request::Held { client_id: client_id.as_str().to_owned() };
-            for (node, reply) in self.peer_client.ask_all(&request).await {
+            let request = PeerRequest::GetSession { client_id: client_id.as_str().to_owned() };
+            for (node, reply) in self.peer_client.request_all(&request).await {
                 match reply {
-                    Some(Reply::Held { epoch, subscriptions }) => {
+                    Some(PeerReply::Session { epoch, subscriptions }) => {
                         if found.as_ref().is_none_or(|found| found.epoch < epoch) {
-                            found = Some(Found { at: Place::There(node), epoch, subscriptions });
+                            found = Some(CurrentSession { location: Location::Remote(node), epoch, subscriptions });
                         }
                     }
-                    Some(Reply::None) => {}
+                    Some(PeerReply::None) => {}
                     _ => silent = true,
                 }
             }
         }
         let later = in_inbox.filter(|session| found.as_ref().is_none_or(|found| found.epoch < session.epoch));
-        match later.map(Found::from).or(found) {
+        match later.map(CurrentSession::from).or(found) {
             // A node or group that did not respond may have a newer session.
             Some(found) if found.epoch >= last || !silent => Ok(found),
             None if !silent => Err(ControlError::NoSession),
-            _ => Err(NOT_NOW),
+            _ => Err(UNAVAILABLE),
         }
     }
 
-    async fn change_there(&self, node: NodeId, request: &Request) -> Result<bool, ControlError> {
-        match self.peer_client.ask_one(node, request, CHANGE_WITHIN).await {
-            Some(Reply::Done(done)) => done.into(),
+    async fn request_remote_change(&self, node: NodeId, request: &PeerRequest) -> Result<bool, ControlError> {
+        match self.peer_client.request_one(node, request, CHANGE_TIMEOUT).await {
+            Some(PeerReply::ChangeResult(done)) => done.into(),
             // The node may be an older release that refuses the request, or it may have applied the change before it
             // failed.
             _ => Err(ControlError::Unavailable { may_have_happened: true }),
@@ -147,70 +153,72 @@ impl ClientAdmin {
     }
 
     /// Returns the epoch and subscriptions of the client's local session, in response to another node.
-    pub(super) async fn held_for_peer(&self, client_id: &ClientId) -> Reply {
-        match self.sessions.held_or_kept(client_id).await {
-            Ok(Some(session)) => Reply::Held { epoch: session.epoch(), subscriptions: self.subscriptions.of(&session) },
-            Ok(None) => Reply::None,
-            Err(_) => Reply::Unavailable,
+    pub(super) async fn describe_local_session(&self, client_id: &ClientId) -> PeerReply {
+        match self.sessions.find(client_id).await {
+            Ok(Some(session)) => {
+                PeerReply::Session { epoch: session.epoch(), subscriptions: self.subscriptions.export(&session) }
+            }
+            Ok(None) => PeerReply::None,
+            Err(_) => PeerReply::Unavailable,
         }
     }
 
-    fn connection_under(&self, client_id: &ClientId, epoch: Epoch) -> Result<Arc<Connection>, ControlError> {
+    fn connection_with_epoch(&self, client_id: &ClientId, epoch: Epoch) -> Result<Arc<Connection>, ControlError> {
         let connection = self.registry.connection_of(client_id).filter(|connection| connection.epoch == epoch);
         connection.filter(|connection| connection.may_send()).ok_or(ControlError::NotConnected)
     }
 
     /// Adds a subscription for the local connection with this epoch. Returns true if the subscription is new.
-    pub(super) async fn subscribe_here(
+    pub(super) async fn subscribe_locally(
         self: &Arc<Self>,
         client_id: &ClientId,
         epoch: Epoch,
-        wanted: MovedSubscription,
+        wanted: WireSubscription,
     ) -> Result<bool, ControlError> {
-        let connection = self.connection_under(client_id, epoch)?;
-        let MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id } = wanted;
+        let connection = self.connection_with_epoch(client_id, epoch)?;
+        let WireSubscription { filter, qos, no_local, retain_as_published, subscription_id } = wanted;
         let retain_handling = RetainHandling::AtSubscribe;
         let requested = RequestedSubscription { filter, qos, no_local, retain_as_published, retain_handling };
         // Live messages must follow the retained ones, as they do after a SUBSCRIBE from the client.
-        self.retained.hold_back(&connection);
+        self.retained.hold_live_messages(&connection);
         let asked = [(requested.clone(), None)];
         let answers = match self.subscriber.subscribe(&connection, subscription_id, &[], &asked) {
-            Subscribed::Now(answers) => answers,
-            Subscribed::Later(answers) => answers.await,
+            SubscribeProgress::Now(answers) => answers,
+            SubscribeProgress::Later(answers) => answers.await,
         };
         let granted = match answers.first() {
-            Some(SubscribeAnswer::Granted { is_new, .. }) => Ok(*is_new),
-            Some(SubscribeAnswer::Refused(ReasonCode::NotAuthorized)) => Err(ControlError::NotAuthorized),
-            Some(SubscribeAnswer::Refused(ReasonCode::QuotaExceeded)) => Err(ControlError::LimitReached),
-            _ => Err(NOT_NOW),
+            Some(SubscribeResult::Granted { is_new, .. }) => Ok(*is_new),
+            Some(SubscribeResult::Refused(ReasonCode::NotAuthorized)) => Err(ControlError::NotAuthorized),
+            Some(SubscribeResult::Refused(ReasonCode::QuotaExceeded)) => Err(ControlError::LimitReached),
+            _ => Err(UNAVAILABLE),
         };
         if granted.is_ok() && split_shared(&requested.filter).is_none() {
-            self.retained.send_retained(&connection, subscription_id, vec![requested]);
+            self.retained.send_matching(&connection, subscription_id, vec![requested]);
         }
-        self.retained.let_go(&connection);
+        self.retained.release_live_messages(&connection);
         granted
     }
 
     /// Removes a subscription from the local session with this epoch. Fails if the subscription does not exist.
-    pub(super) async fn unsubscribe_here(
+    pub(super) async fn unsubscribe_locally(
         &self,
         client_id: &ClientId,
         epoch: Epoch,
         filter: &str,
     ) -> Result<bool, ControlError> {
-        let session = self.sessions.held_or_kept(client_id).await.map_err(|_| NOT_NOW)?;
+        let session = self.sessions.find(client_id).await.map_err(|_| UNAVAILABLE)?;
         let session = session.filter(|session| session.epoch() == epoch).ok_or(ControlError::NoSession)?;
-        let removed = match self.connection_under(client_id, epoch) {
-            Ok(connection) => self.sessions.take_subscription(&connection, filter, &[]),
+        let removed = match self.connection_with_epoch(client_id, epoch) {
+            Ok(connection) => self.sessions.unsubscribe(&connection, filter, &[]),
             // The session's connection is closing.
-            Err(_) if session.has_inbox() => return Err(NOT_NOW),
-            Err(_) => self.subscriptions.remove_away(&session, filter),
+            Err(_) if session.has_inbox() => return Err(UNAVAILABLE),
+            Err(_) => self.subscriptions.remove_if_offline(&session, filter),
         };
-        self.limits.count_subscriptions();
+        self.limits.update_subscription_gauge();
         if removed && let Some(link) = &session.inbox {
             // This empty operation is a barrier: its outcome shows that the removal before it is committed.
             let behind =
-                tokio::time::timeout(CHANGE_WITHIN, link.propose(Operation::Unsubscribe(link.attachment, Vec::new())));
+                tokio::time::timeout(CHANGE_TIMEOUT, link.propose(Operation::Unsubscribe(link.attachment, Vec::new())));
             if !matches!(behind.await, Ok(Ok(Outcome::Done))) {
                 return Err(ControlError::Unavailable { may_have_happened: true });
             }
@@ -220,45 +228,45 @@ impl ClientAdmin {
 
     /// Ends the local session and closes its connection if its epoch is at most `up_to`. Returns true if there was such
     /// a session.
-    pub(super) async fn end_session_here(&self, client_id: &ClientId, up_to: Epoch) -> Result<bool, ControlError> {
-        let session: Option<Arc<ClientSession>> = self.sessions.held_or_kept(client_id).await.map_err(|_| NOT_NOW)?;
+    pub(super) async fn end_local_session(&self, client_id: &ClientId, up_to: Epoch) -> Result<bool, ControlError> {
+        let session: Option<Arc<ClientSession>> = self.sessions.find(client_id).await.map_err(|_| UNAVAILABLE)?;
         let Some(session) = session.filter(|session| session.epoch() <= up_to) else { return Ok(false) };
         // The claim has already ended in the log, but the feed may not have delivered that yet.
         let connection = self.registry.connection_of(client_id).filter(|connection| connection.epoch <= up_to);
         if let Some(connection) = connection {
-            connection.order(Order::Kick);
+            connection.request_close(CloseReason::Kick);
         }
-        self.sessions.end_session(&session);
+        self.sessions.end(&session);
         Ok(true)
     }
 
     /// Waits until the client is reported offline or holds a newer claim. By then its node has closed the connection or
     /// lost its lease.
-    async fn has_gone(&self, client_id: &ClientId, kicked: Option<Epoch>) -> Result<(), ControlError> {
+    async fn wait_until_disconnected(&self, client_id: &ClientId, kicked: Option<Epoch>) -> Result<(), ControlError> {
         let gone = async {
             loop {
                 match self.store.status(client_id.clone()).await {
                     Ok(status) if !status.online || status.epoch > kicked => return,
-                    _ => tokio::time::sleep(ASKED_AGAIN_AFTER).await,
+                    _ => tokio::time::sleep(RETRY_DELAY).await,
                 }
             }
         };
-        let within = Duration::from_millis(self.lease.lease_ms()) + GONE_WITHIN;
+        let within = Duration::from_millis(self.lease.lease_ms()) + KICK_TIMEOUT_MARGIN;
         let in_part = ControlError::Unavailable { may_have_happened: true };
         tokio::time::timeout(within, gone).await.map_err(|_| in_part)
     }
 
     async fn end_sessions(&self, client_id: &ClientId, up_to: Epoch) -> Result<bool, ControlError> {
-        let deleted = self.inboxes.delete_in_inbox(client_id, up_to).await?;
+        let deleted = self.inboxes.delete_session(client_id, up_to).await?;
         if deleted == Some(up_to) {
             return Ok(true);
         }
-        let mut ended = self.end_session_here(client_id, up_to).await? || deleted.is_some();
+        let mut ended = self.end_local_session(client_id, up_to).await? || deleted.is_some();
         let mut silent = false;
-        let request = Request::End { client_id: client_id.as_str().to_owned(), up_to };
-        for (_, reply) in self.peer_client.ask_all(&request).await {
+        let request = PeerRequest::EndSession { client_id: client_id.as_str().to_owned(), up_to };
+        for (_, reply) in self.peer_client.request_all(&request).await {
             match reply {
-                Some(Reply::Done(Done::Yes { changed })) => ended |= changed,
+                Some(PeerReply::ChangeResult(SessionChangeResult::Applied { changed })) => ended |= changed,
                 _ => silent = true,
             }
         }
@@ -271,10 +279,10 @@ impl ClientControl for ClientAdmin {
     async fn kick(&self, client_id: &ClientId, and_session: bool) -> Result<(), ControlError> {
         // Read the epoch first, so that a client that reconnects after the kick is not affected.
         let last = self.store.status(client_id.clone()).await?.epoch;
-        let in_inbox = if and_session { self.inboxes.session_in_inbox(client_id).await? } else { None };
+        let in_inbox = if and_session { self.inboxes.find_session(client_id).await? } else { None };
         let mut ended = self.store.kick(client_id.clone()).await?;
         if ended {
-            self.has_gone(client_id, last).await?;
+            self.wait_until_disconnected(client_id, last).await?;
         }
         if and_session && let Some(up_to) = last.max(in_inbox.map(|session| session.epoch)) {
             ended |= self.end_sessions(client_id, up_to).await?;
@@ -287,48 +295,56 @@ impl ClientControl for ClientAdmin {
         if ended { Ok(()) } else { Err(ControlError::NotConnected) }
     }
 
-    async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<HeldSubscription>, ControlError> {
+    async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<SessionSubscription>, ControlError> {
         let found = self.find_session(client_id).await?;
-        Ok(found.subscriptions.into_iter().map(MovedSubscription::into_held).collect())
+        Ok(found.subscriptions.into_iter().map(WireSubscription::into_session_subscription).collect())
     }
 
     async fn subscribe_client(
         self: Arc<Self>,
         client_id: &ClientId,
-        wanted: HeldSubscription,
+        subscription: SessionSubscription,
     ) -> Result<bool, ControlError> {
         let found = self.find_session(client_id).await?;
-        let wanted = MovedSubscription::of_held(wanted);
-        match found.at {
-            Place::Inbox => Err(ControlError::NotConnected),
-            Place::Here => self.subscribe_here(client_id, found.epoch, wanted).await,
-            Place::There(node) => {
+        let subscription = WireSubscription::from_session_subscription(subscription);
+        match found.location {
+            Location::Inbox => Err(ControlError::NotConnected),
+            Location::Local => self.subscribe_locally(client_id, found.epoch, subscription).await,
+            Location::Remote(node) => {
                 let client_id = client_id.as_str().to_owned();
-                self.change_there(node, &Request::Subscribe { client_id, epoch: found.epoch, wanted }).await
+                self.request_remote_change(
+                    node,
+                    &PeerRequest::Subscribe { client_id, epoch: found.epoch, subscription },
+                )
+                .await
             }
         }
     }
 
     async fn unsubscribe_client(&self, client_id: &ClientId, filter: &str) -> Result<(), ControlError> {
-        for _ in 0..UNSUBSCRIBE_TRIES {
+        for _ in 0..UNSUBSCRIBE_ATTEMPTS {
             let found = self.find_session(client_id).await?;
-            let changed = match found.at {
-                Place::Inbox if found.subscriptions.iter().all(|one| one.filter != filter) => {
+            let changed = match found.location {
+                Location::Inbox if found.subscriptions.iter().all(|one| one.filter != filter) => {
                     Err(ControlError::NotSubscribed)
                 }
-                Place::Inbox => self.inboxes.revoke_in_inbox(client_id, found.epoch, filter).await,
-                Place::Here => self.unsubscribe_here(client_id, found.epoch, filter).await,
-                Place::There(node) => {
+                Location::Inbox => self.inboxes.revoke_subscription(client_id, found.epoch, filter).await,
+                Location::Local => self.unsubscribe_locally(client_id, found.epoch, filter).await,
+                Location::Remote(node) => {
                     let (client_id, filter) = (client_id.as_str().to_owned(), filter.to_owned());
-                    self.change_there(node, &Request::Unsubscribe { client_id, epoch: found.epoch, filter }).await
+                    self.request_remote_change(
+                        node,
+                        &PeerRequest::Unsubscribe { client_id, epoch: found.epoch, filter },
+                    )
+                    .await
                 }
             };
             if changed? {
                 return Ok(());
             }
-            tokio::time::sleep(ASKED_AGAIN_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        Err(NOT_NOW)
+        Err(UNAVAILABLE)
     }
 
     async fn persistent_session(&self, client_id: &ClientId) -> Result<PersistentSession, ControlError> {
@@ -336,60 +352,64 @@ impl ClientControl for ClientAdmin {
     }
 
     async fn persistent_sessions(&self, after: Option<ClientId>, limit: usize) -> Result<SessionPage, ControlError> {
-        self.inboxes.sessions_in_inboxes(after, limit).await
+        self.inboxes.list_sessions(after, limit).await
     }
 }
 
-impl From<SessionView> for Found {
+impl From<SessionView> for CurrentSession {
     fn from(session: SessionView) -> Self {
         let moved = |Subscription { filter, qos, no_local, retain_as_published, subscription_id, .. }| {
-            MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id }
+            WireSubscription { filter, qos, no_local, retain_as_published, subscription_id }
         };
-        Found {
-            at: Place::Inbox,
+        CurrentSession {
+            location: Location::Inbox,
             epoch: session.epoch,
             subscriptions: session.subscriptions.into_iter().map(moved).collect(),
         }
     }
 }
 
-impl MovedSubscription {
-    fn into_held(self) -> HeldSubscription {
-        let MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id } = self;
-        HeldSubscription { filter, qos, no_local, retain_as_published, subscription_id }
+impl WireSubscription {
+    fn into_session_subscription(self) -> SessionSubscription {
+        let WireSubscription { filter, qos, no_local, retain_as_published, subscription_id } = self;
+        SessionSubscription { filter, qos, no_local, retain_as_published, subscription_id }
     }
 
-    fn of_held(held: HeldSubscription) -> Self {
-        let HeldSubscription { filter, qos, no_local, retain_as_published, subscription_id } = held;
-        MovedSubscription { filter, qos, no_local, retain_as_published, subscription_id }
+    fn from_session_subscription(held: SessionSubscription) -> Self {
+        let SessionSubscription { filter, qos, no_local, retain_as_published, subscription_id } = held;
+        WireSubscription { filter, qos, no_local, retain_as_published, subscription_id }
     }
 }
 
-impl From<Result<bool, ControlError>> for Done {
+impl From<Result<bool, ControlError>> for SessionChangeResult {
     fn from(result: Result<bool, ControlError>) -> Self {
         match result {
-            Ok(changed) => Done::Yes { changed },
-            Err(ControlError::NotConnected) => Done::NotConnected,
-            Err(ControlError::NoSession) => Done::NoSession,
-            Err(ControlError::NotSubscribed) => Done::NotSubscribed,
-            Err(ControlError::NotAuthorized) => Done::NotAuthorized,
-            Err(ControlError::LimitReached) => Done::LimitReached,
-            Err(ControlError::NoAnswer(_)) => Done::NotNow { may_have_happened: false },
-            Err(ControlError::Unavailable { may_have_happened }) => Done::NotNow { may_have_happened },
+            Ok(changed) => SessionChangeResult::Applied { changed },
+            Err(ControlError::NotConnected) => SessionChangeResult::NotConnected,
+            Err(ControlError::NoSession) => SessionChangeResult::NoSession,
+            Err(ControlError::NotSubscribed) => SessionChangeResult::NotSubscribed,
+            Err(ControlError::NotAuthorized) => SessionChangeResult::NotAuthorized,
+            Err(ControlError::LimitReached) => SessionChangeResult::LimitReached,
+            Err(ControlError::LookupFailed(_)) => SessionChangeResult::Unavailable { may_have_happened: false },
+            Err(ControlError::Unavailable { may_have_happened }) => {
+                SessionChangeResult::Unavailable { may_have_happened }
+            }
         }
     }
 }
 
-impl From<Done> for Result<bool, ControlError> {
-    fn from(done: Done) -> Self {
+impl From<SessionChangeResult> for Result<bool, ControlError> {
+    fn from(done: SessionChangeResult) -> Self {
         match done {
-            Done::Yes { changed } => Ok(changed),
-            Done::NotConnected => Err(ControlError::NotConnected),
-            Done::NoSession => Err(ControlError::NoSession),
-            Done::NotSubscribed => Err(ControlError::NotSubscribed),
-            Done::NotAuthorized => Err(ControlError::NotAuthorized),
-            Done::LimitReached => Err(ControlError::LimitReached),
-            Done::NotNow { may_have_happened } => Err(ControlError::Unavailable { may_have_happened }),
+            SessionChangeResult::Applied { changed } => Ok(changed),
+            SessionChangeResult::NotConnected => Err(ControlError::NotConnected),
+            SessionChangeResult::NoSession => Err(ControlError::NoSession),
+            SessionChangeResult::NotSubscribed => Err(ControlError::NotSubscribed),
+            SessionChangeResult::NotAuthorized => Err(ControlError::NotAuthorized),
+            SessionChangeResult::LimitReached => Err(ControlError::LimitReached),
+            SessionChangeResult::Unavailable { may_have_happened } => {
+                Err(ControlError::Unavailable { may_have_happened })
+            }
         }
     }
 }

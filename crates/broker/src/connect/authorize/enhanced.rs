@@ -4,33 +4,34 @@
 
 use crate::{
     connect::authorize::ConnectAuthorizer,
-    connection::{Connection, expiry::Expiries, peer::Peer},
+    connection::{Connection, expiry::CredentialExpiries, peer::Peer},
     metrics::Metrics,
 };
 use rollcall_contracts::{
-    Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, Rated, name_tried,
+    Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, RateLimitedPacket,
+    attempted_name,
 };
-use rollcall_session::{AuthAnswer, Authenticating, ConnectRefusal};
+use rollcall_session::{AuthExchangeStart, AuthStepResult, ConnectRefusal};
 use std::{fmt, sync::Arc};
 
 /// An enhanced authentication exchange in progress.
-pub struct Exchange {
+pub struct AuthExchange {
     steps: Box<dyn AuthenticationExchange>,
     /// Set if an open connection is re-authenticating.
-    open: Option<(Arc<Connection>, Arc<Expiries>)>,
+    reauthenticating: Option<(Arc<Connection>, Arc<CredentialExpiries>)>,
 }
 
 /// The user that an enhanced authentication exchange has verified.
 #[derive(Debug)]
-pub struct Proved(pub(crate) Arc<Account>);
+pub struct VerifiedAccount(pub(crate) Arc<Account>);
 
 /// The result of one step of an enhanced authentication exchange.
 #[derive(Debug)]
-pub enum Authenticated {
+pub enum AuthExchangeOutcome {
     /// The client must respond to this challenge.
-    Continue(Exchange, Vec<u8>),
+    Continue(AuthExchange, Vec<u8>),
     /// The client is authenticated as this user.
-    Success(Proved, Vec<u8>),
+    Success(VerifiedAccount, Vec<u8>),
     Refused(ConnectRefusal),
 }
 
@@ -39,16 +40,17 @@ impl ConnectAuthorizer {
     /// Fails if the method is unknown or the CONNECT is not admitted.
     pub fn begin_authentication(
         &self,
-        asked: &Authenticating,
+        asked: &AuthExchangeStart,
         peer: &Peer,
         open: Option<&Arc<Connection>>,
-    ) -> Result<Exchange, AuthAnswer> {
+    ) -> Result<AuthExchange, AuthStepResult> {
         let known = self.authenticators.iter();
-        let method = known.into_iter().find(|known| known.method() == asked.method).ok_or(AuthAnswer::UnknownMethod)?;
+        let method =
+            known.into_iter().find(|known| known.method() == asked.method).ok_or(AuthStepResult::UnknownMethod)?;
         if open.is_none() {
             self.admit_exchange(asked, peer).map_err(|refusal| {
-                Metrics::refused(refusal.name());
-                AuthAnswer::Refused(refusal)
+                Metrics::record_refused_connect(refusal.name());
+                AuthStepResult::Refused(refusal)
             })?;
         }
         let client = AuthenticatingClient {
@@ -57,52 +59,55 @@ impl ConnectAuthorizer {
             source: peer.address.ip(),
             certificate: peer.certificate.clone(),
         };
-        Ok(Exchange { steps: method.begin(client), open: open.map(|open| (open.clone(), self.expiries.clone())) })
+        Ok(AuthExchange {
+            steps: method.begin(client),
+            reauthenticating: open.map(|open| (open.clone(), self.expiries.clone())),
+        })
     }
 
     /// Charges the connect rate before credentials are checked, as for every CONNECT. An address that is blocked for
     /// repeated failures is not charged.
-    fn admit_exchange(&self, asked: &Authenticating, peer: &Peer) -> Result<(), ConnectRefusal> {
+    fn admit_exchange(&self, asked: &AuthExchangeStart, peer: &Peer) -> Result<(), ConnectRefusal> {
         if self.sockets.is_draining() {
             return Err(ConnectRefusal::ShuttingDown);
         }
         self.lease.serving().ok_or(ConnectRefusal::NotServing)?;
-        let name = name_tried(asked.username.as_deref(), asked.client_id.as_str());
+        let name = attempted_name(asked.username.as_deref(), asked.client_id.as_str());
         if self.admission.is_blocked(peer.address.ip(), name) {
             return Err(ConnectRefusal::TooManyFailures);
         }
-        self.admission.admit(Rated::Connects).map_err(|_| ConnectRefusal::RateExceeded)
+        self.admission.admit(RateLimitedPacket::Connects).map_err(|_| ConnectRefusal::RateExceeded)
     }
 }
 
-impl Exchange {
+impl AuthExchange {
     /// Passes the client's authentication data to the authenticator. The caller sets the timeout.
-    pub async fn step(mut self, data: Vec<u8>) -> Authenticated {
+    pub async fn step(mut self, data: Vec<u8>) -> AuthExchangeOutcome {
         let refusal = match self.steps.step(&data).await {
-            AuthenticationStep::Continue(data) => return Authenticated::Continue(self, data),
-            AuthenticationStep::Success(account, data) => match &self.open {
+            AuthenticationStep::Continue(data) => return AuthExchangeOutcome::Continue(self, data),
+            AuthenticationStep::Success(account, data) => match &self.reauthenticating {
                 Some((connection, _)) if connection.account.username != account.username => {
                     ConnectRefusal::OtherAccount
                 }
                 Some((connection, expiries)) => {
-                    expiries.watch(connection, &account);
-                    return Authenticated::Success(Proved(account), data);
+                    expiries.track(connection, &account);
+                    return AuthExchangeOutcome::Success(VerifiedAccount(account), data);
                 }
-                None => return Authenticated::Success(Proved(account), data),
+                None => return AuthExchangeOutcome::Success(VerifiedAccount(account), data),
             },
             AuthenticationStep::Refused(AuthError::Rejected | AuthError::Expired) => ConnectRefusal::NotAuthorized,
             AuthenticationStep::Refused(AuthError::TooManyFailures { .. }) => ConnectRefusal::TooManyFailures,
             AuthenticationStep::Refused(AuthError::Unavailable) => ConnectRefusal::AccountsUnavailable,
         };
-        if self.open.is_none() {
-            Metrics::refused(refusal.name());
+        if self.reauthenticating.is_none() {
+            Metrics::record_refused_connect(refusal.name());
         }
-        Authenticated::Refused(refusal)
+        AuthExchangeOutcome::Refused(refusal)
     }
 }
 
-impl fmt::Debug for Exchange {
+impl fmt::Debug for AuthExchange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AuthExchange").field("open", &self.open.is_some()).finish_non_exhaustive()
+        f.debug_struct("AuthExchange").field("open", &self.reauthenticating.is_some()).finish_non_exhaustive()
     }
 }

@@ -4,16 +4,16 @@ pub(crate) mod enhanced;
 
 use crate::{
     config::BrokerConfig,
-    connect::{authorize::enhanced::Proved, flapping::FlappingLimit},
-    connection::{expiry::Expiries, peer::Peer, registry::Registry, sockets::Sockets},
+    connect::{authorize::enhanced::VerifiedAccount, flapping::FlappingLimit},
+    connection::{expiry::CredentialExpiries, peer::Peer, registry::Registry, sockets::Sockets},
     instance_limits::InstanceLimits,
     metrics::{DropReason, Metrics},
     permissions::{Permissions, is_reserved},
     resources::Resources,
 };
 use rollcall_contracts::{
-    Account, Admission, AuthError, CapacityLimit, ConnectPermission, EnhancedAuthenticator, LeaseGate, Presented,
-    Rated, name_tried,
+    Account, Admission, AuthError, CapacityLimit, ConnectPermission, EnhancedAuthenticator, LeaseGate,
+    PresentedCredentials, RateLimitedPacket, attempted_name,
 };
 use rollcall_session::{ConnectRefusal, ConnectRequest};
 use rollcall_types::Will;
@@ -23,7 +23,7 @@ use std::sync::{
 };
 
 /// Counts one CONNECT as in flight until it is dropped.
-pub(super) struct UnderWay<'a>(&'a ConnectAuthorizer);
+pub(super) struct InFlightConnect<'a>(&'a ConnectAuthorizer);
 
 /// Checks the rate limits, credentials and permissions of a CONNECT.
 pub struct ConnectAuthorizer {
@@ -33,11 +33,11 @@ pub struct ConnectAuthorizer {
     admission: Arc<dyn Admission>,
     registry: Arc<Registry>,
     sockets: Arc<Sockets>,
-    expiries: Arc<Expiries>,
+    expiries: Arc<CredentialExpiries>,
     limits: Arc<InstanceLimits>,
     authenticators: Vec<Arc<dyn EnhancedAuthenticator>>,
     flapping: FlappingLimit,
-    connects_under_way: AtomicUsize,
+    connects_in_flight: AtomicUsize,
 }
 
 impl ConnectAuthorizer {
@@ -57,7 +57,7 @@ impl ConnectAuthorizer {
             limits: limits.clone(),
             authenticators,
             flapping: FlappingLimit::default(),
-            connects_under_way: AtomicUsize::default(),
+            connects_in_flight: AtomicUsize::default(),
         })
     }
 
@@ -66,13 +66,13 @@ impl ConnectAuthorizer {
         &self,
         request: &ConnectRequest,
         from: &Peer,
-        proved: Option<Proved>,
-    ) -> Result<(Arc<Account>, UnderWay<'_>), ConnectRefusal> {
+        proved: Option<VerifiedAccount>,
+    ) -> Result<(Arc<Account>, InFlightConnect<'_>), ConnectRefusal> {
         // Charge the rate before checking credentials, so that a connect storm does not cost one password hash per
         // attempt. A blocked address costs no hash and must not use up the rate, so it is charged only if it
         // authenticates.
         let is_charged = proved.is_some();
-        let name = name_tried(request.username.as_deref(), request.client_id.as_str());
+        let name = attempted_name(request.username.as_deref(), request.client_id.as_str());
         let is_blocked = !is_charged && self.admission.is_blocked(from.address.ip(), name);
         if !is_blocked {
             self.charge_connect(request, is_charged)?;
@@ -81,39 +81,39 @@ impl ConnectAuthorizer {
         // concurrent CONNECTs.
         let replaces = self.registry.connection_of(&request.client_id).is_some();
         if !replaces {
-            self.limits.ask(CapacityLimit::Connections, 1);
+            self.limits.record_demand(CapacityLimit::Connections, 1);
         }
-        if !replaces && self.registry.online() >= self.limits.connections_max() {
-            self.metrics.limited("connections");
+        if !replaces && self.registry.online_count() >= self.limits.connections_max() {
+            self.metrics.record_limit_hit("connections");
             return Err(ConnectRefusal::TooManyConnections);
         }
-        let under_way = UnderWay::enter(self)?;
+        let in_flight = InFlightConnect::enter(self)?;
         let account = self.authorize(request, from, proved).await?;
         if is_blocked {
             self.charge_connect(request, is_charged)?;
         }
         // Count only authorized CONNECTs, so that an attacker cannot lock a client out by using its id.
         if !self.flapping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
-            self.metrics.limited("client_connects_per_minute");
+            self.metrics.record_limit_hit("client_connects_per_minute");
             return Err(ConnectRefusal::Flapping);
         }
-        Ok((account, under_way))
+        Ok((account, in_flight))
     }
 
     /// Drops a will whose topic is reserved for the broker, as a message to that topic would be dropped. The client is
     /// still accepted, because bridges of other brokers set a `$SYS` will by default.
-    pub(super) fn leave_out_reserved_will(&self, request: &mut ConnectRequest) {
+    pub(super) fn drop_reserved_will(&self, request: &mut ConnectRequest) {
         if let Some(will) = request.will.take_if(|will| is_reserved(&will.message.topic)) {
             tracing::debug!(client_id = %request.client_id, topic = %will.message.topic, "ignored a will for a reserved topic");
-            self.metrics.dropped(DropReason::NotAuthorized);
+            self.metrics.record_dropped(DropReason::NotAuthorized);
         }
     }
 
     /// Charges a CONNECT to the instance's rate limits. `is_charged` is true if the general connect rate was already
     /// charged.
     fn charge_connect(&self, request: &ConnectRequest, is_charged: bool) -> Result<(), ConnectRefusal> {
-        let will = request.will.is_some().then_some(Rated::WillConnects);
-        for rated in (!is_charged).then_some(Rated::Connects).into_iter().chain(will) {
+        let will = request.will.is_some().then_some(RateLimitedPacket::WillConnects);
+        for rated in (!is_charged).then_some(RateLimitedPacket::Connects).into_iter().chain(will) {
             self.admission.admit(rated).map_err(|_| ConnectRefusal::RateExceeded)?;
         }
         Ok(())
@@ -123,11 +123,11 @@ impl ConnectAuthorizer {
         &self,
         request: &ConnectRequest,
         from: &Peer,
-        proved: Option<Proved>,
+        proved: Option<VerifiedAccount>,
     ) -> Result<Arc<Account>, ConnectRefusal> {
         let peer = from.address;
         let account = match proved {
-            Some(Proved(account)) => account.with_certificate(from.certificate.as_ref()),
+            Some(VerifiedAccount(account)) => account.with_certificate(from.certificate.as_ref()),
             None => self.authenticate(request, from).await?,
         };
         let client_id = request.client_id.as_str();
@@ -146,7 +146,7 @@ impl ConnectAuthorizer {
     }
 
     async fn authenticate(&self, request: &ConnectRequest, from: &Peer) -> Result<Arc<Account>, ConnectRefusal> {
-        let presented = Presented {
+        let presented = PresentedCredentials {
             client_id: request.client_id.as_str(),
             username: request.username.as_deref(),
             password: request.password.as_ref().map(|password| password.0.as_slice()),
@@ -163,16 +163,16 @@ impl ConnectAuthorizer {
     }
 }
 
-impl<'a> UnderWay<'a> {
+impl<'a> InFlightConnect<'a> {
     fn enter(authorizer: &'a ConnectAuthorizer) -> Result<Self, ConnectRefusal> {
-        let guard = UnderWay(authorizer);
-        let before = authorizer.connects_under_way.fetch_add(1, Ordering::SeqCst);
+        let guard = InFlightConnect(authorizer);
+        let before = authorizer.connects_in_flight.fetch_add(1, Ordering::SeqCst);
         if before >= authorizer.config.connects_waiting { Err(ConnectRefusal::Busy) } else { Ok(guard) }
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlightConnect<'_> {
     fn drop(&mut self) {
-        self.0.connects_under_way.fetch_sub(1, Ordering::SeqCst);
+        self.0.connects_in_flight.fetch_sub(1, Ordering::SeqCst);
     }
 }

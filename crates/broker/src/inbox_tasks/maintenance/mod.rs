@@ -6,38 +6,38 @@ pub(crate) mod transfers;
 use crate::{
     client_session::inbox_link::GroupLink,
     delivery::shared::SharedDispatcher,
-    inboxes::{Inboxes, expiring_in},
+    inboxes::{Inboxes, with_remaining_expiry},
     metrics::Metrics,
     resources::Resources,
     session_events::SessionEvents,
 };
 use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
-use rollcall_contracts::{LeaseGate, PeerPublisher, Unserved};
-use rollcall_inbox::{Ask, Housekeeping, Outcome, Overflow, Reader};
+use rollcall_contracts::{LeaseGate, PeerPublisher, UnservedGroup};
+use rollcall_inbox::{InboxMaintenance, InboxReadRequest, Outcome, Overflow, Reader};
 use rollcall_types::LogIndex;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of inboxes that one `Expire` step removes.
-const EXPIRED_AT_ONCE: u32 = 2048;
+const EXPIRY_BATCH: u32 = 2048;
 /// Maximum number and total bytes of orphaned messages that one round dispatches.
-const ORPHANS_AT_ONCE: (u32, u32) = (1024, 4 * 1024 * 1024);
+const ORPHAN_BATCH: (u32, u32) = (1024, 4 * 1024 * 1024);
 /// Maximum number of queue overflows that one round reports.
-const OVERFLOWS_AT_ONCE: usize = 512;
+const OVERFLOW_BATCH: usize = 512;
 
 /// Each group runs one task of each kind at a time, so that a slow transfer delays no expiry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Task {
+enum TaskKind {
     Sessions,
     Transfers,
 }
 
 /// The maintenance that is due in one inbox group.
 #[derive(Default, PartialEq)]
-struct Chores {
-    expire: bool,
+struct PendingMaintenance {
+    has_expired_sessions: bool,
     /// Only groups in format 6 have orphaned messages.
-    orphans: bool,
+    has_orphans: bool,
     overflows: Vec<Overflow>,
 }
 
@@ -68,65 +68,74 @@ impl GroupMaintainer {
         })
     }
 
-    pub(crate) async fn keep_up_inboxes(&self) {
+    pub(crate) async fn run(&self) {
         let (mut busy, mut running) = (BTreeSet::new(), FuturesUnordered::new());
-        let mut ticks = tokio::time::interval(LOOK_EVERY);
+        let mut ticks = tokio::time::interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while self.inboxes.log.is_some() {
             tokio::select! {
                 biased;
                 Some(task) = running.next() => drop(busy.remove(&task)),
                 _ = ticks.tick() => for link in self.inboxes.groups.values().map(|readers| &readers.link) {
-                    let chores = self.chores(link);
-                    if chores != Chores::default() && busy.insert((link.id, Task::Sessions)) {
-                        running.push(self.do_chores(link, chores).map(|_| (link.id, Task::Sessions)).boxed());
+                    let chores = self.pending_work(link);
+                    if chores != PendingMaintenance::default() && busy.insert((link.id, TaskKind::Sessions)) {
+                        running.push(self.run_pending_work(link, chores).map(|_| (link.id, TaskKind::Sessions)).boxed());
                     }
                     let backlogs = self.shared_backlogs(link);
-                    if !backlogs.is_empty() && busy.insert((link.id, Task::Transfers)) {
-                        running.push(self.move_backlogs(link, backlogs).map(|()| (link.id, Task::Transfers)).boxed());
+                    if !backlogs.is_empty() && busy.insert((link.id, TaskKind::Transfers)) {
+                        running.push(self.move_backlogs(link, backlogs).map(|()| (link.id, TaskKind::Transfers)).boxed());
                     }
                 },
             }
         }
     }
 
-    fn chores(&self, link: &GroupLink) -> Chores {
-        let mut chores = Chores::default();
-        link.log.look_if_leader(link.id, &mut |state, now| {
-            let expire = state.next_expiry().is_some_and(|due| due <= now);
-            chores = Chores { expire, orphans: state.has_orphans(), overflows: state.overflows(OVERFLOWS_AT_ONCE) };
+    fn pending_work(&self, link: &GroupLink) -> PendingMaintenance {
+        let mut chores = PendingMaintenance::default();
+        link.log.inspect_if_leader(link.id, &mut |state, now| {
+            let has_expired_sessions = state.next_expiry().is_some_and(|due| due <= now);
+            chores = PendingMaintenance {
+                has_expired_sessions,
+                has_orphans: state.has_orphans(),
+                overflows: state.overflows(OVERFLOW_BATCH),
+            };
         });
         chores
     }
 
-    async fn do_chores(&self, link: &GroupLink, chores: Chores) -> Option<()> {
-        let housekeep = async |step| link.log.housekeep(link.id, step).await.ok();
-        if chores.expire
-            && let Outcome::Ended(sessions) = housekeep(Housekeeping::Expire(EXPIRED_AT_ONCE)).await?
+    async fn run_pending_work(&self, link: &GroupLink, chores: PendingMaintenance) -> Option<()> {
+        let housekeep = async |step| link.log.propose_maintenance(link.id, step).await.ok();
+        if chores.has_expired_sessions
+            && let Outcome::Ended(sessions) = housekeep(InboxMaintenance::Expire(EXPIRY_BATCH)).await?
         {
-            self.session_events.sessions_ended(sessions);
+            self.session_events.report_ended_inboxes(sessions);
         }
         // Only a node that is serving and has current routes knows all subscribers.
         let incarnation = self.lease.serving().filter(|_| self.peers.inbox_routes_pending().is_none())?;
         if !chores.overflows.is_empty() {
             self.session_events.report_overflows(&chores.overflows);
-            housekeep(Housekeeping::DropsReported(chores.overflows.into_iter().map(|one| one.client_id).collect()))
+            housekeep(InboxMaintenance::DropsReported(chores.overflows.into_iter().map(|one| one.client_id).collect()))
                 .await?;
         }
-        chores.orphans.then_some(())?;
-        let ask = Ask { reader: Reader::Orphans, from: 0, messages: ORPHANS_AT_ONCE.0, bytes: ORPHANS_AT_ONCE.1 };
+        chores.has_orphans.then_some(())?;
+        let ask = InboxReadRequest {
+            reader: Reader::Orphans,
+            from: 0,
+            max_messages: ORPHAN_BATCH.0,
+            max_bytes: ORPHAN_BATCH.1,
+        };
         let page = link.log.read(link.id, LogIndex(0), vec![ask]).await.ok()?.pop()??;
         let (expired, orphans): (Vec<_>, Vec<_>) =
             page.items.into_iter().partition(|item| item.expires_in_ms == Some(0));
-        self.metrics.expired(expired.len());
+        self.metrics.record_expired(expired.len());
         join_all(orphans.into_iter().map(|item| async move {
             if let (Some(message), Some(group)) = (item.message, item.shared) {
-                let unserved = Unserved { group, tried: BTreeSet::new(), client_hash: 0 };
-                self.shared.dispatch_again(&expiring_in(message, item.expires_in_ms), unserved).await;
+                let unserved = UnservedGroup { group, tried: BTreeSet::new(), client_hash: 0 };
+                self.shared.redispatch(&with_remaining_expiry(message, item.expires_in_ms), unserved).await;
             }
         }))
         .await;
         self.lease.may_serve(incarnation).then_some(())?;
-        housekeep(Housekeeping::Adopted(page.next)).await.map(drop)
+        housekeep(InboxMaintenance::RemoveOrphans(page.next)).await.map(drop)
     }
 }

@@ -4,12 +4,14 @@
 //! which are in no inbox, go to any member that can accept them.
 
 use crate::{
-    client_session::inbox_link::GroupLink, inbox_tasks::maintenance::GroupMaintainer, inboxes::expiring_in,
+    client_session::inbox_link::GroupLink, inbox_tasks::maintenance::GroupMaintainer, inboxes::with_remaining_expiry,
     metrics::DropReason,
 };
-use rollcall_contracts::Unserved;
-use rollcall_inbox::{Answer, Ask, Housekeeping, MemberCapacity, Query, Reader, SharedBacklog, Transfer};
-use rollcall_types::{Home, InboxGroup, LogIndex};
+use rollcall_contracts::UnservedGroup;
+use rollcall_inbox::{
+    InboxMaintenance, InboxQueryResponse, InboxReadRequest, MemberCapacity, Query, Reader, SharedBacklog, Transfer,
+};
+use rollcall_types::{Destination, InboxGroup, LogIndex};
 use std::sync::Arc;
 
 /// Maximum number of parked messages that one round drops or offers to members without an inbox.
@@ -19,14 +21,15 @@ const PAGE_BYTES: u32 = 4 << 20;
 impl GroupMaintainer {
     pub(super) fn shared_backlogs(&self, link: &GroupLink) -> Vec<SharedBacklog> {
         let mut backlogs = Vec::new();
-        link.log.look_if_leader(link.id, &mut |state, _| {
+        link.log.inspect_if_leader(link.id, &mut |state, _| {
             if state.policy().is_some() {
                 backlogs = state.shared_backlogs();
             }
         });
         let is_connected_inbox =
-            |(home, is_connected): &(Home, bool)| *is_connected && matches!(home, Home::Inboxes(_));
-        backlogs.retain(|one| one.has_parked || self.peers.member_homes(&one.filter).iter().any(is_connected_inbox));
+            |(home, is_connected): &(Destination, bool)| *is_connected && matches!(home, Destination::Inboxes(_));
+        backlogs
+            .retain(|one| one.has_parked || self.peers.member_destinations(&one.filter).iter().any(is_connected_inbox));
         backlogs
     }
 
@@ -41,10 +44,10 @@ impl GroupMaintainer {
     }
 
     async fn move_backlog(&self, link: &GroupLink, SharedBacklog { filter, has_parked }: SharedBacklog) {
-        let homes = self.peers.member_homes(&filter);
+        let homes = self.peers.member_destinations(&filter);
         let mut capacities = Vec::new();
         for (home, is_connected) in &homes {
-            if let Home::Inboxes(group) = *home
+            if let Destination::Inboxes(group) = *home
                 && (*is_connected || has_parked)
             {
                 capacities.push((group, member_capacity(link, group, &filter).await));
@@ -58,7 +61,7 @@ impl GroupMaintainer {
                     has_target = true;
                     let transfer = Transfer { filter: filter.clone(), to, capacity, from_offline };
                     // The next round retries a failed transfer.
-                    let _ = link.log.housekeep(link.id, Housekeeping::Transfer(Box::new(transfer))).await;
+                    let _ = link.log.propose_maintenance(link.id, InboxMaintenance::Transfer(Box::new(transfer))).await;
                 }
             }
             has_target
@@ -66,7 +69,7 @@ impl GroupMaintainer {
         if transfer(true).await || !has_parked {
             return;
         }
-        let is_node = |(home, _): &(Home, bool)| !matches!(home, Home::Inboxes(_));
+        let is_node = |(home, _): &(Destination, bool)| !matches!(home, Destination::Inboxes(_));
         let is_offered =
             (homes.is_empty() || homes.iter().any(is_node)) && self.offer_parked(link, &filter, &homes).await.is_some();
         if !is_offered {
@@ -76,12 +79,17 @@ impl GroupMaintainer {
 
     /// Offers parked messages to members without an inbox, and removes the accepted ones. If the subscription has no
     /// members, the messages are dropped. Returns `None` if no message was removed.
-    async fn offer_parked(&self, link: &GroupLink, filter: &Arc<str>, homes: &[(Home, bool)]) -> Option<()> {
+    async fn offer_parked(&self, link: &GroupLink, filter: &Arc<str>, homes: &[(Destination, bool)]) -> Option<()> {
         let incarnation = self.lease.serving()?;
-        let ask = Ask { reader: Reader::Parked(filter.clone()), from: 0, messages: PAGE_MESSAGES, bytes: PAGE_BYTES };
+        let ask = InboxReadRequest {
+            reader: Reader::Parked(filter.clone()),
+            from: 0,
+            max_messages: PAGE_MESSAGES,
+            max_bytes: PAGE_BYTES,
+        };
         let page = link.log.read(link.id, LogIndex(0), vec![ask]).await.ok()?.pop()??;
-        let inboxes = link.log.groups().into_iter().map(Home::Inboxes);
-        let unserved = Unserved { group: filter.clone(), tried: inboxes.collect(), client_hash: 0 };
+        let inboxes = link.log.groups().into_iter().map(Destination::Inboxes);
+        let unserved = UnservedGroup { group: filter.clone(), tried: inboxes.collect(), client_hash: 0 };
         let (mut below, mut dropped) = (None, Vec::new());
         for item in page.items {
             if item.expires_in_ms == Some(0) {
@@ -89,15 +97,18 @@ impl GroupMaintainer {
             } else if homes.is_empty() {
                 dropped.push(DropReason::NoMember);
             } else if let Some(message) = item.message
-                && !self.shared.offer_to_other_homes(&expiring_in(message, item.expires_in_ms), unserved.clone()).await
+                && !self
+                    .shared
+                    .try_other_destinations(&with_remaining_expiry(message, item.expires_in_ms), unserved.clone())
+                    .await
             {
                 break;
             }
             below = Some(item.number + 1);
         }
         self.lease.may_serve(incarnation).then_some(())?;
-        link.log.housekeep(link.id, Housekeeping::Unpark(filter.clone(), below?)).await.ok()?;
-        dropped.into_iter().for_each(|reason| self.metrics.dropped(reason));
+        link.log.propose_maintenance(link.id, InboxMaintenance::Unpark(filter.clone(), below?)).await.ok()?;
+        dropped.into_iter().for_each(|reason| self.metrics.record_dropped(reason));
         Some(())
     }
 }
@@ -107,11 +118,12 @@ async fn member_capacity(link: &GroupLink, group: InboxGroup, filter: &Arc<str>)
     let query = Query::MemberCapacity(filter.clone());
     // While the members are slow this query runs in every round, so a result of zero is accepted from the local
     // replica.
-    if matches!(link.log.peek(group, &query), Some(Answer::MemberCapacity(local)) if local.all.is_empty()) {
+    if matches!(link.log.query_local(group, &query), Some(InboxQueryResponse::MemberCapacity(local)) if local.all.is_empty())
+    {
         return MemberCapacity::default();
     }
     match link.log.query(group, query).await {
-        Ok((_, Answer::MemberCapacity(capacity))) => capacity,
+        Ok((_, InboxQueryResponse::MemberCapacity(capacity))) => capacity,
         _ => MemberCapacity::default(),
     }
 }

@@ -10,8 +10,8 @@ pub(crate) use store::FakeStore;
 
 use async_trait::async_trait;
 use rollcall_contracts::{
-    Account, Admission, Asked, AuthError, ConnectPermission, Explanation, LeaseGate, Presented, QueryRefusal, Rated,
-    Role, SourceAddress,
+    Account, Admission, AuthError, ConnectPermission, Explanation, LeaseGate, PermissionRequest, PresentedCredentials,
+    QuotaRefusal, RateLimitedPacket, Role, SourceAddress,
 };
 use rollcall_types::{BootTime, Incarnation};
 use std::{
@@ -87,7 +87,7 @@ impl LeaseGate for FakeLease {
 #[derive(Default)]
 pub(crate) struct FakeAdmission {
     /// There are too many of these.
-    pub(crate) over_rate: Mutex<BTreeSet<Rated>>,
+    pub(crate) over_rate: Mutex<BTreeSet<RateLimitedPacket>>,
     pub(crate) auth_error: Mutex<Option<AuthError>>,
     pub(crate) denied: AtomicBool,
     /// Nobody may use this topic or filter, beside those under `forbidden`.
@@ -116,14 +116,14 @@ impl Admission for FakeAdmission {
         Err(AuthError::Rejected)
     }
 
-    async fn authenticate_mqtt(&self, presented: &Presented<'_>) -> Result<Arc<Account>, AuthError> {
+    async fn authenticate_mqtt(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
         self.authenticated.fetch_add(1, Ordering::SeqCst);
         let created_after = *self.last_deletion.lock().unwrap();
         match *self.auth_error.lock().unwrap() {
             Some(error) => Err(error),
             None if created_after.is_some() => Ok(Arc::new(Account {
                 created_after,
-                ..Account::of_user(presented.username.unwrap_or_default(), Role::Client)
+                ..Account::stored_user(presented.username.unwrap_or_default(), Role::Client)
             })),
             None => Ok(Arc::new(Account {
                 expires_at_ms: *self.expires_at_ms.lock().unwrap(),
@@ -140,16 +140,16 @@ impl Admission for FakeAdmission {
         Err(AuthError::Rejected)
     }
 
-    fn may(&self, _: &Account, asked: &Asked<'_>) -> bool {
+    fn is_action_allowed(&self, _: &Account, asked: &PermissionRequest<'_>) -> bool {
         let forbidden = self.forbidden.lock().unwrap();
         !asked.resource.starts_with("forbidden") && forbidden.as_ref().is_none_or(|one| *one != asked.resource)
     }
 
-    fn explain(&self, account: &Account, asked: &Asked<'_>) -> Explanation {
-        Explanation { allowed: self.may(account, asked), by: "fake", rule: None }
+    fn explain(&self, account: &Account, asked: &PermissionRequest<'_>) -> Explanation {
+        Explanation { allowed: self.is_action_allowed(account, asked), decided_by: "fake", rule: None }
     }
 
-    fn is_known(&self, account: &Account) -> bool {
+    fn account_exists(&self, account: &Account) -> bool {
         self.deleted.lock().unwrap().as_ref().is_none_or(|one| *one != account.username)
     }
 
@@ -161,15 +161,15 @@ impl Admission for FakeAdmission {
         self.version.load(Ordering::SeqCst)
     }
 
-    fn charge(&self, n: u32) -> Result<(), QueryRefusal> {
+    fn charge(&self, n: u32) -> Result<(), QuotaRefusal> {
         if self.over_quota.load(Ordering::SeqCst) {
-            return Err(QueryRefusal::OverQuota { retry_after_ms: 1_000 });
+            return Err(QuotaRefusal::OverQuota { retry_after_ms: 1_000 });
         }
         self.charged.fetch_add(usize::try_from(n).unwrap(), Ordering::SeqCst);
         Ok(())
     }
 
-    fn owe(&self, n: u32) {
+    fn charge_with_debt(&self, n: u32) {
         self.charged.fetch_add(usize::try_from(n).unwrap(), Ordering::SeqCst);
     }
 
@@ -177,9 +177,9 @@ impl Admission for FakeAdmission {
         self.blocked.load(Ordering::SeqCst)
     }
 
-    fn admit(&self, packet: Rated) -> Result<(), QueryRefusal> {
+    fn admit(&self, packet: RateLimitedPacket) -> Result<(), QuotaRefusal> {
         match self.over_rate.lock().unwrap().contains(&packet) {
-            true => Err(QueryRefusal::OverQuota { retry_after_ms: 1_000 }),
+            true => Err(QuotaRefusal::OverQuota { retry_after_ms: 1_000 }),
             false => Ok(()),
         }
     }

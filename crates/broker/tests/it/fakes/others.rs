@@ -2,10 +2,10 @@
 
 use async_trait::async_trait;
 use rollcall_contracts::{
-    Announced, CallError, FanOut, KeepAliveError, NodeDelivery, OwnerLinks, PeerAcks, PeerPublisher, PendingAcks,
-    Queueing, RouteBoard, Unserved,
+    CallError, EnqueueFuture, FanOut, KeepAliveError, NodeDelivery, OwnerLinks, PeerAcks, PeerPublisher, PendingAcks,
+    RouteAnnouncer, RoutePropagation, UnservedGroup,
 };
-use rollcall_types::{ClientId, Epoch, Home, InboxGroup, LogIndex, Message, NodeId, NodeName, QoS};
+use rollcall_types::{ClientId, Destination, Epoch, InboxGroup, LogIndex, Message, NodeId, NodeName, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
@@ -21,29 +21,29 @@ pub(crate) struct FakePeers {
     /// Who gets the next messages; otherwise everybody here, and all other nodes.
     pub(crate) spread: Mutex<Option<FanOut>>,
     /// Homes of every shared group, in the order they are chosen in; what they do with a message.
-    pub(crate) homes: Mutex<Vec<(Home, bool)>>,
+    pub(crate) homes: Mutex<Vec<(Destination, bool)>>,
     /// What was sent to one node for a shared group.
     pub(crate) dispatched: Mutex<Vec<(NodeId, Arc<str>, String)>>,
 }
 
 impl PeerPublisher for FakePeers {
-    fn spread(&self, _: &str, _: QoS, _: u64) -> FanOut {
-        self.spread.lock().unwrap().clone().unwrap_or(FanOut::here())
+    fn plan_fan_out(&self, _: &str, _: QoS, _: u64) -> FanOut {
+        self.spread.lock().unwrap().clone().unwrap_or(FanOut::local_only())
     }
 
-    fn spread_about(&self, topic: &str, _: &ClientId) -> FanOut {
-        self.spread(topic, QoS::AtLeastOnce, 0)
+    fn plan_event_fan_out(&self, topic: &str, _: &ClientId) -> FanOut {
+        self.plan_fan_out(topic, QoS::AtLeastOnce, 0)
     }
 
-    fn choose_again(&self, unserved: &Unserved) -> Option<Home> {
+    fn choose_next_destination(&self, unserved: &UnservedGroup) -> Option<Destination> {
         self.homes.lock().unwrap().iter().map(|(home, _)| *home).find(|home| !unserved.tried.contains(home))
     }
 
-    fn member_homes(&self, _: &str) -> Vec<(Home, bool)> {
+    fn member_destinations(&self, _: &str) -> Vec<(Destination, bool)> {
         self.homes.lock().unwrap().clone()
     }
 
-    fn inbox_routes_pending(&self) -> Option<Announced> {
+    fn inbox_routes_pending(&self) -> Option<RoutePropagation> {
         None
     }
 
@@ -51,34 +51,38 @@ impl PeerPublisher for FakePeers {
         self.published.lock().unwrap().push(message);
     }
 
-    fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> Queueing {
+    fn publish(self: Arc<Self>, message: Arc<Message>, spread: FanOut) -> EnqueueFuture {
         let mut unserved = Vec::new();
         for (node, part) in spread.peers {
-            let home = Home::Peer(node);
+            let home = Destination::Peer(node);
             let takes = self.homes.lock().unwrap().iter().any(|(one, takes)| *one == home && *takes);
             for group in part.groups {
                 self.dispatched.lock().unwrap().push((node, group.clone(), message.topic.clone()));
                 if !takes {
-                    unserved.push(Unserved { group, tried: BTreeSet::from([home]), client_hash: part.client_hash });
+                    unserved.push(UnservedGroup {
+                        group,
+                        tried: BTreeSet::from([home]),
+                        client_hash: part.client_hash,
+                    });
                 }
             }
         }
-        if spread.here.plain {
+        if spread.local.plain {
             self.publish_to_peers(message, Vec::new());
         }
         let answer = self.answer.lock().unwrap().take();
         let nodes = usize::from(answer.is_some() || !unserved.is_empty());
-        let taken = Box::pin(async {
+        let acks = Box::pin(async {
             if let Some(answer) = answer {
                 drop(answer.await);
             }
             PeerAcks { unserved, rejected: false }
         });
-        PendingAcks { nodes, taken }.queued()
+        PendingAcks { nodes, acks }.into_ready()
     }
 
     /// So that every message is seen.
-    fn concerns_nobody(&self, _: &FanOut) -> bool {
+    fn has_no_remote_targets(&self, _: &FanOut) -> bool {
         false
     }
 }
@@ -107,7 +111,7 @@ impl FakeBoard {
     }
 }
 
-impl RouteBoard for FakeBoard {
+impl RouteAnnouncer for FakeBoard {
     fn route_added(&self, filter: &str, qos_0_only: bool) {
         let only = if qos_0_only { " at QoS 0" } else { "" };
         self.told.lock().unwrap().push(format!("+{filter}{only}"));
@@ -118,7 +122,7 @@ impl RouteBoard for FakeBoard {
         self.told.lock().unwrap().push(format!("-{filter}{only}"));
     }
 
-    fn members(&self, group: &str, count: u32, away: bool, qos_0_only: u32) {
+    fn set_member_count(&self, group: &str, count: u32, away: bool, qos_0_only: u32) {
         let only = if qos_0_only > 0 { format!(", {qos_0_only} at QoS 0") } else { String::new() };
         let away = if away { " away" } else { "" };
         self.told.lock().unwrap().push(format!("{group} {count}{away}{only}"));
@@ -130,11 +134,11 @@ impl RouteBoard for FakeBoard {
         wanted.take(most).map(|(filter, count)| (filter.clone(), *count)).collect()
     }
 
-    fn inbox_routes_known(&self, _: InboxGroup, _: LogIndex) -> Announced {
+    fn wait_for_inbox_routes(&self, _: InboxGroup, _: LogIndex) -> RoutePropagation {
         self.announce().unwrap_or_else(|| Box::pin(std::future::ready(true)))
     }
 
-    fn announce(&self) -> Option<Announced> {
+    fn announce(&self) -> Option<RoutePropagation> {
         let mut known = self.known.lock().unwrap().clone()?;
         Some(Box::pin(async move { known.wait_for(Option::is_some).await.unwrap().unwrap() }))
     }

@@ -1,7 +1,7 @@
 //! Fake retained messages, in pages.
 
 use async_trait::async_trait;
-use rollcall_contracts::{RetainError, RetainedPage, RetainedPlace, RetainedReadError, RetainedStore};
+use rollcall_contracts::{RetainError, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore};
 use rollcall_types::{Message, PartitionId};
 use std::{
     sync::{
@@ -35,15 +35,15 @@ pub(crate) struct FakeRetained {
 
 #[async_trait]
 impl RetainedStore for FakeRetained {
-    async fn keep(&self, message: Arc<Message>) -> Result<(), RetainError> {
+    async fn store_message(&self, message: Arc<Message>) -> Result<(), RetainError> {
         let late = self.kept_late.lock().unwrap().take();
         if let Some(late) = late {
             late.await.unwrap();
         }
-        self.keep_soon(message)
+        self.store_in_background(message)
     }
 
-    fn keep_soon(&self, message: Arc<Message>) -> Result<(), RetainError> {
+    fn store_in_background(&self, message: Arc<Message>) -> Result<(), RetainError> {
         match *self.refuse.lock().unwrap() {
             Some(error) => Err(error),
             None => {
@@ -53,7 +53,7 @@ impl RetainedStore for FakeRetained {
         }
     }
 
-    async fn matching(&self, filter: &str, from: RetainedPlace) -> Result<RetainedPage, RetainedReadError> {
+    async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError> {
         let fails = |left: usize| left.checked_sub(1);
         if self.failures.fetch_update(Ordering::SeqCst, Ordering::SeqCst, fails).is_ok() {
             return Err(RetainedReadError::NoQuorum);
@@ -69,11 +69,11 @@ impl RetainedStore for FakeRetained {
 }
 
 impl FakeRetained {
-    fn page(&self, filter: &str, from: &RetainedPlace) -> RetainedPage {
+    fn page(&self, filter: &str, from: &RetainedPosition) -> RetainedPage {
         let kept = self.kept.lock().unwrap();
         let pages: Vec<_> = kept.chunks(2).collect();
         let page = pages.get(usize::from(from.partition.0)).copied().unwrap_or_default();
-        let is_last = |m: &Arc<Message>| RetainedPlace::behind(from.partition, &m.topic) == *from;
+        let is_last = |m: &Arc<Message>| RetainedPosition::after_topic(from.partition, &m.topic) == *from;
         let rest = &page[page.iter().rposition(is_last).map_or(0, |place| place + 1)..];
         let messages: Vec<_> = rest.iter().filter(|m| begins_as(filter, &m.topic)).map(|m| Message::clone(m)).collect();
         let recent = match self.just_kept.load(Ordering::SeqCst) {
@@ -82,6 +82,6 @@ impl FakeRetained {
         };
         let following = PartitionId(from.partition.0 + 1);
         let next = usize::from(following.0) < pages.len();
-        RetainedPage { messages, recent, next: next.then_some(RetainedPlace { partition: following, within: None }) }
+        RetainedPage { messages, recent, next: next.then_some(RetainedPosition { partition: following, within: None }) }
     }
 }

@@ -2,9 +2,9 @@
 
 use async_trait::async_trait;
 use rollcall_contracts::{
-    ClaimError, ClaimGranted, KeepAliveRecorded, PresenceStore, Recorded, StatusAnswer, StatusError,
+    ClaimError, ClaimGranted, KeepAliveFuture, OnlineStatus, PresenceStore, RecordFuture, StatusError,
 };
-use rollcall_presence::{ClaimDetails, Displaced};
+use rollcall_presence::{ClaimDetails, ReplacedClaim};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, LogIndex, PartitionId};
 use std::{
     collections::BTreeMap,
@@ -33,7 +33,7 @@ pub(crate) struct FakeStore {
     /// The session that each claim names.
     pub(crate) session: Mutex<Option<Epoch>>,
     /// What each claim displaces.
-    pub(crate) displaced: Mutex<Option<Displaced>>,
+    pub(crate) displaced: Mutex<Option<ReplacedClaim>>,
     /// Keep-alives on record.
     pub(crate) keep_alives: Mutex<Vec<(ClientId, Epoch, u16)>>,
     /// What becomes of the next ones; `None`: they are recorded.
@@ -41,7 +41,7 @@ pub(crate) struct FakeStore {
     /// Session expiries on record that are not those of the claims.
     pub(crate) session_expiries: Mutex<Vec<(ClientId, Epoch, u32)>>,
     /// The answer to every question, where there is one.
-    pub(crate) status: Mutex<Option<Result<StatusAnswer, StatusError>>>,
+    pub(crate) status: Mutex<Option<Result<OnlineStatus, StatusError>>>,
 }
 
 impl Default for FakeStore {
@@ -124,7 +124,7 @@ impl PresenceStore for FakeStore {
         }
     }
 
-    fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> Recorded {
+    fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> RecordFuture {
         self.releases.lock().unwrap().push((client_id, epoch, reason));
         let mut held = self.held.subscribe();
         Box::pin(async move { held.wait_for(|held| !held).await.map(|_| true).map_err(|_| ClaimError::NotServing) })
@@ -139,7 +139,7 @@ impl PresenceStore for FakeStore {
         client_id: &ClientId,
         epoch: Epoch,
         keep_alive_s: u16,
-    ) -> Result<KeepAliveRecorded, ClaimError> {
+    ) -> Result<KeepAliveFuture, ClaimError> {
         let answer = self.keep_alive.lock().unwrap().unwrap_or(Ok(true));
         if answer == Err(ClaimError::Busy) {
             return Err(ClaimError::Busy);
@@ -153,7 +153,7 @@ impl PresenceStore for FakeStore {
         client_id: &ClientId,
         epoch: Epoch,
         session_expiry_s: u32,
-    ) -> Result<KeepAliveRecorded, ClaimError> {
+    ) -> Result<KeepAliveFuture, ClaimError> {
         let is_released = self.releases.lock().unwrap().iter().any(|(_, released, _)| *released == epoch);
         assert!(!is_released || self.expects_offline_expiry.load(Ordering::SeqCst), "too late");
         let recorded = (client_id.clone(), epoch, session_expiry_s);
@@ -167,7 +167,7 @@ impl PresenceStore for FakeStore {
         self.stores_will_owners.load(Ordering::SeqCst)
     }
 
-    async fn status(&self, client_id: ClientId) -> Result<StatusAnswer, StatusError> {
+    async fn status(&self, client_id: ClientId) -> Result<OnlineStatus, StatusError> {
         if let Some(answer) = self.status.lock().unwrap().clone() {
             return answer;
         }
@@ -176,10 +176,10 @@ impl PresenceStore for FakeStore {
         let last = asked.iter().rposition(|details| details.client_id == client_id);
         let here = last.map(|place| Epoch(u64::try_from(place).unwrap() + 1));
         let epoch = elsewhere.get(&client_id).copied().max(here);
-        Ok(StatusAnswer { online: false, partition: PartitionId(0), index: LogIndex(1), epoch, node: None })
+        Ok(OnlineStatus { online: false, partition: PartitionId(0), index: LogIndex(1), epoch, node: None })
     }
 
-    async fn released(&self, _: Duration) -> bool {
+    async fn wait_for_releases(&self, _: Duration) -> bool {
         self.all_released.load(Ordering::SeqCst)
     }
 }

@@ -4,8 +4,8 @@ use crate::{
     fakes::FakeBoard,
     world::{World, poll, requested},
 };
-use rollcall_broker::{BrokerConfig, Extensions, HeldClaim, LaterAnswers, Subscribed};
-use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeAnswer, UnsubscribeAnswer};
+use rollcall_broker::{BrokerConfig, Extensions, HeldClaim, PendingSubscribeResults, SubscribeProgress};
+use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult, UnsubscribeResult};
 use rollcall_types::{DisconnectReason, QoS};
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -17,16 +17,16 @@ fn with_board(config: BrokerConfig) -> (World, Arc<FakeBoard>) {
     (World::extended(config, Extensions { routes: Some(board.clone()), ..Extensions::default() }), board)
 }
 
-fn later(world: &World, held: &HeldClaim, filters: &[&str]) -> LaterAnswers {
+fn later(world: &World, held: &HeldClaim, filters: &[&str]) -> PendingSubscribeResults {
     let filters: Vec<_> = filters.iter().map(|filter| (requested(filter), None)).collect();
     match world.broker.subscriber.subscribe(held.connection(), None, &[], &filters) {
-        Subscribed::Later(answers) => answers,
-        Subscribed::Now(answers) => panic!("nobody was waited for: {answers:?}"),
+        SubscribeProgress::Later(answers) => answers,
+        SubscribeProgress::Now(answers) => panic!("nobody was waited for: {answers:?}"),
     }
 }
 
-fn granted(is_new: bool) -> SubscribeAnswer {
-    SubscribeAnswer::Granted { qos: QoS::AtMostOnce, is_new }
+fn granted(is_new: bool) -> SubscribeResult {
+    SubscribeResult::Granted { qos: QoS::AtMostOnce, is_new }
 }
 
 #[tokio::test]
@@ -42,7 +42,7 @@ async fn each_coming_and_going_is_told_once() {
     let filters = ["x/+".to_owned(), "y".to_owned()];
     assert_eq!(
         world.broker.subscriber.unsubscribe(a.connection(), &filters, &[]),
-        Ok(vec![UnsubscribeAnswer::Removed, UnsubscribeAnswer::NoneThere])
+        Ok(vec![UnsubscribeResult::Removed, UnsubscribeResult::NotSubscribed])
     );
     assert_eq!(board.told(), ["-x/+"]);
     a.release(DisconnectReason::Normal);
@@ -73,7 +73,7 @@ async fn what_was_refused_already_waits_for_nobody() {
     let refused = Some(ReasonCode::NotAuthorized);
     let answered = world.broker.subscriber.subscribe(held.connection(), None, &[], &[(requested("a"), refused)]);
     assert!(
-        matches!(answered, Subscribed::Now(answers) if answers == [SubscribeAnswer::Refused(ReasonCode::NotAuthorized)])
+        matches!(answered, SubscribeProgress::Now(answers) if answers == [SubscribeResult::Refused(ReasonCode::NotAuthorized)])
     );
     assert_eq!(board.told(), Vec::<String>::new());
 }
@@ -90,14 +90,14 @@ async fn what_the_others_cannot_be_told_is_refused_and_only_what_was_new_goes() 
         if reason.starts_with("there") {
             known.send_replace(Some(false));
         }
-        let refused = SubscribeAnswer::Refused(ReasonCode::UnspecifiedError);
+        let refused = SubscribeResult::Refused(ReasonCode::UnspecifiedError);
         assert_eq!(answers.await, [refused, refused], "{reason}");
         assert!(board.told().ends_with(&["+new".to_owned(), "-new".to_owned()]));
     }
     let filters = ["before".to_owned(), "new".to_owned()];
     assert_eq!(
         world.broker.subscriber.unsubscribe(held.connection(), &filters, &[]),
-        Ok(vec![UnsubscribeAnswer::Removed, UnsubscribeAnswer::NoneThere])
+        Ok(vec![UnsubscribeResult::Removed, UnsubscribeResult::NotSubscribed])
     );
 }
 
@@ -114,12 +114,12 @@ async fn a_subscription_of_a_session_that_is_gone_is_not_taken_back_from_another
     assert_eq!(board.told(), ["+a"], "the session goes on with it");
     let requested = RequestedSubscription { qos: QoS::AtLeastOnce, ..requested("a") };
     known.send_replace(Some(true));
-    let Subscribed::Later(again) =
+    let SubscribeProgress::Later(again) =
         world.broker.subscriber.subscribe(second.connection(), None, &[], &[(requested, None)])
     else {
         panic!("nobody was waited for")
     };
-    assert_eq!(again.await, [SubscribeAnswer::Granted { qos: QoS::AtLeastOnce, is_new: false }]);
+    assert_eq!(again.await, [SubscribeResult::Granted { qos: QoS::AtLeastOnce, is_new: false }]);
 }
 
 #[tokio::test]

@@ -4,10 +4,10 @@ use crate::{
     fakes::{FakeOwners, FakeRetained},
     world::{World, arrived, deliveries, id, message, message_at, next, poll, status},
 };
-use rollcall_broker::{Extensions, ToConnection};
+use rollcall_broker::{ConnectionCommand, Extensions};
 use rollcall_contracts::{
-    Account, CallError, ClaimError, DataPlane as _, HttpPublisher, KeepAliveError, PublishError, PublishTaken,
-    QueryRefusal, RetainError, Role, StatusError,
+    Account, CallError, ClaimError, DataPlane as _, HttpPublisher, KeepAliveError, PublishAccepted, PublishError,
+    QuotaRefusal, RetainError, Role, StatusError,
 };
 use rollcall_types::{Epoch, Message, QoS};
 use std::{
@@ -21,7 +21,7 @@ fn from() -> HttpPublisher {
     HttpPublisher { account, client_id: id("a"), source: Ipv4Addr::LOCALHOST.into() }
 }
 
-async fn publish(world: &World, message: &Message) -> Result<PublishTaken, PublishError> {
+async fn publish(world: &World, message: &Message) -> Result<PublishAccepted, PublishError> {
     world.broker.data_plane.clone().publish(from(), message.clone()).await
 }
 
@@ -29,11 +29,11 @@ async fn publish(world: &World, message: &Message) -> Result<PublishTaken, Publi
 async fn subscribers_have_a_message_when_its_publisher_hears_so_and_it_costs_one() {
     let world = World::default();
     let a = world.connect("a").await;
-    assert_eq!(publish(&world, &message("t")).await, Ok(PublishTaken { matched: false }));
+    assert_eq!(publish(&world, &message("t")).await, Ok(PublishAccepted { matched: false }));
     assert_eq!(world.admission.charged.load(Ordering::SeqCst), 1);
     world.subscribe(&a, "t");
     for qos in [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce] {
-        assert_eq!(publish(&world, &message_at("t", qos)).await, Ok(PublishTaken { matched: true }));
+        assert_eq!(publish(&world, &message_at("t", qos)).await, Ok(PublishAccepted { matched: true }));
         // It names the client of a connection, and is none of its messages.
         assert_eq!(deliveries(a.connection()).len(), 1, "{qos:?}");
     }
@@ -53,7 +53,7 @@ async fn an_acknowledged_message_waits_for_the_other_nodes_and_for_the_lease() {
     assert_eq!(publishing.await, Err(PublishError::Unavailable { may_have_happened: true }));
     assert_eq!(publish(&world, &message("t")).await, Err(PublishError::NotServing));
     world.lease.begin_next();
-    assert_eq!(publish(&world, &message("t")).await, Ok(PublishTaken { matched: false }));
+    assert_eq!(publish(&world, &message("t")).await, Ok(PublishAccepted { matched: false }));
 }
 
 #[tokio::test]
@@ -66,7 +66,7 @@ async fn what_is_not_admitted_reaches_nobody_and_a_forbidden_topic_costs_nothing
     }
     assert_eq!(world.admission.charged.load(Ordering::SeqCst), 0);
     world.admission.over_quota.store(true, Ordering::SeqCst);
-    let refusal = QueryRefusal::OverQuota { retry_after_ms: 1_000 };
+    let refusal = QuotaRefusal::OverQuota { retry_after_ms: 1_000 };
     assert_eq!(publish(&world, &message("t")).await, Err(PublishError::Quota(refusal)));
     assert_eq!(deliveries(a.connection()).len(), 0);
     assert!(world.peers.published.lock().unwrap().is_empty());
@@ -92,7 +92,7 @@ async fn a_retained_message_is_committed_before_anybody_gets_it_whatever_its_qos
         assert_eq!(deliveries(a.connection()).len(), 0, "what is refused leaves no trace");
         *store.refuse.lock().unwrap() = None;
         store.kept.lock().unwrap().clear();
-        assert_eq!(publish(&world, &retained).await, Ok(PublishTaken { matched: true }));
+        assert_eq!(publish(&world, &retained).await, Ok(PublishAccepted { matched: true }));
         assert_eq!((store.kept.lock().unwrap().len(), deliveries(a.connection()).len()), (1, 1));
     }
 }
@@ -117,17 +117,17 @@ async fn a_message_for_one_client_goes_to_its_connection_or_its_node() {
     let world = World::with(Extensions { owners: Some(owners.clone()), ..Extensions::default() });
     let b = world.connect("b").await;
     *world.store.status.lock().unwrap() = Some(Ok(status(true, b.connection().epoch().0, "here")));
-    assert_eq!(publish(&world, &message("x/p2p/b")).await, Ok(PublishTaken { matched: true }));
+    assert_eq!(publish(&world, &message("x/p2p/b")).await, Ok(PublishAccepted { matched: true }));
     assert_eq!(deliveries(b.connection()).len(), 1);
     *world.store.status.lock().unwrap() = Some(Ok(status(true, 77, "n2")));
-    assert_eq!(publish(&world, &message("x/p2p/b")).await, Ok(PublishTaken { matched: true }));
+    assert_eq!(publish(&world, &message("x/p2p/b")).await, Ok(PublishAccepted { matched: true }));
     *owners.answer.lock().unwrap() = Some(Err(CallError::Unknown("cut".to_owned())));
     let unavailable = |may_have_happened| Err(PublishError::Unavailable { may_have_happened });
     assert_eq!(publish(&world, &message("x/p2p/b")).await, unavailable(true));
     *world.store.status.lock().unwrap() = Some(Err(StatusError::NoQuorum));
     assert_eq!(publish(&world, &message("x/p2p/b")).await, unavailable(false));
     *world.store.status.lock().unwrap() = Some(Ok(status(false, 77, "")));
-    assert_eq!(publish(&world, &message("x/p2p/b")).await, Ok(PublishTaken { matched: false }));
+    assert_eq!(publish(&world, &message("x/p2p/b")).await, Ok(PublishAccepted { matched: false }));
     assert_eq!(deliveries(b.connection()).len(), 0);
 }
 
@@ -140,10 +140,10 @@ async fn another_keep_alive_is_on_record_and_told_to_the_connection_that_holds()
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Ok(()));
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 90).await, Ok(()));
     assert_eq!(*world.store.keep_alives.lock().unwrap(), [(id("a"), epoch, 120), (id("a"), epoch, 90)]);
-    assert_eq!(next(a.connection()), Some(ToConnection::KeepAlive(90)));
+    assert_eq!(next(a.connection()), Some(ConnectionCommand::KeepAlive(90)));
     assert_eq!(next(a.connection()), None);
     let later = Epoch(epoch.0 + 1);
-    let refused = world.broker.clients.change_keep_alive_here(&id("a"), later, 60).await;
+    let refused = world.broker.clients.change_local_keep_alive(&id("a"), later, 60).await;
     assert_eq!(refused, Err(KeepAliveError::NotConnected), "another connection is meant");
     assert_eq!(next(a.connection()), None);
 }
@@ -160,7 +160,7 @@ async fn a_keep_alive_that_cannot_be_queued_for_the_record_is_not_in_force_eithe
     // Queued, it will be on record, and is in force.
     *world.store.keep_alive.lock().unwrap() = Some(Err(ClaimError::Unavailable));
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, unavailable(true));
-    assert_eq!(next(a.connection()), Some(ToConnection::KeepAlive(120)));
+    assert_eq!(next(a.connection()), Some(ConnectionCommand::KeepAlive(120)));
     *world.store.keep_alive.lock().unwrap() = Some(Ok(false));
     assert_eq!(
         world.broker.data_plane.change_keep_alive(&id("a"), 60).await,
@@ -174,7 +174,7 @@ async fn a_connection_without_a_keep_alive_is_given_none() {
     let world = World::default();
     let a = world.connect_without_keep_alive("a").await;
     *world.store.status.lock().unwrap() = Some(Ok(status(true, a.connection().epoch().0, "here")));
-    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::Off));
+    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::Disabled));
     assert!(world.store.keep_alives.lock().unwrap().is_empty());
 }
 
@@ -185,8 +185,8 @@ async fn the_owner_on_another_node_is_asked_for_the_epoch_that_holds() {
     *world.store.status.lock().unwrap() = Some(Ok(status(true, 40, "n2")));
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Ok(()));
     assert_eq!(*owners.sent.lock().unwrap(), [("n2".to_owned(), "a".to_owned(), Epoch(40))]);
-    *owners.keep_alive.lock().unwrap() = Some(Err(KeepAliveError::Off));
-    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::Off));
+    *owners.keep_alive.lock().unwrap() = Some(Err(KeepAliveError::Disabled));
+    assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::Disabled));
     owners.sent.lock().unwrap().clear();
     *owners.keep_alive.lock().unwrap() = Some(Err(KeepAliveError::NotConnected));
     let gone = world.broker.data_plane.change_keep_alive(&id("a"), 120).await;
@@ -196,5 +196,5 @@ async fn the_owner_on_another_node_is_asked_for_the_epoch_that_holds() {
     assert_eq!(world.broker.data_plane.change_keep_alive(&id("a"), 120).await, Err(KeepAliveError::NotConnected));
     *world.store.status.lock().unwrap() = Some(Err(StatusError::NoQuorum));
     let unknown = world.broker.data_plane.change_keep_alive(&id("a"), 120).await;
-    assert_eq!(unknown, Err(KeepAliveError::NoAnswer(StatusError::NoQuorum)));
+    assert_eq!(unknown, Err(KeepAliveError::LookupFailed(StatusError::NoQuorum)));
 }

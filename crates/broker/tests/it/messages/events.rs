@@ -3,7 +3,7 @@
 use crate::world::{World, arrived, deliveries, id, poll, topics};
 use rollcall_broker::{BrokerConfig, HeldClaim};
 use rollcall_contracts::MissingEvents;
-use rollcall_session::UnsubscribeAnswer;
+use rollcall_session::UnsubscribeResult;
 use rollcall_types::{FeedPosition, LogIndex, PartitionId, QoS};
 use std::{collections::BTreeMap, sync::Arc, task::Poll};
 use tokio::task::JoinSet;
@@ -15,7 +15,7 @@ fn json(client: &str, number: usize) -> String {
 }
 
 fn tell(world: &World, client: &str, number: usize) {
-    world.broker.events.deliver_event(CONNECTED, &id(client), json(client, number));
+    world.broker.events.deliver(CONNECTED, &id(client), json(client, number));
 }
 
 fn payloads(held: &HeldClaim) -> Vec<String> {
@@ -35,7 +35,8 @@ async fn each_subscriber_gets_an_event_at_the_qos_it_asked_for_and_wildcards_do_
     }
     let other = world.connect("other").await;
     assert!(
-        world.broker.events.wants_event(CONNECTED) && world.broker.events.wants_event("$events/client_disconnected")
+        world.broker.events.has_subscribers(CONNECTED)
+            && world.broker.events.has_subscribers("$events/client_disconnected")
     );
     world.subscribe(&other, "#");
     world.subscribe(&other, "+/client_connected");
@@ -53,7 +54,7 @@ async fn each_subscriber_gets_an_event_at_the_qos_it_asked_for_and_wildcards_do_
     let world = World::default();
     let other = world.connect("other").await;
     world.subscribe(&other, "#");
-    assert!(!world.broker.events.wants_event(CONNECTED));
+    assert!(!world.broker.events.has_subscribers(CONNECTED));
 }
 
 #[tokio::test]
@@ -92,7 +93,7 @@ async fn who_tells_events_waits_for_a_subscriber_before_its_queue_is_full() {
     deliveries(watcher.connection());
     let mut told = 0;
     for number in 0..100 {
-        let eased = world.broker.events.deliver_event(CONNECTED, &id("car"), json("car", number));
+        let eased = world.broker.events.deliver(CONNECTED, &id("car"), json("car", number));
         let Some(mut eased) = eased else { continue };
         told += 1;
         assert_eq!(poll(&mut eased), Poll::Pending);
@@ -109,13 +110,13 @@ async fn who_tells_events_waits_for_a_subscriber_before_its_queue_is_full() {
 async fn events_do_not_wait_for_what_is_retained() {
     let world = World::new(BrokerConfig { client_queue_messages: 10, ..BrokerConfig::default() });
     let watcher = world.connect("watcher").await;
-    world.broker.retained.hold_back(watcher.connection());
+    world.broker.retained.hold_live_messages(watcher.connection());
     world.subscribe(&watcher, "$events/#");
     for number in 0..100 {
         tell(&world, "car", number);
         assert_eq!(payloads(&watcher), [json("car", number)]);
     }
-    world.broker.retained.let_go(watcher.connection());
+    world.broker.retained.release_live_messages(watcher.connection());
     assert_eq!(payloads(&watcher), Vec::<String>::new());
 }
 
@@ -129,11 +130,11 @@ async fn what_a_client_subscribes_to_is_told_in_order() {
         world.subscribe_at(&client, &format!("f/{round}"), QoS::AtLeastOnce);
         assert_eq!(
             world.broker.subscriber.unsubscribe(client.connection(), &[format!("f/{round}"), "none".into()], &[]),
-            Ok(vec![UnsubscribeAnswer::Removed, UnsubscribeAnswer::NoneThere])
+            Ok(vec![UnsubscribeResult::Removed, UnsubscribeResult::NotSubscribed])
         );
     }
     let mut telling = JoinSet::new();
-    telling.spawn(Arc::clone(&world.broker.events).publish_session_events());
+    telling.spawn(Arc::clone(&world.broker.events).run());
     let got = arrived(watcher.connection(), 21).await;
     assert_eq!(got[0].message.topic, "$events/session_subscribed", "its own");
     for (round, pair) in got[1..].chunks(2).enumerate() {
@@ -166,7 +167,7 @@ async fn the_end_of_a_session_is_told_once_with_the_number_of_its_subscriptions(
     }
     drop(car);
     let mut telling = JoinSet::new();
-    telling.spawn(Arc::clone(&world.broker.events).publish_session_events());
+    telling.spawn(Arc::clone(&world.broker.events).run());
     let got = arrived(watcher.connection(), 1).await;
     let told = String::from_utf8(got[0].message.payload.clone()).unwrap();
     assert!(
@@ -187,7 +188,7 @@ async fn events_wait_on_for_a_subscriber_that_stands_still_for_a_moment() {
     let watcher = world.connect("watcher").await;
     world.subscribe(&watcher, "$events/#");
     deliveries(watcher.connection());
-    let tell = |number| world.broker.events.deliver_event(CONNECTED, &id("car"), json("car", number));
+    let tell = |number| world.broker.events.deliver(CONNECTED, &id("car"), json("car", number));
     let mut told: Vec<_> = (0..6).map(tell).collect();
     let mut waiting = told.pop().unwrap().expect("the queue is over the half");
     world.lease.pass(600);
@@ -214,7 +215,7 @@ async fn whoever_missed_events_is_told_so_once_there_is_room() {
         tell(&world, "car", number);
         assert_eq!(payloads(&quick).len(), 1);
     }
-    let look = || world.broker.reconciler.reconcile(world.broker.reconciler.held());
+    let look = || world.broker.reconciler.reconcile(world.broker.reconciler.connected_claims());
     look();
     assert_eq!(topics(slow.connection()), vec![CONNECTED; 10], "there was no room for the notice, either");
     look();
@@ -232,7 +233,7 @@ async fn what_a_feed_kept_no_more_is_told_to_all_who_ask_for_notices_but_to_no_g
     world.subscribe(&watcher, "$events/gap");
     world.subscribe(&member, "$share/g/$events/#");
     let to = FeedPosition { index: LogIndex(70_000), ordinal: 2 };
-    world.broker.events.events_missing(MissingEvents { partition: PartitionId(3), from: None, to });
+    world.broker.events.report_gap(MissingEvents { partition: PartitionId(3), from: None, to });
     let told = r#""partition":3,"from":null,"to":{"index":70000,"ordinal":2}}"#;
     let got = payloads(&watcher);
     assert!(got.len() == 1 && got[0].ends_with(told), "{got:?}");

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
-use rollcall_contracts::{Fetched, InboxError, InboxLog, Proposed, Room};
+use rollcall_contracts::{CapacityWait, FetchedPage, InboxError, InboxLog, PendingOutcome};
 use rollcall_inbox::{
-    Answer, Ask, Batch, Changed, Command, Counts, Housekeeping, InboxState, Item, Operation, Outcome, Page, Place,
-    Query, Step, StepOutcome,
+    Batch, ChangedAttachments, Command, InboxMaintenance, InboxQueryResponse, InboxReadRequest, InboxState, InboxStats,
+    Item, LogPosition, Operation, Outcome, Page, Query, Step, StepOutcome,
 };
 use rollcall_types::{ClientId, ClusterTime, InboxGroup, Incarnation, LogIndex, NodeId, OperationNumber, Owner};
 use tokio::sync::watch;
@@ -31,11 +31,11 @@ struct Log {
 }
 
 impl FakeInboxes {
-    pub(crate) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> InboxStats {
         self.log.lock().unwrap().state.counts()
     }
 
-    pub(crate) async fn until(&self, holds: impl Fn(Counts) -> bool) {
+    pub(crate) async fn until(&self, holds: impl Fn(InboxStats) -> bool) {
         let mut applied = self.applied.subscribe();
         while !holds(self.counts()) {
             tokio::time::timeout(std::time::Duration::from_secs(10), applied.changed()).await.unwrap().unwrap();
@@ -49,7 +49,7 @@ impl FakeInboxes {
         self.applied.send_replace(index);
         match outcome {
             StepOutcome::Batch(mut outcomes) => outcomes.remove(0),
-            StepOutcome::Housekeeping(outcome) => outcome,
+            StepOutcome::Maintenance(outcome) => outcome,
             StepOutcome::Refused => panic!("nobody is fenced"),
         }
     }
@@ -61,7 +61,7 @@ impl InboxLog for FakeInboxes {
         vec![InboxGroup(0), PRESSED]
     }
 
-    fn is_founded(&self) -> bool {
+    fn is_bootstrapped(&self) -> bool {
         true
     }
 
@@ -69,8 +69,8 @@ impl InboxLog for FakeInboxes {
         self.log.lock().unwrap().state.policy().is_some()
     }
 
-    fn peek(&self, _: InboxGroup, query: &Query) -> Option<Answer> {
-        Some(self.log.lock().unwrap().state.answer(query, NOW))
+    fn query_local(&self, _: InboxGroup, query: &Query) -> Option<InboxQueryResponse> {
+        Some(self.log.lock().unwrap().state.execute_query(query, NOW))
     }
 
     async fn flush(&self) {
@@ -81,7 +81,7 @@ impl InboxLog for FakeInboxes {
         InboxGroup(0)
     }
 
-    fn propose(&self, _: InboxGroup, incarnation: Incarnation, operation: Operation) -> Proposed {
+    fn propose(&self, _: InboxGroup, incarnation: Incarnation, operation: Operation) -> PendingOutcome {
         let mut log = self.log.lock().unwrap();
         log.batches += 1;
         let (owner, number) = (Owner { node: NODE, incarnation }, OperationNumber(log.batches));
@@ -90,41 +90,47 @@ impl InboxLog for FakeInboxes {
         Box::pin(async move { held.wait_for(|held| !held).await.map(|_| outcome).map_err(|_| InboxError::NotServing) })
     }
 
-    fn room(&self, _: InboxGroup) -> Option<Room> {
+    fn wait_for_capacity(&self, _: InboxGroup) -> Option<CapacityWait> {
         None
     }
 
-    async fn housekeep(&self, _: InboxGroup, step: Housekeeping) -> Result<Outcome, InboxError> {
-        Ok(self.apply(&mut self.log.lock().unwrap(), Step::Housekeeping(step)))
+    async fn propose_maintenance(&self, _: InboxGroup, step: InboxMaintenance) -> Result<Outcome, InboxError> {
+        Ok(self.apply(&mut self.log.lock().unwrap(), Step::Maintenance(step)))
     }
 
-    async fn read(&self, _: InboxGroup, _: LogIndex, asks: Vec<Ask>) -> Result<Vec<Fetched>, InboxError> {
+    async fn read(
+        &self,
+        _: InboxGroup,
+        _: LogIndex,
+        asks: Vec<InboxReadRequest>,
+    ) -> Result<Vec<FetchedPage>, InboxError> {
         let log = self.log.lock().unwrap();
-        let at = |place: Place| log.entries[place.index.0 as usize - 1].messages()[place.ordinal as usize].clone();
+        let at =
+            |place: LogPosition| log.entries[place.index.0 as usize - 1].messages()[place.ordinal as usize].clone();
         let fetch = |Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay }| {
             let message: Option<Arc<_>> = Option::map(message, at);
             Item { number, message, qos, retain, subscription_ids, shared, expires_in_ms, relay }
         };
         let read = |ask| {
-            let Page { items, next, more, missed_events } = log.state.read(ask, NOW)?;
-            Some(Page { items: items.into_iter().map(fetch).collect(), next, more, missed_events })
+            let Page { items, next, has_more, missed_events } = log.state.read(ask, NOW)?;
+            Some(Page { items: items.into_iter().map(fetch).collect(), next, has_more, missed_events })
         };
         Ok(asks.iter().map(read).collect())
     }
 
-    async fn changed(&self, _: InboxGroup, after: LogIndex) -> Result<Changed, InboxError> {
+    async fn wait_for_changes(&self, _: InboxGroup, after: LogIndex) -> Result<ChangedAttachments, InboxError> {
         self.applied.subscribe().wait_for(|applied| *applied > after).await.unwrap();
-        Ok(self.log.lock().unwrap().state.changed(NODE, after))
+        Ok(self.log.lock().unwrap().state.changes_after(NODE, after))
     }
 
-    async fn query(&self, group: InboxGroup, query: Query) -> Result<(LogIndex, Answer), InboxError> {
+    async fn query(&self, group: InboxGroup, query: Query) -> Result<(LogIndex, InboxQueryResponse), InboxError> {
         if group == PRESSED && matches!(query, Query::Pressure(_)) {
-            return Ok((LogIndex(0), Answer::Pressure(1000)));
+            return Ok((LogIndex(0), InboxQueryResponse::Pressure(1000)));
         }
-        Ok((*self.applied.borrow(), self.log.lock().unwrap().state.answer(&query, NOW)))
+        Ok((*self.applied.borrow(), self.log.lock().unwrap().state.execute_query(&query, NOW)))
     }
 
-    fn look_if_leader(&self, _: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {
+    fn inspect_if_leader(&self, _: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {
         look(&self.log.lock().unwrap().state, NOW);
     }
 }

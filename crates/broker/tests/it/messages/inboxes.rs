@@ -3,10 +3,10 @@
 use std::num::NonZeroU16;
 use std::sync::Arc;
 
-use rollcall_broker::{Extensions, HeldClaim, Subscribed};
+use rollcall_broker::{Extensions, HeldClaim, SubscribeProgress};
 use rollcall_contracts::{FanOut, InboxLog};
-use rollcall_inbox::{Housekeeping, InboxLimits, Recipients};
-use rollcall_session::{PublishVerdict, Receipt, RequestedSubscription, RetainHandling};
+use rollcall_inbox::{InboxLimits, InboxMaintenance, Recipients};
+use rollcall_session::{PublishOutcome, Receipt, RequestedSubscription, RetainHandling};
 use rollcall_types::{DisconnectReason, Epoch, InboxGroup, QoS};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -15,7 +15,7 @@ use super::inbox_group::{FakeInboxes, PRESSED};
 use crate::fakes::FakeBoard;
 use crate::world::{World, arrived, message_at, poll, publishes, requested, topics};
 
-const ACCEPTED: PublishVerdict = PublishVerdict::Accepted { matched: true };
+const ACCEPTED: PublishOutcome = PublishOutcome::Accepted { matched: true };
 
 struct Node {
     world: World,
@@ -35,8 +35,8 @@ impl Node {
         });
         *world.store.session.lock().unwrap() = session;
         let inboxes = vec![(InboxGroup(0), Recipients { plain: true, ..Recipients::default() })];
-        *world.peers.spread.lock().unwrap() = Some(FanOut { inboxes, ..FanOut::here() });
-        let _tasks = JoinSet::from_iter([world.broker.clone().serve_inboxes()]);
+        *world.peers.spread.lock().unwrap() = Some(FanOut { inboxes, ..FanOut::local_only() });
+        let _tasks = JoinSet::from_iter([world.broker.clone().run_inbox_tasks()]);
         Node { world, log, board, _tasks }
     }
 
@@ -46,7 +46,7 @@ impl Node {
 
     async fn subscribe(&self, held: &HeldClaim, qos: QoS) {
         let asked = RequestedSubscription { qos, retain_handling: RetainHandling::Never, ..requested("#") };
-        if let Subscribed::Later(answers) =
+        if let SubscribeProgress::Later(answers) =
             self.world.broker.subscriber.subscribe(held.connection(), None, &[], &[(asked, None)])
         {
             answers.await;
@@ -59,10 +59,10 @@ impl Node {
         topic: &str,
         qos: QoS,
         id: u16,
-    ) -> impl Future<Output = PublishVerdict> + Unpin + use<> {
+    ) -> impl Future<Output = PublishOutcome> + Unpin + use<> {
         let receipt = Receipt { packet_id: NonZeroU16::new(id).unwrap(), exactly_once: qos == QoS::ExactlyOnce };
         Box::pin(
-            self.world.broker.publisher.publish(from.connection(), &message_at(topic, qos), Some(receipt)).verdict(),
+            self.world.broker.publisher.publish(from.connection(), &message_at(topic, qos), Some(receipt)).outcome(),
         )
     }
 }
@@ -123,7 +123,7 @@ async fn a_qos_2_publisher_is_slowed_for_a_pressed_inbox_of_another_group() {
     let node = Node::new(Some(Epoch(1)));
     let held = node.connect().await;
     let inboxes = vec![(PRESSED, Recipients { plain: true, ..Recipients::default() })];
-    *node.world.peers.spread.lock().unwrap() = Some(FanOut { inboxes, ..FanOut::here() });
+    *node.world.peers.spread.lock().unwrap() = Some(FanOut { inboxes, ..FanOut::local_only() });
     let is_slowed = |id: &u16| poll(&mut node.publish(&held, "t", QoS::ExactlyOnce, *id)).is_pending();
     let sampled = (1..200).find(is_slowed).expect("a sample of its messages asks that group");
     assert!(is_slowed(&(sampled + 1)), "and from then on each does");
@@ -134,9 +134,9 @@ async fn a_connect_that_is_given_up_leaves_the_session_away() {
     let node = Node::new(Some(Epoch(1)));
     node.log.held.send_replace(true);
     assert!(poll(&mut Box::pin(node.connect())).is_pending());
-    assert_eq!(node.log.counts().sessions_away, 0);
+    assert_eq!(node.log.counts().offline_sessions, 0);
     node.log.held.send_replace(false);
-    node.log.until(|counts| counts.sessions_away == 1).await;
+    node.log.until(|counts| counts.offline_sessions == 1).await;
 }
 
 #[tokio::test]
@@ -161,9 +161,9 @@ async fn in_a_full_group_a_new_session_ends_with_its_connection_and_one_from_bef
     for (began, kept) in [(Epoch(1), false), (Epoch(0), true)] {
         let node = Node::new(Some(began));
         let no_room = InboxLimits { group_bytes: 1, ..InboxLimits::default() };
-        node.log.housekeep(InboxGroup(0), Housekeeping::Limit(no_room)).await.unwrap();
+        node.log.propose_maintenance(InboxGroup(0), InboxMaintenance::SetLimits(no_room)).await.unwrap();
         node.connect().await.release(DisconnectReason::Normal);
-        assert_eq!(node.world.broker.sessions.sessions_kept(), usize::from(kept));
+        assert_eq!(node.world.broker.sessions.offline_count(), usize::from(kept));
         assert_eq!(node.connect().await.session_present(), kept);
     }
 }

@@ -13,8 +13,8 @@ pub(crate) mod system_topics;
 
 use crate::world::{World, deliveries, id, message, message_at, now, requested, topics};
 use rollcall_broker::BrokerConfig;
-use rollcall_contracts::{ConnectionEnding, DeliveryTarget, EndingKind};
-use rollcall_session::{PublishVerdict, ReasonCode, RequestedSubscription, SubscribeAnswer, UnsubscribeAnswer};
+use rollcall_contracts::{ClaimEndListener, ClaimEndReason, DeliveryTarget};
+use rollcall_session::{PublishOutcome, ReasonCode, RequestedSubscription, SubscribeResult, UnsubscribeResult};
 use rollcall_types::{DisconnectReason, QoS};
 use std::{num::NonZeroU32, sync::atomic::Ordering};
 
@@ -27,13 +27,13 @@ async fn a_message_reaches_each_matching_session_once_and_every_other_node() {
     world.subscribe(&b, "t/1");
     world.subscribe(&c, "other");
     let verdict = world.publish(c.connection(), &message("t/1"));
-    assert_eq!(verdict, PublishVerdict::Accepted { matched: true });
+    assert_eq!(verdict, PublishOutcome::Accepted { matched: true });
     assert_eq!(topics(a.connection()), ["t/1"], "two filters, one message");
     assert_eq!(topics(b.connection()), ["t/1"]);
     assert_eq!(topics(c.connection()), [""; 0]);
     assert_eq!(world.peers.published.lock().unwrap().len(), 1);
     let nobody = world.publish(c.connection(), &message("nobody"));
-    assert_eq!(nobody, PublishVerdict::Accepted { matched: false });
+    assert_eq!(nobody, PublishOutcome::Accepted { matched: false });
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn no_local_keeps_ones_own_messages_away_and_nobody_elses() {
     world.broker.subscriber.subscribe(a.connection(), None, &[], &[(quiet, None)]);
     let own = world.publish(a.connection(), &message("t"));
     assert_eq!(topics(a.connection()), [""; 0]);
-    assert_eq!(own, PublishVerdict::Accepted { matched: true }, "its subscription matched");
+    assert_eq!(own, PublishOutcome::Accepted { matched: true }, "its subscription matched");
     world.publish(b.connection(), &message("t"));
     assert_eq!(topics(a.connection()), ["t"]);
 }
@@ -93,7 +93,7 @@ async fn only_the_broker_publishes_under_its_own_topics() {
     world.subscribe(&a, "$events/#");
     for topic in ["$events/client_connected", "$SYS/x", "forbidden/x"] {
         let verdict = world.publish(a.connection(), &message(topic));
-        assert_eq!(verdict, PublishVerdict::NotAuthorized, "{topic}");
+        assert_eq!(verdict, PublishOutcome::NotAuthorized, "{topic}");
     }
     assert_eq!(topics(a.connection()), [""; 0]);
     assert!(world.peers.published.lock().unwrap().is_empty());
@@ -112,7 +112,7 @@ async fn publishes_and_deliveries_are_charged_and_over_quota_nothing_goes_on() {
     assert_eq!((topics(a.connection()).len(), topics(b.connection()).len()), (1, 1));
     world.admission.over_quota.store(true, Ordering::SeqCst);
     let verdict = world.publish(a.connection(), &message("t"));
-    assert_eq!(verdict, PublishVerdict::OverQuota { retry_after_ms: 1_000 });
+    assert_eq!(verdict, PublishOutcome::OverQuota { retry_after_ms: 1_000 });
     world.broker.delivery.deliver_local(message("t"));
     assert_eq!((topics(a.connection()).len(), topics(b.connection()).len()), (0, 0));
     assert_eq!(world.peers.published.lock().unwrap().len(), 1);
@@ -136,8 +136,8 @@ async fn subscriptions_are_answered_one_by_one() {
         (requested("c"), None),
         (requested("a"), None),
     ];
-    let refused = SubscribeAnswer::Refused;
-    let granted = |is_new| SubscribeAnswer::Granted { qos: QoS::AtMostOnce, is_new };
+    let refused = SubscribeResult::Refused;
+    let granted = |is_new| SubscribeResult::Granted { qos: QoS::AtMostOnce, is_new };
     assert_eq!(
         now(world.broker.subscriber.subscribe(a.connection(), None, &[], &filters)),
         vec![
@@ -151,7 +151,7 @@ async fn subscriptions_are_answered_one_by_one() {
         ]
     );
     let existed = world.broker.subscriber.unsubscribe(a.connection(), &["a".into(), "zzz".into()], &[]);
-    assert_eq!(existed, Ok(vec![UnsubscribeAnswer::Removed, UnsubscribeAnswer::NoneThere]));
+    assert_eq!(existed, Ok(vec![UnsubscribeResult::Removed, UnsubscribeResult::NotSubscribed]));
     world.broker.delivery.deliver_local(message("a"));
     assert_eq!(topics(a.connection()), [""; 0]);
 }
@@ -162,14 +162,14 @@ async fn an_ended_connection_gets_no_message() {
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
     world.broker.delivery.deliver_local(message("t"));
-    world.broker.connections.claim_ended(&id("a"), a.connection().epoch(), EndingKind::Takeover);
+    world.broker.connections.claim_ended(&id("a"), a.connection().epoch(), ClaimEndReason::Takeover);
     world.broker.delivery.deliver_local(message("t"));
     assert_eq!(topics(a.connection()), [""; 0], "the order to end comes first, again and again");
     let connection = a.connection().clone();
     a.release(DisconnectReason::Takeovered);
     let other = world.connect("b").await;
     let verdict = world.publish(other.connection(), &message("t"));
-    assert_eq!(verdict, PublishVerdict::Accepted { matched: false }, "its subscriptions are gone");
+    assert_eq!(verdict, PublishOutcome::Accepted { matched: false }, "its subscriptions are gone");
     assert!(!connection.may_send());
 }
 
@@ -180,6 +180,6 @@ async fn one_filter_can_be_refused_for_outside_test_suites() {
     let a = world.connect("a").await;
     let filters = ["test/nosubscribe", "test/nosubscribe/x"].map(|filter| (requested(filter), None));
     let answers = now(world.broker.subscriber.subscribe(a.connection(), None, &[], &filters));
-    let granted = SubscribeAnswer::Granted { qos: QoS::AtMostOnce, is_new: true };
-    assert_eq!(answers, [SubscribeAnswer::Refused(ReasonCode::UnspecifiedError), granted]);
+    let granted = SubscribeResult::Granted { qos: QoS::AtMostOnce, is_new: true };
+    assert_eq!(answers, [SubscribeResult::Refused(ReasonCode::UnspecifiedError), granted]);
 }

@@ -6,7 +6,7 @@ use crate::{
 };
 use rollcall_broker::Extensions;
 use rollcall_contracts::{CallError, StatusError};
-use rollcall_session::PublishVerdict;
+use rollcall_session::PublishOutcome;
 use rollcall_types::Epoch;
 use std::sync::Arc;
 
@@ -19,16 +19,16 @@ async fn a_client_here_gets_it_by_its_present_connection_and_subscribers_as_any_
     let to_a = message("first/p2p/a");
     let epoch = a.connection().epoch();
     *world.store.status.lock().unwrap() = Some(Ok(status(true, epoch.0, "here")));
-    let verdict = world.broker.publisher.publish(b.connection(), &to_a, None).verdict().await;
-    assert_eq!(verdict, PublishVerdict::Accepted { matched: true });
+    let verdict = world.broker.publisher.publish(b.connection(), &to_a, None).outcome().await;
+    assert_eq!(verdict, PublishOutcome::Accepted { matched: true });
     let got = deliveries(a.connection());
     assert_eq!((got.len(), got[0].message.topic.as_str(), got[0].retain), (1, "first/p2p/a", false));
     assert_eq!((deliveries(b.connection()).len(), deliveries(c.connection()).len()), (0, 1));
     world.subscribe(&a, "+/p2p/a");
-    assert_eq!(world.broker.publisher.publish(b.connection(), &to_a, None).verdict().await, verdict);
+    assert_eq!(world.broker.publisher.publish(b.connection(), &to_a, None).outcome().await, verdict);
     let got = (deliveries(a.connection()).len(), deliveries(c.connection()).len());
     assert_eq!(got, (2, 1), "once as the one it is for, and once as a subscriber");
-    let later = world.broker.point_to_point.deliver_to_client(&id("a"), Epoch(epoch.0 + 1), &to_a, None).await;
+    let later = world.broker.point_to_point.deliver_locally(&id("a"), Epoch(epoch.0 + 1), &to_a, None).await;
     assert!(!later, "a later connection is elsewhere");
 }
 
@@ -37,9 +37,8 @@ async fn what_another_node_sends_again_under_its_number_is_delivered_once() {
     let world = World::default();
     let a = world.connect("a").await;
     let epoch = a.connection().epoch();
-    let send = async |number| {
-        world.broker.point_to_point.deliver_to_client(&id("a"), epoch, &message("x/p2p/a"), number).await
-    };
+    let send =
+        async |number| world.broker.point_to_point.deliver_locally(&id("a"), epoch, &message("x/p2p/a"), number).await;
     for number in [7, 7, 8, 7] {
         assert!(send(Some(number)).await, "each time it is reported as taken");
     }
@@ -55,31 +54,31 @@ async fn a_client_elsewhere_gets_it_through_its_node_and_one_that_is_offline_not
     let b = world.connect("b").await;
     let to_far = message("x/p2p/far/away");
     *world.store.status.lock().unwrap() = Some(Ok(status(true, 40, "n2")));
-    let verdict = world.broker.publisher.publish(b.connection(), &to_far, None).verdict().await;
-    assert_eq!(verdict, PublishVerdict::Accepted { matched: true });
+    let verdict = world.broker.publisher.publish(b.connection(), &to_far, None).outcome().await;
+    assert_eq!(verdict, PublishOutcome::Accepted { matched: true });
     assert_eq!(*owners.sent.lock().unwrap(), [("n2".to_owned(), "far/away".to_owned(), Epoch(40))]);
-    let unavailable = |may_have_happened| PublishVerdict::Unavailable { may_have_happened };
+    let unavailable = |may_have_happened| PublishOutcome::Unavailable { may_have_happened };
     for (answer, expected) in [
-        (Ok(false), PublishVerdict::NoReceiver),
+        (Ok(false), PublishOutcome::NoReceiver),
         (Err(CallError::Full), unavailable(false)),
-        (Err(CallError::Unknown("cut".to_owned())), PublishVerdict::Failed),
+        (Err(CallError::Unknown("cut".to_owned())), PublishOutcome::Failed),
     ] {
         *owners.answer.lock().unwrap() = Some(answer);
-        assert_eq!(world.broker.publisher.publish(b.connection(), &to_far, None).verdict().await, expected);
+        assert_eq!(world.broker.publisher.publish(b.connection(), &to_far, None).outcome().await, expected);
     }
     let store = world.store.clone();
     let goes = move || *store.status.lock().unwrap() = Some(Ok(status(false, 40, "")));
     *owners.meanwhile.lock().unwrap() = Some(Box::new(goes));
-    let verdict = world.broker.publisher.publish(b.connection(), &to_far, None).verdict().await;
-    assert_eq!(verdict, PublishVerdict::NoReceiver, "its node is silent since it is dead");
+    let verdict = world.broker.publisher.publish(b.connection(), &to_far, None).outcome().await;
+    assert_eq!(verdict, PublishOutcome::NoReceiver, "its node is silent since it is dead");
     *world.store.status.lock().unwrap() = Some(Ok(status(false, 40, "")));
     assert_eq!(
-        world.broker.publisher.publish(b.connection(), &to_far, None).verdict().await,
-        PublishVerdict::NoReceiver
+        world.broker.publisher.publish(b.connection(), &to_far, None).outcome().await,
+        PublishOutcome::NoReceiver
     );
     *world.store.status.lock().unwrap() = Some(Err(StatusError::NotReady));
-    assert_eq!(world.broker.publisher.publish(b.connection(), &to_far, None).verdict().await, unavailable(false));
-    let forbidden = world.broker.publisher.publish(b.connection(), &message("forbidden/p2p/b"), None).verdict().await;
-    assert_eq!(forbidden, PublishVerdict::NotAuthorized, "as any publish");
+    assert_eq!(world.broker.publisher.publish(b.connection(), &to_far, None).outcome().await, unavailable(false));
+    let forbidden = world.broker.publisher.publish(b.connection(), &message("forbidden/p2p/b"), None).outcome().await;
+    assert_eq!(forbidden, PublishOutcome::NotAuthorized, "as any publish");
     assert_eq!(owners.sent.lock().unwrap().len(), 5);
 }

@@ -4,9 +4,9 @@ use crate::{
     fakes::FakeRetained,
     world::{World, arrived, message, topics},
 };
-use rollcall_broker::{BrokerConfig, Extensions, Published};
-use rollcall_contracts::{ConnectionEnding, DeliveryTarget, EndingKind, RetainError};
-use rollcall_session::{Delivery, PublishVerdict};
+use rollcall_broker::{BrokerConfig, Extensions, PublishProgress};
+use rollcall_contracts::{ClaimEndListener, ClaimEndReason, DeliveryTarget, RetainError};
+use rollcall_session::{Delivery, PublishOutcome};
 use rollcall_types::{Message, QoS};
 use std::{
     num::NonZeroU32,
@@ -27,7 +27,7 @@ impl Serving {
         let store = Arc::new(FakeRetained::default());
         let world = World::extended(config, Extensions { retained: Some(store.clone()), ..Extensions::default() });
         let mut serving = JoinSet::new();
-        serving.spawn(world.broker.retained.clone().answer_retained());
+        serving.spawn(world.broker.retained.clone().run());
         Serving { world, store, _serving: serving }
     }
 }
@@ -45,14 +45,14 @@ fn retained(topic: &str, qos: QoS) -> Arc<Message> {
 async fn a_connection_knows_whether_messages_wait_and_whether_behind_what_is_retained() {
     let world = World::default();
     let (a, b) = (world.connect("a").await, world.connect("b").await);
-    let known = || (a.connection().owes_messages(), a.connection().holds_back());
+    let known = || (a.connection().has_pending_messages(), a.connection().has_held_back_messages());
     world.subscribe(&a, "t");
     assert_eq!(known(), (false, false));
-    world.broker.retained.hold_back(a.connection());
+    world.broker.retained.hold_live_messages(a.connection());
     assert_eq!(known(), (false, false), "nothing waits yet");
     world.publish(b.connection(), &message("t"));
     assert_eq!(known(), (true, true));
-    world.broker.retained.let_go(a.connection());
+    world.broker.retained.release_live_messages(a.connection());
     assert_eq!(known(), (true, false));
     assert_eq!(topics(a.connection()), ["t"]);
     assert_eq!(known(), (false, false));
@@ -96,7 +96,7 @@ async fn retained_delivery_stops_when_the_subscription_is_removed() {
         arrived(a.connection(), 1).await;
         if by_policy {
             *world.admission.forbidden.lock().unwrap() = Some("a/#".to_owned());
-            world.broker.access.access_changed().await;
+            world.broker.access.recheck_all().await;
         } else {
             world.broker.subscriber.unsubscribe(a.connection(), &["a/#".to_owned()], &[]).unwrap();
         }
@@ -113,25 +113,25 @@ async fn a_message_that_is_to_be_acknowledged_is_kept_before_anybody_gets_it() {
     let a = world.connect("a").await;
     world.subscribe(&a, "t");
     let (soon, sure) = (retained("t", QoS::AtMostOnce), retained("t", QoS::AtLeastOnce));
-    assert!(matches!(world.broker.publisher.publish(a.connection(), &sure, None), Published::First(_)));
-    let matched = PublishVerdict::Accepted { matched: true };
+    assert!(matches!(world.broker.publisher.publish(a.connection(), &sure, None), PublishProgress::Preparing(_)));
+    let matched = PublishOutcome::Accepted { matched: true };
     assert_eq!(world.publish(a.connection(), &soon), matched);
-    assert_eq!(world.broker.publisher.publish(a.connection(), &sure, None).verdict().await, matched);
+    assert_eq!(world.broker.publisher.publish(a.connection(), &sure, None).outcome().await, matched);
     assert_eq!((store.kept.lock().unwrap().len(), topics(a.connection()).len()), (2, 2));
     for (error, verdict) in [
-        (RetainError::LimitReached, PublishVerdict::RetainedLimit),
-        (RetainError::TooLarge, PublishVerdict::RetainedLimit),
-        (RetainError::Unavailable, PublishVerdict::Unavailable { may_have_happened: true }),
-        (RetainError::Busy, PublishVerdict::Unavailable { may_have_happened: false }),
+        (RetainError::LimitReached, PublishOutcome::RetainedLimit),
+        (RetainError::TooLarge, PublishOutcome::RetainedLimit),
+        (RetainError::Unavailable, PublishOutcome::Unavailable { may_have_happened: true }),
+        (RetainError::Busy, PublishOutcome::Unavailable { may_have_happened: false }),
     ] {
         *store.refuse.lock().unwrap() = Some(error);
-        assert_eq!(world.broker.publisher.publish(a.connection(), &sure, None).verdict().await, verdict);
+        assert_eq!(world.broker.publisher.publish(a.connection(), &sure, None).outcome().await, verdict);
     }
     assert_eq!(topics(a.connection()), [""; 0], "what is refused leaves no trace");
     let forbidden = retained("$SYS/broker/version", QoS::AtLeastOnce);
     assert_eq!(
-        world.broker.publisher.publish(a.connection(), &forbidden, None).verdict().await,
-        PublishVerdict::NotAuthorized
+        world.broker.publisher.publish(a.connection(), &forbidden, None).outcome().await,
+        PublishOutcome::NotAuthorized
     );
 }
 
@@ -148,7 +148,7 @@ async fn a_connection_that_ends_is_not_waited_for() {
     world.broker.connections.claim_ended(
         gone.connection().client_id(),
         gone.connection().epoch(),
-        EndingKind::Takeover,
+        ClaimEndReason::Takeover,
     );
     let a = world.connect("a").await;
     world.subscribe_for_retained(&a, None, "#");
@@ -183,7 +183,7 @@ async fn live_messages_wait_for_a_store_that_does_not_answer_but_for_a_moment() 
     let Serving { world, store, .. } = &Serving::new(BrokerConfig::default());
     store.failures.store(usize::MAX, Ordering::SeqCst);
     let a = world.connect("a").await;
-    world.broker.retained.hold_back(a.connection());
+    world.broker.retained.hold_live_messages(a.connection());
     world.subscribe_for_retained(&a, None, "t");
     for _ in 0..3 {
         world.publish(a.connection(), &message("t"));
@@ -225,9 +225,9 @@ async fn what_is_retained_comes_before_live_messages() {
     store.kept.lock().unwrap().push(retained("t", QoS::AtMostOnce));
     store.failures.store(3, Ordering::SeqCst);
     let a = world.connect("a").await;
-    world.broker.retained.hold_back(a.connection());
+    world.broker.retained.hold_live_messages(a.connection());
     world.subscribe_for_retained(&a, None, "t");
-    world.broker.retained.let_go(a.connection());
+    world.broker.retained.release_live_messages(a.connection());
     world.publish(a.connection(), &message("t"));
     assert_eq!(topics(a.connection()), [""; 0], "the store has not answered yet");
     let got = arrived(a.connection(), 2).await;
@@ -242,9 +242,9 @@ async fn what_is_published_after_the_suback_comes_once_and_live_though_the_store
     store.kept.lock().unwrap().extend([retained("t", QoS::AtMostOnce), retained("u", QoS::AtMostOnce)]);
     store.failures.store(3, Ordering::SeqCst);
     let a = world.connect("a").await;
-    world.broker.retained.hold_back(a.connection());
+    world.broker.retained.hold_live_messages(a.connection());
     world.subscribe_for_retained(&a, None, "#");
-    world.broker.retained.let_go(a.connection());
+    world.broker.retained.release_live_messages(a.connection());
     world.publish(a.connection(), &retained("t", QoS::AtMostOnce));
     assert_eq!(topics(a.connection()), [""; 0], "the store has not answered yet");
     let got = arrived(a.connection(), 2).await;
@@ -258,9 +258,9 @@ async fn what_the_store_has_before_it_comes_live_comes_once_and_live() {
     store.kept.lock().unwrap().push(retained("t", QoS::AtLeastOnce));
     let mut pages = store.pages.subscribe();
     let a = world.connect("a").await;
-    world.broker.retained.hold_back(a.connection());
+    world.broker.retained.hold_live_messages(a.connection());
     world.subscribe_for_retained(&a, None, "#");
-    world.broker.retained.let_go(a.connection());
+    world.broker.retained.release_live_messages(a.connection());
     // Its publisher is told only now that it is kept.
     pages.wait_for(|pages| *pages > 0).await.unwrap();
     world.broker.delivery.deliver_local(retained("t", QoS::AtLeastOnce));

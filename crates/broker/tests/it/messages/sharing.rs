@@ -1,18 +1,18 @@
 //! Shared subscriptions with members on several nodes: what this node serves, and what it hands to others.
 
 use crate::world::{World, message, message_at, poll, publishes, topics};
-use rollcall_broker::{BrokerConfig, HeldClaim, Published};
+use rollcall_broker::{BrokerConfig, HeldClaim, PublishProgress};
 use rollcall_contracts::{DeliveryTarget, FanOut, NodeDelivery};
 use rollcall_routing::Strategy;
-use rollcall_session::PublishVerdict;
-use rollcall_types::{ClientId, DisconnectReason, Home, NodeId, QoS};
+use rollcall_session::PublishOutcome;
+use rollcall_types::{ClientId, Destination, DisconnectReason, NodeId, QoS};
 use std::{sync::Arc, task::Poll, time::Duration};
 
 const GROUP: &str = "$share/g/s";
-const ACCEPTED: PublishVerdict = PublishVerdict::Accepted { matched: true };
+const ACCEPTED: PublishOutcome = PublishOutcome::Accepted { matched: true };
 
-fn peer(number: u64) -> Home {
-    Home::Peer(NodeId(number))
+fn peer(number: u64) -> Destination {
+    Destination::Peer(NodeId(number))
 }
 
 fn named(groups: &[&str]) -> Vec<Arc<str>> {
@@ -26,10 +26,10 @@ fn dispatched(world: &World) -> Vec<u64> {
 }
 
 /// A publish at QoS 1 that has to wait for another node, to the end.
-async fn publish(world: &World, from: &HeldClaim, topic: &str) -> PublishVerdict {
+async fn publish(world: &World, from: &HeldClaim, topic: &str) -> PublishOutcome {
     let published = world.broker.publisher.publish(from.connection(), &message_at(topic, QoS::AtLeastOnce), None);
-    assert!(matches!(published, Published::Later(_)), "{published:?}");
-    tokio::time::timeout(Duration::from_secs(10), published.verdict()).await.unwrap()
+    assert!(matches!(published, PublishProgress::Pending(_)), "{published:?}");
+    tokio::time::timeout(Duration::from_secs(10), published.outcome()).await.unwrap()
 }
 
 /// A member whose queue takes no more.
@@ -51,13 +51,13 @@ async fn a_group_that_another_node_was_chosen_for_is_not_served_here() {
     world.subscribe(&member, GROUP);
     world.subscribe(&member, "$share/h/s");
     world.subscribe(&plain, "s");
-    let here = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::whole() };
+    let local = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::all_subscribers() };
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::none() };
-    let spread = FanOut { here, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), view: None };
+    let spread = FanOut { local, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), routes_version: None };
     *world.peers.spread.lock().unwrap() = Some(spread);
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
     let published = world.broker.publisher.publish(plain.connection(), &message_at("s", QoS::AtLeastOnce), None);
-    assert_eq!(published.verdict().await, ACCEPTED);
+    assert_eq!(published.outcome().await, ACCEPTED);
     assert_eq!(dispatched(&world), [2]);
     assert_eq!(topics(member.connection()), ["s"], "for the other group");
     assert_eq!(topics(plain.connection()), ["s"]);
@@ -90,7 +90,8 @@ async fn what_no_member_here_can_take_goes_to_other_nodes_until_one_does() {
     let world = small();
     let from = world.connect("publisher").await;
     let member = full_member(&world).await;
-    *world.peers.homes.lock().unwrap() = vec![(Home::Here, false), (peer(2), false), (peer(3), true), (peer(4), true)];
+    *world.peers.homes.lock().unwrap() =
+        vec![(Destination::Local, false), (peer(2), false), (peer(3), true), (peer(4), true)];
     assert_eq!(publish(&world, &from, "s").await, ACCEPTED);
     assert_eq!(dispatched(&world), [2, 3]);
     assert_eq!(topics(member.connection()), ["s"], "the one before");
@@ -112,10 +113,10 @@ async fn a_message_that_its_node_did_not_serve_comes_back_here() {
     let (from, member) = (world.connect("publisher").await, world.connect("member").await);
     world.subscribe_at(&member, GROUP, QoS::AtLeastOnce);
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::none() };
-    let here = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::whole() };
+    let local = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::all_subscribers() };
     *world.peers.spread.lock().unwrap() =
-        Some(FanOut { here, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), view: None });
-    *world.peers.homes.lock().unwrap() = vec![(peer(2), false), (Home::Here, true)];
+        Some(FanOut { local, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), routes_version: None });
+    *world.peers.homes.lock().unwrap() = vec![(peer(2), false), (Destination::Local, true)];
     assert_eq!(publish(&world, &from, "s").await, ACCEPTED);
     let got = publishes(member.connection());
     assert_eq!(got.len(), 1);
@@ -128,7 +129,7 @@ async fn without_the_lease_it_is_not_known_that_nobody_wants_a_message() {
     let from = world.connect("publisher").await;
     world.lease.lose();
     let published = world.broker.publisher.publish(from.connection(), &message_at("x", QoS::AtLeastOnce), None);
-    assert_eq!(published.verdict().await, PublishVerdict::Failed);
+    assert_eq!(published.outcome().await, PublishOutcome::Failed);
 }
 
 #[tokio::test]
@@ -139,7 +140,7 @@ async fn the_lease_counts_after_the_last_node_that_was_tried() {
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
     let published = world.broker.publisher.publish(from.connection(), &message_at("s", QoS::AtLeastOnce), None);
     world.lease.lose();
-    assert_eq!(published.verdict().await, PublishVerdict::Failed);
+    assert_eq!(published.outcome().await, PublishOutcome::Failed);
 }
 
 #[tokio::test]
@@ -150,8 +151,8 @@ async fn what_the_last_member_here_leaves_goes_to_other_nodes() {
     for qos in [QoS::AtLeastOnce, QoS::AtMostOnce] {
         world.broker.delivery.deliver_local(message_at("s", qos));
     }
-    *world.peers.homes.lock().unwrap() = vec![(Home::Here, false), (peer(2), true)];
-    let mut finding = Box::pin(world.broker.shared.clone().find_members());
+    *world.peers.homes.lock().unwrap() = vec![(Destination::Local, false), (peer(2), true)];
+    let mut finding = Box::pin(world.broker.shared.clone().dispatch_orphans());
     member.release(DisconnectReason::ConnectionLost);
     assert!(poll(&mut finding).is_pending());
     assert_eq!(dispatched(&world), [0; 0], "the session is kept");
@@ -172,17 +173,17 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
     let (member, plain) = (world.connect("member").await, world.connect("plain").await);
     world.subscribe(&member, GROUP);
     world.subscribe(&plain, "s");
-    world.broker.wills.will_due(&ClientId::new("w").unwrap(), &message("s"), false);
+    world.broker.wills.deliver_due(&ClientId::new("w").unwrap(), &message("s"), false);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
-    world.broker.wills.will_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
+    world.broker.wills.deliver_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (1, 1));
-    let here = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::whole() };
+    let local = NodeDelivery { except: Some(named(&[GROUP])), ..NodeDelivery::all_subscribers() };
     let there = NodeDelivery { groups: named(&[GROUP]), ..NodeDelivery::plain() };
     *world.peers.spread.lock().unwrap() =
-        Some(FanOut { here, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), view: None });
+        Some(FanOut { local, peers: vec![(NodeId(2), there)], inboxes: Vec::new(), routes_version: None });
     *world.peers.homes.lock().unwrap() = vec![(peer(2), true)];
-    world.broker.wills.will_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
-    let mut finding = Box::pin(world.broker.shared.clone().find_members());
+    world.broker.wills.deliver_due(&ClientId::new("w").unwrap(), &message_at("s", QoS::AtLeastOnce), true);
+    let mut finding = Box::pin(world.broker.shared.clone().dispatch_orphans());
     let found = async {
         tokio::select! {
             () = &mut finding => panic!("it goes on"),
@@ -193,7 +194,7 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
     assert_eq!(dispatched(&world), [2]);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
     assert_eq!(world.peers.published.lock().unwrap().len(), 0, "the other nodes' plain subscribers have their own");
-    world.broker.wills.will_due(&ClientId::new("w").unwrap(), &message("s"), true);
+    world.broker.wills.deliver_due(&ClientId::new("w").unwrap(), &message("s"), true);
     assert_eq!(world.peers.published.lock().unwrap().len(), 1, "at QoS 0 the member's node gets it once, unanswered");
 }
 
@@ -201,10 +202,10 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
 async fn a_publish_that_only_others_want_has_matched() {
     let world = World::default();
     let from = world.connect("publisher").await;
-    let spread = FanOut { peers: vec![(NodeId(2), NodeDelivery::plain())], ..FanOut::here() };
+    let spread = FanOut { peers: vec![(NodeId(2), NodeDelivery::plain())], ..FanOut::local_only() };
     *world.peers.spread.lock().unwrap() = Some(spread);
     let mut published =
-        Box::pin(world.broker.publisher.publish(from.connection(), &message_at("x", QoS::AtLeastOnce), None).verdict());
+        Box::pin(world.broker.publisher.publish(from.connection(), &message_at("x", QoS::AtLeastOnce), None).outcome());
     assert_eq!(poll(&mut published), Poll::Ready(ACCEPTED));
 }
 
@@ -282,13 +283,13 @@ fn what_the_members_of_a_group_are_behind_can_be_read() {
                 world.broker.delivery.deliver_local(message_at("s", QoS::AtLeastOnce));
             }
             assert_eq!(publishes(a.connection()).len(), 2, "sent, and not acknowledged");
-            world.broker.shared_lag.count_shared_lag().await;
+            world.broker.shared_lag.update_metrics().await;
             behind(8, 4);
             a.release(DisconnectReason::Normal);
-            world.broker.shared_lag.count_shared_lag().await;
+            world.broker.shared_lag.update_metrics().await;
             behind(8, 4); // what it left is the other one's now
             b.release(DisconnectReason::Normal);
-            world.broker.shared_lag.count_shared_lag().await;
+            world.broker.shared_lag.update_metrics().await;
             behind(0, 0);
         });
     });

@@ -1,9 +1,9 @@
 //! Consumers that read more slowly than others publish: who waits for them, and for how long.
 
 use crate::world::{World, deliveries, message_at, next, poll};
-use rollcall_broker::{BrokerConfig, HeldClaim, LaterVerdict, Published, ToConnection};
-use rollcall_contracts::{DeliveryTarget, StatusAnswer};
-use rollcall_session::{Outgoing, PublishVerdict};
+use rollcall_broker::{BrokerConfig, ConnectionCommand, HeldClaim, PublishOutcomeFuture, PublishProgress};
+use rollcall_contracts::{DeliveryTarget, OnlineStatus};
+use rollcall_session::{Outgoing, PublishOutcome};
 use rollcall_types::{DisconnectReason, LogIndex, PartitionId, QoS};
 use std::{
     task::Poll,
@@ -13,7 +13,7 @@ use std::{
 /// The longest wait.
 const BOUND: Duration = Duration::from_millis(500);
 
-const ACCEPTED: PublishVerdict = PublishVerdict::Accepted { matched: true };
+const ACCEPTED: PublishOutcome = PublishOutcome::Accepted { matched: true };
 
 /// A world in which a queue of more than four messages presses, and eight fill it.
 async fn world() -> (World, HeldClaim, HeldClaim) {
@@ -32,9 +32,9 @@ fn publish(world: &World, from: &HeldClaim, count: usize) {
 }
 
 /// A publish that is not.
-fn slowed(world: &World, from: &HeldClaim) -> LaterVerdict {
+fn slowed(world: &World, from: &HeldClaim) -> PublishOutcomeFuture {
     match world.broker.publisher.publish(from.connection(), &message_at("t", QoS::AtLeastOnce), None) {
-        Published::Later(mut later) => {
+        PublishProgress::Pending(mut later) => {
             assert!(poll(&mut later).is_pending());
             later
         }
@@ -45,7 +45,7 @@ fn slowed(world: &World, from: &HeldClaim) -> LaterVerdict {
 /// Takes so many messages.
 fn take(consumer: &HeldClaim, count: usize) {
     for _ in 0..count {
-        assert!(matches!(next(consumer.connection()), Some(ToConnection::Send(Outgoing::Publish(_)))));
+        assert!(matches!(next(consumer.connection()), Some(ConnectionCommand::Send(Outgoing::Publish(_)))));
     }
 }
 
@@ -66,10 +66,10 @@ async fn a_publisher_is_held_from_half_a_queue_on_and_let_go_when_the_consumer_t
 #[tokio::test]
 async fn a_publisher_is_held_by_what_waits_behind_retained_messages_too() {
     let (world, consumer, publisher) = world().await;
-    world.broker.retained.hold_back(consumer.connection());
+    world.broker.retained.hold_live_messages(consumer.connection());
     publish(&world, &publisher, 4);
     let mut verdict = slowed(&world, &publisher);
-    world.broker.retained.let_go(consumer.connection());
+    world.broker.retained.release_live_messages(consumer.connection());
     assert!(poll(&mut verdict).is_pending(), "five of eight wait");
     take(&consumer, 1);
     assert_eq!(poll(&mut verdict), Poll::Ready(ACCEPTED));
@@ -153,13 +153,14 @@ async fn a_message_for_one_pressed_client_is_acknowledged_later_too() {
     let (world, consumer, publisher) = world().await;
     publish(&world, &publisher, 4);
     let (online, epoch) = (true, Some(consumer.connection().epoch()));
-    let status = StatusAnswer { online, partition: PartitionId(0), index: LogIndex(1), epoch, node: None };
+    let status = OnlineStatus { online, partition: PartitionId(0), index: LogIndex(1), epoch, node: None };
     *world.store.status.lock().unwrap() = Some(Ok(status));
     let to_one = message_at("a/p2p/consumer", QoS::AtLeastOnce);
-    let Published::First(first) = world.broker.publisher.publish(publisher.connection(), &to_one, None) else {
+    let PublishProgress::Preparing(first) = world.broker.publisher.publish(publisher.connection(), &to_one, None)
+    else {
         panic!("it is looked up")
     };
-    let Published::Later(mut later) = first.await else { panic!("the consumer is pressed") };
+    let PublishProgress::Pending(mut later) = first.await else { panic!("the consumer is pressed") };
     assert!(poll(&mut later).is_pending());
     take(&consumer, 1);
     assert_eq!(poll(&mut later), Poll::Ready(ACCEPTED));

@@ -21,7 +21,7 @@ async fn a_subscriber_gets_the_values_at_once_and_then_again_and_others_get_noth
     assert_eq!(values["$SYS/broker/clients/total"], b"3");
     assert_eq!(first.len(), 3);
     assert!(first.iter().all(|d| d.retain));
-    world.broker.system_topics.publish_system_topics();
+    world.broker.system_topics.publish();
     let again = deliveries(a.connection());
     assert_eq!(again.len(), 3);
     assert!(again.iter().all(|d| !d.retain), "an established subscription");

@@ -12,7 +12,7 @@ use rollcall_cluster::{
 fn a_revoked_certificate_is_deleted_only_once_it_has_expired() {
     let mut cluster = Cluster::new();
     let delete = || ManagedChange::DeleteCertificate { id: "c1".to_owned() };
-    let condition = |cluster: &Cluster, only_if| cluster.state.condition_of(only_if, &delete());
+    let condition = |cluster: &Cluster, only_if| cluster.state.precondition_for(only_if, &delete());
     assert_eq!(condition(&cluster, Condition::Always), Ok(Condition::Always), "there is none");
     let authority = ManagedChange::RegisterAuthority { id: "a1".to_owned(), authority: Box::new(authority()) };
     cluster.always(1, authority);
@@ -39,7 +39,7 @@ fn a_certificate_counts_while_it_and_its_authority_are_active() {
     let register = |state| ManagedChange::RegisterCertificate { id: c1(), certificate: Box::new(certificate(state)) };
     let set = |state| ManagedChange::SetCertificateState { id: c1(), state };
     let active = |active| ManagedChange::SetAuthorityActive { id: a1(), active };
-    let counts = |cluster: &Cluster| cluster.state.access().certificate_counts("c1");
+    let counts = |cluster: &Cluster| cluster.state.access().is_certificate_trusted("c1");
     assert_eq!(
         cluster.always(1, register(CertificateState::Active)),
         refused(ClusterRefusal::UnknownAuthority),

@@ -11,9 +11,10 @@ use crate::{
     stored_v2::{authority, certificate},
 };
 use rollcall_cluster::{
-    AUDIT_RECORDS_MAX, Action, Actor, ApiToken, BlockKind, BlockRule, CertificateState, ClusterChange, ClusterCommand,
-    ClusterOutcome, ClusterRefusal, ClusterState, CompiledPolicies, Condition, Deed, Effect, Founding, FoundingMember,
-    Managed, ManagedChange, NOTE_BYTES_MAX, NodeAddresses, PasswordHash, Policy, Role, ScramKeys, User,
+    AUDIT_RECORDS_MAX, Action, Actor, ApiToken, AuditAction, BlockKind, BlockRule, BootstrapMember, CertificateState,
+    ClusterBootstrap, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, ClusterState, CompiledPolicies,
+    Condition, Effect, ManagedChange, ManagedRequest, NOTE_BYTES_MAX, NodeAddresses, PasswordHash, Policy, Role,
+    ScramKeys, User,
 };
 use rollcall_types::{ClusterTime, Incarnation, LogIndex, NodeId, NodeName, PartitionId};
 
@@ -70,13 +71,13 @@ impl Cluster {
     }
 
     pub(crate) fn wanting_replicas(replicas: u8, partitions: u16, policies: Vec<Policy>) -> Self {
-        let member = FoundingMember {
+        let member = BootstrapMember {
             id: NodeId(1),
             name: NodeName("n1".to_owned()),
             directory: crate::notation::directory(1),
             addresses: NodeAddresses::default(),
         };
-        let founding = Founding {
+        let founding = ClusterBootstrap {
             cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
             name: "main".to_owned(),
             partitions,
@@ -96,12 +97,12 @@ impl Cluster {
     pub(crate) fn apply(&mut self, change: ClusterChange) -> ClusterOutcome {
         self.index += 1;
         let outcome = self.state.apply(LogIndex(self.index), ClusterCommand { at: ClusterTime(self.at), change });
-        assert_eq!(rollcall_cluster::invariants::of_state(&self.state), []);
+        assert_eq!(rollcall_cluster::invariants::check_state(&self.state), []);
         outcome
     }
 
     pub(crate) fn ask(&mut self, request: u64, only_if: Condition, change: ManagedChange) -> ClusterOutcome {
-        self.apply(ClusterChange::Manage(Box::new(Managed { by: by("root"), request, only_if, change })))
+        self.apply(ClusterChange::Manage(Box::new(ManagedRequest { by: by("root"), request, only_if, change })))
     }
 
     pub(crate) fn always(&mut self, request: u64, change: ManagedChange) -> ClusterOutcome {
@@ -156,7 +157,7 @@ fn names(cluster: &Cluster) -> Vec<&str> {
 
 #[test]
 fn nothing_is_open_once_the_last_policy_is_deleted() {
-    let mut cluster = Cluster::with_policies(Policy::first_list(Vec::new()));
+    let mut cluster = Cluster::with_policies(Policy::initial_list(Vec::new()));
     assert!(may_publish(&cluster));
     assert_eq!(names(&cluster), ["default_policy"]);
     let delete = |name: &str| ManagedChange::DeletePolicy { name: name.to_owned() };
@@ -164,7 +165,7 @@ fn nothing_is_open_once_the_last_policy_is_deleted() {
     assert!(names(&cluster).is_empty() && !may_publish(&cluster));
     assert_eq!(cluster.always(2, delete("")), refused(ClusterRefusal::UnknownPolicy));
 
-    let mut configured = Cluster::with_policies(Policy::first_list(vec![policy("open", Effect::Allow)]));
+    let mut configured = Cluster::with_policies(Policy::initial_list(vec![policy("open", Effect::Allow)]));
     assert!(may_publish(&configured));
     assert_eq!(names(&configured), ["open"], "the default policy is for those who configured none");
     configured.always(1, delete("open"));
@@ -173,7 +174,7 @@ fn nothing_is_open_once_the_last_policy_is_deleted() {
 
 #[test]
 fn a_new_policy_stands_before_the_default_one_which_would_hide_it() {
-    let mut cluster = Cluster::with_policies(Policy::first_list(Vec::new()));
+    let mut cluster = Cluster::with_policies(Policy::initial_list(Vec::new()));
     let put = |name, effect| ManagedChange::PutPolicy(Box::new(policy(name, effect)));
     cluster.always(1, put("closed", Effect::Deny));
     cluster.always(2, put("open", Effect::Allow));
@@ -201,7 +202,7 @@ fn a_cluster_founded_before_the_default_policy_was_stored_is_as_open_as_it_was()
 #[test]
 fn nobody_is_judged_anew_for_a_newcomer() {
     let mut cluster = Cluster::new();
-    let rights = |cluster: &Cluster| cluster.state.rights_revision();
+    let rights = |cluster: &Cluster| cluster.state.permissions_revision();
     let before = rights(&cluster);
     let authority = ManagedChange::RegisterAuthority { id: "a1".to_owned(), authority: Box::new(authority()) };
     assert_eq!(cluster.always(1, authority), ClusterOutcome::Done);
@@ -280,7 +281,7 @@ fn every_change_is_recorded_with_who_and_when_and_nothing_secret() {
         (ManagedChange::DeleteToken { id: named("t") }, "delete_token", "t", ""),
         (ManagedChange::DeleteUser { username: named("dev") }, "delete_user", "dev", ""),
         (
-            ManagedChange::Note { deed: Deed::Subscribe, object: named("c"), detail: named("a/#") },
+            ManagedChange::Note { deed: AuditAction::Subscribe, object: named("c"), detail: named("a/#") },
             "subscribe",
             "c",
             "a/#",
@@ -310,7 +311,7 @@ fn a_note_changes_nothing_but_the_record_and_long_texts_are_cut() {
     let mut cluster = Cluster::new();
     let before = cluster.state.clone();
     let long = format!("{}ä", "x".repeat(NOTE_BYTES_MAX - 1));
-    let note = ManagedChange::Note { deed: Deed::KickClient, object: long.clone(), detail: long.clone() };
+    let note = ManagedChange::Note { deed: AuditAction::KickClient, object: long.clone(), detail: long.clone() };
     assert_eq!(cluster.always(1, note.clone()), ClusterOutcome::Done);
     assert_eq!(cluster.always(1, note), ClusterOutcome::Done, "proposed once more");
     let record = cluster.state.access().audit().back().unwrap().clone();

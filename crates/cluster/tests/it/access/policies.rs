@@ -3,20 +3,20 @@
 use crate::access::topics::{request, rule};
 use proptest::prelude::*;
 use rollcall_cluster::{
-    Action, CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, Effect, Policy, PolicyError, RESERVED_TOPICS,
-    Request, RetainCondition, Role,
+    AccessRequest, Action, CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, Effect, Policy, PolicyError,
+    RESERVED_TOPICS, RetainCondition, Role,
 };
 use rollcall_types::QoS;
 use std::net::IpAddr;
 
 const ALL: [Action; 3] = [Action::Connect, Action::Pub, Action::Sub];
 
-fn allowed(policies: &[Policy], request: &Request<'_>) -> bool {
+fn allowed(policies: &[Policy], request: &AccessRequest<'_>) -> bool {
     CompiledPolicies::new(policies, Effect::Deny).decide(request).allowed
 }
 
 fn connects_as_anyone(compiled: &CompiledPolicies, ip: IpAddr) -> bool {
-    compiled.decide(&Request { client_id: None, ip, ..request(Action::Connect, "") }).allowed
+    compiled.decide(&AccessRequest { client_id: None, ip, ..request(Action::Connect, "") }).allowed
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn the_first_match_decides_and_none_means_the_default() {
 #[test]
 fn conditions_narrow_a_rule() {
     let everything = rule("r", Effect::Allow, &ALL, &[]);
-    let publish = |policy: Policy, change: fn(&mut Request<'_>)| {
+    let publish = |policy: Policy, change: fn(&mut AccessRequest<'_>)| {
         let mut request = request(Action::Pub, "t");
         change(&mut request);
         allowed(&[policy], &request)
@@ -66,13 +66,13 @@ fn conditions_narrow_a_rule() {
 
 #[test]
 fn without_policies_accounts_may_do_everything_but_read_events() {
-    for stored in [Vec::new(), Policy::first_list(Vec::new())] {
+    for stored in [Vec::new(), Policy::initial_list(Vec::new())] {
         without_policies(&CompiledPolicies::new(&stored, Effect::Deny));
     }
 }
 
 fn without_policies(compiled: &CompiledPolicies) {
-    let decide = |role, action, topic| compiled.decide(&Request { role, ..request(action, topic) });
+    let decide = |role, action, topic| compiled.decide(&AccessRequest { role, ..request(action, topic) });
     for (action, topic) in
         [(Action::Connect, ""), (Action::Pub, "any/topic"), (Action::Sub, "#"), (Action::Sub, "$x/1")]
     {
@@ -86,7 +86,7 @@ fn without_policies(compiled: &CompiledPolicies) {
         assert!(!decide(Role::Client, Action::Sub, filter).allowed, "{filter}");
         assert!(decide(Role::Viewer, Action::Sub, filter).allowed, "{filter}");
     }
-    assert_eq!(compiled.problems(), []);
+    assert_eq!(compiled.compile_errors(), []);
     assert!(connects_as_anyone(compiled, IpAddr::from([10, 0, 0, 1])));
 }
 
@@ -95,7 +95,7 @@ fn only_the_broker_publishes_events() {
     let open = [rule("open", Effect::Allow, &ALL, &["#", "$events/#", "$SYS/#"])];
     for topic in ["$events/client_connected", "$SYS/x", "$SYS"] {
         let compiled = CompiledPolicies::new(&open, Effect::Allow);
-        let decision = compiled.decide(&Request { role: Role::Admin, ..request(Action::Pub, topic) });
+        let decision = compiled.decide(&AccessRequest { role: Role::Admin, ..request(Action::Pub, topic) });
         assert_eq!(decision, Decision { allowed: false, by: DecidedBy::ReservedTopics, rule: Some(RESERVED_TOPICS) });
         assert!(allowed(&open, &request(Action::Sub, topic)), "a policy that names it grants reading");
     }
@@ -135,7 +135,7 @@ fn a_policy_of_another_version_fails_closed() {
     let denying = CompiledPolicies::new(&[broken(Effect::Deny), open.clone()], Effect::Allow);
     assert!(!denying.decide(&request(Action::Pub, "t")).allowed);
     assert!(!connects_as_anyone(&denying, IpAddr::from([127, 0, 0, 1])));
-    assert_eq!(denying.problems(), [("broken".to_owned(), PolicyError::UnknownVariable("${Future}".to_owned()))]);
+    assert_eq!(denying.compile_errors(), [("broken".to_owned(), PolicyError::UnknownVariable("${Future}".to_owned()))]);
     assert!(!allowed(&[broken(Effect::Allow)], &request(Action::Pub, "t")));
     assert!(allowed(&[broken(Effect::Allow), open], &request(Action::Pub, "t")));
 }
@@ -144,14 +144,14 @@ fn a_policy_of_another_version_fails_closed() {
 fn a_policy_is_checked_before_it_is_proposed() {
     let good = rule("p", Effect::Allow, &ALL, &["a/+/#"]);
     assert_eq!(good.validate(), Ok(()));
-    assert_eq!(Policy { name: String::new(), ..good.clone() }.validate(), Err(PolicyError::Name));
+    assert_eq!(Policy { name: String::new(), ..good.clone() }.validate(), Err(PolicyError::InvalidName));
     assert_eq!(Policy { actions: Vec::new(), ..good.clone() }.validate(), Err(PolicyError::NoAction));
-    assert_eq!(Policy { qos: vec![3], ..good.clone() }.validate(), Err(PolicyError::Qos(3)));
+    assert_eq!(Policy { qos: vec![3], ..good.clone() }.validate(), Err(PolicyError::InvalidQos(3)));
     assert_eq!(Policy { qos: Vec::new(), ..good.clone() }.validate(), Err(PolicyError::NoQos));
     let resources = vec!["a+".to_owned()];
-    assert_eq!(Policy { resources, ..good.clone() }.validate(), Err(PolicyError::Wildcard("a+".to_owned())));
+    assert_eq!(Policy { resources, ..good.clone() }.validate(), Err(PolicyError::MisplacedWildcard("a+".to_owned())));
     let ip = Some("lab".to_owned());
-    assert_eq!(Policy { ip, ..good }.validate(), Err(PolicyError::Address("lab".to_owned())));
+    assert_eq!(Policy { ip, ..good }.validate(), Err(PolicyError::InvalidAddress("lab".to_owned())));
 }
 
 #[test]
@@ -160,11 +160,11 @@ fn a_long_pattern_and_a_long_client_id_are_decided_quickly() {
     let pattern = format!("{}b", "*a".repeat(500));
     let id = "a".repeat(65_535);
     let hard = Policy { client_id: Some(pattern), ..rule("hard", Effect::Allow, &ALL, &[]) };
-    assert!(!allowed(&[hard], &Request { client_id: Some(&id), ..request(Action::Connect, "") }));
+    assert!(!allowed(&[hard], &AccessRequest { client_id: Some(&id), ..request(Action::Connect, "") }));
 }
 
 /// As documented, without any cleverness.
-fn naive(policies: &[Policy], default: Effect, request: &Request<'_>) -> bool {
+fn naive(policies: &[Policy], default: Effect, request: &AccessRequest<'_>) -> bool {
     let id = request.client_id.unwrap();
     let glob = |pattern: &Option<String>, text: &str| {
         pattern.as_ref().is_none_or(|pattern| naive_glob(&pattern.replace("${ClientId}", id), text))
@@ -230,7 +230,7 @@ proptest! {
         retain in any::<bool>(),
     ) {
         let default = if default_allow { Effect::Allow } else { Effect::Deny };
-        let asked = Request {
+        let asked = AccessRequest {
             client_id: Some(&client_id),
             username: &username,
             qos,

@@ -1,7 +1,7 @@
 //! What a decision costs: no memory, and not much more with a thousand policies than with one.
 
 use crate::access::topics::{request, rule};
-use rollcall_cluster::{Action, CompiledPolicies, Decision, Effect, Policy, Request};
+use rollcall_cluster::{AccessRequest, Action, CompiledPolicies, Decision, Effect, Policy};
 use std::{hint::black_box, time::Instant};
 
 const POLICIES: usize = 1_000;
@@ -49,7 +49,7 @@ fn a_decision_allocates_nothing() {
     for (shape, compiled) in shapes() {
         for asked in [
             request(Action::Connect, ""),
-            Request { client_id: None, ..request(Action::Connect, "") },
+            AccessRequest { client_id: None, ..request(Action::Connect, "") },
             request(Action::Pub, "home/c1/temperature"),
             request(Action::Sub, "home/c1/#"),
         ] {
@@ -75,7 +75,7 @@ fn what_a_thousand_policies_cost() {
     for (shape, compiled) in shapes() {
         for (what, asked) in [
             ("connect", request(Action::Connect, "")),
-            ("status query", Request { client_id: None, ..request(Action::Connect, "") }),
+            ("status query", AccessRequest { client_id: None, ..request(Action::Connect, "") }),
             ("publish", request(Action::Pub, "home/c1/temperature")),
         ] {
             let begun = Instant::now();

@@ -3,12 +3,13 @@
 
 use crate::access::topics::{request, rule};
 use rollcall_cluster::{
-    AclClaim, Action, CertificateFields, CompiledPolicies, DecidedBy, Effect, OwnRules, Policy, PolicyError, Request,
+    AccessRequest, AclClaim, Action, CertificateFields, CompiledPolicies, CredentialRules, DecidedBy, Effect, Policy,
+    PolicyError,
 };
 
-fn claims(json: &str) -> Result<OwnRules, String> {
+fn claims(json: &str) -> Result<CredentialRules, String> {
     let claims: Vec<AclClaim> = serde_json::from_str(json).map_err(|error| error.to_string())?;
-    OwnRules::of_claims(&claims).map_err(|error| error.to_string())
+    CredentialRules::from_claims(&claims).map_err(|error| error.to_string())
 }
 
 #[test]
@@ -27,7 +28,7 @@ fn the_sources_are_asked_in_order() {
     .unwrap();
     type Ask = (Action, &'static str);
     type Case<'a> =
-        (&'static str, &'a CompiledPolicies, bool, Option<&'a OwnRules>, Ask, bool, DecidedBy, Option<&'a str>);
+        (&'static str, &'a CompiledPolicies, bool, Option<&'a CredentialRules>, Ask, bool, DecidedBy, Option<&'a str>);
     let (publish, subscribe, connect) = (Action::Pub, Action::Sub, Action::Connect);
     let cases: [Case<'_>; 17] = [
         ("a policy", &stored, false, None, (publish, "home/1"), true, DecidedBy::Policy, Some("home")),
@@ -52,7 +53,7 @@ fn the_sources_are_asked_in_order() {
             Some(&own),
             (publish, "home/secret"),
             false,
-            DecidedBy::OwnRules,
+            DecidedBy::CredentialRules,
             Some("acl[0]"),
         ),
         (
@@ -62,11 +63,11 @@ fn the_sources_are_asked_in_order() {
             Some(&own),
             (subscribe, "home/#"),
             false,
-            DecidedBy::OwnRules,
+            DecidedBy::CredentialRules,
             Some("acl[0]"),
         ),
         ("then policies", &stored, false, Some(&own), (publish, "home/1"), true, DecidedBy::Policy, Some("home")),
-        ("own connect", &stored, false, Some(&own), (connect, ""), false, DecidedBy::OwnRules, Some("acl[2]")),
+        ("own connect", &stored, false, Some(&own), (connect, ""), false, DecidedBy::CredentialRules, Some("acl[2]")),
         ("at another qos", &stored, false, Some(&own), (publish, "up/c1/a"), false, DecidedBy::Default, None),
         ("no policy at all", &none, false, None, (publish, "x"), true, DecidedBy::BuiltIn, Some("default_policy")),
         (
@@ -81,20 +82,42 @@ fn the_sources_are_asked_in_order() {
         ),
         ("own rules bound it", &none, false, Some(&own), (publish, "x"), false, DecidedBy::Default, None),
         ("in reading, too", &none, false, Some(&own), (subscribe, "x"), false, DecidedBy::Default, None),
-        ("own denial", &none, false, Some(&own), (publish, "home/secret"), false, DecidedBy::OwnRules, Some("acl[0]")),
-        ("own connect again", &none, false, Some(&own), (connect, ""), false, DecidedBy::OwnRules, Some("acl[2]")),
+        (
+            "own denial",
+            &none,
+            false,
+            Some(&own),
+            (publish, "home/secret"),
+            false,
+            DecidedBy::CredentialRules,
+            Some("acl[0]"),
+        ),
+        (
+            "own connect again",
+            &none,
+            false,
+            Some(&own),
+            (connect, ""),
+            false,
+            DecidedBy::CredentialRules,
+            Some("acl[2]"),
+        ),
     ];
     for (what, policies, superuser, own_rules, (action, resource), allowed, by, name) in cases {
-        let decision = policies.decide(&Request { superuser, own_rules, ..request(action, resource) });
+        let decision =
+            policies.decide(&AccessRequest { superuser, credential_rules: own_rules, ..request(action, resource) });
         assert_eq!((decision.allowed, decision.by, decision.rule), (allowed, by, name), "{what}");
     }
-    let at_qos_1 =
-        Request { own_rules: Some(&own), qos: rollcall_types::QoS::AtLeastOnce, ..request(Action::Pub, "up/c1/a") };
+    let at_qos_1 = AccessRequest {
+        credential_rules: Some(&own),
+        qos: rollcall_types::QoS::AtLeastOnce,
+        ..request(Action::Pub, "up/c1/a")
+    };
     assert_eq!(stored.decide(&at_qos_1).rule, Some("acl[1]"));
-    assert!(!stored.decide(&Request { client_id: Some("c2"), ..at_qos_1 }).allowed, "another client's");
-    assert!(!stored.decide(&Request { retain: true, ..at_qos_1 }).allowed, "retained");
-    let as_anyone = Request { client_id: None, own_rules: Some(&own), ..request(Action::Connect, "") };
-    assert_eq!(none.decide(&as_anyone).by, DecidedBy::OwnRules);
+    assert!(!stored.decide(&AccessRequest { client_id: Some("c2"), ..at_qos_1 }).allowed, "another client's");
+    assert!(!stored.decide(&AccessRequest { retain: true, ..at_qos_1 }).allowed, "retained");
+    let as_anyone = AccessRequest { client_id: None, credential_rules: Some(&own), ..request(Action::Connect, "") };
+    assert_eq!(none.decide(&as_anyone).by, DecidedBy::CredentialRules);
 }
 
 #[test]
@@ -130,9 +153,13 @@ fn variables_stand_for_what_the_request_has() {
     let with = |resource: &str, topic: &str, certificate: Option<&CertificateFields>| {
         let policies = [rule("r", Effect::Allow, &[Action::Pub, Action::Sub], &[resource])];
         let compiled = CompiledPolicies::new(&policies, Effect::Deny);
-        assert_eq!(compiled.problems(), []);
-        let asked =
-            |action| Request { client_id: Some("dev-VIN7"), username: "u1", certificate, ..request(action, topic) };
+        assert_eq!(compiled.compile_errors(), []);
+        let asked = |action| AccessRequest {
+            client_id: Some("dev-VIN7"),
+            username: "u1",
+            certificate,
+            ..request(action, topic)
+        };
         let (publish, subscribe) = (compiled.decide(&asked(Action::Pub)), compiled.decide(&asked(Action::Sub)));
         assert_eq!(publish.allowed, subscribe.allowed, "{resource} {topic}");
         publish.allowed
@@ -157,15 +184,16 @@ fn variables_stand_for_what_the_request_has() {
     let compiled = CompiledPolicies::new(&[deny, all], Effect::Deny);
     let subscribe = request(Action::Sub, "up/+");
     assert!(compiled.decide(&subscribe).allowed);
-    assert!(!compiled.decide(&Request { certificate: Some(&certificate), ..subscribe }).allowed);
+    assert!(!compiled.decide(&AccessRequest { certificate: Some(&certificate), ..subscribe }).allowed);
     let bound = Policy {
         client_id: Some("${Certificate.Subject.CommonName}".to_owned()),
         ..rule("bound", Effect::Allow, &[Action::Connect], &[])
     };
     let compiled = CompiledPolicies::new(&[bound], Effect::Deny);
-    let connect = Request { client_id: Some("VIN7"), certificate: Some(&certificate), ..request(Action::Connect, "") };
+    let connect =
+        AccessRequest { client_id: Some("VIN7"), certificate: Some(&certificate), ..request(Action::Connect, "") };
     assert!(compiled.decide(&connect).allowed);
-    assert!(!compiled.decide(&Request { client_id: Some("VIN8"), ..connect }).allowed);
+    assert!(!compiled.decide(&AccessRequest { client_id: Some("VIN8"), ..connect }).allowed);
     let unknown = rule("r", Effect::Allow, &[Action::Pub], &["${Certificate.Issuer}"]);
     assert!(matches!(unknown.validate(), Err(PolicyError::UnknownVariable(_))));
 }

@@ -1,7 +1,7 @@
 //! Resources of policies against every topic of a small world.
 
 use proptest::prelude::*;
-use rollcall_cluster::{Action, CompiledPolicies, Effect, Policy, Request, RetainCondition, Role};
+use rollcall_cluster::{AccessRequest, Action, CompiledPolicies, Effect, Policy, RetainCondition, Role};
 use rollcall_types::QoS;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
@@ -20,8 +20,8 @@ pub(crate) fn rule(name: &str, effect: Effect, actions: &[Action], resources: &[
     }
 }
 
-pub(crate) fn request<'a>(action: Action, resource: &'a str) -> Request<'a> {
-    Request {
+pub(crate) fn request<'a>(action: Action, resource: &'a str) -> AccessRequest<'a> {
+    AccessRequest {
         action,
         resource,
         client_id: Some("c1"),
@@ -31,7 +31,7 @@ pub(crate) fn request<'a>(action: Action, resource: &'a str) -> Request<'a> {
         qos: QoS::AtMostOnce,
         retain: false,
         superuser: false,
-        own_rules: None,
+        credential_rules: None,
         certificate: None,
     }
 }
@@ -40,7 +40,7 @@ pub(crate) fn request<'a>(action: Action, resource: &'a str) -> Request<'a> {
 fn matched(effect: Effect, resource: &str, filter: &str) -> bool {
     let other = if effect == Effect::Allow { Effect::Deny } else { Effect::Allow };
     let compiled = CompiledPolicies::new(&[rule("r", effect, &[Action::Sub], &[resource])], other);
-    assert!(compiled.problems().is_empty(), "{:?}", compiled.problems());
+    assert!(compiled.compile_errors().is_empty(), "{:?}", compiled.compile_errors());
     compiled.decide(&request(Action::Sub, filter)).rule == Some("r")
 }
 

@@ -9,7 +9,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 /// The default and the maximum page size.
-const PAGE: (u64, u64) = (100, 1_000);
+const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["before", "limit"];
 
 #[derive(Serialize, ToSchema)]
@@ -53,12 +53,14 @@ fn view(record: &AuditRecord) -> ShownRecord {
     responses((status = 200, description = "success", body = AuditPage)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true)?;
-    let limit = parameters.number("limit", 1..=PAGE.1, "limit must be an integer from 1 to 1000")?.unwrap_or(PAGE.0);
+    let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true)?;
+    let limit = parameters
+        .number("limit", 1..=PAGE_SIZES.1, "limit must be an integer from 1 to 1000")?
+        .unwrap_or(PAGE_SIZES.0);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let before =
         parameters.number("before", 1..=u64::MAX, "before must be the number of an audit record")?.unwrap_or(u64::MAX);
-    let page = call.look(|state| {
+    let page = call.read_state(|state| {
         let mut older = state.access().audit().iter().rev().filter(|record| record.number < before);
         let audit: Vec<ShownRecord> = older.by_ref().take(limit).map(view).collect();
         let next = older.next().and_then(|_| audit.last()).map(|last| last.number);

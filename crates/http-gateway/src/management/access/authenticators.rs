@@ -47,13 +47,13 @@ struct LastError {
 }
 
 impl Shown {
-    fn of(configured: &ConfiguredAuthenticator) -> Self {
-        let health = configured.asked.as_ref().map(|asked| asked.health()).unwrap_or_default();
-        let AuthenticatorHealth { waits, keys_age, fault } = health;
+    fn new(configured: &ConfiguredAuthenticator) -> Self {
+        let health = configured.authenticator.as_ref().map(|asked| asked.health()).unwrap_or_default();
+        let AuthenticatorHealth { waiting_for_keys, keys_age, last_error: fault } = health;
         Shown {
             name: configured.name,
             kind: configured.kind,
-            state: match (waits, &fault) {
+            state: match (waiting_for_keys, &fault) {
                 (true, _) => State::Waiting,
                 (false, Some(_)) => State::Failing,
                 (false, None) => State::Ready,
@@ -71,6 +71,6 @@ impl Shown {
     responses((status = 200, description = "success", body = Authenticators)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Response<Bytes> {
-    let authenticators = call.parts.authenticators.iter().map(Shown::of).collect();
+    let authenticators = call.deps.authenticators.iter().map(Shown::new).collect();
     json(StatusCode::OK, &Authenticators { authenticators })
 }

@@ -1,15 +1,15 @@
 //! Endpoints for block rules, which deny connections by client id, user name or address.
 
-use crate::management::{Call, access::policies::sentence, body, condition, schemas::BlockKindName};
+use crate::management::{Call, access::policies::policy_error_detail, body, condition, schemas::BlockKindName};
 use crate::{error_response::Problem, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::{BlockKind, BlockRule, CompiledBlocks, ManagedChange};
+use rollcall_cluster::{BlockKind, BlockRule, CompiledBlockRules, ManagedChange};
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-const BODY: &str = "the body must be {\"kind\":\"client_id|username|address\",\"include\":\"…\",\"excludes\":[…],\"expires_in_s\":60,\"remark\":\"…\"}; kind and include are required; expires_at (Unix time in milliseconds) may replace expires_in_s";
+const BODY_ERROR: &str = "the body must be {\"kind\":\"client_id|username|address\",\"include\":\"…\",\"excludes\":[…],\"expires_in_s\":60,\"remark\":\"…\"}; kind and include are required; expires_at (Unix time in milliseconds) may replace expires_in_s";
 /// Maximum lifetime of a block rule or token that is set with `expires_in_s`.
 const EXPIRES_IN_S_MAX: u64 = 10 * 366 * 24 * 3_600;
 
@@ -60,7 +60,7 @@ fn view(rule: &BlockRule) -> ShownBlockRule {
 }
 
 /// Returns the expiry time for an absolute `at` or a relative `in_s`, or `None` if neither is set.
-pub(in crate::management) fn expiry(
+pub(in crate::management) fn resolve_expiry(
     call: &Call<'_>,
     at: Option<u64>,
     in_s: Option<u64>,
@@ -69,7 +69,7 @@ pub(in crate::management) fn expiry(
         "invalid_expiry",
         "set either expires_in_s (1 to 316224000) or expires_at (a time in the future), not both",
     );
-    let now = call.parts.access.now();
+    let now = call.deps.access.now();
     match (at, in_s) {
         (None, None) => Ok(None),
         (Some(at), None) if at > now.0 => Ok(Some(ClusterTime(at))),
@@ -85,8 +85,8 @@ pub(in crate::management) fn expiry(
     responses((status = 200, description = "success", body = BlockRules)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let now = call.parts.access.now();
-    let block_rules = call.look(|state| {
+    let now = call.deps.access.now();
+    let block_rules = call.read_state(|state| {
         let rules = state.access().block_rules().values();
         rules.filter(|rule| !rule.is_expired(now)).map(view).collect()
     })?;
@@ -101,14 +101,19 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     responses((status = 200, description = "success", body = ShownBlockRule)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
-    shown(call, request, StatusCode::OK, name)
+    object_response(call, request, StatusCode::OK, name)
 }
 
-fn shown(call: &Call<'_>, request: &Request, status: StatusCode, name: &str) -> Result<Response<Bytes>, Problem> {
-    let now = call.parts.access.now();
-    let found = call.look(|state| state.access().block_rules().get(name).cloned())?;
+fn object_response(
+    call: &Call<'_>,
+    request: &Request,
+    status: StatusCode,
+    name: &str,
+) -> Result<Response<Bytes>, Problem> {
+    let now = call.deps.access.now();
+    let found = call.read_state(|state| state.access().block_rules().get(name).cloned())?;
     let rule = found.filter(|rule| !rule.is_expired(now)).ok_or(Problem::NO_SUCH_BLOCK_RULE)?;
-    Ok(condition::tagged(request, status, rule.tag(), &view(&rule)))
+    Ok(condition::json_with_etag(request, status, rule.tag(), &view(&rule)))
 }
 
 /// Creates or replaces a block rule.
@@ -124,8 +129,8 @@ pub(in crate::management) async fn put(
     request: &mut Request,
     name: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    let given: GivenBlockRule = body(request, BODY).await?;
+    let only_if = condition::from_request(request)?;
+    let given: GivenBlockRule = body(request, BODY_ERROR).await?;
     if given.name.as_ref().is_some_and(|other| *other != name) {
         return Err(Problem::invalid("invalid_block_rule", "the name in the body does not match the name in the path"));
     }
@@ -134,17 +139,17 @@ pub(in crate::management) async fn put(
         kind: given.kind,
         include: given.include,
         excludes: given.excludes,
-        expires_at: expiry(call, given.expires_at, given.expires_in_s)?,
+        expires_at: resolve_expiry(call, given.expires_at, given.expires_in_s)?,
         remark: given.remark,
     };
-    rule.validate().map_err(|error| Problem::invalid("invalid_block_rule", sentence(&error)))?;
-    let (now, asker) = (call.parts.access.now(), &call.asker);
-    if CompiledBlocks::new([&rule]).blocking(None, asker.name(), asker.address(), now).is_some() {
-        return Err(Problem::BLOCKS_ITS_MAKER);
+    rule.validate().map_err(|error| Problem::invalid("invalid_block_rule", policy_error_detail(&error)))?;
+    let (now, asker) = (call.deps.access.now(), &call.caller);
+    if CompiledBlockRules::new([&rule]).find_blocking_rule(None, asker.name(), asker.address(), now).is_some() {
+        return Err(Problem::RULE_BLOCKS_CALLER);
     }
-    let exists = call.look(|state| state.access().block_rules().contains_key(&name))?;
-    call.change(only_if, ManagedChange::PutBlockRule(Box::new(rule))).await?;
-    shown(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &name)
+    let exists = call.read_state(|state| state.access().block_rules().contains_key(&name))?;
+    call.submit_change(only_if, ManagedChange::PutBlockRule(Box::new(rule))).await?;
+    object_response(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &name)
 }
 
 /// Deletes a block rule.
@@ -159,7 +164,7 @@ pub(in crate::management) async fn delete(
     request: &mut Request,
     name: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    call.change(only_if, ManagedChange::DeleteBlockRule { name }).await?;
+    let only_if = condition::from_request(request)?;
+    call.submit_change(only_if, ManagedChange::DeleteBlockRule { name }).await?;
     Ok(condition::no_content())
 }

@@ -7,14 +7,14 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use rollcall_cluster::{Authority, ManagedChange};
 use rollcall_contracts::certificate_id;
-use rollcall_tls::{given_certificate, is_signed_by};
+use rollcall_tls::{is_signed_by, parse_uploaded_certificate};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-const BODY: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"verification_certificate\":\"…\",\"state\":\"ACTIVE|INACTIVE\"}; only certificate is required; state defaults to ACTIVE";
-const UNPROVED: &str = "the verification certificate must be signed by this authority, and its common name must be the cluster id \
+const BODY_ERROR: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"verification_certificate\":\"…\",\"state\":\"ACTIVE|INACTIVE\"}; only certificate is required; state defaults to ACTIVE";
+const VERIFICATION_ERROR: &str = "the verification certificate must be signed by this authority, and its common name must be the cluster id \
  from GET /api/v1/cluster";
-const STATE_BODY: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE\"}";
+const STATE_BODY_ERROR: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE\"}";
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
@@ -93,8 +93,8 @@ fn pem(der: &[u8]) -> String {
     responses((status = 200, description = "success", body = Authorities)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let certificate_authorities =
-        call.look(|state| state.access().authorities().iter().map(|(id, authority)| view(id, authority)).collect())?;
+    let certificate_authorities = call
+        .read_state(|state| state.access().authorities().iter().map(|(id, authority)| view(id, authority)).collect())?;
     Ok(json(StatusCode::OK, &Authorities { certificate_authorities }))
 }
 
@@ -106,13 +106,18 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     responses((status = 200, description = "success", body = Shown)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
-    shown(call, request, StatusCode::OK, id)
+    object_response(call, request, StatusCode::OK, id)
 }
 
-fn shown(call: &Call<'_>, request: &Request, status: StatusCode, id: &str) -> Result<Response<Bytes>, Problem> {
-    let found = call.look(|state| state.access().authorities().get(id).cloned())?;
+fn object_response(
+    call: &Call<'_>,
+    request: &Request,
+    status: StatusCode,
+    id: &str,
+) -> Result<Response<Bytes>, Problem> {
+    let found = call.read_state(|state| state.access().authorities().get(id).cloned())?;
     let authority = found.ok_or(Problem::NO_SUCH_AUTHORITY)?;
-    Ok(condition::tagged(request, status, authority.tag(), &view(id, &authority)))
+    Ok(condition::json_with_etag(request, status, authority.tag(), &view(id, &authority)))
 }
 
 /// Registers a certificate authority.
@@ -127,10 +132,10 @@ pub(in crate::management) async fn register(
     call: &Call<'_>,
     request: &mut Request,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    let given: Given = body(request, BODY).await?;
+    let only_if = condition::from_request(request)?;
+    let given: Given = body(request, BODY_ERROR).await?;
     let wrong = |detail| Problem::invalid("invalid_certificate", detail);
-    let read = given_certificate(&given.certificate)
+    let read = parse_uploaded_certificate(&given.certificate)
         .ok_or(wrong("certificate must be exactly one X.509 certificate in PEM format"))?;
     if !read.is_authority {
         return Err(wrong(
@@ -138,11 +143,11 @@ pub(in crate::management) async fn register(
         ));
     }
     if let Some(proof) = &given.verification_certificate {
-        let cluster = call.look(|state| state.facts().map(|facts| facts.cluster_id.clone()))?;
-        let proof = given_certificate(proof).filter(|proof| is_signed_by(&proof.der, &read.der));
+        let cluster = call.read_state(|state| state.settings().map(|facts| facts.cluster_id.clone()))?;
+        let proof = parse_uploaded_certificate(proof).filter(|proof| is_signed_by(&proof.der, &read.der));
         let named = proof.and_then(|proof| proof.certificate.fields.common_name.as_deref().map(str::to_owned));
         if named.is_none() || named != cluster {
-            return Err(wrong(UNPROVED));
+            return Err(wrong(VERIFICATION_ERROR));
         }
     }
     let id = certificate_id(&read.certificate.fingerprint);
@@ -155,9 +160,10 @@ pub(in crate::management) async fn register(
         registered_at: Default::default(),
         changed_at: Default::default(),
     };
-    let exists = call.look(|state| state.access().authorities().contains_key(&id))?;
-    call.change(only_if, ManagedChange::RegisterAuthority { id: id.clone(), authority: Box::new(authority) }).await?;
-    shown(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &id)
+    let exists = call.read_state(|state| state.access().authorities().contains_key(&id))?;
+    call.submit_change(only_if, ManagedChange::RegisterAuthority { id: id.clone(), authority: Box::new(authority) })
+        .await?;
+    object_response(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &id)
 }
 
 /// Sets the state of a certificate authority. Deactivating it closes the connections that depend on it.
@@ -173,11 +179,11 @@ pub(in crate::management) async fn set_state(
     request: &mut Request,
     id: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    let given: GivenState = body(request, STATE_BODY).await?;
+    let only_if = condition::from_request(request)?;
+    let given: GivenState = body(request, STATE_BODY_ERROR).await?;
     let active = matches!(given.state, State::Active);
-    call.change(only_if, ManagedChange::SetAuthorityActive { id: id.clone(), active }).await?;
-    shown(call, request, StatusCode::OK, &id)
+    call.submit_change(only_if, ManagedChange::SetAuthorityActive { id: id.clone(), active }).await?;
+    object_response(call, request, StatusCode::OK, &id)
 }
 
 /// Deletes a certificate authority.
@@ -192,7 +198,7 @@ pub(in crate::management) async fn delete(
     request: &mut Request,
     id: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    call.change(only_if, ManagedChange::DeleteAuthority { id }).await?;
+    let only_if = condition::from_request(request)?;
+    call.submit_change(only_if, ManagedChange::DeleteAuthority { id }).await?;
     Ok(condition::no_content())
 }

@@ -6,17 +6,17 @@ use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::{CertificateState, DeviceCertificate, ManagedChange};
 use rollcall_contracts::certificate_id;
-use rollcall_tls::{given_certificate, is_signed_by};
+use rollcall_tls::{is_signed_by, parse_uploaded_certificate};
 use serde::{Deserialize, Serialize};
 use std::ops::Bound::{Excluded, Unbounded};
 use utoipa::ToSchema;
 
 /// The default and the maximum page size.
-const PAGE: (u64, u64) = (100, 1_000);
+const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["after", "limit", "authority", "state"];
-const LIMIT: &str = "limit must be an integer from 1 to 1000";
-const BODY: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"client_id\":\"…\",\"state\":\"ACTIVE|INACTIVE|PENDING_ACTIVATION\"}; only certificate is required; state defaults to ACTIVE";
-const STATE_BODY: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE|REVOKED\"}";
+const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
+const BODY_ERROR: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"client_id\":\"…\",\"state\":\"ACTIVE|INACTIVE|PENDING_ACTIVATION\"}; only certificate is required; state defaults to ACTIVE";
+const STATE_BODY_ERROR: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE|REVOKED\"}";
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Certificates)]
@@ -90,12 +90,12 @@ fn view(id: &str, certificate: &DeviceCertificate) -> Shown {
     responses((status = 200, description = "success", body = Page)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true)?;
-    let limit = parameters.number("limit", 1..=PAGE.1, LIMIT)?.unwrap_or(PAGE.0);
+    let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true)?;
+    let limit = parameters.number("limit", 1..=PAGE_SIZES.1, LIMIT_ERROR)?.unwrap_or(PAGE_SIZES.0);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let (after, authority) = (parameters.get("after").unwrap_or_default(), parameters.get("authority"));
     let wanted = parameters.get("state");
-    let page = call.look(|state| {
+    let page = call.read_state(|state| {
         let all = state.access().certificates().range::<str, _>((Excluded(after), Unbounded));
         let mut following = all.filter(|(_, certificate)| {
             authority.is_none_or(|id| certificate.authority == id)
@@ -116,13 +116,18 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     responses((status = 200, description = "success", body = Shown)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
-    shown(call, request, StatusCode::OK, id)
+    object_response(call, request, StatusCode::OK, id)
 }
 
-fn shown(call: &Call<'_>, request: &Request, status: StatusCode, id: &str) -> Result<Response<Bytes>, Problem> {
-    let found = call.look(|state| state.access().certificates().get(id).cloned())?;
+fn object_response(
+    call: &Call<'_>,
+    request: &Request,
+    status: StatusCode,
+    id: &str,
+) -> Result<Response<Bytes>, Problem> {
+    let found = call.read_state(|state| state.access().certificates().get(id).cloned())?;
     let certificate = found.ok_or(Problem::NO_SUCH_CERTIFICATE)?;
-    Ok(condition::tagged(request, status, certificate.tag(), &view(id, &certificate)))
+    Ok(condition::json_with_etag(request, status, certificate.tag(), &view(id, &certificate)))
 }
 
 /// Registers a device certificate.
@@ -137,10 +142,10 @@ pub(in crate::management) async fn register(
     call: &Call<'_>,
     request: &mut Request,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    let given: Given = body(request, BODY).await?;
+    let only_if = condition::from_request(request)?;
+    let given: Given = body(request, BODY_ERROR).await?;
     let wrong = |detail| Problem::invalid("invalid_certificate", detail);
-    let read = given_certificate(&given.certificate)
+    let read = parse_uploaded_certificate(&given.certificate)
         .ok_or(wrong("certificate must be exactly one X.509 certificate in PEM format"))?;
     let state = given.state.unwrap_or(CertificateState::Active);
     if state == CertificateState::Revoked {
@@ -149,7 +154,7 @@ pub(in crate::management) async fn register(
     if given.client_id.as_ref().is_some_and(|id| rollcall_types::ClientId::new(id).is_err()) {
         return Err(wrong("client_id is not a valid client id"));
     }
-    let known: Vec<(String, Vec<u8>)> = call.look(|state| {
+    let known: Vec<(String, Vec<u8>)> = call.read_state(|state| {
         let all = state.access().authorities().iter();
         all.map(|(id, authority)| (id.clone(), authority.der.clone())).collect()
     })?;
@@ -170,10 +175,10 @@ pub(in crate::management) async fn register(
         registered_at: Default::default(),
         changed_at: Default::default(),
     };
-    let exists = call.look(|state| state.access().certificates().contains_key(&id))?;
+    let exists = call.read_state(|state| state.access().certificates().contains_key(&id))?;
     let change = ManagedChange::RegisterCertificate { id: id.clone(), certificate: Box::new(certificate) };
-    call.change(only_if, change).await?;
-    shown(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &id)
+    call.submit_change(only_if, change).await?;
+    object_response(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &id)
 }
 
 /// Sets the state of a device certificate. Deactivating or revoking it closes the connections that depend on it.
@@ -189,13 +194,13 @@ pub(in crate::management) async fn set_state(
     request: &mut Request,
     id: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    let GivenState { state } = body(request, STATE_BODY).await?;
+    let only_if = condition::from_request(request)?;
+    let GivenState { state } = body(request, STATE_BODY_ERROR).await?;
     if state == CertificateState::PendingActivation {
-        return Err(Problem::bad_json(STATE_BODY));
+        return Err(Problem::bad_json(STATE_BODY_ERROR));
     }
-    call.change(only_if, ManagedChange::SetCertificateState { id: id.clone(), state }).await?;
-    shown(call, request, StatusCode::OK, &id)
+    call.submit_change(only_if, ManagedChange::SetCertificateState { id: id.clone(), state }).await?;
+    object_response(call, request, StatusCode::OK, &id)
 }
 
 /// Deletes a device certificate.
@@ -210,7 +215,7 @@ pub(in crate::management) async fn delete(
     request: &mut Request,
     id: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    call.change(only_if, ManagedChange::DeleteCertificate { id }).await?;
+    let only_if = condition::from_request(request)?;
+    call.submit_change(only_if, ManagedChange::DeleteCertificate { id }).await?;
     Ok(condition::no_content())
 }

@@ -2,15 +2,15 @@
 
 use crate::management::{
     Call,
-    access::policies::sentence,
+    access::policies::policy_error_detail,
     body,
     schemas::{AclEntry, ActionName, RoleName},
 };
 use crate::{error_response::Problem, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::{AclClaim, Action, CertificateFields, OwnRules, Role};
-use rollcall_contracts::{Account, Asked, Role as AccountRole};
+use rollcall_cluster::{AclClaim, Action, CertificateFields, CredentialRules, Role};
+use rollcall_contracts::{Account, PermissionRequest, Role as AccountRole};
 use rollcall_types::{QoS, check_topic_filter, check_topic_name};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -19,7 +19,7 @@ use std::{
 };
 use utoipa::ToSchema;
 
-const BODY: &str = "the body must be {\"action\":\"connect|pub|sub\",\"topic\":…,\"client_id\":…,\"username\":…,\"role\":…,\"ip\":…,\"qos\":0,\"retain\":false,\"superuser\":false,\"certificate\":{\"common_name\":…},\"acl\":[…]}; pub and sub require topic and client_id";
+const BODY_ERROR: &str = "the body must be {\"action\":\"connect|pub|sub\",\"topic\":…,\"client_id\":…,\"username\":…,\"role\":…,\"ip\":…,\"qos\":0,\"retain\":false,\"superuser\":false,\"certificate\":{\"common_name\":…},\"acl\":[…]}; pub and sub require topic and client_id";
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -79,10 +79,10 @@ struct Explained {
     responses((status = 200, description = "success", body = Explained)),
 )]
 pub(in crate::management) async fn explain(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let given: GivenQuestion = body(request, BODY).await?;
+    let given: GivenQuestion = body(request, BODY_ERROR).await?;
     let topic = given.topic.as_deref().unwrap_or_default();
     if given.action != Action::Connect && (topic.is_empty() || given.client_id.is_none()) {
-        return Err(Problem::bad_json(BODY));
+        return Err(Problem::bad_json(BODY_ERROR));
     }
     let topic_is_right = match given.action {
         Action::Connect => true,
@@ -98,19 +98,19 @@ pub(in crate::management) async fn explain(call: &Call<'_>, request: &mut Reques
         0 => QoS::AtMostOnce,
         1 => QoS::AtLeastOnce,
         2 => QoS::ExactlyOnce,
-        _ => return Err(Problem::bad_json(BODY)),
+        _ => return Err(Problem::bad_json(BODY_ERROR)),
     };
-    let own_rules = given.acl.as_deref().map(OwnRules::of_claims).transpose();
-    let own_rules = own_rules.map_err(|error| Problem::invalid("invalid_acl", sentence(&error)))?;
+    let own_rules = given.acl.as_deref().map(CredentialRules::from_claims).transpose();
+    let own_rules = own_rules.map_err(|error| Problem::invalid("invalid_acl", policy_error_detail(&error)))?;
     // The role defaults to that of the stored user with this name.
-    let stored = call.look(|state| state.user(&given.username).map(|user| user.role))?;
+    let stored = call.read_state(|state| state.user(&given.username).map(|user| user.role))?;
     let account = Account {
         superuser: given.superuser,
         own_rules: own_rules.map(Arc::new),
         certificate: given.certificate.map(|fields| Arc::new(fields.into())),
         ..Account::new(given.username, account_role(given.role.or(stored).unwrap_or_default()))
     };
-    let asked = Asked {
+    let asked = PermissionRequest {
         action: given.action,
         client_id: given.client_id.as_deref(),
         resource: topic,
@@ -118,10 +118,10 @@ pub(in crate::management) async fn explain(call: &Call<'_>, request: &mut Reques
         retain: given.retain,
         source: given.ip.unwrap_or(Ipv4Addr::LOCALHOST.into()),
     };
-    let explanation = call.parts.admission.explain(&account, &asked);
+    let explanation = call.deps.admission.explain(&account, &asked);
     let explained = Explained {
         allowed: explanation.allowed,
-        decided_by: explanation.by,
+        decided_by: explanation.decided_by,
         rule: explanation.rule,
         stored_user: stored.is_some(),
     };

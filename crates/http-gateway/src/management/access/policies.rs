@@ -11,8 +11,8 @@ use rollcall_cluster::{Action, Effect, MOSQUITTO_VARIABLE_HINT, ManagedChange, P
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-const BODY: &str = "the body must be {\"effect\":\"allow|deny\",\"actions\":[\"connect|pub|sub\"],\"resources\":[…],\"client_id\":…,\"username\":…,\"ip\":…,\"qos\":[0,1,2],\"retain\":1|2|3}; effect and actions are required";
-const PLACE_BODY: &str =
+const BODY_ERROR: &str = "the body must be {\"effect\":\"allow|deny\",\"actions\":[\"connect|pub|sub\"],\"resources\":[…],\"client_id\":…,\"username\":…,\"ip\":…,\"qos\":[0,1,2],\"retain\":1|2|3}; effect and actions are required";
+const POSITION_BODY_ERROR: &str =
     "the body must be {\"place\":0} with a zero-based position; a position beyond the end moves the policy to the end";
 
 #[derive(Serialize, ToSchema)]
@@ -59,7 +59,7 @@ struct GivenPlace {
     responses((status = 200, description = "success", body = Policies)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let policies = call.look(|state| state.policies().to_vec())?;
+    let policies = call.read_state(|state| state.policies().to_vec())?;
     Ok(json(StatusCode::OK, &Policies { policies }))
 }
 
@@ -71,13 +71,18 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     responses((status = 200, description = "success", body = PolicyShape)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
-    shown(call, request, StatusCode::OK, name)
+    object_response(call, request, StatusCode::OK, name)
 }
 
-fn shown(call: &Call<'_>, request: &Request, status: StatusCode, name: &str) -> Result<Response<Bytes>, Problem> {
-    let found = call.look(|state| state.policies().iter().find(|policy| policy.name == name).cloned())?;
+fn object_response(
+    call: &Call<'_>,
+    request: &Request,
+    status: StatusCode,
+    name: &str,
+) -> Result<Response<Bytes>, Problem> {
+    let found = call.read_state(|state| state.policies().iter().find(|policy| policy.name == name).cloned())?;
     let policy = found.ok_or(Problem::NO_SUCH_POLICY)?;
-    Ok(condition::tagged(request, status, policy.tag(), &policy))
+    Ok(condition::json_with_etag(request, status, policy.tag(), &policy))
 }
 
 /// Replaces a policy in its current position, or appends a new one.
@@ -93,8 +98,8 @@ pub(in crate::management) async fn put(
     request: &mut Request,
     name: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    let given: GivenPolicy = body(request, BODY).await?;
+    let only_if = condition::from_request(request)?;
+    let given: GivenPolicy = body(request, BODY_ERROR).await?;
     if given.name.as_ref().is_some_and(|other| *other != name) {
         return Err(Problem::invalid("invalid_policy", "the name in the body does not match the name in the path"));
     }
@@ -109,14 +114,16 @@ pub(in crate::management) async fn put(
         qos: given.qos.unwrap_or_else(|| vec![0, 1, 2]),
         retain: given.retain,
     };
-    policy.validate().map_err(|error| Problem::invalid("invalid_policy", sentence(&error)))?;
+    policy.validate().map_err(|error| Problem::invalid("invalid_policy", policy_error_detail(&error)))?;
     // A stored policy may be written back unchanged, so that an exported list can still be applied.
-    if policy.pattern_with_mosquitto_variable().is_some() && !call.look(|state| state.policies().contains(&policy))? {
+    if policy.pattern_with_mosquitto_variable().is_some()
+        && !call.read_state(|state| state.policies().contains(&policy))?
+    {
         return Err(Problem::invalid("invalid_policy", MOSQUITTO_VARIABLE_HINT));
     }
-    let exists = call.look(|state| state.policies().iter().any(|present| present.name == name))?;
-    call.change(only_if, ManagedChange::PutPolicy(Box::new(policy))).await?;
-    shown(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &name)
+    let exists = call.read_state(|state| state.policies().iter().any(|present| present.name == name))?;
+    call.submit_change(only_if, ManagedChange::PutPolicy(Box::new(policy))).await?;
+    object_response(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &name)
 }
 
 /// Deletes a policy.
@@ -131,8 +138,8 @@ pub(in crate::management) async fn delete(
     request: &mut Request,
     name: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    call.change(only_if, ManagedChange::DeletePolicy { name }).await?;
+    let only_if = condition::from_request(request)?;
+    call.submit_change(only_if, ManagedChange::DeletePolicy { name }).await?;
     Ok(condition::no_content())
 }
 
@@ -149,16 +156,16 @@ pub(in crate::management) async fn move_to(
     request: &mut Request,
     name: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    let GivenPlace { place } = body(request, PLACE_BODY).await?;
-    call.change(only_if, ManagedChange::MovePolicy { name, to: place }).await?;
+    let only_if = condition::from_request(request)?;
+    let GivenPlace { place } = body(request, POSITION_BODY_ERROR).await?;
+    call.submit_change(only_if, ManagedChange::MovePolicy { name, to: place }).await?;
     Ok(condition::no_content())
 }
 
 /// Returns the static error detail for an invalid policy or block rule.
-pub(in crate::management) fn sentence(error: &PolicyError) -> &'static str {
+pub(in crate::management) fn policy_error_detail(error: &PolicyError) -> &'static str {
     match error {
-        PolicyError::Name => "a name must be 1 to 1024 bytes long, and a remark at most 1024 bytes",
+        PolicyError::InvalidName => "a name must be 1 to 1024 bytes long, and a remark at most 1024 bytes",
         PolicyError::NoAction => "a policy needs at least one action: connect, pub or sub",
         PolicyError::TooManyResources => "a policy may have at most 100 resources",
         PolicyError::PatternLength => "a pattern must be 1 to 1024 bytes long",
@@ -167,13 +174,13 @@ pub(in crate::management) fn sentence(error: &PolicyError) -> &'static str {
              Country, Organization, OrganizationalUnit, State or SerialNumber, optionally followed by \
              .substring(begin) or .substring(begin,end)"
         }
-        PolicyError::Wildcard(_) => "in a resource, + must be a whole level and # the whole last level",
-        PolicyError::Address(_) => "an address must be an IP address or a CIDR block such as 192.0.2.0/24",
-        PolicyError::Qos(_) => "qos may contain only 0, 1 and 2",
+        PolicyError::MisplacedWildcard(_) => "in a resource, + must be a whole level and # the whole last level",
+        PolicyError::InvalidAddress(_) => "an address must be an IP address or a CIDR block such as 192.0.2.0/24",
+        PolicyError::InvalidQos(_) => "qos may contain only 0, 1 and 2",
         PolicyError::NoQos => "qos must contain at least one of 0, 1 and 2",
         PolicyError::NoTopic => "an acl entry must list its topics",
         PolicyError::TooManyExcludes => "a block rule may have at most 10 excludes",
-        PolicyError::Retain(_) => {
+        PolicyError::InvalidRetain(_) => {
             "retain must be 1 (retained messages only), 2 (non-retained messages only) or 3 (both)"
         }
     }

@@ -1,6 +1,6 @@
 //! Endpoints for management API tokens. A token's secret is returned only once, when the token is created.
 
-use crate::management::{Call, access::block_rules::expiry, body, condition, schemas::RoleName};
+use crate::management::{Call, access::block_rules::resolve_expiry, body, condition, schemas::RoleName};
 use crate::{error_response::Problem, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use rollcall_cluster::{ApiToken, Condition, ManagedChange, Role, TOKEN_REMARK_BY
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-const BODY: &str = "the body must be {\"role\":\"viewer|operator|admin\",\"expires_in_s\":3600,\"remark\":\"…\"}; role is required; expires_at (Unix time in milliseconds) may replace expires_in_s";
+const BODY_ERROR: &str = "the body must be {\"role\":\"viewer|operator|admin\",\"expires_in_s\":3600,\"remark\":\"…\"}; role is required; expires_at (Unix time in milliseconds) may replace expires_in_s";
 
 #[derive(Serialize, ToSchema)]
 struct Tokens {
@@ -66,8 +66,8 @@ fn view(token: &ApiToken) -> ShownToken {
     responses((status = 200, description = "success", body = Tokens)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let now = call.parts.access.now();
-    let tokens = call.look(|state| {
+    let now = call.deps.access.now();
+    let tokens = call.read_state(|state| {
         let tokens = state.access().tokens().values();
         tokens.filter(|token| !token.is_expired(now)).map(view).collect()
     })?;
@@ -82,10 +82,10 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     responses((status = 200, description = "success", body = ShownToken)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
-    let now = call.parts.access.now();
-    let found = call.look(|state| state.access().tokens().get(id).cloned())?;
+    let now = call.deps.access.now();
+    let found = call.read_state(|state| state.access().tokens().get(id).cloned())?;
     let token = found.filter(|token| !token.is_expired(now)).ok_or(Problem::NO_SUCH_TOKEN)?;
-    Ok(condition::tagged(request, StatusCode::OK, token.tag(), &view(&token)))
+    Ok(condition::json_with_etag(request, StatusCode::OK, token.tag(), &view(&token)))
 }
 
 /// Creates an API token. Its secret is returned only in this response.
@@ -96,27 +96,27 @@ pub(in crate::management) fn get(call: &Call<'_>, request: &Request, id: &str) -
     responses((status = 201, description = "created", body = Issued)),
 )]
 pub(in crate::management) async fn issue(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let given: GivenToken = body(request, BODY).await?;
+    let given: GivenToken = body(request, BODY_ERROR).await?;
     if given.role == Role::Client {
         return Err(Problem::invalid("invalid_token", "a token's role must be viewer, operator or admin"));
     }
     if given.remark.len() > TOKEN_REMARK_BYTES_MAX {
         return Err(Problem::invalid("invalid_token", "remark must be at most 256 bytes long"));
     }
-    let expires_at = expiry(call, given.expires_at, given.expires_in_s)?;
-    let issued = call.parts.access.issue_token();
+    let expires_at = resolve_expiry(call, given.expires_at, given.expires_in_s)?;
+    let issued = call.deps.access.issue_token();
     let token = ApiToken {
         id: issued.id,
         secret_hash: issued.secret_hash,
         role: given.role,
         remark: given.remark,
-        created_by: call.asker.name().to_owned(),
-        created_at: call.parts.access.now(),
+        created_by: call.caller.name().to_owned(),
+        created_at: call.deps.access.now(),
         expires_at,
     };
     let shown = view(&token);
-    call.change(Condition::Absent, ManagedChange::AddToken(Box::new(token))).await?;
-    Ok(json(StatusCode::CREATED, &Issued { token: issued.presented, shown }))
+    call.submit_change(Condition::Absent, ManagedChange::AddToken(Box::new(token))).await?;
+    Ok(json(StatusCode::CREATED, &Issued { token: issued.plaintext, shown }))
 }
 
 /// Deletes an API token.
@@ -131,7 +131,7 @@ pub(in crate::management) async fn delete(
     request: &mut Request,
     id: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    call.change(only_if, ManagedChange::DeleteToken { id }).await?;
+    let only_if = condition::from_request(request)?;
+    call.submit_change(only_if, ManagedChange::DeleteToken { id }).await?;
     Ok(condition::no_content())
 }

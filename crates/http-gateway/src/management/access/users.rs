@@ -17,15 +17,15 @@ use std::{
 use utoipa::ToSchema;
 
 /// The default and the maximum page size.
-const PAGE: (u64, u64) = (100, 1_000);
+const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PASSWORD_BYTES_MAX: usize = 1_024;
 const PARAMETERS: &[&str] = &["after", "limit"];
-const LIMIT: &str = "limit must be an integer from 1 to 1000";
-const BODY: &str = "the body must be {\"role\":\"client|viewer|operator|admin\",\"password\":\"…\"}; for an existing user, either field may be omitted";
-const PASSWORD_BODY: &str = "the body must be {\"password\":\"…\"}";
+const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
+const BODY_ERROR: &str = "the body must be {\"role\":\"client|viewer|operator|admin\",\"password\":\"…\"}; for an existing user, either field may be omitted";
+const PASSWORD_BODY_ERROR: &str = "the body must be {\"password\":\"…\"}";
 
 #[derive(Serialize)]
-struct Shown<'a> {
+struct UserResponse<'a> {
     username: &'a str,
     role: Role,
     /// Whether the user can authenticate with SCRAM-SHA-256.
@@ -74,11 +74,11 @@ struct GivenPassword {
     responses((status = 200, description = "success", body = Users)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true)?;
-    let limit = parameters.number("limit", 1..=PAGE.1, LIMIT)?.unwrap_or(PAGE.0);
+    let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true)?;
+    let limit = parameters.number("limit", 1..=PAGE_SIZES.1, LIMIT_ERROR)?.unwrap_or(PAGE_SIZES.0);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let after = parameters.get("after").unwrap_or_default();
-    let page = call.look(|state| {
+    let page = call.read_state(|state| {
         let mut following = state.users().range::<str, _>((Excluded(after), Unbounded)).map(|(_, user)| user);
         let shown = |user: &User| ShownOwned { username: user.username.clone(), role: user.role };
         let users: Vec<ShownOwned> = following.by_ref().take(limit).map(shown).collect();
@@ -96,16 +96,21 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     responses((status = 200, description = "success", body = UserShape)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
-    shown(call, request, StatusCode::OK, name)
+    object_response(call, request, StatusCode::OK, name)
 }
 
-fn shown(call: &Call<'_>, request: &Request, status: StatusCode, name: &str) -> Result<Response<Bytes>, Problem> {
-    let found = call.look(|state| {
+fn object_response(
+    call: &Call<'_>,
+    request: &Request,
+    status: StatusCode,
+    name: &str,
+) -> Result<Response<Bytes>, Problem> {
+    let found = call.read_state(|state| {
         let scram = state.access().scram_keys(name).is_some();
         state.user(name).map(|user| (user.tag(), user.role, scram))
     })?;
     let (tag, role, scram) = found.ok_or(Problem::NO_SUCH_USER)?;
-    Ok(condition::tagged(request, status, tag, &Shown { username: name, role, scram }))
+    Ok(condition::json_with_etag(request, status, tag, &UserResponse { username: name, role, scram }))
 }
 
 /// Creates or updates a user.
@@ -121,15 +126,15 @@ pub(in crate::management) async fn put(
     request: &mut Request,
     username: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    let given: GivenUser = body(request, BODY).await?;
+    let only_if = condition::from_request(request)?;
+    let given: GivenUser = body(request, BODY_ERROR).await?;
     if given.username.as_ref().is_some_and(|name| *name != username) {
         return Err(Problem::invalid(
             "invalid_user",
             "the username in the body does not match the username in the path",
         ));
     }
-    let present = call.look(|state| state.user(&username).map(|user| user.role))?;
+    let present = call.read_state(|state| state.user(&username).map(|user| user.role))?;
     let status = if present.is_some() { StatusCode::OK } else { StatusCode::CREATED };
     let mut keys = None;
     let change = match (given.password, given.role, present) {
@@ -140,18 +145,18 @@ pub(in crate::management) async fn put(
                 password_hash,
                 role: role.or(present).unwrap_or_default(),
             };
-            user("$".to_owned()).validate().map_err(problem)?;
-            let hashed = hash(call, password).await?;
-            keys = keys_of(&username, &hashed);
+            user("$".to_owned()).validate().map_err(user_problem)?;
+            let hashed = hash_password(call, password).await?;
+            keys = scram_keys_change(&username, &hashed);
             ManagedChange::PutUser(user(hashed.hash))
         }
         (None, Some(role), Some(_)) => ManagedChange::SetUserRole { username: username.clone(), role },
         (None, _, None) => return Err(Problem::invalid("invalid_user", "a new user needs a password")),
-        (None, None, Some(_)) => return Err(Problem::bad_json(BODY)),
+        (None, None, Some(_)) => return Err(Problem::bad_json(BODY_ERROR)),
     };
-    call.change(only_if, change).await?;
-    set_keys(call, keys).await?;
-    shown(call, request, status, &username)
+    call.submit_change(only_if, change).await?;
+    store_scram_keys(call, keys).await?;
+    object_response(call, request, status, &username)
 }
 
 /// Changes a user's password.
@@ -167,14 +172,14 @@ pub(in crate::management) async fn set_password(
     request: &mut Request,
     username: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    let GivenPassword { password } = body(request, PASSWORD_BODY).await?;
-    call.look(|state| state.user(&username).map(|_| ()))?.ok_or(Problem::NO_SUCH_USER)?;
-    let hashed = hash(call, password).await?;
-    let keys = keys_of(&username, &hashed);
+    let only_if = condition::from_request(request)?;
+    let GivenPassword { password } = body(request, PASSWORD_BODY_ERROR).await?;
+    call.read_state(|state| state.user(&username).map(|_| ()))?.ok_or(Problem::NO_SUCH_USER)?;
+    let hashed = hash_password(call, password).await?;
+    let keys = scram_keys_change(&username, &hashed);
     let password_hash = PasswordHash(hashed.hash);
-    call.change(only_if, ManagedChange::SetUserPassword { username, password_hash }).await?;
-    set_keys(call, keys).await?;
+    call.submit_change(only_if, ManagedChange::SetUserPassword { username, password_hash }).await?;
+    store_scram_keys(call, keys).await?;
     Ok(condition::no_content())
 }
 
@@ -190,21 +195,21 @@ pub(in crate::management) async fn delete(
     request: &mut Request,
     username: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let only_if = condition::of(request)?;
-    call.change(only_if, ManagedChange::DeleteUser { username }).await?;
+    let only_if = condition::from_request(request)?;
+    call.submit_change(only_if, ManagedChange::DeleteUser { username }).await?;
     Ok(condition::no_content())
 }
 
 /// Returns the change that stores the SCRAM-SHA-256 keys for a new password, or `None` if no keys were derived.
-fn keys_of(username: &str, hashed: &HashedPassword) -> Option<ManagedChange> {
+fn scram_keys_change(username: &str, hashed: &HashedPassword) -> Option<ManagedChange> {
     let (username, password_hash) = (username.to_owned(), PasswordHash(hashed.hash.clone()));
     hashed.scram_keys.clone().map(|keys| ManagedChange::SetScramKeys { username, password_hash, keys })
 }
 
-async fn set_keys(call: &Call<'_>, keys: Option<ManagedChange>) -> Result<(), Problem> {
+async fn store_scram_keys(call: &Call<'_>, keys: Option<ManagedChange>) -> Result<(), Problem> {
     match keys {
         // A failed precondition means that the password has changed again and has its own keys.
-        Some(change) => match call.change(Condition::Always, change).await {
+        Some(change) => match call.submit_change(Condition::Always, change).await {
             Err(problem) if problem == Problem::PRECONDITION_FAILED => Ok(()),
             outcome => outcome,
         },
@@ -212,21 +217,21 @@ async fn set_keys(call: &Call<'_>, keys: Option<ManagedChange>) -> Result<(), Pr
     }
 }
 
-async fn hash(call: &Call<'_>, password: String) -> Result<HashedPassword, Problem> {
+async fn hash_password(call: &Call<'_>, password: String) -> Result<HashedPassword, Problem> {
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
         return Err(Problem::invalid("invalid_password", "a password must be 1 to 1024 bytes long"));
     }
-    let future = pin!(call.parts.access.hash_password(password));
+    let future = pin!(call.deps.access.hash_password(password));
     let unavailable = Problem::NO_CLUSTER_YET;
-    InRuntime { runtime: &call.parts.runtime, future }.await.map_err(|_| unavailable)
+    InRuntime { runtime: &call.deps.runtime, future }.await.map_err(|_| unavailable)
 }
 
-fn problem(error: UserError) -> Problem {
+fn user_problem(error: UserError) -> Problem {
     let detail = match error {
-        UserError::NoName => "the user name must not be empty",
+        UserError::EmptyName => "the user name must not be empty",
         UserError::NameTooLong => "a user name must be at most 256 bytes long",
-        UserError::NameUnusable => "a user name must not contain a colon or a control character",
-        UserError::HashUnusable => "the password cannot be stored",
+        UserError::InvalidName => "a user name must not contain a colon or a control character",
+        UserError::InvalidHash => "the password cannot be stored",
     };
     Problem::invalid("invalid_user", detail)
 }

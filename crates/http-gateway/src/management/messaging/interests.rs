@@ -9,7 +9,7 @@ use crate::{
 };
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::{Interest, InterestAt, InterestPage, InterestQuestion};
+use rollcall_contracts::{Interest, InterestPage, InterestQuery, NodeInterest};
 use rollcall_types::{GroupId, InboxGroup, NodeId, SHARE_PREFIX, split_shared};
 use serde::Serialize;
 use std::{
@@ -19,10 +19,10 @@ use std::{
 use utoipa::ToSchema;
 
 /// The default and the maximum page size.
-const PAGE: (u64, u64) = (100, 1_000);
+const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["prefix", "after", "limit"];
-const UNKNOWN: &str = "unknown query parameter; valid parameters are prefix, after and limit";
-const LIMIT: &str = "limit must be an integer from 1 to 1000";
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are prefix, after and limit";
+const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
 
 #[derive(Serialize, ToSchema)]
 struct Topics {
@@ -73,51 +73,51 @@ struct Member {
 }
 
 /// Resolves node ids to node names.
-struct Names {
-    me: String,
-    others: BTreeMap<NodeId, String>,
+struct NodeNames {
+    local: String,
+    by_id: BTreeMap<NodeId, String>,
 }
 
-impl Names {
-    fn of(call: &Call<'_>) -> Names {
-        let membership = &call.parts.membership;
-        let others = membership.members().into_iter().map(|member| (member.id, member.name.0)).collect();
-        Names { me: membership.me().0, others }
+impl NodeNames {
+    fn new(call: &Call<'_>) -> NodeNames {
+        let membership = &call.deps.membership;
+        let by_id = membership.members().into_iter().map(|member| (member.id, member.name.0)).collect();
+        NodeNames { local: membership.local_node_name().0, by_id }
     }
 
-    fn each_once(&self, at: &[InterestAt]) -> Vec<String> {
+    fn unique_names(&self, at: &[NodeInterest]) -> Vec<String> {
         let mut seen = BTreeSet::new();
-        at.iter().map(|at| self.of_node(at.node)).filter(|name| seen.insert(name.clone())).collect()
+        at.iter().map(|at| self.node_name(at.node)).filter(|name| seen.insert(name.clone())).collect()
     }
 
-    fn of_silent(&self, nodes: Vec<NodeId>, groups: Vec<InboxGroup>) -> Vec<String> {
-        let groups = groups.into_iter().map(|group| GroupId::inboxes(group).to_string());
-        nodes.into_iter().map(|node| self.of_node(Some(node))).chain(groups).collect()
+    fn unresponsive_names(&self, nodes: Vec<NodeId>, groups: Vec<InboxGroup>) -> Vec<String> {
+        let groups = groups.into_iter().map(|group| GroupId::inbox_group(group).to_string());
+        nodes.into_iter().map(|node| self.node_name(Some(node))).chain(groups).collect()
     }
 
-    fn of_node(&self, node: Option<NodeId>) -> String {
+    fn node_name(&self, node: Option<NodeId>) -> String {
         match node {
-            None => self.me.clone(),
-            Some(node) => self.others.get(&node).cloned().unwrap_or_else(|| node.to_string()),
+            None => self.local.clone(),
+            Some(node) => self.by_id.get(&node).cloned().unwrap_or_else(|| node.to_string()),
         }
     }
 }
 
-async fn page(call: &Call<'_>, root: &str, with_members: bool) -> Result<InterestPage, Problem> {
-    let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true).map_err(|error| match error {
-        BadParameter::Unknown => BadParameter::Value(UNKNOWN),
+async fn query_page(call: &Call<'_>, root: &str, with_members: bool) -> Result<InterestPage, Problem> {
+    let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true).map_err(|error| match error {
+        BadParameter::Unknown => BadParameter::Invalid(UNKNOWN_PARAMETER_ERROR),
         other => other,
     })?;
-    let limit = parameters.number("limit", 1..=PAGE.1, LIMIT)?.unwrap_or(PAGE.0);
-    let question = InterestQuestion {
+    let limit = parameters.number("limit", 1..=PAGE_SIZES.1, LIMIT_ERROR)?.unwrap_or(PAGE_SIZES.0);
+    let query = InterestQuery {
         prefix: format!("{root}{}", parameters.get("prefix").unwrap_or_default()),
         after: parameters.get("after").unwrap_or_default().to_owned(),
         limit: usize::try_from(limit).unwrap_or(usize::MAX),
         with_members,
     };
-    let _permit = call.worker.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
-    let future = pin!(call.parts.interests.interests(question));
-    Ok(InRuntime { runtime: &call.parts.runtime, future }.await?)
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let future = pin!(call.deps.interests.interests(query));
+    Ok(InRuntime { runtime: &call.deps.runtime, future }.await?)
 }
 
 /// Lists the topic filters that have at least one subscriber.
@@ -128,15 +128,16 @@ async fn page(call: &Call<'_>, root: &str, with_members: bool) -> Result<Interes
     responses((status = 200, description = "success", body = Topics)),
 )]
 pub(in crate::management) async fn topics(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let InterestPage { interests, next, silent, silent_groups } = page(call, "", false).await?;
-    let names = Names::of(call);
+    let InterestPage { interests, next, unresponsive_nodes: silent, unresponsive_groups: silent_groups } =
+        query_page(call, "", false).await?;
+    let names = NodeNames::new(call);
     let topic = |interest: Interest| Topic {
         filter: interest.filter,
-        nodes: names.each_once(&interest.at),
-        subscriptions: interest.at.iter().map(|at| u64::from(at.subscriptions)).sum(),
+        nodes: names.unique_names(&interest.nodes),
+        subscriptions: interest.nodes.iter().map(|at| u64::from(at.subscriptions)).sum(),
     };
     let topics = interests.into_iter().map(topic).collect();
-    let unanswered = names.of_silent(silent, silent_groups);
+    let unanswered = names.unresponsive_names(silent, silent_groups);
     Ok(json(StatusCode::OK, &Topics { topics, next, unanswered }))
 }
 
@@ -148,20 +149,21 @@ pub(in crate::management) async fn topics(call: &Call<'_>) -> Result<Response<By
     responses((status = 200, description = "success", body = Groups)),
 )]
 pub(in crate::management) async fn shared_groups(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let InterestPage { interests, next, silent, silent_groups } = page(call, SHARE_PREFIX, true).await?;
-    let names = Names::of(call);
-    let shared_groups = interests.into_iter().filter_map(|interest| group(interest, &names)).collect();
-    let unanswered = names.of_silent(silent, silent_groups);
+    let InterestPage { interests, next, unresponsive_nodes: silent, unresponsive_groups: silent_groups } =
+        query_page(call, SHARE_PREFIX, true).await?;
+    let names = NodeNames::new(call);
+    let shared_groups = interests.into_iter().filter_map(|interest| shared_group(interest, &names)).collect();
+    let unanswered = names.unresponsive_names(silent, silent_groups);
     Ok(json(StatusCode::OK, &Groups { shared_groups, next, unanswered }))
 }
 
-fn group(interest: Interest, names: &Names) -> Option<Group> {
+fn shared_group(interest: Interest, names: &NodeNames) -> Option<Group> {
     let (group, filter) = split_shared(&interest.filter)?;
     let (group, filter) = (group.to_owned(), filter.to_owned());
     let more_members = interest.more_members;
     let mut members = Vec::new();
-    for at in interest.at {
-        let node = names.of_node(at.node);
+    for at in interest.nodes {
+        let node = names.node_name(at.node);
         members.extend(at.members.into_iter().map(|member| Member {
             client_id: member.client_id.as_str().to_owned(),
             node: node.clone(),

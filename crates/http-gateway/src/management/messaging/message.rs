@@ -1,6 +1,6 @@
 //! The JSON form of a message. The payload is text if it is valid UTF-8, and base64 otherwise.
 
-use super::subscriptions::{level, quality};
+use super::subscriptions::{qos_from_number, qos_to_number};
 use crate::{data_plane::publish_parameters::has_null, error_response::Problem};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use rollcall_types::{Message, MessageProperties, check_topic_name};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Maximum length of a property value (MQTT 5.0, 1.5.4).
-const TEXT_BYTES_MAX: usize = 65_535;
+const PROPERTY_BYTES_MAX: usize = 65_535;
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Message)]
@@ -85,20 +85,20 @@ impl Given {
             (None, Some(text)) => STANDARD.decode(text).map_err(|_| invalid("payload_base64 is not valid base64"))?,
             (None, None) => Vec::new(),
         };
-        let qos = quality(self.qos).ok_or(invalid("qos must be 0, 1 or 2"))?;
+        let qos = qos_from_number(self.qos).ok_or(invalid("qos must be 0, 1 or 2"))?;
         let properties = self.properties.into_properties()?;
         Ok(Message { topic: self.topic, payload, qos, retain: self.retain, properties })
     }
 }
 
 impl Shown {
-    pub(in crate::management) fn of(message: Message) -> Self {
+    pub(in crate::management) fn from_message(message: Message) -> Self {
         let (payload, payload_base64) = match String::from_utf8(message.payload) {
             Ok(text) => (Some(text), None),
             Err(error) => (None, Some(STANDARD.encode(error.as_bytes()))),
         };
-        let (qos, retain) = (level(message.qos), message.retain);
-        let properties = Properties::of(message.properties);
+        let (qos, retain) = (qos_to_number(message.qos), message.retain);
+        let properties = Properties::from_properties(message.properties);
         Shown { topic: message.topic, payload, payload_base64, qos, retain, properties }
     }
 }
@@ -125,7 +125,8 @@ impl Properties {
         let texts = [self.content_type.as_ref(), self.response_topic.as_ref()];
         let user = self.user_properties.iter().flat_map(|one| [&one.name, &one.value]);
         let longest = texts.into_iter().flatten().chain(user).map(String::len).max().unwrap_or_default();
-        if longest > TEXT_BYTES_MAX || correlation_data.as_ref().is_some_and(|data| data.len() > TEXT_BYTES_MAX) {
+        if longest > PROPERTY_BYTES_MAX || correlation_data.as_ref().is_some_and(|data| data.len() > PROPERTY_BYTES_MAX)
+        {
             return Err(invalid("a property must be at most 65535 bytes long"));
         }
         Ok(MessageProperties {
@@ -138,7 +139,7 @@ impl Properties {
         })
     }
 
-    fn of(properties: MessageProperties) -> Self {
+    fn from_properties(properties: MessageProperties) -> Self {
         Properties {
             payload_format_indicator: properties.utf8_payload.then_some(1),
             message_expiry_interval: properties.expiry_s,

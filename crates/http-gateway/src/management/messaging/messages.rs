@@ -3,10 +3,10 @@
 
 use crate::management::{Call, messaging::message::Given};
 use crate::{
-    data_plane::publish::{MESSAGE_BYTES_MIN, check},
+    data_plane::publish::{MESSAGE_BYTES_MIN, validate_topic},
     error_response::Problem,
     in_runtime::InRuntime,
-    request::{body, client_id_path::checked},
+    request::{body, client_id_path::parse_client_id},
     response::json,
 };
 use actix_http::{Request, Response, StatusCode};
@@ -16,10 +16,10 @@ use serde::Serialize;
 use std::{pin::pin, sync::Arc};
 use utoipa::ToSchema;
 
-const BODY: &str = "the body must be {\"topic\":\"…\",\"payload\":\"…\" or \"payload_base64\":\"…\",\"qos\":0|1|2,\"retain\":false,\"client_id\":\"…\",\"properties\":{…}}; topic is required";
-const CLIENT_ID: &str = "management";
+const BODY_ERROR: &str = "the body must be {\"topic\":\"…\",\"payload\":\"…\" or \"payload_base64\":\"…\",\"qos\":0|1|2,\"retain\":false,\"client_id\":\"…\",\"properties\":{…}}; topic is required";
+const DEFAULT_CLIENT_ID: &str = "management";
 /// Extra body size allowed for the topic, the properties and the field names.
-const BESIDE_PAYLOAD: usize = 256 * 1024;
+const BODY_OVERHEAD_BYTES: usize = 256 * 1024;
 
 #[derive(Serialize, ToSchema)]
 struct Published {
@@ -35,24 +35,26 @@ struct Published {
     responses((status = 200, description = "success", body = Published)),
 )]
 pub(in crate::management) async fn publish(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
-    let changes = &call.worker.changes;
+    let changes = &call.worker.write_limits;
     let most = changes.publish.payload_bytes_max;
     // Allow for the worst-case encoding: base64 adds a third, and JSON escapes a control character as six bytes.
-    let body_bytes_max = most.saturating_mul(6).saturating_add(BESIDE_PAYLOAD);
+    let body_bytes_max = most.saturating_mul(6).saturating_add(BODY_OVERHEAD_BYTES);
     let declared = body::declared_length(request.head().headers());
     let weight = declared.map_or(most, |length| usize::try_from(length).unwrap_or(usize::MAX).min(most));
-    let _permits = changes.payloads.take_many(weight.max(MESSAGE_BYTES_MIN)).ok_or(Problem::TOO_MANY_PUBLISHES)?;
+    let _permits =
+        changes.payload_permits.try_acquire_many(weight.max(MESSAGE_BYTES_MIN)).ok_or(Problem::TOO_MANY_PUBLISHES)?;
     let bytes = body::read(request, body_bytes_max, Problem::MESSAGE_TOO_LARGE).await?;
-    let given: Given = serde_json::from_slice(body::json(&bytes)).map_err(|_| Problem::bad_json(BODY))?;
-    let client_id = checked(given.client_id.as_deref().unwrap_or(CLIENT_ID), call.worker.client_id_bytes_max)?;
+    let given: Given = serde_json::from_slice(body::strip_bom(&bytes)).map_err(|_| Problem::bad_json(BODY_ERROR))?;
+    let client_id =
+        parse_client_id(given.client_id.as_deref().unwrap_or(DEFAULT_CLIENT_ID), call.worker.client_id_bytes_max)?;
     let message = given.into_message()?;
-    check(&message.topic, changes.publish)?;
+    validate_topic(&message.topic, changes.publish)?;
     if message.payload.len() > most {
         return Err(Problem::PAYLOAD_TOO_LARGE);
     }
-    let account = Account { superuser: true, ..call.asker.account().clone() };
-    let from = HttpPublisher { account: Arc::new(account), client_id, source: call.asker.address() };
-    let future = pin!(call.parts.data_plane.clone().publish(from, message));
-    let taken = InRuntime { runtime: &call.parts.runtime, future }.await?;
+    let account = Account { superuser: true, ..call.caller.account().clone() };
+    let from = HttpPublisher { account: Arc::new(account), client_id, source: call.caller.address() };
+    let future = pin!(call.deps.data_plane.clone().publish(from, message));
+    let taken = InRuntime { runtime: &call.deps.runtime, future }.await?;
     Ok(json(StatusCode::OK, &Published { matched: taken.matched }))
 }

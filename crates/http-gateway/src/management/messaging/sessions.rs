@@ -3,13 +3,13 @@
 use crate::{
     error_response::Problem,
     in_runtime::InRuntime,
-    management::{Call, clients::named, condition},
+    management::{Call, clients::path_client_id, condition},
     request::parameters::{BadParameter, Parameters},
     response::json,
 };
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::Deed;
+use rollcall_cluster::AuditAction;
 use rollcall_contracts::{ControlError, PersistentSession};
 use rollcall_types::ClientId;
 use serde::Serialize;
@@ -17,7 +17,7 @@ use std::pin::pin;
 use utoipa::ToSchema;
 
 /// The default and the maximum page size.
-const PAGE: (u64, u64) = (100, 1_000);
+const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["after", "limit"];
 
 #[derive(Serialize, ToSchema)]
@@ -71,16 +71,18 @@ impl From<PersistentSession> for Session {
     responses((status = 200, description = "success", body = Sessions)),
 )]
 pub(in crate::management) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let parameters = Parameters::of(call.query.as_deref(), PARAMETERS, true).map_err(|error| match error {
-        BadParameter::Unknown => BadParameter::Value("unknown query parameter; valid parameters are after and limit"),
+    let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true).map_err(|error| match error {
+        BadParameter::Unknown => BadParameter::Invalid("unknown query parameter; valid parameters are after and limit"),
         other => other,
     })?;
-    let limit = parameters.number("limit", 1..=PAGE.1, "limit must be an integer from 1 to 1000")?.unwrap_or(PAGE.0);
+    let limit = parameters
+        .number("limit", 1..=PAGE_SIZES.1, "limit must be an integer from 1 to 1000")?
+        .unwrap_or(PAGE_SIZES.0);
     let after = parameters.get("after").filter(|after| !after.is_empty()).map(ClientId::new).transpose();
-    let after = after.map_err(|_| BadParameter::Value("after must be a valid client id"))?;
-    let _permit = call.worker.lists.take().ok_or(Problem::TOO_MANY_LISTS)?;
-    let future = pin!(call.parts.clients.persistent_sessions(after, usize::try_from(limit).unwrap_or(1)));
-    let page = InRuntime { runtime: &call.parts.runtime, future }.await?;
+    let after = after.map_err(|_| BadParameter::Invalid("after must be a valid client id"))?;
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let future = pin!(call.deps.clients.persistent_sessions(after, usize::try_from(limit).unwrap_or(1)));
+    let page = InRuntime { runtime: &call.deps.runtime, future }.await?;
     let sessions = page.sessions.into_iter().map(Session::from).collect();
     Ok(json(StatusCode::OK, &Sessions { sessions, next: page.next.map(|id| id.as_str().to_owned()) }))
 }
@@ -93,9 +95,9 @@ pub(in crate::management) async fn list(call: &Call<'_>) -> Result<Response<Byte
     responses((status = 200, description = "success", body = Session)),
 )]
 pub(in crate::management) async fn get(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
-    let client_id = named(call, text)?;
-    let future = pin!(call.parts.clients.persistent_session(&client_id));
-    let session = InRuntime { runtime: &call.parts.runtime, future }.await?;
+    let client_id = path_client_id(call, text)?;
+    let future = pin!(call.deps.clients.persistent_session(&client_id));
+    let session = InRuntime { runtime: &call.deps.runtime, future }.await?;
     Ok(json(StatusCode::OK, &Session::from(session)))
 }
 
@@ -107,10 +109,10 @@ pub(in crate::management) async fn get(call: &Call<'_>, text: &str) -> Result<Re
     responses((status = 204, description = "success")),
 )]
 pub(in crate::management) async fn delete(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
-    let client_id = named(call, text)?;
-    call.note(Deed::DeleteSession, client_id.as_str(), "").await?;
-    let future = pin!(call.parts.clients.kick(&client_id, true));
-    let deleted = InRuntime { runtime: &call.parts.runtime, future }.await;
+    let client_id = path_client_id(call, text)?;
+    call.record_audit(AuditAction::DeleteSession, client_id.as_str(), "").await?;
+    let future = pin!(call.deps.clients.kick(&client_id, true));
+    let deleted = InRuntime { runtime: &call.deps.runtime, future }.await;
     match deleted {
         Ok(()) => Ok(condition::no_content()),
         Err(ControlError::NotConnected) => Err(Problem::NO_SESSION),

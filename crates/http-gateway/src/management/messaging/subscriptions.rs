@@ -1,20 +1,20 @@
 //! Endpoints to list, add and remove the subscriptions of a client's session.
 
-use crate::management::{Call, body, clients::named, condition};
+use crate::management::{Call, body, clients::path_client_id, condition};
 use crate::{error_response::Problem, in_runtime::InRuntime, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::Deed;
-use rollcall_contracts::HeldSubscription;
+use rollcall_cluster::AuditAction;
+use rollcall_contracts::SessionSubscription;
 use rollcall_types::{ClientId, QoS, check_topic_filter};
 use serde::{Deserialize, Serialize};
 use std::{num::NonZeroU32, pin::pin, sync::Arc};
 use utoipa::ToSchema;
 
-const BODY: &str = "the body must be {\"filter\":\"…\",\"qos\":0|1|2,\"no_local\":false,\"retain_as_published\":false,\"subscription_id\":…}; filter is required unless it is in the path";
+const BODY_ERROR: &str = "the body must be {\"filter\":\"…\",\"qos\":0|1|2,\"no_local\":false,\"retain_as_published\":false,\"subscription_id\":…}; filter is required unless it is in the path";
 /// Largest subscription identifier (MQTT 5.0, 3.8.2.1.2).
 const SUBSCRIPTION_ID_MAX: u32 = 268_435_455;
-const SUBSCRIPTION_ID: &str = "subscription_id must be from 1 to 268435455";
+const SUBSCRIPTION_ID_ERROR: &str = "subscription_id must be from 1 to 268435455";
 
 #[derive(Serialize, ToSchema)]
 struct Subscriptions {
@@ -47,10 +47,10 @@ struct GivenSubscription {
 }
 
 impl Subscription {
-    fn of(held: HeldSubscription) -> Self {
+    fn new(held: SessionSubscription) -> Self {
         Subscription {
             filter: held.filter,
-            qos: level(held.qos),
+            qos: qos_to_number(held.qos),
             no_local: held.no_local,
             retain_as_published: held.retain_as_published,
             subscription_id: held.subscription_id.map(NonZeroU32::get),
@@ -58,7 +58,7 @@ impl Subscription {
     }
 }
 
-pub(in crate::management) fn level(qos: QoS) -> u8 {
+pub(in crate::management) fn qos_to_number(qos: QoS) -> u8 {
     match qos {
         QoS::AtMostOnce => 0,
         QoS::AtLeastOnce => 1,
@@ -66,7 +66,7 @@ pub(in crate::management) fn level(qos: QoS) -> u8 {
     }
 }
 
-pub(in crate::management) fn quality(level: u8) -> Option<QoS> {
+pub(in crate::management) fn qos_from_number(level: u8) -> Option<QoS> {
     match level {
         0 => Some(QoS::AtMostOnce),
         1 => Some(QoS::AtLeastOnce),
@@ -83,10 +83,10 @@ pub(in crate::management) fn quality(level: u8) -> Option<QoS> {
     responses((status = 200, description = "success", body = Subscriptions)),
 )]
 pub(in crate::management) async fn list(call: &Call<'_>, client: &str) -> Result<Response<Bytes>, Problem> {
-    let client_id = named(call, client)?;
-    let future = pin!(call.parts.clients.subscriptions_of(&client_id));
-    let held = InRuntime { runtime: &call.parts.runtime, future }.await?;
-    Ok(json(StatusCode::OK, &Subscriptions { subscriptions: held.into_iter().map(Subscription::of).collect() }))
+    let client_id = path_client_id(call, client)?;
+    let future = pin!(call.deps.clients.subscriptions_of(&client_id));
+    let held = InRuntime { runtime: &call.deps.runtime, future }.await?;
+    Ok(json(StatusCode::OK, &Subscriptions { subscriptions: held.into_iter().map(Subscription::new).collect() }))
 }
 
 /// Adds a subscription to a client's live session, with the topic filter in the body.
@@ -102,9 +102,9 @@ pub(in crate::management) async fn add(
     request: &mut Request,
     client: &str,
 ) -> Result<Response<Bytes>, Problem> {
-    let client_id = named(call, client)?;
-    let given: GivenSubscription = body(request, BODY).await?;
-    let filter = given.filter.clone().ok_or(Problem::bad_json(BODY))?;
+    let client_id = path_client_id(call, client)?;
+    let given: GivenSubscription = body(request, BODY_ERROR).await?;
+    let filter = given.filter.clone().ok_or(Problem::bad_json(BODY_ERROR))?;
     subscribe(call, client_id, filter, given).await
 }
 
@@ -122,8 +122,8 @@ pub(in crate::management) async fn put(
     client: &str,
     filter: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let client_id = named(call, client)?;
-    let given: GivenSubscription = body(request, BODY).await?;
+    let client_id = path_client_id(call, client)?;
+    let given: GivenSubscription = body(request, BODY_ERROR).await?;
     if given.filter.as_ref().is_some_and(|other| *other != filter) {
         return Err(Problem::invalid(
             "invalid_subscription",
@@ -140,15 +140,15 @@ async fn subscribe(
     given: GivenSubscription,
 ) -> Result<Response<Bytes>, Problem> {
     let invalid = |sentence| Problem::invalid("invalid_subscription", sentence);
-    check(&filter)?;
+    validate_filter(&filter)?;
     let subscription_id = match given.subscription_id {
         None => None,
-        Some(number) if number > SUBSCRIPTION_ID_MAX => return Err(invalid(SUBSCRIPTION_ID)),
-        Some(number) => Some(NonZeroU32::new(number).ok_or(invalid(SUBSCRIPTION_ID))?),
+        Some(number) if number > SUBSCRIPTION_ID_MAX => return Err(invalid(SUBSCRIPTION_ID_ERROR)),
+        Some(number) => Some(NonZeroU32::new(number).ok_or(invalid(SUBSCRIPTION_ID_ERROR))?),
     };
-    let wanted = HeldSubscription {
+    let wanted = SessionSubscription {
         filter,
-        qos: quality(given.qos).ok_or(invalid("qos must be 0, 1 or 2"))?,
+        qos: qos_from_number(given.qos).ok_or(invalid("qos must be 0, 1 or 2"))?,
         no_local: given.no_local,
         retain_as_published: given.retain_as_published,
         subscription_id,
@@ -156,10 +156,10 @@ async fn subscribe(
     if wanted.no_local && rollcall_types::split_shared(&wanted.filter).is_some() {
         return Err(invalid("no_local is not allowed on a shared subscription"));
     }
-    call.note(Deed::Subscribe, client_id.as_str(), &wanted.filter).await?;
-    let future = pin!(Arc::clone(&call.parts.clients).subscribe_client(&client_id, wanted.clone()));
-    let is_new = InRuntime { runtime: &call.parts.runtime, future }.await?;
-    Ok(json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &Subscription::of(wanted)))
+    call.record_audit(AuditAction::Subscribe, client_id.as_str(), &wanted.filter).await?;
+    let future = pin!(Arc::clone(&call.deps.clients).subscribe_client(&client_id, wanted.clone()));
+    let is_new = InRuntime { runtime: &call.deps.runtime, future }.await?;
+    Ok(json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &Subscription::new(wanted)))
 }
 
 /// Removes a subscription from a client's session.
@@ -174,15 +174,15 @@ pub(in crate::management) async fn delete(
     client: &str,
     filter: String,
 ) -> Result<Response<Bytes>, Problem> {
-    let client_id = named(call, client)?;
-    check(&filter)?;
-    call.note(Deed::Unsubscribe, client_id.as_str(), &filter).await?;
-    let future = pin!(call.parts.clients.unsubscribe_client(&client_id, &filter));
-    InRuntime { runtime: &call.parts.runtime, future }.await?;
+    let client_id = path_client_id(call, client)?;
+    validate_filter(&filter)?;
+    call.record_audit(AuditAction::Unsubscribe, client_id.as_str(), &filter).await?;
+    let future = pin!(call.deps.clients.unsubscribe_client(&client_id, &filter));
+    InRuntime { runtime: &call.deps.runtime, future }.await?;
     Ok(condition::no_content())
 }
 
-fn check(filter: &str) -> Result<(), Problem> {
+fn validate_filter(filter: &str) -> Result<(), Problem> {
     check_topic_filter(filter).map_err(|_| {
         let sentence = "invalid topic filter: it must be 1 to 65535 bytes long without U+0000, + must be a whole level, # \
          must be the whole last level, and $share/ must be followed by a group name without wildcards";

@@ -1,6 +1,6 @@
 //! The endpoint that returns a client's will message.
 
-use crate::management::{Call, clients::named, messaging::message::Shown};
+use crate::management::{Call, clients::path_client_id, messaging::message::Shown};
 use crate::{error_response::Problem, in_runtime::InRuntime, response::json};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
@@ -26,9 +26,9 @@ struct Will {
     responses((status = 200, description = "success", body = Will)),
 )]
 pub(in crate::management) async fn get(call: &Call<'_>, client: &str) -> Result<Response<Bytes>, Problem> {
-    let client_id = named(call, client)?;
-    let future = pin!(call.parts.questions.will(client_id));
-    let owed = InRuntime { runtime: &call.parts.runtime, future }.await?.ok_or(Problem::NO_WILL)?;
+    let client_id = path_client_id(call, client)?;
+    let future = pin!(call.deps.queries.will(client_id));
+    let owed = InRuntime { runtime: &call.deps.runtime, future }.await?.ok_or(Problem::NO_WILL)?;
     let (delay_s, due_at) = (owed.will.delay_s, owed.due.map(|due| due.0));
-    Ok(json(StatusCode::OK, &Will { message: Shown::of(owed.will.message), delay_s, due_at }))
+    Ok(json(StatusCode::OK, &Will { message: Shown::from_message(owed.will.message), delay_s, due_at }))
 }

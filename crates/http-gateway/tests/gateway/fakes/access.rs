@@ -3,13 +3,14 @@
 use crate::fakes::{AT_ONCE_MAX, Call, Fake, GOOD};
 use async_trait::async_trait;
 use rollcall_cluster::{
-    Actor, ClusterChange, ClusterCommand, ClusterOutcome, ClusterState, DirectoryId, Founding, FoundingMember, Managed,
-    NodeAddresses, ScramKeys, User,
+    Actor, BootstrapMember, ClusterBootstrap, ClusterChange, ClusterCommand, ClusterOutcome, ClusterState, DirectoryId,
+    ManagedRequest, NodeAddresses, ScramKeys, User,
 };
 use rollcall_contracts::{
-    AccessControl, Account, AccountOrigin, Admission, Asked, AskedChange, AuthError, Authenticator,
-    AuthenticatorHealth, CannotSay, ChangeUnavailable, ConnectPermission, Explanation, HashedPassword, IssuedToken,
-    Presented, QueryRefusal, Rated, SourceAddress, Verdict,
+    AccessChangeRequest, AccessControl, Account, AccountOrigin, Admission, AuthError, AuthenticationResult,
+    Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, ChangeUnavailable, ConnectPermission, Explanation,
+    HashedPassword, IssuedToken, PermissionRequest, PresentedCredentials, QuotaRefusal, RateLimitedPacket,
+    SourceAddress,
 };
 use rollcall_types::{ClusterTime, LogIndex, NodeId, NodeName, PartitionId};
 use std::{
@@ -43,7 +44,7 @@ impl Admission for Fake {
     }
 
     /// Whoever shows a certificate is whom it names.
-    async fn authenticate_mqtt(&self, presented: &Presented<'_>) -> Result<Arc<Account>, AuthError> {
+    async fn authenticate_mqtt(&self, presented: &PresentedCredentials<'_>) -> Result<Arc<Account>, AuthError> {
         self.0.note(Call::Device(presented.client_id.to_owned()));
         tokio::task::spawn_blocking(|| ()).await.unwrap();
         assert_eq!((presented.username, presented.password), (None, None));
@@ -75,19 +76,19 @@ impl Admission for Fake {
         Ok(Arc::new(Account { origin: AccountOrigin::ApiToken, ..Account::new("token:t", *role) }))
     }
 
-    fn may(&self, _: &Account, asked: &Asked<'_>) -> bool {
+    fn is_action_allowed(&self, _: &Account, asked: &PermissionRequest<'_>) -> bool {
         assert_eq!((asked.action, asked.resource), (rollcall_cluster::Action::Sub, "$events/#"));
         assert!(asked.client_id.is_some_and(|id| !id.is_empty()), "a policy may ask for it");
         *self.0.reads_events.lock().unwrap()
     }
 
-    fn explain(&self, account: &Account, asked: &Asked<'_>) -> Explanation {
+    fn explain(&self, account: &Account, asked: &PermissionRequest<'_>) -> Explanation {
         let rule = Some(format!("{} as {:?} {}", account.username, asked.client_id, asked.resource));
-        let by = if *self.0.blocked.lock().unwrap() { "block_rule" } else { "policy" };
-        Explanation { allowed: asked.retain, by, rule }
+        let decided_by = if *self.0.blocked.lock().unwrap() { "block_rule" } else { "policy" };
+        Explanation { allowed: asked.retain, decided_by, rule }
     }
 
-    fn is_known(&self, _: &Account) -> bool {
+    fn account_exists(&self, _: &Account) -> bool {
         true
     }
 
@@ -95,20 +96,20 @@ impl Admission for Fake {
         self.0.access_version.load(Ordering::SeqCst)
     }
 
-    fn charge(&self, n: u32) -> Result<(), QueryRefusal> {
+    fn charge(&self, n: u32) -> Result<(), QuotaRefusal> {
         self.0.note(Call::Charge(n));
         self.0.refusal.lock().unwrap().map_or(Ok(()), Err)
     }
 
-    fn charged_at_once_max(&self) -> u32 {
+    fn max_single_charge(&self) -> u32 {
         AT_ONCE_MAX
     }
 
-    fn owe(&self, n: u32) {
+    fn charge_with_debt(&self, n: u32) {
         let _taken = self.charge(n);
     }
 
-    fn admit(&self, _: Rated) -> Result<(), QueryRefusal> {
+    fn admit(&self, _: RateLimitedPacket) -> Result<(), QuotaRefusal> {
         Ok(())
     }
 
@@ -126,21 +127,24 @@ impl Authenticator for Unreached {
         "jwks"
     }
 
-    async fn authenticate(&self, _: &Presented<'_>) -> Result<Verdict, CannotSay> {
-        Err(CannotSay)
+    async fn authenticate(
+        &self,
+        _: &PresentedCredentials<'_>,
+    ) -> Result<AuthenticationResult, AuthenticatorUnavailable> {
+        Err(AuthenticatorUnavailable)
     }
 
     fn health(&self) -> AuthenticatorHealth {
-        let fault = Some(("the server answered 500".to_owned(), Duration::from_secs(3)));
-        AuthenticatorHealth { waits: false, keys_age: Some(Duration::from_millis(70_900)), fault }
+        let last_error = Some(("the server answered 500".to_owned(), Duration::from_secs(3)));
+        AuthenticatorHealth { waiting_for_keys: false, keys_age: Some(Duration::from_millis(70_900)), last_error }
     }
 }
 
 #[async_trait]
 impl AccessControl for Fake {
-    fn look(&self, look: &mut dyn FnMut(&ClusterState)) -> bool {
+    fn inspect_state(&self, look: &mut dyn FnMut(&ClusterState)) -> bool {
         let state = self.0.cluster.lock().unwrap();
-        let is_formed = state.facts().is_some();
+        let is_formed = state.settings().is_some();
         if is_formed {
             look(&state);
         }
@@ -152,15 +156,15 @@ impl AccessControl for Fake {
     }
 
     /// The rules themselves decide.
-    async fn change(&self, asked: AskedChange) -> Result<ClusterOutcome, ChangeUnavailable> {
+    async fn change(&self, asked: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable> {
         tokio::task::spawn_blocking(|| ()).await.unwrap();
         if *self.0.cut_off.lock().unwrap() {
             return Err(ChangeUnavailable);
         }
         let mut state = self.0.cluster.lock().unwrap();
-        let by = Actor { name: asked.by, source: asked.source, node: "n1".into() };
+        let by = Actor { name: asked.requested_by, source: asked.source, node: "n1".into() };
         let request = state.applied().0;
-        let managed = Managed { by, request, only_if: asked.only_if, change: asked.change };
+        let managed = ManagedRequest { by, request, only_if: asked.only_if, change: asked.change };
         let command = ClusterCommand { at: state.time(), change: ClusterChange::Manage(Box::new(managed)) };
         Ok(state.apply(LogIndex(request + 1), command))
     }
@@ -173,20 +177,20 @@ impl AccessControl for Fake {
     }
 
     fn issue_token(&self) -> IssuedToken {
-        IssuedToken { id: "t1".into(), presented: "rct_t1_secret".into(), secret_hash: [7; 32] }
+        IssuedToken { id: "t1".into(), plaintext: "rct_t1_secret".into(), secret_hash: [7; 32] }
     }
 }
 
 /// A cluster with `user0` and an administrator.
 pub(crate) fn cluster() -> ClusterState {
     let user = |username: &str, role| User { username: username.into(), password_hash: "$hash".into(), role };
-    let founding = Founding {
+    let founding = ClusterBootstrap {
         cluster_id: "0123456789abcdef0123456789abcdef".into(),
         name: "main".into(),
         partitions: 1,
         replicas: 1,
         lease_ms: 4000,
-        members: vec![FoundingMember {
+        members: vec![BootstrapMember {
             id: NodeId(1),
             name: NodeName("n1".into()),
             directory: DirectoryId([1; 16]),

@@ -1,7 +1,7 @@
 //! Feeds that hold what the test puts into them.
 
 use async_trait::async_trait;
-use rollcall_contracts::{FeedBatch, FeedError, FeedsKnown, PresenceFeeds, StatusError};
+use rollcall_contracts::{FeedBatch, FeedError, FeedMetadata, PresenceFeeds, StatusError};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_types::{
     ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, NodeName, Owner,
@@ -103,7 +103,7 @@ impl FakeFeeds {
             let entries: Vec<_> = feed.entries[start..].iter().take(each).cloned().collect();
             *through = match entries.last() {
                 Some(last) if entries.len() == each => last.position,
-                _ => FeedPosition::behind(LogIndex(feed.index)).max(*through),
+                _ => FeedPosition::end_of_entry(LogIndex(feed.index)).max(*through),
             };
             batch.entries.extend(entries.into_iter().map(|entry| (PartitionId(partition), entry)));
         }
@@ -113,8 +113,8 @@ impl FakeFeeds {
 
 #[async_trait]
 impl PresenceFeeds for FakeFeeds {
-    fn feeds(&self) -> Option<FeedsKnown> {
-        Some(FeedsKnown { history: self.history.lock().unwrap().clone()?, partitions: PARTITIONS })
+    fn feeds(&self) -> Option<FeedMetadata> {
+        Some(FeedMetadata { history: self.history.lock().unwrap().clone()?, partitions: PARTITIONS })
     }
 
     async fn next(&self, after: &[FeedPosition], limit: usize, within: Duration) -> Result<FeedBatch, FeedError> {
@@ -131,13 +131,13 @@ impl PresenceFeeds for FakeFeeds {
         }
     }
 
-    async fn confirm(&self) -> Vec<Result<FeedPosition, StatusError>> {
+    async fn committed_positions(&self) -> Vec<Result<FeedPosition, StatusError>> {
         // Needs the runtime that was handed over.
         tokio::task::spawn_blocking(|| ()).await.unwrap();
         let without = self.without_quorum.lock().unwrap().clone();
         let ends = |(feed, partition): (&OneFeed, u16)| match without.contains(&partition) {
             true => Err(StatusError::NoQuorum),
-            false => Ok(FeedPosition::behind(LogIndex(feed.index))),
+            false => Ok(FeedPosition::end_of_entry(LogIndex(feed.index))),
         };
         self.feeds.lock().unwrap().iter().zip(0..).map(ends).collect()
     }

@@ -3,16 +3,16 @@
 use crate::{fakes::Call, fakes::Fake};
 use async_trait::async_trait;
 use rollcall_contracts::{
-    ClientControl, ControlError, DataPlane, HeldSubscription, HttpPublisher, InterestPage, InterestQuestion, Interests,
-    KeepAliveError, PersistentSession, PublishError, PublishTaken, Refusal, Refusals, RefusalsFound, RetainError,
-    RetainedPage, RetainedPlace, RetainedReadError, RetainedStore, SessionPage,
+    ClientControl, ControlError, DataPlane, HttpPublisher, InterestPage, InterestQuery, Interests, KeepAliveError,
+    PersistentSession, PublishAccepted, PublishError, Refusal, RefusalSearchResult, Refusals, RetainError,
+    RetainedPage, RetainedPosition, RetainedReadError, RetainedStore, SessionPage, SessionSubscription,
 };
 use rollcall_types::{ClientId, Message, NodeId, PartitionId, QoS};
 use std::{num::NonZeroU32, sync::Arc};
 
 #[async_trait]
 impl DataPlane for Fake {
-    async fn publish(self: Arc<Self>, from: HttpPublisher, message: Message) -> Result<PublishTaken, PublishError> {
+    async fn publish(self: Arc<Self>, from: HttpPublisher, message: Message) -> Result<PublishAccepted, PublishError> {
         assert!(from.source.is_loopback());
         self.0.note(Call::Publish(from.account.username.clone(), from.client_id.as_str().to_owned(), message));
         self.let_go().await;
@@ -34,9 +34,9 @@ impl ClientControl for Fake {
         *self.0.controlled.lock().unwrap()
     }
 
-    async fn subscriptions_of(&self, _: &ClientId) -> Result<Vec<HeldSubscription>, ControlError> {
+    async fn subscriptions_of(&self, _: &ClientId) -> Result<Vec<SessionSubscription>, ControlError> {
         self.let_go().await;
-        let held = HeldSubscription {
+        let held = SessionSubscription {
             filter: "$share/g/a/#".into(),
             qos: QoS::ExactlyOnce,
             no_local: false,
@@ -49,7 +49,7 @@ impl ClientControl for Fake {
     async fn subscribe_client(
         self: Arc<Self>,
         client_id: &ClientId,
-        wanted: HeldSubscription,
+        wanted: SessionSubscription,
     ) -> Result<bool, ControlError> {
         let is_new = wanted.filter != "there/already";
         self.0.note(Call::Subscribe(client_id.as_str().to_owned(), wanted));
@@ -84,7 +84,7 @@ impl ClientControl for Fake {
 
 #[async_trait]
 impl Interests for Fake {
-    async fn interests(&self, question: InterestQuestion) -> Result<InterestPage, ControlError> {
+    async fn interests(&self, question: InterestQuery) -> Result<InterestPage, ControlError> {
         self.0.note(Call::Interests(question));
         self.let_go().await;
         self.0.controlled.lock().unwrap().map(|()| self.0.interests.lock().unwrap().clone())
@@ -94,7 +94,7 @@ impl Interests for Fake {
 /// One device, refused by another node, and a node that says nothing.
 #[async_trait]
 impl Refusals for Fake {
-    async fn refusals(&self, text: &str, most: usize) -> RefusalsFound {
+    async fn refusals(&self, text: &str, most: usize) -> RefusalSearchResult {
         self.let_go().await;
         let refusal = Refusal {
             at_ms: 1_700_000_000_000,
@@ -105,14 +105,14 @@ impl Refusals for Fake {
             cause: "refused".to_owned(),
             why: "user name or password wrong".to_owned(),
         };
-        RefusalsFound { refusals: vec![(Some(NodeId(2)), refusal)], silent: vec![NodeId(77)] }
+        RefusalSearchResult { refusals: vec![(Some(NodeId(2)), refusal)], unresponsive_nodes: vec![NodeId(77)] }
     }
 }
 
 /// Two messages a page, by filters that are a topic or `#`.
 #[async_trait]
 impl RetainedStore for Fake {
-    async fn keep(&self, message: Arc<Message>) -> Result<(), RetainError> {
+    async fn store_message(&self, message: Arc<Message>) -> Result<(), RetainError> {
         self.let_go().await;
         let mut retained = self.0.retained.lock().unwrap();
         retained.retain(|present| present.topic != message.topic);
@@ -122,21 +122,23 @@ impl RetainedStore for Fake {
         Ok(())
     }
 
-    fn keep_soon(&self, _: Arc<Message>) -> Result<(), RetainError> {
+    fn store_in_background(&self, _: Arc<Message>) -> Result<(), RetainError> {
         Err(RetainError::NotServing)
     }
 
-    async fn matching(&self, filter: &str, from: RetainedPlace) -> Result<RetainedPage, RetainedReadError> {
+    async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError> {
         self.let_go().await;
         let retained = self.0.retained.lock().unwrap();
         let is_behind = |message: &Message| {
-            let behind = RetainedPlace::behind(PartitionId(0), &message.topic);
-            let key = |place: &RetainedPlace| serde_json::to_string(&place.within).unwrap();
+            let behind = RetainedPosition::after_topic(PartitionId(0), &message.topic);
+            let key = |place: &RetainedPosition| serde_json::to_string(&place.within).unwrap();
             from.within.is_none() || key(&behind) > key(&from)
         };
         let mut wanted = retained.iter().filter(|m| (filter == "#" || filter == m.topic) && is_behind(m)).cloned();
         let messages: Vec<Message> = wanted.by_ref().take(2).collect();
-        let next = wanted.next().and_then(|_| messages.last().map(|m| RetainedPlace::behind(PartitionId(0), &m.topic)));
+        let next = wanted
+            .next()
+            .and_then(|_| messages.last().map(|m| RetainedPosition::after_topic(PartitionId(0), &m.topic)));
         Ok(RetainedPage { messages, next, ..RetainedPage::default() })
     }
 }

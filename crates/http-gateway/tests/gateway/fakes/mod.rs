@@ -19,12 +19,12 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rollcall_cluster::ClusterState;
 use rollcall_contracts::{
-    Account, AuthError, ClientsPage, ClientsQuestion, ConfiguredAuthenticator, ConnectPermission, ControlError,
-    HeldSubscription, InterestPage, InterestQuestion, KeepAliveError, KnownClient, PublishError, PublishTaken,
-    QueryRefusal, ReadinessReport, Role, StatusAnswer, StatusError,
+    Account, AuthError, ClientListQuery, ClientsPage, ConfiguredAuthenticator, ConnectPermission, ControlError,
+    InterestPage, InterestQuery, KeepAliveError, KnownClient, OnlineStatus, PublishAccepted, PublishError,
+    QuotaRefusal, ReadinessReport, Role, SessionSubscription, StatusError,
 };
 use rollcall_http_gateway::{Dependencies, Gateway, GatewayConfig, GatewayError, Listen, Probes};
-use rollcall_presence::OwedWill;
+use rollcall_presence::PendingWill;
 use rollcall_types::{Epoch, LogIndex, Message, NodeName, PartitionId};
 use std::{
     collections::HashMap,
@@ -47,8 +47,8 @@ pub(crate) fn basic(pair: &str) -> String {
 
 /// What the fakes answer, and what they were asked, in order.
 pub(crate) struct World {
-    pub(crate) answers: Mutex<HashMap<String, Result<StatusAnswer, StatusError>>>,
-    pub(crate) otherwise: Mutex<Result<StatusAnswer, StatusError>>,
+    pub(crate) answers: Mutex<HashMap<String, Result<OnlineStatus, StatusError>>>,
+    pub(crate) otherwise: Mutex<Result<OnlineStatus, StatusError>>,
     pub(crate) auth_error: Mutex<Option<AuthError>>,
     pub(crate) permission: Mutex<ConnectPermission>,
     /// The one client id that nobody may connect as, whatever else is permitted.
@@ -59,7 +59,7 @@ pub(crate) struct World {
     pub(crate) blocked: Mutex<bool>,
     /// Of users, policies and rules.
     pub(crate) access_version: AtomicU64,
-    pub(crate) refusal: Mutex<Option<QueryRefusal>>,
+    pub(crate) refusal: Mutex<Option<QuotaRefusal>>,
     pub(crate) readiness: Mutex<ReadinessReport>,
     pub(crate) role: Mutex<Role>,
     pub(crate) directives: Mutex<String>,
@@ -68,7 +68,7 @@ pub(crate) struct World {
     pub(crate) interests: Mutex<InterestPage>,
     /// In order of their topics.
     pub(crate) retained: Mutex<Vec<Message>>,
-    pub(crate) wills: Mutex<HashMap<String, OwedWill>>,
+    pub(crate) wills: Mutex<HashMap<String, PendingWill>>,
     pub(crate) page: Mutex<ClientsPage>,
     pub(crate) feeds: Arc<FakeFeeds>,
     pub(crate) backups: Arc<FakeBackups>,
@@ -79,7 +79,7 @@ pub(crate) struct World {
     pub(crate) cut_off: Mutex<bool>,
     /// The one token that counts, with its role.
     pub(crate) bearer: Mutex<Option<(String, Role)>>,
-    pub(crate) published: Mutex<Result<PublishTaken, PublishError>>,
+    pub(crate) published: Mutex<Result<PublishAccepted, PublishError>>,
     pub(crate) changed: Mutex<Result<(), KeepAliveError>>,
     /// What becomes of what operators do to clients.
     pub(crate) controlled: Mutex<Result<(), ControlError>>,
@@ -101,25 +101,25 @@ pub(crate) enum Call {
     Status(String),
     Statuses(Vec<String>),
     Presence(String),
-    Clients(ClientsQuestion),
+    Clients(ClientListQuery),
     Wait(String, bool, Duration),
     /// The account, the client id, the message.
     Publish(String, String, Message),
     KeepAlive(String, u16),
     /// With its session, or without.
     Kick(String, bool),
-    Subscribe(String, HeldSubscription),
+    Subscribe(String, SessionSubscription),
     Unsubscribe(String, String),
     Drain(String, bool),
-    Interests(InterestQuestion),
+    Interests(InterestQuery),
 }
 
-pub(crate) fn offline() -> StatusAnswer {
-    StatusAnswer { online: false, partition: PartitionId(3), index: LogIndex(41), epoch: None, node: None }
+pub(crate) fn offline() -> OnlineStatus {
+    OnlineStatus { online: false, partition: PartitionId(3), index: LogIndex(41), epoch: None, node: None }
 }
 
-pub(crate) fn online() -> StatusAnswer {
-    StatusAnswer {
+pub(crate) fn online() -> OnlineStatus {
+    OnlineStatus {
         online: true,
         partition: PartitionId(5),
         index: LogIndex(18_446_744_073_709_551_615),
@@ -154,7 +154,7 @@ impl World {
             cluster: Mutex::new(cluster()),
             cut_off: Mutex::new(false),
             bearer: Mutex::new(None),
-            published: Mutex::new(Ok(PublishTaken { matched: true })),
+            published: Mutex::new(Ok(PublishAccepted { matched: true })),
             changed: Mutex::new(Ok(())),
             controlled: Mutex::new(Ok(())),
             held: tokio::sync::RwLock::new(()),
@@ -193,10 +193,10 @@ pub(crate) struct Fake(pub(crate) Arc<World>);
 
 impl Fake {
     pub(crate) fn user0(&self) -> Arc<Account> {
-        Arc::new(Account::of_user("user0", *self.0.role.lock().unwrap()))
+        Arc::new(Account::stored_user("user0", *self.0.role.lock().unwrap()))
     }
 
-    pub(crate) fn answer(&self, client_id: &str) -> Result<StatusAnswer, StatusError> {
+    pub(crate) fn answer(&self, client_id: &str) -> Result<OnlineStatus, StatusError> {
         let special = self.0.answers.lock().unwrap().get(client_id).cloned();
         special.unwrap_or_else(|| self.0.otherwise.lock().unwrap().clone())
     }
@@ -232,9 +232,9 @@ pub(crate) fn parts(world: &Arc<World>, runtime: &Runtime) -> Dependencies {
     let fake = Arc::new(Fake(Arc::clone(world)));
     Dependencies {
         presence: fake.clone(),
-        questions: fake.clone(),
+        queries: fake.clone(),
         feeds: world.feeds.clone(),
-        leaving: world.leaving.subscribe(),
+        shutting_down: world.leaving.subscribe(),
         admission: fake.clone(),
         data_plane: fake.clone(),
         clients: fake.clone(),
@@ -247,8 +247,8 @@ pub(crate) fn parts(world: &Arc<World>, runtime: &Runtime) -> Dependencies {
         quota: fake.clone(),
         log_level: fake.clone(),
         authenticators: [
-            ConfiguredAuthenticator { name: "jwks", kind: "token", asked: Some(Arc::new(Unreached)) },
-            ConfiguredAuthenticator { name: "users", kind: "password", asked: None },
+            ConfiguredAuthenticator { name: "jwks", kind: "token", authenticator: Some(Arc::new(Unreached)) },
+            ConfiguredAuthenticator { name: "users", kind: "password", authenticator: None },
         ]
         .into(),
         runtime: runtime.handle().clone(),

@@ -3,7 +3,7 @@
 use crate::{fakes::Call, fakes::Fake};
 use async_trait::async_trait;
 use rollcall_contracts::{
-    LeaveError, LimitView, LogLevel, MemberView, Membership, PartitionView, QuotaBoard, QuotaPart, QuotaView,
+    LeaveError, LimitView, LogLevel, MemberView, Membership, NodeQuotaShare, PartitionView, QuotaInspector, QuotaView,
     Readiness, ReadinessReport,
 };
 use rollcall_types::{Incarnation, NodeId, NodeName, PartitionId};
@@ -28,13 +28,13 @@ impl LogLevel for Fake {
     }
 }
 
-impl QuotaBoard for Fake {
+impl QuotaInspector for Fake {
     fn view(&self) -> QuotaView {
-        let part = |node, granted, demand| QuotaPart { node: NodeId(node), granted, demand };
+        let part = |node, granted, demand| NodeQuotaShare { node: NodeId(node), granted, demand };
         let messages = vec![part(4, 980, 2_000), part(5, 10, 0)];
         let limits = vec![
-            LimitView { name: "messages_per_second", limit: 1_000, parts: messages },
-            LimitView { name: "connections", limit: 0, parts: vec![part(4, 0, 7)] },
+            LimitView { name: "messages_per_second", limit: 1_000, shares: messages },
+            LimitView { name: "connections", limit: 0, shares: vec![part(4, 0, 7)] },
         ];
         QuotaView { burst_percent: 10, limits }
     }
@@ -42,7 +42,7 @@ impl QuotaBoard for Fake {
 
 #[async_trait]
 impl Membership for Fake {
-    fn me(&self) -> NodeName {
+    fn local_node_name(&self) -> NodeName {
         NodeName("n4".into())
     }
 
@@ -60,7 +60,7 @@ impl Membership for Fake {
             leaving: false,
             draining: false,
             partitions: 3,
-            votes: true,
+            is_voter: true,
         }]
     }
 

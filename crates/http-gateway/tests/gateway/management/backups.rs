@@ -3,10 +3,10 @@
 use crate::fakes::{GOOD, Running, start};
 use async_trait::async_trait;
 use bytes::Bytes;
-use rollcall_contracts::{BackupError, Backups, FilePieces, PiecesCut, RestoreError, Restored, Role};
+use rollcall_contracts::{BackupError, Backups, ChunkStream, RestoreError, RestoreSummary, Role, StreamTruncated};
 use std::{collections::VecDeque, sync::Mutex};
 
-type Piece = Result<Bytes, PiecesCut>;
+type Piece = Result<Bytes, StreamTruncated>;
 
 /// Gives the pieces it was told, and takes everything.
 #[derive(Default)]
@@ -21,7 +21,7 @@ pub(crate) struct FakeBackups {
 struct Pieces(VecDeque<Piece>);
 
 #[async_trait]
-impl FilePieces for Pieces {
+impl ChunkStream for Pieces {
     async fn next(&mut self) -> Option<Piece> {
         self.0.pop_front()
     }
@@ -29,14 +29,14 @@ impl FilePieces for Pieces {
 
 #[async_trait]
 impl Backups for FakeBackups {
-    async fn take(&self) -> Result<Box<dyn FilePieces>, BackupError> {
+    async fn create_backup(&self) -> Result<Box<dyn ChunkStream>, BackupError> {
         match *self.refusal.lock().unwrap() {
             Some(refusal) => Err(refusal),
             None => Ok(Box::new(Pieces(self.pieces.lock().unwrap().clone()))),
         }
     }
 
-    async fn restore(&self, mut file: Box<dyn FilePieces>, by: &str, _: &str) -> Result<Restored, RestoreError> {
+    async fn restore(&self, mut file: Box<dyn ChunkStream>, by: &str, _: &str) -> Result<RestoreSummary, RestoreError> {
         let refusal = *self.restore_refusal.lock().unwrap();
         if let Some(refusal) = refusal {
             return Err(refusal);
@@ -50,9 +50,9 @@ impl Backups for FakeBackups {
         }
         self.taken.lock().unwrap().push((bytes, cut, by.to_owned()));
         if cut {
-            return Err(RestoreError::Cut);
+            return Err(RestoreError::Truncated);
         }
-        Ok(Restored {
+        Ok(RestoreSummary {
             backup: "07".into(),
             cluster: "lab".into(),
             accounts: 3,
@@ -98,7 +98,8 @@ fn an_admin_gets_the_file_and_nobody_else_does() {
 #[test]
 fn a_file_that_breaks_off_ends_the_connection_without_an_end() {
     let running = admin();
-    *running.world.backups.pieces.lock().unwrap() = VecDeque::from([Ok(Bytes::from_static(b"one")), Err(PiecesCut)]);
+    *running.world.backups.pieces.lock().unwrap() =
+        VecDeque::from([Ok(Bytes::from_static(b"one")), Err(StreamTruncated)]);
     let mut connection = running.connect_admin();
     connection.send(format!("GET {PATH} HTTP/1.1\r\nHost: x\r\n{GOOD}\r\n"));
     // Where it breaks off at once, not even the head may be on its way yet.
@@ -151,11 +152,11 @@ fn a_file_that_is_not_taken_over_is_read_to_its_end_and_its_sender_hears_why() {
     let running = admin();
     for (refusal, status, code) in [
         (RestoreError::Busy, 409, "busy"),
-        (RestoreError::NoBackup, 400, "bad_backup"),
-        (RestoreError::Newer, 400, "bad_backup"),
-        (RestoreError::Cut, 400, "bad_backup"),
+        (RestoreError::NotABackup, 400, "bad_backup"),
+        (RestoreError::NewerRelease, 400, "bad_backup"),
+        (RestoreError::Truncated, 400, "bad_backup"),
         (RestoreError::Damaged, 400, "bad_backup"),
-        (RestoreError::OtherPartitions, 409, "other_partitions"),
+        (RestoreError::PartitionCountMismatch, 409, "other_partitions"),
         (RestoreError::NotEmpty, 409, "not_empty"),
         (RestoreError::OtherBackup, 409, "other_backup"),
         (RestoreError::AlreadyRestored, 409, "restored"),

@@ -6,8 +6,8 @@ use crate::{
     presence::{known, listed},
     raw_http::parsed,
 };
-use rollcall_contracts::{ClientsPage, ClientsQuestion, ControlError, HeldSubscription, Role, StatusError};
-use rollcall_presence::OwedWill;
+use rollcall_contracts::{ClientListQuery, ClientsPage, ControlError, Role, SessionSubscription, StatusError};
+use rollcall_presence::PendingWill;
 use rollcall_types::{ClientId, ClusterTime, Message, MessageProperties, NodeName, QoS, Will};
 use serde_json::{Value, json};
 use std::num::NonZeroU32;
@@ -41,13 +41,13 @@ fn a_viewer_lists_clients_as_the_data_plane_does_without_a_charge() {
     let target = "/api/v1/clients?prefix=a&node=n4&username=ann&online=true&limit=1";
     let page = parsed(&connection.ask("GET", target, GOOD).body);
     assert_eq!((&page["clients"][0]["client_id"], &page["clients"][0]["online"]), (&json!("a"), &json!(true)));
-    let question = ClientsQuestion {
+    let question = ClientListQuery {
         prefix: "a".into(),
         node: Some(NodeName("n4".into())),
         username: Some("ann".into()),
         online: Some(true),
         limit: 1,
-        ..ClientsQuestion::default()
+        ..ClientListQuery::default()
     };
     let calls = running.world.calls();
     assert!(calls.contains(&Call::Clients(question)), "{calls:?}");
@@ -117,7 +117,7 @@ fn subscriptions_are_listed_made_and_taken_with_their_options() {
     let again = connection.put("PUT", "/api/v1/clients/c/subscriptions/there%2Falready", GOOD, "{}");
     assert_eq!((again.status(), parsed(&again.body)["filter"].as_str()), (200, Some("there/already")));
     assert_eq!(connection.ask("DELETE", "/api/v1/clients/c/subscriptions/%24share%2Fg%2Fa", GOOD).status(), 204);
-    let wanted = |filter: &str, qos, no_local, id| HeldSubscription {
+    let wanted = |filter: &str, qos, no_local, id| SessionSubscription {
         filter: filter.to_owned(),
         qos,
         no_local,
@@ -151,7 +151,7 @@ fn subscriptions_are_listed_made_and_taken_with_their_options() {
         (ControlError::NotSubscribed, 404, "not_subscribed"),
         (ControlError::NotAuthorized, 409, "client_not_authorized"),
         (ControlError::LimitReached, 409, "limit_reached"),
-        (ControlError::NoAnswer(StatusError::NoQuorum), 503, "no_quorum"),
+        (ControlError::LookupFailed(StatusError::NoQuorum), 503, "no_quorum"),
     ] {
         *running.world.controlled.lock().unwrap() = Err(error);
         let answer = connection.ask("DELETE", "/api/v1/clients/c/subscriptions/a", GOOD);
@@ -171,7 +171,7 @@ fn a_will_is_told_with_its_message_and_when_it_is_due() {
         retain: true,
         properties: MessageProperties { user: vec![("k".into(), "v".into())], ..MessageProperties::default() },
     };
-    let owed = OwedWill { will: Will { message: message.clone(), delay_s: 5 }, due: Some(ClusterTime(70)) };
+    let owed = PendingWill { will: Will { message: message.clone(), delay_s: 5 }, due: Some(ClusterTime(70)) };
     running.world.wills.lock().unwrap().insert("c".into(), owed);
     let will = parsed(&connection.ask("GET", "/api/v1/clients/c/will", GOOD).body);
     let expected = json!({
@@ -180,7 +180,7 @@ fn a_will_is_told_with_its_message_and_when_it_is_due() {
     });
     assert_eq!(will, expected);
     let text = Message { payload: b"gone".to_vec(), properties: MessageProperties::default(), ..message };
-    let owed = OwedWill { will: Will { message: text, delay_s: 0 }, due: None };
+    let owed = PendingWill { will: Will { message: text, delay_s: 0 }, due: None };
     running.world.wills.lock().unwrap().insert("d".into(), owed);
     let will = parsed(&connection.ask("GET", "/api/v1/clients/d/will", GOOD).body);
     assert_eq!((&will["payload"], &will["due_at"], &will["properties"]), (&json!("gone"), &Value::Null, &json!({})));

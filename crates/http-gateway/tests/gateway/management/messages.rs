@@ -6,7 +6,7 @@ use crate::{
     raw_http::parsed,
 };
 use rollcall_contracts::{
-    ControlError, Interest, InterestAt, InterestPage, InterestQuestion, InterestedMember, PublishError, Role,
+    ControlError, Interest, InterestPage, InterestQuery, InterestedMember, NodeInterest, PublishError, Role,
 };
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
 use rollcall_types::{ClientId, Message, MessageProperties, NodeId, QoS};
@@ -26,16 +26,16 @@ fn message(topic: &str, payload: &[u8]) -> Message {
 fn topics_are_told_with_their_nodes_page_by_page() {
     let (running, mut connection) = running_as(Role::Viewer);
     let at =
-        |node: Option<u64>, subscriptions| InterestAt { node: node.map(NodeId), subscriptions, members: Vec::new() };
+        |node: Option<u64>, subscriptions| NodeInterest { node: node.map(NodeId), subscriptions, members: Vec::new() };
     *running.world.interests.lock().unwrap() = InterestPage {
         interests: vec![Interest {
             filter: "a/+".into(),
-            at: vec![at(None, 2), at(Some(9), 1), at(Some(9), 2)],
+            nodes: vec![at(None, 2), at(Some(9), 1), at(Some(9), 2)],
             more_members: false,
         }],
-        silent_groups: Vec::new(),
+        unresponsive_groups: Vec::new(),
         next: Some("a/+".into()),
-        silent: vec![NodeId(4)],
+        unresponsive_nodes: vec![NodeId(4)],
     };
     let page = parsed(&connection.ask("GET", "/api/v1/topics?prefix=a&after=a%2F%23&limit=1", GOOD).body);
     let nine = NodeId(9).to_string();
@@ -43,7 +43,7 @@ fn topics_are_told_with_their_nodes_page_by_page() {
         "topics": [{"filter": "a/+", "nodes": ["n4", nine], "subscriptions": 5}], "next": "a/+", "unanswered": ["n4"],
     });
     assert_eq!(page, expected);
-    let asked = InterestQuestion { prefix: "a".into(), after: "a/#".into(), limit: 1, with_members: false };
+    let asked = InterestQuery { prefix: "a".into(), after: "a/#".into(), limit: 1, with_members: false };
     assert!(running.world.calls().contains(&Call::Interests(asked)));
     for bad in ["limit=0", "limit=1001", "filter=a"] {
         assert_eq!(connection.ask("GET", &format!("/api/v1/topics?{bad}"), GOOD).status(), 400, "{bad}");
@@ -56,8 +56,8 @@ fn topics_are_told_with_their_nodes_page_by_page() {
 fn shared_groups_are_told_with_their_members_and_lag() {
     let (running, mut connection) = running_as(Role::Viewer);
     let member = |id: &str, connected, lag| InterestedMember { client_id: ClientId::new(id).unwrap(), connected, lag };
-    let at = InterestAt { node: None, subscriptions: 1, members: vec![member("c", true, 3), member("d", false, 4)] };
-    let interests = vec![Interest { filter: "$share/g/a/#".into(), at: vec![at], more_members: false }];
+    let at = NodeInterest { node: None, subscriptions: 1, members: vec![member("c", true, 3), member("d", false, 4)] };
+    let interests = vec![Interest { filter: "$share/g/a/#".into(), nodes: vec![at], more_members: false }];
     *running.world.interests.lock().unwrap() = InterestPage { interests, ..InterestPage::default() };
     let page = parsed(&connection.ask("GET", "/api/v1/shared-groups?prefix=g", GOOD).body);
     let members = json!([
@@ -66,7 +66,7 @@ fn shared_groups_are_told_with_their_members_and_lag() {
     ]);
     let group = json!({"group": "g", "filter": "a/#", "members": members, "more_members": false, "lag": 7});
     assert_eq!(page, json!({"shared_groups": [group], "next": null, "unanswered": []}));
-    let asked = InterestQuestion { prefix: "$share/g".into(), limit: 100, with_members: true, ..Default::default() };
+    let asked = InterestQuery { prefix: "$share/g".into(), limit: 100, with_members: true, ..Default::default() };
     assert!(running.world.calls().contains(&Call::Interests(asked)));
 }
 

@@ -1,17 +1,17 @@
 //! Any bytes in place of a header: an address that stands in them, or a fault.
 
-use super::{Fault, V1_SIGNATURE, V2_FIXED, V2_SIGNATURE, v1, v2};
+use super::{HeaderError, V1_SIGNATURE, V2_FIXED_BYTES, V2_SIGNATURE, v1, v2};
 use rollcall_test_fuzzing::{Effort, Plan, Target, run, search, shape};
 use std::net::SocketAddr;
 
-type Read = fn(&[u8]) -> Result<Option<SocketAddr>, Fault>;
+type Read = fn(&[u8]) -> Result<Option<SocketAddr>, HeaderError>;
 
 /// As `read` divides them, without the socket.
-fn header(bytes: &[u8]) -> Result<Option<SocketAddr>, Fault> {
-    match bytes.split_at_checked(V2_FIXED) {
+fn header(bytes: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
+    match bytes.split_at_checked(V2_FIXED_BYTES) {
         Some((fixed, rest)) if fixed.starts_with(V2_SIGNATURE) => v2(fixed[12], fixed[13], rest),
         _ if bytes.starts_with(V1_SIGNATURE) => v1(bytes),
-        _ => Err(Fault::Malformed),
+        _ => Err(HeaderError::Malformed),
     }
 }
 
@@ -44,8 +44,8 @@ fn check(input: &[u8], read: Read) -> Result<u64, String> {
                     SocketAddr::V4(four) => four.ip().octets().to_vec(),
                     SocketAddr::V6(six) => six.ip().octets().to_vec(),
                 };
-                let ports = V2_FIXED + 2 * ip.len();
-                input.get(V2_FIXED..V2_FIXED + ip.len()) == Some(&ip)
+                let ports = V2_FIXED_BYTES + 2 * ip.len();
+                input.get(V2_FIXED_BYTES..V2_FIXED_BYTES + ip.len()) == Some(&ip)
                     && input.get(ports..ports + 2) == Some(&address.port().to_be_bytes())
             }
         };

@@ -12,62 +12,62 @@ use std::{
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
 /// The length of the shortest header, `PROXY UNKNOWN` with CRLF. It does not exceed the fixed part of version 2.
-const SHORTEST: usize = 15;
+const HEADER_BYTES_MIN: usize = 15;
 /// The maximum length of a version 1 header, including CRLF.
 const V1_BYTES_MAX: usize = 107;
 /// The length of the fixed part of a version 2 header.
-const V2_FIXED: usize = 16;
+const V2_FIXED_BYTES: usize = 16;
 /// The maximum accepted length of the variable part of a version 2 header (addresses and TLVs).
-const V2_REST_MAX: usize = 2048;
+const V2_VARIABLE_BYTES_MAX: usize = 2048;
 const V2_SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 const V1_SIGNATURE: &[u8] = b"PROXY ";
 
 /// Why the header could not be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fault {
-    Gone,
+pub(crate) enum HeaderError {
+    ConnectionClosed,
     Malformed,
 }
 
-impl From<io::Error> for Fault {
+impl From<io::Error> for HeaderError {
     fn from(_: io::Error) -> Self {
-        Fault::Gone
+        HeaderError::ConnectionClosed
     }
 }
 
 /// Reads exactly the header from the socket. Returns the client's address, or `None` if the load balancer opened the
 /// connection itself (a health check) or does not know the address.
-pub(crate) async fn read(tcp: &mut TcpStream) -> Result<Option<SocketAddr>, Fault> {
-    let mut head = [0; SHORTEST];
+pub(crate) async fn read(tcp: &mut TcpStream) -> Result<Option<SocketAddr>, HeaderError> {
+    let mut head = [0; HEADER_BYTES_MIN];
     tcp.read_exact(&mut head).await?;
     if head.starts_with(V2_SIGNATURE) {
         let last = tcp.read_u8().await?;
-        let mut fixed = [0; V2_FIXED];
-        fixed[..SHORTEST].copy_from_slice(&head);
-        fixed[SHORTEST] = last;
+        let mut fixed = [0; V2_FIXED_BYTES];
+        fixed[..HEADER_BYTES_MIN].copy_from_slice(&head);
+        fixed[HEADER_BYTES_MIN] = last;
         let len = usize::from(u16::from_be_bytes([fixed[14], fixed[15]]));
-        if len > V2_REST_MAX {
-            return Err(Fault::Malformed);
+        if len > V2_VARIABLE_BYTES_MAX {
+            return Err(HeaderError::Malformed);
         }
         let mut rest = vec![0; len];
         tcp.read_exact(&mut rest).await?;
         return v2(fixed[12], fixed[13], &rest);
     }
     if !head.starts_with(V1_SIGNATURE) {
-        return Err(Fault::Malformed);
+        return Err(HeaderError::Malformed);
     }
     let mut line = head.to_vec();
     while !line.ends_with(b"\n") {
         let room = V1_BYTES_MAX.saturating_sub(line.len());
         if room == 0 {
-            return Err(Fault::Malformed);
+            return Err(HeaderError::Malformed);
         }
         // Peek before reading, because the bytes after the line belong to the client's stream.
         let mut window = [0; V1_BYTES_MAX];
         let seen = tcp.peek(&mut window[..room]).await?;
         let taken = window[..seen].iter().position(|byte| *byte == b'\n').map_or(seen, |end| end + 1);
         if taken == 0 {
-            return Err(Fault::Gone);
+            return Err(HeaderError::ConnectionClosed);
         }
         tcp.read_exact(&mut window[..taken]).await?;
         line.extend_from_slice(&window[..taken]);
@@ -75,15 +75,16 @@ pub(crate) async fn read(tcp: &mut TcpStream) -> Result<Option<SocketAddr>, Faul
     v1(&line)
 }
 
-fn v1(line: &[u8]) -> Result<Option<SocketAddr>, Fault> {
-    let text = line.strip_suffix(b"\r\n").and_then(|line| std::str::from_utf8(line).ok()).ok_or(Fault::Malformed)?;
+fn v1(line: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
+    let text =
+        line.strip_suffix(b"\r\n").and_then(|line| std::str::from_utf8(line).ok()).ok_or(HeaderError::Malformed)?;
     let mut words = text.split(' ');
     let (_, family) = (words.next(), words.next());
     if family == Some("UNKNOWN") {
         return Ok(None); // the rest of the line must be ignored
     }
     let rest: Vec<&str> = words.collect();
-    let [source, destination, source_port, destination_port] = rest[..] else { return Err(Fault::Malformed) };
+    let [source, destination, source_port, destination_port] = rest[..] else { return Err(HeaderError::Malformed) };
     let address = |text: &str| -> Option<IpAddr> {
         match family {
             Some("TCP4") => text.parse::<Ipv4Addr>().ok().map(IpAddr::V4),
@@ -98,11 +99,11 @@ fn v1(line: &[u8]) -> Result<Option<SocketAddr>, Fault> {
     let whole = (address(source), address(destination), port(source_port), port(destination_port));
     match whole {
         (Some(ip), Some(_), Some(port), Some(_)) => Ok(Some(SocketAddr::new(ip, port))),
-        _ => Err(Fault::Malformed),
+        _ => Err(HeaderError::Malformed),
     }
 }
 
-fn v2(version_and_command: u8, family: u8, rest: &[u8]) -> Result<Option<SocketAddr>, Fault> {
+fn v2(version_and_command: u8, family: u8, rest: &[u8]) -> Result<Option<SocketAddr>, HeaderError> {
     const LOCAL: u8 = 0x20;
     const PROXY: u8 = 0x21;
     const UNSPECIFIED: u8 = 0x00;
@@ -111,28 +112,28 @@ fn v2(version_and_command: u8, family: u8, rest: &[u8]) -> Result<Option<SocketA
     match version_and_command {
         LOCAL => return Ok(None), // the variable part must be ignored
         PROXY => {}
-        _ => return Err(Fault::Malformed),
+        _ => return Err(HeaderError::Malformed),
     }
     let (source, additions) = match family {
         UNSPECIFIED => return Ok(None),
         TCP4 => {
-            let (addresses, additions) = rest.split_first_chunk::<12>().ok_or(Fault::Malformed)?;
+            let (addresses, additions) = rest.split_first_chunk::<12>().ok_or(HeaderError::Malformed)?;
             let [a, b, c, d, _, _, _, _, high, low, _, _] = *addresses;
             (SocketAddr::from(([a, b, c, d], u16::from_be_bytes([high, low]))), additions)
         }
         TCP6 => {
-            let (ip, after) = rest.split_first_chunk::<16>().ok_or(Fault::Malformed)?;
-            let (_, after) = after.split_first_chunk::<16>().ok_or(Fault::Malformed)?;
-            let ([high, low, _, _], additions) = after.split_first_chunk::<4>().ok_or(Fault::Malformed)?;
+            let (ip, after) = rest.split_first_chunk::<16>().ok_or(HeaderError::Malformed)?;
+            let (_, after) = after.split_first_chunk::<16>().ok_or(HeaderError::Malformed)?;
+            let ([high, low, _, _], additions) = after.split_first_chunk::<4>().ok_or(HeaderError::Malformed)?;
             (SocketAddr::from((*ip, u16::from_be_bytes([*high, *low]))), additions)
         }
-        _ => return Err(Fault::Malformed), // UDP and Unix sockets are not supported
+        _ => return Err(HeaderError::Malformed), // UDP and Unix sockets are not supported
     };
-    additions_fit(additions).then_some(Some(source)).ok_or(Fault::Malformed)
+    are_tlvs_well_formed(additions).then_some(Some(source)).ok_or(HeaderError::Malformed)
 }
 
 /// Returns true if the bytes are a sequence of complete type-length-value entries (section 2.2.7).
-fn additions_fit(mut additions: &[u8]) -> bool {
+fn are_tlvs_well_formed(mut additions: &[u8]) -> bool {
     while let Some(([_, high, low], after)) = additions.split_first_chunk::<3>() {
         match after.get(usize::from(u16::from_be_bytes([*high, *low]))..) {
             Some(rest) => additions = rest,
@@ -151,7 +152,7 @@ mod tests {
     use tokio::{io::AsyncWriteExt, net::TcpListener};
 
     /// What a socket that gets these bytes reads as its header, and what is left for the client.
-    async fn header(bytes: &[u8]) -> (Result<Option<SocketAddr>, Fault>, Vec<u8>) {
+    async fn header(bytes: &[u8]) -> (Result<Option<SocketAddr>, HeaderError>, Vec<u8>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut server, _) = listener.accept().await.unwrap();
@@ -219,9 +220,9 @@ mod tests {
             &second(0x21, 0x21, FOUR),
             &second(0x21, 0x11, &[FOUR, &[0x04, 0, 2, 1]].concat()),
             &second(0x21, 0x11, &[FOUR, &[0x04, 0]].concat()),
-            &second(0x20, 0x00, &vec![0; V2_REST_MAX + 1]),
+            &second(0x20, 0x00, &vec![0; V2_VARIABLE_BYTES_MAX + 1]),
         ] {
-            assert_eq!(header(bytes).await.0, Err(Fault::Malformed), "{bytes:02x?}");
+            assert_eq!(header(bytes).await.0, Err(HeaderError::Malformed), "{bytes:02x?}");
         }
     }
 
@@ -229,7 +230,7 @@ mod tests {
     async fn a_header_cut_off_is_no_header() {
         for whole in [b"PROXY TCP4 192.0.2.7 10.0.0.1 8080 1883\r\n".to_vec(), second(0x21, 0x11, FOUR)] {
             for len in 0..whole.len() {
-                assert_eq!(header(&whole[..len]).await.0, Err(Fault::Gone), "{len} of {whole:02x?}");
+                assert_eq!(header(&whole[..len]).await.0, Err(HeaderError::ConnectionClosed), "{len} of {whole:02x?}");
             }
         }
     }

@@ -74,7 +74,7 @@ impl Default for ListenersConfig {
 impl ListenersConfig {
     /// Returns the key and address of each enabled listener except the mesh listener.
     #[must_use]
-    pub fn open_to_clients(&self) -> Vec<(&'static str, SocketAddr)> {
+    pub fn client_facing(&self) -> Vec<(&'static str, SocketAddr)> {
         [
             ("mqtt", self.mqtt),
             ("mqtts", self.mqtts),

@@ -6,7 +6,7 @@ mod loading;
 mod reference;
 mod refusals;
 
-use super::{Config, ConfigError, Loaded};
+use super::{Config, ConfigError, LoadedConfig};
 use std::{
     fs,
     path::PathBuf,
@@ -38,7 +38,7 @@ impl Drop for Scratch {
     }
 }
 
-fn load(text: &str, variables: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
+fn load(text: &str, variables: &[(&str, &str)]) -> Result<LoadedConfig, ConfigError> {
     let scratch = Scratch::new();
     let path = scratch.file("rollcall.toml", text);
     Config::load(Some(&path), variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())))
@@ -46,5 +46,5 @@ fn load(text: &str, variables: &[(&str, &str)]) -> Result<Loaded, ConfigError> {
 
 /// The sentences of a refusal.
 fn refused(text: &str, variables: &[(&str, &str)]) -> Vec<String> {
-    load(text, variables).expect_err("must be refused").sentences()
+    load(text, variables).expect_err("must be refused").messages()
 }

@@ -4,8 +4,8 @@
 
 use super::{Scratch, load};
 use crate::config::{
-    BootstrapPolicy, BootstrapUser, ClusterConfig, Config, JwtConfig, KEYS, Key, Kind, ListenerTls, MeshTls, Secret,
-    show::value_at,
+    BootstrapPolicy, BootstrapUser, ClusterConfig, Config, JwtConfig, KEYS, Key, ListenerTls, MeshTls, Secret,
+    ValueKind, show::value_at,
 };
 use rollcall_contracts::Role;
 use std::{collections::BTreeSet, fmt::Write, fs, path::Path};
@@ -124,7 +124,7 @@ fn render_example() -> String {
         let (parent, name) = key.path.rsplit_once('.').unwrap();
         let optional = parent.contains("[]") || parent.matches('.').count() > 0;
         let mark = if optional { "#" } else { "" };
-        if key.kind == Kind::Tables {
+        if key.kind == ValueKind::Tables {
             continue;
         }
         if parent != section {
@@ -132,7 +132,7 @@ fn render_example() -> String {
             let header = match parent.strip_suffix("[]") {
                 Some(list) => {
                     let list_key = KEYS.iter().find(|key| key.path == list).unwrap();
-                    writeln!(text, "\n# {}", list_key.meaning).unwrap();
+                    writeln!(text, "\n# {}", list_key.description).unwrap();
                     format!("[[{list}]]")
                 }
                 None => {
@@ -142,10 +142,10 @@ fn render_example() -> String {
             };
             writeln!(text, "{mark}{header}").unwrap();
         }
-        writeln!(text, "# {}", key.meaning).unwrap();
+        writeln!(text, "# {}", key.description).unwrap();
         match default_of(key) {
             Some(default) => writeln!(text, "{mark}{name} = {default}").unwrap(),
-            None if key.kind == Kind::ChoiceList(&[]) => writeln!(text, "#{name} = []").unwrap(),
+            None if key.kind == ValueKind::ChoiceList(&[]) => writeln!(text, "#{name} = []").unwrap(),
             None => writeln!(text, "#{name} = \"\"").unwrap(),
         }
     }
@@ -166,11 +166,11 @@ fn render_page() -> String {
             None => "–".to_owned(),
         };
         let values = match key.kind {
-            Kind::Choice(words) => format!(" One of {}.", list(words)),
-            Kind::ChoiceList(words) => format!(" Any of {}.", list(words)),
+            ValueKind::Choice(words) => format!(" One of {}.", list(words)),
+            ValueKind::ChoiceList(words) => format!(" Any of {}.", list(words)),
             _ => String::new(),
         };
-        writeln!(text, "| `{}` | {default} | {}{values} |", key.path, key.meaning.replace('|', "\\|")).unwrap();
+        writeln!(text, "| `{}` | {default} | {}{values} |", key.path, key.description.replace('|', "\\|")).unwrap();
     }
     text.push_str("\n### When a limit is reached\n\n| limit | metric that grows |\n|---|---|\n");
     for limit in rollcall_quota::LIMIT_KEYS.iter().filter(|limit| !limit.metric.is_empty()) {
@@ -203,19 +203,19 @@ fn every_field_is_a_key_and_every_key_is_a_field() {
 
 #[test]
 fn every_key_can_be_set_by_its_variable_and_is_then_shown_with_it() {
-    for key in KEYS.iter().filter(|key| key.kind != Kind::Tables) {
+    for key in KEYS.iter().filter(|key| key.kind != ValueKind::Tables) {
         let variable = key.variable().replace("__N__", "__0__");
         // Values that differ from every default; some contradict other keys, which is another test's business.
         let value = match key.kind {
-            Kind::Text | Kind::Secret => "abc".to_owned(),
-            Kind::Path => "/nowhere".to_owned(),
-            Kind::Choice(words) => words.last().unwrap().to_string(),
-            Kind::ChoiceList(words) => words.first().unwrap().to_string(),
-            Kind::Integer(_) | Kind::IntegerList(_) => "2".to_owned(),
-            Kind::Boolean => "true".to_owned(),
-            Kind::Address | Kind::Listener => "127.0.0.1:9".to_owned(),
-            Kind::TextList => "a:1,b:2".to_owned(),
-            Kind::Tables => unreachable!(),
+            ValueKind::Text | ValueKind::Secret => "abc".to_owned(),
+            ValueKind::Path => "/nowhere".to_owned(),
+            ValueKind::Choice(words) => words.last().unwrap().to_string(),
+            ValueKind::ChoiceList(words) => words.first().unwrap().to_string(),
+            ValueKind::Integer(_) | ValueKind::IntegerList(_) => "2".to_owned(),
+            ValueKind::Boolean => "true".to_owned(),
+            ValueKind::Address | ValueKind::Listener => "127.0.0.1:9".to_owned(),
+            ValueKind::TextList => "a:1,b:2".to_owned(),
+            ValueKind::Tables => unreachable!(),
         };
         match load("", &[(&variable, &value)]) {
             Ok(loaded) => {

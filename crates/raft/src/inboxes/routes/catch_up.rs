@@ -13,41 +13,41 @@ use tokio::sync::watch;
 
 #[derive(Default)]
 pub(super) struct CatchUp {
-    term: watch::Sender<Term>,
+    term: watch::Sender<ServingTerm>,
     /// True while the stage is [`Stage::Done`]. It is an atomic because every QoS 1 or 2 message checks it.
     is_done: AtomicBool,
 }
 
 /// The latest serving term of this process.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Term {
+struct ServingTerm {
     incarnation: Incarnation,
     stage: Stage,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Stage {
-    Behind,
+    CatchingUp,
     Done,
     #[default]
-    Over,
+    NotServing,
 }
 
 impl CatchUp {
     pub(super) fn begin(&self, incarnation: Incarnation) {
-        self.change(|_| Term { incarnation, stage: Stage::Behind });
+        self.update_term(|_| ServingTerm { incarnation, stage: Stage::CatchingUp });
     }
 
     pub(super) fn end(&self) {
-        self.change(|term| Term { stage: Stage::Over, ..term });
+        self.update_term(|term| ServingTerm { stage: Stage::NotServing, ..term });
     }
 
     pub(super) fn incarnation(&self) -> Incarnation {
         self.term.borrow().incarnation
     }
 
-    pub(super) fn serves(&self) -> bool {
-        self.term.borrow().stage != Stage::Over
+    pub(super) fn is_serving(&self) -> bool {
+        self.term.borrow().stage != Stage::NotServing
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -55,7 +55,7 @@ impl CatchUp {
     }
 
     /// Waits until this node has caught up. Returns false if the node has stopped.
-    pub(super) fn done(&self) -> impl Future<Output = bool> + Send + use<> {
+    pub(super) fn wait_until_done(&self) -> impl Future<Output = bool> + Send + use<> {
         let mut term = self.term.subscribe();
         async move { term.wait_for(|term| term.stage == Stage::Done).await.is_ok() }
     }
@@ -68,14 +68,14 @@ impl CatchUp {
             tokio::select! {
                 biased;
                 _ = terms.changed() => {}
-                () = catch_up(groups, points, followed, begun.incarnation), if begun.stage == Stage::Behind => {
-                    self.change(|term| if term == begun { Term { stage: Stage::Done, ..term } } else { term });
+                () = catch_up(groups, points, followed, begun.incarnation), if begun.stage == Stage::CatchingUp => {
+                    self.update_term(|term| if term == begun { ServingTerm { stage: Stage::Done, ..term } } else { term });
                 }
             }
         }
     }
 
-    fn change(&self, next: impl FnOnce(Term) -> Term) {
+    fn update_term(&self, next: impl FnOnce(ServingTerm) -> ServingTerm) {
         self.term.send_modify(|term| {
             *term = next(*term);
             self.is_done.store(term.stage == Stage::Done, Ordering::Release);
@@ -99,7 +99,7 @@ pub(super) async fn catch_up(
     // Groups bootstrapped after the registration need no catch-up: all their SUBACKs have waited for this node.
     if cluster.read().state.inbox_groups().is_some() {
         let each = followed.iter().map(|(group, followed)| async move {
-            followed.reach(read_point(groups, points, GroupId::inboxes(*group)).await).await
+            followed.wait_for_index(read_point(groups, points, GroupId::inbox_group(*group)).await).await
         });
         join_all(each).await;
     }

@@ -2,8 +2,8 @@
 
 use super::{
     progress::Progress,
-    source::{self, Request},
-    update::{Cursor, Followed, Update},
+    source::{self, RouteRequest},
+    update::{FollowedRoutes, RouteCursor, RouteUpdate},
 };
 use crate::groups::Groups;
 use rollcall_contracts::InboxRouteSink;
@@ -11,11 +11,11 @@ use rollcall_types::InboxGroup;
 
 /// Applies the group's route changes to `sink`. Never returns.
 pub(super) async fn follow(groups: &Groups, group: InboxGroup, progress: &Progress, sink: &dyn InboxRouteSink) {
-    let mut followed = Followed::default();
+    let mut followed = FollowedRoutes::default();
     loop {
-        let update = next(groups, group, progress, &mut followed.cursor).await;
+        let update = next_update(groups, group, progress, &mut followed.cursor).await;
         sink.set_inbox_routes(group, &followed.apply(update));
-        if followed.cursor.loading.is_none() {
+        if followed.cursor.reload_after.is_none() {
             progress.advance(followed.cursor.index);
         }
         // A local replica returns the next page immediately, so yield to other tasks.
@@ -25,15 +25,15 @@ pub(super) async fn follow(groups: &Groups, group: InboxGroup, progress: &Progre
 
 /// Waits for the next route update. Meanwhile, advances the cursor over log entries that changed no route, if a caller
 /// is waiting for them.
-async fn next(groups: &Groups, group: InboxGroup, progress: &Progress, cursor: &mut Cursor) -> Update {
-    let is_loaded = cursor.loading.is_none();
+async fn next_update(groups: &Groups, group: InboxGroup, progress: &Progress, cursor: &mut RouteCursor) -> RouteUpdate {
+    let is_loaded = cursor.reload_after.is_none();
     // This long poll stays open during the short requests below, because a cancelled poll would keep waiting on the
     // leader.
-    let change = source::read(groups, group, Request { cursor: cursor.clone(), until: None });
+    let change = source::read(groups, group, RouteRequest { cursor: cursor.clone(), until: None });
     let passing = async {
         loop {
-            let until = Some(progress.wanted().await);
-            let update = source::read(groups, group, Request { cursor: cursor.clone(), until }).await;
+            let until = Some(progress.next_target().await);
+            let update = source::read(groups, group, RouteRequest { cursor: cursor.clone(), until }).await;
             if !update.is_empty() {
                 return update;
             }

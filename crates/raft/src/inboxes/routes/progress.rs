@@ -7,21 +7,21 @@ use tokio::sync::watch;
 #[derive(Default)]
 pub(super) struct Progress {
     reached: watch::Sender<LogIndex>,
-    wanted: watch::Sender<LogIndex>,
+    target: watch::Sender<LogIndex>,
 }
 
 impl Progress {
     /// Raises the task's target to `index` and waits until the task reaches it. Returns false if the node has stopped.
-    pub(super) fn reach(&self, index: LogIndex) -> impl Future<Output = bool> + Send + use<> {
-        raise(&self.wanted, index);
+    pub(super) fn wait_for_index(&self, index: LogIndex) -> impl Future<Output = bool> + Send + use<> {
+        raise(&self.target, index);
         let mut reached = self.reached.subscribe();
         async move { reached.wait_for(|reached| *reached >= index).await.is_ok() }
     }
 
     /// Waits until the target is higher than the index reached, and returns the target.
-    pub(super) async fn wanted(&self) -> LogIndex {
+    pub(super) async fn next_target(&self) -> LogIndex {
         let reached = *self.reached.borrow();
-        let mut wanted = self.wanted.subscribe();
+        let mut wanted = self.target.subscribe();
         wanted.wait_for(|wanted| *wanted > reached).await.map_or(reached, |wanted| *wanted)
     }
 

@@ -1,13 +1,13 @@
 //! Fetches route updates and read points. Routes come from the local replica while it is in sync, and from the group's
 //! leader otherwise. Both kinds of request are retried indefinitely; callers apply their own timeouts.
 
-use super::update::{Cursor, Update};
+use super::update::{RouteCursor, RouteUpdate};
 use crate::{
-    config::{READ_TRY, RETRY_PAUSE, UNANSWERED_PAUSE},
+    config::{READ_ATTEMPT_TIMEOUT, RETRY_DELAY, UNAVAILABLE_RETRY_DELAY},
     groups::Groups,
-    inboxes::{leader_search::ask_leader, proposer::TurnedAway},
+    inboxes::{leader_search::call_leader, proposer::LeaderCallError},
     payload::{self, INBOX_FORMAT_VERSION},
-    reads::read_point::{Ask, PointAnswer, ReadPoints},
+    reads::read_point::{ReadPointQuery, ReadPointResult, ReadPoints},
     wire,
 };
 use bytes::Bytes;
@@ -19,48 +19,48 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// The maximum time that one request waits for a route change.
-const CHANGE_WAIT: Duration = Duration::from_secs(2);
+const CHANGE_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time allowed for a response, in addition to the request's own wait.
-const REPLY_WITHIN: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Request {
-    pub(super) cursor: Cursor,
+pub(super) struct RouteRequest {
+    pub(super) cursor: RouteCursor,
     /// If set, the replica responds as soon as it has applied this index, even if the update is empty.
     pub(super) until: Option<LogIndex>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Reply {
-    Update(Update),
+pub(super) enum RouteResponse {
+    Update(RouteUpdate),
     /// This node cannot serve the request. Contains the leader, if it is known.
-    Elsewhere(Option<NodeId>),
+    Redirect(Option<NodeId>),
 }
 
-impl Request {
-    fn wait(&self) -> Duration {
-        if self.until.is_some() { READ_TRY } else { CHANGE_WAIT }
+impl RouteRequest {
+    fn long_poll_timeout(&self) -> Duration {
+        if self.until.is_some() { READ_ATTEMPT_TIMEOUT } else { CHANGE_POLL_TIMEOUT }
     }
 
     /// Returns true if the update should be returned without further waiting.
-    fn is_due(&self, update: &Update) -> bool {
+    fn is_satisfied_by(&self, update: &RouteUpdate) -> bool {
         !update.is_empty() || self.until.is_some_and(|until| update.changes.through >= until)
     }
 }
 
 /// Returns the next route update after the request's cursor. Retries until a replica responds.
-pub(super) async fn read(groups: &Groups, group: InboxGroup, request: Request) -> Update {
-    let (id, mut pause) = (GroupId::inboxes(group), RETRY_PAUSE);
+pub(super) async fn read(groups: &Groups, group: InboxGroup, request: RouteRequest) -> RouteUpdate {
+    let (id, mut pause) = (GroupId::inbox_group(group), RETRY_DELAY);
     loop {
-        let reply = if groups.answering_inbox_replica(group).is_some() {
-            read_here_unless_stalled(groups, group, &request).await.map(Reply::Update)
+        let reply = if groups.readable_inbox_replica(group).is_some() {
+            read_local_with_fallback(groups, group, &request).await.map(RouteResponse::Update)
         } else {
-            read_at_leader(groups, id, &request).await
+            read_from_leader(groups, id, &request).await
         };
         match reply {
-            Some(Reply::Update(update)) => return update,
-            Some(Reply::Elsewhere(leader)) => groups.note_leader(id, leader),
-            None => groups.note_leader(id, None),
+            Some(RouteResponse::Update(update)) => return update,
+            Some(RouteResponse::Redirect(leader)) => groups.set_leader_hint(id, leader),
+            None => groups.set_leader_hint(id, None),
         }
         back_off(&mut pause).await;
     }
@@ -68,55 +68,55 @@ pub(super) async fn read(groups: &Groups, group: InboxGroup, request: Request) -
 
 /// Reads from the local replica, and also from the leader if the replica has not reached an index that is known to
 /// exist. Without such an index, a stalled replica looks the same as an idle one.
-async fn read_here_unless_stalled(groups: &Groups, group: InboxGroup, request: &Request) -> Option<Update> {
-    let here = read_here(groups, group, request, request.wait()).await;
-    if here.as_ref().is_some_and(|update| request.until.is_none() || request.is_due(update)) {
+async fn read_local_with_fallback(groups: &Groups, group: InboxGroup, request: &RouteRequest) -> Option<RouteUpdate> {
+    let here = read_local(groups, group, request, request.long_poll_timeout()).await;
+    if here.as_ref().is_some_and(|update| request.until.is_none() || request.is_satisfied_by(update)) {
         return here;
     }
     let try_at = |to| async move {
-        match read_at(groups, to, GroupId::inboxes(group), request).await {
-            Some(Reply::Update(update)) => Ok(update),
-            Some(Reply::Elsewhere(Some(leader))) => Err(TurnedAway::Elsewhere(leader)),
-            Some(Reply::Elsewhere(None)) | None => Err(TurnedAway::Unavailable),
+        match read_from_peer(groups, to, GroupId::inbox_group(group), request).await {
+            Some(RouteResponse::Update(update)) => Ok(update),
+            Some(RouteResponse::Redirect(Some(leader))) => Err(LeaderCallError::Redirect(leader)),
+            Some(RouteResponse::Redirect(None)) | None => Err(LeaderCallError::Unavailable),
         }
     };
     tokio::select! {
         biased;
-        here = read_here(groups, group, request, request.wait() + REPLY_WITHIN) => here,
-        update = Box::pin(ask_leader(groups, group, request.wait(), try_at)) => Some(update),
+        here = read_local(groups, group, request, request.long_poll_timeout() + RESPONSE_TIMEOUT) => here,
+        update = Box::pin(call_leader(groups, group, request.long_poll_timeout(), try_at)) => Some(update),
     }
 }
 
-async fn read_at_leader(groups: &Groups, group: GroupId, request: &Request) -> Option<Reply> {
-    read_at(groups, groups.whom_to_ask(group)?, group, request).await
+async fn read_from_leader(groups: &Groups, group: GroupId, request: &RouteRequest) -> Option<RouteResponse> {
+    read_from_peer(groups, groups.request_target(group)?, group, request).await
 }
 
-async fn read_at(groups: &Groups, to: NodeId, group: GroupId, request: &Request) -> Option<Reply> {
+async fn read_from_peer(groups: &Groups, to: NodeId, group: GroupId, request: &RouteRequest) -> Option<RouteResponse> {
     if to == groups.me() {
         return None;
     }
-    let within = request.wait() + REPLY_WITHIN;
+    let within = request.long_poll_timeout() + RESPONSE_TIMEOUT;
     let request = payload::encode_as(INBOX_FORMAT_VERSION, request).ok()?;
     let reply = groups.mesh().call(to, Kind::InboxRoutes as u32, group.0, 0, request.into(), within).await.ok()?;
     let reply = payload::decode_up_to(INBOX_FORMAT_VERSION, &reply).ok()?;
-    if matches!(reply, Reply::Update(_)) {
-        groups.note_leader(group, Some(to));
+    if matches!(reply, RouteResponse::Update(_)) {
+        groups.set_leader_hint(group, Some(to));
     }
     Some(reply)
 }
 
 /// Reads from the local replica. Returns `None` if there is none, or if it does not reach the cursor in time.
-async fn read_here(groups: &Groups, group: InboxGroup, request: &Request, wait: Duration) -> Option<Update> {
+async fn read_local(groups: &Groups, group: InboxGroup, request: &RouteRequest, wait: Duration) -> Option<RouteUpdate> {
     let replica = groups.inbox_replica(group)?.replica().clone();
     let look = || {
         let applied = replica.read();
         let index = applied.index();
-        (index >= request.cursor.index).then(|| Update::read(&applied.state.state, index, &request.cursor))
+        (index >= request.cursor.index).then(|| RouteUpdate::read(&applied.state.state, index, &request.cursor))
     };
     let (mut position, deadline) = (replica.watch(), Instant::now() + wait);
     loop {
         let update = look();
-        if update.as_ref().is_some_and(|update| request.is_due(update))
+        if update.as_ref().is_some_and(|update| request.is_satisfied_by(update))
             || timeout_at(deadline, position.changed()).await.is_err()
         {
             return update;
@@ -124,43 +124,45 @@ async fn read_here(groups: &Groups, group: InboxGroup, request: &Request, wait: 
     }
 }
 
-pub(super) async fn answer_peer(groups: &Groups, group: InboxGroup, request: &[u8]) -> Result<Bytes, String> {
+pub(super) async fn handle_peer_request(groups: &Groups, group: InboxGroup, request: &[u8]) -> Result<Bytes, String> {
     let request = payload::decode_up_to(INBOX_FORMAT_VERSION, request).map_err(|e| e.to_string())?;
-    let leader = groups.handle(GroupId::inboxes(group)).and_then(|handle| handle.leader());
+    let leader = groups.handle(GroupId::inbox_group(group)).and_then(|handle| handle.leader());
     let reply = if leader == Some(groups.me()) {
-        read_here(groups, group, &request, request.wait()).await.map_or(Reply::Elsewhere(None), Reply::Update)
+        read_local(groups, group, &request, request.long_poll_timeout())
+            .await
+            .map_or(RouteResponse::Redirect(None), RouteResponse::Update)
     } else {
-        Reply::Elsewhere(leader)
+        RouteResponse::Redirect(leader)
     };
     payload::encode_as(INBOX_FORMAT_VERSION, &reply).map(Bytes::from).map_err(|e| e.to_string())
 }
 
 /// Returns a read point that was obtained after this call started. Retries until the leader provides one.
 pub(super) async fn read_point(groups: &Groups, points: &ReadPoints, group: GroupId) -> LogIndex {
-    let mut pause = RETRY_PAUSE;
+    let mut pause = RETRY_DELAY;
     loop {
-        match ask_for_point(groups, points, group).await {
-            Some(PointAnswer::Point { index, .. }) => return LogIndex(index),
-            Some(PointAnswer::Elsewhere(leader)) => groups.note_leader(group, Some(leader)),
-            Some(PointAnswer::Unavailable) | None => groups.note_leader(group, None),
+        match request_read_point(groups, points, group).await {
+            Some(ReadPointResult::Point { index, .. }) => return LogIndex(index),
+            Some(ReadPointResult::Redirect(leader)) => groups.set_leader_hint(group, Some(leader)),
+            Some(ReadPointResult::Unavailable) | None => groups.set_leader_hint(group, None),
         }
         back_off(&mut pause).await;
     }
 }
 
-async fn ask_for_point(groups: &Groups, points: &ReadPoints, group: GroupId) -> Option<PointAnswer> {
-    let to = groups.whom_to_ask(group)?;
-    let saved_term = groups.handle(group).filter(|handle| handle.votes()).map(|handle| handle.saved_term());
-    let asks = [Ask { group, saved_term }];
+async fn request_read_point(groups: &Groups, points: &ReadPoints, group: GroupId) -> Option<ReadPointResult> {
+    let to = groups.request_target(group)?;
+    let saved_term = groups.handle(group).filter(|handle| handle.is_voter()).map(|handle| handle.saved_term());
+    let asks = [ReadPointQuery { group, saved_term }];
     if to == groups.me() {
-        return points.answer(to, &asks, READ_TRY).await.pop();
+        return points.resolve(to, &asks, READ_ATTEMPT_TIMEOUT).await.pop();
     }
     let request = Bytes::from(wire::read_point_request(&asks).encode_to_vec());
-    let reply = groups.mesh().call(to, Kind::ReadPoint as u32, 0, 0, request, READ_TRY).await.ok()?;
-    wire::point_answers(&asks, &ReadPointReply::decode(reply).ok()?).pop()
+    let reply = groups.mesh().call(to, Kind::ReadPoint as u32, 0, 0, request, READ_ATTEMPT_TIMEOUT).await.ok()?;
+    wire::read_point_results(&asks, &ReadPointReply::decode(reply).ok()?).pop()
 }
 
 async fn back_off(pause: &mut Duration) {
     sleep(*pause).await;
-    *pause = UNANSWERED_PAUSE.min(*pause * 2);
+    *pause = UNAVAILABLE_RETRY_DELAY.min(*pause * 2);
 }

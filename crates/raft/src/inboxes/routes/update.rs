@@ -14,45 +14,45 @@ const ROUTES_PER_UPDATE: usize = 1024;
 /// The maximum size of a page, and separately of the changes, in one update. A filter is at most 64 KiB.
 const UPDATE_BYTES_MAX: usize = 1 << 20;
 /// The maximum encoded size of a route, excluding its filter.
-const ROUTE_BYTES: usize = 9;
+const ROUTE_OVERHEAD_BYTES: usize = 9;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Cursor {
+pub(super) struct RouteCursor {
     /// The log index up to which route changes have been applied.
     pub(super) index: LogIndex,
     /// During a full reload, the last filter loaded. The routes after it are still to be loaded.
-    pub(super) loading: Option<String>,
+    pub(super) reload_after: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Update {
+pub(super) struct RouteUpdate {
     pub(super) changes: RouteChanges,
-    page: Option<Page>,
+    page: Option<RoutePage>,
 }
 
 /// The next routes after the filter `after`, sorted by filter. An empty page ends the reload.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Page {
+struct RoutePage {
     after: String,
     routes: Vec<Route>,
 }
 
-impl Update {
+impl RouteUpdate {
     /// Builds the update for `cursor`. The state must be applied at least up to the cursor's index.
-    pub(super) fn read(state: &InboxState, applied: LogIndex, cursor: &Cursor) -> Update {
+    pub(super) fn read(state: &InboxState, applied: LogIndex, cursor: &RouteCursor) -> RouteUpdate {
         let none = RouteChanges { through: applied, routes: Vec::new() };
-        let (changes, loading) = match changes(state, cursor.index) {
+        let (changes, loading) = match changes_after(state, cursor.index) {
             None => (none, Some(String::new())),
             // The state machine does not see Raft's internal entries, so report the replica's applied index.
-            Some(changes) if changes.routes.is_empty() => (none, cursor.loading.clone()),
-            Some(changes) => (changes, cursor.loading.clone()),
+            Some(changes) if changes.routes.is_empty() => (none, cursor.reload_after.clone()),
+            Some(changes) => (changes, cursor.reload_after.clone()),
         };
         let page = loading.map(|after| {
             let mut routes = state.routes(&after, ROUTES_PER_UPDATE);
-            routes.truncate(fitting(&routes));
-            Page { after, routes }
+            routes.truncate(count_fitting(&routes));
+            RoutePage { after, routes }
         });
-        Update { changes, page }
+        RouteUpdate { changes, page }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -62,16 +62,18 @@ impl Update {
 
 /// Returns the route changes after a log index. Returns `None` if they are no longer stored, or if the changes of a
 /// single entry exceed the size limit.
-fn changes(state: &InboxState, after: LogIndex) -> Option<RouteChanges> {
+fn changes_after(state: &InboxState, after: LogIndex) -> Option<RouteChanges> {
     let tries = [ROUTES_PER_UPDATE, 1].into_iter();
-    tries.map_while(|most| state.route_changes(after, most)).find(|found| fitting(&found.routes) == found.routes.len())
+    tries
+        .map_while(|max| state.route_changes(after, max))
+        .find(|found| count_fitting(&found.routes) == found.routes.len())
 }
 
 /// Returns how many of the leading routes fit within the size limit of an update.
-fn fitting(routes: &[Route]) -> usize {
+fn count_fitting(routes: &[Route]) -> usize {
     let mut bytes = 0;
     let fits = |route: &&Route| {
-        bytes += route.filter.len() + ROUTE_BYTES;
+        bytes += route.filter.len() + ROUTE_OVERHEAD_BYTES;
         bytes <= UPDATE_BYTES_MAX
     };
     routes.iter().take_while(fits).count()
@@ -79,37 +81,37 @@ fn fitting(routes: &[Route]) -> usize {
 
 /// This node's cursor and known filters for the routes of one inbox group.
 #[derive(Default)]
-pub(super) struct Followed {
-    pub(super) cursor: Cursor,
+pub(super) struct FollowedRoutes {
+    pub(super) cursor: RouteCursor,
     /// The known filters. They are sorted so that a reloaded page reveals which filters were removed.
     filters: BTreeSet<Box<str>>,
 }
 
-impl Followed {
+impl FollowedRoutes {
     /// Advances the cursor and returns the routes to set in the routing table, in order.
-    pub(super) fn apply(&mut self, Update { changes, page }: Update) -> Vec<Route> {
+    pub(super) fn apply(&mut self, RouteUpdate { changes, page }: RouteUpdate) -> Vec<Route> {
         let mut routes = changes.routes;
         self.cursor.index = self.cursor.index.max(changes.through);
-        self.note(&routes);
-        if let Some(Page { after, routes: mut page }) = page {
-            self.cursor.loading = page.last().map(|last| last.filter.clone());
-            let until = self.cursor.loading.as_deref();
+        self.record_filters(&routes);
+        if let Some(RoutePage { after, routes: mut page }) = page {
+            self.cursor.reload_after = page.last().map(|last| last.filter.clone());
+            let until = self.cursor.reload_after.as_deref();
             let gone: Vec<Route> = self
                 .filters
                 .range::<str, _>((Bound::Excluded(after.as_str()), Bound::Unbounded))
                 .map(|filter| &**filter)
                 .take_while(|filter| until.is_none_or(|until| *filter <= until))
                 .filter(|filter| page.binary_search_by_key(filter, |route| route.filter.as_str()).is_err())
-                .map(|filter| Route { filter: filter.to_owned(), count: 0, away: false })
+                .map(|filter| Route { filter: filter.to_owned(), count: 0, offline: false })
                 .collect();
             page.extend(gone);
-            self.note(&page);
+            self.record_filters(&page);
             routes.append(&mut page);
         }
         routes
     }
 
-    fn note(&mut self, routes: &[Route]) {
+    fn record_filters(&mut self, routes: &[Route]) {
         for Route { filter, count, .. } in routes {
             if *count == 0 {
                 self.filters.remove(filter.as_str());

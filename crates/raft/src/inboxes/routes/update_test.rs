@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use super::{
-    source::{Reply, Request},
-    update::{Cursor, Followed, Update},
+    source::{RouteRequest, RouteResponse},
+    update::{FollowedRoutes, RouteCursor, RouteUpdate},
 };
 use crate::payload::INBOX_FORMAT_VERSION;
 use rollcall_inbox::{
@@ -20,7 +20,7 @@ struct Pair {
     state: InboxState,
     index: u64,
     attachment: Attachment,
-    followed: Followed,
+    followed: FollowedRoutes,
     table: BTreeSet<String>,
     removed: BTreeSet<String>,
 }
@@ -36,7 +36,7 @@ impl Pair {
             username: "user".into(),
             identity: Vec::new(),
             expiry_s: 60,
-            imports: false,
+            expects_import: false,
         };
         let Outcome::Attached(attached) = pair.apply(Operation::Attach(Box::new(attach))) else { panic!("refused") };
         Pair { attachment: attached.attachment, ..pair }
@@ -71,7 +71,7 @@ impl Pair {
 
     /// False when there was nothing to follow.
     fn step(&mut self) -> bool {
-        let update = Update::read(&self.state, LogIndex(self.index), &self.followed.cursor);
+        let update = RouteUpdate::read(&self.state, LogIndex(self.index), &self.followed.cursor);
         assert!(encode(&update).len() < 3 << 20);
         let has_news = !update.is_empty();
         for route in self.followed.apply(update) {
@@ -87,7 +87,7 @@ impl Pair {
 
     fn catch_up(&mut self) {
         assert!((0..100).any(|_| !self.step()));
-        assert_eq!(self.followed.cursor, Cursor { index: LogIndex(self.index), loading: None });
+        assert_eq!(self.followed.cursor, RouteCursor { index: LogIndex(self.index), reload_after: None });
         assert!(self.table.iter().eq(self.state.routes("", 10_000).iter().map(|route| &route.filter)));
     }
 }
@@ -101,7 +101,7 @@ fn a_reload_removes_only_routes_that_are_gone_and_misses_no_change_between_its_p
     // A snapshot has no changes.
     pair.state = decode(&encode(&pair.state));
     pair.step();
-    assert_eq!(pair.followed.cursor.loading.as_deref(), Some("1024"));
+    assert_eq!(pair.followed.cursor.reload_after.as_deref(), Some("1024"));
     pair.unsubscribe(&["0001", "2500"]);
     pair.subscribe(["0001/new", "2500/new"]);
     pair.catch_up();
@@ -129,10 +129,10 @@ fn the_cursor_passes_entries_of_raft_itself() {
 fn requests_and_replies_are_read_and_written_as_ever() {
     let mut pair = Pair::new();
     pair.subscribe(["a/+"]);
-    let cursor = Cursor { index: LogIndex(1), loading: Some("a".to_owned()) };
-    let update = Reply::Update(Update::read(&pair.state, LogIndex(2), &cursor));
-    let replies = [("changes and a page", update), ("elsewhere", Reply::Elsewhere(Some(NodeId(300))))];
+    let cursor = RouteCursor { index: LogIndex(1), reload_after: Some("a".to_owned()) };
+    let update = RouteResponse::Update(RouteUpdate::read(&pair.state, LogIndex(2), &cursor));
+    let replies = [("changes and a page", update), ("elsewhere", RouteResponse::Redirect(Some(NodeId(300))))];
     hold_in(INBOX_FORMAT_VERSION, "inbox-routes-reply", &replies);
-    let request = Request { cursor, until: Some(LogIndex(70_000)) };
+    let request = RouteRequest { cursor, until: Some(LogIndex(70_000)) };
     hold_in(INBOX_FORMAT_VERSION, "inbox-routes-request", &[("while loading", request)]);
 }

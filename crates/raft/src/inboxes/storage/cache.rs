@@ -12,7 +12,7 @@ use std::{
 pub(super) struct Cache {
     excerpts: BTreeMap<LogIndex, Arc<Excerpt>>,
     /// The index and size of each cached excerpt, in insertion order.
-    arrivals: VecDeque<(LogIndex, usize)>,
+    insertion_order: VecDeque<(LogIndex, usize)>,
     bytes: usize,
     bytes_max: usize,
 }
@@ -29,9 +29,9 @@ impl Cache {
     pub(super) fn insert(&mut self, index: LogIndex, excerpt: Arc<Excerpt>) {
         let Entry::Vacant(slot) = self.excerpts.entry(index) else { return };
         let bytes = slot.insert(excerpt).memory_bytes();
-        self.arrivals.push_back((index, bytes));
+        self.insertion_order.push_back((index, bytes));
         self.bytes += bytes;
-        while self.bytes > self.bytes_max && self.arrivals.len() > 1 {
+        while self.bytes > self.bytes_max && self.insertion_order.len() > 1 {
             self.remove_oldest();
         }
     }
@@ -39,13 +39,13 @@ impl Cache {
     /// Evicts the oldest excerpts until one is still needed, so that the cache stays almost empty while readers keep
     /// up.
     pub(super) fn trim(&mut self, is_needed: impl Fn(LogIndex) -> bool) {
-        while self.arrivals.front().is_some_and(|(index, _)| !is_needed(*index)) {
+        while self.insertion_order.front().is_some_and(|(index, _)| !is_needed(*index)) {
             self.remove_oldest();
         }
     }
 
     fn remove_oldest(&mut self) {
-        if let Some((index, bytes)) = self.arrivals.pop_front() {
+        if let Some((index, bytes)) = self.insertion_order.pop_front() {
             self.excerpts.remove(&index);
             self.bytes -= bytes;
         }

@@ -4,7 +4,7 @@
 use crate::payload::{self, INBOX_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION};
 use bytes::Bytes;
 use rollcall_inbox::Command;
-use rollcall_storage::{EntryPayload, Kept};
+use rollcall_storage::{EntryOrExcerpt, EntryPayload};
 use rollcall_types::Message;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -18,23 +18,24 @@ pub(crate) struct Excerpt(pub(super) Vec<(u32, Arc<Message>)>);
 
 impl Excerpt {
     /// Extracts the messages with the given ordinals from a command.
-    pub(super) fn of(command: &Command, ordinals: &[u32]) -> Excerpt {
+    pub(super) fn from_command(command: &Command, ordinals: &[u32]) -> Excerpt {
         let messages = command.messages();
         Excerpt(ordinals.iter().filter_map(|&at| Some((at, Arc::clone(messages.get(at as usize)?)))).collect())
     }
 
     /// Extracts the messages with the given ordinals from a stored log entry or excerpt.
-    pub(super) fn decode(kept: &Kept, ordinals: &[u32]) -> Result<Excerpt, PayloadError> {
+    pub(super) fn decode(kept: &EntryOrExcerpt, ordinals: &[u32]) -> Result<Excerpt, PayloadError> {
         match kept {
-            Kept::Excerpt(bytes) => {
+            EntryOrExcerpt::Excerpt(bytes) => {
                 let mut excerpt: Excerpt = payload::decode_up_to(INBOX_FORMAT_VERSION, bytes)?;
                 excerpt.0.retain(|(ordinal, _)| ordinals.binary_search(ordinal).is_ok());
                 Ok(excerpt)
             }
-            Kept::Entry(entry) => match &entry.payload {
-                EntryPayload::Normal(bytes) => {
-                    Ok(Excerpt::of(&payload::decode_up_to(SECTIONS_FORMAT_VERSION, bytes.as_ref())?, ordinals))
-                }
+            EntryOrExcerpt::Entry(entry) => match &entry.payload {
+                EntryPayload::Normal(bytes) => Ok(Excerpt::from_command(
+                    &payload::decode_up_to(SECTIONS_FORMAT_VERSION, bytes.as_ref())?,
+                    ordinals,
+                )),
                 EntryPayload::Blank | EntryPayload::Membership(_) => Err(PayloadError::Empty),
             },
         }

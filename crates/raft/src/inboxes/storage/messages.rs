@@ -3,10 +3,10 @@
 use crate::{
     groups::stores::Archive,
     inboxes::storage::{cache::Cache, excerpt::Excerpt, state::Inboxes},
-    replica::{Replica, machine::beside},
+    replica::{Replica, machine::run_blocking},
 };
 use parking_lot::Mutex;
-use rollcall_inbox::Place;
+use rollcall_inbox::LogPosition;
 use rollcall_types::{LogIndex, Message};
 use std::{io, sync::Arc};
 use tokio::sync::Semaphore;
@@ -19,7 +19,7 @@ pub struct MessageStore {
     pub(super) replica: Arc<Replica<Inboxes>>,
     pub(super) archive: Arc<dyn Archive>,
     /// Held while messages are pulled for a snapshot, so that a retry does not pull the same messages twice.
-    pub(super) pulling: tokio::sync::Mutex<()>,
+    pub(super) pull_lock: tokio::sync::Mutex<()>,
     cache: Arc<Mutex<Cache>>,
     disk_reads: Semaphore,
 }
@@ -28,21 +28,21 @@ impl MessageStore {
     pub(super) fn new(replica: Arc<Replica<Inboxes>>, archive: Arc<dyn Archive>) -> MessageStore {
         let cache = Arc::clone(&replica.read().state.cache);
         let disk_reads = Semaphore::new(DISK_READS_MAX);
-        MessageStore { replica, archive, pulling: tokio::sync::Mutex::default(), cache, disk_reads }
+        MessageStore { replica, archive, pull_lock: tokio::sync::Mutex::default(), cache, disk_reads }
     }
 
     /// Returns the messages at log positions taken from this replica's state. A message is `None` if no inbox needs it
     /// any more, according to a committed entry that this replica may not have applied yet.
-    pub async fn fetch(&self, places: &[Place]) -> io::Result<Vec<Option<Arc<Message>>>> {
+    pub async fn fetch(&self, places: &[LogPosition]) -> io::Result<Vec<Option<Arc<Message>>>> {
         let mut messages = Vec::with_capacity(places.len());
         for run in places.chunk_by(|a, b| a.index == b.index) {
-            let excerpt = self.through_cache(run[0].index).await?;
+            let excerpt = self.read_through_cache(run[0].index).await?;
             messages.extend(run.iter().map(|place| excerpt.get(place.ordinal)));
         }
         Ok(messages)
     }
 
-    async fn through_cache(&self, index: LogIndex) -> io::Result<Arc<Excerpt>> {
+    async fn read_through_cache(&self, index: LogIndex) -> io::Result<Arc<Excerpt>> {
         let cached = || self.cache.lock().get(index);
         if let Some(excerpt) = cached() {
             return Ok(excerpt);
@@ -61,14 +61,14 @@ impl MessageStore {
 
     /// Reads the messages of a log entry that are still needed, bypassing the cache.
     pub(super) async fn read(&self, index: LogIndex) -> io::Result<Excerpt> {
-        let needed = || self.replica.read().state.state.needed_of(index);
+        let needed = || self.replica.read().state.state.needed_ordinals(index);
         let ordinals = needed();
         // If no message is needed, the log may hold an uncommitted entry at this index, so do not read it.
         if ordinals.is_empty() {
             return Ok(Excerpt::default());
         }
-        match self.archive.read_kept(index.0).await? {
-            Some(kept) => beside(move || Excerpt::decode(&kept, &ordinals)).await?.map_err(io::Error::other),
+        match self.archive.read_entry_or_excerpt(index.0).await? {
+            Some(kept) => run_blocking(move || Excerpt::decode(&kept, &ordinals)).await?.map_err(io::Error::other),
             None if needed().is_empty() => Ok(Excerpt::default()),
             None => {
                 Err(io::Error::new(io::ErrorKind::NotFound, format!("the messages of log entry {index} are missing")))

@@ -5,10 +5,10 @@
 
 mod cache;
 pub(crate) mod excerpt;
+mod maintenance;
 pub(crate) mod messages;
 #[cfg(test)]
 mod move_test;
 pub(crate) mod pull;
 pub(crate) mod start;
 pub(crate) mod state;
-mod upkeep;

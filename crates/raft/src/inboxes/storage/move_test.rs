@@ -5,14 +5,14 @@
 use crate::{
     config::GroupsConfig,
     groups::group::Group,
-    inboxes::storage::{excerpt::Excerpt, messages::MessageStore, pull::Pull, start::start, state::Inboxes},
+    inboxes::storage::{excerpt::Excerpt, messages::MessageStore, pull::PullRequest, start::start, state::Inboxes},
     payload::{self, INBOX_FORMAT_VERSION},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rollcall_contracts::{CallError, PeerLinks};
-use rollcall_inbox::{Attach, Batch, Command, Direct, Housekeeping, Operation, Place, Step};
+use rollcall_inbox::{Attach, Batch, Command, DirectMessage, InboxMaintenance, LogPosition, Operation, Step};
 use rollcall_proto::Kind;
 use rollcall_storage::{DataDirectory, LogPayload, Store, StoreConfig};
 use rollcall_test_stored_bytes::hold_in;
@@ -47,7 +47,7 @@ impl Links {
     async fn start(self: &Arc<Self>, me: u64, path: &Path) -> Arc<Node> {
         let directory = DataDirectory::open(path.join(me.to_string())).unwrap();
         let store = Store::open(&directory, StoreConfig::default()).unwrap();
-        let config = GroupsConfig { snapshot_every: 20, ..GroupsConfig::default() };
+        let config = GroupsConfig { entries_per_snapshot: 20, ..GroupsConfig::default() };
         let mesh: Arc<dyn PeerLinks> = self.clone();
         let (group, messages, upkeep) =
             start(InboxGroup(0), NodeId(me), 1, Arc::default(), &store, &mesh, &config).await.unwrap();
@@ -84,12 +84,12 @@ impl PeerLinks for Links {
         if kind != Kind::InboxPull {
             return node.group.handle.receive(kind, &request, || panic!("diverged")).await.map_err(CallError::Refused);
         }
-        let pull: Pull = payload::decode_up_to(INBOX_FORMAT_VERSION, &request).unwrap();
+        let pull: PullRequest = payload::decode_up_to(INBOX_FORMAT_VERSION, &request).unwrap();
         self.pulls.lock().push(pull.entries[0]);
         if self.pulls.lock().len() == 2 {
             return Err(CallError::Unknown("lost".to_owned()));
         }
-        Ok(node.messages.answer_pull(&request).await.unwrap())
+        Ok(node.messages.handle_pull(&request).await.unwrap())
     }
 
     async fn send_snapshot(
@@ -104,7 +104,7 @@ impl PeerLinks for Links {
         node.messages.receive_snapshot(&node.group.handle, self, &head, data).await.map_err(CallError::Refused)
     }
 
-    fn is_reached(&self, peer: NodeId) -> bool {
+    fn is_reachable(&self, peer: NodeId) -> bool {
         self.node(peer).is_ok()
     }
 }
@@ -118,7 +118,7 @@ impl Node {
 
     /// Founds the group, and writes 25 entries, each with a message for "gone" and one for "stays". Returns the places of the
     /// latter, once the first few are purged.
-    async fn fill(&self) -> Vec<Place> {
+    async fn fill(&self) -> Vec<LogPosition> {
         self.group.handle.initialize(&[NodeId(1)].into()).await.unwrap();
         eventually("it leads", || self.group.handle.is_leader() && self.group.replica.position().index > 0).await;
         let owner = Owner { node: NodeId(1), incarnation: Incarnation(1) };
@@ -127,17 +127,17 @@ impl Node {
         let mut places = Vec::new();
         for n in 0..25 {
             let index = self.write(batch(2 + u64::from(n), vec![send("gone", 100 + n), send("stays", n)])).await;
-            places.push(Place { index, ordinal: 1 });
+            places.push(LogPosition { index, ordinal: 1 });
         }
-        eventually("the log is purged", || !self.messages.archive.archived(places[5].index.0, 1).is_empty()).await;
+        eventually("the log is purged", || !self.messages.archive.list_archived(places[5].index.0, 1).is_empty()).await;
         places
     }
 
     async fn delete(&self, client: &str) {
-        self.write(Step::Housekeeping(Housekeeping::Delete(ClientId::new(client).unwrap(), Epoch(1)))).await;
+        self.write(Step::Maintenance(InboxMaintenance::Delete(ClientId::new(client).unwrap(), Epoch(1)))).await;
     }
 
-    async fn has_all(&self, places: &[Place]) -> bool {
+    async fn has_all(&self, places: &[LogPosition]) -> bool {
         self.messages.fetch(places).await.unwrap().into_iter().eq((0..25).map(|n| Some(message(n, PAYLOAD_BYTES))))
     }
 }
@@ -151,7 +151,7 @@ fn attach(client: &str) -> Operation {
         username: "user".into(),
         identity: Vec::new(),
         expiry_s: 3600,
-        imports: false,
+        expects_import: false,
     }))
 }
 
@@ -168,7 +168,7 @@ fn message(n: u8, bytes: usize) -> Arc<Message> {
 
 fn send(client: &str, n: u8) -> Operation {
     let (message, qos) = (message(n, PAYLOAD_BYTES), QoS::AtLeastOnce);
-    let direct = Direct { message, qos, retain: false, subscription_ids: Vec::new(), shared: None, id: 0 };
+    let direct = DirectMessage { message, qos, retain: false, subscription_ids: Vec::new(), shared: None, id: 0 };
     Operation::Send(ClientId::new(client).unwrap(), Epoch(1), direct)
 }
 
@@ -188,15 +188,16 @@ async fn purged_entries_shrink_to_their_needed_messages_and_go_with_the_last() {
     let places = node.fill().await;
     node.delete("gone").await;
     let is_halved = |(_, bytes): &(u64, u64)| *bytes < PAYLOAD_BYTES as u64 + 100;
-    eventually("excerpts replace the entries", || node.messages.archive.archived(0, 100).iter().all(is_halved)).await;
+    eventually("excerpts replace the entries", || node.messages.archive.list_archived(0, 100).iter().all(is_halved))
+        .await;
     links.stop(node).await;
 
     let node = links.start(1, folder.path()).await;
     assert!(node.has_all(&places).await);
-    assert_eq!(node.messages.fetch(&[Place { ordinal: 0, ..places[0] }]).await.unwrap(), [None]);
+    assert_eq!(node.messages.fetch(&[LogPosition { ordinal: 0, ..places[0] }]).await.unwrap(), [None]);
     eventually("it leads again", || node.group.handle.is_leader()).await;
     node.delete("stays").await;
-    eventually("all is released", || node.messages.archive.archived(0, 1).is_empty()).await;
+    eventually("all is released", || node.messages.archive.list_archived(0, 1).is_empty()).await;
     assert_eq!(node.messages.fetch(&places[..1]).await.unwrap(), [None]);
     links.stop(node).await;
 }
@@ -224,7 +225,7 @@ async fn a_new_replica_has_the_messages_of_its_snapshot_on_disk_and_pulls_none_t
 fn excerpts_and_pulls_of_format_6_are_read_and_written_as_ever() {
     let excerpt = Excerpt(vec![(0, message(1, 2)), (300, message(2, 0))]);
     let reply = [&excerpt, &Excerpt::default()].map(|excerpt| LogPayload(excerpt.encode().unwrap())).to_vec();
-    let pull = Pull { snapshot: LogIndex(70_000), entries: vec![LogIndex(5), LogIndex(300)] };
+    let pull = PullRequest { snapshot: LogIndex(70_000), entries: vec![LogIndex(5), LogIndex(300)] };
     hold_in(6, "inbox-excerpt", &[("two messages of an entry", excerpt)]);
     hold_in(6, "inbox-pull", &[("a pull and its reply", (pull, reply))]);
 }

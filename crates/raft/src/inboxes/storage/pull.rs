@@ -5,10 +5,10 @@
 //! If an attempt is interrupted, the pulled messages are kept and the next attempt requests only the rest.
 
 use crate::{
-    groups::{group::GroupHandle, network::SnapshotHead},
+    groups::{group::GroupHandle, network::SnapshotHeader},
     inboxes::storage::{messages::MessageStore, state::Inboxes},
     payload::{self, INBOX_FORMAT_VERSION},
-    replica::{Replicated as _, machine::beside},
+    replica::{ReplicatedState as _, machine::run_blocking},
 };
 use bytes::Bytes;
 use rollcall_contracts::PeerLinks;
@@ -27,40 +27,40 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// After this time the sender replies with the excerpts read so far, so that a pull from a slow disk still makes
 /// progress.
-const REPLY_AFTER: Duration = Duration::from_secs(1);
+const REPLY_TIME_BUDGET: Duration = Duration::from_secs(1);
 
-const PULL_WITHIN: Duration = Duration::from_secs(10);
+const PULL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Requests the excerpts of log entries. The reply contains the encoded excerpts of the first entries in the list, at
 /// least one.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Pull {
+pub(crate) struct PullRequest {
     /// The last entry that the snapshot covers.
     pub(crate) snapshot: LogIndex,
     pub(crate) entries: Vec<LogIndex>,
 }
 
-impl Pull {
+impl PullRequest {
     /// Sends one request. Returns the received excerpts with their log indexes, and removes those indexes from
     /// `entries`.
-    pub(crate) async fn next(
+    pub(crate) async fn fetch_remote(
         &mut self,
         mesh: &dyn PeerLinks,
         sender: NodeId,
         group: GroupId,
     ) -> io::Result<Vec<(u64, Bytes)>> {
         let request = payload::encode_as(INBOX_FORMAT_VERSION, self).map_err(io::Error::other)?;
-        let reply = mesh.call(sender, Kind::InboxPull as u32, group.0, 0, request.into(), PULL_WITHIN).await;
-        self.answered(&reply.map_err(io::Error::other)?)
+        let reply = mesh.call(sender, Kind::InboxPull as u32, group.0, 0, request.into(), PULL_TIMEOUT).await;
+        self.handle_reply(&reply.map_err(io::Error::other)?)
     }
 
-    /// Like [`Self::next`], but reads from the local replica. Backups use this.
-    pub(crate) async fn next_here(&mut self, store: &MessageStore) -> io::Result<Vec<(u64, Bytes)>> {
+    /// Like [`Self::fetch_remote`], but reads from the local replica. Backups use this.
+    pub(crate) async fn fetch_local(&mut self, store: &MessageStore) -> io::Result<Vec<(u64, Bytes)>> {
         let request = payload::encode_as(INBOX_FORMAT_VERSION, self).map_err(io::Error::other)?;
-        self.answered(&store.answer_pull(&request).await?)
+        self.handle_reply(&store.handle_pull(&request).await?)
     }
 
-    fn answered(&mut self, reply: &[u8]) -> io::Result<Vec<(u64, Bytes)>> {
+    fn handle_reply(&mut self, reply: &[u8]) -> io::Result<Vec<(u64, Bytes)>> {
         let excerpts: Vec<LogPayload> = payload::decode_up_to(INBOX_FORMAT_VERSION, reply).map_err(io::Error::other)?;
         if !(1..=self.entries.len()).contains(&excerpts.len()) {
             return Err(io::Error::other(format!(
@@ -90,11 +90,11 @@ impl MessageStore {
 
     /// Fetches and durably stores all messages that the snapshot refers to and that its sender still needs.
     async fn pull(&self, mesh: &dyn PeerLinks, group: GroupId, head: &[u8], data: Bytes) -> io::Result<()> {
-        let head: SnapshotHead = payload::decode(head).map_err(io::Error::other)?;
+        let head: SnapshotHeader = payload::decode(head).map_err(io::Error::other)?;
         let sender = NodeId(head.vote.leader_id.voted_for);
         let snapshot = LogIndex(head.last_log_id.map_or(0, |last| last.index));
-        let _alone = self.pulling.lock().await;
-        let inboxes = beside(move || Inboxes::decode(&data)).await?.map_err(io::Error::other)?;
+        let _alone = self.pull_lock.lock().await;
+        let inboxes = run_blocking(move || Inboxes::decode(&data)).await?.map_err(io::Error::other)?;
         // For entries that it has already applied, this replica has every message that a later state can need.
         let mut done = self.replica.position().index;
         loop {
@@ -102,19 +102,19 @@ impl MessageStore {
             let Some((last, _)) = needed.last() else { return Ok(()) };
             done = last.0;
             let lacking = needed.iter().map(|(index, _)| *index).filter(|index| !self.archive.has_excerpt(index.0));
-            let mut pull = Pull { snapshot, entries: lacking.collect() };
+            let mut pull = PullRequest { snapshot, entries: lacking.collect() };
             while !pull.entries.is_empty() {
                 // Empty excerpts are saved too, because each one masks any uncommitted entry that the local log has at
                 // its index.
-                self.archive.save_excerpts(pull.next(mesh, sender, group).await?).await?;
+                self.archive.save_excerpts(pull.fetch_remote(mesh, sender, group).await?).await?;
             }
             tokio::task::yield_now().await;
         }
     }
 
-    /// Serves a [`Pull`] from this replica's log.
-    pub(crate) async fn answer_pull(&self, request: &[u8]) -> io::Result<Bytes> {
-        let pull: Pull = payload::decode_up_to(INBOX_FORMAT_VERSION, request).map_err(io::Error::other)?;
+    /// Serves a [`PullRequest`] from this replica's log.
+    pub(crate) async fn handle_pull(&self, request: &[u8]) -> io::Result<Bytes> {
+        let pull: PullRequest = payload::decode_up_to(INBOX_FORMAT_VERSION, request).map_err(io::Error::other)?;
         if self.replica.position().index < pull.snapshot.0 {
             return Err(io::Error::other(format!("this replica has not applied log entry {} yet", pull.snapshot)));
         }
@@ -123,7 +123,7 @@ impl MessageStore {
         for index in pull.entries.into_iter().take(PULL_ENTRIES_MAX) {
             let excerpt = self.read(index).await?.encode().map_err(io::Error::other)?;
             bytes += excerpt.len();
-            if !excerpts.is_empty() && (bytes > REPLY_BYTES_MAX || begun.elapsed() > REPLY_AFTER) {
+            if !excerpts.is_empty() && (bytes > REPLY_BYTES_MAX || begun.elapsed() > REPLY_TIME_BUDGET) {
                 break;
             }
             excerpts.push(LogPayload(excerpt));

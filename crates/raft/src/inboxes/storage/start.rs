@@ -7,7 +7,7 @@ use crate::{
         group::{Group, GroupError},
         stores::StartRaft,
     },
-    inboxes::storage::{cache::Cache, messages::MessageStore, state::Inboxes, upkeep},
+    inboxes::storage::{cache::Cache, maintenance, messages::MessageStore, state::Inboxes},
 };
 use futures_util::future::BoxFuture;
 use rollcall_contracts::PeerLinks;
@@ -28,16 +28,17 @@ pub(crate) async fn start(
     mesh: &Arc<dyn PeerLinks>,
     config: &GroupsConfig,
 ) -> Result<(Group<Inboxes>, Arc<MessageStore>, BoxFuture<'static, ()>), GroupError> {
-    let id = GroupId::inboxes(group);
+    let id = GroupId::inbox_group(group);
     let archive = store.archive(id).map_err(|reason| GroupError::Storage { group: id, reason })?;
     let inboxes = Inboxes::default();
     *inboxes.cache.lock() = Cache::new(CACHE_BYTES / InboxGroup::all(partitions).count().max(1));
     let group = Group::start(id, me, inboxes, clock, store, mesh, config).await?;
     let messages = Arc::new(MessageStore::new(Arc::clone(&group.replica), archive));
-    upkeep::release_unneeded(&messages);
-    let (handle, kept, snapshot_every) = (Arc::clone(&group.handle), Arc::clone(&messages), config.snapshot_every);
+    maintenance::release_unneeded(&messages);
+    let (handle, kept, snapshot_every) =
+        (Arc::clone(&group.handle), Arc::clone(&messages), config.entries_per_snapshot);
     let upkeep = async move {
-        tokio::join!(upkeep::take_snapshots(&handle, &kept, snapshot_every), upkeep::sweep(&handle, &kept));
+        tokio::join!(maintenance::take_snapshots(&handle, &kept, snapshot_every), maintenance::sweep(&handle, &kept));
     };
     Ok((group, messages, Box::pin(upkeep)))
 }

@@ -1,10 +1,10 @@
 //! The replicated state machine of an inbox group, and the encoding of its log entries, outcomes and snapshots.
 
 use crate::{
-    config::INBOX_LIMITS_AT_FIRST,
+    config::INITIAL_INBOX_LIMITS,
     inboxes::storage::{cache::Cache, excerpt::Excerpt},
     payload::{self, INBOX_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION},
-    replica::{Encoding, Replicated},
+    replica::{DeferredEncoding, ReplicatedState},
 };
 use parking_lot::Mutex;
 use rollcall_inbox::{Command, InboxState, Snapshot, StepOutcome};
@@ -27,12 +27,12 @@ pub struct Inboxes {
 impl Default for Inboxes {
     /// Returns the state before the first log entry.
     fn default() -> Inboxes {
-        Inboxes::of(InboxState::new(INBOX_LIMITS_AT_FIRST).snapshot())
+        Inboxes::from_snapshot(InboxState::new(INITIAL_INBOX_LIMITS).snapshot())
     }
 }
 
 impl Inboxes {
-    fn of(snapshot: Snapshot) -> Inboxes {
+    fn from_snapshot(snapshot: Snapshot) -> Inboxes {
         // The hash seed is random, so that clients cannot choose colliding filters. No outcome depends on it.
         let state = InboxState::from_snapshot(snapshot, RandomState::new().hash_one(0));
         Inboxes { state, cache: Arc::default(), real_time: RealTime::default() }
@@ -50,7 +50,7 @@ fn encode(snapshot: &Snapshot) -> Result<Vec<u8>, PayloadError> {
     payload::encode_with_tail_as(version, snapshot, sections.as_ref())
 }
 
-impl Replicated for Inboxes {
+impl ReplicatedState for Inboxes {
     type Command = Command;
     type Outcome = Vec<StepOutcome>;
 
@@ -66,16 +66,17 @@ impl Replicated for Inboxes {
         let outcomes = self.state.apply(index, &command);
         // Messages for offline clients are not cached: they would fill the cache and be evicted before the clients
         // reconnect.
-        let needed = if self.state.has_readers_for_last_entry() { self.state.needed_of(index) } else { Vec::new() };
+        let needed =
+            if self.state.has_readers_for_last_entry() { self.state.needed_ordinals(index) } else { Vec::new() };
         let mut cache = self.cache.lock();
         cache.trim(|index| self.needed_bytes(index).is_some());
         if !needed.is_empty() {
-            cache.insert(index, Arc::new(Excerpt::of(&command, &needed)));
+            cache.insert(index, Arc::new(Excerpt::from_command(&command, &needed)));
         }
         outcomes
     }
 
-    fn encode_later(&self) -> Option<Encoding> {
+    fn encode_later(&self) -> Option<DeferredEncoding> {
         let snapshot = self.state.snapshot();
         Some(Box::new(move || encode(&snapshot)))
     }
@@ -89,9 +90,9 @@ impl Replicated for Inboxes {
     }
 
     fn decode(bytes: &[u8]) -> Result<Inboxes, PayloadError> {
-        let (_, body) = payload::version(bytes, SECTIONS_FORMAT_VERSION)?;
+        let (_, body) = payload::split_version(bytes, SECTIONS_FORMAT_VERSION)?;
         let (snapshot, sections) = payload::decode_body_with_tail::<Snapshot, _>(body)?;
-        Ok(Inboxes::of(snapshot.with_sections(sections)))
+        Ok(Inboxes::from_snapshot(snapshot.with_sections(sections)))
     }
 
     fn decode_command(bytes: &[u8]) -> Result<Command, PayloadError> {

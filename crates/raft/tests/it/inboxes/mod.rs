@@ -6,9 +6,10 @@ mod routes;
 mod writes;
 
 use crate::cluster::{Cluster, TestNode, WITHIN, eventually, id};
-use rollcall_contracts::{InboxLog as _, Proposed};
+use rollcall_contracts::{InboxLog as _, PendingOutcome};
 use rollcall_inbox::{
-    Answer, Ask, Attach, Attached, Operation, Outcome, Publish, Query, Reader, Recipients, SessionView, Subscription,
+    Attach, AttachResult, InboxQueryResponse, InboxReadRequest, Operation, Outcome, Publish, Query, Reader, Recipients,
+    SessionView, Subscription,
 };
 use rollcall_types::{Epoch, GroupId, InboxGroup, Incarnation, LogIndex, Message, MessageProperties, QoS};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ async fn soon<T>(what: impl Future<Output = T>) -> T {
 
 async fn leader(cluster: &Cluster, group: InboxGroup) -> &TestNode {
     let leads =
-        |node: &&TestNode| node.replication.groups().handle(GroupId::inboxes(group)).is_some_and(|h| h.is_leader());
+        |node: &&TestNode| node.replication.groups().handle(GroupId::inbox_group(group)).is_some_and(|h| h.is_leader());
     eventually("one leader", || cluster.nodes.values().filter(leads).count() == 1).await;
     cluster.nodes.values().find(leads).unwrap()
 }
@@ -37,11 +38,11 @@ fn without_replica(cluster: &Cluster, group: InboxGroup) -> &TestNode {
     cluster.nodes.values().find(|node| node.replication.groups().inbox_replica(group).is_none()).unwrap()
 }
 
-fn propose(node: &TestNode, group: InboxGroup, operation: Operation) -> Proposed {
+fn propose(node: &TestNode, group: InboxGroup, operation: Operation) -> PendingOutcome {
     node.replication.inboxes().propose(group, Incarnation(1), operation)
 }
 
-async fn attach(node: &TestNode, group: InboxGroup, client: &str, epoch: u64) -> Attached {
+async fn attach(node: &TestNode, group: InboxGroup, client: &str, epoch: u64) -> AttachResult {
     let attach = Attach {
         client_id: id(client),
         epoch: Epoch(epoch),
@@ -49,7 +50,7 @@ async fn attach(node: &TestNode, group: InboxGroup, client: &str, epoch: u64) ->
         username: "user0".into(),
         identity: Vec::new(),
         expiry_s: 3600,
-        imports: false,
+        expects_import: false,
     };
     match soon(propose(node, group, Operation::Attach(Box::new(attach)))).await {
         Ok(Outcome::Attached(attached)) => *attached,
@@ -69,7 +70,7 @@ fn subscription(filter: String) -> Subscription {
 }
 
 /// A connected client that wants every message.
-async fn subscriber(node: &TestNode, group: InboxGroup, client: &str) -> Attached {
+async fn subscriber(node: &TestNode, group: InboxGroup, client: &str) -> AttachResult {
     let attached = attach(node, group, client, 1).await;
     let subscribe = Operation::Subscribe(attached.attachment, vec![subscription("#".to_owned())]);
     assert!(matches!(soon(propose(node, group, subscribe)).await, Ok(Outcome::Subscribed(_))));
@@ -94,14 +95,14 @@ fn message(number: u16, bytes: usize) -> Publish {
     }
 }
 
-fn publish(node: &TestNode, group: InboxGroup, number: u16, bytes: usize) -> Proposed {
+fn publish(node: &TestNode, group: InboxGroup, number: u16, bytes: usize) -> PendingOutcome {
     propose(node, group, Operation::Publish(message(number, bytes)))
 }
 
 async fn session(node: &TestNode, group: InboxGroup, client: &str) -> (LogIndex, SessionView) {
     soon(async {
         loop {
-            if let Ok((index, Answer::Sessions(mut found))) =
+            if let Ok((index, InboxQueryResponse::Sessions(mut found))) =
                 node.replication.inboxes().query(group, Query::Session(id(client))).await
             {
                 return (index, found.remove(0));
@@ -111,8 +112,8 @@ async fn session(node: &TestNode, group: InboxGroup, client: &str) -> (LogIndex,
     .await
 }
 
-fn ask(client: &str, from: u64) -> Ask {
-    Ask { reader: Reader::Client(id(client)), from, messages: u32::MAX, bytes: u32::MAX }
+fn ask(client: &str, from: u64) -> InboxReadRequest {
+    InboxReadRequest { reader: Reader::Client(id(client)), from, max_messages: u32::MAX, max_bytes: u32::MAX }
 }
 
 /// All that is committed to a client's inbox.
@@ -124,7 +125,7 @@ async fn inbox(node: &TestNode, group: InboxGroup, client: &str) -> Vec<Arc<Mess
             node.replication.inboxes().read(group, index, vec![ask(client, from)]).await.unwrap().remove(0).unwrap();
         messages.extend(page.items.into_iter().map(|item| item.message.unwrap()));
         from = page.next;
-        if !page.more {
+        if !page.has_more {
             return messages;
         }
     }

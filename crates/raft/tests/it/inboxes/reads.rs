@@ -7,14 +7,19 @@ use rollcall_contracts::InboxError;
 use rollcall_proto::Kind;
 
 /// Waits as a connection does, and returns how many messages it then finds.
-async fn woken(node: &TestNode, attached: &Attached, mut after: LogIndex) -> usize {
+async fn woken(node: &TestNode, attached: &AttachResult, mut after: LogIndex) -> usize {
     let log = node.replication.inboxes();
     loop {
-        let changed = log.changed(GROUP, after).await.unwrap();
+        let changed = log.wait_for_changes(GROUP, after).await.unwrap();
         after = changed.through;
         if changed.attachments != Some(Vec::new()) {
             assert_eq!(changed.attachments, Some(vec![attached.attachment]));
-            let ask = Ask { reader: Reader::Connection(attached.attachment), from: 0, messages: 10, bytes: 1000 };
+            let ask = InboxReadRequest {
+                reader: Reader::Connection(attached.attachment),
+                from: 0,
+                max_messages: 10,
+                max_bytes: 1000,
+            };
             return log.read(GROUP, attached.index, vec![ask]).await.unwrap().remove(0).unwrap().items.len();
         }
     }
@@ -28,7 +33,8 @@ async fn a_message_wakes_its_readers_on_every_node_and_an_idle_group_writes_noth
         readers.push((node, subscriber(node, GROUP, &id.to_string()).await));
     }
     let (index, _) = session(cluster.node(1), GROUP, "1").await;
-    let idle = try_join_all(cluster.nodes.values().map(|node| node.replication.inboxes().changed(GROUP, index)));
+    let idle =
+        try_join_all(cluster.nodes.values().map(|node| node.replication.inboxes().wait_for_changes(GROUP, index)));
     assert!(soon(idle).await.unwrap().iter().all(|changed| changed.attachments == Some(Vec::new())));
     assert_eq!(session(cluster.node(1), GROUP, "1").await.0, index);
 

@@ -6,19 +6,19 @@ use futures_util::future::try_join_all;
 use rollcall_proto::Kind;
 use std::time::Duration;
 
-fn accept(node: &TestNode, publisher: &Attached, number: u16, bytes: usize, target: InboxGroup) -> Proposed {
+fn accept(node: &TestNode, publisher: &AttachResult, number: u16, bytes: usize, target: InboxGroup) -> PendingOutcome {
     let mut publish = message(number, bytes);
-    let others = vec![(target, std::mem::take(&mut publish.to))];
+    let other_groups = vec![(target, std::mem::take(&mut publish.to))];
     let (attachment, packet_id) = (publisher.attachment, number.try_into().unwrap());
-    propose(node, GROUP, Operation::Accept { attachment, packet_id, publish: Some(publish), others })
+    propose(node, GROUP, Operation::Accept { attachment, packet_id, publish: Some(publish), other_groups })
 }
 
 /// Until the leader has nothing more for the target.
 async fn relayed(cluster: &Cluster, target: InboxGroup) {
     let is_relayed = |node: &TestNode| {
         let mut is_relayed = false;
-        node.replication.inboxes().look_if_leader(GROUP, &mut |state, _| {
-            is_relayed = state.to_relay().iter().all(|(group, _)| *group != target);
+        node.replication.inboxes().inspect_if_leader(GROUP, &mut |state, _| {
+            is_relayed = state.pending_relays().iter().all(|(group, _)| *group != target);
         });
         is_relayed
     };

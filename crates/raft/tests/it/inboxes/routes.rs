@@ -4,7 +4,7 @@ use super::{GROUP, attach, leader, propose, soon, subscription, without_replica}
 use crate::cluster::{Cluster, Fault, TestNode, WITHIN, eventually};
 use parking_lot::Mutex;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, DirectoryId, NodeAddresses};
-use rollcall_contracts::{Announced, InboxRouteProgress as _, InboxRouteSink};
+use rollcall_contracts::{InboxRouteProgress as _, InboxRouteSink, RoutePropagation};
 use rollcall_inbox::{Operation, Outcome, Route};
 use rollcall_proto::Kind;
 use rollcall_types::{GroupId, InboxGroup, Incarnation, NodeId};
@@ -50,7 +50,7 @@ async fn four() -> Cluster {
     assert_eq!(outsider.me(), NodeId(4));
     let mut handles = cluster.nodes.values().map(|node| node.replication.groups().cluster().handle());
     handles.find(|handle| handle.is_leader()).unwrap().add_learner(NodeId(4)).await.unwrap();
-    soon(outsider.until_inboxes_founded()).await;
+    soon(outsider.until_inboxes_bootstrapped()).await;
     cluster
 }
 
@@ -64,22 +64,22 @@ async fn register(at: &TestNode, after: u64) {
     let node = at.replication.groups().me();
     let (directory, addresses) = (DirectoryId([node.0 as u8; 16]), NodeAddresses::default());
     let change = ClusterChange::RegisterIncarnation { node, directory, addresses, after: Incarnation(after) };
-    match at.replication.cluster().change(&change, WITHIN).await {
-        Ok(ClusterOutcome::Registered { incarnation }) => at.replication.inbox_routes().begin(incarnation),
+    match at.replication.cluster().propose_change(&change, WITHIN).await {
+        Ok(ClusterOutcome::Registered { incarnation }) => at.replication.inbox_routes().start_serving(incarnation),
         other => panic!("{other:?}"),
     }
 }
 
 async fn retire(cluster: &Cluster, node: u64) {
     let change = ClusterChange::Retire { node: NodeId(node), up_to: Incarnation(1) };
-    cluster.node(1).replication.cluster().change(&change, WITHIN).await.unwrap();
+    cluster.node(1).replication.cluster().propose_change(&change, WITHIN).await.unwrap();
 }
 
 /// Commits a subscription, and returns what its SUBACK waits for.
-async fn subscribe(node: &TestNode, client: &str, filter: &str) -> Announced {
+async fn subscribe(node: &TestNode, client: &str, filter: &str) -> RoutePropagation {
     let attachment = attach(node, GROUP, client, 1).await.attachment;
     match soon(propose(node, GROUP, Operation::Subscribe(attachment, vec![subscription(filter.to_owned())]))).await {
-        Ok(Outcome::Subscribed(index)) => node.replication.inbox_routes().known(GROUP, index),
+        Ok(Outcome::Subscribed(index)) => node.replication.inbox_routes().wait_until_applied(GROUP, index),
         other => panic!("{other:?}"),
     }
 }
@@ -88,7 +88,7 @@ fn refuse_appends(node: &TestNode, of: GroupId) {
     node.treat_calls(move |kind, group| (kind == Kind::RaftAppend && group == of).then_some(Fault::Refused));
 }
 
-async fn waits(wait: &mut Announced) -> bool {
+async fn waits(wait: &mut RoutePropagation) -> bool {
     timeout(A_WHILE, wait).await.is_err()
 }
 
@@ -108,7 +108,7 @@ async fn a_known_route_is_on_every_node_and_idle_nodes_hardly_ask() {
     soon(async {
         for epoch in 1..=20 {
             let index = attach(cluster.node(1), GROUP, "other", epoch).await.index;
-            assert!(cluster.node(1).replication.inbox_routes().known(GROUP, index).await);
+            assert!(cluster.node(1).replication.inbox_routes().wait_until_applied(GROUP, index).await);
         }
     })
     .await;
@@ -140,7 +140,7 @@ async fn a_node_whose_replica_is_stalled_gets_its_routes_from_the_leader() {
     let table = follow(stalled);
     follow(cluster.node(4));
     register(stalled, 0).await;
-    refuse_appends(stalled, GroupId::inboxes(GROUP));
+    refuse_appends(stalled, GroupId::inbox_group(GROUP));
     for filter in ["a", "b"] {
         assert!(soon(subscribe(cluster.node(4), filter, filter).await).await);
         assert!(table.has(filter));
@@ -174,7 +174,7 @@ async fn a_subscription_waits_for_a_node_whose_registration_has_not_arrived_here
     let mut known = subscribe(cluster.node(4), "a", "a").await;
     assert!(waits(&mut known).await);
     cluster.node(4).treat_calls(|_, _| None);
-    eventually("the registration arrives", || cluster.node(4).replication.groups().serves(NodeId(2))).await;
+    eventually("the registration arrives", || cluster.node(4).replication.groups().is_serving(NodeId(2))).await;
     assert!(waits(&mut known).await);
     let table = follow(cluster.node(2));
     assert!(soon(known).await && table.has("a"));
@@ -188,9 +188,9 @@ async fn a_node_catches_up_with_what_was_answered_while_it_was_counted_out() {
     follow(ahead);
     register(behind, 0).await;
     eventually("it has caught up", || routes.pending().is_none()).await;
-    routes.end();
+    routes.stop_serving();
     retire(&cluster, behind.replication.groups().me().0).await;
-    refuse_appends(behind, GroupId::inboxes(GROUP));
+    refuse_appends(behind, GroupId::inbox_group(GROUP));
     assert!(soon(subscribe(ahead, "a", "a").await).await);
     let led_by = leader(&cluster, GROUP).await;
     led_by.treat_calls(|kind, _| (kind == Kind::InboxRoutes).then_some(Fault::Refused));
@@ -200,7 +200,7 @@ async fn a_node_catches_up_with_what_was_answered_while_it_was_counted_out() {
     behind.treat_calls(|_, _| None);
     eventually("it has caught up again", || routes.pending().is_none()).await;
     assert!(table.has("a"));
-    routes.end();
+    routes.stop_serving();
     assert!(soon(routes.pending().unwrap()).await, "a drained node may spread wills and events");
 }
 

@@ -42,7 +42,7 @@ async fn a_batch_at_a_silent_leader_goes_to_its_successor_before_the_call_times_
     soon(try_join_all(nodes.map(|node| publish(node, GROUP, 0, 1)))).await.unwrap();
     leader.treat_calls(|kind, _| matches!(kind, Kind::InboxPropose | Kind::ReadPoint).then_some(Fault::NeverAnswered));
     let sent = timeout(Duration::from_millis(1950), try_join_all(nodes.map(|node| publish(node, GROUP, 1, 1))));
-    leader.replication.hand_leadership_over().await;
+    leader.replication.resign_leadership().await;
     sent.await.unwrap().unwrap();
 }
 
@@ -65,21 +65,21 @@ async fn a_full_lane_has_room_again_when_its_group_answers_or_its_incarnation_en
     let fill = || {
         leader.treat_calls(|kind, _| (kind == Kind::InboxPropose).then_some(Fault::Refused));
         (0..100)
-            .take_while(|_| log.room(GROUP).is_none())
+            .take_while(|_| log.wait_for_capacity(GROUP).is_none())
             .inspect(|_| drop(propose(node, GROUP, large.clone())))
             .count()
     };
     assert_eq!(fill(), 64);
-    let mut room = log.room(GROUP).unwrap();
-    assert!(!log.settled(Duration::from_millis(50)).await);
+    let mut room = log.wait_for_capacity(GROUP).unwrap();
+    assert!(!log.wait_until_idle(Duration::from_millis(50)).await);
     assert!((&mut room).now_or_never().is_none());
     leader.treat_calls(|_, _| None);
     soon(room).await;
 
     fill();
     let last = publish(node, GROUP, 1, 2 << 20);
-    let room = log.room(GROUP).unwrap();
-    log.end().await;
+    let room = log.wait_for_capacity(GROUP).unwrap();
+    log.stop_serving().await;
     soon(room).await;
     assert_eq!(soon(last).await, Err(InboxError::NotServing));
 }
@@ -92,18 +92,18 @@ async fn a_retired_incarnation_loses_its_connections_and_the_next_one_is_served(
     let (directory, addresses) = (DirectoryId([1; 16]), NodeAddresses::default());
     let register = ClusterChange::RegisterIncarnation { node: me, directory, addresses, after: Incarnation(0) };
     for change in [register, ClusterChange::Retire { node: me, up_to: Incarnation(1) }] {
-        node.replication.cluster().change(&change, WITHIN).await.unwrap();
+        node.replication.cluster().propose_change(&change, WITHIN).await.unwrap();
     }
     let hosted = node.replication.groups().inbox_replica(GROUP).unwrap();
-    eventually("the client is away", || hosted.replica().read().state.state.counts().sessions_away == 1).await;
+    eventually("the client is away", || hosted.replica().read().state.state.counts().offline_sessions == 1).await;
     assert_eq!(soon(publish(node, GROUP, 0, 1)).await, Err(InboxError::NotServing));
 
     let log = node.replication.inboxes();
-    log.end().await;
-    log.begin(Owner { node: me, incarnation: Incarnation(2) });
+    log.stop_serving().await;
+    log.start_serving(Owner { node: me, incarnation: Incarnation(2) });
     assert_eq!(soon(publish(node, GROUP, 1, 1)).await, Err(InboxError::NotServing));
     drop(log.propose(GROUP, Incarnation(2), Operation::Publish(message(2, 1))));
-    assert!(log.settled(WITHIN).await);
+    assert!(log.wait_until_idle(WITHIN).await);
     assert_eq!(numbers(&inbox(node, GROUP, "s").await), [2]);
 }
 
@@ -115,7 +115,7 @@ async fn the_leader_sets_its_limits_and_reports_what_is_kept_and_dropped() {
     let (cluster, group) = (Cluster::with_inboxes(1, 7, 1).await, InboxGroup(6));
     let node = cluster.node(1);
     let progress = Progress { attachment: subscriber(node, group, "s").await.attachment, ..Progress::default() };
-    soon(propose(node, group, Operation::Detach { progress, sent: 0, expiry_s: 3600 })).await.unwrap();
+    soon(propose(node, group, Operation::Detach { progress, sent_below: 0, expiry_s: 3600 })).await.unwrap();
     soon(try_join_all((0..INBOX_LIMITS.messages + 3).map(|_| publish(node, group, 0, 1)))).await.unwrap();
     for line in [
         r#"rollcall_inbox_sessions{group="inboxes-6"} 1"#,

@@ -107,7 +107,7 @@ fn policies_and_the_limit_of_subscriptions_reach_sessions_that_are_away() {
     let cluster = Cluster::start(Options { limits: &[("subscriptions", 60)], ..Options::beside_others() });
     let put = |path: &str, body: Value| assert!(call(&cluster, (0, ADMIN), "PUT", path, &body).status < 300, "{path}");
     put("users/temp", json!({"role": "client", "password": "a password"}));
-    away(&cluster, &account_connect(("temp", "a password"), Version::V5, "of-temp").lasting(false), &["other"]);
+    away(&cluster, &account_connect(("temp", "a password"), Version::V5, "of-temp").persistent(false), &["other"]);
     away(&cluster, &device("reader"), &["home", "other"]);
 
     put("policies/no-home", json!({"effect": "deny", "actions": ["sub"], "resources": ["home"]}));
@@ -140,7 +140,7 @@ fn a_backup_holds_a_message_once_for_its_sessions_and_a_repeated_restore_doubles
     let options = || Options { replicas: 1, ..Options::beside_others() };
     let devices: Vec<_> = (0..24)
         .map(|number| {
-            account_connect(("later", "a password"), Version::V311, &format!("device-{number}")).lasting(false)
+            account_connect(("later", "a password"), Version::V311, &format!("device-{number}")).persistent(false)
         })
         .collect();
     let file = {

@@ -322,12 +322,12 @@ fn session_present(world: &World, connect: &Connect, wanted: u8) -> Outcome {
 }
 
 fn clean_not_present(world: &World) -> Outcome {
-    session_present(world, &world.connect("A").lasting(false), 0)?;
+    session_present(world, &world.connect("A").persistent(false), 0)?;
     session_present(world, &world.connect("A"), 0)
 }
 
 fn none_not_present(world: &World) -> Outcome {
-    session_present(world, &world.connect("A").lasting(false), 0)
+    session_present(world, &world.connect("A").persistent(false), 0)
 }
 
 pub(in crate::statements) fn refused(world: &World) -> Outcome {

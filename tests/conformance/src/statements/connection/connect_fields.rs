@@ -65,7 +65,7 @@ fn is_refused(world: &World, connect: &Connect) -> Outcome {
 
 fn new_session(world: &World) -> Outcome {
     let mut client = world.open()?;
-    let connack = client.introduce(&world.connect("A").lasting(false))?;
+    let connack = client.introduce(&world.connect("A").persistent(false))?;
     if connack.body.first() != Some(&0) {
         return Err(format!("a session of nobody: {connack:?}"));
     }

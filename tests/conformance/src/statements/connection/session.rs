@@ -60,7 +60,7 @@ pub(in crate::statements) const ROWS: &[Statement] = &[
 /// Makes a session with one subscription at QoS 1, and leaves.
 fn lasting_subscriber(world: &World, topic: &str) -> Outcome {
     let mut client = world.open_b()?;
-    client.introduce(&world.connect("B").lasting(false))?;
+    client.introduce(&world.connect("B").persistent(false))?;
     client.subscribe(topic, 1)?;
     client.leave()
 }
@@ -68,7 +68,7 @@ fn lasting_subscriber(world: &World, topic: &str) -> Outcome {
 /// Comes back at the other address.
 fn back(world: &World, clean: bool) -> Result<(Client, bool), String> {
     let mut client = world.open()?;
-    let connack = client.introduce(&world.connect("B").lasting(clean))?;
+    let connack = client.introduce(&world.connect("B").persistent(clean))?;
     Ok((client, connack.body.first() == Some(&1)))
 }
 
@@ -119,7 +119,7 @@ fn keeps_messages(world: &World) -> Outcome {
 fn sends_again(world: &World) -> Outcome {
     let topic = world.name("t");
     let mut client = world.open_b()?;
-    client.introduce(&world.connect("B").lasting(false))?;
+    client.introduce(&world.connect("B").persistent(false))?;
     client.subscribe(&topic, 1)?;
     let mut sender = world.client_a()?;
     sender.publish(&Publish::new(&topic, "once more").at(1, 1));

@@ -57,7 +57,7 @@ pub(in crate::statements) const ROWS: &[Statement] = &[
 /// B, with a session that lasts.
 fn lasting(world: &World, qos: u8) -> Result<Client, String> {
     let mut subscriber = world.open_b()?;
-    subscriber.introduce(&world.connect("B").lasting(false))?;
+    subscriber.introduce(&world.connect("B").persistent(false))?;
     subscriber.subscribe(&world.name("t"), qos)?;
     Ok(subscriber)
 }
@@ -65,7 +65,7 @@ fn lasting(world: &World, qos: u8) -> Result<Client, String> {
 /// B again, on A's node.
 fn back(world: &World) -> Result<Client, String> {
     let mut client = world.open()?;
-    client.introduce(&world.connect("B").lasting(false))?;
+    client.introduce(&world.connect("B").persistent(false))?;
     Ok(client)
 }
 

@@ -52,7 +52,7 @@ fn will_is_called_off(world: &World) -> Outcome {
     let topic = world.name("will");
     let mut watcher = world.subscriber(&topic, 0)?;
     for payload in ["first", "second"] {
-        let connect = world.connect("A").lasting(false).will(&topic, payload, 0, false);
+        let connect = world.connect("A").persistent(false).will(&topic, payload, 0, false);
         let mut client = world.open()?;
         client.introduce(&connect.will_properties(&[WILL_DELAY, 0, 0, 0, 2]))?;
         client.vanish();
@@ -64,7 +64,7 @@ fn will_is_called_off(world: &World) -> Outcome {
 fn found_later(world: &World) -> Result<Publish, String> {
     let topic = world.name("t");
     let mut subscriber = world.open_b()?;
-    subscriber.introduce(&world.connect("B").lasting(true))?;
+    subscriber.introduce(&world.connect("B").persistent(true))?;
     subscriber.subscribe(&topic, 1)?;
     subscriber.leave()?;
     let mut client = world.client_a()?;
@@ -74,7 +74,7 @@ fn found_later(world: &World) -> Result<Publish, String> {
     }
     client.is_silent_for(MORE_THAN_A_SECOND)?;
     let mut back = world.open()?;
-    back.introduce(&world.connect("B").lasting(false))?;
+    back.introduce(&world.connect("B").persistent(false))?;
     back.message()
 }
 

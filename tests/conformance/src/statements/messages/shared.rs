@@ -27,7 +27,7 @@ pub(in crate::statements) const ROWS: &[Statement] = &[
 fn member(world: &World, id: &str, lasting: bool, qos: u8) -> Result<Client, String> {
     let connect = world.connect(id);
     let mut client = world.open_b()?;
-    client.introduce(&if lasting { connect.lasting(false) } else { connect })?;
+    client.introduce(&if lasting { connect.persistent(false) } else { connect })?;
     client.subscribe(&format!("$share/{}/{}", world.name("group"), world.name("t")), qos)?;
     Ok(client)
 }
@@ -52,7 +52,7 @@ fn completed(world: &World) -> Outcome {
     let _other = member(world, "C", false, 2)?;
     chosen.vanish();
     let mut back = world.open()?;
-    back.introduce(&world.connect("B").lasting(false))?;
+    back.introduce(&world.connect("B").persistent(false))?;
     let second = back.message_of("x")?;
     if (second.id, second.dup) == (first.id, true) { Ok(()) } else { Err(format!("{first:?}, then {second:?}")) }
 }

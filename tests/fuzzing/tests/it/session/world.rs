@@ -1,9 +1,9 @@
 //! A connection, its session, and what a client and a broker that keep count know of both.
 
 use rollcall_session::{
-    Auth, AuthPurpose, Connect, Connection, Delivery, Effect, Event, Limits, LinkTerms, Outgoing, OutgoingPublish,
-    Packet, Publish, PublishVerdict, QueueLimits, ReasonCode, Receipt, RequestedSubscription, RetainHandling, Session,
-    SessionMarks, SessionState, Subscribe, SubscribeAnswer,
+    AttachParams, Auth, AuthPurpose, Connect, Connection, Delivery, Effect, Event, Limits, Outgoing, OutgoingPublish,
+    Packet, Publish, PublishOutcome, QueueLimits, ReasonCode, Receipt, RequestedSubscription, RetainHandling, Session,
+    SessionMessageMetadata, SessionState, Subscribe, SubscribeResult,
 };
 use rollcall_test_fuzzing::Choices;
 use rollcall_types::{BootTime, Message, MessageProperties, Protocol, QoS};
@@ -83,13 +83,13 @@ impl World {
         let limits = Arc::new(Limits { receive_maximum, ..Limits::default() });
         let client_max = 1 + u16::from(choices.below(4)?);
         let next_sequence = SEQUENCES[usize::from(choices.below(3)?)];
-        let state = SessionState { expiry_s: 100, queue: vec![], under_way: vec![], next_sequence, received: vec![] };
+        let state = SessionState { expiry_s: 100, queue: vec![], in_flight: vec![], next_sequence, received: vec![] };
         let mut world = World {
             broken,
             protocol,
             connection: Connection::new(Arc::clone(&limits), 7, BootTime(0)),
             limits,
-            session: Session::import(state, SessionMarks::default(), ROOM, BootTime(0)).0,
+            session: Session::import(state, SessionMessageMetadata::default(), ROOM, BootTime(0)).0,
             now: BootTime(0),
             client_max,
             offered: 0,
@@ -134,7 +134,7 @@ impl World {
         assert!(matches!(admitted[..], [Effect::Send(Outgoing::ConnAck(_))]), "{admitted:?}");
         let more = u16::from(self.broken == Broken::OneMoreUnderWay);
         let terms =
-            LinkTerms { session_expiry_s: 100, receive_maximum: self.client_max + more, topic_alias_maximum: 2 };
+            AttachParams { session_expiry_s: 100, receive_maximum: self.client_max + more, topic_alias_maximum: 2 };
         self.session.attach(terms);
     }
 
@@ -260,7 +260,7 @@ impl World {
             Some(Outgoing::Publish(publish)) => {
                 self.sent(&publish)?;
                 if is_too_large {
-                    self.session.not_sent(&publish);
+                    self.session.discard_oversized(&publish);
                     self.under_way.retain(|id, _| Some(*id) != publish.packet_id);
                 }
                 Ok(true)
@@ -384,23 +384,24 @@ impl World {
         let v5 = self.protocol == Protocol::V5;
         let (verdict, code) = match which {
             1 if v5 && !exactly_once => {
-                (PublishVerdict::Accepted { matched: false }, ReasonCode::NoMatchingSubscribers)
+                (PublishOutcome::Accepted { matched: false }, ReasonCode::NoMatchingSubscribers)
             }
-            0 | 1 => (PublishVerdict::Accepted { matched: which == 0 }, ReasonCode::Success),
-            2 if v5 => (PublishVerdict::NotAuthorized, ReasonCode::NotAuthorized),
-            2 => (PublishVerdict::NotAuthorized, ReasonCode::Success),
-            3 if v5 => (PublishVerdict::NoReceiver, ReasonCode::NoMatchingSubscribers),
-            3 => (PublishVerdict::NoReceiver, ReasonCode::Success),
-            4 if v5 => (PublishVerdict::Failed, ReasonCode::UnspecifiedError),
+            0 | 1 => (PublishOutcome::Accepted { matched: which == 0 }, ReasonCode::Success),
+            2 if v5 => (PublishOutcome::NotAuthorized, ReasonCode::NotAuthorized),
+            2 => (PublishOutcome::NotAuthorized, ReasonCode::Success),
+            3 if v5 => (PublishOutcome::NoReceiver, ReasonCode::NoMatchingSubscribers),
+            3 => (PublishOutcome::NoReceiver, ReasonCode::Success),
+            4 if v5 => (PublishOutcome::Failed, ReasonCode::UnspecifiedError),
             4 => {
                 let receipt = Receipt { packet_id: id, exactly_once };
-                let effects = self.handle(Event::Published { receipt, verdict: PublishVerdict::Failed });
+                let effects = self.handle(Event::Published { receipt, outcome: PublishOutcome::Failed });
                 self.handing.remove(&id);
                 return self.expect_end("a failure without a code", &effects);
             }
-            _ => (PublishVerdict::OverQuota { retry_after_ms: 1 }, ReasonCode::QuotaExceeded),
+            _ => (PublishOutcome::OverQuota { retry_after_ms: 1 }, ReasonCode::QuotaExceeded),
         };
-        let effects = self.handle(Event::Published { receipt: Receipt { packet_id: id, exactly_once }, verdict });
+        let effects =
+            self.handle(Event::Published { receipt: Receipt { packet_id: id, exactly_once }, outcome: verdict });
         self.handing.remove(&id);
         if exactly_once && matches!(code, ReasonCode::Success | ReasonCode::NoMatchingSubscribers) {
             self.received.insert(id);
@@ -411,7 +412,7 @@ impl World {
 
     fn late_verdict(&mut self, id: NonZeroU16, accepted: bool) -> Step {
         self.seen.insert("a late verdict");
-        let answers = self.session.settle_late(id, accepted);
+        let answers = self.session.finish_late_dispatch(id, accepted);
         let asked_again = self.handing.remove(&id).is_some_and(|one| one.asked_again);
         if accepted {
             self.received.insert(id);
@@ -462,10 +463,10 @@ impl World {
                 let subscribe =
                     Effect::Subscribe { packet_id: id, subscription_id: None, user: Vec::new(), filters: wanted };
                 self.expect("SUBSCRIBE", &effects, &[subscribe])?;
-                let answers = vec![SubscribeAnswer::Granted { qos: QoS::AtLeastOnce, is_new: true }];
+                let answers = vec![SubscribeResult::Granted { qos: QoS::AtLeastOnce, is_new: true }];
                 let filters = vec![asked];
                 let answered =
-                    Event::Subscribed { packet_id: id, subscription_id: None, filters, answers: answers.clone() };
+                    Event::Subscribed { packet_id: id, subscription_id: None, filters, results: answers.clone() };
                 let effects = self.handle(answered);
                 self.expect("SUBACK", &effects, &[Effect::Send(Outgoing::SubAck(id, answers))])
             }
@@ -491,7 +492,7 @@ impl World {
             }
             4 => {
                 // CONNECT named no method.
-                let auth = Auth { purpose: AuthPurpose::Again, method: "m".into(), data: Vec::new() };
+                let auth = Auth { purpose: AuthPurpose::ReAuthenticate, method: "m".into(), data: Vec::new() };
                 let unwanted = [Packet::Auth(Box::new(auth)), Packet::ServerOnly][filter.len() % 2].clone();
                 let effects = self.handle(Event::Packet(unwanted));
                 self.expect_end("AUTH, or a packet of a server", &effects)
@@ -506,7 +507,7 @@ impl World {
                 self.expect("time", &effects, &[])
             }
             _ => {
-                let effects = self.handle(Event::PeerGone);
+                let effects = self.handle(Event::ConnectionLost);
                 self.expect_end("gone", &effects)
             }
         }

@@ -7,7 +7,7 @@ use crate::{
     world::World,
 };
 use rollcall_cluster::ClusterState;
-use rollcall_contracts::StatusAnswer;
+use rollcall_contracts::OnlineStatus;
 use rollcall_presence::Transition;
 use rollcall_types::{DisconnectReason, Owner};
 
@@ -47,7 +47,7 @@ pub(crate) fn of_packet(facts: &Facts, owner: Owner) -> Verdict {
 }
 
 /// No `false` about a client that is connected during the whole question.
-pub(crate) fn of_answer(world: &World, facts: &Facts, query: &Query, answer: &StatusAnswer) -> Verdict {
+pub(crate) fn of_answer(world: &World, facts: &Facts, query: &Query, answer: &OnlineStatus) -> Verdict {
     if answer.online {
         return Ok(());
     }

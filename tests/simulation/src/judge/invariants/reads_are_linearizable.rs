@@ -8,7 +8,7 @@ use crate::{
     judge::facts::{Facts, Least, Query},
     world::World,
 };
-use rollcall_contracts::StatusAnswer;
+use rollcall_contracts::OnlineStatus;
 use rollcall_types::{ClientId, Epoch, GroupId, PartitionId};
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    pub(crate) fn answered(&mut self, query: &Query, answer: &StatusAnswer) {
+    pub(crate) fn answered(&mut self, query: &Query, answer: &OnlineStatus) {
         let shown = self.shown.entry(query.partition).or_default();
         *shown = answer.index.0.max(*shown);
         if let Some(epoch) = answer.epoch {
@@ -42,7 +42,7 @@ impl Reads {
 }
 
 /// Judges an answer.
-pub(crate) fn of_answer(facts: &Facts, query: &Query, answer: &StatusAnswer) -> Verdict {
+pub(crate) fn of_answer(facts: &Facts, query: &Query, answer: &OnlineStatus) -> Verdict {
     let at = answer.index;
     let (node, id) = (query.node, &query.client_id);
     let told = |detail: String| Err((NAME, format!("node {node} answers {answer:?} about {id}: {detail}")));

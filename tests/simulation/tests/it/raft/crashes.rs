@@ -126,7 +126,7 @@ fn a_leader_that_stops_as_planned_has_a_successor_before_it_ends() {
         world.load(true);
         world.run(500);
         let old = world.elected(0, &[]);
-        let handed = world.on(old, |replication| async move { replication.hand_leadership_over().await });
+        let handed = world.on(old, |replication| async move { replication.resign_leadership().await });
         world.wait("the hand-over", &handed);
         world.crash(old);
         assert!(world.leader(0).is_some(), "seed {seed}");

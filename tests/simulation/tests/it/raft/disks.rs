@@ -1,7 +1,7 @@
 //! Disks that are slow, fail, or lie.
 
 use rollcall_contracts::StatusError;
-use rollcall_raft::{Ask, PointAnswer, WriteFault};
+use rollcall_raft::{ReadPointQuery, ReadPointResult, WriteFault};
 use rollcall_test_simulation::{Faults, Setting, World, ms};
 use rollcall_types::{GroupId, NodeId, PartitionId};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -74,12 +74,13 @@ fn while_disks_hang_briefly_nobody_answers_questions_and_leases_are_renewed_all_
     fn given(world: &mut World) -> [bool; 2] {
         let mut given = [false; 2];
         for node in 1..=3 {
-            let asks =
-                [GroupId::CLUSTER, GroupId::partition(PartitionId(0))].map(|group| Ask { group, saved_term: None });
-            let asked = world
-                .on(node, |replication| async move { replication.points().answer(NodeId(node), &asks, ms(300)).await });
+            let asks = [GroupId::CLUSTER, GroupId::partition(PartitionId(0))]
+                .map(|group| ReadPointQuery { group, saved_term: None });
+            let asked = world.on(node, |replication| async move {
+                replication.read_points().resolve(NodeId(node), &asks, ms(300)).await
+            });
             for (given, answer) in given.iter_mut().zip(world.wait("an answer", &asked)) {
-                *given |= matches!(answer, PointAnswer::Point { .. });
+                *given |= matches!(answer, ReadPointResult::Point { .. });
             }
         }
         given

@@ -21,7 +21,8 @@ fn handle(world: &World, node: u64) -> Arc<GroupHandle> {
 }
 
 fn change(world: &mut World, node: u64, change: ClusterChange) {
-    let pending = world.on(node, |replication| async move { replication.cluster().change(&change, ms(WITHIN)).await });
+    let pending =
+        world.on(node, |replication| async move { replication.cluster().propose_change(&change, ms(WITHIN)).await });
     let outcome = world.wait("a change of the cluster", &pending);
     assert!(!matches!(outcome, Err(_) | Ok(ClusterOutcome::Refused(_))), "{outcome:?}");
 }

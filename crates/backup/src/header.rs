@@ -1,0 +1,73 @@
+//! The header of a backup file.
+
+use crate::{FORMAT_VERSION, FORMAT_VERSION_WITHOUT_SESSIONS, MAGIC, TEXT_BYTES_MAX};
+use rollcall_types::{BackupId, ClusterTime};
+
+/// The metadata in the first block of a backup.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BackupHeader {
+    /// A random id, generated when the backup was created.
+    pub id: BackupId,
+    /// The cluster time at which the backup started.
+    pub taken_at: ClusterTime,
+    /// The number of partitions in the cluster.
+    pub partitions: u16,
+    pub cluster_id: String,
+    pub cluster_name: String,
+    /// The version of the program that created the backup.
+    pub program: String,
+    /// True if session blocks may follow the group blocks. This is stored as the format version.
+    pub has_sessions: bool,
+}
+
+impl BackupHeader {
+    /// Returns the number of group blocks: one for the cluster group and one per partition.
+    #[must_use]
+    pub fn group_count(&self) -> u32 {
+        u32::from(self.partitions) + 1
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut body = self.id.0.to_vec();
+        body.extend_from_slice(&self.taken_at.0.to_le_bytes());
+        body.extend_from_slice(&self.partitions.to_le_bytes());
+        for text in [&self.cluster_id, &self.cluster_name, &self.program] {
+            let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
+            let length = u16::try_from(text.len()).unwrap_or_default();
+            body.extend_from_slice(&length.to_le_bytes());
+            body.extend_from_slice(text.as_bytes());
+        }
+        body
+    }
+
+    /// Returns `None` if the bytes are not a valid header.
+    pub(crate) fn decode(body: &[u8], has_sessions: bool) -> Option<BackupHeader> {
+        let (id, rest) = body.split_first_chunk::<16>()?;
+        let (taken_at, rest) = rest.split_first_chunk::<8>()?;
+        let (partitions, mut rest) = rest.split_first_chunk::<2>()?;
+        let mut text = || {
+            let (length, after) = rest.split_first_chunk::<2>()?;
+            let length = usize::from(u16::from_le_bytes(*length));
+            let (text, after) = after.split_at_checked(length)?;
+            rest = after;
+            String::from_utf8(text.to_vec()).ok()
+        };
+        let (cluster_id, cluster_name, program) = (text()?, text()?, text()?);
+        rest.is_empty().then_some(BackupHeader {
+            id: BackupId(*id),
+            taken_at: ClusterTime(u64::from_le_bytes(*taken_at)),
+            partitions: u16::from_le_bytes(*partitions),
+            cluster_id,
+            cluster_name,
+            program,
+            has_sessions,
+        })
+    }
+}
+
+/// Returns the magic bytes and the format version, which precede the first block.
+pub(crate) fn preamble(has_sessions: bool) -> [u8; 17] {
+    let mut bytes = [if has_sessions { FORMAT_VERSION } else { FORMAT_VERSION_WITHOUT_SESSIONS }; 17];
+    bytes[..16].copy_from_slice(MAGIC);
+    bytes
+}

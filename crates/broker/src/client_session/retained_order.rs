@@ -1,0 +1,164 @@
+//! Orders a session's retained messages before its live messages, and limits their share of the queue. The supporting
+//! data structures are in `client_session/held_back.rs`.
+
+use crate::client_session::{ClientSession, Inner, SessionClosed, end_congestion, held_back::HeldBackQueue};
+use rollcall_session::{Delivery, OfferResult, QueueLimits, QueueUsage};
+use rollcall_types::BootTime;
+use std::{sync::atomic::Ordering, time::Duration};
+
+/// The result of offering a retained message to a session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RetainedOfferResult {
+    Queued,
+    /// The message was skipped because the client has received, or will receive, a newer one on the topic.
+    Superseded,
+    /// The queue has no capacity, or the message may no longer be the newest. The caller must read it again later.
+    RetryLater,
+}
+
+impl ClientSession {
+    /// Starts tracking superseded topics, until [`ClientSession::end_retained_read`]. Topics that are already tracked are
+    /// preserved unless the set has overflowed.
+    pub(crate) fn begin_retained_read(&self) {
+        let mut inner = self.inner.lock();
+        if inner.superseded.as_ref().is_none_or(|overtaken| overtaken.has_overflowed()) {
+            inner.superseded = Some(Box::default());
+        }
+    }
+
+    /// Returns true if the client has received, or will receive, this topic's retained message or a newer one as a live
+    /// message.
+    pub(crate) fn is_superseded(&self, topic: &str) -> bool {
+        self.inner.lock().is_superseded(topic) == Some(true)
+    }
+
+    /// Stops tracking superseded topics, after all retained messages that were read are queued or discarded.
+    pub(crate) fn end_retained_read(&self) {
+        self.inner.lock().superseded = None;
+    }
+
+    /// Returns true if a retained message fits. Retained messages use only the lower half of the queue, which leaves
+    /// space for live messages and causes no backpressure.
+    pub(crate) fn has_capacity_for_retained(&self, limits: QueueLimits) -> bool {
+        self.inner.lock().has_capacity_for_retained(limits)
+    }
+
+    /// Queues a retained message ahead of the held-back live messages. Skips it if a newer message on its topic has
+    /// superseded it.
+    pub(crate) fn deliver_retained(
+        &self,
+        delivery: Delivery,
+        limits: QueueLimits,
+        now: BootTime,
+    ) -> Result<RetainedOfferResult, SessionClosed> {
+        let waker = {
+            let mut inner = self.inner.lock();
+            if inner.ended {
+                return Err(SessionClosed);
+            }
+            match inner.is_superseded(&delivery.message.topic) {
+                Some(true) => return Ok(RetainedOfferResult::Superseded),
+                None => return Ok(RetainedOfferResult::RetryLater),
+                Some(false) => {}
+            }
+            if !inner.has_capacity_for_retained(limits) {
+                return Ok(RetainedOfferResult::RetryLater);
+            }
+            match inner.session.offer(delivery, limits, now) {
+                OfferResult::Queued | OfferResult::QueuedWithEvictions(_) => {}
+                OfferResult::Full => return Ok(RetainedOfferResult::RetryLater),
+                OfferResult::NotStored => return Err(SessionClosed),
+            }
+            self.memory_charged.store(inner.is_memory_charged(), Ordering::Relaxed);
+            inner.waker.take()
+        };
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+        Ok(RetainedOfferResult::Queued)
+    }
+
+    /// Starts holding back live messages. Each call needs a matching [`ClientSession::release_hold`]. Returns true for the
+    /// first hold.
+    pub(crate) fn hold_back(&self) -> bool {
+        let mut inner = self.inner.lock();
+        let is_first = inner.held_back.is_none();
+        inner.held_back.get_or_insert_default().add_hold();
+        is_first
+    }
+
+    /// Releases one hold. After the last hold, queues the held-back messages and returns the number of messages
+    /// dropped.
+    pub(crate) fn release_hold(&self, limits: QueueLimits, now: BootTime) -> usize {
+        self.release_held_back_if(HeldBackQueue::release_hold, limits, now)
+    }
+
+    /// Releases all holds if live messages have been held back for at least `longest`. Returns the number of messages
+    /// dropped.
+    pub(crate) fn release_overdue_holds(&self, longest: Duration, limits: QueueLimits, now: BootTime) -> usize {
+        self.release_held_back_if(|held_back| held_back.elapsed() >= longest, limits, now)
+    }
+
+    fn release_held_back_if(
+        &self,
+        is_over: impl FnOnce(&mut HeldBackQueue) -> bool,
+        limits: QueueLimits,
+        now: BootTime,
+    ) -> usize {
+        self.resume_reading();
+        let (dropped, waker, spell) = {
+            let mut inner = self.inner.lock();
+            if !inner.held_back.as_mut().is_some_and(|held_back| is_over(held_back)) {
+                return 0;
+            }
+            let waiting = inner.held_back.take().map_or_else(Vec::new, |held_back| held_back.into_deliveries());
+            if inner.ended {
+                return 0;
+            }
+            let mut dropped = 0;
+            for delivery in waiting {
+                dropped += match inner.queue_live(delivery, limits, now) {
+                    OfferResult::Queued => 0,
+                    OfferResult::QueuedWithEvictions(others) => others,
+                    OfferResult::Full | OfferResult::NotStored => 1,
+                };
+            }
+            (dropped, inner.waker.take(), inner.take_relieved_congestion())
+        };
+        end_congestion(spell);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+        dropped
+    }
+}
+
+impl Inner {
+    /// Returns `None` if the result is unknown. A message published after the SUBACK may already be in the retained
+    /// store; the client receives it only once, as a live message.
+    fn is_superseded(&self, topic: &str) -> Option<bool> {
+        if self.held_back.as_ref().is_some_and(|held_back| held_back.has_retained(topic)) {
+            return Some(true);
+        }
+        self.superseded.as_ref().map_or(Some(false), |overtaken| overtaken.contains(topic))
+    }
+
+    fn has_capacity_for_retained(&self, limits: QueueLimits) -> bool {
+        let queued = self.session.queue_usage(true);
+        let held_back = self.held_back.as_ref().map_or_else(QueueUsage::default, |held_back| held_back.usage(false));
+        queued.has_capacity(limits.half()) && (queued + held_back).has_capacity(limits)
+    }
+
+    /// Adds a live message to the session's queue, and records its topic if it supersedes a retained message.
+    pub(super) fn queue_live(&mut self, delivery: Delivery, limits: QueueLimits, now: BootTime) -> OfferResult {
+        let Some(overtaken) = self.superseded.as_mut().filter(|_| delivery.message.retain) else {
+            return self.session.offer(delivery, limits, now);
+        };
+        let message = delivery.message.clone();
+        let offered = self.session.offer(delivery, limits, now);
+        if matches!(offered, OfferResult::Queued | OfferResult::QueuedWithEvictions(_)) {
+            overtaken.insert(&message.topic);
+        }
+        offered
+    }
+}

@@ -1,0 +1,116 @@
+//! The outcome of a publish, which is either known immediately or resolved by a future.
+
+use futures_util::future::BoxFuture;
+use rollcall_contracts::LeaseGate;
+use rollcall_session::PublishOutcome;
+use rollcall_types::Incarnation;
+use std::{
+    fmt,
+    future::Future,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+/// `Ok` if all recipients have the message; otherwise the failure to report to the publisher.
+pub(crate) type DeliveryResult = Result<(), PublishOutcome>;
+
+/// The outcome when a queue is found full after other subscribers may already have received the message.
+pub(crate) const REJECTED_LATE: PublishOutcome = PublishOutcome::QueueFull { may_have_happened: true };
+
+/// Fails a publish if this node has lost its lease, because the other nodes may have stopped routing to it.
+pub(crate) fn require_lease(lease: &dyn LeaseGate, incarnation: Incarnation) -> DeliveryResult {
+    if lease.may_serve(incarnation) { Ok(()) } else { Err(PublishOutcome::Failed) }
+}
+
+/// The state of a publish when the call that started it returns.
+#[derive(Debug)]
+pub enum PublishProgress {
+    /// The outcome is known.
+    Complete(PublishOutcome),
+    /// The local sessions have the message. The outcome waits for other nodes or for a slow consumer.
+    Pending(PublishOutcomeFuture),
+    /// The message must be retained, or its recipient looked up, before it is dispatched. The caller must not dispatch
+    /// the client's later messages until this resolves to [`PublishProgress::Complete`] or [`PublishProgress::Pending`].
+    Preparing(PreDispatchFuture),
+}
+
+/// The work that must finish before a message is dispatched.
+pub struct PreDispatchFuture(pub(crate) Pin<Box<dyn Future<Output = PublishProgress> + Send>>);
+
+impl Future for PreDispatchFuture {
+    type Output = PublishProgress;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<PublishProgress> {
+        self.0.as_mut().poll(cx)
+    }
+}
+
+impl fmt::Debug for PreDispatchFuture {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("PreDispatchFuture")
+    }
+}
+
+impl PublishProgress {
+    /// Calls `next` with [`PublishProgress::Complete`] or [`PublishProgress::Pending`] once the message is dispatched.
+    pub(crate) fn after_dispatch(
+        mut self,
+        next: impl FnOnce(PublishProgress) -> PublishProgress + Send + 'static,
+    ) -> PublishProgress {
+        if !matches!(self, PublishProgress::Preparing(_)) {
+            return next(self);
+        }
+        PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
+            while let PublishProgress::Preparing(first) = self {
+                self = first.await;
+            }
+            next(self)
+        })))
+    }
+
+    /// Makes acceptance also depend on `others`, the delivery to further recipients.
+    pub(crate) fn also_wait_for(self, others: BoxFuture<'static, DeliveryResult>) -> PublishProgress {
+        self.after_dispatch(|published| {
+            let deliveries = match published {
+                PublishProgress::Complete(PublishOutcome::Accepted { .. }) => others,
+                PublishProgress::Pending(later) => Box::pin(async move { later.deliveries.await.and(others.await) }),
+                refused => return refused,
+            };
+            PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
+        })
+    }
+
+    /// Waits for the final outcome, without a timeout.
+    pub async fn outcome(self) -> PublishOutcome {
+        let mut published = self;
+        loop {
+            published = match published {
+                PublishProgress::Complete(verdict) => return verdict,
+                PublishProgress::Pending(later) => return later.await,
+                PublishProgress::Preparing(first) => first.await,
+            };
+        }
+    }
+}
+
+/// Resolves to the outcome of a publish once the other nodes have responded and the backpressure wait has ended. It
+/// always resolves, because an unresponsive node is fenced and the backpressure wait is bounded.
+pub struct PublishOutcomeFuture {
+    pub(crate) matched: bool,
+    pub(crate) deliveries: Pin<Box<dyn Future<Output = DeliveryResult> + Send>>,
+}
+
+impl Future for PublishOutcomeFuture {
+    type Output = PublishOutcome;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<PublishOutcome> {
+        let all = ready!(self.deliveries.as_mut().poll(cx));
+        Poll::Ready(all.err().unwrap_or(PublishOutcome::Accepted { matched: self.matched }))
+    }
+}
+
+impl fmt::Debug for PublishOutcomeFuture {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PublishOutcomeFuture").field("matched", &self.matched).finish_non_exhaustive()
+    }
+}

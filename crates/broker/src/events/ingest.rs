@@ -1,0 +1,43 @@
+//! Builds the event messages that an inbox group ingests from the feeds, and chooses their recipients.
+
+use crate::{events::Events, session_events::event_message};
+use rollcall_contracts::{EventsGap, MissingEvents};
+use rollcall_inbox::{Publish, Recipients};
+use rollcall_types::{ClientId, InboxGroup};
+use std::sync::Arc;
+
+impl Events {
+    /// Waits until this node knows the routes that [`Events::recipients_in_group`] needs. Returns false on timeout.
+    pub async fn wait_for_inbox_routes(&self) -> bool {
+        match self.peers.inbox_routes_pending() {
+            Some(caught_up) => caught_up.await,
+            None => true,
+        }
+    }
+
+    /// Returns the recipients in `group` of an event about this client. All nodes choose the same destination for a
+    /// shared subscription.
+    #[must_use]
+    pub fn recipients_in_group(&self, group: InboxGroup, topic: &str, about: &ClientId) -> Recipients {
+        let mut parts = self.peers.plan_event_fan_out(topic, about).inboxes.into_iter();
+        parts.find(|(chosen, _)| *chosen == group).map(|(_, to)| to).unwrap_or_default()
+    }
+
+    /// Builds the message with which an inbox group delivers an event to these recipients.
+    #[must_use]
+    pub fn message_for_inboxes(topic: &str, json: String, to: Recipients) -> Publish {
+        Publish { message: Arc::new(event_message(topic, json)), publisher: None, id: 0, to }
+    }
+
+    /// Builds the message that tells a group's non-shared subscribers about a feed range that the group did not read in
+    /// time.
+    #[must_use]
+    pub fn gap_message_for_inboxes(&self, missing: MissingEvents) -> Publish {
+        let json = EventsGap { node: &self.config.node_name, missing: Some(missing) }.to_json();
+        Self::message_for_inboxes(EventsGap::TOPIC, json, non_shared_recipients())
+    }
+}
+
+pub(crate) fn non_shared_recipients() -> Recipients {
+    Recipients { plain: true, ..Recipients::default() }
+}

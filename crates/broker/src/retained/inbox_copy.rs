@@ -1,0 +1,45 @@
+//! Copies retained QoS 1 and 2 messages into the inbox of a persistent session, through its group's log.
+
+use crate::{client_session::SessionClosed, retained::delivery::RetainedRequest};
+use rollcall_inbox::{Operation, Outcome};
+use rollcall_types::Message;
+use std::{sync::Arc, time::Duration};
+use tokio::time::timeout;
+
+/// Maximum number of messages in one `CopyRetained` operation.
+const COPY_BATCH: usize = 256;
+/// Timeout for the commit of one batch. After it the request is abandoned, which frees its read slot.
+const COPY_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl RetainedRequest {
+    /// Copies one batch and returns the number of messages that were copied or skipped. A message that was stored very
+    /// recently comes with its age.
+    pub(super) async fn copy_to_inbox(
+        &mut self,
+        read: &[(Arc<Message>, Option<Duration>)],
+    ) -> Result<usize, SessionClosed> {
+        let session = self.connection.session.clone();
+        let link = session.inbox.as_ref().ok_or(SessionClosed)?;
+        let mut messages = Vec::new();
+        for (message, kept_ago) in read.iter().take(COPY_BATCH) {
+            let is_overtaken = session.is_superseded(&message.topic);
+            if is_overtaken && messages.is_empty() {
+                return Ok(1);
+            }
+            if is_overtaken || kept_ago.is_some_and(|ago| self.should_await_live(ago)) {
+                break;
+            }
+            messages.push(message.clone());
+        }
+        if messages.is_empty() || link.group.log.wait_for_capacity(link.group.id).is_some() {
+            return Ok(0);
+        }
+        let (attachment, filter, partition) = (link.attachment, self.filter.clone(), self.next.partition);
+        let proposed =
+            link.propose(Operation::CopyRetained { attachment, filter, partition, messages, is_last: false });
+        match timeout(COPY_TIMEOUT, proposed).await {
+            Ok(Ok(Outcome::Copied(copied))) => Ok(copied as usize),
+            _ => Err(SessionClosed),
+        }
+    }
+}

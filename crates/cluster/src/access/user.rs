@@ -1,0 +1,80 @@
+//! Users as the cluster stores them. The `admission` crate hashes and verifies passwords.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+pub const USERNAME_BYTES_MAX: usize = 256;
+
+/// A user's permissions on the management API. Each role includes the roles before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// May use MQTT and status queries, as far as policies allow. Meant for devices and back ends.
+    #[default]
+    Client,
+    /// May read the management API, `$events/#` and `$SYS/#`.
+    Viewer,
+    /// May run operational commands, such as kick and drain.
+    Operator,
+    /// Has all permissions.
+    Admin,
+}
+
+impl Role {
+    /// Returns the name used in the configuration and the management API.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Role::Client => "client",
+            Role::Viewer => "viewer",
+            Role::Operator => "operator",
+            Role::Admin => "admin",
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct User {
+    pub username: String,
+    /// The password hash as a PHC string. `Debug` omits it.
+    pub password_hash: String,
+    pub role: Role,
+}
+
+impl fmt::Debug for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("User").field("username", &self.username).field("role", &self.role).finish_non_exhaustive()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum UserError {
+    #[error("the user name must not be empty")]
+    EmptyName,
+    #[error("the user name must be at most {USERNAME_BYTES_MAX} bytes long")]
+    NameTooLong,
+    /// HTTP Basic authentication cannot carry the name (RFC 7617, 2).
+    #[error("the user name must not contain a colon or a control character")]
+    InvalidName,
+    #[error("the password hash is not a PHC string")]
+    InvalidHash,
+}
+
+impl User {
+    /// Validates the name and the hash. The proposer must call this, because the state machine accepts any user.
+    pub fn validate(&self) -> Result<(), UserError> {
+        if self.username.is_empty() {
+            return Err(UserError::EmptyName);
+        }
+        if self.username.len() > USERNAME_BYTES_MAX {
+            return Err(UserError::NameTooLong);
+        }
+        if self.username.chars().any(|c| c == ':' || c.is_control()) {
+            return Err(UserError::InvalidName);
+        }
+        if !self.password_hash.starts_with('$') {
+            return Err(UserError::InvalidHash);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,132 @@
+//! Authorization data that credentials can carry: ACL rules and certificate subject fields.
+
+use super::rule::Rule;
+use super::{Action, Effect, Policy, PolicyError, RetainCondition};
+use serde::{Deserialize, Serialize};
+
+/// The compiled rules that came with a user's credentials. They are evaluated before the cluster's policies.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CredentialRules {
+    pub(super) rules: Vec<Rule>,
+    subscription_policies: Box<[Policy]>,
+}
+
+impl CredentialRules {
+    /// Compiles the rules in order. Their names appear when a decision is explained.
+    ///
+    /// Returns the first error. The caller must then reject the credentials instead of ignoring the invalid rule.
+    pub fn compile(policies: &[Policy]) -> Result<Self, PolicyError> {
+        let rules = policies.iter().map(Rule::compile).collect::<Result<_, _>>()?;
+        let subscription_policies =
+            policies.iter().filter(|policy| policy.actions.contains(&Action::Sub)).cloned().collect();
+        Ok(CredentialRules { rules, subscription_policies })
+    }
+
+    /// Returns the uncompiled rules that apply to subscriptions. They are stored with a persistent session.
+    #[must_use]
+    pub fn subscription_policies(&self) -> &[Policy] {
+        &self.subscription_policies
+    }
+
+    /// Compiles a token's ACL claim and names its entries `acl[0]`, `acl[1]`, …. Fails like [`CredentialRules::compile`].
+    pub fn from_claims(claims: &[AclClaim]) -> Result<Self, PolicyError> {
+        // An empty topic list would match every topic. A token must grant that explicitly.
+        if claims.iter().any(|claim| claim.action != AclAction::Connect && claim.topics.to_vec().is_empty()) {
+            return Err(PolicyError::NoTopic);
+        }
+        let policies: Vec<Policy> = claims.iter().enumerate().map(|(place, claim)| claim.to_policy(place)).collect();
+        CredentialRules::compile(&policies)
+    }
+}
+
+/// One entry of a token's ACL claim, in EMQX's format:
+/// `{"permission":"allow","action":"publish","topics":["home/${clientid}/#"],"qos":[0,1],"retain":false}`.
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AclClaim {
+    permission: Effect,
+    action: AclAction,
+    #[serde(default, alias = "topic")]
+    topics: OneOrMany<String>,
+    #[serde(default)]
+    qos: OneOrMany<u8>,
+    #[serde(default)]
+    retain: Option<bool>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum AclAction {
+    Connect,
+    #[serde(alias = "pub")]
+    Publish,
+    #[serde(alias = "sub")]
+    Subscribe,
+    #[serde(alias = "pubsub")]
+    All,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+#[serde(untagged)]
+enum OneOrMany<T> {
+    One(T),
+    Many(Vec<T>),
+}
+
+impl<T> Default for OneOrMany<T> {
+    fn default() -> Self {
+        OneOrMany::Many(Vec::new())
+    }
+}
+
+impl<T: Clone> OneOrMany<T> {
+    fn to_vec(&self) -> Vec<T> {
+        match self {
+            OneOrMany::One(one) => vec![one.clone()],
+            OneOrMany::Many(many) => many.clone(),
+        }
+    }
+}
+
+impl AclClaim {
+    fn to_policy(&self, place: usize) -> Policy {
+        let qos = self.qos.to_vec();
+        Policy {
+            name: format!("acl[{place}]"),
+            effect: self.permission,
+            actions: match self.action {
+                AclAction::Connect => vec![Action::Connect],
+                AclAction::Publish => vec![Action::Pub],
+                AclAction::Subscribe => vec![Action::Sub],
+                AclAction::All => vec![Action::Pub, Action::Sub],
+            },
+            resources: self.topics.to_vec(),
+            client_id: None,
+            username: None,
+            ip: None,
+            qos: if qos.is_empty() { vec![0, 1, 2] } else { qos },
+            retain: match self.retain {
+                None => RetainCondition::Both,
+                Some(true) => RetainCondition::Retained,
+                Some(false) => RetainCondition::NotRetained,
+            },
+        }
+    }
+}
+
+/// The subject fields of a client's verified certificate, used for the `${Certificate.Subject.…}` variables.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+pub struct CertificateFields {
+    /// `CN`.
+    pub common_name: Option<Box<str>>,
+    /// `C`.
+    pub country: Option<Box<str>>,
+    /// `O`.
+    pub organization: Option<Box<str>>,
+    /// `OU`.
+    pub organizational_unit: Option<Box<str>>,
+    /// `ST`.
+    pub state: Option<Box<str>>,
+    /// `serialNumber` of the subject, not of the certificate.
+    pub serial_number: Option<Box<str>>,
+}

@@ -1,0 +1,142 @@
+//! Executes [`Query`] requests against the state of an inbox group.
+
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::Arc;
+
+use rollcall_types::{ClientId, ClusterTime, Epoch};
+
+use crate::contents::subscription_bytes;
+use crate::parts::filter_index::Subscribers;
+use crate::parts::inbox::Inbox;
+use crate::parts::subscribed::StoredSubscription;
+use crate::query::{FilterSubscribers, InboxQueryResponse, InboxStats, Member, Query, SessionView};
+use crate::state::InboxState;
+
+/// A page ends with the row that reaches this size.
+const PAGE_BYTES: usize = 512 << 10;
+/// The estimated size of a row, excluding its strings.
+const ROW_BYTES: usize = 64;
+
+impl InboxState {
+    /// Returns the time of the last applied entry.
+    #[must_use]
+    pub fn time(&self) -> ClusterTime {
+        self.stored.time
+    }
+
+    #[must_use]
+    pub fn counts(&self) -> InboxStats {
+        InboxStats {
+            sessions: self.clients.len() as u64,
+            offline_sessions: self.expiry_index.len() as u64,
+            offline_subscriptions: self.filters.offline_subscriptions,
+            messages: self.needed.deliveries(),
+            bytes: self.group_bytes(),
+            dropped_full: self.stored.dropped_full,
+            dropped_expired: self.stored.dropped_expired,
+        }
+    }
+
+    /// Returns the epoch of the last connection that attached to the client's inbox.
+    #[must_use]
+    pub fn epoch_of(&self, client_id: &ClientId) -> Option<Epoch> {
+        self.inbox_of(client_id).map(|(_, inbox)| inbox.epoch)
+    }
+
+    /// Executes a query. Expired sessions are omitted.
+    #[must_use]
+    pub fn execute_query(&self, query: &Query, now: ClusterTime) -> InboxQueryResponse {
+        let now = now.max(self.stored.time);
+        match query {
+            Query::Session(client_id) => InboxQueryResponse::Sessions(
+                self.inbox_of(client_id).and_then(|(_, inbox)| session_view(inbox, now)).into_iter().collect(),
+            ),
+            Query::Sessions(after, limit) => {
+                let behind = self.clients.iter_after(after.as_ref(), &self.stored.inboxes);
+                let views = behind.filter_map(|slot| session_view(self.stored.inboxes.get(slot)?, now));
+                InboxQueryResponse::Sessions(page(views, *limit, view_bytes))
+            }
+            Query::Filters { prefix, after, limit, member_limit } => {
+                let first = if after < prefix { Included(prefix.as_str()) } else { Excluded(after.as_str()) };
+                let behind = self.filters.subscribers.range::<str, _>((first, Unbounded));
+                let rows = behind
+                    .take_while(|(filter, _)| filter.starts_with(prefix))
+                    .map(|(filter, users)| self.filter_subscribers(filter, users, *member_limit));
+                InboxQueryResponse::Filters(page(rows, *limit, filter_bytes))
+            }
+            Query::Pressure(topic) => InboxQueryResponse::Pressure(self.pressure(topic, now)),
+            Query::FeedOffset(partition) => InboxQueryResponse::FeedOffset(self.feed_offset(*partition)),
+            Query::Fill(query) => InboxQueryResponse::Fill(self.fill_level(query, now)),
+            Query::MemberCapacity(filter) => InboxQueryResponse::MemberCapacity(self.member_capacity(filter)),
+            Query::NumberRanges(readers) => InboxQueryResponse::NumberRanges(
+                readers.iter().map(|reader| self.number_range(reader).unwrap_or_default()).collect(),
+            ),
+            Query::Dropped(client_ids) => {
+                let dropped = |client_id| Some(self.stored.drops.get(&self.inbox_of(client_id)?.0)?.count);
+                InboxQueryResponse::Dropped(
+                    client_ids.iter().map(|client_id| dropped(client_id).unwrap_or(0)).collect(),
+                )
+            }
+        }
+    }
+
+    fn filter_subscribers(&self, filter: &Arc<str>, users: &Subscribers, max: u32) -> FilterSubscribers {
+        let slots = users.members.iter().flat_map(|members| members.connected.keys().chain(members.offline.keys()));
+        let members = slots.filter_map(|slot| self.stored.inboxes.get(*slot)).map(|inbox| Member {
+            client_id: inbox.client_id.clone(),
+            node: inbox.node,
+            connected: inbox.connection.is_some(),
+            lag: inbox.deliveries().filter(|one| one.shared() == Some(filter)).count() as u32,
+        });
+        FilterSubscribers {
+            filter: filter.to_string(),
+            offline: users.offline.clone(),
+            members: page(members, max, member_bytes),
+        }
+    }
+}
+
+fn session_view(inbox: &Inbox, now: ClusterTime) -> Option<SessionView> {
+    let (messages, bytes) = inbox.usage();
+    (!inbox.has_expired(now)).then(|| SessionView {
+        client_id: inbox.client_id.clone(),
+        username: inbox.login.username().into(),
+        identity: inbox.login.identity().to_vec(),
+        session: inbox.session,
+        epoch: inbox.epoch,
+        node: inbox.node,
+        expires_in_ms: inbox.connection.is_none().then(|| inbox.ends_at.since(now)),
+        expiry_s: inbox.expiry_s,
+        subscriptions: inbox.subscriptions.iter().map(StoredSubscription::subscription).collect(),
+        messages: u32::try_from(messages).unwrap_or(u32::MAX),
+        bytes,
+    })
+}
+
+fn page<T>(rows: impl Iterator<Item = T>, max: u32, bytes_of: fn(&T) -> usize) -> Vec<T> {
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    for row in rows.take(max as usize) {
+        bytes += bytes_of(&row);
+        page.push(row);
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    page
+}
+
+fn view_bytes(view: &SessionView) -> usize {
+    let subscriptions: usize = view.subscriptions.iter().map(subscription_bytes).sum();
+    ROW_BYTES + view.client_id.as_str().len() + view.username.len() + view.identity.len() + subscriptions
+}
+
+fn filter_bytes(row: &FilterSubscribers) -> usize {
+    ROW_BYTES
+        + row.filter.len()
+        + size_of_val(row.offline.as_slice())
+        + row.members.iter().map(member_bytes).sum::<usize>()
+}
+
+fn member_bytes(member: &Member) -> usize {
+    ROW_BYTES + member.client_id.as_str().len()
+}

@@ -1,0 +1,106 @@
+//! Expires the sessions and messages of offline clients. For a connected client, the reader skips expired messages.
+
+use rollcall_types::ClusterTime;
+
+use crate::outcome::Outcome;
+use crate::parts::delivery::Delivery;
+use crate::parts::inbox::Slot;
+use crate::state::InboxState;
+
+/// Expiry times are rounded up to this interval and processed together, because each removal re-encodes the inbox.
+const SWEEP_INTERVAL_MS: u64 = 1000;
+
+pub(super) fn sweep_time(delivery: &Delivery) -> Option<ClusterTime> {
+    delivery.expires_at?.get().checked_next_multiple_of(SWEEP_INTERVAL_MS).map(ClusterTime)
+}
+
+impl InboxState {
+    /// Returns the next time at which [`crate::InboxMaintenance::Expire`] has work to do.
+    #[must_use]
+    pub fn next_expiry(&self) -> Option<ClusterTime> {
+        self.expiry_index.iter().next().map(|(at, _)| *at)
+    }
+
+    pub(crate) fn expire(&mut self, max: u32) -> Outcome {
+        let now = self.stored.time;
+        let due = self.expiry_index.iter().take_while(|(at, _)| *at <= now);
+        let due: Vec<_> = due.take(max as usize).map(|(_, slot)| *slot).collect();
+        let mut ended = Vec::new();
+        for slot in due {
+            if self.stored.inboxes.get(slot).is_some_and(|inbox| inbox.has_expired(now)) {
+                ended.extend(self.remove_inbox(slot));
+            } else {
+                let expired =
+                    self.remove_offline_messages(slot, |one| one.expires_at.is_some_and(|at| at.get() <= now.0));
+                self.stored.dropped_expired += expired.len() as u64;
+            }
+        }
+        Outcome::Ended(ended)
+    }
+
+    /// Removes the matching messages from an offline client's inbox, except QoS 2 messages that may have been sent.
+    pub(super) fn remove_offline_messages(
+        &mut self,
+        slot: Slot,
+        mut goes: impl FnMut(&Delivery) -> bool,
+    ) -> Vec<Delivery> {
+        self.unindex_offline(slot);
+        let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return Vec::new() };
+        let taken = inbox.queue.extract(|one| !one.is_pinned(inbox.sent_below) && goes(one));
+        taken.iter().for_each(|one| self.needed.remove_reference(one));
+        if inbox.queue.len() == 0 {
+            self.end_overflow(slot);
+        }
+        self.index_offline(slot);
+        taken
+    }
+
+    /// If the client is offline, adds its inbox to the expiry index and to the index of shared subscription backlogs.
+    pub(crate) fn index_offline(&mut self, slot: Slot) {
+        self.index_offline_with_deadline(slot, None);
+    }
+
+    pub(crate) fn index_offline_with_deadline(&mut self, slot: Slot, latest: Option<ClusterTime>) {
+        let Some(inbox) = self.stored.inboxes.get_mut(slot).filter(|inbox| inbox.connection.is_none()) else { return };
+        inbox.next_expiry_at = latest.map_or(inbox.ends_at, |latest| latest.min(inbox.ends_at));
+        for delivery in inbox.queue.iter_expiring_or_labelled().filter(|one| !one.is_pinned(inbox.sent_below)) {
+            inbox.next_expiry_at =
+                sweep_time(&delivery).map_or(inbox.next_expiry_at, |at| at.min(inbox.next_expiry_at));
+            if let Some(filter) = delivery.shared() {
+                self.offline_backlogs.entry(filter.clone()).or_default().insert(slot);
+            }
+        }
+        self.expiry_index.insert((inbox.next_expiry_at, slot));
+    }
+
+    /// Updates the index of shared subscription backlogs after a message was removed from an inbox.
+    pub(super) fn update_offline_backlogs(&mut self, slot: Slot, removed: &Delivery) {
+        let (Some(filter), Some(inbox)) = (removed.shared(), self.stored.inboxes.get(slot)) else { return };
+        if let Some(slots) = self.offline_backlogs.get_mut(filter).filter(|slots| slots.contains(&slot))
+            && !inbox
+                .queue
+                .iter_expiring_or_labelled()
+                .any(|one| one.shared() == Some(filter) && !one.is_pinned(inbox.sent_below))
+            && slots.remove(&slot)
+            && slots.is_empty()
+        {
+            self.offline_backlogs.remove(filter);
+        }
+    }
+
+    pub(super) fn unindex_offline(&mut self, slot: Slot) {
+        let Some(inbox) = self.stored.inboxes.get(slot) else { return };
+        if !self.expiry_index.remove(&(inbox.next_expiry_at, slot)) || self.offline_backlogs.is_empty() {
+            return;
+        }
+        for delivery in inbox.queue.iter_expiring_or_labelled() {
+            if let Some(filter) = delivery.shared()
+                && let Some(slots) = self.offline_backlogs.get_mut(filter)
+                && slots.remove(&slot)
+                && slots.is_empty()
+            {
+                self.offline_backlogs.remove(filter);
+            }
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Queues a client's publishes until their outcomes are known. Acknowledgements are then sent in publish order
+//! (MQTT-4.6.0-2, MQTT-4.6.0-3), although other nodes respond in any order.
+
+use rollcall_broker::{PublishOutcomeFuture, PublishProgress};
+use rollcall_session::{PublishOutcome, Receipt};
+use std::{
+    collections::VecDeque,
+    future::Future,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+/// Reading from the client pauses when this many outcomes are pending.
+const PENDING_MAX: usize = 1024;
+
+/// An empty queue with a larger capacity is deallocated. Clients typically have about this many publishes in flight.
+const IDLE_CAPACITY_MAX: usize = 16;
+
+/// Publishes that are not yet acknowledged, oldest first.
+#[derive(Default)]
+pub(crate) struct PendingOutcomes(VecDeque<(Receipt, PublishProgress)>);
+
+impl PendingOutcomes {
+    /// Returns true if reading from the client must pause until outcomes arrive.
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.len() >= PENDING_MAX
+    }
+
+    /// Returns the outcome if it is known and no earlier one is pending; otherwise queues the publish.
+    pub(crate) fn resolve_or_enqueue(
+        &mut self,
+        receipt: Receipt,
+        published: PublishProgress,
+    ) -> Option<PublishOutcome> {
+        match published {
+            PublishProgress::Complete(verdict) if self.0.is_empty() => Some(verdict),
+            published => {
+                self.0.push_back((receipt, published));
+                None
+            }
+        }
+    }
+
+    /// Polls for the outcome of the oldest publish.
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(Receipt, PublishOutcome)> {
+        let Some((receipt, published)) = self.0.front_mut() else { return Poll::Pending };
+        let verdict = match published {
+            PublishProgress::Complete(verdict) => *verdict,
+            PublishProgress::Pending(later) => std::task::ready!(poll_later(later, cx)),
+            PublishProgress::Preparing(first) => {
+                *published = std::task::ready!(Pin::new(first).poll(cx));
+                return self.poll_next(cx);
+            }
+        };
+        let receipt = *receipt;
+        self.0.pop_front();
+        if self.0.is_empty() && self.0.capacity() > IDLE_CAPACITY_MAX {
+            self.0 = VecDeque::new();
+        }
+        Poll::Ready((receipt, verdict))
+    }
+
+    /// Returns the pending QoS 2 publishes, the only ones whose outcomes matter after the connection has ended.
+    pub(crate) fn into_exactly_once(self) -> impl Iterator<Item = (Receipt, PublishProgress)> {
+        self.0.into_iter().filter(|(receipt, _)| receipt.exactly_once)
+    }
+}
+
+fn poll_later(later: &mut PublishOutcomeFuture, cx: &mut Context<'_>) -> Poll<PublishOutcome> {
+    Pin::new(later).poll(cx)
+}

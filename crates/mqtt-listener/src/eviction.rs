@@ -1,0 +1,25 @@
+//! Evicts idle sockets that have not received CONNACK, to free capacity for new ones. The broker decides which socket
+//! to evict and when. A socket whose client has just sent bytes may stay.
+
+use crate::transport::socket::Gate;
+use rollcall_broker::{Broker, OpenSocket};
+
+/// How often the task yields after an eviction request, so that bytes that have already arrived are read even on a busy
+/// thread.
+const YIELDS_BEFORE_EVICTION: usize = 2;
+
+/// Resolves when the socket is evicted while the node waits for the client. Poll this after all futures that read from
+/// the client.
+pub(crate) async fn wait_for_eviction(socket: &mut OpenSocket, gate: &Gate, broker: &Broker) {
+    loop {
+        let reads = gate.reads();
+        socket.begin_client_wait(broker.lease.now());
+        socket.eviction_requested().await;
+        for _ in 0..YIELDS_BEFORE_EVICTION {
+            tokio::task::yield_now().await;
+        }
+        if gate.reads() == reads || !socket.try_defer_eviction() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The errors that frame validation can report.
+
+use super::cursor::InvalidField;
+use rollcall_session::DecodeFault;
+use rollcall_types::Protocol;
+
+/// How a packet violates the specification.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Violation {
+    /// The packet cannot be parsed.
+    Malformed,
+    /// The packet can be parsed but its content is not allowed.
+    Protocol,
+    /// The client id contains a disallowed character.
+    ClientId,
+    /// The packet is invalid and a response would be useless. The server only closes the connection, which satisfies
+    /// MQTT-4.13.1-1.
+    CloseSilently,
+}
+
+pub(crate) type CheckResult<T> = Result<T, Violation>;
+
+impl From<InvalidField> for Violation {
+    fn from(_: InvalidField) -> Self {
+        Violation::Malformed
+    }
+}
+
+impl Violation {
+    pub(crate) fn into_decode_fault(self, protocol: Protocol) -> DecodeFault {
+        match self {
+            Violation::Malformed => DecodeFault::Malformed(Some(protocol)),
+            Violation::Protocol => DecodeFault::ProtocolError(Some(protocol)),
+            Violation::ClientId if protocol == Protocol::V5 => DecodeFault::EmptyClientId(protocol),
+            Violation::ClientId => DecodeFault::Malformed(Some(protocol)), // MQTT 3 has no code for it
+            Violation::CloseSilently => DecodeFault::NotMqtt,
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Builds the components of a cluster member in dependency order. Each is fully initialized when its constructor
+//! returns.
+
+use crate::{
+    access::{
+        accounts::ReplicatedAccounts,
+        authenticators::{self, Authenticators},
+        control::ReplicatedAccess,
+        devices::{ReplicatedDevices, publish_events},
+    },
+    backup::create::ReplicatedBackups,
+    config::Config,
+    errors::StartError,
+    membership::{join_readiness::JoinReadiness, management::ReplicatedMembership},
+    quota::{capacity_share::CapacityShare, rate_share::NodeQuota},
+    settings,
+};
+use rollcall_admission::Admission;
+use rollcall_broker::{Broker, Connections, Extensions, MemorySessions};
+use rollcall_cluster::{ClusterBootstrap, RejoinRequest};
+use rollcall_contracts::{ConfiguredAuthenticator, EnhancedAuthenticator, LogLevel};
+use rollcall_controller::NodeLeaseGate;
+use rollcall_forwarding::{Forwarder, MeshOwnerLinks, MeshSessionLinks, StreamReceiver};
+use rollcall_http_gateway::Dependencies;
+use rollcall_mesh::{IncomingStreams, Mesh};
+use rollcall_raft::Replication;
+use rollcall_serving::{EventDeliveryProgress, Member};
+use rollcall_storage::{DataDirectory, Store};
+use std::sync::Arc;
+use tokio::{sync::watch, task::JoinSet};
+
+/// The inputs for building the components, available once the node knows its cluster and no member has rejected it.
+pub(crate) struct ComponentInputs<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) bootstrap: &'a ClusterBootstrap,
+    pub(crate) rejoin_request: &'a RejoinRequest,
+    pub(crate) mesh: &'a Arc<Mesh>,
+    pub(crate) directory: &'a DataDirectory,
+    pub(crate) store: Arc<Store>,
+    pub(crate) authenticators: Authenticators,
+    /// Enhanced authentication methods in addition to the configured ones.
+    pub(crate) extra_auth_methods: Vec<Arc<dyn EnhancedAuthenticator>>,
+}
+
+/// The components that a cluster member runs.
+pub(crate) struct Components {
+    pub(crate) store: Arc<Store>,
+    pub(crate) member: Arc<Member>,
+    pub(crate) join_readiness: Arc<JoinReadiness>,
+    pub(crate) forwarder: Arc<Forwarder>,
+    pub(crate) streams: IncomingStreams,
+    pub(crate) accounts: Arc<ReplicatedAccounts>,
+    pub(crate) quota: Arc<NodeQuota>,
+    admission: Arc<Admission>,
+    authenticators: Arc<[ConfiguredAuthenticator]>,
+}
+
+impl Components {
+    /// Builds the components and spawns the task that publishes certificate events in `upkeep`.
+    pub(crate) async fn build(
+        joined: ComponentInputs<'_>,
+        maintenance: &mut JoinSet<()>,
+    ) -> Result<Components, StartError> {
+        let ComponentInputs {
+            config,
+            bootstrap,
+            rejoin_request,
+            mesh,
+            directory,
+            store,
+            authenticators,
+            extra_auth_methods,
+        } = joined;
+        let (me, member) = (rejoin_request.node, settings::member(config, rejoin_request)?);
+        let connections = Connections::default();
+        let (topology, groups) = (rollcall_serving::topology(bootstrap), settings::groups(config, bootstrap));
+        let endings = Arc::new(connections.clone());
+        let replication = Replication::start(me, topology, store.clone().into(), mesh.clone(), endings, groups).await?;
+        let gate = Arc::new(NodeLeaseGate::new(member.lease));
+
+        let accounts = Arc::new(ReplicatedAccounts::new(replication.clone(), settings::allow_by_default(config)));
+        let (devices, device_events) = ReplicatedDevices::new(replication.clone(), config.node.name.clone());
+        let (chain, shown) = authenticators.into_chain(&config.auth, &devices);
+        let secret = config.cluster.secret.as_ref().map(|secret| secret.reveal().to_owned());
+        let admission = Admission::new(settings::admission(config), accounts.clone());
+        let admission = Arc::new(admission.with_chain(chain).with_cluster_secret(secret).with_lease(gate.clone()));
+
+        let inbox_routes = replication.inbox_routes().clone();
+        let forwarder = Arc::new(Forwarder::new(me, mesh.clone(), settings::shared_strategy(config), inbox_routes));
+        replication.follow_inbox_routes(forwarder.routes());
+        let (groups, marks) = (replication.groups().clone(), Arc::<EventDeliveryProgress>::default());
+        let broker = Broker::new(
+            settings::broker(config),
+            rollcall_broker::Dependencies {
+                store: replication.presence().clone(),
+                lease: gate.clone(),
+                admission: admission.clone(),
+                peers: forwarder.clone(),
+                sessions: Arc::new(MemorySessions::default()),
+                connections,
+            },
+            Extensions {
+                routes: Some(forwarder.clone()),
+                inboxes: Some(replication.inboxes().clone()),
+                retained: Some(replication.retained().clone()),
+                owners: Some(Arc::new(MeshOwnerLinks(groups.clone()))),
+                session_links: Some(Arc::new(MeshSessionLinks { groups, forwarder: forwarder.clone() })),
+                event_progress: Some(marks.clone()),
+                authenticators: authenticators::enhanced_methods(&config.auth, &admission)
+                    .chain(extra_auth_methods)
+                    .collect(),
+            },
+        );
+        maintenance.spawn(publish_events(device_events, broker.session_events.clone()));
+        let streams = IncomingStreams::new(Arc::new(StreamReceiver::new(broker.delivery.clone(), forwarder.routes())));
+
+        let (expected, burst_percent) = (config.cluster.expect_nodes, config.limits.effective().burst_percent);
+        let capacities = CapacityShare::new(
+            member.capacities,
+            settings::equal_capacity_shares(config, expected),
+            broker.limits.clone(),
+        );
+        let even = settings::equal_rate_shares(config, expected);
+        let quota = Arc::new(NodeQuota::new(member.rates, burst_percent, even, admission.clone(), capacities));
+
+        let member = Member::new(member, replication, broker, gate, marks, quota.clone());
+        member.replication.follow_feeds(&[member.feed_reader()]);
+        let join_readiness = Arc::new(JoinReadiness::new(member.replication.groups().clone(), directory.clone())?);
+        Ok(Components {
+            store,
+            member,
+            join_readiness,
+            forwarder,
+            streams,
+            accounts,
+            quota,
+            admission,
+            authenticators: shown.into(),
+        })
+    }
+
+    /// Returns the components that the HTTP gateway depends on.
+    pub(crate) fn gateway_dependencies(
+        &self,
+        config: &Config,
+        shutting_down: watch::Receiver<bool>,
+        log_level: Arc<dyn LogLevel>,
+    ) -> Dependencies {
+        let (Member { replication, broker, .. }, name) = (&*self.member, &config.node.name);
+        Dependencies {
+            presence: replication.presence().clone(),
+            queries: replication.queries().clone(),
+            feeds: replication.feeds().clone(),
+            retained: replication.retained().clone(),
+            admission: self.admission.clone(),
+            data_plane: broker.data_plane.clone(),
+            clients: broker.clients.clone(),
+            interests: broker.interests.clone(),
+            refusals: broker.refusals.clone(),
+            access: Arc::new(ReplicatedAccess::new(
+                replication.clone(),
+                name.clone(),
+                settings::is_scram_enabled(config),
+            )),
+            membership: Arc::new(ReplicatedMembership::new(replication.clone(), name.clone())),
+            backups: Arc::new(ReplicatedBackups::new(replication.clone(), name.clone())),
+            quota: self.quota.clone(),
+            authenticators: self.authenticators.clone(),
+            shutting_down,
+            log_level,
+            runtime: tokio::runtime::Handle::current(),
+        }
+    }
+
+    /// Stops the components in reverse dependency order. The clients must already be disconnected.
+    pub(crate) async fn shutdown(&self) {
+        self.member.replication.resign_leadership().await;
+        self.forwarder.shutdown().await;
+        self.member.replication.shutdown().await;
+        self.store.close();
+    }
+}

@@ -1,0 +1,103 @@
+//! Confirms that all registered nodes have applied an inbox group's route changes up to a log index. One round of
+//! requests serves all waiting callers.
+
+use super::{progress::Progress, source::read_point};
+use crate::{
+    config::UNAVAILABLE_RETRY_DELAY,
+    groups::Groups,
+    payload::{self, INBOX_FORMAT_VERSION},
+    reads::read_point::ReadPoints,
+};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rollcall_proto::Kind;
+use rollcall_types::{GroupId, InboxGroup, Incarnation, LogIndex, Owner};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// The timeout of one confirmation request to a node. The request is then retried.
+const CONFIRM_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct PropagationCheck<'a> {
+    pub(super) groups: &'a Groups,
+    pub(super) read_points: &'a ReadPoints,
+    pub(super) group: InboxGroup,
+    pub(super) local_progress: &'a Progress,
+}
+
+impl PropagationCheck<'_> {
+    /// Runs a confirmation round whenever a caller waits for a higher index. Never returns.
+    pub(super) async fn run(&self, known: &Progress) {
+        loop {
+            let index = known.next_target().await;
+            let registered = self.other_live_nodes();
+            let newcomers = async {
+                // The local replica may not have applied a recent registration yet. A node that registers after this
+                // read point catches up by itself.
+                let point = read_point(self.groups, self.read_points, GroupId::CLUSTER).await;
+                let _ = self.groups.cluster().replica().watch().wait_for(|applied| applied.index >= point.0).await;
+                let mut newcomers = self.other_live_nodes();
+                newcomers.retain(|owner| !registered.contains(owner));
+                self.wait_for_all(&newcomers, index).await;
+            };
+            tokio::join!(self.local_progress.wait_for_index(index), self.wait_for_all(&registered, index), newcomers);
+            known.advance(index);
+        }
+    }
+
+    fn other_live_nodes(&self) -> Vec<Owner> {
+        let applied = self.groups.cluster().replica().read();
+        let others = applied.state.alive_incarnations().filter(|(node, _)| *node != self.groups.me());
+        others.map(|(node, incarnation)| Owner { node, incarnation }).collect()
+    }
+
+    async fn wait_for_all(&self, owners: &[Owner], index: LogIndex) {
+        join_all(owners.iter().map(|owner| self.wait_for(*owner, index))).await;
+    }
+
+    /// Waits until the node has applied the route changes up to `index`, or its incarnation is retired.
+    async fn wait_for(&self, owner: Owner, index: LogIndex) {
+        let cluster = self.groups.cluster().replica();
+        let retired = async {
+            let mut position = cluster.watch();
+            while cluster.read().state.is_alive(owner) {
+                let _ = position.changed().await;
+            }
+        };
+        let followed = async {
+            while !self.request_confirmation(owner, index).await {
+                sleep(UNAVAILABLE_RETRY_DELAY).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = retired => {}
+            () = followed => {}
+        }
+    }
+
+    async fn request_confirmation(&self, owner: Owner, index: LogIndex) -> bool {
+        let Ok(request) = payload::encode_as(INBOX_FORMAT_VERSION, &(owner.incarnation, index)) else { return false };
+        let (kind, group) = (Kind::InboxRoutesKnown as u32, GroupId::inbox_group(self.group));
+        self.groups.mesh().call(owner.node, kind, group.0, 0, request.into(), CONFIRM_ATTEMPT_TIMEOUT).await.is_ok()
+    }
+}
+
+/// Responds once this node has applied the route changes up to the requested index. `begun` is the latest incarnation
+/// of this process.
+pub(super) async fn handle_peer_request(
+    followed: &Progress,
+    begun: Incarnation,
+    request: &[u8],
+) -> Result<Bytes, String> {
+    let (incarnation, index): (Incarnation, LogIndex) =
+        payload::decode_up_to(INBOX_FORMAT_VERSION, request).map_err(|e| e.to_string())?;
+    if begun < incarnation {
+        // Another process with this node id may still hold that incarnation's lease.
+        return Err(format!("incarnation {incarnation} has not started in this process"));
+    }
+    match timeout(CONFIRM_ATTEMPT_TIMEOUT, followed.wait_for_index(index)).await {
+        Ok(true) => Ok(Bytes::new()),
+        Ok(false) | Err(_) => Err(format!("route changes are not applied up to log index {index} yet")),
+    }
+}

@@ -1,0 +1,192 @@
+//! The send queue (or "lane") from one incarnation to one inbox group. Operations are sent in numbered batches, one
+//! batch at a time, and each batch is retried unchanged until its outcome is known. `rounds.rs` decides when a batch is
+//! sent.
+
+use crate::{
+    groups::Groups,
+    inboxes::{
+        limits::{BATCH_BYTES_MAX, BATCH_FAN_OUT_MAX, BATCH_OPERATIONS_MAX, PENDING_BYTES_MAX},
+        proposer::Proposal,
+        rounds::SendRounds,
+        steps,
+    },
+};
+use futures_util::future::OptionFuture;
+use parking_lot::Mutex;
+use rollcall_contracts::InboxError;
+use rollcall_inbox::{Batch, Operation, Outcome, Step, StepOutcome};
+use rollcall_types::{InboxGroup, OperationNumber, Owner};
+use std::{collections::VecDeque, sync::Arc};
+use tokio::sync::{Notify, oneshot};
+use tokio_util::sync::CancellationToken;
+
+/// The memory that a queued operation uses beyond its encoded size: the queue slot, the message's fields and the reply
+/// channel.
+const QUEUED_OVERHEAD_BYTES: usize = 384;
+
+type ReplySender = oneshot::Sender<Result<Outcome, InboxError>>;
+
+/// The queue of operations that this node sends to one inbox group.
+pub(crate) struct SendQueue {
+    rounds: Arc<SendRounds>,
+    state: Mutex<QueueState>,
+    not_empty: Notify,
+    batch_completed: Notify,
+}
+
+#[derive(Default)]
+struct QueueState {
+    waiting: VecDeque<PendingOperation>,
+    /// The total size of the queued operations and of the batch in flight.
+    bytes: usize,
+    is_closed: bool,
+}
+
+struct PendingOperation {
+    operation: Operation,
+    bytes: usize,
+    reply: ReplySender,
+}
+
+impl SendQueue {
+    pub(crate) fn new(rounds: Arc<SendRounds>) -> Self {
+        SendQueue { rounds, state: Mutex::default(), not_empty: Notify::new(), batch_completed: Notify::new() }
+    }
+
+    /// Queues an operation. If the incarnation has ended, the reply channel is dropped instead.
+    pub(crate) fn push(&self, operation: Operation, reply: ReplySender) {
+        let bytes = operation.bytes();
+        let mut queue = self.state.lock();
+        if queue.is_closed {
+            return;
+        }
+        queue.bytes += bytes + QUEUED_OVERHEAD_BYTES;
+        queue.waiting.push_back(PendingOperation { operation, bytes, reply });
+        self.rounds.record_queued();
+        let is_first = queue.waiting.len() == 1;
+        drop(queue);
+        if is_first {
+            self.not_empty.notify_one();
+        }
+    }
+
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.state.lock().bytes < PENDING_BYTES_MAX
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.state.lock().bytes == 0
+    }
+
+    /// Waits until `holds` returns true. Pass [`Self::has_capacity`] or [`Self::is_empty`]; both are true once the
+    /// incarnation has ended.
+    pub(crate) async fn wait_until(self: Arc<Self>, holds: fn(&Self) -> bool) {
+        loop {
+            let settled = self.batch_completed.notified();
+            if holds(&self) {
+                return;
+            }
+            settled.await;
+        }
+    }
+
+    /// Sends batches until `stop` is cancelled or the group rejects the incarnation.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        groups: Arc<Groups>,
+        group: InboxGroup,
+        owner: Owner,
+        stop: CancellationToken,
+    ) {
+        stop.run_until_cancelled(self.send_batches(&groups, group, owner)).await;
+        *self.state.lock() = QueueState { is_closed: true, ..QueueState::default() };
+        self.batch_completed.notify_waiters();
+    }
+
+    async fn send_batches(&self, groups: &Groups, group: InboxGroup, owner: Owner) {
+        let (mut number, mut max) = (OperationNumber(1), BATCH_OPERATIONS_MAX);
+        loop {
+            let turn = self.rounds.join_round(self.wait_for_operations(max).await).await;
+            let (operations, replies, bytes) = self.next_batch(max);
+            self.rounds.record_sent(&turn, operations.len());
+            let proposal = Proposal::from_step(&Step::Batch(Batch { owner, number, operations }));
+            let outcome =
+                OptionFuture::from(proposal.as_ref().map(|step| steps::propose_with_retry(groups, group, step))).await;
+            self.rounds.record_completed(turn);
+            match outcome {
+                Some(StepOutcome::Batch(outcomes)) => {
+                    number.0 += 1;
+                    max = next_batch_limit(&outcomes);
+                    replies.into_iter().zip(outcomes).for_each(|(reply, outcome)| drop(reply.send(Ok(outcome))));
+                }
+                Some(_) => {
+                    return tracing::warn!(%group, incarnation = %owner.incarnation, "an inbox group rejected this incarnation");
+                }
+                // A single operation is too large for a log entry. Fail it, so that it does not block the queue.
+                None => replies.into_iter().for_each(|reply| drop(reply.send(Err(InboxError::Unavailable)))),
+            }
+            self.state.lock().bytes -= bytes;
+            self.batch_completed.notify_waiters();
+        }
+    }
+
+    /// Waits until an operation is queued. Returns true if the queue already holds a full batch, by count (`max`) or
+    /// by size.
+    async fn wait_for_operations(&self, max: usize) -> bool {
+        while self.state.lock().waiting.is_empty() {
+            self.not_empty.notified().await;
+        }
+        let queue = self.state.lock();
+        queue.waiting.len() >= max || queue.bytes >= BATCH_BYTES_MAX
+    }
+
+    /// Dequeues a batch. Returns its operations, their reply channels, and the bytes that they count towards the queue
+    /// limit.
+    fn next_batch(&self, max: usize) -> (Vec<Operation>, Vec<ReplySender>, usize) {
+        let waiting = &mut self.state.lock().waiting;
+        let (mut count, mut bytes) = (0, 0);
+        for queued in waiting.iter().take(max) {
+            if count > 0 && bytes + queued.bytes > BATCH_BYTES_MAX {
+                break;
+            }
+            count += 1;
+            bytes += queued.bytes;
+        }
+        let (operations, replies) = waiting.drain(..count).map(|queued| (queued.operation, queued.reply)).unzip();
+        if waiting.is_empty() {
+            waiting.shrink_to(BATCH_OPERATIONS_MAX);
+        }
+        (operations, replies, bytes + count * QUEUED_OVERHEAD_BYTES)
+    }
+}
+
+/// Returns the operation limit for the next batch, assuming that its messages fan out to as many inboxes as in these
+/// outcomes.
+fn next_batch_limit(outcomes: &[Outcome]) -> usize {
+    let places = |outcome: &Outcome| if let Outcome::Queued(queued) = outcome { queued.inboxes as usize } else { 0 };
+    let places: usize = outcomes.iter().map(places).sum();
+    (BATCH_FAN_OUT_MAX * outcomes.len() / places.max(1)).clamp(1, BATCH_OPERATIONS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_inbox::Attachment;
+
+    #[test]
+    fn a_batch_is_bounded_by_count_and_by_bytes_and_a_large_operation_goes_alone() {
+        let lane = SendQueue::new(Arc::new(SendRounds::new()));
+        for bytes in [1, 1, 1, 1, BATCH_BYTES_MAX, 1] {
+            lane.push(Operation::Unsubscribe(Attachment(1), vec!["f".repeat(bytes)]), oneshot::channel().0);
+        }
+        assert_eq!([(); 5].map(|()| lane.next_batch(3).0.len()), [3, 1, 1, 1, 0]);
+    }
+
+    #[test]
+    fn messages_for_many_inboxes_go_in_small_batches() {
+        let after = |inboxes| {
+            next_batch_limit(&[Outcome::Queued(rollcall_inbox::EnqueueResult { inboxes, ..Default::default() })])
+        };
+        assert_eq!([0, 1, 10_000, 1_000_000].map(after), [BATCH_OPERATIONS_MAX, BATCH_OPERATIONS_MAX, 5, 1]);
+    }
+}

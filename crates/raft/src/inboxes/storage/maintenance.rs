@@ -1,0 +1,159 @@
+//! Limits the disk use of a replica: takes snapshots, purges the log that they cover, and sweeps the purged entries. A
+//! sweep releases entries that contain no needed message, and replaces entries that are largely unneeded with excerpts.
+
+use crate::{groups::group::GroupHandle, inboxes::storage::messages::MessageStore, replica::LogGrowth};
+use openraft::async_runtime::watch::WatchReceiver as _;
+use rollcall_storage::sleep_coarsely;
+use rollcall_types::LogIndex;
+use std::{io, time::Duration};
+
+/// How often a replica checks whether a snapshot or a sweep is due.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A snapshot is due once the log has grown by this many bytes, regardless of the number of entries.
+const SNAPSHOT_AFTER_BYTES: u64 = 32 << 20;
+
+/// The log must grow by this multiple of the last snapshot's size before the next snapshot, so that snapshots remain a
+/// small share of disk writes.
+const LOG_TO_SNAPSHOT_RATIO: u64 = 8;
+
+/// The maximum number of entries that one sweep step checks. The replica cannot apply entries during that check.
+const SWEEP_ENTRIES_MAX: usize = 1024;
+
+/// A sweep writes its buffered excerpts to disk once they reach this size.
+const SWEEP_WRITE_BYTES: usize = 1 << 20;
+
+/// The maximum disk space that an excerpt uses beyond the bytes that the state machine counts for its messages.
+const EXCERPT_OVERHEAD_BYTES: u64 = 128;
+
+fn is_snapshot_due(growth: LogGrowth, snapshot_every: u64) -> bool {
+    (growth.bytes >= SNAPSHOT_AFTER_BYTES || growth.entries >= snapshot_every)
+        && growth.bytes >= LOG_TO_SNAPSHOT_RATIO * growth.snapshot_bytes
+}
+
+/// Takes snapshots and purges the log until Raft shuts down.
+pub(super) async fn take_snapshots(handle: &GroupHandle, messages: &MessageStore, snapshot_every: u64) {
+    let newest = || handle.raft.data_metrics().borrow_watched().snapshot.map_or(0, |last| last.index);
+    let mut before = newest();
+    loop {
+        sleep_coarsely(CHECK_INTERVAL).await;
+        let snapshot = newest();
+        // Keep the newer half of the entries since the previous snapshot, for followers that lag slightly.
+        if snapshot > before && handle.raft.trigger().purge_log(before.midpoint(snapshot)).await.is_err() {
+            return;
+        }
+        before = snapshot;
+        if is_snapshot_due(messages.replica.growth(), snapshot_every) && handle.raft.trigger().snapshot().await.is_err()
+        {
+            return;
+        }
+    }
+}
+
+/// Sweeps the purged entries periodically. Never returns.
+pub(super) async fn sweep(handle: &GroupHandle, messages: &MessageStore) {
+    let mut sweep = Sweep::default();
+    let mut has_failed = false;
+    loop {
+        sleep_coarsely(CHECK_INTERVAL).await;
+        let swept = sweep.advance(messages).await;
+        if let (Err(error), false) = (&swept, has_failed) {
+            tracing::warn!(group = %handle.id, %error, "cannot reclaim the disk space of purged log entries");
+        }
+        has_failed = swept.is_err();
+    }
+}
+
+/// Releases all unneeded archived entries. A restart makes entries that were released earlier reappear.
+pub(super) fn release_unneeded(messages: &MessageStore) {
+    let mut from = 0;
+    while let Some((next, _)) = release_from(messages, from) {
+        from = next;
+    }
+}
+
+/// The progress of the sweep over the purged entries.
+#[derive(Default)]
+struct Sweep {
+    /// The first log index that has never been checked.
+    first_unchecked: u64,
+    /// The index at which the current pass over previously checked entries continues.
+    recheck_from: Option<u64>,
+    /// The applied index when that pass started. Messages become unneeded only when the applied index changes.
+    recheck_applied_index: u64,
+}
+
+impl Sweep {
+    /// Checks all entries purged since the last call, and checks some of the older entries again.
+    async fn advance(&mut self, messages: &MessageStore) -> io::Result<()> {
+        let applied = messages.replica.position().index;
+        if self.recheck_from.is_none() && self.recheck_applied_index != applied {
+            (self.recheck_from, self.recheck_applied_index) = (Some(0), applied);
+        }
+        if let Some(from) = self.recheck_from {
+            self.recheck_from = sweep_batch(messages, from).await?.filter(|next| *next < self.first_unchecked);
+        }
+        while let Some(next) = sweep_batch(messages, self.first_unchecked).await? {
+            self.first_unchecked = next;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+/// Sweeps one batch of entries starting at `from`. Returns the start index of the next batch, or `None` at the end.
+async fn sweep_batch(messages: &MessageStore, from: u64) -> io::Result<Option<u64>> {
+    let Some((next, sparse)) = release_from(messages, from) else { return Ok(None) };
+    let (mut excerpts, mut bytes) = (Vec::new(), 0);
+    for (index, stored) in sparse {
+        let excerpt = messages.read(LogIndex(index)).await?.encode().map_err(io::Error::other)?;
+        if excerpt.len() as u64 + EXCERPT_OVERHEAD_BYTES < stored {
+            bytes += excerpt.len();
+            excerpts.push((index, excerpt));
+        }
+        if bytes >= SWEEP_WRITE_BYTES {
+            messages.archive.save_excerpts(std::mem::take(&mut excerpts)).await?;
+            bytes = 0;
+        }
+    }
+    if !excerpts.is_empty() {
+        messages.archive.save_excerpts(excerpts).await?;
+    }
+    Ok(Some(next))
+}
+
+/// Releases the unneeded entries in one batch. Returns the start index of the next batch, and the index and disk size
+/// of each entry of which more than a third is unneeded.
+fn release_from(messages: &MessageStore, from: u64) -> Option<(u64, Vec<(u64, u64)>)> {
+    let mut archived = messages.archive.list_archived(from, SWEEP_ENTRIES_MAX);
+    let applied = messages.replica.read();
+    // Skip messages pulled for a snapshot: the state does not refer to them until the snapshot is installed.
+    archived.retain(|(index, _)| *index <= applied.index().0);
+    let next = archived.last()?.0 + 1;
+    let (mut unneeded, mut sparse) = (Vec::new(), Vec::new());
+    for (index, stored) in archived {
+        let is_sparse = |needed: u64| 3 * (needed + EXCERPT_OVERHEAD_BYTES) < 2 * stored;
+        match applied.state.needed_bytes(LogIndex(index)) {
+            None => unneeded.push(index),
+            Some(needed) if is_sparse(needed) => sparse.push((index, stored)),
+            Some(_) => {}
+        }
+    }
+    drop(applied);
+    messages.archive.release_archived(&unneeded);
+    Some((next, sparse))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_is_due_by_bytes_or_by_entries_but_a_large_state_waits_for_more_log() {
+        let due = |entries, bytes, snapshot_bytes| is_snapshot_due(LogGrowth { entries, bytes, snapshot_bytes }, 5000);
+        assert!(!due(4999, 31 << 20, 0));
+        assert!(due(5000, 80_000, 10_000));
+        assert!(due(32, 32 << 20, 10_000));
+        assert!(!due(100_000, 79 << 20, 10 << 20));
+    }
+}

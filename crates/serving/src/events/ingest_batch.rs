@@ -1,0 +1,129 @@
+//! Selects the feed entries for one ingest proposal of an inbox group.
+
+use rollcall_presence::{ConnectionDetails, FeedEntry, Transition};
+use rollcall_raft::FeedRead;
+use rollcall_types::{FeedPosition, Message, QoS};
+use std::sync::Arc;
+
+pub(crate) const BATCH_ENTRIES_MAX: usize = 256;
+/// A batch ends with the entry that brings it to this size.
+const BATCH_BYTES_MAX: usize = 256 * 1024;
+
+/// The leading entries of a feed read that fit into one proposal.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct IngestBatch<'a> {
+    /// Excludes QoS 0 wills and wills that the node of a new claim publishes.
+    pub(crate) entries: Vec<&'a FeedEntry>,
+    /// The cursor for the next read.
+    pub(crate) through: FeedPosition,
+}
+
+impl<'a> IngestBatch<'a> {
+    /// Builds a batch from the entries that were read after `cursor`.
+    pub(crate) fn from_read(read: &'a FeedRead, cursor: FeedPosition) -> Self {
+        let mut portion = IngestBatch { entries: Vec::new(), through: cursor };
+        let mut bytes = 0;
+        for (place, entry) in read.entries.iter().enumerate() {
+            if place >= BATCH_ENTRIES_MAX || bytes >= BATCH_BYTES_MAX {
+                return portion;
+            }
+            match &entry.transition {
+                // The next entry determines which node publishes the will, and this read does not include it.
+                Transition::WillDue(_) if entry.position == read.last => return portion,
+                Transition::WillDue(will) => {
+                    let next = read.entries.get(place + 1).map(Arc::as_ref);
+                    if will.message.qos != QoS::AtMostOnce && !next.is_some_and(|next| is_will_trigger(next, entry)) {
+                        bytes += will_bytes(&will.message);
+                        portion.entries.push(entry);
+                    }
+                }
+                Transition::Connected | Transition::Disconnected(_) => portion.entries.push(entry),
+            }
+            bytes +=
+                entry.client_id.as_str().len() + entry.facts.as_ref().map_or("", ConnectionDetails::username).len();
+            portion.through = entry.position;
+        }
+        IngestBatch { through: read.last, ..portion }
+    }
+}
+
+/// Returns true if `next` is the claim that triggered the will. That claim's node then publishes the will as an
+/// ordinary message.
+pub(crate) fn is_will_trigger(next: &FeedEntry, will: &FeedEntry) -> bool {
+    next.transition == Transition::Connected
+        && next.client_id == will.client_id
+        && next.position.index == will.position.index
+}
+
+fn will_bytes(Message { topic, payload, properties, .. }: &Message) -> usize {
+    let texts = [&properties.content_type, &properties.response_topic].into_iter().flatten().map(String::len);
+    // Add 2 so that an empty pair also counts.
+    let user = properties.user.iter().map(|(name, value)| name.len() + value.len() + 2);
+    let data = properties.correlation_data.as_ref().map_or(0, Vec::len);
+    topic.len() + payload.len() + data + texts.chain(user).sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use rollcall_types::{ClientId, ClusterTime, Epoch, Incarnation, LogIndex, MessageProperties, NodeId, Owner, Will};
+
+    const END: u32 = u32::MAX;
+
+    fn at(ordinal: u32) -> FeedPosition {
+        FeedPosition { index: LogIndex(7), ordinal }
+    }
+
+    fn will(qos: QoS, bytes: usize) -> Transition {
+        let properties = MessageProperties::default();
+        let message = Message { topic: "t".to_owned(), payload: vec![0; bytes], qos, retain: false, properties };
+        Transition::WillDue(Box::new(Will { message, delay_s: 0 }))
+    }
+
+    /// The ordinals in the portion, counted from 1, and where it ends.
+    fn portion(transitions: Vec<(&str, Transition)>, last: u32) -> (Vec<u32>, u32) {
+        let entries = (1..).zip(transitions).map(|(ordinal, (id, transition))| {
+            Arc::new(FeedEntry {
+                position: at(ordinal),
+                at: ClusterTime(1),
+                client_id: ClientId::new(id).unwrap(),
+                epoch: Epoch(1),
+                owner: Owner { node: NodeId(1), incarnation: Incarnation(1) },
+                transition,
+                facts: None,
+            })
+        });
+        let read = FeedRead { entries: entries.collect(), gap: false, last: at(last) };
+        let IngestBatch { entries, through } = IngestBatch::from_read(&read, at(0));
+        (entries.iter().map(|entry| entry.position.ordinal).collect(), through.ordinal)
+    }
+
+    #[test]
+    fn wills_of_takeovers_and_of_qos_0_are_left_out() {
+        let due = || will(QoS::AtLeastOnce, 0);
+        let read = vec![
+            ("a", due()),
+            ("a", Transition::Connected),
+            ("b", due()),
+            ("c", Transition::Connected),
+            ("d", will(QoS::AtMostOnce, 0)),
+        ];
+        assert_eq!(portion(read, END), (vec![2, 3, 4], END));
+    }
+
+    #[test]
+    fn a_will_waits_until_what_follows_it_is_known() {
+        let read = vec![("a", Transition::Connected), ("b", will(QoS::AtLeastOnce, 0))];
+        assert_eq!(portion(read.clone(), 2), (vec![1], 1));
+        assert_eq!(portion(read, END), (vec![1, 2], END));
+    }
+
+    #[test]
+    fn a_portion_is_bounded_by_count_and_by_bytes_and_holds_at_least_one() {
+        let (taken, through) = portion(vec![("a", Transition::Connected); BATCH_ENTRIES_MAX + 1], END);
+        assert_eq!((taken.len(), taken.last()), (BATCH_ENTRIES_MAX, Some(&through)));
+        assert_eq!(portion(vec![("a", will(QoS::ExactlyOnce, BATCH_BYTES_MAX)); 2], END), (vec![1], 1));
+    }
+}

@@ -1,0 +1,252 @@
+//! Ingests wills and client events from the feeds into an inbox group that this node leads. One log entry both stores
+//! the messages and advances the feed offset, so each message enters an inbox exactly once across leader changes.
+//!
+//! Entries without subscribers are skipped immediately, in memory, so that a later subscriber does not receive them.
+
+use crate::events::{
+    feeds::{FEED_GAPS, FeedWatch, StallBudget},
+    ingest_batch::{BATCH_ENTRIES_MAX, IngestBatch},
+};
+use rollcall_broker::Broker;
+use rollcall_contracts::{ClientEvent, EventKind, EventsGap, InboxLog as _, MissingEvents};
+use rollcall_inbox::{
+    InboxMaintenance, InboxQueryResponse, InboxState, Ingest, IngestSource, Outcome, Publish, Query, Recipients,
+};
+use rollcall_presence::{FeedEntry, Transition};
+use rollcall_raft::{FeedRead, Replication, read_feed};
+use rollcall_types::{ClusterTime, FeedPosition, GroupId, InboxGroup, PartitionId};
+use std::{convert::Infallible, sync::Arc, time::Duration};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout_at},
+};
+
+/// How long the committed offset may lag behind skipped entries. A new leader evaluates those entries again.
+const OFFSET_COMMIT_DELAY: Duration = Duration::from_secs(1);
+/// Delay before a failed feed read or group request is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(25);
+const CONGESTION_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// The maximum number of in-flight proposals with messages per group. Together they fit into an uncongested inbox.
+const INGEST_CONCURRENCY: usize = 4;
+
+/// Ingests the feeds into one inbox group during one Raft term in which this node leads it.
+pub(crate) struct FeedIngester {
+    replication: Arc<Replication>,
+    broker: Arc<Broker>,
+    group: InboxGroup,
+    term: u64,
+    in_flight: Semaphore,
+}
+
+/// Whether the group has non-shared (`plain`) and shared subscriptions for one kind of event.
+#[derive(Clone, Copy)]
+struct EventInterest {
+    plain: bool,
+    shared: bool,
+}
+
+impl FeedIngester {
+    pub(crate) fn new(replication: Arc<Replication>, broker: Arc<Broker>, group: InboxGroup, term: u64) -> Self {
+        FeedIngester { replication, broker, group, term, in_flight: Semaphore::new(INGEST_CONCURRENCY) }
+    }
+
+    /// Ingests one feed until the future is dropped.
+    pub(crate) async fn follow(self: Arc<Self>, mut feed: FeedWatch) {
+        let mut patience = StallBudget::new(Instant::now());
+        loop {
+            self.follow_from_offset(&mut feed, &mut patience).await;
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Ingests from the group's committed offset. Returns when an error leaves that offset uncertain.
+    async fn follow_from_offset(&self, feed: &mut FeedWatch, patience: &mut StallBudget) -> Option<Infallible> {
+        let partition = feed.partition;
+        let mut bookmark = self.load_offset(feed).await?;
+        let mut cursor = bookmark;
+        let mut move_by = None;
+        loop {
+            let has_more = match move_by {
+                Some(due) => timeout_at(due, feed.wait_until_past(cursor)).await.is_ok(),
+                None => feed.wait_until_past(cursor).await.map(|()| true)?,
+            };
+            let mut take = empty_ingest(partition, Some(bookmark), cursor);
+            if has_more {
+                let Some((read, through)) = self.read_next_batch(partition, cursor, &mut take).await else {
+                    sleep(RETRY_DELAY).await;
+                    continue;
+                };
+                if read.gap || !read.entries.is_empty() {
+                    move_by.get_or_insert_with(|| Instant::now() + OFFSET_COMMIT_DELAY);
+                }
+                cursor = through;
+                take.source = IngestSource::Feed { partition, after: Some(bookmark), through };
+            }
+            if !take.messages.is_empty() {
+                // Waiting for a permit counts against the stall budget; otherwise the budgets of many feeds would add
+                // up.
+                let began = Instant::now();
+                let _turn = self.in_flight.acquire().await.ok()?;
+                self.wait_for_capacity(&take, began, patience).await;
+                self.propose(take, cursor).await?;
+            } else if !take.new_sessions.is_empty() || move_by.is_some_and(|due| due <= Instant::now()) {
+                self.propose(take, cursor).await?;
+            } else {
+                continue;
+            }
+            (bookmark, move_by) = (cursor, None);
+        }
+    }
+
+    /// Returns the group's offset for this feed, and initializes it if there is none. The query is linearizable, so
+    /// afterwards the local state contains all subscriptions that earlier leaders acknowledged.
+    async fn load_offset(&self, feed: &mut FeedWatch) -> Option<FeedPosition> {
+        let (_, answer) = self.replication.inboxes().query(self.group, Query::FeedOffset(feed.partition)).await.ok()?;
+        if let InboxQueryResponse::FeedOffset(Some(bookmark)) = answer {
+            return Some(bookmark);
+        }
+        let first = feed.start().await?;
+        self.propose(empty_ingest(feed.partition, None, first), first).await?;
+        Some(first)
+    }
+
+    /// Fills the proposal from the entries after the cursor. Returns the read and the last position consumed.
+    async fn read_next_batch(
+        &self,
+        partition: PartitionId,
+        cursor: FeedPosition,
+        take: &mut Ingest,
+    ) -> Option<(FeedRead, FeedPosition)> {
+        let read = match self.replication.feeds().read_cached(partition, cursor, BATCH_ENTRIES_MAX) {
+            // A will that is the last cached entry needs the entry after it, so the cache cannot be used for it.
+            Some(read) if read.entries.first().is_none_or(|first| first.position < read.last) => read,
+            _ => read_feed(self.replication.groups(), partition, cursor).await?,
+        };
+        let IngestBatch { entries, through } = IngestBatch::from_read(&read, cursor);
+        if read.gap {
+            if self.inspect(|state, _| state.has_plain_match(EventsGap::TOPIC))? {
+                take.messages.push(self.broker.events.gap_message_for_inboxes(MissingEvents {
+                    partition,
+                    from: Some(cursor),
+                    to: through,
+                }));
+            }
+            metrics::counter!(FEED_GAPS).increment(1);
+            tracing::warn!(%partition, group = self.group.0, "wills and events expired before they were ingested into the inbox group");
+        } else {
+            self.fill(take, partition, entries).await?;
+        }
+        (through > cursor).then_some((read, through))
+    }
+
+    async fn fill(&self, take: &mut Ingest, partition: PartitionId, mut entries: Vec<&FeedEntry>) -> Option<()> {
+        let [connected, disconnected] = self.inspect(|state, _| {
+            if InboxGroup::for_partition(partition) == self.group {
+                let begun = entries.iter().filter(|entry| ends_inbox(state, entry));
+                take.new_sessions.extend(begun.map(|entry| (entry.client_id.clone(), entry.epoch)));
+            }
+            entries.retain(|entry| match &entry.transition {
+                Transition::WillDue(will) => state.has_plain_match(&will.message.topic),
+                Transition::Connected | Transition::Disconnected(_) => true,
+            });
+            event_topics().map(|topic| EventInterest {
+                plain: state.has_plain_match(topic),
+                shared: state.has_shared_match(topic),
+            })
+        })?;
+        if (connected.shared || disconnected.shared) && !self.broker.events.wait_for_inbox_routes().await {
+            return None;
+        }
+        for entry in entries {
+            take.messages.extend(match &entry.transition {
+                Transition::Connected => self.event_publish(partition, entry, connected),
+                Transition::Disconnected(_) => self.event_publish(partition, entry, disconnected),
+                Transition::WillDue(will) => {
+                    take.closed_connections.push((entry.client_id.clone(), entry.epoch));
+                    let message = self.broker.wills.message_if_authorized(&entry.client_id, will);
+                    message.map(|message| rollcall_broker::Wills::message_for_inboxes(&entry.client_id, &message))
+                }
+            });
+        }
+        Some(())
+    }
+
+    fn event_publish(
+        &self,
+        partition: PartitionId,
+        entry: &FeedEntry,
+        EventInterest { plain, shared }: EventInterest,
+    ) -> Option<Publish> {
+        if !plain && !shared {
+            return None;
+        }
+        let node = self.replication.groups().name_of(entry.owner.node);
+        let event = ClientEvent::from_entry(partition, entry, node.as_ref())?;
+        let topic = event.kind().topic();
+        let chosen = shared.then(|| self.broker.events.recipients_in_group(self.group, topic, &entry.client_id));
+        let to = Recipients { plain, ..chosen.unwrap_or_default() };
+        (plain || !to.shared.is_empty())
+            .then(|| rollcall_broker::Events::message_for_inboxes(topic, event.to_json(), to))
+    }
+
+    /// Waits, within the stall budget, while inboxes of slow connected subscribers are congested. `feeds.rs` does the
+    /// same for subscribers without an inbox.
+    async fn wait_for_capacity(&self, take: &Ingest, began: Instant, patience: &mut StallBudget) {
+        let mut topics: Vec<&str> = take.messages.iter().map(|publish| publish.message.topic.as_str()).collect();
+        topics.sort_unstable();
+        topics.dedup();
+        let is_pressed =
+            || self.inspect(|state, now| topics.iter().any(|topic| state.pressure(topic, now) > 0)) == Some(true);
+        let max = patience.remaining_at(began);
+        while began.elapsed() < max && is_pressed() {
+            sleep(CONGESTION_CHECK_INTERVAL).await;
+        }
+        patience.spend(began.elapsed(), Instant::now());
+    }
+
+    /// Proposes the batch. Returns `None` unless the group's offset is `through` afterwards.
+    async fn propose(&self, take: Ingest, through: FeedPosition) -> Option<()> {
+        // Propose only in the original term: a subscription from a later term may need the entries skipped in this one.
+        let handle = self.replication.groups().handle(GroupId::inbox_group(self.group))?;
+        handle.leading_term().filter(|term| *term == self.term)?;
+        let outcome =
+            self.replication.inboxes().propose_maintenance(self.group, InboxMaintenance::Ingest(Box::new(take))).await;
+        let Ok(Outcome::FeedOffset(bookmark, ended)) = outcome else { return None };
+        self.broker.session_events.report_ended_inboxes(ended);
+        (bookmark == Some(through)).then_some(())
+    }
+
+    /// Runs a closure on the group's state. Returns `None` if this node does not lead the group.
+    fn inspect<T>(&self, mut look: impl FnMut(&InboxState, ClusterTime) -> T) -> Option<T> {
+        let mut seen = None;
+        self.replication.inboxes().inspect_if_leader(self.group, &mut |state, now| seen = Some(look(state, now)));
+        seen
+    }
+}
+
+fn event_topics() -> [&'static str; 2] {
+    [EventKind::Connected.topic(), EventKind::Disconnected.topic()]
+}
+
+fn empty_ingest(partition: PartitionId, after: Option<FeedPosition>, through: FeedPosition) -> Ingest {
+    Ingest {
+        source: IngestSource::Feed { partition, after, through },
+        messages: Vec::new(),
+        new_sessions: Vec::new(),
+        closed_connections: Vec::new(),
+    }
+}
+
+/// Returns true if the entry is a claim that starts a new session while an inbox still holds the client's previous
+/// session. An inbox whose session has expired needs no such notification.
+fn ends_inbox(state: &InboxState, entry: &FeedEntry) -> bool {
+    let (Transition::Connected, Some(facts)) = (&entry.transition, &entry.facts) else { return false };
+    let is_of_another = || match state.execute_query(&Query::Session(entry.client_id.clone()), state.time()) {
+        InboxQueryResponse::Sessions(found) => found.iter().any(|session| *session.username != *facts.username()),
+        _ => false,
+    };
+    // Skip the costly username lookup if the connection has a session expiry: it attaches to the inbox, which already
+    // ends another user's session.
+    state.epoch_of(&entry.client_id).is_some_and(|attached| attached < entry.epoch)
+        && (facts.clean_start() || facts.prev_epoch().is_none() || (facts.session_expiry_s() == 0 && is_of_another()))
+}

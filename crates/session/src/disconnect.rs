@@ -1,0 +1,232 @@
+//! Maps every cause of a disconnect to the recorded reason, the final packet and the handling of the will.
+
+use crate::{CloseReason, ConnectRefusal, DecodeFault, ReasonCode};
+use rollcall_types::{DisconnectReason, Protocol};
+
+/// The stage that a connection had reached when it ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Phase {
+    /// CONNECT has not arrived, so there is no claim.
+    AwaitingConnect,
+    /// CONNECT has arrived. Admission and the claim are in progress, and CONNACK has not been sent.
+    Claiming,
+    /// CONNACK was sent.
+    Open,
+}
+
+/// Why a connection ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DisconnectCause {
+    /// The client sent DISCONNECT with this reason code.
+    ClientDisconnected(u8),
+    /// The network connection ended without DISCONNECT.
+    ConnectionLost,
+    /// No packet arrived within 1.5 times the keep-alive.
+    KeepAliveExpired,
+    /// CONNECT did not arrive, or authentication did not finish, within the connect timeout.
+    ConnectTimedOut,
+    /// The client sent bytes that cannot be decoded as a packet.
+    Undecodable(DecodeFault),
+    /// The client violated the protocol or a limit.
+    Fault(Fault),
+    /// A response exceeds the client's Maximum Packet Size (MQTT-3.1.2-24). The client would wait for it forever.
+    ResponseTooLarge,
+    /// The broker rejected a valid CONNECT.
+    Refused(ConnectRefusal),
+    /// The broker closes the connection.
+    ClosedByBroker(CloseReason),
+}
+
+/// A client's violation of the protocol or of a limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fault {
+    /// The first packet is not CONNECT (MQTT-3.1.0-1). The broker sends no response.
+    ConnectMissing,
+    /// The client sent a second CONNECT (MQTT-3.1.0-2).
+    SecondConnect,
+    /// A field has an invalid format.
+    Malformed,
+    /// The packet is not allowed in this state or has forbidden content.
+    ProtocolError,
+    ClientIdInvalid,
+    TopicNameInvalid,
+    /// The topic alias is 0 or exceeds the maximum.
+    TopicAliasInvalid,
+    /// The client has more messages in flight than Receive Maximum allows.
+    ReceiveMaximumExceeded,
+    /// A payload or packet exceeds its size limit.
+    PacketTooLarge,
+    /// The client requested an unknown enhanced authentication method.
+    BadAuthenticationMethod,
+}
+
+/// The steps that the caller performs on disconnect, in this order: send the final packet, close the socket, and
+/// release the claim with the reason. If the client disconnected by itself, the release precedes the close.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DisconnectPlan {
+    /// The reason recorded with the release.
+    pub reason: DisconnectReason,
+    pub disconnect_packet: DisconnectPacket,
+    /// True if the will must be published.
+    pub triggers_will: bool,
+    /// The Reason String for the client; empty if none is sent.
+    pub reason_string: &'static str,
+}
+
+/// The last packet that the broker sends before it closes the socket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DisconnectPacket {
+    /// The socket is closed without a packet.
+    NoPacket,
+    /// A CONNACK that rejects the connection, encoded for this protocol version.
+    ConnAck(Protocol, ReasonCode),
+    /// DISCONNECT (MQTT 5).
+    Disconnect(ReasonCode),
+}
+
+/// Returns the disconnect steps for a cause, given the connection's phase and protocol version.
+#[must_use]
+pub fn disconnect_plan(cause: DisconnectCause, phase: Phase, protocol: Option<Protocol>) -> DisconnectPlan {
+    let (reason, code) = match cause {
+        DisconnectCause::ClientDisconnected(0) => (DisconnectReason::Normal, None),
+        DisconnectCause::ClientDisconnected(_) => (DisconnectReason::NormalWithWill, None),
+        DisconnectCause::ConnectionLost => (DisconnectReason::ConnectionLost, None),
+        DisconnectCause::KeepAliveExpired => (DisconnectReason::KeepaliveTimeout, Some(ReasonCode::KeepAliveTimeout)),
+        DisconnectCause::ConnectTimedOut => (DisconnectReason::ConnectionLost, None),
+        DisconnectCause::Undecodable(fault) => (DisconnectReason::ProtocolError, fault.reason_code()),
+        DisconnectCause::Fault(fault) => (DisconnectReason::ProtocolError, fault.reason_code()),
+        DisconnectCause::ResponseTooLarge => (DisconnectReason::ProtocolError, Some(ReasonCode::PacketTooLarge)),
+        DisconnectCause::Refused(refusal) => (reason_for_refusal(refusal), refusal.reason_code()),
+        DisconnectCause::ClosedByBroker(order) => reason_for_close(order),
+    };
+    let protocol = match cause {
+        DisconnectCause::Undecodable(fault) => protocol.or_else(|| fault.protocol()),
+        _ => protocol,
+    };
+    let disconnect_packet = match (code, phase, protocol) {
+        (None, ..) | (_, _, None) => DisconnectPacket::NoPacket,
+        (Some(code), Phase::Open, Some(Protocol::V5)) => DisconnectPacket::Disconnect(code),
+        (Some(_), Phase::Open, Some(Protocol::V31 | Protocol::V311)) => DisconnectPacket::NoPacket,
+        (Some(code), Phase::AwaitingConnect | Phase::Claiming, Some(protocol)) => {
+            packet_before_connack(cause, code, protocol)
+        }
+    };
+    DisconnectPlan {
+        reason,
+        disconnect_packet,
+        triggers_will: reason.triggers_will(),
+        reason_string: reason_string(cause),
+    }
+}
+
+fn reason_string(cause: DisconnectCause) -> &'static str {
+    match cause {
+        DisconnectCause::ClientDisconnected(_) | DisconnectCause::ConnectionLost | DisconnectCause::ConnectTimedOut => {
+            ""
+        }
+        DisconnectCause::KeepAliveExpired => "no packet was received within 1.5 times the keep-alive",
+        DisconnectCause::Undecodable(fault) => fault.text(),
+        DisconnectCause::Fault(fault) => fault.text(),
+        DisconnectCause::ResponseTooLarge => "a response exceeds the client's Maximum Packet Size",
+        DisconnectCause::Refused(refusal) => refusal.text(),
+        DisconnectCause::ClosedByBroker(order) => match order {
+            CloseReason::Takeover => "a newer connection took over the client id",
+            CloseReason::Kick => "an operator closed the connection",
+            CloseReason::NodeLost => "",
+            CloseReason::Shutdown => "this node is shutting down",
+            CloseReason::Drained => "this node is being drained; connect to another node",
+            CloseReason::Moved => "this node is leaving the cluster; connect to another node",
+            CloseReason::NotAuthorized => "a permission was revoked",
+            CloseReason::AuthenticationExpired => "the credentials have expired",
+            CloseReason::QuotaExceeded => "a quota or limit was exceeded",
+        },
+    }
+}
+
+/// Returns the final packet for a connection that has not received CONNACK. A rejection is sent as CONNACK if the
+/// protocol version has a code for it. A takeover, kick or timeout sends no packet.
+fn packet_before_connack(cause: DisconnectCause, code: ReasonCode, protocol: Protocol) -> DisconnectPacket {
+    let has_code = match protocol {
+        Protocol::V31 | Protocol::V311 => code.v3_return_code().is_some(),
+        Protocol::V5 => true,
+    };
+    let code = match cause {
+        DisconnectCause::ClosedByBroker(CloseReason::Shutdown | CloseReason::Drained | CloseReason::Moved) => {
+            ReasonCode::ServerUnavailable
+        }
+        DisconnectCause::ClosedByBroker(_) | DisconnectCause::KeepAliveExpired => return DisconnectPacket::NoPacket,
+        _ if has_code => code,
+        _ => return DisconnectPacket::NoPacket,
+    };
+    DisconnectPacket::ConnAck(protocol, code)
+}
+
+fn reason_for_refusal(refusal: ConnectRefusal) -> DisconnectReason {
+    match refusal {
+        ConnectRefusal::RateExceeded
+        | ConnectRefusal::TooManyConnections
+        | ConnectRefusal::Flapping
+        | ConnectRefusal::TooManyFailures
+        | ConnectRefusal::WillTooLarge => DisconnectReason::QuotaExceeded,
+        ConnectRefusal::BadCredentials
+        | ConnectRefusal::ExpiredCredentials
+        | ConnectRefusal::NotAuthorized
+        | ConnectRefusal::Blocked
+        | ConnectRefusal::OtherAccount
+        | ConnectRefusal::AccountsUnavailable => DisconnectReason::NotAuthorized,
+        ConnectRefusal::Busy | ConnectRefusal::Unavailable | ConnectRefusal::SessionsUnavailable => {
+            DisconnectReason::ConnectionLost
+        }
+        ConnectRefusal::ShuttingDown => DisconnectReason::ServerShutdown,
+        ConnectRefusal::Displaced => DisconnectReason::Takeovered,
+        ConnectRefusal::NotServing | ConnectRefusal::LeaseLost => DisconnectReason::NodeLost,
+    }
+}
+
+fn reason_for_close(order: CloseReason) -> (DisconnectReason, Option<ReasonCode>) {
+    match order {
+        CloseReason::Takeover => (DisconnectReason::Takeovered, Some(ReasonCode::SessionTakenOver)),
+        CloseReason::Kick => (DisconnectReason::Kicked, Some(ReasonCode::AdministrativeAction)),
+        CloseReason::NodeLost => (DisconnectReason::NodeLost, None),
+        CloseReason::Shutdown => (DisconnectReason::ServerShutdown, Some(ReasonCode::ServerShuttingDown)),
+        CloseReason::Drained => (DisconnectReason::ServerShutdown, Some(ReasonCode::UseAnotherServer)),
+        CloseReason::Moved => (DisconnectReason::ServerShutdown, Some(ReasonCode::ServerMoved)),
+        CloseReason::NotAuthorized => (DisconnectReason::NotAuthorized, Some(ReasonCode::NotAuthorized)),
+        CloseReason::AuthenticationExpired => {
+            (DisconnectReason::AuthenticationExpired, Some(ReasonCode::NotAuthorized))
+        }
+        CloseReason::QuotaExceeded => (DisconnectReason::QuotaExceeded, Some(ReasonCode::QuotaExceeded)),
+    }
+}
+
+impl Fault {
+    /// Returns the Reason String for the client.
+    fn text(self) -> &'static str {
+        match self {
+            Fault::ConnectMissing => "",
+            Fault::SecondConnect => "CONNECT was sent twice on the same connection",
+            Fault::Malformed => "a packet is malformed",
+            Fault::ProtocolError => "a packet is not allowed in this state or has forbidden content",
+            Fault::ClientIdInvalid => "the client id is empty or too long",
+            Fault::TopicNameInvalid => "the topic has wildcards, is too long or has too many levels",
+            Fault::TopicAliasInvalid => "the topic alias is 0 or greater than Topic Alias Maximum",
+            Fault::ReceiveMaximumExceeded => "more messages are in flight than Receive Maximum allows",
+            Fault::PacketTooLarge => "the payload is too large",
+            Fault::BadAuthenticationMethod => "the authentication method is not supported",
+        }
+    }
+
+    fn reason_code(self) -> Option<ReasonCode> {
+        match self {
+            Fault::ConnectMissing => None,
+            Fault::SecondConnect | Fault::ProtocolError => Some(ReasonCode::ProtocolError),
+            Fault::Malformed => Some(ReasonCode::MalformedPacket),
+            Fault::ClientIdInvalid => Some(ReasonCode::ClientIdentifierNotValid),
+            Fault::TopicNameInvalid => Some(ReasonCode::TopicNameInvalid),
+            Fault::TopicAliasInvalid => Some(ReasonCode::TopicAliasInvalid),
+            Fault::ReceiveMaximumExceeded => Some(ReasonCode::ReceiveMaximumExceeded),
+            Fault::PacketTooLarge => Some(ReasonCode::PacketTooLarge),
+            Fault::BadAuthenticationMethod => Some(ReasonCode::BadAuthenticationMethod),
+        }
+    }
+}

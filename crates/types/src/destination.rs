@@ -1,0 +1,14 @@
+//! The destinations to which a node can route a message of a shared subscription.
+
+use crate::{InboxGroup, NodeId};
+
+/// A node or an inbox group that has members of a shared subscription.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Destination {
+    /// This node.
+    Local,
+    /// Another node.
+    Peer(NodeId),
+    /// The persistent sessions of an inbox group, regardless of the nodes they are connected to.
+    Inboxes(InboxGroup),
+}
