@@ -59,7 +59,10 @@ pub(crate) fn run(arguments: &BenchConnectArguments) -> Result<(), Failure> {
     let report = runtime::run(arguments.measured.threads, measure(arguments))?;
     report::print_report(&report, arguments.measured.json, Report::to_text)?;
     match report.connected {
-        0 => Err(Failure::new(format!("no client connected: {}", format_counts(&report.failures)))),
+        0 => Err(Failure::new(format!(
+            "no client connected; check --target and the credentials. Failures by cause: {}",
+            format_counts(&report.failures)
+        ))),
         _ => Ok(()),
     }
 }

@@ -66,7 +66,12 @@ pub(crate) fn run(arguments: &BenchStatusArguments) -> Result<(), Failure> {
     report::print_report(&report, arguments.measured.json, Report::to_text)?;
     match report.answers {
         0 => Err(Failure::new(format!("no response was received; errors: {:?}", report.errors))),
-        _ => Ok(()),
+        _ => {
+            if !report.codes.contains_key(&200) {
+                rollcall_terminal::output::print_stderr("no response had status 200; check --url and the credentials");
+            }
+            Ok(())
+        }
     }
 }
 

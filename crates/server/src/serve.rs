@@ -66,7 +66,7 @@ async fn serve(config: Config, log: LogHooks, stop_with_stdin: bool) -> Result<S
         }
     }
     tokio::select! {
-        ended = &mut node => ended.map(|_| ShutdownOutcome::Exit),
+        ended = &mut node => ended.map(|_| ShutdownOutcome::Exit).inspect(|_| tracing::info!("stopped")),
         request = stops.next() => Err(Failure::new(format!("stopped by a second {request} before the drain finished"))),
     }
 }

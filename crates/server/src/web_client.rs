@@ -2,7 +2,7 @@
 //! `rollcall_client::http`.
 
 use rollcall_terminal::failure::Failure;
-use std::time::Duration;
+use std::{io::ErrorKind, time::Duration};
 use ureq::{Agent, config::ConfigBuilder, typestate::AgentScope};
 
 /// Returns a client with a total timeout per request. The base URL must include its scheme.
@@ -25,4 +25,34 @@ fn build_agent(
     // Ignore proxy settings: cluster nodes are contacted directly, and the demo's nodes are on loopback.
     let config = Agent::config_builder().http_status_as_error(false).proxy(None).max_redirects(0);
     Ok(timeouts(config).build().into())
+}
+
+/// Describes a failed request in the user's terms.
+pub(crate) fn describe_error(error: &ureq::Error) -> String {
+    let advice = match error {
+        ureq::Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => {
+            "check that the node is running and that --url is correct"
+        }
+        ureq::Error::Timeout(_) => "the node did not respond in time",
+        _ if error.to_string().contains("UnknownIssuer") => {
+            "this command trusts only public certificate authorities; use a plain HTTP listener on loopback, or curl --cacert"
+        }
+        _ => "check the scheme and port of --url",
+    };
+    match error {
+        ureq::Error::Io(error) => format!("{error}; {advice}"),
+        error => format!("{error}; {advice}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_request_says_what_to_check() {
+        let advice = |kind: ErrorKind| describe_error(&ureq::Error::Io(kind.into()));
+        assert!(advice(ErrorKind::ConnectionRefused).contains("check that the node is running"));
+        assert!(advice(ErrorKind::UnexpectedEof).contains("check the scheme and port of --url"));
+    }
 }

@@ -31,7 +31,10 @@ const FILE_MODE: u32 = 0o600;
 /// Downloads a backup to a file or to standard output.
 pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
     let api = Api::with_agent(&arguments.api, web_client::streaming(&arguments.api.url, IDLE_TIMEOUT)?)?;
-    let source = |api: &Api| Ok::<_, Failure>(api.stream("backup")?.into_with_config().limit(u64::MAX).reader());
+    let failed =
+        |failure: Failure| Failure::from_messages([failure.messages(), &["no backup was made".to_owned()]].concat());
+    let source =
+        |api: &Api| Ok::<_, Failure>(api.stream("backup").map_err(failed)?.into_with_config().limit(u64::MAX).reader());
     if arguments.output == Path::new(STDOUT) {
         let checked = copy_and_verify(&mut source(&api)?, &mut io::stdout().lock())?;
         // The summary goes to standard error, because standard output carries the backup.
@@ -63,7 +66,7 @@ impl<'p> PartialFile<'p> {
         let name = path.file_name().ok_or_else(|| Failure::new(format!("{} is not a file name", path.display())))?;
         let temp_path = path.with_file_name(format!(".{}.{}.part", name.to_string_lossy(), std::process::id()));
         let file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&temp_path);
-        let file = file.map_err(|error| Failure::io(format!("cannot write {}", temp_path.display()), &error))?;
+        let file = file.map_err(|error| Failure::io(format!("cannot write {}", path.display()), &error))?;
         Ok(PartialFile { path, temp_path, file })
     }
 

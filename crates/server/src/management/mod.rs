@@ -48,7 +48,8 @@ struct Problem {
 
 /// Prints the cluster's members as the addressed node knows them.
 pub(crate) fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
-    let body = Api::new(&arguments.api)?.get("nodes")?;
+    let api = Api::new(&arguments.api)?;
+    let body = api.get("nodes")?;
     if arguments.api.json_lines {
         let list: Value =
             serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;
@@ -59,6 +60,10 @@ pub(crate) fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
     }
     let Nodes { nodes } =
         serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;
+    let readiness = api.agent.get(format!("{}/readyz", arguments.api.url.trim_end_matches('/'))).call();
+    if readiness.is_ok_and(|response| response.status() == 503) {
+        output::print_stderr("this node is not ready and may have no quorum, so the list may be out of date");
+    }
     let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
     let header = ["name", "id", "state", "zone", "partitions", "votes", "mesh"];
     output::print(output::table(&header, &rows, &mut Vec::new(), true))
@@ -92,7 +97,12 @@ pub(crate) fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     } else {
         api.send(Method::Post, &path, &[], "")?;
     }
+    let members = api.read::<Nodes>("nodes").map(|list| list.nodes).unwrap_or_default();
+    let is_leaving = members.iter().any(|node| node.name == *name && node.leaving);
     let sentence = match arguments.undo {
+        _ if is_leaving => {
+            format!("{name} is leaving the cluster and will not serve clients again; a drain does not change that")
+        }
         true => format!("{name} will serve clients again as soon as it is ready"),
         false => {
             format!(
@@ -203,7 +213,8 @@ impl Api {
     }
 
     fn read_response(&self, answer: Result<Response<ureq::Body>, ureq::Error>) -> Result<Vec<u8>, Failure> {
-        let failed = |error: ureq::Error| Failure::new(format!("{}: {error}", self.base));
+        let failed =
+            |error| Failure::new(format!("request to {} failed: {}", self.base, web_client::describe_error(&error)));
         let mut response = answer.map_err(failed)?;
         let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec().map_err(failed)?;
         if response.status().is_success() {

@@ -65,7 +65,8 @@ fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
     let PolicyPlaceArguments { name, place, api } = arguments;
     let body = json!({ "place": place }).to_string();
     Api::new(api)?.send(Method::Put, &format!("{}/place", path(name)), &[], &body)?;
-    let sentence = format!("moved {} to position {place}, or to the end if the list is shorter", printable(name));
+    let sentence =
+        format!("moved {} to position {place}; a position past the end of the list means last", printable(name));
     output::print_result(api.json, &json!({ "name": name, "place": place }), sentence)
 }
 

@@ -75,8 +75,8 @@ pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     progress.finish_and_clear();
     match failed {
         0 => Ok(()),
-        1 => Err(Failure::new("the status of one client is unknown")),
-        many => Err(Failure::new(format!("the status of {many} clients is unknown"))),
+        1 => Err(Failure::new(format!("the status of one client is unknown at {}", arguments.url))),
+        many => Err(Failure::new(format!("the status of {many} clients is unknown at {}", arguments.url))),
     }
 }
 

@@ -237,7 +237,7 @@ fn read_response(
     answer: Result<Response<ureq::Body>, ureq::Error>,
     bytes_max: u64,
 ) -> Result<(Response<ureq::Body>, Vec<u8>), QueryError> {
-    let unreachable = |error: ureq::Error| QueryError::Unreachable(error.to_string());
+    let unreachable = |error: ureq::Error| QueryError::Unreachable(crate::web_client::describe_error(&error));
     let mut response = answer.map_err(unreachable)?;
     let body = response.body_mut().with_config().limit(bytes_max).read_to_vec().map_err(unreachable)?;
     let status = response.status().as_u16();
