@@ -56,7 +56,7 @@ pub(crate) struct Components {
 }
 
 impl Components {
-    /// Builds the components and spawns the task that publishes certificate events in `upkeep`.
+    /// Builds the components and spawns the task that publishes certificate events in `maintenance`.
     pub(crate) async fn build(
         joined: ComponentInputs<'_>,
         maintenance: &mut JoinSet<()>,

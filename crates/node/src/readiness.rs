@@ -25,7 +25,7 @@ impl Readiness for NodeReadiness {
     fn report(&self) -> ReadinessReport {
         let mut not_ready: Vec<String> = (self.health_check)().into_iter().collect();
         match self.components.get() {
-            None => not_ready.push("the node has not joined its cluster yet".to_owned()),
+            None => not_ready.push("the node is starting or joining its cluster".to_owned()),
             Some(parts) => {
                 let fault = || parts.member.replication.groups().write_fault().map(|fault| fault.to_string());
                 not_ready.extend(parts.store.health().err().or_else(fault).map(|reason| format!("storage: {reason}")));

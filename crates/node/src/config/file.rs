@@ -29,7 +29,14 @@ pub(super) fn read(path: &Path) -> Result<MergedConfig, ConfigError> {
     let table = text.parse::<Table>().map_err(|error| {
         let start = error.span().map_or(0, |span| span.start);
         let line = text.bytes().take(start).filter(|byte| *byte == b'\n').count() + 1;
-        ConfigError::Syntax { path: path.to_owned(), line, reason: error.message().to_owned() }
+        let advice = match error.message() {
+            message if message.contains("escape") => "; write a backslash as \\\\, or put the text in single quotes",
+            message if message.starts_with("invalid float") || message.starts_with("invalid boolean") => {
+                "; text must be in quotes"
+            }
+            _ => "",
+        };
+        ConfigError::Syntax { path: path.to_owned(), line, reason: format!("{}{advice}", error.message()) }
     })?;
     let mut walk = KeyChecker { origin: Origin::File(path.to_owned()), origins: BTreeMap::new(), problems: Vec::new() };
     walk.check_table("", "", &table);

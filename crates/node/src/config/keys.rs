@@ -227,7 +227,8 @@ pub(super) fn nearest_path(unknown: &str) -> Option<&'static str> {
     if let Some(similar) = nearest(name, beside().map(name_of)) {
         return beside().find(|path| name_of(path) == similar);
     }
-    nearest(unknown, paths())
+    let sections = paths().filter_map(|path| Some(path.split_once('.')?.0));
+    section.is_empty().then(|| nearest(unknown, sections)).flatten().or_else(|| nearest(unknown, paths()))
 }
 
 /// Checks that a value has the key's type. The error message names `place`, the key or variable as the user wrote it.
@@ -281,7 +282,7 @@ fn wrong_type_message(key: &Key, place: &str) -> String {
         ValueKind::Address => "an IP address with a port, such as \"127.0.0.1:7400\" or \"[::1]:7400\"",
         ValueKind::Listener => "an IP address with a port, such as \"127.0.0.1:1883\" or \"[::1]:1883\", or \"off\"",
         ValueKind::TextList => "a list of quoted strings",
-        ValueKind::Tables => "a list of tables",
+        ValueKind::Tables => "a list of tables, each under a heading in double brackets",
     };
     format!("{place} must be {expected}")
 }

@@ -55,6 +55,9 @@ fn values_of_the_wrong_kind_are_refused_with_the_kind_that_is_wanted() {
     only("[cluster]\npartitions = 70000", &[], "cluster.partitions must be a whole number from 0 to 65535, not 70000");
     only("[cluster]\nseeds = \"a:1\"", &[], "cluster.seeds must be a list of quoted strings");
     only("[cluster]\ntls = 5", &[], "cluster.tls must be a table");
+    only("[listener]\nmqtt = \"off\"", &[], "did you mean listeners?");
+    only("[node]\nname = n1", &[], "text must be in quotes");
+    only("[node]\ndata_dir = \"C:\\data\"", &[], "put the text in single quotes");
     only("cluster = 5", &[], "cluster must be a table");
     only("[listeners]\nmqtt = \"localhost\"", &[], "listeners.mqtt must be an IP address with a port");
     only("[listeners]\nmesh = \"off\"", &[], "listeners.mesh must be an IP address with a port");
