@@ -286,7 +286,9 @@ impl fmt::Display for ClusterChange {
                 RestoreStep::Abandon { backup, .. } => write!(f, "abandon the restore of backup {backup}"),
             },
             ClusterChange::Liveness(change) => write!(f, "{change}"),
-            ClusterChange::RealTime { ahead_ms } => write!(f, "real time is {ahead_ms} ms ahead"),
+            ClusterChange::RealTime { ahead_ms } => {
+                write!(f, "set the offset of wall-clock time from cluster time to {ahead_ms} ms")
+            }
             ClusterChange::Manage(managed) => {
                 write!(f, "{} {:?} by {:?}", managed.change.action(), managed.change.object(), managed.by.name)
             }

@@ -265,7 +265,7 @@ impl fmt::Display for LivenessChange {
             LivenessChange::Register(Registration { node, after, .. }) => {
                 write!(f, "register node {node} after incarnation {after}")
             }
-            LivenessChange::Identify { owner, .. } => write!(f, "record the process of {owner}"),
+            LivenessChange::Identify { owner, .. } => write!(f, "record which process runs {owner}"),
             LivenessChange::Succeed { cluster_id } => {
                 write!(f, "record that this cluster replaces cluster {cluster_id}")
             }

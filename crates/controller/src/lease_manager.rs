@@ -34,6 +34,8 @@ const GRANTED_CAPACITY: &str = "rollcall_quota_granted_at_a_time";
 const QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for committing a retirement, after which it is proposed again.
 const RETIRE_TIMEOUT: Duration = Duration::from_millis(1000);
+/// Without a quorum, every tick fails to commit its changes. They are logged once per interval.
+const WARNING_INTERVAL_MS: u64 = 10_000;
 
 /// Grants leases and quota shares while this node leads the cluster group.
 pub struct LeaseManager {
@@ -45,6 +47,7 @@ pub struct LeaseManager {
     rate_limits: PerRate<u32>,
     /// True if the grants have ever exceeded a rate limit.
     quota_exceeded: AtomicBool,
+    last_warning: Mutex<Option<BootTime>>,
 }
 
 struct LeaderState {
@@ -94,6 +97,7 @@ impl LeaseManager {
             configured_terms,
             rate_limits,
             quota_exceeded: AtomicBool::new(false),
+            last_warning: Mutex::default(),
         }
     }
 
@@ -366,15 +370,26 @@ impl LeaseManager {
     /// Proposes a change only in the term that decided on it, because a later leader may have extended the lease.
     async fn propose(&self, change: ClusterChange, term: u64) {
         let retires = matches!(change, ClusterChange::Retire { .. });
-        match retires {
-            true => tracing::warn!(%change, "lease expired; retiring the incarnation"),
-            false => tracing::info!(%change, "proposing a cluster change"),
-        }
         match self.replication.cluster().propose_in_term(change.clone(), term, RETIRE_TIMEOUT).await {
-            Ok(_) if retires => metrics::counter!(INCARNATIONS_RETIRED).increment(1),
-            Ok(_) => {}
-            Err(error) => tracing::warn!(%change, %error, "the cluster change is not committed yet"),
+            Ok(_) if retires => {
+                tracing::warn!(%change, "a node's lease expired; its clients are now offline");
+                metrics::counter!(INCARNATIONS_RETIRED).increment(1);
+            }
+            Ok(_) => tracing::info!(%change, "committed a cluster change"),
+            Err(error) if self.is_warning_due() => {
+                tracing::warn!(%change, %error, "cannot commit cluster changes; check that a majority of the nodes is reachable");
+            }
+            Err(error) => tracing::debug!(%change, %error, "a cluster change is not committed yet"),
         }
+    }
+
+    fn is_warning_due(&self) -> bool {
+        let (now, mut last) = (boot_time(), self.last_warning.lock());
+        let is_due = last.is_none_or(|last| now.since(last) >= WARNING_INTERVAL_MS);
+        if is_due {
+            *last = Some(now);
+        }
+        is_due
     }
 }
 

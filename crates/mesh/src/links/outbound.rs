@@ -84,7 +84,7 @@ async fn maintain_link(peer: Arc<Peer>, links: Arc<Links>) {
                 failures = DialFailures::default();
                 let since = Instant::now();
                 let why = run_link(&peer, &links, &link, answers, client).await;
-                tracing::info!(peer = %peer.id, node = %links.local.name, %why, "link down");
+                tracing::info!(peer = %peer.id, node = %links.local.name, %why, "the link from this node to a peer is down");
                 if since.elapsed() >= BACKOFF_RESET_UPTIME {
                     pause = BACKOFF_INITIAL;
                 }

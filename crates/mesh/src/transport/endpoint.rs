@@ -255,7 +255,7 @@ impl Endpoint {
 /// target.
 fn validate_peer(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, Status> {
     let Some(identity) = identity else {
-        return Err(Status::unavailable("this node has no id yet: it is still joining"));
+        return Err(Status::unavailable("this node has no id yet: it is starting or joining"));
     };
     if claim.target != identity.node_id.0 {
         return Err(Status::failed_precondition(format!(
