@@ -84,7 +84,9 @@ impl Gateway {
         let (addresses, handles) = receiver
             .recv()
             .map_err(|_| GatewayError::Thread("the thread exited before it opened its listeners".into()))??;
-        tracing::info!(?addresses, "HTTP gateway is listening");
+        let [http, https, admin] =
+            [addresses.http, addresses.https, addresses.admin].map(|one| one.map(tracing::field::display));
+        tracing::info!(http, https, admin, "HTTP gateway is listening");
         if let Some(admin) = addresses.admin {
             let scheme = if has_admin_tls { "https" } else { "http" };
             tracing::info!("the console is at {scheme}://{admin}/");

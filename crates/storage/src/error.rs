@@ -14,7 +14,7 @@ const RECOVERY: &str = "empty the data directory and let the node rejoin; if a m
 pub enum DirectoryError {
     #[error("cannot use the data directory {path}: {source}", path = path.display())]
     Io { path: PathBuf, source: io::Error },
-    #[error("the data directory {path} is in use by another process; stop that process, or give this node its own \
+    #[error("the data directory {path} is in use by another process; stop that process, or use another \
      data directory", path = path.display())]
     Locked { path: PathBuf },
     #[error("the data directory {path} belongs to cluster {found}, not to {expected}; use a data directory of the \

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 const DIRECTIVES_BYTES_MAX: usize = 1024;
+const LEVEL_ERROR: &str =
+    "the log level must be error, warn, info, debug, trace or off, or directives such as info,rollcall_raft=debug";
 const BODY_ERROR: &str = "the body must be {\"directives\":\"info\"}, with a log level or a list of directives such as info,rollcall_raft=debug";
 
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -41,7 +43,7 @@ pub(super) async fn put(call: &Call<'_>, request: &mut Request) -> Result<Respon
     let wanted: Level = body(request, BODY_ERROR).await?;
     let level = &call.deps.log_level;
     if wanted.directives.len() > DIRECTIVES_BYTES_MAX || level.set(&wanted.directives).is_err() {
-        return Err(Problem::invalid("bad_log_level", BODY_ERROR));
+        return Err(Problem::invalid("bad_log_level", LEVEL_ERROR));
     }
     // Apply the change even if the audit record fails: an operator needs more logs most when there is no quorum.
     let node = call.deps.membership.local_node_name();

@@ -15,15 +15,15 @@ const PARAMETERS: &[&str] = &["text", "limit"];
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Refusals)]
-struct Shown {
-    refusals: Vec<ShownRefusal>,
+struct RefusalsResponse {
+    refusals: Vec<RefusalResponse>,
     /// Nodes that did not respond. Their rejections are missing from the result.
     unanswered: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Refusal)]
-struct ShownRefusal {
+struct RefusalResponse {
     /// The time of the latest of these rejections, as Unix time in milliseconds on the rejecting node.
     at: u64,
     /// The number of consecutive identical rejections merged into this entry.
@@ -43,7 +43,7 @@ struct ShownRefusal {
     get,
     path = "/api/v1/refusals",
     params(("text" = Option<String>, Query, description = "only entries whose client id, user name or address contains this text"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
-    responses((status = 200, description = "success", body = Shown)),
+    responses((status = 200, description = "success", body = RefusalsResponse)),
 )]
 pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true)?;
@@ -58,7 +58,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let names: BTreeMap<NodeId, String> =
         membership.members().into_iter().map(|member| (member.id, member.name.0)).collect();
     let name = |node: NodeId| names.get(&node).cloned().unwrap_or_else(|| node.to_string());
-    let shown = |(node, refusal): (Option<NodeId>, Refusal)| ShownRefusal {
+    let shown = |(node, refusal): (Option<NodeId>, Refusal)| RefusalResponse {
         at: refusal.at_ms,
         times: refusal.times,
         node: node.map_or_else(|| membership.local_node_name().0, name),
@@ -69,5 +69,8 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
         why: refusal.why,
     };
     let refusals = found.refusals.into_iter().map(shown).collect();
-    Ok(json(StatusCode::OK, &Shown { refusals, unanswered: found.unresponsive_nodes.into_iter().map(name).collect() }))
+    Ok(json(
+        StatusCode::OK,
+        &RefusalsResponse { refusals, unanswered: found.unresponsive_nodes.into_iter().map(name).collect() },
+    ))
 }

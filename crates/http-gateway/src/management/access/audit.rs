@@ -14,14 +14,14 @@ const PARAMETERS: &[&str] = &["before", "limit"];
 
 #[derive(Serialize, ToSchema)]
 struct AuditPage {
-    audit: Vec<ShownRecord>,
+    audit: Vec<AuditRecordResponse>,
     /// The value of `before` for the next page; null if no older records are retained.
     next: Option<u64>,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = AuditRecord)]
-struct ShownRecord {
+struct AuditRecordResponse {
     number: u64,
     at: u64,
     by: String,
@@ -32,8 +32,8 @@ struct ShownRecord {
     detail: String,
 }
 
-fn view(record: &AuditRecord) -> ShownRecord {
-    ShownRecord {
+fn view(record: &AuditRecord) -> AuditRecordResponse {
+    AuditRecordResponse {
         number: record.number,
         at: record.at.0,
         by: record.by.name.clone(),
@@ -62,7 +62,7 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
         parameters.number("before", 1..=u64::MAX, "before must be the number of an audit record")?.unwrap_or(u64::MAX);
     let page = call.read_state(|state| {
         let mut older = state.access().audit().iter().rev().filter(|record| record.number < before);
-        let audit: Vec<ShownRecord> = older.by_ref().take(limit).map(view).collect();
+        let audit: Vec<AuditRecordResponse> = older.by_ref().take(limit).map(view).collect();
         let next = older.next().and_then(|_| audit.last()).map(|last| last.number);
         AuditPage { audit, next }
     })?;

@@ -10,12 +10,12 @@ use utoipa::ToSchema;
 
 #[derive(Serialize, ToSchema)]
 struct Authenticators {
-    authenticators: Vec<Shown>,
+    authenticators: Vec<AuthenticatorResponse>,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Authenticator)]
-struct Shown {
+struct AuthenticatorResponse {
     /// The name used in the configuration key `auth.authenticators`.
     name: &'static str,
     /// How it authenticates: `password`, `token`, `certificate` or `service`.
@@ -46,11 +46,11 @@ struct LastError {
     age_s: u64,
 }
 
-impl Shown {
+impl AuthenticatorResponse {
     fn new(configured: &ConfiguredAuthenticator) -> Self {
         let health = configured.authenticator.as_ref().map(|asked| asked.health()).unwrap_or_default();
         let AuthenticatorHealth { waiting_for_keys, keys_age, last_error: fault } = health;
-        Shown {
+        AuthenticatorResponse {
             name: configured.name,
             kind: configured.kind,
             state: match (waiting_for_keys, &fault) {
@@ -71,6 +71,6 @@ impl Shown {
     responses((status = 200, description = "success", body = Authenticators)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Response<Bytes> {
-    let authenticators = call.deps.authenticators.iter().map(Shown::new).collect();
+    let authenticators = call.deps.authenticators.iter().map(AuthenticatorResponse::new).collect();
     json(StatusCode::OK, &Authenticators { authenticators })
 }

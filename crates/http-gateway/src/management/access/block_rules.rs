@@ -15,12 +15,12 @@ const EXPIRES_IN_S_MAX: u64 = 10 * 366 * 24 * 3_600;
 
 #[derive(Serialize, ToSchema)]
 struct BlockRules {
-    block_rules: Vec<ShownBlockRule>,
+    block_rules: Vec<BlockRuleResponse>,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = BlockRule)]
-struct ShownBlockRule {
+struct BlockRuleResponse {
     name: String,
     #[schema(value_type = BlockKindName)]
     kind: BlockKind,
@@ -48,8 +48,8 @@ struct GivenBlockRule {
     remark: String,
 }
 
-fn view(rule: &BlockRule) -> ShownBlockRule {
-    ShownBlockRule {
+fn view(rule: &BlockRule) -> BlockRuleResponse {
+    BlockRuleResponse {
         name: rule.name.clone(),
         kind: rule.kind,
         include: rule.include.clone(),
@@ -67,7 +67,7 @@ pub(in crate::management) fn resolve_expiry(
 ) -> Result<Option<ClusterTime>, Problem> {
     let wrong = Problem::invalid(
         "invalid_expiry",
-        "set either expires_in_s (1 to 316224000) or expires_at (a time in the future), not both",
+        "expires_in_s must be from 1 to 316224000, expires_at must be in the future, and only one of them may be set",
     );
     let now = call.deps.access.now();
     match (at, in_s) {
@@ -98,7 +98,7 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     get,
     path = "/api/v1/block-rules/{name}",
     params(("name" = String, Path, description = "the name of the block rule", min_length = 1)),
-    responses((status = 200, description = "success", body = ShownBlockRule)),
+    responses((status = 200, description = "success", body = BlockRuleResponse)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
     object_response(call, request, StatusCode::OK, name)
@@ -122,7 +122,7 @@ fn object_response(
     path = "/api/v1/block-rules/{name}",
     params(("name" = String, Path, description = "the name of the block rule", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
     request_body = GivenBlockRule,
-    responses((status = 200, description = "replaced", body = ShownBlockRule), (status = 201, description = "created", body = ShownBlockRule)),
+    responses((status = 200, description = "replaced", body = BlockRuleResponse), (status = 201, description = "created", body = BlockRuleResponse)),
 )]
 pub(in crate::management) async fn put(
     call: &Call<'_>,

@@ -27,12 +27,12 @@ enum State {
 
 #[derive(Serialize, ToSchema)]
 struct Authorities {
-    certificate_authorities: Vec<Shown>,
+    certificate_authorities: Vec<AuthorityResponse>,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = CertificateAuthority)]
-struct Shown {
+struct AuthorityResponse {
     id: String,
     common_name: String,
     state: State,
@@ -49,7 +49,7 @@ struct Shown {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = GivenAuthority)]
-struct Given {
+struct AuthorityRequest {
     certificate: String,
     /// Proves possession of the private key: a certificate signed by this authority, with the cluster id as its common
     /// name.
@@ -62,12 +62,12 @@ struct Given {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = GivenAuthorityState)]
-struct GivenState {
+struct AuthorityStateRequest {
     state: State,
 }
 
-fn view(id: &str, authority: &Authority) -> Shown {
-    Shown {
+fn view(id: &str, authority: &Authority) -> AuthorityResponse {
+    AuthorityResponse {
         id: id.to_owned(),
         common_name: authority.common_name.clone(),
         state: if authority.active { State::Active } else { State::Inactive },
@@ -103,7 +103,7 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     get,
     path = "/api/v1/certificate-authorities/{id}",
     params(("id" = String, Path, description = "the id of the certificate authority", min_length = 1)),
-    responses((status = 200, description = "success", body = Shown)),
+    responses((status = 200, description = "success", body = AuthorityResponse)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
     object_response(call, request, StatusCode::OK, id)
@@ -125,15 +125,15 @@ fn object_response(
     post,
     path = "/api/v1/certificate-authorities",
     params(("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
-    request_body = Given,
-    responses((status = 200, description = "already registered", body = Shown), (status = 201, description = "created", body = Shown)),
+    request_body = AuthorityRequest,
+    responses((status = 200, description = "already registered", body = AuthorityResponse), (status = 201, description = "created", body = AuthorityResponse)),
 )]
 pub(in crate::management) async fn register(
     call: &Call<'_>,
     request: &mut Request,
 ) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let given: Given = body(request, BODY_ERROR).await?;
+    let given: AuthorityRequest = body(request, BODY_ERROR).await?;
     let wrong = |detail| Problem::invalid("invalid_certificate", detail);
     let read = parse_uploaded_certificate(&given.certificate)
         .ok_or(wrong("certificate must be exactly one X.509 certificate in PEM format"))?;
@@ -171,8 +171,8 @@ pub(in crate::management) async fn register(
     put,
     path = "/api/v1/certificate-authorities/{id}",
     params(("id" = String, Path, description = "the id of the certificate authority", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
-    request_body = GivenState,
-    responses((status = 200, description = "success", body = Shown)),
+    request_body = AuthorityStateRequest,
+    responses((status = 200, description = "success", body = AuthorityResponse)),
 )]
 pub(in crate::management) async fn set_state(
     call: &Call<'_>,
@@ -180,7 +180,7 @@ pub(in crate::management) async fn set_state(
     id: String,
 ) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let given: GivenState = body(request, STATE_BODY_ERROR).await?;
+    let given: AuthorityStateRequest = body(request, STATE_BODY_ERROR).await?;
     let active = matches!(given.state, State::Active);
     call.submit_change(only_if, ManagedChange::SetAuthorityActive { id: id.clone(), active }).await?;
     object_response(call, request, StatusCode::OK, &id)

@@ -21,14 +21,14 @@ const STATE_BODY_ERROR: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE|RE
 #[derive(Serialize, ToSchema)]
 #[schema(as = Certificates)]
 struct Page {
-    certificates: Vec<Shown>,
+    certificates: Vec<CertificateResponse>,
     /// The value of `after` for the next page; null on the last page.
     next: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Certificate)]
-struct Shown {
+struct CertificateResponse {
     id: String,
     serial: String,
     common_name: String,
@@ -49,7 +49,7 @@ struct Shown {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = GivenCertificate)]
-struct Given {
+struct CertificateRequest {
     certificate: String,
     #[serde(default)]
     client_id: Option<String>,
@@ -61,13 +61,13 @@ struct Given {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = GivenCertificateState)]
-struct GivenState {
+struct CertificateStateRequest {
     #[schema(value_type = CertificateStateName)]
     state: CertificateState,
 }
 
-fn view(id: &str, certificate: &DeviceCertificate) -> Shown {
-    Shown {
+fn view(id: &str, certificate: &DeviceCertificate) -> CertificateResponse {
+    CertificateResponse {
         id: id.to_owned(),
         serial: certificate.serial.clone(),
         common_name: certificate.common_name.clone(),
@@ -101,7 +101,8 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
             authority.is_none_or(|id| certificate.authority == id)
                 && wanted.is_none_or(|state| certificate.state.name() == state)
         });
-        let certificates: Vec<Shown> = following.by_ref().take(limit).map(|(id, one)| view(id, one)).collect();
+        let certificates: Vec<CertificateResponse> =
+            following.by_ref().take(limit).map(|(id, one)| view(id, one)).collect();
         let next = following.next().and_then(|_| certificates.last()).map(|last| last.id.clone());
         Page { certificates, next }
     })?;
@@ -113,7 +114,7 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     get,
     path = "/api/v1/certificates/{id}",
     params(("id" = String, Path, description = "the id of the device certificate", min_length = 1)),
-    responses((status = 200, description = "success", body = Shown)),
+    responses((status = 200, description = "success", body = CertificateResponse)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
     object_response(call, request, StatusCode::OK, id)
@@ -135,15 +136,15 @@ fn object_response(
     post,
     path = "/api/v1/certificates",
     params(("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
-    request_body = Given,
-    responses((status = 200, description = "already registered", body = Shown), (status = 201, description = "created", body = Shown)),
+    request_body = CertificateRequest,
+    responses((status = 200, description = "already registered", body = CertificateResponse), (status = 201, description = "created", body = CertificateResponse)),
 )]
 pub(in crate::management) async fn register(
     call: &Call<'_>,
     request: &mut Request,
 ) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let given: Given = body(request, BODY_ERROR).await?;
+    let given: CertificateRequest = body(request, BODY_ERROR).await?;
     let wrong = |detail| Problem::invalid("invalid_certificate", detail);
     let read = parse_uploaded_certificate(&given.certificate)
         .ok_or(wrong("certificate must be exactly one X.509 certificate in PEM format"))?;
@@ -186,8 +187,8 @@ pub(in crate::management) async fn register(
     put,
     path = "/api/v1/certificates/{id}",
     params(("id" = String, Path, description = "the id of the device certificate", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
-    request_body = GivenState,
-    responses((status = 200, description = "success", body = Shown)),
+    request_body = CertificateStateRequest,
+    responses((status = 200, description = "success", body = CertificateResponse)),
 )]
 pub(in crate::management) async fn set_state(
     call: &Call<'_>,
@@ -195,7 +196,7 @@ pub(in crate::management) async fn set_state(
     id: String,
 ) -> Result<Response<Bytes>, Problem> {
     let only_if = condition::from_request(request)?;
-    let GivenState { state } = body(request, STATE_BODY_ERROR).await?;
+    let CertificateStateRequest { state } = body(request, STATE_BODY_ERROR).await?;
     if state == CertificateState::PendingActivation {
         return Err(Problem::bad_json(STATE_BODY_ERROR));
     }

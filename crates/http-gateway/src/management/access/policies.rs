@@ -11,7 +11,7 @@ use rollcall_cluster::{Action, Effect, MOSQUITTO_VARIABLE_HINT, ManagedChange, P
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-const BODY_ERROR: &str = "the body must be {\"effect\":\"allow|deny\",\"actions\":[\"connect|pub|sub\"],\"resources\":[…],\"client_id\":…,\"username\":…,\"ip\":…,\"qos\":[0,1,2],\"retain\":1|2|3}; effect and actions are required";
+const BODY_ERROR: &str = "the body must be {\"effect\":\"allow|deny\",\"actions\":[\"connect|pub|sub\"],\"resources\":[…],\"client_id\":…,\"username\":…,\"ip\":…,\"qos\":[0,1,2],\"retain\":1|2|3}; effect and actions are required, and the only actions are connect, pub and sub";
 const POSITION_BODY_ERROR: &str =
     "the body must be {\"place\":0} with a zero-based position; a position beyond the end moves the policy to the end";
 

@@ -12,12 +12,12 @@ const BODY_ERROR: &str = "the body must be {\"role\":\"viewer|operator|admin\",\
 
 #[derive(Serialize, ToSchema)]
 struct Tokens {
-    tokens: Vec<ShownToken>,
+    tokens: Vec<TokenResponse>,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Token)]
-struct ShownToken {
+struct TokenResponse {
     id: String,
     #[schema(value_type = RoleName)]
     role: Role,
@@ -32,7 +32,7 @@ struct Issued {
     /// The bearer token. It is returned only in this response.
     token: String,
     #[serde(flatten)]
-    shown: ShownToken,
+    shown: TokenResponse,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -48,8 +48,8 @@ struct GivenToken {
     expires_in_s: Option<u64>,
 }
 
-fn view(token: &ApiToken) -> ShownToken {
-    ShownToken {
+fn view(token: &ApiToken) -> TokenResponse {
+    TokenResponse {
         id: token.id.clone(),
         role: token.role,
         remark: token.remark.clone(),
@@ -79,7 +79,7 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     get,
     path = "/api/v1/tokens/{id}",
     params(("id" = String, Path, description = "the id of the token", min_length = 1)),
-    responses((status = 200, description = "success", body = ShownToken)),
+    responses((status = 200, description = "success", body = TokenResponse)),
 )]
 pub(in crate::management) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
     let now = call.deps.access.now();

@@ -34,14 +34,14 @@ struct UserResponse<'a> {
 
 #[derive(Serialize, ToSchema)]
 struct Users {
-    users: Vec<ShownOwned>,
+    users: Vec<OwnedUserResponse>,
     /// The value of `after` for the next page; null on the last page.
     next: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = User)]
-struct ShownOwned {
+struct OwnedUserResponse {
     username: String,
     #[schema(value_type = RoleName)]
     role: Role,
@@ -80,8 +80,8 @@ pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Pr
     let after = parameters.get("after").unwrap_or_default();
     let page = call.read_state(|state| {
         let mut following = state.users().range::<str, _>((Excluded(after), Unbounded)).map(|(_, user)| user);
-        let shown = |user: &User| ShownOwned { username: user.username.clone(), role: user.role };
-        let users: Vec<ShownOwned> = following.by_ref().take(limit).map(shown).collect();
+        let shown = |user: &User| OwnedUserResponse { username: user.username.clone(), role: user.role };
+        let users: Vec<OwnedUserResponse> = following.by_ref().take(limit).map(shown).collect();
         let next = following.next().and_then(|_| users.last()).map(|last| last.username.clone());
         Users { users, next }
     })?;

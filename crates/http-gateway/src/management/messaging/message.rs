@@ -12,7 +12,7 @@ const PROPERTY_BYTES_MAX: usize = 65_535;
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Message)]
-pub(in crate::management) struct Shown {
+pub(in crate::management) struct MessageResponse {
     pub(in crate::management) topic: String,
     /// The payload as text. Present if the payload is valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,7 +57,7 @@ pub(in crate::management) struct UserProperty {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = GivenMessage)]
-pub(in crate::management) struct Given {
+pub(in crate::management) struct MessageRequest {
     topic: String,
     /// The payload as text. Set either this or `payload_base64`, or neither for an empty payload.
     #[serde(default)]
@@ -76,7 +76,7 @@ pub(in crate::management) struct Given {
     properties: Properties,
 }
 
-impl Given {
+impl MessageRequest {
     pub(in crate::management) fn into_message(self) -> Result<Message, Problem> {
         let invalid = |sentence| Problem::invalid("invalid_message", sentence);
         let payload = match (self.payload, self.payload_base64) {
@@ -91,7 +91,7 @@ impl Given {
     }
 }
 
-impl Shown {
+impl MessageResponse {
     pub(in crate::management) fn from_message(message: Message) -> Self {
         let (payload, payload_base64) = match String::from_utf8(message.payload) {
             Ok(text) => (Some(text), None),
@@ -99,7 +99,7 @@ impl Shown {
         };
         let (qos, retain) = (qos_to_number(message.qos), message.retain);
         let properties = Properties::from_properties(message.properties);
-        Shown { topic: message.topic, payload, payload_base64, qos, retain, properties }
+        MessageResponse { topic: message.topic, payload, payload_base64, qos, retain, properties }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Publishes an operator's message through the same code path as client messages. Policies do not apply, but the
 //! broker's reserved topics are still rejected.
 
-use crate::management::{Call, messaging::message::Given};
+use crate::management::{Call, messaging::message::MessageRequest};
 use crate::{
     data_plane::publish::{MESSAGE_BYTES_MIN, validate_topic},
     error_response::Problem,
@@ -31,7 +31,7 @@ struct Published {
 #[utoipa::path(
     post,
     path = "/api/v1/messages",
-    request_body = Given,
+    request_body = MessageRequest,
     responses((status = 200, description = "success", body = Published)),
 )]
 pub(in crate::management) async fn publish(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
@@ -44,7 +44,8 @@ pub(in crate::management) async fn publish(call: &Call<'_>, request: &mut Reques
     let _permits =
         changes.payload_permits.try_acquire_many(weight.max(MESSAGE_BYTES_MIN)).ok_or(Problem::TOO_MANY_PUBLISHES)?;
     let bytes = body::read(request, body_bytes_max, Problem::MESSAGE_TOO_LARGE).await?;
-    let given: Given = serde_json::from_slice(body::strip_bom(&bytes)).map_err(|_| Problem::bad_json(BODY_ERROR))?;
+    let given: MessageRequest =
+        serde_json::from_slice(body::strip_bom(&bytes)).map_err(|_| Problem::bad_json(BODY_ERROR))?;
     let client_id =
         parse_client_id(given.client_id.as_deref().unwrap_or(DEFAULT_CLIENT_ID), call.worker.client_id_bytes_max)?;
     let message = given.into_message()?;

@@ -1,6 +1,6 @@
 //! Endpoints to list, read and delete retained messages.
 
-use crate::management::{Call, condition, messaging::message::Shown};
+use crate::management::{Call, condition, messaging::message::MessageResponse};
 use crate::{
     error_response::Problem,
     in_runtime::InRuntime,
@@ -29,7 +29,7 @@ const FILTER_ERROR: &str = "filter must be a valid topic filter, and not a share
 
 #[derive(Serialize, ToSchema)]
 struct RetainedMessages {
-    retained: Vec<Shown>,
+    retained: Vec<MessageResponse>,
     /// The value of `cursor` for the next page; null on the last page. Earlier pages may be short or empty.
     cursor: Option<String>,
 }
@@ -78,7 +78,7 @@ pub(in crate::management) async fn list(call: &Call<'_>) -> Result<Response<Byte
     let cursor = place.map(|place| encode_cursor(&place));
     Ok(json(
         StatusCode::OK,
-        &RetainedMessages { retained: retained.into_iter().map(Shown::from_message).collect(), cursor },
+        &RetainedMessages { retained: retained.into_iter().map(MessageResponse::from_message).collect(), cursor },
     ))
 }
 
@@ -108,10 +108,10 @@ async fn find(call: &Call<'_>, topic: &str) -> Result<Message, Problem> {
     get,
     path = "/api/v1/retained/{topic}",
     params(("topic" = String, Path, description = "the topic, URL-encoded as one path segment", min_length = 1)),
-    responses((status = 200, description = "success", body = Shown)),
+    responses((status = 200, description = "success", body = MessageResponse)),
 )]
 pub(in crate::management) async fn get(call: &Call<'_>, topic: &str) -> Result<Response<Bytes>, Problem> {
-    Ok(json(StatusCode::OK, &Shown::from_message(find(call, topic).await?)))
+    Ok(json(StatusCode::OK, &MessageResponse::from_message(find(call, topic).await?)))
 }
 
 /// Deletes a retained message.

@@ -1,6 +1,6 @@
 //! The endpoint that returns a client's will message.
 
-use crate::management::{Call, clients::path_client_id, messaging::message::Shown};
+use crate::management::{Call, clients::path_client_id, messaging::message::MessageResponse};
 use crate::{error_response::Problem, in_runtime::InRuntime, response::json};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 #[derive(Serialize, ToSchema)]
 struct Will {
     #[serde(flatten)]
-    message: Shown,
+    message: MessageResponse,
     /// The will delay interval: seconds between the disconnect and the publication of the will.
     delay_s: u32,
     /// When the will is due to be published, as Unix time in milliseconds; null while the client is connected.
@@ -30,5 +30,5 @@ pub(in crate::management) async fn get(call: &Call<'_>, client: &str) -> Result<
     let future = pin!(call.deps.queries.will(client_id));
     let owed = InRuntime { runtime: &call.deps.runtime, future }.await?.ok_or(Problem::NO_WILL)?;
     let (delay_s, due_at) = (owed.will.delay_s, owed.due.map(|due| due.0));
-    Ok(json(StatusCode::OK, &Will { message: Shown::from_message(owed.will.message), delay_s, due_at }))
+    Ok(json(StatusCode::OK, &Will { message: MessageResponse::from_message(owed.will.message), delay_s, due_at }))
 }
