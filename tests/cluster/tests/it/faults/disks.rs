@@ -173,8 +173,8 @@ fn a_start_reads_the_disk_and_not_the_page_cache() {
     stop(&mut cluster, 0);
     // The database comes last, because sled changes what it finds damaged.
     for (file, named) in [
-        ("witness", "data/witness cannot be used"),
-        ("journal-witness", "data/journal-witness cannot be used"),
+        ("witness", "data/witness, which records acknowledged writes, cannot be used"),
+        ("journal-witness", "data/journal-witness, which records acknowledged writes, cannot be used"),
         ("journal/segment-000000000000", "but the journal ends with"),
         ("db/db", "the database"),
     ] {
