@@ -1,15 +1,16 @@
-//! Authorization: checks block rules, client id binding and policies, in this order.
+//! Authorizes actions. Checks the rules that block clients, then whether the client may use its client id, then the
+//! policies.
 
 use crate::{Admission, ClientIdBinding, accounts::cluster_role};
 use rollcall_cluster::{AccessRequest, Action, CompiledPolicies};
 use rollcall_contracts::{Account, AccountOrigin, PermissionRequest};
 
-/// The decision source that is reported when a block rule denies a client.
+/// The name of the deciding check that is reported when a block rule denies a client.
 pub(crate) const BLOCK_RULE: &str = "block_rule";
 
 impl Admission {
-    /// Authorizes an action and passes the result, its source and the rule name to a callback. The name is only
-    /// borrowed, because the rules may be replaced afterwards.
+    /// Authorizes an action and calls a callback with the result, the check that decided it and the rule name. The rule
+    /// name is only borrowed, because the rules may be replaced afterwards.
     pub(crate) fn authorize_with<R>(
         &self,
         account: &Account,
@@ -59,8 +60,8 @@ impl Admission {
         request: AccessRequest<'p>,
         account: &Account,
     ) -> rollcall_cluster::Decision<'p> {
-        // The role matters only for subscriptions to `$` topics. Look it up again, because it may have changed since
-        // the client connected.
+        // The user's role matters only for subscriptions to `$` topics. Look the role up again, because it may have
+        // changed since the client connected.
         let role_matters = request.action == Action::Sub && request.resource.starts_with('$');
         let role = match (role_matters, account.origin) {
             (true, AccountOrigin::StoredUser) => self.users.user(&account.username).map(|user| user.role),
@@ -69,7 +70,8 @@ impl Admission {
         policies.decide(&AccessRequest { role: role.unwrap_or(request.role), ..request })
     }
 
-    /// Returns true if the client id satisfies the configured binding, or if the request has no client id.
+    /// Returns true if the request has no client id, or if the id meets the configured requirement, such as being equal
+    /// to the user name.
     fn satisfies_binding(&self, account: &Account, client_id: Option<&str>) -> bool {
         let Some(client_id) = client_id else { return true };
         match self.config.bind_client_id {

@@ -10,11 +10,11 @@ pub struct AdmissionConfig {
     pub anonymous: bool,
     /// Accepts any or no credentials and ignores policies, as external conformance test suites expect.
     pub conformance: bool,
-    /// This node's share of the instance's messages and queries per second; 0 = no limit.
+    /// This node's share of the cluster-wide limit on messages and queries per second; 0 means no limit.
     pub messages_per_second: u32,
     /// The burst allowance, as a percentage of the per-second rate.
     pub burst_percent: u32,
-    /// This node's share of the instance's MQTT connects per second; 0 = no limit.
+    /// This node's share of the cluster-wide limit on MQTT connects per second; 0 means no limit.
     pub connects_per_second: u32,
     /// This node's share of connects with a will per second; 0 = no limit.
     pub will_connects_per_second: u32,

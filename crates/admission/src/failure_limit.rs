@@ -22,25 +22,25 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The maximum number of tracked sources. Further sources are not limited until old ones expire; only the limit on
-/// concurrent password hashes applies to them.
+/// The maximum number of tracked IP addresses. Failures from further addresses are not rate-limited until old entries
+/// expire; only the limit on concurrent password hashes applies to them.
 const SOURCES_MAX: usize = 65_536;
-/// The number of failures between sweeps that remove expired sources.
+/// Expired rate limit entries are removed once per this many failed authentications.
 const FAILURES_BETWEEN_SWEEPS: u32 = 1024;
-/// The number of buckets for a source with two known users. It is large enough that few users share a bucket with an
-/// attacker.
+/// The number of rate limit buckets for an IP address from which two users have authenticated. It is large enough that
+/// few users share a bucket with an attacker.
 const SHARED_BUCKETS_MIN: u32 = 16;
-/// The maximum number of buckets per source address.
+/// The maximum number of rate limit buckets per IP address.
 const BUCKETS_MAX: u32 = 128;
 
-/// A source address and a bucket number.
+/// Identifies a rate limit bucket by the client's IP address and a number derived from the user name.
 type BucketKey = (IpAddr, u32);
 type Limiter = RateLimiter<BucketKey, DefaultKeyedStateStore<BucketKey>, DefaultClock, StateInformationMiddleware>;
 
 pub(crate) struct FailureLimit {
     limiter: Option<Limiter>,
     blocked: Mutex<HashMap<BucketKey, Instant>>,
-    /// For each source, a bitmap of the users that have authenticated from it. Two users may hash to the same bit.
+    /// For each IP address, a bitmap of the users that have authenticated from it. Two users may hash to the same bit.
     accounts: Mutex<HashMap<IpAddr, u128>>,
     /// Hashes user names with a random key, so that an attacker cannot choose a name in another user's bucket.
     name_hasher: RandomState,
@@ -63,7 +63,8 @@ impl FailureLimit {
         }
     }
 
-    /// Returns the seconds until this user name may be tried again from this source, or `None` if it is not blocked.
+    /// Returns the seconds until this user name may be tried again from this IP address, or `None` if it is not
+    /// blocked.
     pub(crate) fn retry_after_s(&self, source: IpAddr, username: &str) -> Option<u32> {
         self.limiter.as_ref()?;
         if self.blocked.lock().is_empty() {
@@ -92,7 +93,7 @@ impl FailureLimit {
         self.block(part, wait);
     }
 
-    /// Records that a user authenticated successfully from this source.
+    /// Records that a user authenticated successfully from this IP address.
     pub(crate) fn record_success(&self, source: IpAddr, username: &str) {
         if self.limiter.is_none() {
             return;
@@ -100,7 +101,8 @@ impl FailureLimit {
         let source = network(source);
         let mut accounts = self.accounts.lock();
         if accounts.len() >= SOURCES_MAX && !accounts.contains_key(&source) {
-            // Drop the sources with a single user. They are the majority and get one bucket even without an entry.
+            // Forget the IP addresses with a single user. They are the majority, and they get one rate limit bucket
+            // even without an entry.
             accounts.retain(|_, seen| seen.count_ones() > 1);
             if accounts.len() >= SOURCES_MAX {
                 return;

@@ -37,9 +37,9 @@ pub struct Admission {
     password_verifier: PasswordVerifierPool,
     failures: FailureLimit,
     messages: ShareLimiter,
-    /// If set, this node's share of the message rate is valid only while the lease is.
+    /// If set, this node may use its share of the message rate limit only while its lease is valid.
     lease: Option<Arc<dyn LeaseGate>>,
-    /// In the order of [`RateLimitedPacket::ALL`].
+    /// One rate limiter per packet kind, in the order of [`RateLimitedPacket::ALL`].
     packets: [ShareLimiter; 4],
     pub(crate) metrics: AdmissionMetrics,
     pub(crate) chain: Vec<ChainEntry>,
@@ -76,14 +76,14 @@ impl Admission {
         Admission { cluster_secret, ..self }
     }
 
-    /// Replaces this node's share of the rate of messages and queries. Unused tokens carry over up to the new burst
-    /// size, and debt carries over in full.
+    /// Replaces this node's share of the rate limit on messages and queries. Unused tokens carry over up to the new
+    /// burst size. Usage beyond the old share still counts in full against the new one.
     pub fn set_message_share(&self, share: Share) {
         self.messages.set(share);
     }
 
-    /// Makes the message share valid only while the lease is valid. This keeps a process that was paused from using a
-    /// share that has since been given to other nodes.
+    /// Lets this node use its share of the message rate limit only while its lease is valid. This keeps a process that
+    /// was paused from using a share that has since been given to other nodes.
     #[must_use]
     pub fn with_lease(self, lease: Arc<dyn LeaseGate>) -> Self {
         Admission { lease: Some(lease), ..self }
@@ -95,8 +95,8 @@ impl Admission {
         self.messages.requested()
     }
 
-    /// Returns the outstanding debt: messages delivered beyond the share because they were already acknowledged. No new
-    /// message is admitted until the debt is repaid.
+    /// Returns by how many messages this node has overdrawn its share of the rate limit, because already acknowledged
+    /// messages had to be delivered. No new message is admitted until refilled tokens cover them.
     #[must_use]
     pub fn message_debt(&self) -> f64 {
         self.messages.debt()
@@ -172,8 +172,9 @@ impl Admission {
             .acquire_permit()
             .await
             .inspect_err(|_| self.metrics.auth_unavailable.increment(1))?;
-        // Check again, because another attempt may have verified the same credentials or the source may have been
-        // blocked during the wait. In a connect storm of one user, only the first few attempts compute a hash.
+        // Check the cache and the failure limit again: during the wait, another attempt may have verified the same
+        // credentials, or the IP address may have been blocked. In a connect storm of one user, only the first few
+        // attempts compute a hash.
         if let Some(account) = self.lookup_credential_cache(&key) {
             return Ok(AuthenticationResult::Accepted(account));
         }
@@ -219,7 +220,8 @@ impl Admission {
         AuthError::Rejected
     }
 
-    /// Records expired credentials. They are not a guess, so they do not count toward the failure limit.
+    /// Records a rejection for expired credentials. It does not indicate a brute-force attack, so it does not count
+    /// toward the limit on failed authentications.
     pub(crate) fn record_expiry(&self) -> AuthError {
         self.metrics.auth_rejected.increment(1);
         AuthError::Expired

@@ -1,20 +1,21 @@
-//! A sliding-window counter of the quota used in the last second, rounded up. It decides whether a charge larger than
-//! the burst size fits.
+//! A sliding-window counter of the rate limit tokens used in the last second, rounded up. The rate limiter uses it to
+//! decide whether to admit a request for more tokens than the burst size.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
-/// The number of time slots per second.
+/// The number of separately counted time intervals per second.
 const SLOTS_PER_SECOND: u64 = 20;
 const SLOT_DURATION: Duration = Duration::from_millis(1_000 / SLOTS_PER_SECOND);
-/// One extra slot is needed, because the window starts and ends in the middle of a slot.
+/// The window needs one extra time interval, because it starts and ends in the middle of an interval.
 const SLOT_COUNT: usize = SLOTS_PER_SECOND as usize + 1;
 
 pub(crate) struct SlidingWindow {
     started_at: Instant,
-    /// Each value holds the slot number in the upper 32 bits and the units used in the lower 32 bits.
+    /// One counter per time interval: the interval's number in the upper 32 bits, and the tokens used in the lower 32
+    /// bits.
     slots: [AtomicU64; SLOT_COUNT],
 }
 
@@ -43,11 +44,11 @@ impl SlidingWindow {
             .sum()
     }
 
-    /// Returns the current slot number. Numbering starts at `SLOT_COUNT`, so that unused slots (number 0) are outside the
-    /// window.
+    /// Returns the number of the current time interval. Numbering starts at `SLOT_COUNT`, so that unused counters
+    /// (interval 0) are outside the window.
     fn current_slot(&self) -> u64 {
         let parts = self.started_at.elapsed().as_millis() / SLOT_DURATION.as_millis();
-        // The slot number wraps around after more than six years.
+        // The number of the time interval wraps around after more than six years.
         SLOT_COUNT as u64 + u64::try_from(parts).unwrap_or_default() % u64::from(u32::MAX - SLOT_COUNT as u32)
     }
 }

@@ -1,5 +1,5 @@
-//! A rate limiter for this node's share of an instance-wide rate. A `governor` limiter has a fixed rate, so it is
-//! replaced whenever the share changes.
+//! A rate limiter for this node's share of a cluster-wide rate limit. A limiter from the `governor` crate has a fixed
+//! rate, so it is replaced whenever the share changes.
 
 use crate::last_second::SlidingWindow;
 use arc_swap::ArcSwap;
@@ -16,15 +16,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The retry delay for a large charge that does not fit into the one-second window.
+/// The retry delay for a request that exceeds the burst size and does not fit into what is left of the last second's
+/// quota.
 const WINDOW_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// This node's share of an instance-wide rate.
+/// This node's share of a cluster-wide rate limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Share {
     Unlimited,
     PerSecond(NonZeroU32),
-    /// The node has no valid share, so it rejects all requests.
+    /// The node has no valid share of the rate limit, so it rejects all requests.
     NoGrant,
 }
 
@@ -51,16 +52,16 @@ enum State {
     NoGrant,
 }
 
-/// A limiter that reports its remaining capacity. governor's default clock is calibrated once and drifts from the system's, which
-/// would make a retry time too short.
+/// A rate limiter that reports its remaining capacity. It avoids the `governor` crate's default clock, which is
+/// calibrated once and drifts from the system clock, making retry times too short.
 type Limiter = RateLimiter<NotKeyed, InMemoryState, MonotonicClock, StateInformationMiddleware>;
 
 struct Bucket {
     limiter: Limiter,
     per_second: NonZeroU32,
     burst: NonZeroU32,
-    /// The time at which the debt is repaid, in nanoseconds since the [`ShareLimiter`] was created, or 0 if there is no debt.
-    /// Nothing is admitted before that time.
+    /// The time at which refills will have covered all overdrawn tokens, in nanoseconds since the [`ShareLimiter`] was
+    /// created, or 0 if none are overdrawn. Nothing is admitted before that time.
     debt_until: AtomicU64,
 }
 
@@ -77,8 +78,8 @@ impl ShareLimiter {
         }
     }
 
-    /// Replaces the share. Unused tokens (up to the new burst size) and debt carry over, so a change neither grants nor
-    /// removes a burst.
+    /// Replaces this node's share of the rate limit. Unused tokens (up to the new burst size) and overdrawn tokens
+    /// carry over, so a change neither allows an extra burst nor takes one away.
     pub(crate) fn set(&self, share: Share) {
         let state = State::new(share, self.burst_percent);
         if let State::Limited(bucket) = &state {
@@ -87,7 +88,8 @@ impl ShareLimiter {
                 State::Limited(old) => (old.available_tokens(), old.debt(now), old.per_second.get()),
                 State::Unlimited | State::NoGrant => (0, 0.0, 0),
             };
-            // Count an increase as already used, because another node may have used it within the current second.
+            // Count any increase of this node's share as already used, because another node may have used that quota
+            // within the current second.
             self.spent.add(bucket.per_second.get().saturating_sub(rate));
             // A new limiter starts with a full burst, so remove the tokens that were not carried over.
             bucket.discard_tokens(bucket.burst.get().saturating_sub(saved));
@@ -98,8 +100,8 @@ impl ShareLimiter {
         self.state.store(state.into());
     }
 
-    /// Charges `n` units unconditionally and records them as debt if there are not enough tokens. Does nothing without
-    /// a limited share.
+    /// Takes `n` tokens unconditionally, and overdraws the bucket if it has too few. Does nothing if there is no limit
+    /// or this node has no share of it.
     pub(crate) fn force_charge(&self, n: u32) {
         let state = self.state.load();
         let (State::Limited(bucket), Some(n)) = (&**state, NonZeroU32::new(n)) else { return };
@@ -111,7 +113,7 @@ impl ShareLimiter {
         }
     }
 
-    /// Returns the units charged beyond the rate that are not repaid yet.
+    /// Returns the number of overdrawn tokens that refills have not covered yet.
     pub(crate) fn debt(&self) -> f64 {
         match &**self.state.load() {
             State::Limited(bucket) => bucket.debt(self.now()),
@@ -119,7 +121,7 @@ impl ShareLimiter {
         }
     }
 
-    /// Returns the largest charge that can be admitted: the per-second rate plus the burst.
+    /// Returns the most tokens that one request can take: the per-second rate plus the burst size.
     pub(crate) fn max_charge(&self) -> u32 {
         match &**self.state.load() {
             State::Limited(bucket) => bucket.max_charge(),
@@ -133,7 +135,7 @@ impl ShareLimiter {
         u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Returns the units requested while a limit applied, including rejected ones.
+    /// Returns the number of tokens requested while a limit applied, including those of rejected requests.
     pub(crate) fn requested(&self) -> u64 {
         self.requested.load(Ordering::Relaxed)
     }
@@ -143,7 +145,7 @@ impl ShareLimiter {
         matches!(&**self.state.load(), State::Limited(_))
     }
 
-    /// Charges all `n` units or none. Never waits.
+    /// Takes all `n` tokens or none. Never waits.
     pub(crate) fn charge(&self, n: u32) -> Result<(), QuotaRefusal> {
         let Some(n) = NonZeroU32::new(n) else { return Ok(()) };
         let state = self.state.load();
@@ -166,9 +168,9 @@ impl ShareLimiter {
         if n <= bucket.burst {
             bucket.take(n, &self.clock)?;
         } else {
-            // The charge exceeds the burst size. Admit it only if it fits into one second together with recent usage,
-            // and record the excess as debt to delay later charges. Two such charges cannot pass at once, because each
-            // takes the whole burst.
+            // The request exceeds the burst size. Admit it only if it fits into one second's quota together with recent
+            // usage, and overdraw the bucket by the excess to delay later requests. Two such requests cannot pass at
+            // once, because each takes the whole burst.
             if self.spent.spent() + u64::from(n.get()) > u64::from(bucket.max_charge()) {
                 return Err(WINDOW_RETRY_DELAY);
             }
@@ -204,7 +206,7 @@ impl Bucket {
         self.per_second.get().saturating_add(self.burst.get())
     }
 
-    /// Adds `units` to the debt, which is repaid over time at the configured rate.
+    /// Overdraws the bucket by `units` tokens, which refills at the configured rate must then cover.
     fn add_debt(&self, units: f64, now: u64) {
         let time = (units / f64::from(self.per_second.get()) * 1e9) as u64;
         let longer = |until: u64| Some(until.max(now).saturating_add(time));
@@ -216,19 +218,19 @@ impl Bucket {
         time as f64 / 1e9 * f64::from(self.per_second.get())
     }
 
-    /// Returns true if a debt was recorded and `settle_debt` has not cleared it yet.
+    /// Returns true if the bucket was overdrawn and `settle_debt` has not cleared that state yet.
     fn has_debt(&self) -> bool {
         self.debt_until.load(Ordering::Relaxed) > 0
     }
 
-    /// Clears a repaid debt, or returns the time until it is repaid. Tokens that accrued during repayment are
-    /// discarded.
+    /// Clears the overdrawn state if refills have covered the overdrawn tokens, and otherwise returns the remaining
+    /// wait. Tokens that accrued while the bucket was overdrawn are discarded.
     fn settle_debt(&self, now: u64) -> Result<(), Duration> {
         let until = self.debt_until.load(Ordering::Relaxed);
         if until > now {
             return Err(Duration::from_nanos(until - now));
         }
-        // Only the thread that wins the exchange discards the tokens.
+        // Only the thread whose compare-and-swap succeeds discards the tokens.
         if until > 0 && self.debt_until.compare_exchange(until, 0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             let since = (now - until) as f64 / 1e9 * f64::from(self.per_second.get());
             self.discard_tokens(self.available_tokens().saturating_sub(since as u32));

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 const ACL_ENTRIES_MAX: usize = 64;
 
-/// The minimum tolerance for an `iat` claim in the future, in seconds.
+/// The minimum number of seconds by which a token's issue time (`iat`) may lie in the future.
 const IAT_LEEWAY_MIN_S: u64 = 60;
 
 /// The rejection reason for an expired token.

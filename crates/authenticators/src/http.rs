@@ -29,7 +29,7 @@ use tokio::{
 };
 
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
-/// The maximum number of clients that wait for a free request slot.
+/// The maximum number of clients that may wait because the limit on concurrent HTTP requests is reached.
 const WAITING_MAX: usize = 4096;
 /// The prefix of headers created from MQTT user properties. It keeps clients from setting any other header.
 const PROPERTY_HEADER: &str = "mqtt-user-property-";
@@ -37,7 +37,7 @@ const PROPERTY_HEADER: &str = "mqtt-user-property-";
 const PROPERTIES_MAX: usize = 32;
 /// The maximum total size of the user property names and values.
 const PROPERTIES_BYTES_MAX: usize = 8 * 1024;
-/// The request duration, including the wait for a free request slot.
+/// The metric for the duration of an HTTP request, including the time queued behind other requests.
 const REQUEST_SECONDS: &str = "rollcall_http_authenticator_seconds";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,8 +1,8 @@
-//! Authenticators for JWTs, an external HTTP service and client certificates. Each is one entry in the chain that
-//! `admission` runs.
+//! Authenticators for JWTs, an external HTTP service and client certificates. The `admission` crate tries them in
+//! order.
 //!
-//! The `admission` crate handles the order, the failure limit and stored users. The `node` crate maps the configuration
-//! to these settings.
+//! That crate also handles the limit on failed authentications and the users stored in the cluster. The `node` crate
+//! builds each authenticator's settings from the configuration.
 //!
 //! Secrets, tokens and client names never appear in `Debug` output or in logs above the `debug` level.
 

@@ -117,7 +117,8 @@ impl VerifyingKeys {
 
     /// Returns the token's claims if one of the keys verifies its signature.
     pub(crate) fn verify(&self, token: &str, key_id: Option<&str>, algorithm: Algorithm) -> Option<Map<String, Value>> {
-        // Verify only the signature. The `claims` module validates times and names.
+        // Verify only the signature. The `claims` module validates the token's contents, such as its expiry and user
+        // name.
         let mut signature = Validation::new(algorithm);
         signature.required_spec_claims.clear();
         (signature.validate_exp, signature.validate_nbf, signature.validate_aud) = (false, false, false);
@@ -172,7 +173,7 @@ fn algorithm(of_key: KeyAlgorithm) -> Algorithm {
         KeyAlgorithm::PS384 => Algorithm::PS384,
         KeyAlgorithm::PS512 => Algorithm::PS512,
         KeyAlgorithm::EdDSA => Algorithm::EdDSA,
-        // This covers RS256 and the encryption algorithms. Keys marked for encryption use were already skipped.
+        // This arm matches RS256 and the encryption algorithms. Keys marked for encryption use were already skipped.
         _ => Algorithm::RS256,
     }
 }

@@ -25,7 +25,8 @@ impl ChecksumChain {
         ChecksumChain(hash.digest128())
     }
 
-    /// Adds a block whose body is `head` followed by `rest`, and returns the block's checksum.
+    /// Advances the running checksum over a block whose body is `head` followed by `rest`, and returns the block's
+    /// checksum.
     pub(crate) fn add_block(&mut self, frame: [u8; FRAME_BYTES], head: &[u8], rest: &[u8]) -> [u8; CHECKSUM_BYTES] {
         let mut hash = Xxh3::new();
         hash.update(&self.0.to_le_bytes());

@@ -16,12 +16,13 @@ pub struct BackupHeader {
     pub cluster_name: String,
     /// The version of the program that created the backup.
     pub program: String,
-    /// True if session blocks may follow the group blocks. This is stored as the format version.
+    /// True if the backup may contain sessions after the Raft groups' states. The file's format version encodes this
+    /// flag.
     pub has_sessions: bool,
 }
 
 impl BackupHeader {
-    /// Returns the number of group blocks: one for the cluster group and one per partition.
+    /// Returns the number of Raft group states in the backup: one for the cluster group and one per partition.
     #[must_use]
     pub fn group_count(&self) -> u32 {
         u32::from(self.partitions) + 1

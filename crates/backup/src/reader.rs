@@ -128,7 +128,7 @@ impl BackupReader {
 }
 
 impl ExpectedBlock {
-    /// Parses a block whose checksum is verified. Returns its part and the block that is expected next.
+    /// Parses a block whose checksum is verified. Returns its decoded content and the kind of block that must follow.
     fn parse_block(
         self,
         kind: u8,

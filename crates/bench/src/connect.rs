@@ -112,7 +112,7 @@ pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report,
     wait_for_hold_period(arguments.hold_s, &shared).await;
     let held = Usage::of_processes(pids)? - servers_before;
     let lost_while_held = shared.tally().lost;
-    // The send cannot fail: `left` is a live receiver.
+    // The send cannot fail, because the channel's receiver `left` still exists.
     let _ = leave.send(true);
     while let Some(ended) = tasks.join_next().await {
         ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))?;
@@ -169,7 +169,8 @@ async fn open_all(
     let schedule = arguments.rate.map(|rate| Schedule::new(Instant::now(), rate));
     let timer = PreciseTimer::new()?;
     for number in 0..shared.devices.ids().count() {
-        // The wait for a permit counts towards the latency only at a fixed rate.
+        // Time spent waiting for the limit on concurrent connects counts as latency only if connects run at a fixed
+        // rate.
         let due = match &schedule {
             Some(schedule) => {
                 let due = schedule.take_slot();
@@ -215,7 +216,7 @@ async fn run_device(
     drop(permit);
     let left_by_itself = connection
         .hold(async move {
-            // The sender outlives all connections.
+            // The wait cannot fail, because the channel's sender outlives all connections.
             let _ = left.wait_for(|leave| *leave).await;
         })
         .await;

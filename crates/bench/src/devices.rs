@@ -24,8 +24,8 @@ pub(crate) struct Devices {
 }
 
 impl Devices {
-    /// Resolves the broker addresses and raises the open file limit. Fails if the limit is too low for the devices plus
-    /// `more` other connections.
+    /// Resolves the broker addresses and raises the open file limit. Fails if the limit is too low for one connection
+    /// per device plus the additional connections given in `more`.
     pub(crate) async fn new(
         targets: &[String],
         arguments: &DeviceArguments,

@@ -36,7 +36,7 @@ impl Schedule {
         Schedule { begin, per_second, rate_divisor, next: AtomicU64::new(0) }
     }
 
-    /// Takes the next slot and returns its scheduled time. Each slot goes to exactly one caller.
+    /// Returns the next scheduled start time. Each start time goes to exactly one caller.
     pub(crate) fn take_slot(&self) -> Instant {
         self.slot_time(self.next.fetch_add(1, Ordering::Relaxed))
     }

@@ -34,7 +34,7 @@ enum Part {
     IdInPath,
     IdInJson,
     IdBase64,
-    /// This many consecutive ids as comma-separated JSON strings.
+    /// A placeholder for the given number of consecutive client ids, written as comma-separated JSON strings.
     IdListInJson(u16),
 }
 

@@ -147,8 +147,8 @@ pub(crate) async fn measure(arguments: &BenchStatusArguments) -> Result<Report, 
         ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??;
     }
     let mut tally = shared.tally();
-    // A scheduled query that was never sent waited at least until the end. Omitting it would hide the worst part of a
-    // stall.
+    // Record each scheduled query that was never sent as having waited until the measurement ended. Omitting it would
+    // hide the worst part of a server stall.
     let mut not_started = 0;
     for due in shared.schedule.iter().flat_map(|schedule| schedule.remaining_slots(end)) {
         if due >= warm_up_end {
@@ -259,8 +259,8 @@ async fn run_connection(shared: Arc<Shared>, number: u32, seed: u64) -> Result<(
         }
         .await;
         now = Instant::now();
-        // A closed loop ignores responses after the end. At a fixed rate every scheduled query counts, however late its
-        // response.
+        // Without a fixed rate, responses that arrive after the measurement has ended are ignored. At a fixed rate
+        // every scheduled query counts, however late its response.
         let counts = due >= shared.warm_up_end && (now <= shared.end || shared.schedule.is_some());
         match outcome {
             Ok((status, said, arrived)) if counts => shared.tally().record_response(status, said, arrived - due),

@@ -65,7 +65,7 @@ pub(crate) struct Tally {
     pub(crate) errors: BTreeMap<&'static str, u64>,
     /// Number of times that a connection had to be reopened.
     pub(crate) reconnects: u64,
-    /// Queries that were scheduled before the end, but for which no connection became free in time.
+    /// The number of scheduled queries for which no connection became free before the measurement ended.
     pub(crate) not_started: u64,
 }
 
@@ -81,7 +81,7 @@ impl Tally {
         })
     }
 
-    /// Records one response. `said` holds its `[true, false, other]` counts.
+    /// Records one response. `said` holds how many clients it reported as online, as offline and as neither.
     pub(crate) fn record_response(&mut self, status: u16, said: [u64; 3], latency: Duration) {
         self.latencies.record(latency);
         *self.codes.entry(status).or_default() += 1;

@@ -1,5 +1,5 @@
-//! Drains the node for a planned stop: disconnects the clients in waves, then waits until their claims are released and
-//! their sessions have moved to other nodes.
+//! Drains the node for a planned stop: disconnects the clients in batches, then waits until their claims are released
+//! and their sessions have moved to other nodes.
 
 use crate::{
     config::BrokerConfig,
@@ -15,10 +15,11 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
 
-/// Fraction of the drain's time budget used for the waves. The rest is for closing sockets and releasing claims.
+/// Fraction of the drain's time budget over which the client disconnects are spread. The rest is for closing sockets
+/// and releasing claims.
 const WAVES_FRACTION: f64 = 0.5;
-/// Maximum wait after the last wave for clients to finish their QoS 2 handshakes. It is long enough for a Raft
-/// election.
+/// Maximum wait for clients to finish their QoS 2 handshakes after the last connections were asked to close. It is long
+/// enough for a Raft election.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum fraction of the time budget spent waiting for QoS 2 handshakes.
 const HANDSHAKE_FRACTION: f64 = 0.2;

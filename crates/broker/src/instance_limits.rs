@@ -21,7 +21,8 @@ pub struct InstanceLimits {
     shares: PerCapacity<AtomicUsize>,
     /// Running total of requested connections and subscriptions, including rejected ones.
     demand: PerCapacity<AtomicU64>,
-    /// Cached, because the gauge is updated too often to scan every inbox group each time.
+    /// The number of subscriptions of offline sessions in the inbox groups that this node leads. It is cached, because
+    /// the subscription gauge is updated too often to scan every group each time.
     offline_subscriptions: AtomicUsize,
 }
 

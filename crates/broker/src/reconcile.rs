@@ -44,7 +44,8 @@ pub struct Reconciler {
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
     events: Arc<Events>,
-    /// The time at which each mismatch was first seen. Only mismatches that outlast the grace period are corrected.
+    /// When each claim without a socket, or socket without a claim, was first seen. Such a mismatch is corrected only
+    /// if it outlasts the grace period.
     first_seen: Mutex<MismatchTimes>,
 }
 
@@ -68,8 +69,9 @@ impl Reconciler {
         self.registry.connections().into_iter().map(|c| (c.client_id.clone(), c.epoch)).collect()
     }
 
-    /// Compares the sockets with `claims`, the claims of the serving incarnation as read from local replicas or their
-    /// leaders. Also ends expired sessions and notifies subscribers that missed events. Call it about once per second.
+    /// Compares this node's sockets with `claims`, which the caller has read for the serving incarnation from the local
+    /// replicas or the partition leaders. Also ends expired sessions and notifies subscribers that missed events. Call
+    /// it about once per second.
     pub fn reconcile(&self, claims: impl IntoIterator<Item = (ClientId, Epoch)>) -> ReconcileReport {
         self.sessions.end_expired();
         self.events.notify_missed();

@@ -135,7 +135,8 @@ impl SessionEvents {
         }
     }
 
-    /// Logs one rate-limited warning and queues an event for each session.
+    /// Reports sessions that dropped messages from a full queue: logs one rate-limited warning and queues an event for
+    /// each session.
     pub(crate) fn report_overflows(&self, overflows: &[Overflow]) {
         let Some(first) = overflows.first() else { return };
         if self.overflow_warnings.should_warn(self.lease.now()) {

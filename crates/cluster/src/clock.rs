@@ -11,8 +11,8 @@
 use rollcall_types::{BootTime, ClusterTime};
 use serde::{Deserialize, Serialize};
 
-/// Subtracted from a peer's reading. Clocks count whole milliseconds, so rounding would otherwise let replicas push
-/// each other ahead.
+/// The amount subtracted from a time that a peer reports. Clocks count whole milliseconds, so rounding would otherwise
+/// let replicas keep advancing each other's clocks.
 const ROUNDING_MS: u64 = 1;
 
 /// A group's cluster time on one node.
@@ -29,13 +29,15 @@ pub struct ClusterClock {
 /// A replica's view of its group's time at one instant. Replicas send it to peers and store it on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ClockReading {
-    /// The Raft term of the leader that last had to set the clock; 0 if none is known.
+    /// The Raft term of the last leader that had to set the group's clock because no voter knew the time, or 0 if none
+    /// is known.
     pub era: u64,
-    /// True if `time` has advanced without a gap since the era began. Otherwise `time` is only a lower bound.
+    /// True if `time` has advanced without interruption since a leader last set the group's clock. Otherwise `time` is
+    /// only a lower bound.
     pub is_synchronized: bool,
     /// The time; zero while the group's log is empty.
     pub time: ClusterTime,
-    /// The time according to a wall clock, if `time` has a gap.
+    /// An estimate of the group's time from a wall clock, for when `time` is only a lower bound.
     pub estimate: Option<ClusterTime>,
 }
 
@@ -70,7 +72,7 @@ impl ClusterClock {
         self.advance(time, now);
     }
 
-    /// Merges a reading from a peer, or one that this replica saved before a restart.
+    /// Updates the clock from a time that a peer reported, or that this replica saved before a restart.
     pub fn merge(&mut self, reading: ClockReading, now: BootTime) {
         if reading.era > self.era {
             (self.era, self.is_synchronized, self.anchor) = (reading.era, false, None);
@@ -80,13 +82,14 @@ impl ClusterClock {
             self.is_synchronized |= reading.is_synchronized;
             self.advance(ClusterTime(reading.time.0.saturating_sub(ROUNDING_MS)), now);
         }
-        // Use the lowest estimate, so that a fast wall clock takes effect only if a majority is ahead.
+        // Keep the lowest wall-clock estimate, so that a fast wall clock takes effect only if the clocks of a majority
+        // are ahead.
         let estimates = self.estimate.map(|own| own.at(now)).into_iter().chain(reading.estimate);
         self.estimate = estimates.min().filter(|_| !self.is_synchronized).map(|time| Anchor { time, boot: now });
     }
 
-    /// Records that this replica leads in `term`. Begins a new era unless the clock is synchronized or the log is
-    /// empty.
+    /// Records that this replica leads in `term`. If the replica does not know the group's time and the log is not
+    /// empty, it sets the clock from the wall-clock estimate, and the other replicas adopt that time.
     pub fn became_leader(&mut self, term: u64, now: BootTime) {
         if self.is_synchronized || self.anchor.is_none() || term <= self.era {
             return;
@@ -102,7 +105,7 @@ impl ClusterClock {
         self.is_synchronized
     }
 
-    /// Returns the reading to send to a peer or to store.
+    /// Returns this replica's view of the group's time, to send to a peer or to store on disk.
     #[must_use]
     pub fn reading(&self, now: BootTime) -> ClockReading {
         ClockReading {
@@ -113,8 +116,8 @@ impl ClusterClock {
         }
     }
 
-    /// Returns the timestamp for a command proposed now. It is never below the last applied time and never decreases
-    /// within an era.
+    /// Returns the timestamp for a command proposed now. It is never below the last applied time, and it decreases only
+    /// when a new leader has had to set the clock.
     #[must_use]
     pub fn at(&self, now: BootTime) -> ClusterTime {
         self.anchor.unwrap_or(self.wall_clock_hint).at(now)

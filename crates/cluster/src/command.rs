@@ -39,8 +39,8 @@ pub enum ClusterChange {
     },
     /// Retires all incarnations of the node up to `up_to`.
     ///
-    /// The leader must propose it in the term in which its lease table returned it, and must not forward it: a later
-    /// leader may have extended the lease. A node that has drained may retire itself.
+    /// The leader must propose this command in the same Raft term in which it detected the expired lease, and must not
+    /// forward it: a later leader may have extended the lease. A node that has drained may retire itself.
     Retire {
         node: NodeId,
         up_to: Incarnation,
@@ -100,15 +100,15 @@ pub enum ClusterChange {
     Restore(Box<RestoreStep>),
     /// A change to the lease duration or other liveness state. Added in format version 4.
     Liveness(Box<LivenessChange>),
-    /// Sets the offset by which real time is ahead of cluster time. Added in format version 5.
+    /// Sets how far the real-world time is ahead of the cluster group's own clock. Added in format version 5.
     RealTime {
         ahead_ms: i64,
     },
     /// Creates the inbox groups, each with its partition's replicas as initial voters. Only the first such command
     /// takes effect. Added in format version 6.
     FoundInboxes {
-        /// The members that confirmed to the proposer that they are ready. Nothing changes if the cluster has other
-        /// members.
+        /// The members that told the proposer that they are ready for inbox groups. The command has no effect if any
+        /// member is missing from this set.
         asked: BTreeSet<NodeId>,
     },
     /// Like [`Self::ConfirmPlacement`], for an inbox group. Added in format version 6.
@@ -119,7 +119,7 @@ pub enum ClusterChange {
     /// Allows all groups to write this format. There is no rollback afterwards. Added in format version 7.
     AdoptFormat {
         version: u8,
-        /// The members that agreed. Nothing changes if the cluster has other members.
+        /// The members that agreed to the new format. The command has no effect if any member is missing from this set.
         asked: BTreeSet<NodeId>,
     },
 }
@@ -144,7 +144,7 @@ impl ClusterChange {
 /// The initial state of a new cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterBootstrap {
-    /// 32 hexadecimal digits. All bootstrap nodes compute the same id.
+    /// The cluster id, as 32 hexadecimal digits. All bootstrap nodes compute the same id.
     pub cluster_id: String,
     pub name: String,
     /// The number of partitions. It cannot change later.
@@ -154,7 +154,8 @@ pub struct ClusterBootstrap {
     /// The initial lease duration of all nodes.
     pub lease_ms: u32,
     pub members: Vec<BootstrapMember>,
-    /// The replicas of each partition. The command carries them, so that a changed planner cannot alter a log replay.
+    /// The replicas of each partition. They are stored in the command, so that replaying the log gives the same result
+    /// even if the placement algorithm changes.
     pub placement: BTreeMap<PartitionId, Vec<NodeId>>,
     pub users: Vec<User>,
     /// The initial policies, in evaluation order.

@@ -31,7 +31,7 @@ pub struct Hello {
 /// An existing cluster, as its members describe it to new nodes ([`crate::ClusterState::formed_cluster`]).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FormedCluster {
-    /// 32 hexadecimal digits.
+    /// The cluster id, as 32 hexadecimal digits.
     pub cluster_id: String,
     pub cluster_name: String,
     /// The current members, which are initially the bootstrap nodes.
@@ -56,7 +56,7 @@ pub struct SeedResponse {
 /// The initial cluster layout, which every bootstrap node computes identically.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BootstrapPlan {
-    /// 32 hexadecimal digits.
+    /// The cluster id, as 32 hexadecimal digits.
     pub cluster_id: String,
     pub name: String,
     pub partitions: u16,
@@ -76,7 +76,7 @@ impl BootstrapPlan {
     }
 }
 
-/// The next step for a node without data.
+/// What a node without data does next: bootstrap a cluster, join one, wait, or report a conflict.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum BootstrapDecision {
     /// Query all seeds again after a delay. The text says what is missing.
@@ -92,8 +92,8 @@ pub enum BootstrapDecision {
     Conflict(String),
 }
 
-/// Decides the next step for a node without data. `mine` is its own `Hello`; `answers` has one entry per configured
-/// seed.
+/// Decides whether a node without data bootstraps a cluster, joins one, or waits. `mine` is its own `Hello`; `answers`
+/// has one entry per configured seed.
 #[must_use]
 pub fn decide(mine: &Hello, answers: &[SeedResponse]) -> BootstrapDecision {
     match check_existing_cluster(mine, answers).and_then(|()| try_bootstrap(mine, answers)) {
@@ -135,7 +135,8 @@ fn check_existing_cluster(mine: &Hello, answers: &[SeedResponse]) -> Result<(), 
     Err(BootstrapDecision::JoinExisting { cluster_id: cluster.cluster_id.clone(), node: None })
 }
 
-/// Returns the bootstrap plan if all seeds have responded and their settings agree. No seed has reported a cluster.
+/// Returns the bootstrap plan if all seeds have responded and their settings agree. Call it only if no seed has
+/// reported an existing cluster.
 fn try_bootstrap(mine: &Hello, answers: &[SeedResponse]) -> Result<BootstrapPlan, BootstrapDecision> {
     if mine.partitions == 0 || mine.replicas == 0 || mine.expect_nodes == 0 {
         return conflict("partitions, replicas and expect_nodes must be at least 1".to_owned());

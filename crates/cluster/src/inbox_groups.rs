@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct InboxGroups {
     /// The initial voters of the groups that have not confirmed a placement yet.
     first_voters: BTreeMap<InboxGroup, Vec<NodeId>>,
-    /// For each moving partition, which of its two groups (partition or inbox) has already confirmed the new placement.
+    /// For each partition whose replicas are moving, the Raft group that has already confirmed the new placement: the
+    /// partition's own group or its inbox group.
     pub(crate) arrived: BTreeMap<PartitionId, GroupId>,
 }
 

@@ -14,28 +14,31 @@ pub enum LivenessChange {
     /// Sets the lease duration. Until [`LivenessChange::SettleLease`], leaders use the longer of the old and new
     /// durations to detect failures.
     SetLease { lease_ms: u32 },
-    /// Records that no node holds a lease with the old duration. The leader proposes it one lease plus margin after the
-    /// change was applied, and never forwards it.
+    /// Records that no node holds a lease with the old duration. The leader proposes it one lease duration plus the
+    /// safety margin after the new duration was applied, and never forwards it.
     SettleLease {
-        /// The log index of the lease change, so that this command cannot settle a later one.
+        /// The log index at which the lease duration changed, so that a delayed command cannot mark a later change as
+        /// complete.
         changed_at: LogIndex,
     },
-    /// Starts a silence: a period in which the leader received and acknowledged no heartbeat from the incarnation. The
-    /// leader must propose it in the term in which its lease table returned it, and must not forward it.
+    /// Records the start of a period in which the leader received and acknowledged no heartbeat from the incarnation.
+    /// The leader must propose this in the same Raft term in which it detected the missing heartbeats, and must not
+    /// forward it.
     Silent {
         owner: Owner,
-        /// The number of ended silences plus one, so that a delayed proposal has no effect.
+        /// The sequence number of this period without heartbeats. It must be one more than the number of ended periods,
+        /// so that a delayed proposal has no effect.
         number: u64,
-        /// The length of the silence when it was proposed. It is a duration because nodes never compare clocks; each
-        /// node keeps counting from when it applies the entry.
+        /// How long heartbeats had been missing when this change was proposed. It is a duration because nodes never
+        /// compare clocks; each node keeps counting from when it applies the entry.
         silent_ms: u32,
     },
-    /// Ends a silence, because a heartbeat arrived again.
+    /// Ends a recorded period without heartbeats, because a heartbeat arrived again.
     Heard { owner: Owner, number: u64 },
     /// Requests the node's next incarnation like [`crate::ClusterChange::RegisterIncarnation`], and also identifies the
     /// process.
     Register(Registration),
-    /// Records the process of an incarnation that was registered without one.
+    /// Records which server process runs an incarnation that was registered without this information.
     Identify { owner: Owner, process: ProcessIdentity },
     /// Records that this cluster is restored from another cluster's backup, so that returning nodes of the old cluster
     /// can be notified.
@@ -68,12 +71,13 @@ pub struct ProcessIdentity {
     pub starts: u64,
 }
 
-/// The log's record of an incarnation's silences, which are periods without heartbeats.
+/// The log's record of the periods in which an incarnation sent no heartbeats.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Silence {
-    /// The number of silences that have ended.
+    /// The number of periods without heartbeats that have ended.
     pub ended: u64,
-    /// The length of the ongoing silence when it was recorded, or `None` if there is none.
+    /// How long heartbeats had been missing when the log recorded it, or `None` if the log records no ongoing period
+    /// without heartbeats.
     pub noted_ms: Option<u32>,
 }
 
@@ -82,13 +86,13 @@ impl ProcessIdentity {
     /// count.
     #[must_use]
     pub fn new(number: u64, place: &str, starts: u64) -> Self {
-        // 0 is reserved for "not reported".
+        // The process number must be at least 1, because 0 means "not reported".
         ProcessIdentity { number: number.max(1), place: xxhash_rust::xxh3::xxh3_64(place.as_bytes()), starts }
     }
 }
 
 impl Silence {
-    /// Returns the number of the ongoing silence, or of the last one if none is ongoing.
+    /// Returns the sequence number of the ongoing period without heartbeats, or of the last one if none is ongoing.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.ended + u64::from(self.noted_ms.is_some())
@@ -141,7 +145,8 @@ impl ClusterState {
         &self.liveness
     }
 
-    /// Returns the lease duration that an acknowledgement grants now, or 0 before the cluster is bootstrapped.
+    /// Returns the lease duration that a node now receives with a heartbeat acknowledgement, or 0 before the cluster is
+    /// bootstrapped.
     #[must_use]
     pub fn granted_lease_ms(&self) -> u32 {
         let founded = self.facts.as_ref().map_or(0, |facts| facts.lease_ms);

@@ -111,8 +111,8 @@ impl ClusterState {
         Ok(ClusterOutcome::MemberAdded { node })
     }
 
-    /// Returns true if the node has ever registered. If not, it may be about to register with the directory that it
-    /// joined with, so it must not be replaced.
+    /// Returns true if the node has ever registered an incarnation. If not, it may be about to do so with the data
+    /// directory that it joined with, so it must not be replaced.
     fn has_registered(&self, node: NodeId) -> bool {
         self.last_incarnation(node) > Incarnation(0)
     }

@@ -32,7 +32,7 @@ pub enum ClusterOutcome {
     Refused(ClusterRefusal),
     /// A restore is in progress. Added in format version 3.
     Restoring {
-        /// The number of the next expected part of the access control data.
+        /// The sequence number of the next part of the backup's access control data that the restore expects.
         next: u32,
     },
 }
@@ -48,8 +48,8 @@ pub enum ClusterRefusal {
     /// The command's `after` is not the last assigned incarnation. Retry with `last`.
     #[error("the request is out of date; the last assigned incarnation is {last}")]
     NotTheLast { last: Incarnation },
-    /// This incarnation may still be serving, from another data directory or on the member to be removed. Retry after
-    /// its lease expires.
+    /// This incarnation may still be serving clients: it runs from another data directory, or on the member that the
+    /// command would remove. Retry after its lease expires.
     #[error("incarnation {incarnation} is still alive")]
     StillAlive { incarnation: Incarnation },
     #[error("node {node} is leaving the cluster, or was replaced by another node of its name")]

@@ -66,9 +66,9 @@ impl PlacementLoad {
     }
 }
 
-/// Transfers leadership along chains of partitions until no node leads two more partitions than another. With balanced
-/// replicas such an assignment always exists, and the chains reach it: when no chain remains, the sum of squared leader
-/// counts is minimal.
+/// Reassigns preferred leaders until no node leads at least two more partitions than another. Each change follows a
+/// chain in which every node passes one leadership to the next node. If the replicas are balanced, such an assignment
+/// always exists and this method finds it: when no chain remains, the sum of squared leader counts is minimal.
 fn balance_leaders(sets: &mut [Vec<usize>], nodes: usize) {
     while let Some(chain) = find_leader_transfer_chain(sets, nodes) {
         for (partition, to) in chain {

@@ -84,8 +84,8 @@ impl<'a> Layout<'a> {
             next.remove(place);
             match self.best_candidate(&next) {
                 Some(node) => next.insert(place, node),
-                // Wait if a member could take the replica later. Otherwise the partition continues with its remaining
-                // replicas.
+                // No node can take the replica now. Postpone the move if a member could take it later or if it is the
+                // only replica. Otherwise the partition continues with its remaining replicas.
                 None if next.is_empty() || self.has_future_candidate(&next) => return None,
                 None => {}
             }
@@ -153,8 +153,8 @@ impl<'a> Layout<'a> {
         let sets: Vec<Vec<usize>> =
             self.placement.values().map(|replicas| replicas.iter().filter_map(place).collect()).collect();
         let chain = planner::find_leader_transfer_chain(&sets, nodes.len())?;
-        // Start at the end of the chain, so that each step moves leadership to a node that leads no more partitions
-        // than the old leader.
+        // Apply the last transfer in the chain of leader changes first, so that leadership always moves to a node that
+        // leads no more partitions than the old leader.
         let (set, to) = *chain.first()?;
         let partition = *partitions.get(set)?;
         let to = *nodes.get(to)?;
@@ -168,7 +168,8 @@ impl<'a> Layout<'a> {
         self.placement.iter().filter(|(partition, _)| !self.moving.contains(partition))
     }
 
-    /// Returns true if a member that is not leaving could join these replicas once it is alive.
+    /// Returns true if a member that is not leaving could hold another replica of the partition once that member is
+    /// alive.
     fn has_future_candidate(&self, others: &[NodeId]) -> bool {
         self.nodes.iter().any(|(node, standing)| !standing.must_leave && !others.contains(node))
     }
@@ -185,7 +186,8 @@ impl<'a> Layout<'a> {
         self.placement.values().filter(|replicas| replicas.contains(&node)).count()
     }
 
-    /// Picks the node to add to these replicas. It prefers an unused zone, then the lowest load.
+    /// Picks the node for a new replica of a partition. It prefers a zone that has no replica of the partition, then
+    /// the lowest load.
     fn best_candidate(&self, others: &[NodeId]) -> Option<NodeId> {
         self.eligible_nodes().filter(|node| !others.contains(node)).min_by_key(|node| {
             let with = [others, &[*node]].concat();

@@ -40,7 +40,7 @@ impl ClusterState {
             return Some(MissingRedundancy::FormerMember { node: *node, name: member.name.clone() });
         }
         let lacks_replica = |(partition, replicas): &(&PartitionId, &Vec<NodeId>)| match replicas.contains(&me) {
-            // A move without a former replica adds a missing replica.
+            // A partition move that takes no replica away from another node is adding a missing replica.
             true => self.moving.get(partition).is_some_and(BTreeSet::is_empty),
             false => replicas.len() < usize::from(facts.replicas),
         };

@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 /// version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RejoinRequest {
-    /// The cluster that the directory belongs to.
+    /// The cluster that the node's data directory belongs to.
     pub cluster_id: String,
-    /// The member that the directory belongs to.
+    /// The member that the data directory belongs to.
     pub node: NodeId,
     pub directory: DirectoryId,
     pub process: ProcessIdentity,
-    /// The index of the last entry of each log in the directory.
+    /// The index of the last entry of each Raft log in the node's data directory.
     pub log_ends: BTreeMap<GroupId, u64>,
 }
 
@@ -31,7 +31,7 @@ pub enum RejoinRejection {
     Departed,
     /// The cluster was replaced by a new one that was restored from its backup.
     Remade { cluster_id: String },
-    /// The directory is older than the state that other members have seen from this node.
+    /// The node's data directory is older than the state that other members have seen from this node.
     OldDirectory,
     /// Another process is running as this member on another machine or in a copy of the directory.
     InUse {
@@ -68,7 +68,8 @@ impl RejoinRequest {
             let heard_ms = heard_ms(Owner { node: self.node, incarnation: member.live_incarnation()? })?;
             (heard_ms < state.longest_lease_ms().into()).then_some(RejoinRejection::InUse { heard_ms })
         });
-        // A copy of a directory that is in use is also outdated, but `InUse` is the more helpful error.
+        // If the data directory is a copy of one that another process is using, it is also outdated. Report `InUse`,
+        // which is the more helpful error.
         in_use.or_else(|| (is_older || acknowledged.iter().any(lacks)).then_some(RejoinRejection::OldDirectory))
     }
 }

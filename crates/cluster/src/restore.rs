@@ -33,11 +33,11 @@ pub enum RestoreStep {
     /// Replaces the access control data with the staged data, after all partitions have restored theirs.
     Complete {
         backup: BackupId,
-        /// The total number of `Accounts` parts.
+        /// The total number of `Accounts` commands, each of which carried one part of the backup's access control data.
         accounts: u32,
     },
-    /// Cancels the restore because a partition was not empty and none has restored any data. Only the attempt that
-    /// began the restore can cancel it.
+    /// Cancels the restore because a partition was not empty and no partition has restored any data yet. Only the
+    /// restore attempt that sent `Begin` can cancel it.
     Abandon {
         backup: BackupId,
         /// The attempt id from `Begin`.
@@ -61,13 +61,13 @@ pub enum RestoredItem {
     Certificate(String, DeviceCertificate),
 }
 
-/// The progress of a restore. It stays in the state after the restore completes.
+/// Records how much of a backup has been restored. The record stays in the cluster state after the restore completes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct RestoreProgress {
     backup: BackupId,
     by: Actor,
     attempt: u64,
-    /// The number of the next expected `Accounts` part.
+    /// The sequence number of the next expected part of the backup's access control data (`Accounts`).
     next: u32,
     waiting: StagedAccessData,
     completed_at: Option<ClusterTime>,

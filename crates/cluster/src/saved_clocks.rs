@@ -1,21 +1,25 @@
-//! Saves the clocks of a node's groups and accounts for the time that passes during a restart.
+//! Saves the clock of each Raft group on this node, and accounts for the time that passes during a restart.
 //!
-//! Without a reboot, the boot clock keeps counting and the downtime is exact. After a reboot, only the wall clock can
-//! estimate it. A leader uses that estimate only if no voter has an exact time or a lower estimate (`clock`).
+//! If only the process restarted, the boot clock (time since boot) gives the exact downtime. After a reboot, only the
+//! wall clock can estimate the downtime. A leader uses that estimate only if no voter has an exact time or a lower
+//! estimate (see `clock`).
 
 use crate::clock::ClockReading;
 use rollcall_types::{BootTime, ClusterTime, GroupId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The longest downtime accepted from the wall clock: seven days. A longer one is treated as zero, because capping it
-/// would still expire nearly everything.
+/// The longest downtime that is accepted when it is estimated from the wall clock: seven days. A longer downtime is
+/// treated as zero, because advancing the clocks by seven days would still expire nearly everything that has an expiry
+/// time.
 pub const DOWNTIME_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// How often unchanged clocks are saved. It limits the uptime that is lost if the wall clock is wrong after a reboot.
+/// How often the Raft groups' clocks are saved while they advance normally. If the wall clock is wrong after a reboot,
+/// they lose at most this much of the earlier uptime.
 const SAVE_INTERVAL_MS: u64 = 60_000;
 
-/// A clock that deviates from the boot clock by more than this is saved immediately.
+/// The clocks are saved immediately if, since the last save, one of them has drifted from the boot clock by more than
+/// this many milliseconds.
 const DEVIATION_MS_MAX: u64 = 100;
 
 /// A machine's clocks at one moment.
@@ -31,9 +35,9 @@ pub struct MachineTime {
 /// The time between saving the clocks and loading them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Downtime {
-    /// Milliseconds measured with the boot clock.
+    /// The exact downtime in milliseconds, measured with the boot clock.
     Measured(u64),
-    /// Milliseconds estimated with the wall clock.
+    /// The downtime in milliseconds, estimated with the wall clock.
     Estimated(u64),
     /// The wall clock moved backward, or forward by more than [`DOWNTIME_MS_MAX`].
     Unknown,
@@ -57,7 +61,7 @@ impl SavedClocks {
         }
     }
 
-    /// Returns true if `current` must replace these clocks on disk.
+    /// Returns true if these saved clock readings are outdated, so that `current` must be written to disk.
     #[must_use]
     pub fn is_outdated_by(&self, current: &SavedClocks) -> bool {
         let elapsed = BootTime(current.at.boot_ms).since(BootTime(self.at.boot_ms));

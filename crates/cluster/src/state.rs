@@ -10,7 +10,8 @@ use rollcall_types::{ClusterTime, GroupId, Incarnation, LogIndex, NodeId, Owner,
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// All replicas must use the same value, so raising this limit or the two below requires a new format version.
+/// The maximum number of members. All replicas must use the same value, so raising it, `USERS_MAX` or `POLICIES_MAX`
+/// requires a new format version.
 pub const MEMBERS_MAX: usize = 255;
 pub const USERS_MAX: usize = 100_000;
 pub const POLICIES_MAX: usize = 1_000;
@@ -21,7 +22,7 @@ const BULK_ADDITIONS_MAX: u64 = 1 << 32;
 /// The settings that were fixed when the cluster was bootstrapped.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct ClusterSettings {
-    /// 32 hexadecimal digits.
+    /// The cluster's id, as 32 hexadecimal digits.
     pub cluster_id: String,
     pub name: String,
     pub partitions: u16,
@@ -43,35 +44,37 @@ pub struct ClusterState {
     /// Removed members, each with its highest retired incarnation.
     pub(crate) departed: BTreeMap<NodeId, Incarnation>,
     pub(crate) placement: BTreeMap<PartitionId, Vec<NodeId>>,
-    /// Partitions that have not confirmed their placement yet, with the former replicas that may still vote.
+    /// The partitions whose Raft membership is not yet confirmed to match the placement, each with its former replicas
+    /// that may still vote.
     pub(crate) moving: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     pub(crate) users: BTreeMap<String, User>,
     pub(crate) policies: Vec<Policy>,
     pub(crate) access_revision: u64,
-    /// Stored as a snapshot section, unless empty.
+    /// The record of deleted users. Snapshots store it in a separate section, unless it is empty.
     #[serde(skip)]
     pub(crate) deleted_users: crate::DeletedUsers,
-    /// Stored after the serialized fields above, unless empty.
+    /// Further access control data, such as tokens and certificates. Snapshots store it after the directly serialized
+    /// fields, unless it is empty.
     #[serde(skip)]
     pub(crate) access: AccessState,
-    /// Stored after `access`, if there was a restore.
+    /// The state of the restore from a backup, if there was one. Snapshots store it after `access`.
     #[serde(skip)]
     pub(crate) restore: Option<RestoreProgress>,
-    /// Stored after `restore`, unless empty.
+    /// The failure detection state, such as which nodes are unresponsive. Snapshots store it after `restore`, unless it
+    /// is empty.
     #[serde(skip)]
     pub(crate) liveness: Liveness,
-    /// Stored after `liveness`, unless empty.
+    /// The mapping from cluster time to real time. Snapshots store it after `liveness`, unless it is empty.
     #[serde(skip)]
     pub(crate) real_time: RealTime,
-    /// Stored after `real_time`, once the inbox groups are created.
+    /// The state of the inbox groups, once they are created. Snapshots store it after `real_time`.
     #[serde(skip)]
     pub(crate) inbox_groups: Option<InboxGroups>,
-    /// Stored as a [`crate::SnapshotSection`].
+    /// The data format version that the cluster has adopted. Snapshots store it as a [`crate::SnapshotSection`].
     #[serde(skip)]
     pub(crate) adopted_format: Option<u8>,
 }
 
-/// Applying commands.
 impl ClusterState {
     pub fn apply(&mut self, index: LogIndex, command: ClusterCommand) -> ClusterOutcome {
         self.applied = self.applied.max(index);
@@ -160,7 +163,6 @@ impl ClusterState {
     }
 }
 
-/// Users and policies.
 impl ClusterState {
     pub(crate) fn put_user(&mut self, user: User) -> Result<ClusterOutcome, ClusterRefusal> {
         match self.users.get(&user.username) {
@@ -176,7 +178,8 @@ impl ClusterState {
     pub(crate) fn delete_user(&mut self, username: &str) -> Result<ClusterOutcome, ClusterRefusal> {
         self.users.remove(username).ok_or(ClusterRefusal::UnknownUser)?;
         self.remove_scram_keys(username);
-        // Earlier releases do not record deletions, but they never apply an entry after the format was adopted.
+        // Record the deletion only once the cluster has adopted a format version. Earlier releases do not record
+        // deletions, but they never apply a log entry after that point, so the replicas stay identical.
         if self.adopted_format.is_some() {
             self.deleted_users.record(username, self.real_now());
         }
@@ -232,7 +235,6 @@ pub(crate) fn limit_reached(limit: usize) -> ClusterRefusal {
     ClusterRefusal::TooMany { limit: u32::try_from(limit).unwrap_or(u32::MAX) }
 }
 
-/// Queries.
 impl ClusterState {
     #[must_use]
     pub fn applied(&self) -> LogIndex {
@@ -356,8 +358,8 @@ impl ClusterState {
         self.placement.get(&partition).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the partitions whose group or inbox group has not confirmed its placement yet, with the former replicas
-    /// that may still vote.
+    /// Returns the partitions whose Raft group or inbox group has not yet confirmed that its voters match the
+    /// placement, each with its former replicas that may still vote.
     #[must_use]
     pub fn moving(&self) -> &BTreeMap<PartitionId, BTreeSet<NodeId>> {
         &self.moving
@@ -410,12 +412,13 @@ impl ClusterState {
     /// clients for each new device.
     #[must_use]
     pub fn permissions_revision(&self) -> u64 {
-        // Each addition increased `access_revision` by one, so subtracting the count cancels it. Deletions still
-        // increase the result.
+        // Adding a user, key, token or certificate increases `access_revision` by one, so subtracting their current
+        // number cancels out those additions. Deletions still increase the result.
         let AccessState { scram_keys, tokens, certificates, .. } = &self.access;
         let added = self.users.len() + scram_keys.len() + tokens.len() + certificates.len();
         let restored = u64::from(self.restore().is_some_and(|restore| restore.completed_at().is_some()));
-        // Bootstrap and restore each add many objects in one revision. The offset keeps the result from decreasing.
+        // Bootstrap and restore each add many objects but only one revision. Adding `BULK_ADDITIONS_MAX` for each of
+        // the two keeps the result from decreasing when the object count is subtracted.
         (1 + restored) * BULK_ADDITIONS_MAX + self.access_revision - added as u64
     }
 }

@@ -49,7 +49,7 @@ pub struct RestoreSummary {
 /// Why a backup could not be started. No state was changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BackupError {
-    /// Retry when the running backup or restore has finished, or on another node.
+    /// This node is already running a backup or restore. Retry when it has finished, or on another node.
     #[error("a backup or restore is already in progress on this node")]
     Busy,
     /// A restore is in progress, so there is no consistent state to back up.
@@ -63,33 +63,33 @@ pub enum BackupError {
 /// Why a backup was not restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// No state was changed.
+    /// This node is already running a backup or restore. No state was changed.
     #[error("a backup or restore is already in progress on this node")]
     Busy,
-    /// No state was changed.
+    /// The file is not a Rollcall backup. No state was changed.
     #[error("the file is not a Rollcall backup")]
     NotABackup,
     #[error("the backup was created by a newer release")]
     NewerRelease,
-    /// The data restored so far is retained but not served.
+    /// The backup file is truncated. The data restored so far is retained but not served.
     #[error("the backup is truncated")]
     Truncated,
     /// A checksum does not match. The data restored so far is retained but not served.
     #[error("the backup is damaged")]
     Damaged,
-    /// No state was changed.
+    /// The backup and the cluster have different numbers of partitions. No state was changed.
     #[error("the backup has a different number of partitions than the cluster")]
     PartitionCountMismatch,
-    /// No state was changed.
+    /// The backup contains sessions, but the cluster has no inbox groups. No state was changed.
     #[error("the backup contains sessions, but the cluster has no inbox groups")]
     NoInboxGroups,
-    /// No state was changed.
+    /// The cluster already contains data. No state was changed.
     #[error("the cluster is not empty")]
     NotEmpty,
-    /// No state was changed.
+    /// A different backup is being restored or has been restored. No state was changed.
     #[error("a different backup is being restored or has been restored")]
     OtherBackup,
-    /// No state was changed.
+    /// This backup has already been restored. No state was changed.
     #[error("this backup has already been restored")]
     AlreadyRestored,
     /// At least one node may still be serving clients. No data has been restored yet. Retry.

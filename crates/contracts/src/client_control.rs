@@ -39,7 +39,7 @@ pub trait ClientControl: Send + Sync + 'static {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PersistentSession {
     pub client_id: ClientId,
-    /// Empty for an anonymous client.
+    /// The user name, which is empty for an anonymous client.
     pub username: Arc<str>,
     pub subscriptions: usize,
     /// Messages that the client has not acknowledged.
@@ -49,12 +49,12 @@ pub struct PersistentSession {
     pub dropped_messages: u64,
     /// The session expiry interval in seconds; `u32::MAX` means that the session never expires.
     pub expiry_s: u32,
-    /// `None` while the client is connected.
+    /// Milliseconds until the session expires; `None` while the client is connected.
     pub expires_in_ms: Option<u64>,
 }
 
 impl PersistentSession {
-    /// Combines the results of the inbox group's session query and drop count query.
+    /// Builds the summary from the session's state in its inbox group and its number of dropped messages.
     #[must_use]
     pub fn new(view: SessionView, dropped_messages: u64) -> Self {
         PersistentSession {
@@ -73,7 +73,7 @@ impl PersistentSession {
 /// A page of persistent sessions, ordered by client id.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SessionPage {
-    /// Expired sessions are omitted.
+    /// The sessions on this page, excluding expired ones.
     pub sessions: Vec<PersistentSession>,
     /// The client id after which the next page starts; `None` on the last page.
     pub next: Option<ClientId>,
@@ -93,16 +93,17 @@ pub struct SessionSubscription {
 /// Why an operator action on a client failed or was not confirmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ControlError {
-    /// The client is not connected, and has no session if the action needs only a session. No state was changed.
+    /// The client is not connected. For an action that also works on an offline session, the client has no session
+    /// either. No state was changed.
     #[error("the client is not connected")]
     NotConnected,
-    /// No state was changed.
+    /// The client has no session. No state was changed.
     #[error("the client has no session")]
     NoSession,
-    /// No state was changed.
+    /// The client is not subscribed to this filter. No state was changed.
     #[error("the client is not subscribed to this filter")]
     NotSubscribed,
-    /// The client's own user lacks the permission. No state was changed.
+    /// The user that the client connected as may not subscribe to this filter. No state was changed.
     #[error("the client may not subscribe to this filter")]
     NotAuthorized,
     /// A per-client or instance-wide limit is reached. No state was changed.

@@ -1,6 +1,6 @@
 //! Named points at which the process can be made to abort, so that fault tests reach intermediate states that an
-//! external kill would miss. Compiled only with the `mutants` feature, which releases do not enable. The environment
-//! variable `ROLLCALL_CRASH_AT` selects a point as `name:passes`.
+//! external kill would miss. Compiled only with the `mutants` feature, which releases do not enable. With
+//! `ROLLCALL_CRASH_AT=name:n` in the environment, the process aborts when it reaches the point `name` for the nth time.
 
 use std::sync::{
     OnceLock,

@@ -22,7 +22,7 @@ pub trait DataPlane: Send + Sync + 'static {
 #[derive(Clone, Debug)]
 pub struct HttpPublisher {
     pub account: Arc<Account>,
-    /// Used only to evaluate policies. An MQTT connection with this id is not affected.
+    /// The client id that is used to evaluate policies. An MQTT connection with this id is not affected.
     pub client_id: ClientId,
     pub source: SourceAddress,
 }
@@ -39,10 +39,10 @@ pub enum PublishError {
     /// The topic is forbidden for this user or for all users. Not applied; do not retry.
     #[error("not allowed to publish to this topic")]
     NotAuthorized,
-    /// The instance's quota is exceeded, or the node has no quota grant. Not applied; retry later.
+    /// The cluster-wide quota is exceeded, or this node has no share of it. The message was not published; retry later.
     #[error("rejected by the instance's quota: {0:?}")]
     Quota(QuotaRefusal),
-    /// Not applied; do not retry.
+    /// A limit on retained messages is reached. The message was not published; do not retry.
     #[error("a retained message limit is reached")]
     RetainedLimit,
     /// A subscriber's queue is full, and the queue policy is `reject`. Retry later.
@@ -62,10 +62,10 @@ pub enum PublishError {
 /// Why a keep-alive change failed or was not confirmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum KeepAliveError {
-    /// Not applied.
+    /// The client is not connected, so nothing was changed.
     #[error("the client is not connected")]
     NotConnected,
-    /// Not applied; do not retry.
+    /// Keep-alive is disabled for the connection. Nothing was changed; do not retry.
     #[error("the connection has no keep-alive")]
     Disabled,
     /// The client's node cannot be determined at the moment. Not applied; retry later.

@@ -19,11 +19,12 @@ pub struct PeerCall {
     pub deadline_ms: u32,
 }
 
-/// Handles requests from peers. Calls on the same non-zero lane are handled sequentially in send order; all others run
-/// concurrently.
+/// Handles requests from peers. Requests that a peer sends with the same non-zero ordering key (`lane`) are handled
+/// sequentially in send order; all others run concurrently.
 #[async_trait]
 pub trait PeerHandler: Send + Sync + 'static {
-    /// Handles one call. The caller receives an `Err` text as [`CallError::Refused`].
+    /// Handles one request from a peer. If it returns `Err`, the peer receives the error text as
+    /// [`CallError::Refused`].
     async fn handle(&self, call: PeerCall) -> Result<Bytes, String>;
 
     /// Installs a fully received snapshot. Runs on a dedicated thread and may block it. The future is dropped if the

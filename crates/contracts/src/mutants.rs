@@ -19,7 +19,7 @@ pub enum Mutant {
     UnresponsiveNodeAcknowledged,
     /// The leader acknowledges heartbeats without confirming its leadership with a quorum.
     HeartbeatsWithoutQuorum,
-    /// A batch with an unknown outcome is retried with new operation numbers.
+    /// A batch of operations whose outcome is unknown is retried with new sequence numbers, so it may be applied twice.
     RetryUnderNewNumber,
     /// Status queries are served from the local replica, however stale it is.
     LocalReads,

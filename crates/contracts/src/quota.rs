@@ -7,13 +7,13 @@ use rollcall_types::NodeId;
 /// An instance-wide rate limit that is divided among the nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InstanceRate {
-    /// Messages and queries.
+    /// The combined rate of messages and queries.
     Messages,
     Packets(RateLimitedPacket),
 }
 
 impl InstanceRate {
-    /// All rates, in wire order.
+    /// All rate limits, in the order in which they are encoded between nodes.
     pub const ALL: [InstanceRate; 5] = [
         InstanceRate::Messages,
         InstanceRate::Packets(RateLimitedPacket::Connects),
@@ -55,7 +55,7 @@ pub enum CapacityLimit {
 }
 
 impl CapacityLimit {
-    /// All capacity limits, in wire order.
+    /// All capacity limits, in the order in which they are encoded between nodes.
     pub const ALL: [CapacityLimit; 2] = [CapacityLimit::Connections, CapacityLimit::Subscriptions];
 
     /// Returns the name used in metrics.
@@ -71,27 +71,29 @@ impl CapacityLimit {
 /// One value per capacity limit, in the order of [`CapacityLimit::ALL`].
 pub type PerCapacity<T> = [T; CapacityLimit::ALL.len()];
 
-/// A node's usage of one capacity limit, as reported in a heartbeat.
+/// A node's usage of one cluster-wide limit on a count, such as concurrent connections, as reported in a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CapacityUsage {
-    /// The maximum that this node may currently hold; 0 if there is no limit or no grant yet.
+    /// How many of the limited resource (such as connections) this node may currently hold; 0 if there is no limit or
+    /// the node has no share of it yet.
     pub local_limit: u32,
-    /// The number that this node currently holds.
+    /// How many of the limited resource (such as connections) this node currently holds.
     pub held: u32,
-    /// The number of recent requests for more, whether accepted or rejected.
+    /// The number of recent attempts to acquire more of the limited resource, whether accepted or rejected.
     pub requested: u32,
 }
 
 /// A node's usage of one rate limit, as reported in a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RateUsage {
-    /// The maximum rate that this node may currently admit, in units per second; 0 if it has no grant.
+    /// The maximum number of operations per second that this node may currently admit; 0 if it has no share of the rate
+    /// limit.
     pub in_use: u32,
-    /// The recently requested units per second, whether admitted or rejected.
+    /// The number of operations per second that clients recently attempted, whether admitted or rejected.
     pub demand: u32,
 }
 
-/// The quota that the leader grants in a heartbeat response.
+/// The shares of the cluster-wide limits that the leader assigns in a heartbeat response.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct QuotaGranted {
     /// The node's new share of each rate; `None` if the leader has no limit for that rate.
@@ -100,27 +102,30 @@ pub struct QuotaGranted {
     pub capacities: PerCapacity<Option<u32>>,
     /// Every node's share of each rate, for display.
     pub rate_shares: PerRate<Vec<NodeQuotaShare>>,
-    /// Every node's share of each capacity, for display. Includes capacities without a limit.
+    /// Every node's share of each limited resource (such as connections), for display. Includes resources for which no
+    /// limit is set.
     pub capacity_shares: PerCapacity<Vec<NodeQuotaShare>>,
 }
 
-/// Reports this node's quota usage and applies its grants. Implemented by the `node` crate.
+/// Reports this node's quota usage and applies the quota shares that the leader assigns to it. Implemented by the
+/// `node` crate.
 pub trait QuotaShare: Send + Sync + 'static {
-    /// Returns each rate's usage for the next heartbeat; `None` for a rate that has no limit on this node. The rate in
-    /// use does not increase until that heartbeat is acknowledged or abandoned.
+    /// Returns this node's usage of each rate limit for the next heartbeat; `None` for a rate that has no limit on this
+    /// node. The node does not raise the rate that it admits until that heartbeat is acknowledged or abandoned.
     fn report(&self) -> PerRate<Option<RateUsage>>;
 
-    /// Returns each capacity's usage for the next heartbeat, including capacities without a limit.
+    /// Returns this node's usage of each counted resource (such as connections) for the next heartbeat, even if no
+    /// limit is set for it.
     fn report_capacities(&self) -> PerCapacity<CapacityUsage>;
 
-    /// Applies the grants that came with a lease renewal. Returns true if a grant changed, in which case the leader
-    /// should receive a new report soon.
+    /// Applies the quota shares that the leader sent with a lease renewal. Returns true if a share changed, in which
+    /// case the leader should receive a new usage report soon.
     fn apply_grant(&self, grant: QuotaGranted) -> bool;
 
     /// Returns true if a limit exists and this node has no share of it. The node then serves no clients.
     fn is_starved(&self) -> bool;
 
-    /// Revokes all grants because the lease has expired.
+    /// Gives up this node's shares of the quota because its lease has expired.
     fn revoke(&self);
 }
 
@@ -128,7 +133,8 @@ pub trait QuotaShare: Send + Sync + 'static {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeQuotaShare {
     pub node: NodeId,
-    /// The node's latest grant: units per second for a rate, or a count for a capacity limit.
+    /// The share that the leader last assigned to the node: operations per second for a rate limit, or a count for a
+    /// capacity limit.
     pub granted: u32,
     /// The node's recent demand for a rate, or its current count for a capacity limit.
     pub demand: u32,
@@ -139,7 +145,7 @@ pub struct NodeQuotaShare {
 pub struct QuotaView {
     /// How far the usage in a single second may exceed a rate, in percent.
     pub burst_percent: u32,
-    /// The message rate comes first.
+    /// The cluster-wide limits, starting with the message rate limit.
     pub limits: Vec<LimitView>,
 }
 
@@ -147,7 +153,7 @@ pub struct QuotaView {
 pub struct LimitView {
     /// The key in the `[limits]` configuration section.
     pub name: &'static str,
-    /// 0 means unlimited.
+    /// The value of the limit; 0 means unlimited.
     pub limit: u32,
     /// The nodes' shares from the leader's last response, ordered by node id. Usage of an unlimited rate is not
     /// counted.

@@ -1,6 +1,6 @@
-//! Reads the CPU's timestamp counter. When a host pauses a virtual machine, the guest's clocks stop, so a lease would
-//! not expire. The counter keeps running. On a machine without such a counter, this is an ordinary clock that stops as
-//! well.
+//! Reads the CPU's timestamp counter, which keeps running while a host pauses a virtual machine. The guest's clocks
+//! stop during such a pause, so a lease timed only by them would not expire. On a machine without a timestamp counter,
+//! an ordinary clock is used, which does stop.
 
 /// Number of ticks used to calculate the duration of a tick.
 const CALIBRATION_TICKS: u64 = 1 << 30;

@@ -29,7 +29,8 @@ pub struct LeaseInstant {
 }
 
 impl NodeLeaseGate {
-    /// Creates a closed gate with the node's configured lease terms.
+    /// Creates a gate with the node's configured lease timing. It allows no writes to clients until a lease is
+    /// acquired.
     #[must_use]
     pub fn new(terms: LeaseTerms) -> Self {
         NodeLeaseGate {
@@ -85,13 +86,13 @@ impl NodeLeaseGate {
         self.update_atomics(&lease);
     }
 
-    /// Returns the lease terms from the last acknowledgement.
+    /// Returns the lease timing settings from the last acknowledged heartbeat.
     #[must_use]
     pub fn terms(&self) -> LeaseTerms {
         self.lease.lock().terms()
     }
 
-    /// Returns a copy of the lease. Unlike a gate check, this never marks the lease as expired.
+    /// Returns a copy of the lease. Unlike the check before a socket write, this never marks the lease as expired.
     #[must_use]
     pub fn lease(&self) -> NodeLease {
         self.lease.lock().clone()
@@ -114,7 +115,8 @@ impl LeaseGate for NodeLeaseGate {
         }
         let is_counted_out = self.counter.now() >= self.counter_deadline.load(Ordering::SeqCst);
         if !is_counted_out && boot_time().0 < self.valid_until.load(Ordering::SeqCst) {
-            // A new incarnation may have begun between the two loads.
+            // Check the incarnation after the expiry time, because a new one may have begun between the two atomic
+            // loads.
             return self.incarnation.load(Ordering::SeqCst) == incarnation.0;
         }
         // Record the expiry, so that no later acknowledgement can revive the lease.

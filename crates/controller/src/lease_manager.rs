@@ -26,7 +26,7 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Invariant violations detected on this node, including its Raft groups, by invariant.
+/// Counts the invariant violations detected on this node, including in its Raft groups, labeled by invariant.
 const VIOLATIONS: &str = "rollcall_invariant_violations_total";
 const GRANTED_RATE: &str = "rollcall_quota_granted_per_second";
 const GRANTED_CAPACITY: &str = "rollcall_quota_granted_at_a_time";
@@ -34,18 +34,19 @@ const GRANTED_CAPACITY: &str = "rollcall_quota_granted_at_a_time";
 const QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for committing a retirement, after which it is proposed again.
 const RETIRE_TIMEOUT: Duration = Duration::from_millis(1000);
-/// Without a quorum, every tick fails to commit its changes. They are logged once per interval.
+/// The minimum interval between warnings about failed commits. Without a quorum, every periodic lease check would
+/// otherwise log one.
 const WARNING_INTERVAL_MS: u64 = 10_000;
 
 /// Grants leases and quota shares while this node leads the cluster group.
 pub struct LeaseManager {
     replication: Arc<Replication>,
     leader_state: Mutex<LeaderState>,
-    /// The lease terms from this node's configuration. They apply until the cluster state specifies others.
+    /// The lease timing settings from this node's configuration. They apply until the cluster state specifies others.
     configured_terms: LeaseTerms,
-    /// The cluster-wide rate limits, in units per second. 0 means unlimited.
+    /// The cluster-wide rate limits, in operations per second. 0 means unlimited.
     rate_limits: PerRate<u32>,
-    /// True if the grants have ever exceeded a rate limit.
+    /// True if the sum of the nodes' quota shares has ever exceeded a cluster-wide rate limit.
     quota_exceeded: AtomicBool,
     last_warning: Mutex<Option<BootTime>>,
 }
@@ -55,14 +56,14 @@ struct LeaderState {
     leases: LeaseTable,
     rate_grants: PerRate<GrantTable>,
     capacity_grants: PerCapacity<GrantTable>,
-    /// Each node's share and usage of each capacity, including capacities without a limit.
+    /// Each node's share and usage of each counted resource (such as connections), even if no limit is set for it.
     capacity_usage: PerCapacity<BTreeMap<NodeId, QuotaPart>>,
     term_started_at: BootTime,
 }
 
 impl LeaseManager {
-    /// Creates a manager with the configured lease terms and the cluster-wide limits: `rate_limits` for rates, in units per
-    /// second, and `levels` for capacities, such as concurrent connections. 0 means unlimited.
+    /// Creates a manager with the configured lease timing and the cluster-wide limits: `rate_limits` in operations per
+    /// second, and `levels` for counts, such as concurrent connections. 0 means unlimited.
     #[must_use]
     pub fn new(
         replication: Arc<Replication>,
@@ -160,7 +161,7 @@ impl LeaseManager {
     ) -> HeartbeatOutcome {
         let ReceivedHeartbeat { owner, .. } = received;
         let groups = self.replication.groups();
-        // Call this before taking the locks, because it locks the replica itself.
+        // Call `newest_common_format` before taking the locks below, because it locks the replica itself.
         let read_by_all = self.replication.cluster().newest_common_format();
         let applied = groups.cluster().replica().read();
         let mut leading = self.leader_state.lock();
@@ -203,7 +204,8 @@ impl LeaseManager {
             }
             LeaseDecision::Acknowledged(_) => {
                 self.replication.cluster().record_readable_format(owner, request.reads);
-                // An acknowledgement without a grant would mean that there is no limit.
+                // Acknowledge the heartbeat only together with quota shares, because the node treats missing shares as
+                // unlimited.
                 let granted = self.grant_rates(&mut leading, owner.node, request);
                 match granted.zip(grant_capacities(&mut leading, owner.node, request)) {
                     Some(((grant, rates), level_grants)) => HeartbeatReply {
@@ -250,8 +252,8 @@ impl LeaseManager {
         Some((grant, rates.collect::<Option<_>>()?))
     }
 
-    /// Releases the grants of retired incarnations, and those of earlier leaders once they have expired. Also checks
-    /// that the grants do not exceed the rate limits.
+    /// Frees the quota shares of retired incarnations, and the shares assigned by earlier leaders once they have
+    /// expired. Also checks that the remaining shares together do not exceed the rate limits.
     fn check_grants(&self, leading: &mut LeaderState, alive: &[(NodeId, Incarnation)], now: BootTime, lease_ms: u32) {
         let longest = LeaseTerms::new(lease_ms).unwrap_or(self.configured_terms);
         let all_seen_out = now.since(leading.term_started_at) > longest.retire_after_ms();
@@ -269,8 +271,8 @@ impl LeaseManager {
         }
         for (level, grants) in CapacityLimit::ALL.into_iter().zip(&mut leading.capacity_grants) {
             grants.retain_alive(alive.iter().copied(), all_seen_out);
-            // Capacities are not checked against their limits, because the subscriptions of a moving session briefly
-            // count on both nodes.
+            // Unlike rates, the nodes' total counts are not checked against the limits, because the subscriptions of a
+            // session that moves between nodes briefly count on both.
             #[allow(clippy::cast_precision_loss)] // far below 2^52
             metrics::gauge!(GRANTED_CAPACITY, "level" => level.name()).set(grants.total_max_usage() as f64);
         }
@@ -311,8 +313,9 @@ impl LeaseManager {
         let Some(term) = cluster.handle().leading_term() else {
             let applied = cluster.replica().read();
             let mut leading = self.leader_state.lock();
-            // Check again under the lock, because a heartbeat may have started a new term in the meantime. The old term
-            // number is retained, so that its state cannot become valid again.
+            // Check leadership again under the lock, because a heartbeat may have initialized the state for a new Raft
+            // term in the meantime. The old term number is retained, so that the old term's state cannot become valid
+            // again.
             if cluster.handle().leading_term().is_none() {
                 leading.leases.stepped_down();
                 leading.leases.tick(boot_time(), &applied.state, None);
@@ -344,7 +347,7 @@ impl LeaseManager {
         join_all(found.into_iter().map(|change| self.propose(change, term))).await;
     }
 
-    /// Returns `now`, or a deliberately wrong time if a mutant is enabled.
+    /// Returns `now`, or a deliberately wrong time if a test has enabled an injected bug.
     fn mutant_time(&self, now: BootTime, term_began: BootTime) -> BootTime {
         if Mutant::FenceBeforeSelfFence.is_on() {
             now.plus_ms(self.configured_terms.lease_ms())
@@ -357,8 +360,8 @@ impl LeaseManager {
         }
     }
 
-    /// Returns a change that updates the real time offset, if one is needed. The offset is always recorded once, which
-    /// signals that all members can read this kind of change.
+    /// Returns a command that updates the offset between cluster time and real time, if one is needed. The first offset
+    /// is recorded even if it is zero, which signals that all members can read this kind of command.
     fn real_time_change(&self) -> Option<ClusterChange> {
         let replica = self.replication.groups().cluster().replica();
         let is_unused = replica.read().state.real_time().is_empty();
@@ -396,8 +399,8 @@ impl LeaseManager {
 /// The result of processing a heartbeat in the lease table.
 enum HeartbeatOutcome {
     Reply(Box<HeartbeatReply>),
-    /// The log marks the node as unresponsive. The end of the unresponsive period with this number must be committed
-    /// first.
+    /// The Raft log marks the node as unresponsive. Before the heartbeat is acknowledged, the leader must commit an
+    /// entry that clears this mark. The value is the number that identifies the mark.
     Unresponsive(u64),
 }
 
@@ -435,7 +438,8 @@ fn quota_parts(grants: &GrantTable) -> Vec<QuotaPart> {
 }
 
 impl LeaderState {
-    /// Resets all timers and grants if `term` is new. Returns `false` if `term` has already ended.
+    /// Resets all lease timers and quota shares if the Raft term `term` is new. Returns `false` if `term` has already
+    /// ended.
     fn enter_term(&mut self, term: u64) -> bool {
         if term > self.term {
             self.term = term;

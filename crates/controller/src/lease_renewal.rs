@@ -32,7 +32,8 @@ pub enum LeaseEnd {
 /// How many times the lease is checked for expiry per heartbeat interval.
 const CHECKS_PER_HEARTBEAT: u32 = 8;
 
-/// Shorter delay before the next heartbeat, used when the leader needs prompt feedback on a quota grant.
+/// The shortened delay before the next heartbeat, used when the leader needs a prompt usage report after a change to
+/// this node's quota share.
 const EARLY_HEARTBEAT_DELAY: Duration = Duration::from_millis(50);
 
 /// The inputs for renewing the lease of one incarnation.
@@ -40,20 +41,20 @@ pub struct LeaseRenewal<'a> {
     pub groups: &'a Groups,
     /// Handles the heartbeats while this node is itself the leader.
     pub leases: &'a LeaseManager,
-    /// The gate that every packet to a client must pass.
+    /// Checks the lease before every packet that is sent to a client.
     pub gate: &'a NodeLeaseGate,
     /// This node's share of the quota.
     pub quota: &'a dyn QuotaShare,
     /// The incarnation that holds the lease.
     pub owner: Owner,
-    /// The lease terms from this node's configuration.
+    /// The lease timing settings from this node's configuration.
     pub configured_terms: LeaseTerms,
     /// The identity of this process.
     pub process: ProcessIdentity,
 }
 
-/// Renews the lease until it ends, then revokes the quota grant. Sets `held` to true after the first acknowledgement
-/// that grants the node a share of the quota.
+/// Renews the lease until it ends, then gives up this node's share of the quota. Sets `held` to true after the first
+/// heartbeat acknowledgement that assigns the node a share.
 pub async fn renew_lease(renewal: &LeaseRenewal<'_>, held: &watch::Sender<bool>, stop: &CancellationToken) -> LeaseEnd {
     let end = tokio::select! {
         biased;
@@ -86,7 +87,8 @@ async fn run_renewal_loop(
         let sent = gate.now();
         let mut soon = false;
         let known_leader = renewal.groups.cluster().handle().leader();
-        // The previous leader may never reply, and the lease has little time left after an election.
+        // Stop waiting for the reply when the leader changes: the previous leader may never reply, and the lease has
+        // little time left after an election.
         let new_leader = || renewal.groups.cluster().handle().leader().filter(|leader| Some(*leader) != known_leader);
         let beat = send_heartbeat(renewal, sequence, hint.take(), every * 2);
         let look = every / CHECKS_PER_HEARTBEAT;
@@ -134,8 +136,8 @@ async fn run_renewal_loop(
         }
         #[allow(clippy::cast_precision_loss)]
         remaining.set(gate.valid_until().map_or(0.0, |until| until.since(boot_time()) as f64 / 1000.0));
-        // After a leader hint, the heartbeat is repeated immediately. Otherwise the next one follows after the
-        // interval, or earlier if the quota grant needs feedback.
+        // If the reply named another node as the leader, resend the heartbeat immediately. Otherwise wait for the
+        // heartbeat interval, or less if the leader needs a prompt report on quota usage.
         let pause = if hint.is_some() {
             Duration::ZERO
         } else if soon {
@@ -159,7 +161,7 @@ async fn run_renewal_loop(
 }
 
 enum HeartbeatResult {
-    /// Contains the quota grant and the lease terms.
+    /// The leader acknowledged the heartbeat and sent this node's quota shares and the lease timing settings.
     Acknowledged(Box<QuotaGranted>, LeaseTerms),
     Redirect(NodeId),
     Retired,
@@ -245,24 +247,27 @@ async fn call_leader(
     reply
 }
 
-/// Returns the lease terms to assume for a leader of an older release, which uses its own configuration. During a
-/// configuration change that is either the cluster's value or this node's, so the shorter one is used.
+/// Returns the lease timing to assume when the leader runs an older release, which takes it from its own configuration.
+/// While the configuration is being changed, that leader may have either the lease duration in the cluster state or
+/// this node's, so the shorter one is used.
 fn legacy_leader_terms(groups: &Groups, configured: LeaseTerms) -> LeaseTerms {
     let founded = LeaseTerms::new(groups.cluster().replica().read().state.granted_lease_ms()).unwrap_or(configured);
     if founded.lease_ms() < configured.lease_ms() { founded } else { configured }
 }
 
-/// Minimum delay between liveness requests to the leader while queries wait on a suspected node.
+/// Minimum delay between requests for the leader's report on which nodes are alive, while queries wait on a node that
+/// is suspected to be down.
 const LIVENESS_POLL_DELAY: Duration = Duration::from_millis(25);
 
-/// Requests liveness reports from the leader whenever heartbeats do not provide them, because a node that serves no
-/// clients still answers queries. Runs until stopped.
+/// Asks the leader which nodes are alive whenever heartbeat replies do not provide that information. A node that serves
+/// no clients needs it too, because it still answers queries. Runs until stopped.
 pub async fn poll_liveness(groups: &Groups, leases: &LeaseManager, configured: LeaseTerms, stop: &CancellationToken) {
     loop {
         let terms = {
             let applied = groups.cluster().replica().read();
             let terms = LeaseTerms::new(applied.state.granted_lease_ms()).unwrap_or(configured);
-            // A replica that has applied nothing cannot conclude that leaders send no reports.
+            // Also expect liveness reports from the leader while this replica is still empty, because it cannot tell
+            // yet whether the cluster uses them.
             if !applied.state.liveness().is_unused() || applied.state.settings().is_none() {
                 groups.liveness().expect_reports(terms);
             } else if groups.liveness().reports().is_awaiting_first_report() {
@@ -289,7 +294,8 @@ pub async fn poll_liveness(groups: &Groups, leases: &LeaseManager, configured: L
     }
 }
 
-/// Converts a reply into a quota grant. A limit that a leader of an older release omits is treated as unlimited.
+/// Extracts this node's quota shares from a heartbeat reply. A limit that a leader of an older release omits is treated
+/// as unlimited.
 fn quota_from_reply(reply: HeartbeatReply) -> QuotaGranted {
     let shown = |parts: Vec<rollcall_proto::QuotaPart>| {
         let part = |part: rollcall_proto::QuotaPart| NodeQuotaShare {

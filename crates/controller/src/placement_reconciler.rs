@@ -29,7 +29,8 @@ const MOVE_CONCURRENCY: usize = 2;
 const LEARNER_LAG_MAX: u64 = 1_000;
 /// Maximum learner lag in an inbox group, whose entries are large.
 const INBOX_LEARNER_LAG_MAX: u64 = 64;
-/// Maximum lag, in entries, of an inbox group's next leader. While messages flow, some entries are always in flight.
+/// Maximum lag, in log entries, at which a follower may be made the leader of an inbox group. It is not zero, because
+/// some entries are always in flight while messages flow.
 const INBOX_SUCCESSOR_LAG_MAX: u64 = 4;
 
 /// Reconciles the membership and leadership of the groups that this node leads.
@@ -116,8 +117,8 @@ impl PlacementReconciler {
         }
     }
 
-    /// Confirms this node's leadership with a quorum. Former replicas are erased after a placement is confirmed, so a
-    /// deposed leader must not confirm its outdated voters.
+    /// Confirms this node's leadership with a quorum. A deposed leader must not report a partition move as complete
+    /// based on its outdated voter set, because the former replicas are then erased.
     async fn confirm_leadership(&self, handle: &GroupHandle) -> bool {
         let ask = ReadPointQuery { group: handle.id(), saved_term: None };
         let answers =
@@ -134,7 +135,8 @@ impl PlacementReconciler {
         to != groups.me() && votes && groups.mesh().is_reachable(to) && handle.transfer_leadership(to, lag_max).await
     }
 
-    /// Takes one step toward the target voters. Returns true if the group already has exactly these voters.
+    /// Makes the next membership change toward the target voters. Returns true if the group already has exactly these
+    /// voters.
     async fn reconcile_voters(
         &self,
         handle: &GroupHandle,
@@ -161,7 +163,8 @@ impl PlacementReconciler {
             |node: &NodeId| votes(node) || (is_reached(node) && handle.lag_of(*node).is_some_and(|lag| lag <= lag_max));
         let reached = target.iter().filter(|node| is_reached(node)).count();
         if !target.iter().all(caught_up) || reached * 2 <= target.len() {
-            // Always complete a pending joint configuration, but do not start one toward voters that lack the data.
+            // Always complete a joint consensus change that is in progress, but do not start one while the new voters
+            // lack the data.
             if let [_, pending] = &present[..] {
                 await_change(handle, "change the voters", handle.set_voters(pending, true)).await;
             }

@@ -3,7 +3,7 @@
 //! It uses open addressing without tombstones and is at most half full. The caller supplies the hash and the equality
 //! check.
 
-/// Marks an empty slot or a missing id.
+/// Marks an empty hash table bucket or a missing id.
 pub(crate) const NONE: u32 = u32::MAX;
 
 const INITIAL_SLOTS: usize = 16;
@@ -42,7 +42,7 @@ impl IdTable {
         self.len += 1;
     }
 
-    /// Removes an id and shifts later entries back, so that no probe sequence is broken by an empty slot.
+    /// Removes an id and shifts later entries back, so that no probe sequence is broken by an empty bucket.
     pub(crate) fn remove(&mut self, id: u32, hash_of: impl Fn(u32) -> u64) {
         if self.slots.is_empty() {
             return;
@@ -63,7 +63,8 @@ impl IdTable {
                 break;
             }
             let home = self.ideal_slot(hash_of(candidate));
-            // The entry can move into the hole unless its ideal slot comes after the hole.
+            // The entry can move into the emptied bucket, unless the bucket that it hashes to comes after the emptied
+            // one.
             if self.distance(home, at) >= self.distance(hole, at) {
                 self.slots[hole] = candidate;
                 hole = at;

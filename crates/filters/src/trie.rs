@@ -2,7 +2,8 @@
 //!
 //! A node costs 24 bytes, plus 8 in the hash index that finds it by parent and level. A filter allocates only for new
 //! level strings. Wildcard children have their own fields, so a hash lookup is needed only for nodes with literal
-//! children. The node at which a filter ends stores a slot number that is opaque to the trie.
+//! children. The node at which a filter ends stores the index of the filter's subscriber list, which the trie does not
+//! interpret.
 
 use crate::{
     id_table::{IdTable, NONE},
@@ -37,7 +38,7 @@ struct Node {
     literal_children: u32,
     plus: u32,
     hash: u32,
-    /// The subscriber slot of the filter that ends at this node.
+    /// The index of the subscriber list of the filter that ends at this trie node.
     slot: u32,
 }
 
@@ -71,7 +72,7 @@ impl Trie {
         self.nodes.len() > 1
     }
 
-    /// Returns the slot of the filter that ends at `node`, or [`NONE`] if no filter ends there.
+    /// Returns the index of the subscriber list of the filter that ends at `node`, or [`NONE`] if no filter ends there.
     pub(crate) fn slot(&self, node: u32) -> u32 {
         self.nodes[node as usize].slot
     }
@@ -89,8 +90,8 @@ impl Trie {
         node
     }
 
-    /// Visits the slot of each node that matches a valid topic name. The slot is [`NONE`] if no filter ends at that
-    /// node.
+    /// Calls `visit` for each trie node that matches a valid topic name, passing the index of the node's subscriber
+    /// list, or [`NONE`] if no filter ends at that node.
     pub(crate) fn for_each_match(&self, topic: &str, mut visit: impl FnMut(u32)) {
         match topic.split('/').count() {
             count @ ..=INLINE_LEVELS_MAX => {

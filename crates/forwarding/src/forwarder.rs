@@ -127,8 +127,9 @@ impl Forwarder {
             .filter(|(_, standing)| standing.alive)
             .map(|(node, standing)| (*node, standing.last_incarnation))
             .collect();
-        // The order matters: a new stream's first items contain the incarnations, and a stream must exist before a
-        // peer's routes are acknowledged.
+        // Record the incarnations, then open the streams to the peers, then update the peers' routes. A new stream's
+        // first items contain the incarnations, and a stream to a peer must exist before that peer's routes are
+        // acknowledged.
         let need_snapshot = self.routes.local.lock().set_live(me, &live);
         let open = streams.peers();
         streams.set_peers(&live.into_keys().collect());
@@ -136,7 +137,8 @@ impl Forwarder {
         let own = self.routes.local.lock();
         for node in need_snapshot.into_iter().filter(|node| open.contains(node)) {
             for part in own.snapshot_parts(node) {
-                // If the queue is full, the peer detects a gap at the next change and the stream restarts.
+                // If the peer's queue is full, this part of the route snapshot is dropped. The peer then detects a gap
+                // at the next route change, and the stream restarts.
                 let _ = streams.try_send_without_receipt(node, part);
             }
         }
@@ -190,9 +192,9 @@ impl Forwarder {
         self.streams.send(to, item).await.ok()
     }
 
-    /// Also sends the message to peers that announced a matching route while it was being queued for others. A session
-    /// may be moving to such a peer, which may already have this node's acknowledgement of the route. A session whose
-    /// route arrives later still finds the message in the queue on its old node.
+    /// Sends the message to any peer that announced a matching route while the message was being queued for the other
+    /// peers. A session may be moving to that peer, and this node may already have acknowledged the route. If the route
+    /// arrives after this check, the session still gets the message from its queue on its old node.
     async fn send_to_new_routes(
         &self,
         message: &Message,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// The maximum number of routes in one snapshot part. A filter has at most 64 KiB.
 const ROUTES_PER_PART: usize = 1024;
-/// A snapshot part ends once its filters reach this size.
+/// A route snapshot is sent in parts. A part ends once its topic filters total this many bytes.
 const PART_BYTES: usize = 256 * 1024;
 
 /// The routes that this node announces. The caller must queue each change before making the next one.

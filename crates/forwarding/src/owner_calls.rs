@@ -12,8 +12,8 @@ use std::{future::Future, sync::Arc, time::Duration};
 
 /// How long one attempt to deliver a message waits for the owner's response.
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum number of attempts while the outcome of a delivery is unknown. Together they outlast the default lease
-/// of a dead node.
+/// The maximum number of attempts to deliver a message while the outcome is unknown. The attempts together take longer
+/// than the default lease, so a dead node's lease expires before they end.
 const SEND_ATTEMPTS_MAX: u32 = 3;
 /// The timeout for a keep-alive change, which the owner commits before it responds.
 const KEEP_ALIVE_CHANGE_TIMEOUT: Duration = Duration::from_secs(6);
@@ -40,7 +40,7 @@ enum KeepAliveResponse {
     Changed,
     /// The node has no connection with that epoch.
     NotHere,
-    /// Keep-alive is disabled for the connection.
+    /// Keep-alive is disabled for the connection, so it cannot be changed.
     Off,
     /// Nothing was changed; the caller may retry.
     NotNow,
@@ -107,8 +107,8 @@ impl OwnerLinks for MeshOwnerLinks {
     }
 }
 
-/// Retries a call while its outcome is unknown. After an unknown outcome, only a response settles it: a later attempt
-/// that was never sent proves nothing about the first.
+/// Retries a call while it is unknown whether the peer handled it. If a retry then fails without being sent, the
+/// outcome remains unknown, because the peer may have handled an earlier attempt.
 async fn retry_while_unknown<F>(asked_max: u32, ask: impl Fn() -> F) -> Result<Bytes, CallError>
 where
     F: Future<Output = Result<Bytes, CallError>>,

@@ -35,8 +35,8 @@ impl StreamReceiver {
         self.received.increment(1);
         let LocalDeliveryOutcome { unserved, ack_delay, rejected } =
             self.delivery.deliver_part(Arc::new(message), part);
-        // A failure response takes precedence over backpressure: redirecting the message to another node already slows
-        // the publisher.
+        // If delivery failed, report the failure instead of a backpressure delay. Redirecting the message to another
+        // node already slows the publisher.
         match ack_delay {
             _ if !unserved.is_empty() || rejected => {
                 ItemOutcome::Response(stream_items::encode_not_served(part, &unserved, rejected))

@@ -99,9 +99,9 @@ impl RemoteRoutes {
         self.routes.group(shared, QoS::AtLeastOnce).into_iter().flat_map(Group::members).collect()
     }
 
-    /// Selects the destinations of a message: all that have non-shared subscribers, and one for each shared
-    /// subscription with remote members. A peer whose routes are unknown receives every message, but must skip the
-    /// shared subscriptions that other destinations serve.
+    /// Selects the nodes and inbox groups that receive a message: all that have non-shared subscribers, and one for
+    /// each shared subscription with remote members. A peer whose routes are unknown receives every message, but must
+    /// skip the shared subscriptions that are served elsewhere.
     pub(crate) fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
         let member = || match self.strategy {
             Strategy::RoundRobin => MemberChoice::RoundRobin,
@@ -117,8 +117,8 @@ impl RemoteRoutes {
         )
     }
 
-    /// Like `plan_fan_out`, for an event about one client. The client id determines the destination of each shared
-    /// subscription, so all nodes that know the same members select the same one.
+    /// Like `plan_fan_out`, for an event about one client. The client id determines which node or inbox group receives
+    /// the event for each shared subscription, so all nodes that know the same members select the same one.
     pub(crate) fn plan_event_fan_out(&self, topic: &str, about: &ClientId, me: NodeId) -> FanOut {
         let of = Affinity::of(about.as_str());
         let member = || MemberChoice::ByHash(hash_of_client(about.as_str()));
@@ -180,7 +180,8 @@ impl RemoteRoutes {
         self.routes.matching_routes(topic, qos).nodes
     }
 
-    /// Selects an untried destination for a shared subscription's message that could not be delivered.
+    /// Selects a node or inbox group that has not been tried yet, for a shared-subscription message that could not be
+    /// delivered.
     pub(crate) fn choose_next_destination(&self, unserved: &UnservedGroup) -> Option<Destination> {
         self.choose(&unserved.group, QoS::AtLeastOnce, unserved.client_hash, &unserved.tried)
     }

@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 pub struct MeshSessionLinks {
     /// Provides the mesh and this node's id.
     pub groups: Arc<Groups>,
-    /// Lists the live peers and flushes the streams to them.
+    /// Lists the live peers and flushes the messages that are being forwarded to them.
     pub forwarder: Arc<Forwarder>,
 }
 

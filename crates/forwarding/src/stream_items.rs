@@ -1,4 +1,4 @@
-//! Encodes messages as stream items, and encodes and decodes a peer's response to them.
+//! Encodes messages for forwarding on the ordered stream to a peer, and encodes and decodes the peer's responses.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -14,7 +14,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 24;
 /// A message that is encoded once for several peers.
 pub(crate) struct EncodedMessage {
     message: Bytes,
-    /// The ready-made item for the common case of a peer with only non-shared subscribers.
+    /// The message, already encoded for the common case of a peer that has only non-shared subscribers.
     plain_item: Bytes,
 }
 
@@ -35,7 +35,7 @@ impl EncodedMessage {
         }
     }
 
-    /// Returns the stream item that tells a peer which of its subscribers receive the message.
+    /// Returns the bytes to forward to one peer: the message, and which of the peer's subscribers receive it.
     pub(crate) fn item_for(&self, part: &NodeDelivery) -> Bytes {
         if *part == NodeDelivery::plain() {
             return self.plain_item.clone();
@@ -79,7 +79,7 @@ pub(crate) fn failed_groups(part: NodeDelivery, answer: Option<&Bytes>) -> Vec<A
             let group = |place: u32| part.groups.get(usize::try_from(place).ok()?).cloned();
             failed.groups.into_iter().filter_map(group).collect()
         }
-        // An undecodable response confirms no delivery.
+        // If the response cannot be decoded, treat all the shared subscriptions as not served.
         Err(_) => part.groups,
     }
 }

@@ -118,7 +118,7 @@ impl Default for PublishLimits {
 /// Renders all metrics as Prometheus text, format 0.0.4.
 pub type RenderMetrics = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// Sources for the admin endpoints that are available as soon as the gateway starts.
+/// Provides the readiness and metrics responses, which are available as soon as the gateway starts.
 #[derive(Clone)]
 pub struct Probes {
     /// Provides the `/readyz` response.
@@ -136,7 +136,7 @@ pub struct Dependencies {
     pub queries: Arc<dyn PresenceQueries>,
     /// The source of event streams. Its futures are polled in `runtime`'s context.
     pub feeds: Arc<dyn PresenceFeeds>,
-    /// Becomes `true` when event stream readers must reconnect to another node.
+    /// Becomes `true` when the clients of event streams must reconnect to another node.
     pub shutting_down: tokio::sync::watch::Receiver<bool>,
     /// Checks credentials, permissions and the quota.
     pub admission: Arc<dyn Admission>,

@@ -39,7 +39,8 @@ pub(crate) struct Problem {
     position: Option<usize>,
     /// Set in a 503 response to a write: whether the write may have been applied.
     may_have_happened: Option<bool>,
-    /// Always `false` in errors of the keep-alive endpoint; omitted elsewhere.
+    /// The `success` field of the JSON body: `false` in errors of the keep-alive endpoint, and omitted in all other
+    /// errors.
     success: Option<bool>,
 }
 

@@ -45,7 +45,8 @@ pub struct Addresses {
 pub struct Gateway {
     addresses: Addresses,
     running: Mutex<Option<RunningServers>>,
-    /// Kept alive while the listeners use them, because they watch their files for changes.
+    /// Keeps the TLS certificates alive while the listeners run, so that the certificate files are still watched for
+    /// changes.
     _certificates: [Option<Arc<Certificates>>; 2],
 }
 
@@ -128,7 +129,8 @@ impl Drop for Gateway {
     fn drop(&mut self) {
         if let Some(running) = self.running.get_mut().take() {
             for handle in running.handles {
-                // The command is sent by the call; the future only waits for its completion.
+                // Calling `stop` already sends the stop command. The returned future only waits for completion, so it
+                // can be dropped.
                 drop(handle.stop(false));
             }
         }

@@ -22,66 +22,68 @@ pub struct Command {
     pub steps: Vec<Step>,
 }
 
-/// A part of a log entry that has its own outcome.
+/// One command within a log entry. An entry can hold several, and each has its own outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Client operations from a serving node.
+    /// A batch of operations from the node that the clients are connected to.
     Batch(Batch),
-    /// An idempotent step that any node may propose.
+    /// An idempotent maintenance command that any node may propose.
     Maintenance(InboxMaintenance),
 }
 
-/// The operations of one node. The node sends its next batch only after the response to this one. A retried batch
-/// returns the same outcomes.
+/// The client operations that one node sends to an inbox group together. The node sends its next batch only after the
+/// response to this one. A retried batch returns the same outcomes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     /// The node and incarnation that send the batch.
     pub owner: Owner,
-    /// The sequence number of the owner's batches to this group, starting at 1.
+    /// The batch's sequence number, starting at 1 and counted per node incarnation and inbox group.
     pub number: OperationNumber,
     /// Applied in order.
     pub operations: Vec<Operation>,
 }
 
-/// A request from a serving node. An operation that names an outdated attachment results in [`crate::Outcome::Stale`].
+/// A request to an inbox group from the node that a client is connected to. An operation that names an outdated
+/// attachment results in [`crate::Outcome::Stale`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Attaches a connection to its client's inbox.
     Attach(Box<Attach>),
     /// Detaches a closed connection. An expiry interval of 0 also ends the session.
     Detach {
-        /// The connection's final progress report.
+        /// The connection's last report of the messages that it has finished delivering.
         progress: Progress,
         /// The connection sent no message with this number or a higher one.
         sent_below: u64,
         /// The session expiry interval.
         expiry_s: u32,
     },
-    /// Adds subscriptions or replaces their options. A subscription without a retained offset keeps its previous
-    /// offset.
+    /// Adds subscriptions or replaces their options. If a subscription specifies no position from which to copy
+    /// retained messages, it keeps its previous position.
     Subscribe(Attachment, Vec<Subscription>),
     Unsubscribe(Attachment, Vec<String>),
-    /// Reports delivery progress. Reports from outdated attachments are ignored and listed in the outcome.
+    /// Reports which messages the connections have finished delivering. Reports from outdated attachments are ignored
+    /// and listed in the outcome.
     Progress(Vec<Progress>),
     /// Appends a message to the inboxes with matching subscriptions.
     Publish(Publish),
-    /// Accepts a QoS 2 message from a client of this group. A duplicate of a recorded packet id is only acknowledged
-    /// again.
+    /// Accepts a QoS 2 message published by a client whose inbox is in this group. If the packet id is already
+    /// recorded, the message is a duplicate and is only acknowledged again.
     Accept {
         /// The publisher's attachment.
         attachment: Attachment,
-        /// Recorded until the client sends PUBREL.
+        /// The packet id of the PUBLISH, which stays recorded until the client sends PUBREL.
         packet_id: NonZeroU16,
         /// The message with its recipients in this group; `None` if it matches no inbox in any group.
         publish: Option<Publish>,
-        /// The recipients in other groups. Those groups ingest the message from this group's log.
+        /// The recipients in other inbox groups. Those groups copy the message from this group's log.
         other_groups: Vec<(InboxGroup, Recipients)>,
     },
     /// Appends a message to one session regardless of its filters, if the session was last attached at this epoch or
     /// later.
     Send(ClientId, Epoch, DirectMessage),
-    /// Copies retained messages for a subscription that has a retained offset, until the inbox is half full. Skips
-    /// topics on which a new retained message was published after the SUBSCRIBE.
+    /// Copies retained messages into the inbox for a subscription that is still waiting for them, until the inbox is
+    /// half full. Skips topics on which a new retained message was published after the SUBSCRIBE.
     CopyRetained {
         /// The subscriber's attachment.
         attachment: Attachment,
@@ -89,23 +91,24 @@ pub enum Operation {
         filter: String,
         /// The partition that the messages were read from.
         partition: PartitionId,
-        /// Ordered by topic. The retained offset advances past each message.
+        /// The retained messages, ordered by topic. The subscription's copy position advances past each one.
         messages: Vec<Arc<Message>>,
-        /// If true, the retained offset is removed once all these messages are copied.
+        /// True if these are the last retained messages for the subscription, so that its copy position is removed once
+        /// they are all copied.
         is_last: bool,
     },
     /// Imports a part of a session from a node's memory or from a backup.
     Import(Attachment, Box<Import>),
 }
 
-/// A request to attach a connection to the session that its claim specifies.
+/// A request to attach a connection to the session that the connection's claim names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attach {
     pub client_id: ClientId,
     /// The epoch of the claim. The attach is rejected if the inbox has seen a later epoch.
     pub epoch: Epoch,
-    /// The epoch at which the session started; 0 if it started without an inbox. An existing session with a different
-    /// value is ended.
+    /// Identifies the session by the epoch at which it started; 0 if it started without an inbox. If the client's
+    /// existing session has a different value, that session is ended.
     pub session: Epoch,
     pub username: Arc<str>,
     /// Opaque broker data that is used to check permissions while the client is offline.
@@ -126,26 +129,26 @@ pub struct Subscription {
     pub no_local: bool,
     pub retain_as_published: bool,
     pub subscription_id: Option<NonZeroU32>,
-    /// If set, the retained messages after this offset still have to be copied.
+    /// The position after which retained messages still have to be copied into the inbox; `None` if none remain.
     pub retained: Option<RetainedOffset>,
 }
 
 /// How far retained messages have been copied for a subscription. The default is the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetainedOffset {
-    /// All earlier partitions are complete.
+    /// The partition to copy from next. The retained messages of all earlier partitions have been copied.
     pub partition: PartitionId,
     /// The last topic copied from this partition.
     pub after: Option<String>,
 }
 
-/// The delivery progress of one connection since its last report.
+/// The acknowledgements that one connection has received since it last reported to the inbox group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub attachment: Attachment,
-    /// All messages with a lower number are finished.
+    /// Delivery is complete for all messages with a number below this one.
     pub finished_below: u64,
-    /// Messages with higher numbers that finished out of order.
+    /// The numbers of messages beyond `finished_below` whose delivery completed out of order.
     pub finished: Vec<u64>,
     /// Messages for which PUBREC was received. Only their PUBREL is pending.
     pub received: Vec<u64>,
@@ -158,10 +161,11 @@ pub struct Progress {
 pub struct Publish {
     /// The message's expiry interval starts at the time of the log entry.
     pub message: Arc<Message>,
-    /// The publisher's client id and epoch. The publish is stale if the group has already seen a later connection of
-    /// that client.
+    /// The publisher's client id and epoch. The group rejects the publish as stale if it has already seen a later
+    /// connection of that client.
     pub publisher: Option<(ClientId, Epoch)>,
-    /// Deduplicates a QoS 2 message that an import may also contain; 0 if not needed.
+    /// An id that detects a duplicate when a QoS 2 message is both published and imported with a session; 0 if not
+    /// needed.
     pub id: u64,
     pub to: Recipients,
 }
@@ -184,10 +188,11 @@ pub enum MemberChoice {
     RoundRobin,
     /// The same hash selects the same member as long as that member remains subscribed.
     ByHash(u64),
-    /// Used for the messages of a [`Transfer`]. They are never dropped: if no member can accept them, they are parked.
-    /// Since format 7.
+    /// Chooses a member for a message that a [`Transfer`] moves. The message is never dropped: if no member can accept
+    /// it, it is parked. Added in storage format 7.
     Transferred,
-    /// No member in the cluster had capacity. One is chosen anyway, and the queue policy applies to it. Since format 7.
+    /// Chooses a member even if its inbox is full, and applies the queue policy. Used when no member in the cluster had
+    /// capacity. Added in storage format 7.
     Overflow,
 }
 
@@ -196,7 +201,7 @@ pub enum MemberChoice {
 pub struct DirectMessage {
     /// The message's expiry interval starts at the time of the log entry.
     pub message: Arc<Message>,
-    /// 1 or 2.
+    /// The QoS of the delivery: 1 or 2.
     pub qos: QoS,
     pub retain: bool,
     /// The ids of the matching subscriptions.
@@ -210,14 +215,15 @@ pub struct DirectMessage {
 /// Messages that a session had before its inbox was created. Queue limits do not apply to them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Import {
-    /// In ascending number order across all parts of the import. `None` means that only PUBREL is pending.
+    /// The messages with their numbers, which ascend across all parts of the import. `None` stands for a QoS 2 message
+    /// for which only PUBREL remains to be sent.
     pub messages: Vec<(u64, Option<DirectMessage>)>,
-    /// Messages with a lower number were sent.
+    /// Messages with a number below this one were already sent to the client.
     pub sent_below: u64,
     /// Packet ids of the client's own QoS 2 messages that await PUBREL.
     pub awaiting_pubrel: Vec<NonZeroU16>,
-    /// If true, the messages buffered during the import are appended next, without duplicates, and the outcome is that
-    /// of an attach.
+    /// True for the last part of the import. The messages that arrived during the import are then appended, without
+    /// duplicates, and the operation returns the same outcome as an attach.
     pub is_last: bool,
 }
 
@@ -227,40 +233,43 @@ pub enum InboxMaintenance {
     /// Marks incarnations as dead: detaches their connections and rejects their later batches.
     Fence {
         node: NodeId,
-        /// This incarnation and all earlier ones.
+        /// The highest incarnation to fence. All earlier ones are fenced too.
         up_to: Incarnation,
     },
     /// Removes expired sessions and messages from at most this many inboxes.
     Expire(u32),
     SetLimits(InboxLimits),
-    /// Copies messages from another log.
+    /// Copies messages from another inbox group's log or from a partition's feed.
     Ingest(Box<Ingest>),
-    /// Removes the relayed messages below this number, because the given group has ingested them.
+    /// Removes the messages below this number from the relay queue for the given group, which has copied them.
     Relayed(InboxGroup, u64),
-    /// Turns the messages of this shared subscription's offline members into orphans, except QoS 2 messages that may
-    /// have been sent. Only earlier releases propose this step; [`Self::Transfer`] replaces it.
+    /// Takes this shared subscription's messages from its offline members and queues them for other members. QoS 2
+    /// messages that may have been sent stay. Only earlier releases propose this command; [`Self::Transfer`] replaces
+    /// it.
     Reassign(Arc<str>),
-    /// Removes the orphans below this number, because they were reassigned or abandoned.
+    /// Removes the messages below this number from the queue of shared-subscription messages without a member, because
+    /// they were reassigned or abandoned.
     RemoveOrphans(u64),
     /// Ends the client's session, unless it was attached at a later epoch.
     Delete(ClientId, Epoch),
-    /// Removes a subscription from an offline session. Stale if the client is connected or its last epoch differs.
+    /// Removes a subscription from an offline session. Has no effect if the client is connected or its last connection
+    /// had a different epoch.
     Revoke(ClientId, Epoch, String),
     /// Restores a part of a backup.
     Restore(Box<Restore>),
-    /// Sets the queue policy. The first such step also switches the group to the rules of format 7. This variant and
-    /// the following ones exist since format 7.
+    /// Sets the policy for full queues. The first such command also switches the group to the behavior of storage
+    /// format 7, which added this variant and the following ones.
     SetPolicy(QueuePolicy),
     /// Moves queued messages of a shared subscription to other members.
     Transfer(Box<Transfer>),
     /// Removes the parked messages of a shared subscription below this number.
     Unpark(Arc<str>, u64),
-    /// The drops of these sessions have been logged and published as events.
+    /// Records that the dropping of messages from these sessions' full queues has been logged and published as events.
     DropsReported(Vec<ClientId>),
 }
 
-/// Moves messages of a shared subscription into the relay queue for a group, which ingests them exactly once. Does
-/// nothing while an earlier transfer to that group is in flight.
+/// Moves messages of a shared subscription into the relay queue for a target group, which copies them exactly once.
+/// Does nothing while an earlier transfer to that group is in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// The full filter of the shared subscription.
@@ -269,11 +278,13 @@ pub struct Transfer {
     pub to: InboxGroup,
     /// The free capacity of the members in the target group.
     pub capacity: Capacity,
-    /// After the parked messages, also move those of offline members, except QoS 2 messages that may have been sent.
+    /// If true, messages in the inboxes of offline members are moved too, after the parked messages. QoS 2 messages
+    /// that may have been sent stay.
     pub from_offline: bool,
 }
 
-/// Free space in queues. The last message that fits may exceed the remaining bytes.
+/// Free space in message queues, in messages and bytes. A message fits as long as any space remains, even if it is
+/// larger than the remaining bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capacity {
     pub messages: u64,
@@ -283,7 +294,8 @@ pub struct Capacity {
 /// Sessions and messages from a backup. Queue limits do not apply to them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// The part number, starting at 0. A repeated part has no effect, and a part after a gap is stale.
+    /// The number of this part of the backup, starting at 0. A repeated part has no effect, and a part is rejected as
+    /// stale if an earlier one is missing.
     pub number: u64,
     /// The sessions are restored as offline, with no message marked as sent.
     pub sessions: Vec<RestoredSession>,
@@ -312,7 +324,7 @@ pub struct RestoredSession {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredDelivery {
     pub client_id: ClientId,
-    /// 1 or 2.
+    /// The QoS of the delivery: 1 or 2.
     pub qos: QoS,
     pub retain: bool,
     /// The ids of the matching subscriptions.
@@ -321,27 +333,28 @@ pub struct RestoredDelivery {
     pub shared: Option<Arc<str>>,
 }
 
-/// Messages copied from a range of another log. The step is applied only if the stored offset equals the start of the
-/// range, and it advances the offset to the end.
+/// Messages copied from a range of another group's log or of a partition's feed. They are applied only if this group's
+/// stored offset in that log equals the start of the range. The offset then advances to the end of the range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ingest {
     pub source: IngestSource,
-    /// These publishes are never stale. A message that no member of a shared subscription accepts becomes an orphan.
+    /// The copied messages, which are never rejected as stale. If no member of a shared subscription accepts one, it is
+    /// kept for another member.
     pub messages: Vec<Publish>,
     /// Claims that started a new session. The client's existing session ends if it was last attached at an earlier
     /// epoch.
     pub new_sessions: Vec<(ClientId, Epoch)>,
-    /// Connections whose wills are among the messages. Their later publishes are stale.
+    /// The connections whose wills are in `messages`. Publishes from them that arrive later are rejected as stale.
     pub closed_connections: Vec<(ClientId, Epoch)>,
 }
 
-/// A range of another log.
+/// The log, and the range within it, from which an inbox group copies messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IngestSource {
     /// The messages that another inbox group has queued for this group.
     Group {
         group: InboxGroup,
-        /// The first message number. The stored offset starts at 0.
+        /// The number of the first message in the range. The receiving group's stored offset starts at 0.
         from: u64,
         /// The exclusive end of the range.
         until: u64,
@@ -349,7 +362,7 @@ pub enum IngestSource {
     /// Wills and events from a partition's feed.
     Feed {
         partition: PartitionId,
-        /// The expected stored offset; `None` for the first ingest.
+        /// The feed position that the group must currently have stored; `None` if it has not copied from this feed yet.
         after: Option<FeedPosition>,
         /// The last position that was read.
         through: FeedPosition,

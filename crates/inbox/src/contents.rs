@@ -36,7 +36,7 @@ impl LogPosition {
 }
 
 impl Step {
-    /// Returns true if releases before format 7 cannot decode the step.
+    /// Returns true if releases older than storage format 7 cannot decode this command.
     #[must_use]
     pub fn needs_format_7(&self) -> bool {
         let is_new =
@@ -117,7 +117,7 @@ impl Operation {
     }
 }
 
-/// Returns the size that a message counts against the limits; never 0.
+/// Returns the number of bytes that a message counts toward the queue limits; never 0.
 #[must_use]
 pub fn counted_bytes(message: &Message) -> u32 {
     u32::try_from(content_bytes(message) + OVERHEAD_BYTES).unwrap_or(u32::MAX)

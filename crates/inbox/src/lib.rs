@@ -1,6 +1,7 @@
 //! The replicated state machine of one inbox group: persistent sessions, their subscriptions and their queued messages.
 //!
-//! 1. An inbox is a numbered list of messages in the group's log. Its reader reports its progress.
+//! 1. An inbox is a numbered list of messages in the group's log. The client's connection reports which ones it has
+//!    delivered.
 //! 2. Each operation for a client identifies the connection, and is valid only until the group learns of a later one.
 //! 3. Messages are copied between logs exactly once: a single entry contains the messages and advances the offset.
 //!

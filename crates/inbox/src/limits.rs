@@ -1,7 +1,7 @@
 //! Checks whether a message fits in an inbox, and computes the backpressure on publishers.
 //!
-//! The lower half of a group's byte limit is first come, first served. The upper half is divided evenly among the
-//! inboxes, so that unread inboxes cannot starve the others.
+//! Any inbox may use the first half of its group's byte limit, first come, first served. The second half is divided
+//! evenly among the inboxes, so that unread inboxes cannot starve the others.
 
 use rollcall_types::{ClusterTime, QoS};
 
@@ -13,15 +13,17 @@ use crate::parts::inbox::{Inbox, Slot};
 use crate::query::{FillLevel, FillQuery, FillTarget};
 use crate::state::InboxState;
 
-/// Overhead that a message counts for each inbox that contains it.
+/// The bytes of overhead that count toward the group's limit for each inbox that contains a message.
 const DELIVERY_BYTES: u64 = 32;
 const INBOX_BYTES: u64 = 1024;
-/// A reader that has queued messages and makes no progress for this long stops applying backpressure.
+/// If a connection has queued messages but acknowledges none for this long, its inbox stops applying backpressure to
+/// publishers.
 const STALLED_AFTER_MS: u64 = 1000;
-/// A connected member accepts transferred messages only up to this queue length, so that several members can share a
-/// backlog.
+/// A connected member of a shared subscription accepts messages moved from other members only up to this queue length,
+/// so that a backlog is spread over several members.
 const TRANSFER_QUEUE_MAX: u64 = 2048;
-/// A queue with this many free slots is reported as far from full. The margin covers the lag of the queried replica.
+/// A queue with capacity for this many more messages is reported as far from full. The margin covers the lag of the
+/// queried replica.
 const HEADROOM_MESSAGES: u64 = 256;
 
 impl Default for InboxLimits {
@@ -86,15 +88,15 @@ impl InboxState {
         }
     }
 
-    /// Raises the group's byte limit so that an existing backlog counts as its lower half. Short queues then still get
-    /// their share of the upper half.
+    /// If the group is over its byte limit, raises the limit to the current usage plus half of the configured limit.
+    /// Inboxes with short queues then still get their even share of that half.
     pub(crate) fn allow_excess_if_over_limit(&mut self) {
         if self.stored.policy.is_some() && self.group_bytes() > self.stored.limits.group_bytes {
             self.stored.excess_bytes = self.bytes_beyond_lower_half();
         }
     }
 
-    /// Reduces the excess allowance as the backlog drains.
+    /// Lowers a temporarily raised byte limit of the group as its backlog drains.
     pub(crate) fn shrink_excess(&mut self) {
         self.stored.excess_bytes = self.stored.excess_bytes.min(self.bytes_beyond_lower_half());
     }
@@ -103,8 +105,9 @@ impl InboxState {
         self.group_bytes().saturating_sub(self.stored.limits.group_bytes / 2)
     }
 
-    /// Returns an inbox's capacity for transferred messages. Their bytes already count in some group, so the group's
-    /// limit applies only to an offline member, which cannot drain them.
+    /// Returns an inbox's capacity for shared-subscription messages moved from other members. These messages already
+    /// count toward some group's byte limit, so this group's limit applies only if the client is offline and cannot
+    /// consume them.
     pub(crate) fn transfer_capacity(&self, inbox: &Inbox) -> Capacity {
         let (limits, (messages, bytes)) = (self.stored.limits, inbox.usage());
         let (unreported, bytes_max) = match inbox.connection {
@@ -171,8 +174,8 @@ impl InboxState {
     pub(crate) fn has_capacity(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
         let (limits, (messages, bytes)) = (self.stored.limits, inbox.usage());
         let cost = u64::from(delivery.bytes) + DELIVERY_BYTES;
-        // A connected client may exceed its share by one message, so that a client that keeps up also receives large
-        // messages.
+        // A connected client may exceed its share of the group's byte limit by one message, so that a client that keeps
+        // up can also receive large messages.
         let (unreported, ahead) = if inbox.connection.is_some() { (UNREPORTED_MAX, 0) } else { (0, cost) };
         let within_share = || bytes + DELIVERY_BYTES * messages + ahead <= self.even_share();
         messages < u64::from(limits.messages) + unreported
@@ -180,8 +183,8 @@ impl InboxState {
             && (cost <= self.free_in_lower_half() || within_share() && self.group_has_capacity(delivery))
     }
 
-    /// Checks whether a retained message may be copied now. Such copies can wait, so they leave capacity for live
-    /// messages, even if the client disconnects.
+    /// Returns true if a retained message may be copied into the inbox now. Retained messages can wait, so they must
+    /// leave capacity for live messages, even under the lower limits of an offline client.
     pub(crate) fn has_capacity_for_retained(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
         let (limits, (messages, bytes)) = (self.stored.limits, inbox.usage());
         let bytes = bytes + u64::from(delivery.bytes);
@@ -211,7 +214,7 @@ impl InboxState {
     }
 }
 
-/// Returns how far `filled` exceeds half of `limit`, in thousandths of the upper half.
+/// Returns 0 if `filled` is at most half of `limit`, rising linearly to 1000 at `limit`.
 fn upper_half_permille(filled: u64, limit: u64) -> u32 {
     let half = limit / 2;
     if filled <= half {

@@ -1,4 +1,4 @@
-//! The results that the state machine returns to the proposer of a step.
+//! The results that the inbox state machine returns to the proposer of a command.
 
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -8,20 +8,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, Subscription};
 
-/// Maximum number of messages that a connection may have sent while they are still in its inbox. Before format 7, the
-/// limit applied to the distance from the first message number, so one unacknowledged message stalled the connection.
+/// Maximum number of messages that a connection may have sent to its client while they are still in the inbox. Before
+/// storage format 7, this limited the distance from the oldest message's number instead, so one unacknowledged message
+/// stalled the connection.
 pub const UNREPORTED_MAX: u64 = 4096;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StepOutcome {
     /// One outcome per operation.
     Batch(Vec<Outcome>),
-    /// The batch's incarnation is fenced, or its number is neither the last applied one nor the next one.
+    /// The batch was rejected: its incarnation is fenced, or its number is neither the last applied one nor the next
+    /// one.
     Refused,
     Maintenance(Outcome),
 }
 
-/// The outcome of an operation or a maintenance step.
+/// The outcome of a client operation or a maintenance command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     Done,
@@ -31,21 +33,24 @@ pub enum Outcome {
     Full,
     /// The outcome of an attach, or of the last part of an import.
     Attached(Box<AttachResult>),
-    /// A node knows the new subscriptions once it has applied the group's routes up to this entry.
+    /// The subscriptions were stored. A node routes messages to them once it has applied the group's route changes up
+    /// to this log index.
     Subscribed(LogIndex),
-    /// The progress reports were applied, except those of the listed outdated attachments.
+    /// The reports of delivered messages were applied, except those from the listed outdated attachments.
     Reported(Vec<Attachment>),
-    /// The outcome of a publish, an accept or a send.
+    /// The result of an operation that queues a message: `Publish`, `Accept` or `Send`.
     Queued(EnqueueResult),
     /// The number of retained messages, counted from the first, that were copied or skipped.
     Copied(u32),
     /// The sessions that a detach, a fence, an expiry or a deletion ended; may be empty.
     Ended(Vec<EndedSession>),
-    /// The current ingest offset for the source group, whether or not the ingest was applied.
+    /// The offset up to which this group has copied another group's messages. Returned whether or not the copy command
+    /// was applied.
     GroupOffset(u64),
-    /// The current ingest offset for the source feed, and the sessions that the ingest ended.
+    /// The position up to which this group has copied a partition's feed, and the sessions that the copy command ended.
     FeedOffset(Option<FeedPosition>, Vec<EndedSession>),
-    /// Replaces [`Self::Reported`] in a group with the rules of format 7. It tells the node that [`UNREPORTED_MAX`] is a count.
+    /// Replaces [`Self::Reported`] from storage format 7 on. It tells the node that [`UNREPORTED_MAX`] limits the count
+    /// of sent messages, not the range of their numbers.
     ReportedByCount(Vec<Attachment>),
 }
 
@@ -59,9 +64,9 @@ pub struct AttachResult {
     /// True if an existing session was resumed.
     pub resumed: bool,
     pub subscriptions: Vec<Subscription>,
-    /// All messages with a lower number are finished. A new inbox starts at 0.
+    /// The number of the first message whose delivery is not complete. A new inbox starts at 0.
     pub first: u64,
-    /// Messages with a lower number may have been sent.
+    /// Messages with a number below this one may already have been sent to the client.
     pub sent_below: u64,
     /// The number that the next appended message will get.
     pub next: u64,
@@ -76,11 +81,11 @@ pub struct AttachResult {
 pub struct EnqueueResult {
     /// Number of inboxes that received the message.
     pub inboxes: u32,
-    /// The shared subscriptions in which no member accepted the message. Empty for an accept, where such messages
-    /// become orphans.
+    /// The shared subscriptions in which no member accepted the message. Empty for an `Accept` operation, where the
+    /// group itself keeps such a message for another member.
     pub unserved: Vec<Arc<str>>,
-    /// The backpressure from the fullest inbox whose client is connected and making progress: 0 up to half of the
-    /// inbox's limit, and 1000 at the limit.
+    /// The backpressure from the fullest inbox whose client is connected and acknowledging messages: 0 up to half of
+    /// the inbox's limit, and 1000 at the limit.
     pub pressure: u32,
 }
 

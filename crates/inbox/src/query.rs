@@ -26,9 +26,9 @@ pub enum Reader {
     Client(ClientId),
     /// The relay queue of messages for another group.
     Group(InboxGroup),
-    /// Messages of shared subscriptions that need another member.
+    /// The queue of shared-subscription messages that are waiting to be assigned to another member.
     Orphans,
-    /// The parked messages of one shared subscription. Since format 7.
+    /// The parked messages of one shared subscription. Added in storage format 7.
     Parked(Arc<str>),
 }
 
@@ -39,19 +39,19 @@ pub struct InboxReadRequest {
     /// The first message number to read.
     pub from: u64,
     pub max_messages: u32,
-    /// The first message is returned even if it exceeds this limit.
+    /// Maximum size of the page in bytes. The first message is returned even if it exceeds this limit.
     pub max_bytes: u32,
 }
 
 /// A page of an inbox. `M` is either a message or its log position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page<M> {
-    /// In ascending number order. A gap in the numbers means that those messages are finished.
+    /// The messages in ascending number order. A missing number means that the message is no longer queued.
     pub items: Vec<Item<M>>,
     /// The message number at which the next read starts.
     pub next: u64,
     pub has_more: bool,
-    /// Number of events dropped from the full inbox since the connection attached.
+    /// Number of `$events/` messages dropped from the full inbox since the connection attached.
     pub missed_events: u32,
 }
 
@@ -60,7 +60,7 @@ pub struct Page<M> {
 pub struct Item<M> {
     /// The message's number in the inbox.
     pub number: u64,
-    /// `None` if only PUBREL is pending.
+    /// `None` for a QoS 2 message for which only PUBREL remains to be sent.
     pub message: Option<M>,
     /// The QoS of this delivery, which may be lower than that of the publish.
     pub qos: QoS,
@@ -72,7 +72,7 @@ pub struct Item<M> {
     pub shared: Option<Arc<str>>,
     /// The remaining expiry interval; 0 if the message has expired.
     pub expires_in_ms: Option<u64>,
-    /// For a message relayed to another group: its recipients in that group and its publish id.
+    /// For a message relayed to another group: its recipients in that group and its deduplication id.
     pub relay: Option<Box<(Recipients, u64)>>,
 }
 
@@ -81,7 +81,8 @@ pub struct Item<M> {
 pub struct ChangedAttachments {
     /// The last entry that this result covers.
     pub through: LogIndex,
-    /// `None` if the changes are no longer retained, so the caller must check all its connections.
+    /// The attachments of the affected connections. `None` if the changes are no longer retained, so the caller must
+    /// check all its connections.
     pub attachments: Option<Vec<Attachment>>,
 }
 
@@ -90,8 +91,8 @@ pub struct ChangedAttachments {
 pub struct Route {
     /// The full filter, including any `$share/…` prefix.
     pub filter: String,
-    /// 0 if the route was removed, and 1 for a non-shared filter. For a shared filter, the number of connected members,
-    /// or of all members if none is connected.
+    /// The route's subscriber count: 0 if the route was removed, and always 1 for a non-shared filter. For a shared
+    /// filter, it is the number of connected members, or of all members if none is connected.
     pub count: u32,
     /// True for a shared filter that has no connected member.
     pub offline: bool,
@@ -120,12 +121,12 @@ pub enum Query {
         /// Maximum number of members to list per shared subscription.
         member_limit: u32,
     },
-    /// Returns how far a partition's feed has been ingested.
+    /// Returns the position up to which the group has copied a partition's feed.
     FeedOffset(PartitionId),
     /// Returns the highest backpressure among the subscribers of a topic.
     Pressure(String),
-    /// Returns the fill level of the queues that a message would enter. This variant and the following ones exist since
-    /// format 7.
+    /// Returns how full the queues are that a message would enter. This variant and the following ones were added in
+    /// storage format 7.
     Fill(Box<FillQuery>),
     /// Returns the capacity of a shared subscription's members for a [`crate::Transfer`].
     MemberCapacity(Arc<str>),
@@ -177,7 +178,8 @@ pub struct MemberCapacity {
 pub struct SharedBacklog {
     /// The full filter of the shared subscription.
     pub filter: Arc<str>,
-    /// True if some messages are parked. All others are in the inboxes of offline members.
+    /// True if some of the waiting messages are parked. Those that are not parked are in the inboxes of offline
+    /// members.
     pub has_parked: bool,
 }
 
@@ -198,7 +200,7 @@ pub enum InboxQueryResponse {
     /// The response to both [`Query::Session`] and [`Query::Sessions`].
     Sessions(Vec<SessionView>),
     Filters(Vec<FilterSubscribers>),
-    /// `None` before the first ingest.
+    /// The position up to which the group has copied the feed; `None` if it has not copied from it yet.
     FeedOffset(Option<FeedPosition>),
     /// See [`crate::EnqueueResult::pressure`].
     Pressure(u32),
@@ -229,9 +231,9 @@ pub struct SessionView {
     /// The session expiry interval.
     pub expiry_s: u32,
     pub subscriptions: Vec<Subscription>,
-    /// Number of unfinished messages.
+    /// Number of queued messages whose delivery is not complete.
     pub messages: u32,
-    /// Total size of the unfinished messages.
+    /// Total size of the queued messages whose delivery is not complete.
     pub bytes: u64,
 }
 

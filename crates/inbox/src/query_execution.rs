@@ -12,7 +12,7 @@ use crate::parts::subscribed::StoredSubscription;
 use crate::query::{FilterSubscribers, InboxQueryResponse, InboxStats, Member, Query, SessionView};
 use crate::state::InboxState;
 
-/// A page ends with the row that reaches this size.
+/// The size limit of a page of query results, in bytes. The row that reaches the limit is still included.
 const PAGE_BYTES: usize = 512 << 10;
 /// The estimated size of a row, excluding its strings.
 const ROW_BYTES: usize = 64;

@@ -69,8 +69,8 @@ impl InboxState {
         ChangedAttachments { through: after.max(self.stored.index), attachments }
     }
 
-    /// Returns true if the messages of the last entry are likely to be read immediately: by a connection, by a relay to
-    /// another group, or as orphans.
+    /// Returns true if the messages of the last log entry are likely to be read immediately: by a connection, by a
+    /// relay to another group, or to reassign them to another member of a shared subscription.
     #[must_use]
     pub fn has_readers_for_last_entry(&self) -> bool {
         self.changed_attachments.values().any(|window| window.last_index() == Some(self.stored.index))
@@ -78,14 +78,14 @@ impl InboxState {
             || self.stored.orphans.len() > 0
     }
 
-    /// Returns the entries at or after `from` that contain a needed message, in ascending order, each with its needed
-    /// bytes.
+    /// Returns the log entries at or after `from` that contain messages that are still queued, in ascending order, each
+    /// with the total size of those messages.
     #[must_use]
     pub fn needed_entries(&self, from: LogIndex, max: usize) -> Vec<(LogIndex, u64)> {
         self.needed.entries(from, max)
     }
 
-    /// Returns the ordinals of an entry's needed messages in ascending order.
+    /// Returns the indexes, within one log entry, of the messages that are still queued, in ascending order.
     #[must_use]
     pub fn needed_ordinals(&self, index: LogIndex) -> Vec<u32> {
         self.needed.ordinals(index)

@@ -1,4 +1,4 @@
-//! The group's routes, which tell the nodes which messages to send to the group.
+//! An inbox group's routes: the topic filters that tell the nodes which messages to send to the group.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -7,7 +7,7 @@ use rollcall_types::{LogIndex, QoS};
 use crate::query::{Route, RouteChanges};
 use crate::state::InboxState;
 
-/// Maximum total size of the filters in the window of route changes.
+/// Maximum total size of the topic filters in the list of recent route changes.
 const WINDOW_BYTES_MAX: usize = 4 << 20;
 
 impl InboxState {

@@ -1,4 +1,4 @@
-//! The persistent state of a group. The rest of its state is derived from this.
+//! The persistent state of an inbox group. All other state of the group is derived from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,8 @@ pub struct Snapshot {
     pub(crate) fences: BTreeMap<NodeId, Incarnation>,
     /// For each client, connections with an epoch below this one have ended.
     pub(crate) epochs: RecentMap<ClientId, Epoch>,
-    /// Recently imported QoS 2 messages, keyed by publish id, recipient and shared subscription.
+    /// Recently imported QoS 2 messages, kept to detect duplicates. The key is the deduplication id, the recipient and
+    /// the shared subscription.
     pub(crate) imported: RecentMap<(u64, ClientId, Option<Arc<str>>), ()>,
     /// The member of each shared subscription that round-robin selection chose last.
     pub(crate) round_robin_cursors: BTreeMap<Arc<str>, Slot>,
@@ -43,7 +44,7 @@ pub struct Snapshot {
     pub(crate) restored_parts: u64,
     pub(crate) dropped_full: u64,
     pub(crate) dropped_expired: u64,
-    /// `None` while the group follows the rules of format 6.
+    /// The policy for full queues; `None` while the group still behaves as in storage format 6.
     #[serde(skip)]
     pub(crate) policy: Option<QueuePolicy>,
     /// Bytes that the group may hold beyond its limit, because they were queued before the limit was lowered.
@@ -52,7 +53,7 @@ pub struct Snapshot {
     /// Contains only the sessions that have dropped messages.
     #[serde(skip)]
     pub(crate) drops: BTreeMap<Slot, Drops>,
-    /// Messages of shared subscriptions that are in no inbox. Replaces `orphans`. No backlog is empty.
+    /// The parked messages of each shared subscription that has any. Replaces the `orphans` field.
     #[serde(skip)]
     pub(crate) parked: BTreeMap<Arc<str>, Backlog<()>>,
     /// The next number for a parked message. All filters share the counter, so that a late
@@ -61,7 +62,7 @@ pub struct Snapshot {
     pub(crate) next_parked: u64,
 }
 
-/// The data that format 7 and later formats add to a [`Snapshot`].
+/// The data that storage format 7 and later formats add to a [`Snapshot`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Sections(Vec<Section>);
 
@@ -74,7 +75,7 @@ enum Section {
 }
 
 impl Snapshot {
-    /// Returns `None` while the group follows the rules of format 6.
+    /// Returns the data that is stored after the snapshot, or `None` while the group still uses storage format 6.
     #[must_use]
     pub fn sections(&self) -> Option<Sections> {
         Some(Sections(vec![

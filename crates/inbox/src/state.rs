@@ -1,6 +1,7 @@
 //! The state of one inbox group. All changes go through [`InboxState::apply`].
 //!
-//! The individual steps are implemented in `transitions/`, and reads in `reading.rs`, `routes.rs` and `query_execution.rs`.
+//! The individual commands are implemented in `transitions/`, and reads in `reading.rs`, `routes.rs` and
+//! `query_execution.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,9 +34,10 @@ pub struct InboxState {
     pub(crate) expiry_index: SortedList<(ClusterTime, Slot)>,
     /// For each shared subscription, the offline members that hold messages which could move to another member.
     pub(crate) offline_backlogs: BTreeMap<Arc<str>, BTreeSet<Slot>>,
-    /// Inboxes whose overflow is not reported yet.
+    /// Full inboxes that have started to drop messages, which has not been reported to operators yet.
     pub(crate) drops_to_report: BTreeSet<Slot>,
-    /// Total number of superseded retained topics over all subscriptions.
+    /// The number of topics, over all subscriptions, to skip when copying retained messages because a newer retained
+    /// message was published.
     pub(crate) superseded_count: usize,
     /// The log index of the snapshot that this state was loaded from. Only changes after it are known.
     pub(crate) loaded_at: LogIndex,
@@ -84,8 +86,8 @@ impl InboxState {
             self.attachments.insert(connection.attachment, slot);
             inbox.queue.unpack();
         }
-        // After the oldest message is dropped, the stored expiry time can be earlier than necessary. Keep it, so that
-        // all replicas agree.
+        // The stored time of the inbox's next expiry can be too early if its oldest message was dropped. Do not
+        // recompute the time, so that all replicas agree on it.
         let stored_due_at = inbox.next_expiry_at;
         self.index_offline_with_deadline(slot, Some(stored_due_at));
     }
@@ -96,8 +98,8 @@ impl InboxState {
         self.stored.clone()
     }
 
-    /// Applies a log entry and returns one outcome per step. `index` must be greater than all earlier indexes. The
-    /// group's time never decreases.
+    /// Applies a log entry and returns one outcome for each command in it. `index` must be greater than all earlier
+    /// indexes. The group's time never decreases.
     pub fn apply(&mut self, index: LogIndex, command: &Command) -> Vec<StepOutcome> {
         self.stored.index = index;
         self.stored.time = self.stored.time.max(command.now);

@@ -15,7 +15,8 @@ pub struct MeshConfig {
     pub listen: Listen,
     /// `host:port` that the other nodes dial to reach this one.
     pub advertise: String,
-    /// The `host:port` addresses of the members to contact first. The mesh only validates them and checks for loopback.
+    /// The `host:port` addresses of the members to contact first. The mesh does not dial them; it only validates them
+    /// and checks whether they are loopback addresses.
     pub seeds: Vec<String>,
     /// The cluster name, 1 to 255 bytes. Peers with a different name are rejected.
     pub cluster_name: String,

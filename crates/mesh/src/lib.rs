@@ -2,8 +2,8 @@
 //!
 //! Each node dials every other node and sends its calls on that outbound link, so each pair of nodes has two
 //! connections. If one is missing, calls use the other in reverse. If both are missing, a third node relays the calls.
-//! A call succeeds, is rejected, or has an unknown outcome. The mesh never retries a call. Calls with the same non-zero
-//! lane number are handled in order.
+//! A call succeeds, is rejected, or has an unknown outcome. The mesh never retries a call. Each call has an ordering
+//! key, called its lane: calls with the same non-zero key are handled in order.
 //!
 //! [`OutgoingStreams`] and [`IncomingStreams`] use calls to provide one ordered stream per peer and direction. Stream
 //! items are retransmitted until they are acknowledged, and delivered exactly once. The crates that use the mesh define

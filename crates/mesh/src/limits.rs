@@ -4,12 +4,14 @@ use std::time::Duration;
 
 /// The maximum size of a gRPC message on a link. The decoder rejects larger messages before allocating memory.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// The maximum payload of a call or response. It leaves space for the envelope within one gRPC message.
+/// The maximum payload of a call or response. It leaves space for the other fields of the gRPC message that carries the
+/// payload.
 pub const PAYLOAD_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 64 * 1024;
 pub const STREAM_ITEM_BYTES_MAX: usize = PAYLOAD_BYTES_MAX / 2;
 /// The maximum total payload of a batch that has more than one frame.
 pub(crate) const BATCH_BYTES: usize = 256 * 1024;
-/// Responses and inbox group calls above this size are bulk frames, which other frames may overtake.
+/// Responses and calls to inbox groups that are larger than this have a lower send priority: other frames may overtake
+/// them.
 pub(crate) const BULK_BYTES: usize = 64 * 1024;
 pub(crate) const BATCH_FRAMES_MAX: usize = 512;
 /// The maximum payload bytes in the send queue of one link.
@@ -20,15 +22,16 @@ pub const CALL_QUEUE_MAX_DEFAULT: usize = 8192;
 pub(crate) const CALL_QUEUE_MAX_MAX: usize = 1_000_000;
 /// Longer call deadlines are reduced to this value.
 pub const CALL_DEADLINE_MAX: Duration = Duration::from_secs(600);
-/// Longer rejection messages are truncated to this length.
+/// The error text of a rejected call is truncated to this many bytes.
 pub(crate) const REFUSAL_BYTES_MAX: usize = 1024;
 
-/// The maximum number of unordered (lane 0) calls handled concurrently per link. Further calls are rejected.
+/// The maximum number of calls without an ordering requirement that are handled concurrently per link. Further calls
+/// are rejected.
 pub(crate) const IN_FLIGHT_PER_LINK_MAX: usize = 16_384;
-/// The maximum number of lanes (ordered call queues) per link. Calls on further lanes are rejected.
+/// The maximum number of ordered call queues per link. A call that would need another queue is rejected.
 pub const LANES_PER_LINK_MAX: usize = 4096;
-/// The maximum number of queued calls per lane; further calls are rejected. It equals a peer's default limit of calls
-/// in flight.
+/// The maximum number of calls in one ordered call queue; further calls are rejected. It equals a peer's default limit
+/// of calls in flight.
 pub const LANE_QUEUE_MAX: usize = CALL_QUEUE_MAX_DEFAULT;
 /// The maximum number of unsent responses per link. When the queue is full, handlers wait until their call's deadline.
 pub(crate) const REPLY_QUEUE_MAX: usize = 1024;
@@ -37,7 +40,7 @@ pub(crate) const PREVIOUS_LINK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum size of a message on a connection that is not yet authenticated.
 pub(crate) const HELLO_REQUEST_BYTES_MAX: usize = 8 * 1024;
-/// The maximum size of a node's hello payload (its self-description).
+/// The maximum size of the self-description that a node sends in its hello message.
 pub const HELLO_BYTES_MAX: usize = 256 * 1024;
 pub(crate) const HELLO_REPLY_BYTES_MAX: usize = HELLO_BYTES_MAX + 8 * 1024;
 /// The maximum length of a cluster name or cluster id.
@@ -112,11 +115,12 @@ pub(crate) const STREAM_BATCH_ITEMS_MAX: usize = 512;
 pub(crate) const STREAM_BATCH_BYTES: usize = 256 * 1024;
 /// The maximum number of unacknowledged batches per stream.
 pub(crate) const STREAM_BATCHES_IN_FLIGHT: usize = 8;
-/// The maximum number of item responses that a stream's receiver retains until the sender confirms receipt.
+/// The maximum number of responses to stream items that the receiving node keeps until the sending node confirms that
+/// it has them.
 pub(crate) const STREAM_RESPONSES_MAX: usize = STREAM_BATCHES_IN_FLIGHT * STREAM_BATCH_ITEMS_MAX;
 /// A stream batch is retransmitted if it is not acknowledged within this time.
 pub(crate) const STREAM_ACK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum time by which a slow consumer on the peer can delay the completion of a stream item.
+/// The maximum time for which a slow consumer on the peer can hold back the sender of a stream item, as backpressure.
 pub(crate) const STREAM_THROTTLE_MAX: Duration = Duration::from_millis(500);
 /// The delay before unacknowledged stream items are retransmitted.
 pub(crate) const STREAM_RETRY_DELAY: Duration = Duration::from_millis(10);

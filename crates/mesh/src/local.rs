@@ -20,7 +20,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 /// payload is opaque to the mesh and limited to [`HELLO_BYTES_MAX`](crate::HELLO_BYTES_MAX) bytes. Network tasks call
 /// this trait, so it must not block.
 pub trait HelloSource: Send + Sync + 'static {
-    /// Returns the encoded hello.
+    /// Returns the encoded self-description that this node gives to other nodes.
     fn hello(&self) -> Vec<u8>;
 }
 
@@ -31,8 +31,8 @@ pub(crate) struct Identity {
     pub(crate) cluster_id: String,
 }
 
-/// A connection attempt by a member of a different cluster that has the same cluster name and secret and expects one of
-/// its own members at this address.
+/// A connection attempt by a node of another cluster. That cluster has the same name and secret as this one, and
+/// expects one of its own members at this node's address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForeignDial {
     /// The id of the caller's cluster.

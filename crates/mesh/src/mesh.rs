@@ -124,7 +124,8 @@ impl Mesh {
         Ok(())
     }
 
-    /// Fetches the hello of the node at `host:port`. Both sides authenticate with the cluster secret.
+    /// Fetches the hello (self-description) of the node at `host:port`. Both sides authenticate with the cluster
+    /// secret.
     ///
     /// # Errors
     /// `Unreachable` if no valid response arrives before the deadline, or `Refused` with the peer's reason.
@@ -170,8 +171,8 @@ impl Mesh {
         self.begin_call(to, kind, group, lane, payload, deadline)?.wait().await
     }
 
-    /// Starts a call without waiting for the response. The call's position in its lane is fixed when this returns, so
-    /// one task can have many calls in flight in a known order.
+    /// Starts a call without waiting for the response. If the call must be handled in order, its position is fixed when
+    /// this method returns, so one task can have many calls in flight in a known order.
     ///
     /// # Errors
     /// `Unreachable`, `Full`, or `Refused` if the payload is too large. In each case nothing was sent.

@@ -4,8 +4,8 @@
 use crate::transport::socket::Gate;
 use rollcall_broker::{Broker, OpenSocket};
 
-/// How often the task yields after an eviction request, so that bytes that have already arrived are read even on a busy
-/// thread.
+/// The number of times that a socket's task yields before it obeys an eviction request. This lets bytes that have
+/// already arrived be read, even on a busy thread.
 const YIELDS_BEFORE_EVICTION: usize = 2;
 
 /// Resolves when the socket is evicted while the node waits for the client. Poll this after all futures that read from

@@ -140,7 +140,8 @@ async fn run_acceptor(config: ListenerConfig, broker: Arc<Broker>, mut commands:
             biased;
             command = commands.recv() => match command {
                 Some(Command::Open(done)) => {
-                    // A send error, here and below, means that the caller has stopped waiting.
+                    // Errors from sending a command's result are ignored, because they only mean that the caller has
+                    // stopped waiting.
                     let _ = done.send(attendant.open());
                 }
                 Some(Command::Close(done)) => {
@@ -170,7 +171,7 @@ const TRANSPORTS: [Transport; 4] = [Transport::Tcp, Transport::Tls, Transport::W
 struct Acceptor {
     config: ListenerConfig,
     broker: Arc<Broker>,
-    /// One slot for each entry of [`TRANSPORTS`].
+    /// The open listener, if any, for each entry of [`TRANSPORTS`].
     listeners: [Option<Listener>; TRANSPORTS.len()],
 }
 
@@ -215,7 +216,8 @@ impl Acceptor {
         }
     }
 
-    /// Waits until the number of sockets without CONNACK is below the limit, then accepts from any listener.
+    /// Waits until the number of sockets that still await CONNACK is below the limit, then accepts a socket from any
+    /// listener.
     async fn accept(&self) -> (TcpStream, SocketAddr, Transport) {
         self.broker.sockets.limit_pending(self.config.pending_max.saturating_sub(1)).await;
         let [mqtt, mqtts, ws, wss] = self.listeners.each_ref().map(Option::as_ref);
@@ -229,8 +231,8 @@ impl Acceptor {
     }
 
     fn dispatch(&self, workers: &Workers, tcp: TcpStream, peer: SocketAddr, transport: Transport) {
-        // Subscribe to the close signal before counting the socket, so that closing all counted sockets also reaches
-        // those that no worker has picked up yet.
+        // Subscribe to the close signal before adding the socket to the count of open sockets. Every counted socket
+        // then receives the signal, even if no worker has picked it up yet.
         let closing = self.broker.sockets.closing_signal();
         let socket = self.broker.sockets.open();
         let accepted_at = self.broker.lease.now();

@@ -1,4 +1,4 @@
-//! Counts connections that end before they are admitted, and records rejections for operators.
+//! Counts connections that end before their CONNECT is accepted, and records rejections for operators.
 
 use crate::metrics::{ConnectFailureCause, count_connect_failure};
 use rollcall_broker::{Broker, RefusedConnection};
@@ -24,11 +24,11 @@ impl From<&AuthExchangeStart> for ConnectingClient {
     }
 }
 
-/// Describes a connection that ended before it was admitted.
+/// Describes a connection that ended before its CONNECT was accepted.
 #[derive(Debug)]
 pub(crate) struct ConnectFailure {
     pub(crate) cause: ConnectFailureCause,
-    /// Empty if the description of `cause` is sufficient.
+    /// Details of the failure. Empty if the standard description of `cause` is sufficient.
     pub(crate) detail: String,
     pub(crate) address: SocketAddr,
 }
@@ -36,7 +36,8 @@ pub(crate) struct ConnectFailure {
 pub(crate) fn record(broker: &Broker, ended: ConnectFailure, asking: Option<ConnectingClient>) {
     let ConnectFailure { cause, detail: why, address } = ended;
     count_connect_failure(cause);
-    // Do not record these: load balancers constantly open and close connections as health checks.
+    // Do not record a closed connection as a rejection: load balancers constantly open and close connections as health
+    // checks.
     if matches!(cause, ConnectFailureCause::PeerGone | ConnectFailureCause::Closing) {
         return;
     }

@@ -61,7 +61,7 @@ pub enum StartError {
          rolled back or lost writes. Restore a backup into a new cluster, or accept the loss and empty this node's data_dir"
     )]
     Diverged(rollcall_types::GroupId),
-    /// This node bootstrapped its own cluster, but another cluster with the same name has it as a member.
+    /// This node bootstrapped its own cluster, but it is also a member of another cluster with the same name.
     #[error(
         "this node has bootstrapped a cluster of its own, but cluster {cluster_id}, which has the same name, \
          connects to it as a member; to join that cluster, set `seeds` in [cluster] and empty data_dir; to \

@@ -6,10 +6,12 @@ use rollcall_raft::Replication;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Logs the ignored settings once, after the cluster is known.
+/// Logs the settings that have no effect because this node already belongs to a cluster. Runs once, after the node has
+/// identified its cluster.
 pub(crate) async fn report(config: Config, mesh: Arc<Mesh>, replication: Arc<Replication>, ended: CancellationToken) {
     let looking = async {
-        // A member takes its cluster from its data directory, not from its seeds.
+        // Seeds that reject this node only cause a warning, because an existing member reads its cluster identity from
+        // its data directory.
         for refusal in formation::seed_rejections(&config.cluster.seeds, &mesh).await {
             tracing::warn!(%refusal, "a configured seed rejected this node; the node stays in its current cluster");
         }

@@ -1,4 +1,4 @@
-//! Reads the transitions in the partition feeds from the data directory of a stopped node.
+//! Reads the client state changes in the partition feeds from the data directory of a stopped node.
 
 use crate::StartError;
 use rollcall_presence::{FeedEntry, Transition};
@@ -13,7 +13,7 @@ pub struct PastTransition {
     pub partition: u16,
     /// Index of the log entry that caused the transition.
     pub index: u64,
-    /// Position among the transitions of that log entry.
+    /// The position of this state change among those that the same log entry caused.
     pub ordinal: u32,
     /// Cluster time, in milliseconds.
     pub at_ms: u64,
@@ -35,7 +35,7 @@ pub struct PartitionOnDisk {
     pub partition: u16,
     /// Index of the last log entry on disk. The last entries may be uncommitted.
     pub last_index: u64,
-    /// The transitions that the feed still retains, oldest first.
+    /// The client state changes that the feed still retains, oldest first.
     pub transitions: Vec<PastTransition>,
 }
 

@@ -73,7 +73,7 @@ pub enum ShutdownOutcome {
     Restart,
 }
 
-/// The resources that exist before the node has determined its identity.
+/// The resources that a starting node creates before it knows its node id and cluster.
 struct Startup {
     config: Config,
     directory: DataDirectory,
@@ -104,7 +104,7 @@ impl Node {
     ) -> Result<Node, StartError> {
         config.validate()?;
         let metrics = metrics_text::renderer();
-        // Invalid settings must fail the start before the node becomes a member.
+        // Validate the settings now, so that invalid ones stop the node before it becomes a cluster member.
         settings::lease_terms(&config)?;
         let directory = DataDirectory::open(&config.node.data_dir)?;
         let mut authenticators = Authenticators::from_config(&config.auth)?;
@@ -226,8 +226,8 @@ impl Startup {
             () = stop.cancelled() => return Err(StartError::Stopped),
             introduced = introducing.confirm_rejoin() => introduced.map_err(ServeError::Rejected)?,
         }
-        // Count the start only after it is accepted. Otherwise enough rejected starts would make a rolled-back
-        // directory look current.
+        // Increment the data directory's start counter only after the other members have accepted this node. Otherwise
+        // repeated rejected starts could raise the counter until a rolled-back directory looks up to date.
         self.directory.increment_start_count()?;
         self.mesh.identify(me, founding.cluster_id.clone());
         let peers = founding.members.iter().filter(|member| member.id != me);
@@ -359,7 +359,7 @@ impl Startup {
         Ok(RejoinClient { mesh: Arc::clone(&self.mesh), addresses, request, store: Arc::downgrade(store) })
     }
 
-    /// Returns this node's hello without cluster information.
+    /// Returns the self-description that this node gives to other nodes, without cluster information.
     fn hello(&self) -> Hello {
         settings::hello(&self.config, DirectoryId(self.directory.id().0))
     }
@@ -396,7 +396,8 @@ impl Startup {
         Ok((me, founding))
     }
 
-    /// Adds the cluster to this node's hello, so that other nodes no longer see this node as empty.
+    /// Adds the cluster to the self-description that this node gives to other nodes, so that they see it as a member
+    /// and no longer as an empty node.
     fn advertise_cluster(&self, mine: Hello, founding: &ClusterBootstrap) -> Result<(), StartError> {
         let known = |m: &BootstrapMember| KnownMember { id: m.id, name: m.name.clone(), directory: m.directory };
         let formed = FormedCluster {

@@ -54,8 +54,8 @@ pub(crate) fn allow_by_default(config: &Config) -> bool {
     config.auth.policy_default_effect == PolicyEffect::Allow
 }
 
-/// Returns the admission settings. Until the first grant, the cluster-wide rates are divided equally among the expected
-/// nodes. [`equal_share`] computes the share for a larger cluster.
+/// Returns the admission settings. Until the cluster group's leader assigns this node its share of the cluster-wide
+/// rates, they are divided equally among the expected nodes. [`equal_share`] computes the share for a larger cluster.
 pub(crate) fn admission(config: &Config) -> AdmissionConfig {
     let nodes = config.cluster.expect_nodes.max(1);
     let limits = config.limits.effective();
@@ -79,8 +79,8 @@ pub(crate) fn admission(config: &Config) -> AdmissionConfig {
     }
 }
 
-/// Divides a cluster-wide limit equally among `members` or the expected nodes, whichever is larger. If that leaves less
-/// than one unit per node, the share admits nothing.
+/// Divides a cluster-wide limit equally among `members` or the expected number of nodes, whichever is larger. If the
+/// limit is lower than that number, the resulting share admits nothing.
 fn equal_share(limit: u32, config: &Config, members: u32) -> Share {
     let part = rollcall_quota::node_share(limit, config.cluster.expect_nodes.max(members));
     if limit > 0 && part == 0 { Share::NoGrant } else { Share::from_limit(part) }
@@ -148,13 +148,14 @@ pub(crate) fn gateway(config: &Config, certificates: Option<Arc<Certificates>>) 
         long_polls_max: config.limits.long_polls as usize,
         publish: publish_limits(config),
         keep_alive_max_s: client_limits(config).keep_alive_max_s,
-        // Validation has already rejected invalid entries.
+        // No proxy is dropped here, because configuration validation has already rejected those that do not parse.
         proxies: config.listeners.trusted_proxies.iter().filter_map(|proxy| Network::parse(proxy).ok()).collect(),
         ..GatewayConfig::default()
     }
 }
 
-/// Returns the MQTT publish limits for the HTTP gateway. Without a payload limit, the packet size limit applies.
+/// Returns the limits on messages published through the HTTP gateway. Without a payload limit, the packet size limit
+/// applies.
 fn publish_limits(config: &Config) -> PublishLimits {
     let limits = client_limits(config);
     let payload = match limits.payload_bytes_max {
@@ -244,7 +245,7 @@ fn client_limits(config: &Config) -> Limits {
     let limits = &config.limits;
     let conformance = config.node.profile == Profile::Conformance;
     let defaults = Limits::default();
-    // A limit of 0 falls back to the maximum that the protocol or the mesh supports.
+    // A limit of 0 falls back to the maximum that MQTT or the links between nodes support.
     let or_most = |limit, max| if limit == 0 { max } else { limit };
     let packet_bytes_max = or_most(limits.packet_bytes_max, PACKET_BYTES_MAX);
     Limits {
@@ -303,7 +304,7 @@ pub(crate) fn store(_config: &Config) -> StoreConfig {
     StoreConfig::default()
 }
 
-/// Builds the hello that describes this node to its seeds.
+/// Builds the hello message with which this node introduces itself to the seed nodes.
 pub(crate) fn hello(config: &Config, directory: DirectoryId) -> Hello {
     Hello {
         name: NodeName(config.node.name.clone()),
@@ -342,7 +343,8 @@ fn read_tls_file(path: &Path) -> Result<Vec<u8>, MeshError> {
 pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap) -> GroupsConfig {
     GroupsConfig {
         status_deadline: Duration::from_millis(config.cluster.status_deadline_ms),
-        // A longer lease is chosen to ride out longer pauses.
+        // The disk timeout is at least the lease duration, because operators choose a longer lease to tolerate longer
+        // pauses.
         disk_stall_timeout: rollcall_raft::DISK_STALL_TIMEOUT.max(Duration::from_millis(config.cluster.lease_ms)),
         offline_record_keep_ms: u64::from(founding.offline_record_keep_s) * 1000,
         retained: retained_limits(config, founding.partitions),

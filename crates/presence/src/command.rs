@@ -6,13 +6,14 @@ use rollcall_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// One log entry: the leader's maintenance steps, which are applied first, and batches from any number of nodes.
+/// One entry in a partition's Raft log. It holds the leader's maintenance commands, which are applied first, and
+/// batches of client operations from any number of nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartitionCommand {
     /// Cluster time of the proposal. The state machine uses the later of this and the last applied time.
     pub at: ClusterTime,
     pub batches: Vec<Batch>,
-    /// The leader's maintenance steps. They are idempotent, so they need no sequence numbers.
+    /// The leader's maintenance commands. They are idempotent, so they need no sequence numbers.
     pub housekeeping: Vec<MaintenanceStep>,
 }
 
@@ -45,7 +46,7 @@ impl Batch {
 /// An operation that a node proposes for one client.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Operation {
-    /// Claims the client id for a connection on the batch's owner.
+    /// Claims the client id for a connection on the incarnation that sent the batch.
     Claim(Box<ClaimDetails>),
     /// Reports that the connection with this epoch has ended. Has no effect if the epoch is not current.
     Release { client_id: ClientId, epoch: Epoch, reason: DisconnectReason },
@@ -55,8 +56,8 @@ pub enum Operation {
         /// Kicks the client only if this epoch is current. `None` kicks any current connection.
         epoch: Option<Epoch>,
     },
-    /// Changes the keep-alive of a connection that the batch's owner holds. Has no effect if the epoch is not current.
-    /// Since format version 2.
+    /// Changes the keep-alive of a connection on the incarnation that sent the batch. Has no effect if the epoch is not
+    /// current. Since format version 2.
     ChangeKeepAlive { client_id: ClientId, epoch: Epoch, keep_alive_s: u16 },
     /// Like [`Operation::Claim`], but if `bind_account` is set, another user's session is also protected while its
     /// client is offline. Since format version 3.
@@ -110,20 +111,20 @@ pub struct ClaimDetails {
     pub will: Option<Will>,
 }
 
-/// A maintenance step that the partition's leader proposes.
+/// A maintenance command that the partition's leader proposes, such as a fence or the deletion of expired records.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum MaintenanceStep {
     /// Declares all incarnations of the node up to and including `up_to` dead, which invalidates their claims.
     Fence { node: NodeId, up_to: Incarnation },
-    /// Fires up to `limit` wills that are due at the command's time. Wills of clients on a failed node wait for this
-    /// step even if they have no delay, so that they enter the feed in batches.
+    /// Fires up to `limit` wills that are due at the log entry's time. Wills of clients on a failed node are fired only
+    /// by this command, even if they have no delay, so that they enter the feed in batches.
     FireWills { limit: u32 },
-    /// Deletes offline records whose retention period and session have both expired and that have no pending will.
-    /// Resumes where the previous step stopped.
+    /// Deletes offline records whose retention period and session have both expired and that have no pending will. The
+    /// scan resumes where the previous `Forget` stopped.
     Forget {
         /// Retention period of offline records, in milliseconds.
         keep_ms: u64,
-        /// Maximum number of records that this step scans.
+        /// Maximum number of client records that this command scans.
         limit: u32,
     },
     /// Sets the maximum number of entries in the feed. Since format version 3.
@@ -139,7 +140,7 @@ pub enum MaintenanceStep {
 }
 
 impl MaintenanceStep {
-    /// Returns the oldest format version that can encode this step.
+    /// Returns the oldest format version that can encode this maintenance command.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         match self {

@@ -60,7 +60,7 @@ impl ConnectionDetails {
 
     #[must_use]
     pub fn prev_epoch(&self) -> Option<Epoch> {
-        // Epochs start at 1, so 0 encodes `None`.
+        // Epochs start at 1, so a stored 0 means that there is no previous epoch.
         Some(Epoch(u64::from_le_bytes(self.read_field(PREV_EPOCH)))).filter(|epoch| epoch.0 > 0)
     }
 
@@ -191,7 +191,8 @@ impl PartitionState {
                 Some(record) => &record.facts,
                 None => known.entry(entry.epoch).or_insert_with(|| own.clone()),
             };
-            // Share only equal values: the record may have changed since the entry was appended.
+            // The feed entry and the record share connection details only if they are equal: the record may have
+            // changed since the entry was appended.
             if *shared == *own {
                 *own = shared.clone();
             }

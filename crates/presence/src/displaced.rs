@@ -7,11 +7,12 @@ use crate::{PartitionState, Transition};
 use rollcall_types::{ClientId, ClusterTime, DisconnectReason, Epoch, Owner};
 use std::collections::BTreeMap;
 
-/// How long a revoked claim is remembered. This exceeds any lease, and an owner without a lease has disconnected its
-/// clients.
+/// How long a revoked claim is remembered. This is longer than any lease, so by then the old owner has either learned
+/// of the revocation or lost its lease and disconnected its clients.
 const RETENTION_MS: u64 = 30_000;
 
-/// An owner's latest revoked claim on a client id. It also covers that owner's earlier claims on the id.
+/// The most recently revoked claim of one incarnation on one client id. It also stands for that incarnation's earlier
+/// claims on the id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RevokedClaim {
     pub epoch: Epoch,
@@ -20,7 +21,8 @@ pub struct RevokedClaim {
     pub kicked: bool,
 }
 
-/// Holds at most one revoked claim per client and owner, however often the client reconnects.
+/// An index of recently revoked claims. It holds at most one per client and owning incarnation, however often the
+/// client reconnects.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RevokedClaims {
     claims: BTreeMap<ClientId, Vec<(ClusterTime, RevokedClaim)>>,
@@ -28,7 +30,8 @@ pub(crate) struct RevokedClaims {
     order: BTreeMap<(ClusterTime, Epoch), ClientId>,
 }
 
-/// Always equal, so that this derived index does not affect comparisons of partition states.
+/// Any two values compare equal, so that this index, which is derived from the feed, does not affect comparisons of
+/// partition states.
 impl PartialEq for RevokedClaims {
     fn eq(&self, _: &Self) -> bool {
         true

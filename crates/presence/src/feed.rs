@@ -53,7 +53,7 @@ pub enum Transition {
     Connected,
     /// The connection ended: released, displaced (`Takeovered`, `Discarded`), kicked, or lost with its node.
     Disconnected(DisconnectReason),
-    /// The will of the epoch is to be published now.
+    /// The will of the connection with this entry's epoch must be published now.
     WillDue(Box<Will>),
 }
 
@@ -71,14 +71,14 @@ pub struct Feed {
     pub(crate) age_ms_max: u64,
 }
 
-/// Entries after the cursor have been evicted. To recover, read the current state and resume from its
-/// [`Feed::last_position`], or resume from `last_dropped` to read all retained entries.
+/// The error for a feed read whose next entries have already been evicted. To recover, read the current state and
+/// resume from its [`Feed::last_position`], or resume from `last_dropped` to read all retained entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the feed has dropped entries and now starts at {oldest_kept}")]
 pub struct FeedGap {
     /// The oldest entry that can still be read. Equals `last_dropped` if the feed is empty.
     pub oldest_kept: FeedPosition,
-    /// The newest evicted entry. A read that starts after it finds no gap.
+    /// The position of the newest evicted entry. A read with this cursor returns the entries that the feed still holds.
     pub last_dropped: FeedPosition,
 }
 
@@ -147,8 +147,8 @@ impl Feed {
         self.entries.is_empty()
     }
 
-    /// Appends an entry, at ordinal 0 for a new log index and otherwise at the next ordinal. Positions always increase,
-    /// even if `index` is lower than the previous one.
+    /// Appends an entry to the feed. Its position is the log index plus an ordinal, which counts the feed entries of
+    /// that index from 0. Positions always increase, even if `index` is lower than the previous one.
     pub(crate) fn push(
         &mut self,
         index: LogIndex,

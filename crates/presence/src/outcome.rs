@@ -11,8 +11,8 @@ pub enum Outcome {
         /// The online claim that this claim replaced, if any.
         displaced: Option<ReplacedClaim>,
     },
-    /// The claim is a retry of an applied sequence number and is not active: it has been replaced or has ended, or the
-    /// first attempt was rejected. It will never become active.
+    /// The operation is a retried claim whose first attempt was already applied, and that claim was rejected, replaced
+    /// or ended. It will never become active.
     ClaimedAndGone,
     /// The release or kick took effect.
     Ended {
@@ -32,7 +32,7 @@ pub enum Outcome {
         epoch: Epoch,
         /// The online claim that this claim replaced, if any.
         displaced: Option<ReplacedClaim>,
-        /// See [`crate::Record::session`].
+        /// The epoch at which the connection's session began; see [`crate::Record::session`].
         session: Epoch,
     },
 }

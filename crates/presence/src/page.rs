@@ -82,12 +82,12 @@ fn last_change_time(record: &Record, real_time: &RealTime) -> ClusterTime {
     real_time.to_wall_clock(record.offline().map_or(record.connected_at(), |offline| offline.at))
 }
 
-/// The start of a page. The id it refers to does not have to exist.
+/// The position at which a page of a client listing starts. The client id it refers to does not have to exist.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PageCursor {
     /// The page contains only ids greater than this string.
     pub after: String,
-    /// Also skips all ids that have `after` as a prefix.
+    /// If true, the page also skips all client ids that have `after` as a prefix.
     pub and_all_it_begins: bool,
 }
 
@@ -145,7 +145,7 @@ impl PartitionState {
             }
             let wanted = skipped.is_none_or(|text| !client_id.as_str().starts_with(text))
                 && filter.accepts(record, &self.real_time);
-            // A match that does not fit proves that another page follows.
+            // The page is cut off only when a matching client does not fit, which proves that another page follows.
             let full = wanted && page.clients.len() >= limits.clients.max(1);
             if full || looks >= limits.records_scanned.max(1) || bytes >= limits.bytes.max(1) {
                 page.next = looked_at.cloned();
@@ -168,7 +168,8 @@ impl ClientPage {
     pub fn merged(parts: Vec<ClientPage>, clients_max: usize) -> ClientPage {
         let mut next = parts.iter().filter_map(|part| part.next.clone()).min();
         let mut clients: Vec<ClientSummary> = parts.into_iter().flat_map(|part| part.clients).collect();
-        // Past the lowest cursor, some partition may have ids that it has not scanned yet.
+        // Drop clients beyond the lowest cursor of all partitions, because some partition has not scanned that id range
+        // yet.
         clients.retain(|client| next.as_ref().is_none_or(|end| client.client_id <= *end));
         clients.sort_unstable_by(|a, b| a.client_id.cmp(&b.client_id));
         if clients.len() > clients_max {

@@ -35,8 +35,8 @@ impl PartitionState {
     }
 
     /// Scans up to `records` records after `client` (or from the start) for online claims of `owner`. Returns the
-    /// claims and the last client scanned, or `None` at the end. Scanning in steps lets the state machine apply entries
-    /// in between.
+    /// claims and the last client scanned, or `None` at the end. The limit lets the state machine apply log entries
+    /// between calls.
     #[must_use]
     pub fn claims_after(
         &self,
@@ -135,8 +135,8 @@ impl PartitionState {
     /// Returns the earliest time at which an offline record's retention period began. `Forget` finds nothing to delete
     /// until the retention period has passed since then.
     ///
-    /// The value is a lower bound that becomes exact after each full pass. For a session that outlives the retention
-    /// period, the time is moved forward by the difference. Sessions that never expire are ignored.
+    /// The value is a lower bound that becomes exact after each complete scan of the records. If a session outlives the
+    /// retention period, its record counts as starting that much later. Sessions that never expire are ignored.
     #[must_use]
     pub fn oldest_offline(&self) -> Option<ClusterTime> {
         self.forgetting.oldest

@@ -27,10 +27,12 @@ pub struct Record {
 pub(crate) enum Presence {
     /// The claim is active.
     Online {
-        /// The claim's sequence number among its owner's operations. It identifies a retry.
+        /// The sequence number of the operation that made this claim. It is used to recognize a retry of that
+        /// operation.
         number: OperationNumber,
         will: Option<Box<Will>>,
-        /// The claim that this one replaced, stored to respond to a retry. Boxed because most claims replace nothing.
+        /// The claim that this one replaced, stored so that a retry of the operation gets the same outcome. Boxed
+        /// because most claims replace nothing.
         displaced: Option<Box<ReplacedClaim>>,
     },
     /// The claim ended.
@@ -40,10 +42,10 @@ pub(crate) enum Presence {
         /// When the scheduled will is due; `None` if no will is scheduled.
         will_due: Option<ClusterTime>,
     },
-    /// The claim is active, and the client was offline before it. Only guarded claims create this variant. Since format
-    /// version 3.
+    /// The claim is active, and the record also keeps the end of the client's previous connection. Only `GuardedClaim`
+    /// and `SessionClaim` operations create this variant. Since format version 3.
     Returned {
-        /// Same as in [`Presence::Online`].
+        /// The sequence number of the operation that made this claim, as in [`Presence::Online`].
         number: OperationNumber,
         will: Option<Box<Will>>,
         /// When the previous claim ended.
@@ -67,8 +69,8 @@ pub(crate) fn takeover_reason(clean_start: bool) -> DisconnectReason {
 }
 
 impl Record {
-    /// Creates the record for a new claim and returns it with its client id. `before` is the end of the previous claim,
-    /// if the record should retain it.
+    /// Creates the record for a new claim and returns it with its client id. `before` is the time and reason of the
+    /// previous disconnect, if the record should keep them.
     pub(crate) fn from_claim(
         details: ClaimDetails,
         (epoch, owner, number): (Epoch, Owner, OperationNumber),
@@ -102,8 +104,8 @@ impl Record {
         self.epoch
     }
 
-    /// Returns the epoch at which the latest claim's session began. Returns 0 for a session restored from a backup, and
-    /// for one that a claim of a format version below 6 started or resumed.
+    /// Returns the epoch at which the client's session began. Returns 0 if the session was restored from a backup, or
+    /// was started or resumed by a claim in a format version below 6.
     #[must_use]
     pub fn session(&self) -> Epoch {
         self.session
@@ -250,7 +252,8 @@ impl Record {
     /// Returns the milliseconds from the disconnect until the will is due: the will delay or the session expiry,
     /// whichever is shorter (MQTT 5.0, 3.1.3.2.2).
     pub(crate) fn effective_will_delay_ms(&self, delay_s: u32) -> u64 {
-        // "Never expires" is `u32::MAX`, so taking the minimum handles that case too.
+        // A session that never expires has the expiry `u32::MAX`, so the minimum of delay and expiry handles that case
+        // too.
         u64::from(delay_s.min(self.facts.session_expiry_s())) * MS_PER_S
     }
 
@@ -259,8 +262,9 @@ impl Record {
         self.facts.session_expiry_s() != SESSION_NEVER_EXPIRES_S
     }
 
-    /// Returns the time `keep_ms` before the record can be deleted. This is the disconnect time, or later if the
-    /// session outlives the retention period. Returns `None` if the client is online or the session never expires.
+    /// Returns the start of the retention period: the record can be deleted `keep_ms` after it. This is the disconnect
+    /// time, or later if the session outlives the retention period. Returns `None` if the client is online or the
+    /// session never expires.
     pub(crate) fn retention_start(&self, keep_ms: u64) -> Option<ClusterTime> {
         let offline = self.offline().filter(|_| self.can_expire())?;
         Some(offline.at.plus_ms(self.session_expiry_ms().saturating_sub(keep_ms)))

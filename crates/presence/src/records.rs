@@ -14,8 +14,8 @@ use serde::{
 };
 use std::{collections::BTreeMap, fmt, hash::BuildHasher as _, ops::Bound};
 
-/// Records per chunk. All chunks have the same capacity, so a full chunk is never reallocated and only the last chunk
-/// is partly allocated.
+/// The number of client records per allocated chunk. All chunks have the same capacity, so a full chunk is never
+/// reallocated and only the last chunk is partly allocated.
 const CHUNK_SIZE: usize = 256;
 
 /// The golden-ratio multiplier that expands a stored 32-bit hash to the 64 bits that the index needs (Knuth, TAOCP 3,
@@ -27,14 +27,15 @@ const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 pub(crate) struct Records {
     order: BTreeMap<ClientId, SlotIndex>,
     index: HashTable<IndexEntry>,
-    /// Used only for the index. Each process has a random seed, so clients cannot choose ids that collide. Nothing
-    /// outside this file depends on the hash values.
+    /// Hashes client ids for the hash index. Each process has a random seed, so clients cannot choose ids that collide.
+    /// Nothing outside this file depends on the hash values.
     #[expect(clippy::disallowed_types, reason = "the hash order is never observable")]
     hasher: std::hash::RandomState,
     slots: Slots,
 }
 
-/// The index of a record's slot. 32 bits are enough: 2^32 records would need 400 GB.
+/// The position of a client record in the slab that stores all records. 32 bits are enough: 2^32 records would need 400
+/// GB.
 type SlotIndex = u32;
 
 /// An entry of the hash index. It includes the hash, so that resizing the index does not read the records.
@@ -53,15 +54,15 @@ impl Records {
         Some(&self.slots.get(self.find_slot(client_id)?)?.record)
     }
 
-    /// Returns the record of each client, in the order of `client_ids`. Looks up all slots before it reads any record,
-    /// so that the cache misses overlap.
+    /// Returns the record of each client, in the order of `client_ids`. Looks up all ids in the hash index before it
+    /// reads any record, so that the cache misses overlap.
     pub(crate) fn get_all(&self, client_ids: &[ClientId]) -> Vec<Option<&Record>> {
         let hashes: Vec<u32> = client_ids.iter().map(|client_id| self.hash(client_id.as_str())).collect();
         let indexed = hashes.into_iter().map(|hash| self.index.find(expand_hash(hash), |indexed| indexed.hash == hash));
         let places: Vec<Option<SlotIndex>> = indexed.map(|indexed| indexed.map(|indexed| indexed.slot)).collect();
         let found = client_ids.iter().zip(places).map(|(client_id, place)| {
             let slot = self.slots.get(place?)?;
-            // After a hash collision, the slot may belong to another client.
+            // After a hash collision, the record found may belong to another client.
             if slot.client_id == *client_id { Some(&slot.record) } else { self.get(client_id.as_str()) }
         });
         found.collect()
@@ -150,7 +151,8 @@ struct Slot {
     record: Record,
 }
 
-/// Slab storage for the records. A record stays in its slot until it is removed, and the slot is then reused.
+/// Slab storage for the client records. A record keeps its position until it is removed, and the position is then
+/// reused.
 #[derive(Clone, Default)]
 struct Slots {
     chunks: Vec<Vec<Option<Slot>>>,

@@ -1,5 +1,5 @@
-//! The snapshot form of the epochs at which sessions began. They are stored after the main state, so that a record has
-//! the same encoding in every format version since 2.
+//! Stores in snapshots the epoch at which each client's session began. These epochs follow the serialized partition
+//! state in a separate section, so that a client record has the same encoding in every format version since 2.
 
 use crate::{PartitionState, Record};
 use rollcall_types::Epoch;
@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 pub struct SessionEpochs(Vec<Epoch>);
 
 impl PartitionState {
-    /// Returns the session epochs to store after the main state, or `None` if all are 0. Scans all records.
+    /// Returns the epoch at which each client's session began, for a snapshot, or `None` if all are 0. Scans all
+    /// records.
     #[must_use]
     pub fn session_epochs(&self) -> Option<SessionEpochs> {
         let epochs: Vec<Epoch> = self.records.values().map(Record::session).collect();

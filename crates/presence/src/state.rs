@@ -37,13 +37,14 @@ pub struct PartitionState {
     pub(crate) online: u64,
     /// The sequence number of the last applied operation of each incarnation that is not fenced.
     pub(crate) numbers: BTreeMap<Owner, OperationNumber>,
-    /// The highest dead incarnation of each node.
+    /// The highest fenced incarnation of each node.
     pub(crate) fences: BTreeMap<NodeId, Incarnation>,
     pub(crate) wills: WillSchedule,
     pub(crate) forgetting: ExpiryScan,
     #[serde(skip)]
     pub(crate) ended_by_others: RevokedClaims,
-    /// Snapshots store this after the main state, unless it is empty.
+    /// The mapping from cluster time to wall-clock time. Unless it is empty, snapshots store it in a separate section
+    /// after the other fields.
     #[serde(skip)]
     pub(crate) real_time: RealTime,
 }
@@ -67,14 +68,14 @@ impl PartitionState {
         }
     }
 
-    /// Sets the real-time mapping that was stored with the snapshot.
+    /// Sets the mapping from cluster time to wall-clock time that was stored with the snapshot.
     #[must_use]
     pub fn with_real_time(self, real_time: RealTime) -> PartitionState {
         PartitionState { real_time, ..self }
     }
 
-    /// Returns the oldest format version (at least 2) that can encode the main state, ignoring the parts stored after
-    /// it. Scans all records.
+    /// Returns the oldest format version (at least 2) that can encode this state, ignoring the fields that snapshots
+    /// store in separate sections. Scans all records.
     #[must_use]
     pub fn format_version(&self) -> u8 {
         let is_new = |record: &Record| matches!(record.presence, Presence::Returned { .. });
@@ -83,8 +84,8 @@ impl PartitionState {
 
     /// Applies the log entry at `index` and returns one outcome per operation, grouped by batch. Never fails.
     ///
-    /// The maintenance steps run first, in order, so that a fence also rejects batches in the same entry. The batches
-    /// follow, in order. An index or time lower than the last applied one is raised to that value.
+    /// The entry's maintenance commands run first, in order, so that a fence also rejects batches in the same entry.
+    /// The batches follow, in order. An index or time lower than the last applied one is raised to that value.
     pub fn apply(&mut self, index: LogIndex, command: PartitionCommand) -> Vec<Vec<Outcome>> {
         self.timeline.advance(index, command.at);
         for step in command.housekeeping {

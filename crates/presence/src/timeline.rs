@@ -1,4 +1,4 @@
-//! The log index and cluster time of the entry being applied, and the feed whose entries are stamped with them.
+//! Tracks the log index and cluster time of the entry being applied, and stamps new feed entries with both.
 
 use crate::{
     ConnectionDetails, PartitionLimits,

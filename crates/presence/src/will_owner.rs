@@ -5,21 +5,21 @@
 
 use rollcall_types::{Message, Will};
 
-/// The format version required to store will owners. Releases that support only earlier versions would publish the
-/// property.
+/// The format version required to store authorization data in a will. The data is kept in a user property, which
+/// releases that support only earlier versions would publish to subscribers.
 pub const WILL_OWNER_FORMAT_VERSION: u8 = 7;
 
 const PROPERTY: &str = "\0owner";
 
-/// Stores the owner in the will.
+/// Stores `owner`, the data needed to authorize the will when it is due, as the will's last user property.
 pub fn set_will_owner(will: &mut Will, owner: &[u8]) {
     let properties = &mut will.message.properties.user;
-    // Every connection with a will keeps this in memory.
+    // Reserve no spare capacity, because every connection with a will keeps these properties in memory.
     properties.reserve_exact(1);
     properties.push((PROPERTY.to_owned(), owner.iter().copied().map(char::from).collect()));
 }
 
-/// Returns the message as the client sent it, and the owner if one is stored in the will.
+/// Returns the will message as the client sent it, and the authorization data stored with it, if any.
 #[must_use]
 pub fn split_will_owner(will: &Will) -> (Message, Option<Vec<u8>>) {
     let mut message = will.message.clone();

@@ -1,4 +1,4 @@
-//! The protobuf messages that nodes exchange, generated from `proto/`, and the numbers of the call kinds.
+//! The protobuf messages that nodes exchange, generated from `proto/`, and the numbers that identify the RPC types.
 //!
 //! `src/generated.rs` is checked in, so building a node does not require compiling a code generator. A test checks that
 //! it matches `proto/`. Conversions to and from other crates' types belong in those crates.
@@ -20,17 +20,17 @@ pub use generated::{
     propose_reply, read_point_answer, reply, snapshot_chunk, snapshot_reply, stream_item,
 };
 
-/// The mesh protocol version of this build. A peer with a different version is rejected.
+/// The version of the node-to-node protocol in this build. A peer with a different version is rejected.
 pub const PROTOCOL_VERSION: u32 = 1;
 
 impl Kind {
-    /// Returns the number that identifies this kind on the wire.
+    /// Returns the number that identifies this RPC type on the wire.
     #[must_use]
     pub const fn number(self) -> u32 {
         self as u32
     }
 
-    /// Returns the kind with this number, or `None` if this build does not know the number.
+    /// Returns the RPC type with this number, or `None` if this build does not know the number.
     #[must_use]
     pub fn from_number(number: u32) -> Option<Self> {
         i32::try_from(number).ok().and_then(|n| Kind::try_from(n).ok()).filter(|kind| *kind != Kind::Unspecified)

@@ -1,19 +1,20 @@
-//! Divides a cluster-wide limit among nodes. The cluster group's leader issues grants in its heartbeat responses.
+//! Divides a cluster-wide limit among nodes. The cluster group's leader assigns each node a share of the limit, called
+//! a **grant**, in its heartbeat responses.
 //!
-//! Grants are not replicated. A heartbeat reports the rate that the node currently **uses** and its **demand**. The
-//! response grants a rate that is valid as long as the lease that the same response renews. A node waits for one
+//! Shares are not replicated. A node's heartbeat reports the rate that it currently **uses** and its **demand**. The
+//! response assigns a share that is valid as long as the lease that the same response renews. A node waits for one
 //! response at a time, so a newer heartbeat proves that older responses no longer apply. A node therefore uses at most
-//! the greater of its last report and the grant that followed. The sum over all nodes never exceeds the limit, because
-//! a grant takes only what the other nodes leave: it grows only after another node reported lower usage or that node's
-//! lease has certainly expired.
+//! the greater of its last reported usage and the share in the response. The sum over all nodes never exceeds the
+//! limit, because a node gets only what the other nodes leave: its share grows only after another node reported lower
+//! usage or that node's lease has certainly expired.
 //!
-//! A new leader does not know the earlier grants. It confirms the reported usage and raises no grant until every live
+//! A new leader does not know the earlier shares. It confirms the reported usage and raises no share until every live
 //! node has reported, or a lease plus its margin has passed.
 //!
-//! A **capacity limit**, such as the number of concurrent connections, is granted in the same way. Part of a node's
-//! usage is then **held** and cannot be taken back, so only the rest is divided. If less than one unit per node is
-//! free, nodes that rejected a client take **turns** to reserve the free units. A rejected client is expected to retry,
-//! on the same node or on each node in turn.
+//! A **capacity limit**, such as the number of concurrent connections, is divided in the same way. The open connections
+//! are **held** by their node and cannot be taken back, so only the rest is divided. If fewer connections are free than
+//! there are nodes, they are reserved for the nodes that rejected a client, earliest first. Such a reservation is
+//! called a **turn**. A rejected client is expected to retry, on the same node or on each node in order.
 
 use rollcall_types::{Incarnation, NodeId};
 use std::{
@@ -21,10 +22,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-/// An idle node is granted 1/n of the free quota, so that it can admit its first requests.
+/// An idle node gets at least the free quota divided by this number, so that it can admit its first requests.
 const MIN_GRANT_DIVISOR: u32 = 100;
-/// A grant is left unchanged if it is within 1/n of the free quota from its target, or if no node's demand exceeds half
-/// of its headroom.
+/// A node's share of a quota is left unchanged if it differs from the ideal share by at most the free quota divided by
+/// this number. It is also left unchanged if no node needs more than half of its unoccupied share.
 const TOLERANCE_DIVISOR: u32 = 50;
 
 /// The quota usage that a node reports in a heartbeat.
@@ -32,10 +33,10 @@ const TOLERANCE_DIVISOR: u32 = 50;
 pub struct UsageReport {
     /// The rate or capacity that the node currently enforces, or 0 if it has none.
     pub in_use: u32,
-    /// For a rate, the units per second that clients recently requested, admitted or not. For a capacity limit, the
-    /// units held plus the units requested.
+    /// For a rate limit, the rate that clients recently requested, admitted or not. For a limit on connections or
+    /// subscriptions, the number that exist plus the number requested.
     pub demand: u32,
-    /// The units of a capacity limit that are occupied on the node. It is 0 for a rate.
+    /// The number of connections or subscriptions on the node that count against the limit. It is 0 for a rate limit.
     pub held: u32,
 }
 
@@ -43,31 +44,33 @@ pub struct UsageReport {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Grant {
     pub incarnation: Incarnation,
-    /// The grant in the last response to the node.
+    /// The share of the quota that the leader assigned to the node in its last heartbeat response.
     pub granted: u32,
-    /// The most that the node may be using: the greater of its last report and the grant that followed.
+    /// An upper bound on the node's usage: the greater of the usage in its last heartbeat and the share assigned in
+    /// response.
     pub max_usage: u32,
     pub demand: u32,
-    /// The occupied units, which the node cannot give back.
+    /// The part of the quota that existing connections or subscriptions occupy, which the node cannot give back.
     pub held: u32,
-    /// The number of the rejection that started the node's turn to reserve free units, if it has a turn.
+    /// Set while the node has priority for free quota because it rejected a client. The value is the table's count of
+    /// rejections at that time; the lowest value is served first.
     turn: Option<u64>,
     sequence: u64,
 }
 
 impl Grant {
-    /// Returns the demand in excess of the held units.
+    /// Returns how much quota the node requests beyond what its existing connections or subscriptions occupy.
     fn extra_demand(&self) -> u32 {
         self.demand.saturating_sub(self.held)
     }
 
-    /// Returns the granted units in excess of the held units.
+    /// Returns the part of the node's share that its existing connections or subscriptions do not occupy.
     fn headroom(&self) -> u32 {
         self.granted.saturating_sub(self.held)
     }
 }
 
-/// The grants that the leader issued in one Raft term.
+/// The shares of one cluster-wide limit that the leader has assigned to the nodes in one Raft term.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GrantTable {
     limit: u32,
@@ -84,8 +87,8 @@ impl GrantTable {
         GrantTable { limit, nodes: BTreeMap::new(), all_usage_known: false, rejections: 0 }
     }
 
-    /// Records a heartbeat and returns the node's new grant. A duplicate heartbeat gets the same grant. Returns `None`
-    /// if a newer heartbeat has already arrived; the caller must then not respond at all.
+    /// Records a heartbeat and returns the node's new share of the quota. A duplicate heartbeat gets the same share.
+    /// Returns `None` if a newer heartbeat has already arrived; the caller must then not respond at all.
     pub fn heartbeat(
         &mut self,
         node: NodeId,
@@ -101,7 +104,7 @@ impl GrantTable {
             }
         }
         let UsageReport { in_use, demand, held } = said;
-        // This heartbeat proves that earlier grants no longer apply.
+        // A new heartbeat proves that the node no longer uses the quota shares from earlier responses.
         let fresh = Grant { incarnation, granted: in_use, max_usage: in_use, demand, held, turn: None, sequence };
         let turn = self.update_turn(self.nodes.get(&node).copied(), &fresh);
         self.nodes.insert(node, Grant { turn, ..fresh });
@@ -113,9 +116,9 @@ impl GrantTable {
         Some(granted)
     }
 
-    /// Drops the grants of all incarnations that are not in `alive`. Set `all_leases_were_seen_out` once a lease plus
-    /// its margin has passed since the term began: by then, no node uses an earlier leader's grant that this leader has
-    /// not confirmed.
+    /// Drops the quota shares of all incarnations that are not in `alive`. Set `all_leases_were_seen_out` once a lease
+    /// plus its margin has passed since the Raft term began: by then, every share from an earlier leader has expired or
+    /// been confirmed by this leader.
     pub fn retain_alive(
         &mut self,
         alive: impl IntoIterator<Item = (NodeId, Incarnation)>,
@@ -133,7 +136,7 @@ impl GrantTable {
         self.nodes.values().map(|grant| u64::from(grant.max_usage)).sum()
     }
 
-    /// Returns the grants of the live nodes that sent a heartbeat in this term.
+    /// Returns the quota shares of the live nodes that sent a heartbeat in this Raft term.
     #[must_use]
     pub fn nodes(&self) -> &BTreeMap<NodeId, Grant> {
         &self.nodes
@@ -150,18 +153,19 @@ impl GrantTable {
         let left = u64::from(self.limit).saturating_sub(others.sum());
         let left = u32::try_from(left).unwrap_or(u32::MAX);
         let wanted = self.target(node).min(left);
-        // Keep the current grant if the change would be small or no node needs more.
+        // Keep the node's current share of the quota if the change would be small or no node needs more.
         let all_have_a_part = self.nodes.values().all(|grant| grant.headroom() >= self.min_grant());
         let is_near = wanted.abs_diff(in_use) <= self.free() / TOLERANCE_DIVISOR.max(self.node_count());
         let nobody_is_short = self.nodes.values().all(|grant| grant.extra_demand() <= grant.headroom() / 2);
         if (is_near || nobody_is_short) && all_have_a_part && in_use <= left { in_use } else { wanted }
     }
 
-    /// Returns the node's turn after this report. A turn ends when the node admits a client, or when it has neither
-    /// demand nor headroom.
+    /// Returns the node's place in the queue for free quota after this heartbeat. A node joins the queue when it
+    /// rejects a client. It leaves when it admits a client, or when it neither requests more quota nor has any unused.
     fn update_turn(&mut self, known: Option<Grant>, said: &Grant) -> Option<u64> {
         let known = known?;
-        // A demand of 1 means that no client was rejected: the node only requests a spare unit for a possible retry.
+        // An extra demand of exactly 1 does not mean that a client was rejected: the node only requests capacity for
+        // one client that may retry.
         let is_full = said.headroom() == 0 && said.extra_demand() > 1;
         self.rejections += u64::from(is_full);
         if said.held > known.held || (said.extra_demand() == 0 && said.headroom() == 0) {
@@ -170,8 +174,8 @@ impl GrantTable {
         self.active_turn(&known).or(is_full.then_some(self.rejections))
     }
 
-    /// Returns the node's turn if it is still valid. A turn lasts for as many rejections as there are nodes, so that a
-    /// client that tries each node in order can return in time.
+    /// Returns the node's place in the queue for free quota, unless it has expired. It expires after as many reported
+    /// rejections as there are nodes, so that a client that tries each node in order can return in time.
     fn active_turn(&self, grant: &Grant) -> Option<u64> {
         grant.turn.filter(|turn| self.rejections - turn < u64::from(self.node_count()))
     }
@@ -180,7 +184,8 @@ impl GrantTable {
         u32::try_from(self.nodes.len()).unwrap_or(u32::MAX).max(1)
     }
 
-    /// Returns the part of the limit that no node holds and that can be divided.
+    /// Returns the part of the limit that no existing connection or subscription occupies, which can be divided among
+    /// the nodes.
     fn free(&self) -> u32 {
         let held: u64 = self.nodes.values().map(|grant| u64::from(grant.held)).sum();
         self.limit.saturating_sub(u32::try_from(held).unwrap_or(u32::MAX))
@@ -190,7 +195,7 @@ impl GrantTable {
         (self.free() / MIN_GRANT_DIVISOR).max(1).min(self.free() / self.node_count())
     }
 
-    /// Returns the node's ideal grant, assuming that all grants could change at once.
+    /// Returns the node's ideal share of the quota, assuming that the shares of all nodes could change at once.
     fn target(&self, node: NodeId) -> u32 {
         let held = self.nodes.get(&node).map_or(0, |grant| grant.held);
         held.saturating_add(self.fair_share(node))
@@ -223,8 +228,8 @@ impl GrantTable {
         floor
     }
 
-    /// Returns the node's share when less than one unit per node is free. The earliest turn has priority, then nodes
-    /// that already have headroom.
+    /// Returns the node's share when the free quota is smaller than the number of nodes. Nodes that recently rejected a
+    /// client are served first, earliest first, then nodes that already have unused quota.
     fn scarce_share(&self, node: NodeId) -> u32 {
         let rank = |grant: &Grant| (self.active_turn(grant).unwrap_or(u64::MAX), grant.headroom() == 0);
         let mut order: Vec<_> =

@@ -3,15 +3,15 @@
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LimitScope {
-    /// The key sets or modifies other limits.
+    /// The configuration key is not a limit itself, but sets or modifies other limits.
     Setting,
-    /// The whole cluster.
+    /// The limit applies to the whole cluster.
     Instance,
     Client,
     Node,
-    /// One source IP address.
+    /// The limit applies to each client IP address.
     Source,
-    /// One packet or connection attempt.
+    /// The limit applies to each packet or connection attempt.
     Packet,
 }
 

@@ -25,7 +25,7 @@ const PRESET_CONNECTIONS_MAX: u32 = u32::MAX / PRESET_CLIENT_FILTERS;
 pub enum Preset {
     #[default]
     None,
-    /// The limits of TDMQ for MQTT, derived from `connections`.
+    /// The limits of the hosted broker TDMQ for MQTT, derived from the `connections` limit.
     Tdmq,
 }
 
@@ -37,7 +37,7 @@ pub struct Limits {
     pub preset: Preset,
     /// Cluster-wide: incoming messages, outgoing messages and queries per second.
     pub messages_per_second: u32,
-    /// How far one second may exceed a rate limit, in percent.
+    /// The percentage by which traffic may exceed a rate limit within a single second.
     pub burst_percent: u32,
     /// Cluster-wide: concurrent connections.
     pub connections: u32,
@@ -148,7 +148,7 @@ pub enum LimitsError {
     PayloadAbovePacket { payload: u32, packet: u32 },
     #[error("client_queue_messages and client_queue_bytes must not both be 0: the queue would be unbounded")]
     UnboundedQueue,
-    /// An even share of the limit would be zero.
+    /// The limit is so low that dividing it equally among the nodes would give each node zero.
     #[error(
         "{key} is {limit}, which is too low to divide among {nodes} nodes: set at least {nodes}, or 0 for no limit"
     )]

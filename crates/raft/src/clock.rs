@@ -1,4 +1,5 @@
-//! Reads this machine's clocks and derives each group's cluster time from them. The `cluster` crate has the rules.
+//! Reads this machine's clocks and derives each Raft group's cluster time from them, using the algorithm in the
+//! `cluster` crate.
 
 use crate::payload::{self, PayloadError};
 use parking_lot::{Mutex, MutexGuard};
@@ -11,7 +12,8 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-/// Identifies the origin of the boot clock, which changes with a reboot or with the time namespace.
+/// Identifies the zero point of the clock that counts time since boot. It changes with a reboot or with the Linux time
+/// namespace.
 static BOOT_ID: LazyLock<Option<String>> = LazyLock::new(|| {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let offsets = std::fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();
@@ -62,7 +64,7 @@ impl Default for GroupClock {
 }
 
 impl GroupClock {
-    /// Connects the clock to its Raft instance after that instance has started.
+    /// Gives the clock a way to check whether this node leads the group. Call it once the Raft instance has started.
     pub(crate) fn follow_leadership(&self, leading_term: LeadingTermFn) {
         self.leading_term.get_or_init(|| leading_term);
     }

@@ -42,7 +42,7 @@ pub struct GroupsConfig {
 }
 
 impl GroupsConfig {
-    /// Returns a group's heartbeat interval. Heartbeats determine the cost of an idle group, so inbox groups use almost
+    /// Returns a group's heartbeat interval. Heartbeats are the main cost of an idle group, so inbox groups use almost
     /// the longest interval that openraft allows. This does not delay their elections: a follower waits for the leader
     /// lease plus an election timeout, which is more than three such intervals.
     pub(crate) fn heartbeat_of(&self, group: GroupId) -> Duration {
@@ -78,11 +78,11 @@ pub const INITIAL_FEED_LIMITS: PartitionLimits =
 /// Limits of a new inbox group, identical on all nodes. The first log entry replaces them with the leader's limits.
 pub(crate) const INITIAL_INBOX_LIMITS: InboxLimits =
     InboxLimits { messages: 1000, bytes: 16 << 20, group_bytes: 256 << 20 };
-/// How long a feed that was enlarged beyond its configured size retains the extra entries, so that readers can catch
-/// up.
+/// How long a feed that was enlarged for the disconnects of a dead node keeps the entries beyond its configured size,
+/// so that readers can catch up.
 pub(crate) const FEED_EXTRA_RETENTION_MS: u64 = 600_000;
-/// Extra feed capacity for the entries that arrive after a dead node's clients are counted and before the node is
-/// fenced.
+/// Extra capacity added when a feed is enlarged for the disconnects of a dead node. It covers the entries that arrive
+/// between counting that node's clients and fencing it.
 pub(crate) const FEED_SPARE_CAPACITY: u32 = 4096;
 
 /// A proposal is forwarded only once, from its origin to the leader. A receiver that is not the leader responds with a
@@ -96,9 +96,9 @@ pub(crate) const BATCH_OPERATIONS_MAX: usize = 512;
 pub(crate) const OPERATION_BYTES_MAX: usize = 2 << 20;
 /// A batch is closed when its operations reach this size. The last operation may exceed the limit.
 pub(crate) const BATCH_BYTES_MAX: usize = 512 << 10;
-/// A log entry is closed when its operations reach this size. The last batch may exceed the limit. The value is far
-/// below the maximum sizes of a mesh message and a stored entry, because heartbeats share the link and must not be
-/// delayed.
+/// No more batches are added to a log entry once its operations reach this size. The last batch may exceed the limit.
+/// The value is far below the maximum sizes of a message between nodes and of a stored entry, because heartbeats share
+/// the connection and must not be delayed.
 pub(crate) const ENTRY_BYTES_MAX: usize = 1 << 20;
 /// Time for a follower to receive and sync entries. openraft's default of one heartbeat interval can be too short for a
 /// busy disk or a large entry, and resending after a timeout only adds to the delay.
@@ -130,11 +130,13 @@ pub(crate) const QUERIES_PER_REQUEST_MAX: usize = 4096;
 pub(crate) const READ_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Timeout for notifying a claim's previous owner of a takeover. The owner also learns of the takeover from the feed.
 pub(crate) const TAKEOVER_NOTIFY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of concurrent takeover notifications. Other owners learn of their takeovers only from the feed.
+/// Maximum number of concurrent notifications to the previous owners of claims. Beyond this limit, an owner learns of a
+/// takeover only from the feed.
 pub(crate) const TAKEOVER_NOTIFY_CONCURRENCY: usize = 4096;
 /// How long a stopping node waits for its leadership transfers. An election would take about as long.
 pub(crate) const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum lag, in entries, of a stopping leader's successor. Under load, some entries are always in flight.
+/// Maximum number of entries by which a follower may lag and still take over leadership from a stopping node. It is not
+/// 0, because some entries are always in flight under load.
 pub(crate) const RESIGN_LAG_MAX: u64 = 16;
 /// Delay before retrying a query or a batch.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(15);
@@ -146,12 +148,13 @@ pub(crate) const PROPOSE_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2000)
 /// A leader issues no read points while an entry has been uncommitted for longer than this, because its state may be
 /// stale.
 pub(crate) const COMMIT_WAIT_MS_MAX: u64 = 1000;
-/// The minimum of [`GroupsConfig::disk_stall_timeout`]. It is ten times a slow sync and equals the default lease, so
-/// the clients of a node with a hung disk wait about as long as those of a dead node.
+/// The minimum of [`GroupsConfig::disk_stall_timeout`]. It is ten times the duration of a slow fsync and equals the
+/// default lease, so the clients of a node with a hung disk wait about as long as those of a dead node.
 pub const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the store is checked for a failure or a hung write.
 pub(crate) const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum difference between real time and the leader's wall clock before the leader records a new offset.
+/// Maximum drift between the wall-clock time that a group derives from its cluster time and the leader's actual wall
+/// clock. Beyond it, the leader records a new offset.
 pub(crate) const REAL_TIME_DRIFT_MS_MAX: u64 = 250;
 /// How often a leader checks for pending maintenance.
 pub(crate) const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
@@ -163,7 +166,8 @@ pub(crate) const FEED_POLL_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Number of recent feed entries that this node caches per partition. A reader that is further behind reads from a
 /// replica.
 pub(crate) const FEED_WINDOW_ENTRIES: usize = 4096;
-/// A read of entries older than the cached ones does not wait, because they either exist already or are gone.
+/// Timeout for reading feed entries that are older than the cached ones. Such a read does not wait for new entries,
+/// because the requested ones either exist already or were evicted.
 pub(crate) const FEED_CATCH_UP_TIMEOUT: Duration = Duration::ZERO;
 /// Maximum number of readers that wait for a quorum to confirm the current feed positions.
 pub(crate) const CONFIRMATIONS_WAITING_MAX: usize = 16_384;
@@ -171,7 +175,7 @@ pub(crate) const CONFIRMATIONS_WAITING_MAX: usize = 16_384;
 pub(crate) const FEED_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// A restore proposes a backup in parts of this size. The last item of a part may exceed the limit.
 pub(crate) const RESTORE_PART_BYTES: usize = 512 << 10;
-/// The command format version that introduced restore parts.
+/// The command format version from which a partition's log can contain the parts of a backup being restored.
 pub(crate) const RESTORE_COMMAND_VERSION: u8 = 2;
 /// Due wills are delayed this long after a restore, so that nodes can resume serving and subscribers can reconnect.
 pub(crate) const RESTORED_WILLS_WAIT_MS: u64 = 10_000;
@@ -192,8 +196,8 @@ pub(crate) const BATCH_IDS_MAX: usize = 4096;
 /// Batch queries with at least this many client ids run in a separate task instead of on the caller's thread.
 pub(crate) const OFFLOAD_THRESHOLD: usize = 256;
 pub(crate) const CLIENTS_PER_PAGE_MAX: usize = 1000;
-/// A partition's share of a page ends when its client ids and usernames reach this size. The last client may exceed the
-/// limit.
+/// A partition stops adding clients to a page of a listing when their client ids and usernames reach this size. The
+/// last client may exceed the limit.
 pub(crate) const CLIENTS_PAGE_BYTES: usize = 1 << 20;
 /// Maximum number of a partition's records scanned for one page. The scan delays the next log entry by a few
 /// milliseconds.

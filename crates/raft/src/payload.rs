@@ -24,8 +24,8 @@ pub const ACCESS_FORMAT_VERSION: u8 = 2;
 
 /// From this version on, snapshots end with a list of sections. It also added queue policies to inbox groups.
 pub const SECTIONS_FORMAT_VERSION: u8 = rollcall_cluster::FIRST_ADOPTED_FORMAT;
-/// The version that introduced inbox groups. It covers their bootstrap, most of their stored data, and the data that
-/// partitions store for them.
+/// The format version that introduced inbox groups. It is used for their bootstrap, for most of their stored data, and
+/// for the data that partitions store for them.
 pub const INBOX_FORMAT_VERSION: u8 = 6;
 /// The version of the commands and snapshots that record the offset between real time and cluster time.
 pub const REAL_TIME_FORMAT_VERSION: u8 = 5;
@@ -34,7 +34,8 @@ pub const LIVENESS_FORMAT_VERSION: u8 = 4;
 
 /// The newest format version that every release can read. Nodes write it until all members report a newer one.
 pub const BASELINE_FORMAT_VERSION: u8 = 2;
-/// Nodes announce a single format version.
+/// The format versions of partition commands and of the cluster group must be equal, because a node announces only one
+/// version.
 const _: () = assert!(COMMAND_FORMAT_VERSION == CLUSTER_FORMAT_VERSION);
 
 /// Why a payload cannot be encoded or decoded.
@@ -137,8 +138,8 @@ pub fn decode_body_with_tail<T: DeserializeOwned, U: DeserializeOwned>(
     Ok((value, tail))
 }
 
-/// Encodes a value followed by up to two tails, which hold data that later releases added. The first tail is written if
-/// `has_first` is true or a second tail follows.
+/// Encodes a value followed by up to two optional trailing values, which hold data that later releases added. The first
+/// trailing value is written if `has_first` is true or the second one is present.
 pub fn encode_with_tails<T: Serialize, U: Serialize, V: Serialize>(
     version: u8,
     value: &T,

@@ -32,8 +32,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Maximum number of inbox group snapshots that are received concurrently. Each can take minutes, so this is below the
-/// mesh's limit and leaves capacity for partition snapshots.
+/// The maximum number of inbox group snapshots that are received concurrently. Each can take minutes, so the value is
+/// below the transport's limit on concurrent snapshots, which leaves capacity for partition snapshots.
 const INBOX_SNAPSHOT_CONCURRENCY: usize = 3;
 
 /// All Raft groups on this node, and the clients that read and write them.
@@ -192,7 +192,7 @@ impl Replication {
         &self.restore
     }
 
-    /// Returns the source of read points for the groups that this node leads.
+    /// Returns the component that issues read points for the groups that this node leads.
     #[must_use]
     pub fn read_points(&self) -> &Arc<ReadPoints> {
         &self.read_points
@@ -221,8 +221,8 @@ impl Replication {
         self.tasks.spawn(run_until_stopped(self.stop.clone(), Arc::clone(&self.inbox_routes).run(sink)));
     }
 
-    /// Creates the inbox groups and adopts the newest format, if all members agree. Otherwise the cluster group's
-    /// leader retries later.
+    /// Creates the inbox groups and switches the cluster to the newest storage format, if all members agree. Otherwise
+    /// the cluster group's leader retries later.
     pub fn bootstrap_inbox_groups(&self) -> BoxFuture<'_, ()> {
         Box::pin(format_adoption::attempt_all(&self.groups, &self.cluster))
     }
@@ -248,8 +248,8 @@ impl Replication {
     }
 }
 
-/// Returns the partitions to open at startup: those placed on this node, and those that have a local log, which may be
-/// needed until the cluster state shows otherwise.
+/// Returns the partitions to open at startup: those placed on this node, and those that have a log on this node. Such a
+/// log may still be needed until the cluster state shows that it is not.
 fn partitions_to_open(groups: &Groups, known: Vec<GroupId>) -> BTreeSet<PartitionId> {
     let topology = groups.topology();
     let placed = topology.placement.iter().filter(|(_, replicas)| replicas.contains(&groups.me())).map(|(p, _)| *p);

@@ -27,7 +27,7 @@ pub struct RetainedLimits {
 pub struct RetainedBatch {
     /// The node and incarnation that sent the batch.
     pub source: Owner,
-    /// The sequence number, which increases with each batch from the source.
+    /// The batch's sequence number, which increases with each batch that the incarnation sends.
     pub number: u64,
     pub operations: Vec<RetainedOperation>,
 }
@@ -69,7 +69,7 @@ pub enum RetainedOutcome {
     Cleared,
     /// The operation was not applied because a limit is reached.
     Refused(RetainedRefusal),
-    /// The operation was not applied because its source has sent a later batch or has been fenced.
+    /// The operation was not applied because the incarnation that sent it has sent a later batch or has been fenced.
     Superseded,
 }
 

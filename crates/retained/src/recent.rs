@@ -4,7 +4,7 @@
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 
-/// A page reports the age of messages that are younger than this many milliseconds.
+/// A page of retained messages includes the age of each message that was stored less than this many milliseconds ago.
 pub const RECENT_MS: u64 = 1000;
 
 /// Identifies a message in a page that was stored less than [`RECENT_MS`] ago.

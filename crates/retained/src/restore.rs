@@ -13,8 +13,8 @@ pub struct RestoredMessage {
 }
 
 impl RetainedState {
-    /// Returns the messages to restore into another cluster. The batch numbers of the nodes are dropped, because they
-    /// mean nothing there.
+    /// Returns the retained messages to restore into another cluster. The sequence numbers that detect retried batches
+    /// are dropped, because they refer to the nodes of the old cluster.
     pub fn into_restored(self) -> impl Iterator<Item = RestoredMessage> {
         self.topics.into_iter().map(|(key, message)| RestoredMessage { key, message })
     }

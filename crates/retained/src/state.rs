@@ -62,7 +62,7 @@ struct LastBatch {
 
 impl RetainedState {
     /// Applies one log entry's command: removes a limited number of messages that have expired by `at`, then applies
-    /// the batches in order. Skips any batch for whose source `is_over` returns true.
+    /// the batches in order. Skips a batch if `is_over` returns true for the incarnation that sent it.
     pub fn apply(
         &mut self,
         at: ClusterTime,
@@ -164,7 +164,8 @@ impl RetainedState {
         self.topics.is_empty() && self.last_batches.is_empty()
     }
 
-    /// Returns the earliest expiry time. After that time, writing a log entry frees memory.
+    /// Returns the earliest expiry time of any retained message. Applying any log entry after that time removes expired
+    /// messages and frees their memory.
     #[must_use]
     pub fn next_expiry(&self) -> Option<ClusterTime> {
         self.expiring.first().map(|(due, _)| *due)

@@ -1,5 +1,5 @@
-//! The destinations (nodes and inbox groups) that have members of one shared subscription. A member with an inbox
-//! counts at its node for QoS 0 messages, and at its inbox group for QoS 1 and 2.
+//! The nodes and inbox groups that have members of one shared subscription. For a member with an inbox, QoS 0 messages
+//! are routed to its node, and QoS 1 and 2 messages to its inbox group.
 
 use crate::{routes::Members, shared::Group};
 use rollcall_types::{Destination, QoS};
@@ -11,7 +11,7 @@ pub(crate) struct GroupDestinations {
 }
 
 impl GroupDestinations {
-    /// Returns the candidate destinations for a message with this QoS.
+    /// Returns the nodes and inbox groups that can receive a message with this QoS for the shared subscription.
     pub(crate) fn for_qos(&self, qos: QoS) -> &Group<Destination> {
         if qos == QoS::AtMostOnce { &self.qos_0 } else { &self.qos_1_and_2 }
     }

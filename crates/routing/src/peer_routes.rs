@@ -1,4 +1,5 @@
-//! This node's view of the routes of other nodes and of inbox groups, used to find the destinations of a message.
+//! This node's view of the routes (subscribed topic filters) of other nodes and of inbox groups. It determines where a
+//! message is forwarded.
 //!
 //! A peer whose routes are unknown is assumed to match every topic, so that a node that has just started does not lose
 //! the messages it accepts. A peer's routes belong to one incarnation: a newer incarnation replaces them, and a fence
@@ -37,7 +38,7 @@ pub struct PeerRoutes {
     table: SubscriptionTable<RouteKey, bool>,
     /// The inbox groups' routes. The key includes the full filter of a shared subscription.
     inboxes: SubscriptionTable<(InboxGroup, Option<Arc<str>>), ()>,
-    /// The members of each shared subscription by destination, including this node.
+    /// For each shared subscription, the number of members on each node (including this one) and in each inbox group.
     groups: BTreeMap<Arc<str>, GroupDestinations>,
     me: NodeId,
 }
@@ -158,8 +159,8 @@ impl PeerRoutes {
         UpdateOutcome::InSync
     }
 
-    /// Compares a peer's digest with its known routes. In-flight changes cause no mismatch, because announcements
-    /// arrive in order.
+    /// Compares the hash that a peer sent of its routes with this node's copy of them. In-flight changes cause no
+    /// mismatch, because hashes and changes arrive in the order in which they were sent.
     pub fn compare(&self, from: NodeId, received: RouteDigest) -> UpdateOutcome {
         let Some(peer) = self.peers.get(&from) else { return UpdateOutcome::Stale };
         if received.incarnation < peer.incarnation || received.incarnation <= peer.fenced {
@@ -181,7 +182,7 @@ impl PeerRoutes {
         self.peers.get(&node).is_some_and(|peer| peer.sequence.is_some() && peer.incarnation >= incarnation)
     }
 
-    /// Returns the destinations that match a message with this topic and QoS.
+    /// Returns the other nodes, inbox groups and shared subscriptions that match a message with this topic and QoS.
     #[must_use]
     pub fn matching_routes(&self, topic: &str, qos: QoS) -> RouteMatches {
         let unknown = |(node, peer): (&NodeId, &Peer)| {
@@ -244,13 +245,13 @@ impl PeerRoutes {
             .map(|(text, _)| text)
     }
 
-    /// Returns the members of a shared subscription by destination, for messages with this QoS.
+    /// Returns the nodes and inbox groups whose members of a shared subscription can receive messages with this QoS.
     #[must_use]
     pub fn group(&self, group: &str, qos: QoS) -> Option<&Group<Destination>> {
         self.groups.get(group).map(|homes| homes.for_qos(qos))
     }
 
-    /// Selects a destination that has members of the shared subscription and is not in `tried`.
+    /// Selects a node or inbox group that has members of the shared subscription and is not in `tried`.
     #[must_use]
     pub fn choose(
         &self,
@@ -264,7 +265,7 @@ impl PeerRoutes {
         self.group(group, qos)?.choose_ranked(strategy, draw, tried, node)
     }
 
-    /// Returns the destination whose members of the shared subscription receive all messages about one client. `me` is
+    /// Selects the node or inbox group that receives all of a shared subscription's messages about one client. `me` is
     /// this node.
     #[must_use]
     pub fn choose_by_affinity(&self, group: &str, of: Affinity, me: NodeId) -> Option<Destination> {
@@ -323,7 +324,7 @@ impl PeerRoutes {
     }
 }
 
-/// Returns an id for the destination that is the same on all nodes.
+/// Returns an id for a node or inbox group. Every node computes the same id.
 fn cluster_wide_id(home: Destination, me: NodeId) -> u64 {
     match home {
         Destination::Local => me.0,

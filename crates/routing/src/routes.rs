@@ -26,13 +26,13 @@ pub struct RouteChange {
 pub struct Route {
     /// The topic filter, including the `$share/group/` prefix of a shared subscription.
     pub filter: String,
-    /// The number of subscriptions that match messages of any QoS. For a shared filter with connected members, only
-    /// those count.
+    /// The number of subscriptions that receive messages of any QoS. If a shared subscription has connected members,
+    /// its offline members are not counted.
     pub count: u32,
     /// True for a shared filter with no connected member on this node. Connected members elsewhere are preferred.
     pub offline: bool,
-    /// The number of additional, connected subscriptions that match only QoS 0 messages. They receive other messages
-    /// through their inboxes.
+    /// The number of connected subscribers, in addition to `count`, that receive only QoS 0 messages through this
+    /// route. They receive QoS 1 and 2 messages through their inboxes.
     pub qos_0_only: u32,
 }
 
@@ -192,7 +192,8 @@ fn route(filter: &str, Members { count, offline: away, qos_0_only }: Members) ->
     Route { filter: filter.to_owned(), count, offline: away, qos_0_only }
 }
 
-/// The part of `members` that peers need to know.
+/// Returns the subscription counts for a filter as they are announced to peers, without the detail that peers do not
+/// need.
 fn announced_members(filter: &str, members: Members) -> Members {
     if crate::split_shared(filter).is_some() || members.total() == 0 {
         members

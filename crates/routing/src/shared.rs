@@ -12,7 +12,8 @@ use std::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Caps a node's weight in rendezvous hashing. Additional members do not make the node more likely to be selected.
+/// The maximum weight of a node in rendezvous hashing. A node's weight is its number of shared-subscription members, up
+/// to this limit.
 const AFFINITY_WEIGHT_MAX: u32 = 64;
 
 /// How a member of a shared subscription is selected.
@@ -41,8 +42,8 @@ pub struct SelectionInput {
     pub client_hash: u64,
 }
 
-/// One node's view of a shared subscription. `M` identifies a member: either a destination with several subscribers, or
-/// a session.
+/// One node's view of the members of a shared subscription. `M` identifies either a single session, or a node or inbox
+/// group that stands for several subscribers.
 #[derive(Debug)]
 pub struct Group<M> {
     members: BTreeMap<M, Member>,
@@ -77,7 +78,8 @@ impl<M: Ord + Clone> Group<M> {
         self.set_member(member, weight, false);
     }
 
-    /// Like [`Group::set`], for subscribers that are all offline. They are selected only if no others remain.
+    /// Like [`Group::set`], for subscribers that are all offline. They are selected only if no connected member is
+    /// available.
     pub fn set_offline(&mut self, member: M, weight: u32) {
         self.set_member(member, weight, true);
     }
@@ -135,8 +137,8 @@ impl<M: Ord + Clone> Group<M> {
         self.choose_ranked(strategy, draw, tried, M::clone)
     }
 
-    /// Like [`Group::choose`], for members whose keys differ between nodes. Hash-based selection gives the same result
-    /// on all nodes if `rank` does.
+    /// Like [`Group::choose`], for members that different nodes identify by different keys. Hash-based selection picks
+    /// the same member on all nodes, provided that `rank` orders the members the same way on all nodes.
     pub fn choose_ranked<K: Ord>(
         &self,
         strategy: Strategy,

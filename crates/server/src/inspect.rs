@@ -1,11 +1,12 @@
-//! `rollcall inspect`: prints the transitions in a stopped node's data directory, one JSON object per line.
+//! `rollcall inspect`: prints the client status changes stored in a stopped node's data directory, one JSON object per
+//! line.
 
 use crate::cli::InspectArguments;
 use rollcall_node::inspect::{PartitionOnDisk, partitions_on_disk};
 use rollcall_terminal::{failure::Failure, output};
 use serde_json::json;
 
-/// Prints, for each partition, a line with the last log entry on this disk, then a line for each transition.
+/// Prints, for each partition, a line with the last log entry on this disk, then a line for each client status change.
 pub(crate) fn run(arguments: &InspectArguments) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::new(format!("cannot start the runtime: {error}")))?;

@@ -23,7 +23,8 @@ use cli::{Cli, Command, ConfigCommand};
 use rollcall_terminal::{failure::Failure, output};
 use std::process::ExitCode;
 
-/// Messages are allocated on one thread and freed on another, which is slow with the C library's allocator.
+/// Uses mimalloc, because messages are allocated on one thread and freed on another, which is slow with the C library's
+/// allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -43,9 +43,9 @@ fn run_once(arguments: &ServerArguments) -> Result<ShutdownOutcome, Failure> {
     runtime.block_on(serve(loaded.config, logging.log(), arguments.stop_with_stdin))
 }
 
-/// Returns the number of threads for replication: half of the cores. The HTTP and MQTT listeners have their own
-/// threads, and fewer threads batch more messages. On two cores, one thread serves a sixth more queries than two
-/// threads.
+/// Returns the number of threads for replication, which is half the number of cores. The HTTP and MQTT listeners have
+/// their own threads, and fewer threads form larger batches. On two cores, one thread serves about 17% more queries
+/// than two threads.
 fn replication_threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2)
 }

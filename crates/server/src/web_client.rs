@@ -10,7 +10,7 @@ pub(crate) fn agent(url: &str, within: Duration) -> Result<Agent, Failure> {
     build_agent(url, |config| config.timeout_global(Some(within)))
 }
 
-/// Returns a client for streamed responses, which times out only if no data arrives for `silence`.
+/// Returns a client for streamed responses. It times out only if no data arrives for the duration given as `silence`.
 pub(crate) fn streaming(url: &str, silence: Duration) -> Result<Agent, Failure> {
     build_agent(url, |config| config.timeout_connect(Some(silence)).timeout_per_read(Some(silence)))
 }

@@ -69,7 +69,8 @@ pub struct Member {
 }
 
 impl Member {
-    /// `gate` and `marks` must be the same instances that the broker was built with.
+    /// Creates a member. `gate` (the lease check) and `marks` (the event delivery positions) must be the same instances
+    /// that the broker was built with.
     #[must_use]
     pub fn new(
         config: MemberConfig,

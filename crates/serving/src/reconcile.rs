@@ -1,9 +1,9 @@
-//! Periodically reconciles sockets with claims. A socket whose epoch is not current is closed, never claimed again. A
-//! claim of this incarnation that has no socket is released. Claims are read linearizably, so a lagging replica never
-//! disconnects a healthy client.
+//! Periodically compares this node's sockets with its claims. A socket whose epoch is not current is closed, and its
+//! client id is not claimed again for it. A claim of this incarnation that has no socket is released. Claims are read
+//! linearizably, so a lagging replica never disconnects a healthy client.
 //!
-//! With many clients, a round takes as long as hundreds of status queries. It therefore runs off the async runtime's
-//! threads and locks each partition only briefly.
+//! With many clients, one comparison takes as long as hundreds of status queries. It therefore runs outside the async
+//! runtime's threads and locks each partition only briefly.
 
 use futures_util::future::join_all;
 use rollcall_broker::Broker;
@@ -13,14 +13,15 @@ use rollcall_types::{ClientId, Epoch, Owner, PartitionId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
-/// The number of reconciliation rounds per lease duration.
+/// How many times per lease duration the node compares its sockets with its claims.
 const ROUNDS_PER_LEASE: u32 = 2;
 /// The maximum number of status queries in flight.
 const QUERY_CONCURRENCY: usize = 256;
 /// The number of records scanned per read lock. This bounds the delay for applying a new log entry.
 const SCAN_BATCH: usize = 1_000;
 
-/// Reconciles periodically, and whenever `asked` is notified, until the future is dropped.
+/// Compares this node's sockets with its claims and repairs differences. Runs periodically and whenever `asked` is
+/// notified, until the future is dropped.
 pub(crate) async fn run(
     replication: Arc<Replication>,
     broker: Arc<Broker>,

@@ -116,7 +116,8 @@ impl<'a> ServingLoop<'a> {
                         () = desired_state::wait_for_pause_state(&self.member.replication, false) => {}
                     }
                 }
-                // This also applies if the drain was undone before the last client had disconnected.
+                // Accept clients again, even if the operator cancelled the drain before the last client had
+                // disconnected.
                 if self.member.broker.sockets.is_draining() {
                     self.member.broker.drainer.resume_serving();
                     self.leaving.send_replace(false);
@@ -219,8 +220,8 @@ impl<'a> ServingLoop<'a> {
                     return Err(ServeError::Rejected(RejoinRejection::Departed));
                 }
                 Ok(ClusterOutcome::Refused(ClusterRefusal::Leaving { .. })) => return Ok(None),
-                // An earlier attempt may have been applied without a response. That incarnation serves no clients, so
-                // continue from it.
+                // An earlier registration may have been applied although its response was lost. The incarnation that it
+                // created serves no clients, so register the next one after it.
                 Ok(ClusterOutcome::Refused(ClusterRefusal::NotTheLast { last })) => {
                     after = last;
                     continue;
@@ -352,7 +353,8 @@ impl<'a> ServingLoop<'a> {
                 }
             }
         } else {
-            // Close the sockets first: the gate already blocks all writes, and the close must precede the fence.
+            // Close the sockets first: without a lease nothing can be written to them anyway, and they must be closed
+            // before the incarnation is fenced.
             self.member.broker.drainer.close_all(DisconnectReason::NodeLost);
             listeners.close().await;
             if !self.member.broker.drainer.wait_all_closed(CLOSE_TIMEOUT).await {
@@ -397,7 +399,8 @@ impl<'a> ServingLoop<'a> {
                 "the drain did not finish in time; retiring the incarnation ends the remaining claims"
             );
         }
-        // Flush before retiring; afterwards the inbox groups would reject the clients' last acknowledgements.
+        // Wait until the queued inbox operations are committed. Once the incarnation is retired, the inbox groups would
+        // reject the clients' last acknowledgements.
         if !self.member.replication.inboxes().wait_until_idle(INBOX_FLUSH_TIMEOUT).await {
             tracing::warn!("an inbox group did not respond in time; its clients may receive duplicate messages");
         }
@@ -407,7 +410,8 @@ impl<'a> ServingLoop<'a> {
         self.retire(owner, REGISTER_TIMEOUT).await;
     }
 
-    /// Retires the incarnation in the cluster group's log. The caller must have closed its gate.
+    /// Retires the incarnation in the cluster group's log. The caller must first have closed the lease gate, which
+    /// stops all writes to clients.
     async fn retire(&self, owner: Owner, timeout: Duration) {
         let change = ClusterChange::Retire { node: owner.node, up_to: owner.incarnation };
         if let Err(error) = self.member.replication.cluster().propose_change(&change, timeout).await {

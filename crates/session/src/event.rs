@@ -27,14 +27,15 @@ pub enum Event {
     ReadingResumed(u64),
     /// A mandatory response exceeds the client's Maximum Packet Size.
     ResponseTooLarge,
-    /// The result of [`Effect::Admit`] if the claim is committed and the node's lease was valid just now.
+    /// The result of [`Effect::Admit`] if the connection is accepted: its claim is committed, and the node's lease has
+    /// just been checked.
     Admitted {
         /// True if an existing session is resumed.
         session_present: bool,
     },
     /// The result of [`Effect::Admit`] if the connection is rejected.
     Refused(ConnectRefusal),
-    /// The result of an [`Effect::Publish`] that had a receipt.
+    /// The result of an [`Effect::Publish`] for a QoS 1 or 2 message, which must be acknowledged.
     Published { receipt: Receipt, outcome: PublishOutcome },
     /// The result of [`Effect::Subscribe`].
     Subscribed {
@@ -67,14 +68,14 @@ pub enum Event {
 pub enum Effect {
     /// Request admission and claim the client id. Respond with [`Event::Admitted`] or [`Event::Refused`].
     Admit(Box<ConnectRequest>),
-    /// Call the authenticator for this method and respond with [`Event::Authenticated`]. Before CONNACK, the user that
-    /// it authenticates is the one to admit.
+    /// Call the authenticator for this authentication method and respond with [`Event::Authenticated`]. If this happens
+    /// before CONNACK, the connection is admitted as the user that the authenticator identifies.
     BeginAuthentication(Box<AuthExchangeStart>),
     /// Pass the client's response to the same authenticator and respond with [`Event::Authenticated`].
     ContinueAuthentication(Vec<u8>),
     /// Send a packet after checking that the node's lease is valid. An AUTH before CONNACK skips this check.
     Send(Outgoing),
-    /// Dispatch a message. If there is a receipt, respond with [`Event::Published`].
+    /// Route a message to its subscribers. If `receipt` is set (QoS 1 and 2), respond with [`Event::Published`].
     Publish {
         message: Arc<Message>,
         /// Identifies the publish to acknowledge; `None` for QoS 0.
@@ -98,7 +99,7 @@ pub enum Effect {
         /// The filters whose retained messages must be sent.
         filters: Vec<RequestedSubscription>,
     },
-    /// Count that a limit was reached. Any consequences are separate effects.
+    /// Record in the metrics that the client reached a limit. Any consequences for the client are separate effects.
     LimitReached(ClientLimit),
     /// Send the final packet, close the socket, and release the claim. If the client disconnected by itself, release
     /// first. This is always the last effect.
@@ -148,7 +149,7 @@ pub enum PublishOutcome {
     NotAuthorized,
     /// Some matching sessions could not be reached in time. It is unknown which sessions received the message.
     Failed,
-    /// The instance's quota is exceeded, or this node has no quota grant.
+    /// The cluster-wide quota is exceeded, or this node has not been assigned a share of it.
     OverQuota {
         /// Milliseconds to wait, at least 1.
         retry_after_ms: u64,
@@ -162,8 +163,8 @@ pub enum PublishOutcome {
         /// Other subscribers may have received the message.
         may_have_happened: bool,
     },
-    /// A required commit failed, or a client's owner could not be determined. The message was not delivered, and the
-    /// publisher should retry.
+    /// A required Raft commit failed, or the node that a client is connected to could not be determined. The message
+    /// was not delivered, and the publisher should retry.
     Unavailable {
         /// True if the commit may have succeeded despite the error.
         may_have_happened: bool,

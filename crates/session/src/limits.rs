@@ -11,11 +11,11 @@ pub const INFLIGHT_V3: u16 = 16;
 pub struct Limits {
     /// Maximum time from the opening of the socket to a complete CONNECT, in milliseconds; 0 disables the timeout.
     pub connect_timeout_ms: u64,
-    /// Longest keep-alive granted to an MQTT 5 client, in seconds (Server Keep Alive); 0 means no limit. MQTT 3 clients
-    /// keep their own value, because the protocol cannot notify them of another.
+    /// The longest keep-alive that an MQTT 5 client may use, in seconds (Server Keep Alive); 0 means no limit. MQTT 3
+    /// clients keep the value that they request, because MQTT 3 has no way for the server to override it.
     pub keep_alive_max_s: u16,
-    /// Longest session expiry granted, in seconds. With 0 there is no limit: MQTT 5 clients get the expiry they
-    /// request, and persistent MQTT 3 sessions never expire.
+    /// The longest session expiry that a client may use, in seconds. With 0 there is no limit: MQTT 5 clients get the
+    /// expiry they request, and persistent MQTT 3 sessions never expire.
     pub session_expiry_max_s: u32,
     /// Largest packet accepted, in bytes, announced to MQTT 5 clients (Maximum Packet Size).
     pub packet_bytes_max: u32,

@@ -17,7 +17,7 @@ pub enum Outgoing {
     PubComp(NonZeroU16, ReasonCode),
     /// SUBACK, with one result per filter.
     SubAck(NonZeroU16, Vec<SubscribeResult>),
-    /// UNSUBACK. MQTT 3 omits the results.
+    /// UNSUBACK, with one result per filter. The results are not sent to MQTT 3 clients.
     UnsubAck(NonZeroU16, Vec<UnsubscribeResult>),
     PingResp,
     /// AUTH (MQTT 5 only).

@@ -41,7 +41,7 @@ pub enum Packet {
 }
 
 impl Packet {
-    /// Returns the message of a PUBLISH or the will message of a CONNECT.
+    /// Returns the application message if this packet is a PUBLISH, or the will message if it is a CONNECT.
     pub fn message_mut(&mut self) -> Option<&mut Message> {
         match self {
             Packet::Publish(publish) => Some(Arc::make_mut(&mut publish.message)),
@@ -54,7 +54,7 @@ impl Packet {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Connect {
     pub protocol: Protocol,
-    /// Empty if the client wants the broker to assign an id.
+    /// The client id, or an empty string if the client wants the broker to assign one.
     pub client_id: String,
     /// Clean Start (v5), Clean Session (v3).
     pub clean_start: bool,
@@ -92,7 +92,7 @@ pub struct Publish {
     /// The topic is empty if the client sent only an alias. The message is in an `Arc` from the start, because all
     /// subscribers will share it and because this keeps the packet cheap to move.
     pub message: Arc<Message>,
-    /// Set for QoS 1 and 2 only.
+    /// The packet identifier, which only QoS 1 and 2 messages have.
     pub packet_id: Option<NonZeroU16>,
     pub dup: bool,
     /// MQTT 5: the topic alias, if the client sent one.
@@ -142,15 +142,15 @@ pub enum RetainHandling {
 /// Why the received bytes could not be decoded as a packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DecodeFault {
-    /// The first packet is not CONNECT or names another protocol, or the input is truncated where no response is
-    /// required.
+    /// The input is not MQTT and gets no response: the first packet is not CONNECT or names another protocol, or the
+    /// input is truncated at a point where MQTT requires no response.
     NotMqtt,
     /// CONNECT has an unsupported protocol level.
     UnsupportedLevel(u8),
     /// MQTT 3.1.1: the client id is empty without Clean Session (MQTT-3.1.3-8). This is reported before any other
     /// error.
     EmptyClientId(Protocol),
-    /// The bytes violate the packet format. Holds the protocol version if CONNECT has named it.
+    /// The bytes violate the packet format. Holds the client's protocol version if it is already known from CONNECT.
     Malformed(Option<Protocol>),
     /// A field has a value that the protocol forbids.
     ProtocolError(Option<Protocol>),
@@ -198,9 +198,9 @@ impl DecodeFault {
     }
 }
 
-/// Returns the version in which to reject an unsupported protocol level. Levels above 5 are future versions, which
-/// understand the MQTT 5 CONNACK; level 2, which never existed, is treated the same way. All other levels, including
-/// the bridge levels 0x83 and 0x84, get the MQTT 3 CONNACK.
+/// Returns the MQTT version of the CONNACK that rejects an unsupported protocol level. Levels above 5 are future
+/// versions, which understand the MQTT 5 CONNACK; level 2, which never existed, is treated the same way. All other
+/// levels, including 0x83 and 0x84, which bridges use, get the MQTT 3 CONNACK.
 fn response_version(level: u8) -> Protocol {
     if level == 2 || (6..0x80).contains(&level) { Protocol::V5 } else { Protocol::V311 }
 }

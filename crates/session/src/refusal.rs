@@ -6,11 +6,11 @@ use std::{error, fmt};
 /// Why the broker rejects a connection. The client may retry unless the variant says otherwise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConnectRefusal {
-    /// The connection limit is reached. Either no claim was made, or the claim will be released.
+    /// The connection limit is reached. If the node has already claimed the client id, it will release the claim.
     TooManyConnections,
-    /// The rate limit for connects, or for connects with a will, is exceeded. No claim was made.
+    /// The rate limit for connection attempts, or for attempts with a will, is exceeded. The client id was not claimed.
     RateExceeded,
-    /// This client id connects too often. No claim was made.
+    /// A client connects too often with this client id. The client id was not claimed.
     Flapping,
     /// The user name or password is wrong. Retrying with the same credentials will fail.
     BadCredentials,
@@ -18,7 +18,7 @@ pub enum ConnectRefusal {
     ExpiredCredentials,
     /// Too many authentication attempts from this address have failed.
     TooManyFailures,
-    /// User data is temporarily unavailable.
+    /// The user records needed to authenticate the client are temporarily unavailable.
     AccountsUnavailable,
     /// The user may not connect with this client id or may not publish the will. An identical retry will fail.
     NotAuthorized,
@@ -26,7 +26,7 @@ pub enum ConnectRefusal {
     Blocked,
     /// Another user holds the client id. An identical retry will fail.
     OtherAccount,
-    /// Too many connects are pending, for this client id or in total. No claim was made.
+    /// Too many connection attempts are pending, for this client id or in total. The client id was not claimed.
     Busy,
     /// No quorum responded in time. The claim may have been applied, so it will be released.
     Unavailable,

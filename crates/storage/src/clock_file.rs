@@ -3,7 +3,7 @@
 use crate::{atomic_file, directory::DataDirectory, envelope::ChecksumScope, header::DirectoryId};
 use std::{io, path::PathBuf};
 
-/// The file in which a node stores the cluster time of its Raft groups across restarts.
+/// The file in which a node stores each Raft group's replicated clock (its cluster time) across restarts.
 #[derive(Clone, Debug)]
 pub struct ClockFile {
     path: PathBuf,

@@ -14,8 +14,8 @@ pub struct StoreConfig {
     pub witness_sync_delay: Duration,
     /// Size at which the journal starts a new segment. A segment can exceed this size by one write.
     pub segment_bytes: u64,
-    /// Compaction copies live records only when the journal is larger than this and more than twice the size of its
-    /// live records. Should be several times the segment size.
+    /// The journal is compacted only when it is larger than this many bytes and also more than twice the size of the
+    /// records that are still needed. The value should be several times the segment size.
     pub compaction_threshold_bytes: u64,
 }
 

@@ -121,9 +121,9 @@ impl DataDirectory {
         self.inner.header.lock().id
     }
 
-    /// Durably increments the start counter and returns its new value. Call it once in each server process. A restored
-    /// old copy of the directory is detectable because its counter is lower than the one the cluster knows. Blocks on
-    /// disk I/O.
+    /// Durably increments the count of process starts in this data directory and returns the new value. Call it once in
+    /// each server process. If an old copy of the directory is restored, the cluster detects it because the count is
+    /// lower than the one it has recorded. Blocks on disk I/O.
     pub fn increment_start_count(&self) -> Result<u64, DirectoryError> {
         let (count, path) = (self.next_start_count()?, self.inner.path.join("starts"));
         let written = atomic_file::replace(&path, &[format!("{count}\n").as_bytes()]);
@@ -148,8 +148,9 @@ impl DataDirectory {
         Ok(before.saturating_add(1))
     }
 
-    /// Returns an id for this directory on this machine since its last boot. A copy of the directory, or the same disk
-    /// in another machine, has a different id. Only one process at a time can hold the directory lock under a given id.
+    /// Returns an id for the combination of this directory, this machine and its current boot. A copy of the directory,
+    /// or the same disk in another machine, has a different id. Two processes that get the same id cannot hold the
+    /// directory lock at the same time.
     pub fn location_id(&self) -> Result<String, DirectoryError> {
         let lock = self.inner.lock.metadata();
         let lock = lock.map_err(|source| DirectoryError::Io { path: self.inner.path.join("lock"), source })?;

@@ -1,13 +1,13 @@
-//! The envelope around every stored value: a format version, a checksum over the value's location and content, and the
-//! content. Sealing a value wraps it in this envelope.
+//! The wrapper ("envelope") around every stored value. It consists of a format version, a checksum over the value's
+//! location and content, and the content. To "seal" a value is to wrap it in this way.
 //!
-//! All format versions use the same envelope. The checksum covers the version and is verified first, so corruption is
+//! All format versions use the same wrapper. The checksum covers the version and is verified first, so corruption is
 //! not mistaken for a newer format.
 
 /// The format version that this release writes. All older versions must remain readable.
 pub(crate) const FORMAT_VERSION: u8 = 1;
 
-/// Size of the envelope's header: the version, then a little-endian CRC32.
+/// Size of the header that precedes every stored value: the format version, then a little-endian CRC32.
 pub(crate) const ENVELOPE_HEADER_BYTES: usize = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -26,7 +26,7 @@ pub(crate) enum EnvelopeError {
 pub(crate) struct ChecksumScope<'a> {
     /// The kind of record or file.
     pub(crate) domain: &'static str,
-    /// An unambiguous encoding of the location within the domain.
+    /// Bytes that uniquely identify the value among all records or files of the same kind.
     pub(crate) location: &'a [u8],
 }
 
@@ -40,12 +40,12 @@ impl ChecksumScope<'_> {
         crc.finalize()
     }
 
-    /// Wraps `content` in an envelope.
+    /// Returns `content` prefixed with the format version and a checksum.
     pub(crate) fn seal(self, content: &[u8]) -> Vec<u8> {
         self.seal_with_version(FORMAT_VERSION, content)
     }
 
-    /// Appends an envelope that contains the concatenation of `parts` to `buffer`.
+    /// Appends the format version, a checksum and the concatenation of `parts` to `buffer`.
     pub(crate) fn seal_into(self, buffer: &mut Vec<u8>, parts: &[&[u8]]) {
         let start = buffer.len();
         buffer.extend_from_slice(&[FORMAT_VERSION, 0, 0, 0, 0]);
@@ -62,7 +62,7 @@ impl ChecksumScope<'_> {
         sealed
     }
 
-    /// Verifies the envelope's checksum and version, and returns its content.
+    /// Verifies a stored value's checksum and format version, and returns the content that follows them.
     pub(crate) fn unseal(self, sealed: &[u8]) -> Result<&[u8], EnvelopeError> {
         let Some((&[version, a, b, c, d], content)) = sealed.split_first_chunk::<ENVELOPE_HEADER_BYTES>() else {
             return Err(EnvelopeError::Truncated);

@@ -25,7 +25,7 @@ pub enum DirectoryError {
     #[error("the data directory {path} has format {found}, newer than format {known} that this release supports; run \
      the release that wrote it, or a later one", path = path.display())]
     UnsupportedFormat { path: PathBuf, found: u8, known: u8 },
-    /// The header or the start counter is corrupt or missing.
+    /// The data directory's header file, or its file that counts process starts, is corrupt or missing.
     #[error("the header of the data directory {path} is damaged: {reason}; {RECOVERY}", path = path.display())]
     Damaged { path: PathBuf, reason: String },
 }

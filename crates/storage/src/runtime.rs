@@ -1,12 +1,13 @@
-//! The async runtime for openraft's tasks: tokio with coalesced ticks (`timer.rs`). In a simulation, the random
-//! election timeouts come from the simulation's seed.
+//! The async runtime for openraft's tasks: tokio, with periodic timers aligned so that they fire together (`timer.rs`).
+//! In a simulation, the random election timeouts come from the simulation's seed.
 
 use crate::timer::sleep_coarsely;
 use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioRuntime};
 use openraft_rand::{SeedableRng as _, rngs::SmallRng};
 use std::{future::Future, time::Duration};
 
-/// Shorter sleeps are not ticks and are not coalesced: openraft sleeps for a microsecond between two completed writes.
+/// Sleeps shorter than this are not rounded up to fire together with other timers, because openraft sleeps for a
+/// microsecond between two completed writes.
 const TICK_MIN: Duration = Duration::from_micros(10);
 
 #[derive(Debug)]

@@ -44,7 +44,8 @@ use std::{
     time::Duration,
 };
 
-/// The maximum number of groups in a store, excluding inbox groups. The size of a witness slot sets this limit.
+/// The maximum number of groups in a store, excluding inbox groups. The limit exists because all groups must fit into
+/// one fixed-size record of the witness file.
 pub const GROUPS_MAX: usize = 256;
 
 /// How often opening the database is retried. If this process has just closed a store, sled's threads may still hold
@@ -55,7 +56,8 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The key of the data directory's id in sled's default tree.
 const DIRECTORY_KEY: &[u8] = b"directory";
 
-/// Multiplier for the entry cache of an inbox group, where a single entry can fill a cache of the normal size.
+/// The log entry cache of an inbox group is this many times the normal size, because a single one of its entries can
+/// fill a normal cache.
 const INBOX_CACHE_FACTOR: usize = 8;
 
 /// The durable storage of all Raft groups of a node. Dropping the store closes it.
@@ -84,7 +86,7 @@ impl Store {
         Store::open_with(directory, config, None)
     }
 
-    /// Opens the store like [`Store::state`], optionally with a custom function that syncs the database.
+    /// Opens the store like [`Store::open`], optionally with a custom function that syncs the database.
     pub(crate) fn open_with(
         directory: &DataDirectory,
         config: StoreConfig,
@@ -135,7 +137,7 @@ impl Store {
         Ok(store)
     }
 
-    /// Returns the file that stores the groups' cluster times.
+    /// Returns the file that stores each Raft group's replicated clock across restarts.
     #[must_use]
     pub fn clock_file(&self) -> ClockFile {
         ClockFile::in_directory(&self.directory)

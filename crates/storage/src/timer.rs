@@ -7,13 +7,14 @@ use tokio::time::{Instant, Sleep, sleep_until};
 /// Timers fire at multiples of this period, which equals openraft's tick at the default heartbeat interval.
 const TIMER_GRANULARITY: Duration = Duration::from_millis(20);
 
-/// The start of the timer grid. It differs between processes, so that two nodes do not start elections simultaneously.
+/// The instant from which the aligned timer deadlines are counted. It differs between processes, so that two nodes do
+/// not start elections simultaneously.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Sleeps for `duration`, rounded up by at most 20 ms so that timers fire together.
 pub fn sleep_coarsely(duration: Duration) -> Sleep {
     let deadline = Instant::now() + duration;
-    // A simulation must not use the origin, which comes from the real clock and is not deterministic.
+    // Do not align timers in a simulation: `ORIGIN` comes from the real clock and is not deterministic.
     #[cfg(feature = "simulation")]
     if crate::simulation::now_ms().is_some() {
         return sleep_until(deadline);

@@ -8,7 +8,8 @@ pub(crate) enum WriterThread {
     Journal,
 }
 
-/// The sequence number of each thread's current write, or 0 while the thread is idle. Both threads share one counter.
+/// The sequence number of the current write of the sled writer thread and of the journal writer thread, or 0 for an
+/// idle thread. Both threads take their numbers from one counter.
 #[derive(Default)]
 pub(crate) struct WritesInProgress {
     started: AtomicU64,

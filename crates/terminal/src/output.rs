@@ -24,7 +24,8 @@ pub fn json(text: impl fmt::Display) -> Result<(), Failure> {
     write(&format!("{}\n", printable_json(&text.to_string())))
 }
 
-/// Writes a list as one JSON object with the key `name`, or, with `in_lines`, as one item per line.
+/// Prints a list as a JSON object that holds it under the key `name`. If `in_lines` is true, prints one JSON item per
+/// line instead.
 pub fn json_list(name: &str, list: &[Value], in_lines: bool) -> Result<(), Failure> {
     if in_lines { list.iter().try_for_each(json) } else { json(serde_json::json!({ name: list })) }
 }

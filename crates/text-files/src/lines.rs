@@ -3,7 +3,7 @@
 use crate::text::{UTF8_BOM, UTF16_BOMS, decode_text};
 use std::io::{self, BufRead, Read as _};
 
-/// The maximum size of a UTF-16 list, which must be read into memory at once.
+/// The maximum size of a list file in UTF-16, which cannot be streamed and must be read into memory at once.
 const UTF16_BYTES_MAX: u64 = 64 << 20;
 
 /// Returns the non-empty lines with their 1-based line numbers. Strips line endings (LF, CR LF or CR) and a leading

@@ -158,7 +158,8 @@ fn reject_stray_delimiters(text: &str, from: usize, between: &str) -> Result<(),
 
 fn first_der_element(der: &[u8]) -> Option<&[u8]> {
     let (&length, behind) = der.get(1..)?.split_first()?;
-    // In the short form, this byte is the length. In the long form, it gives the number of length bytes.
+    // A DER length byte below 0x80 is the length itself. Otherwise, its low seven bits give the number of length bytes
+    // that follow.
     let digits = if length < 0x80 { 0 } else { usize::from(length & 0x7F) };
     let long = behind.get(..digits).filter(|_| digits <= 4)?;
     let length =

@@ -203,8 +203,8 @@ impl LoadedCertificates {
         Ok(LoadedCertificates { entries, combined_verifier, registered: each.into_iter().flatten().collect() })
     }
 
-    /// Selects the entry for a server name. Tries an exact match, a wildcard match, the entry without names, and
-    /// finally the first entry.
+    /// Selects the server certificate for a requested server name (SNI). Tries an exact match, a wildcard match, the
+    /// certificate configured without names, and finally the first certificate.
     fn entry(&self, server_name: Option<&str>) -> Option<&CertificateEntry> {
         let entries = &self.entries;
         let named = server_name.map(str::to_ascii_lowercase).and_then(|name| {

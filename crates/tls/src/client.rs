@@ -59,11 +59,11 @@ pub(crate) fn fingerprint(der: &CertificateDer<'_>) -> [u8; FINGERPRINT_BYTES] {
     Sha256::digest(der.as_ref()).into()
 }
 
-/// A certificate submitted for registration.
+/// A client or CA certificate that was uploaded to be registered with the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UploadedCertificate {
     pub der: Vec<u8>,
-    /// The parsed fields.
+    /// The fields parsed from the certificate.
     pub certificate: ClientCertificate,
     /// True for a CA certificate.
     pub is_authority: bool,

@@ -28,9 +28,9 @@ pub struct CertificateFiles {
     /// PEM file with the client CAs. Clients that use these server names must present a certificate signed by one of
     /// them.
     pub client_ca_file: Option<PathBuf>,
-    /// Also trusts the CAs that are registered at runtime.
+    /// If true, client certificates may also be signed by the CAs that are registered at runtime.
     pub client_ca_registered: bool,
-    /// Allows clients that use these server names to connect without a certificate.
+    /// If true, clients that request one of this certificate's server names may connect without a client certificate.
     pub client_certificate_optional: bool,
 }
 
@@ -62,7 +62,8 @@ pub(crate) struct CertificateEntry {
     pub(crate) key: Arc<CertifiedKey>,
     pub(crate) server_names: Vec<String>,
     pub(crate) authorities: Vec<CertificateDer<'static>>,
-    /// `None` if clients that use these server names need no certificate.
+    /// The requirements for client certificates, or `None` if clients that request this certificate's server names need
+    /// none.
     pub(crate) client_auth: Option<ClientAuth>,
 }
 
@@ -72,7 +73,7 @@ pub(crate) struct ClientAuth {
     pub(crate) is_optional: bool,
     /// True if CAs registered at runtime are also trusted.
     pub(crate) trusts_registered: bool,
-    /// `None` while there is no trusted CA.
+    /// Verifies client certificates against the trusted CAs. `None` while there is no trusted CA.
     pub(crate) verifier: Option<Arc<dyn ClientCertVerifier>>,
 }
 
@@ -115,7 +116,8 @@ impl CertificateEntry {
         Ok(CertificateEntry { key: Arc::new(key), server_names, authorities, client_auth })
     }
 
-    /// Returns a copy of this entry that uses the given registered CAs.
+    /// Returns a copy of this server certificate and its settings, with the runtime-registered client CAs replaced by
+    /// the given ones.
     pub(crate) fn with_registered(
         &self,
         registered: &[CertificateDer<'static>],

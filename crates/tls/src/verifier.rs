@@ -1,6 +1,7 @@
-//! Verifies client certificates during the handshake, where rustls does not expose the requested server name. A
-//! certificate is requested if any entry uses client authentication, and required if all entries require it. A CA of
-//! any entry may have signed it. [`crate::Certificates::admit`] checks the specific entry after the handshake.
+//! Verifies client certificates during the handshake, where rustls does not expose the requested server name. The
+//! settings of all server certificates are therefore combined: a client certificate is requested if any of them uses
+//! client authentication, required if all of them require it, and may be signed by a client CA of any of them. After
+//! the handshake, [`crate::Certificates::admit`] applies the settings of the requested server name.
 
 use crate::entry::CertificateEntry;
 use arc_swap::ArcSwap;
@@ -14,10 +15,10 @@ use rustls::{
 };
 use std::{fmt, sync::Arc};
 
-/// All loaded certificate entries and their client verifiers.
+/// All loaded server certificates, and the verifiers for client certificates.
 pub(crate) struct LoadedCertificates {
     pub(crate) entries: Vec<CertificateEntry>,
-    /// Trusts the client CAs of all entries. `None` if no entry has a CA.
+    /// A verifier that trusts the client CAs of all server certificates. `None` if there is no client CA.
     pub(crate) combined_verifier: Option<Arc<dyn ClientCertVerifier>>,
     /// The fingerprint and a separate verifier for each registered CA.
     pub(crate) registered: Vec<([u8; FINGERPRINT_BYTES], Arc<dyn ClientCertVerifier>)>,

@@ -33,8 +33,8 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct TraceSettings {
     /// The collector, `http://host:port` or `https://host:port`.
     pub endpoint: String,
-    /// One in this many requests is traced, in addition to those whose caller requests a trace. 0 traces only the
-    /// latter.
+    /// One in this many requests is traced, in addition to those whose caller requests a trace. With 0, only requests
+    /// whose caller requests a trace are traced.
     pub one_in: u32,
     /// The node's name.
     pub node: String,

@@ -1,4 +1,4 @@
-//! The destinations to which a node can route a message of a shared subscription.
+//! The nodes and inbox groups to which a node can route a message of a shared subscription.
 
 use crate::{InboxGroup, NodeId};
 

@@ -41,7 +41,8 @@ number! {
     LogIndex(u64)
 }
 number! {
-    /// The sequence number of an operation that one incarnation submits to one partition. Consecutive, starting at 1.
+    /// The sequence number of an operation that one incarnation of a node submits to one partition. The numbers are
+    /// consecutive and start at 1.
     OperationNumber(u64)
 }
 
@@ -67,7 +68,7 @@ impl InboxGroup {
         InboxGroup(partition.0 % Self::COUNT_MAX)
     }
 
-    /// Returns the partition whose nodes hold this group's replicas.
+    /// Returns the partition whose replicas are on the same nodes as this inbox group's replicas.
     #[must_use]
     pub fn placement_partition(self) -> PartitionId {
         PartitionId(self.0)
@@ -102,7 +103,8 @@ impl GroupId {
         (number < InboxGroup::COUNT_MAX).then_some(InboxGroup(number))
     }
 
-    /// Returns the partition whose nodes hold this group's replicas, or `None` for the cluster group.
+    /// Returns the partition whose replicas are on the same nodes as this group's replicas, or `None` for the cluster
+    /// group.
     #[must_use]
     pub fn placement_partition(self) -> Option<PartitionId> {
         self.as_partition().or_else(|| self.as_inbox_group().map(InboxGroup::placement_partition))
@@ -154,12 +156,12 @@ impl fmt::Display for Owner {
 pub struct FeedPosition {
     /// The index of the log entry that caused the transition.
     pub index: LogIndex,
-    /// The 0-based position among the transitions of that entry.
+    /// The 0-based position of this state change among all state changes that the same log entry caused.
     pub ordinal: u32,
 }
 
 impl FeedPosition {
-    /// Returns the position after all transitions of this log entry and before those of the next.
+    /// Returns the feed position after all state changes caused by this log entry and before those of the next entry.
     #[must_use]
     pub const fn end_of_entry(index: LogIndex) -> FeedPosition {
         FeedPosition { index, ordinal: u32::MAX }

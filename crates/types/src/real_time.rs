@@ -1,10 +1,11 @@
-//! Converts cluster time to wall-clock time. State machines use cluster time, which is unaffected by clock jumps; users
-//! are shown wall-clock time.
+//! Converts cluster time, the replicated clock that state machines use, to the wall-clock time that users are shown.
+//! Cluster time is unaffected by jumps of the wall clock.
 
 use crate::ClusterTime;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of stored offsets. Earlier times use the oldest remaining offset.
+/// The maximum number of stored offsets between the replicated clock and the wall clock. Times before the oldest stored
+/// offset are converted with that offset.
 const OFFSETS_MAX: usize = 64;
 
 /// The history of offsets from cluster time to wall-clock time, each with the cluster time at which it took effect. It

@@ -10,29 +10,29 @@ pub const SHARE_PREFIX: &str = "$share/";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicNameError {
-    /// MQTT-4.7.3-1: at least one character.
+    /// A topic name must have at least one character (MQTT-4.7.3-1).
     #[error("the topic name is empty")]
     Empty,
-    /// MQTT-4.7.3-3.
+    /// A topic name must not exceed 65,535 bytes (MQTT-4.7.3-3).
     #[error("the topic name is longer than 65535 bytes")]
     TooLong,
-    /// MQTT-4.7.3-2.
+    /// A topic name must not contain U+0000 (MQTT-4.7.3-2).
     #[error("the topic name contains the null character U+0000")]
     Null,
-    /// MQTT-3.3.2-2.
+    /// A topic name must not contain wildcards (MQTT-3.3.2-2).
     #[error("the topic name contains a wildcard")]
     Wildcard,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicFilterError {
-    /// MQTT-4.7.3-1: at least one character.
+    /// A topic filter must have at least one character (MQTT-4.7.3-1).
     #[error("the topic filter is empty")]
     Empty,
-    /// MQTT-4.7.3-3.
+    /// A topic filter must not exceed 65,535 bytes (MQTT-4.7.3-3).
     #[error("the topic filter is longer than 65535 bytes")]
     TooLong,
-    /// MQTT-4.7.3-2.
+    /// A topic filter must not contain U+0000 (MQTT-4.7.3-2).
     #[error("the topic filter contains the null character U+0000")]
     Null,
     /// MQTT-4.7.1-1: `#` must be the last character.

@@ -1,7 +1,7 @@
 //! `cargo xtask campaign`: runs all bug-finding tools in sequence, for a chosen time.
 //!
-//! Each part is an xtask subcommand whose output goes to a log file. A failing part does not stop the others. The
-//! report is rewritten after each part, so it is available even if the campaign is interrupted.
+//! Each tool is an xtask subcommand whose output goes to a log file. A failing tool does not stop the others. The
+//! report is rewritten after each tool, so it is available even if the run is interrupted.
 
 use crate::step;
 use std::fmt::Write as _;
@@ -11,16 +11,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-/// Each campaign writes its report and logs to a subdirectory of this directory.
+/// Each run of `cargo xtask campaign` writes its report and logs to a subdirectory of this directory.
 const OUTPUT_DIR: &str = "target/campaign";
-/// Number of final log lines that the report shows for a failed part.
+/// Number of final log lines that the report shows for a bug-finding tool that failed.
 const FAILURE_TAIL_LINES: usize = 30;
 
-/// A round's first seed is the Unix time in seconds times this factor, so the seed ranges of rounds do not overlap.
+/// Each pass through the bug-finding tools takes the Unix time in seconds times this factor as its first random seed,
+/// so that different passes do not use the same seeds.
 const SEEDS_PER_SECOND: u64 = 1_000_000;
 
-/// The name and the xtask arguments of each part of a round. Randomized parts use new seeds in each round; `SEED` is
-/// replaced with the round's first seed.
+/// The name and the xtask arguments of each bug-finding tool. Randomized tools use new seeds in each pass through this
+/// list; `SEED` is replaced with the first seed of the pass.
 const PARTS: [(&str, &[&str]); 16] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
@@ -49,7 +50,8 @@ struct PartResult {
     log_path: PathBuf,
 }
 
-/// Runs one round, and more until `at_least` has elapsed. `only` selects parts by name; if it is empty, all parts run.
+/// Runs the bug-finding tools once, and repeats them until `at_least` has elapsed. `only` selects tools by name; if it
+/// is empty, all tools run.
 pub(crate) fn run(at_least: Duration, only: &[String]) -> ExitCode {
     let parts: Vec<_> = PARTS.iter().filter(|(name, _)| only.is_empty() || only.iter().any(|o| o == name)).collect();
     if parts.len() < only.len() || parts.is_empty() {
@@ -105,7 +107,7 @@ fn run_part(round: u32, name: &'static str, arguments: &[&str], folder: &Path) -
     Ok(PartResult { round, name, command, passed: status.success(), duration: began.elapsed(), log_path })
 }
 
-/// Renders the Markdown report: one table row per part, then the end of each failed part's log.
+/// Renders the Markdown report: one table row per tool run, then the end of the log of each failed run.
 fn render_report(ended: &[PartResult]) -> String {
     let failed: Vec<&PartResult> = ended.iter().filter(|part| !part.passed).collect();
     let mut text = format!("# Campaign\n\n{} parts, {} failed.\n\n", ended.len(), failed.len());

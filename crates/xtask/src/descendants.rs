@@ -1,7 +1,8 @@
 //! Finds and terminates all processes that a command has started.
 //!
-//! A process group would not work: programs started by drills create their own groups, and a step in its own group
-//! would not receive Ctrl-C. Instead the command gets a marker environment variable, which all its descendants inherit.
+//! A process group would not work: programs started by end-to-end tests create their own groups, and a command in its
+//! own group would not receive Ctrl-C. Instead the command gets a marker environment variable, which all its
+//! descendants inherit.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -28,7 +29,7 @@ impl Descendants {
         Descendants { marker }
     }
 
-    /// Returns the `/proc` directories of the marked processes that are still running.
+    /// Returns the `/proc` directories of the command and its descendants, if they are still running.
     pub(crate) fn running_processes(&self) -> Vec<PathBuf> {
         let is_marked = |folder: &PathBuf| {
             let environment = std::fs::read(folder.join("environ")).unwrap_or_default();
@@ -38,8 +39,8 @@ impl Descendants {
         all.filter(is_marked).collect()
     }
 
-    /// Terminates all marked processes, first with SIGTERM and then with SIGKILL. `ended` signals that the command has
-    /// exited.
+    /// Terminates the command and all its descendants, first with SIGTERM and then with SIGKILL. `ended` signals that
+    /// the command has exited.
     pub(crate) fn terminate<T>(&self, ended: &Receiver<T>) {
         self.signal("TERM");
         drop(ended.recv_timeout(GRACE_PERIOD));
@@ -50,7 +51,7 @@ impl Descendants {
         }
     }
 
-    /// Sends the signal to all marked processes. Returns false if none was running.
+    /// Sends the signal to the command and all its descendants. Returns false if none was running.
     fn signal(&self, signal: &str) -> bool {
         let living = self.running_processes();
         // Use the shell builtin, because the `kill` binary is not installed everywhere.

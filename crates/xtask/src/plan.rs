@@ -10,7 +10,8 @@ use std::time::Duration;
 /// A test binary is terminated if no test finishes for this long. The slowest test takes two minutes on two cores, and
 /// machine speeds vary by a factor of three.
 const TEST_IDLE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// Timeout for one drill. Drills take up to eight minutes on two cores.
+/// Timeout for one end-to-end test, such as that of the chart or the console. These tests take up to eight minutes on
+/// two cores.
 const DRILL_TIMEOUT: Duration = Duration::from_secs(25 * 60);
 
 fn step(name: &'static str, arguments: &[&str], failure_hint: &'static str) -> Step {
@@ -40,8 +41,9 @@ fn build_binaries() -> Step {
     step("programs", &programs, "fix the errors from the compiler, clippy or rustdoc")
 }
 
-/// Returns the steps of `verify`: quick checks first, tests last. The test step covers the unit tests, the transcripts
-/// (compared, not rewritten), the architecture tests and the cluster scenarios.
+/// Returns the commands that `cargo xtask verify` runs: quick checks first, tests last. The tests include the unit
+/// tests, the comparison with the recorded transcripts (which are not rewritten), the architecture tests and the
+/// cluster scenarios.
 pub(crate) fn verify() -> Vec<Step> {
     vec![
         step("format", &["fmt", "--all", "--check"], "cargo xtask fix --only format"),
@@ -108,11 +110,11 @@ pub(crate) fn with_timings(mut steps: Vec<Step>) -> Vec<Step> {
     steps
 }
 
-/// Returns the CI steps: those of `verify`, plus a short chaos run and the chart, console and OpenAPI drills before the
-/// tests. The tests compile in the background meanwhile, because the drills mostly wait. They run last so that the
-/// output ends with their results.
+/// Returns the commands that CI runs: those of `verify`, plus a short chaos run and the end-to-end checks of the chart,
+/// the console and the OpenAPI description. These additions mostly wait, so the Rust tests compile in the background
+/// meanwhile. The Rust tests run last, so that the output ends with their results.
 ///
-/// The Compose drill is not included, because it needs a Docker engine and a base image. A missing tool fails its step
+/// The Compose check is not included, because it needs a Docker engine and a base image. A missing tool fails its check
 /// instead of skipping it.
 pub(crate) fn ci() -> Vec<Step> {
     let mut steps = verify();
@@ -120,7 +122,7 @@ pub(crate) fn ci() -> Vec<Step> {
     let build = steps.pop();
     steps.push(build_binaries());
     steps.extend(build.map(|build| Step { background: true, ..build }));
-    // CI uses a fixed seed; campaigns try new ones.
+    // CI uses a fixed random seed; `cargo xtask campaign` tries new ones.
     let chaos = chaos_step("chaos", vec!["--short".to_owned(), "--seed=1".to_owned()]);
     steps.push(Step { timeout: StepTimeout::Total(DRILL_TIMEOUT), ..chaos });
     steps.push(chart_drill());
@@ -131,8 +133,8 @@ pub(crate) fn ci() -> Vec<Step> {
     steps
 }
 
-/// Cargo arguments that run the tests that generate pages and code. With `ROLLCALL_TEST_REWRITE=1` they write the files
-/// instead of comparing them.
+/// Cargo arguments that select the tests which generate documentation pages and code. With `ROLLCALL_TEST_REWRITE=1`,
+/// these tests write the files instead of comparing them.
 const GENERATOR_TEST_ARGUMENTS: [&str; 18] = [
     "test",
     "--workspace",
@@ -283,8 +285,8 @@ pub(crate) fn fuzz(target: Option<&str>, seconds: u64, seed: Option<u64>) -> Vec
     }]
 }
 
-/// Runs the chaos cells. With `mutants`, builds a server that contains the deliberate bugs, and afterwards rebuilds the
-/// normal server and checks that it contains none.
+/// Runs the fault-injection (chaos) test cases. With `mutants`, builds a server that contains deliberate bugs, and
+/// afterwards rebuilds the normal server and checks that it contains none.
 pub(crate) fn chaos(arguments: &[String], mutants: bool) -> Vec<Step> {
     if !mutants {
         return vec![build(), chaos_step("cells", arguments.to_vec())];
@@ -313,7 +315,7 @@ pub(crate) fn kubernetes(before: &Path) -> Vec<Step> {
     let (program, sources) = (before.display().to_string(), before.with_file_name("sources").display().to_string());
     let drill =
         step("kubernetes", &["target/debug/rollcall", &program, &sources], "read the logs in target/kubernetes/log/");
-    // No timeout here: the script applies its own to the drill, excluding the Kubernetes build.
+    // No timeout is set here: the script applies its own timeout to the test, excluding the time to build Kubernetes.
     vec![build_binaries(), Step { program: Some(Program::Script("tests/kubernetes/run")), ..drill }]
 }
 

@@ -23,8 +23,8 @@ fn collect_filters(folder: &Path, filters: &mut Vec<String>) {
     }
 }
 
-/// Returns the module name as a filter. For `main.rs`, `lib.rs` and `mod.rs`, whose names are not part of the test
-/// path, returns each test's name.
+/// Returns the test name filters for one source file, normally just its module name. For `main.rs`, `lib.rs` and
+/// `mod.rs`, whose names are not part of the test path, returns each test's name.
 fn filters_for_file(module: &str, text: &str) -> Vec<String> {
     if !text.contains("use proptest::") {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! Runs the steps of an xtask command, showing each step's output, its duration, and a hint if it fails.
+//! Runs the external commands (steps) that make up an xtask command. Shows each one's output, its duration, and a hint
+//! if it fails.
 
 use crate::descendants::Descendants;
 use std::ffi::OsString;
@@ -28,8 +29,8 @@ pub(crate) struct Step {
     /// If true, a missing required tool skips the step with a notice instead of failing it.
     pub(crate) skippable: bool,
     pub(crate) timeout: StepTimeout,
-    /// If true, the step runs at low priority in parallel with the following steps. It must finish before the last step
-    /// starts.
+    /// If true, this command runs at low priority in parallel with the following commands. It must finish before the
+    /// last command starts.
     pub(crate) background: bool,
     /// If true, each test binary lists its slowest tests when it finishes.
     pub(crate) timings: bool,
@@ -72,7 +73,7 @@ impl Program {
 enum StepOutcome {
     Passed(Duration),
     MissingTool(&'static str),
-    /// Holds any error output that has not been printed yet.
+    /// The command failed. Holds any error output that has not been printed yet.
     Failed(Option<String>),
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Faster tests are not reported.
+/// Tests that take less time than this are not listed among the slowest tests.
 const MIN_REPORTED_DURATION: Duration = Duration::from_secs(1);
 /// Maximum number of tests listed per test binary.
 const MAX_REPORTED_TESTS: usize = 15;
@@ -58,8 +58,8 @@ impl fmt::Display for Timings {
 /// Returns the CPU seconds used by all child processes that have exited, including their descendants.
 fn children_cpu_seconds() -> Option<f64> {
     let of_this = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // Field 2 is the process name in parentheses and may contain any character, so count from field 3, which follows
-    // it.
+    // In `/proc/self/stat`, field 2 is the process name in parentheses and may contain any character. Count the fields
+    // from field 3, which follows the closing parenthesis.
     let mut fields = of_this.rsplit_once(") ")?.1.split(' ').skip(13);
     let ticks = fields.next()?.parse::<u32>().ok()?.checked_add(fields.next()?.parse().ok()?)?;
     Some(f64::from(ticks) / TICKS_PER_SECOND)

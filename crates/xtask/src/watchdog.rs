@@ -19,9 +19,10 @@ use std::time::Duration;
 const LOG_LINES_SHOWN: usize = 60;
 /// How long to wait for more output after the test binary exits. A leftover child process may keep the pipe open.
 const FINAL_OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The name prefix of test binaries that mostly wait, and the number of test threads they get on any machine.
+/// The name prefix of test binaries that spend most of their time waiting, and the number of test threads that they get
+/// regardless of the CPU count.
 const SCENARIO_THREADS: (&str, &str) = ("scenarios-", "64");
-/// Sets the number of test threads. A value set by the user is never overridden.
+/// The environment variable that sets the number of test threads. A value set by the user is never overridden.
 const THREADS_VARIABLE: &str = "RUST_TEST_THREADS";
 /// The exit code returned to cargo if the test binary hung or was killed by a signal.
 const FAILURE_EXIT_CODE: u8 = 1;
@@ -104,7 +105,7 @@ struct TestTracker {
     partial_line: Vec<u8>,
     /// Unfinished tests that the runner has reported as slow.
     slow: BTreeSet<String>,
-    /// `Some` if `--timings` was given.
+    /// The durations of the finished tests, collected only if `--timings` was given.
     timings: Option<Timings>,
 }
 

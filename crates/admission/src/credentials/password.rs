@@ -7,7 +7,7 @@ use argon2::{
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use rand::RngCore;
 
-/// The argon2id memory cost. OWASP recommends 19 MiB, two passes and one lane.
+/// The argon2id memory cost. OWASP recommends 19 MiB, two iterations and a parallelism of 1.
 pub const HASH_MEMORY_KIB: u32 = 19 * 1024;
 /// The argon2id time cost (number of iterations).
 pub const HASH_PASSES: u32 = 2;
@@ -37,7 +37,8 @@ pub fn hash_password(password: &[u8]) -> Result<String, HashError> {
     Ok(hash.to_string())
 }
 
-/// Returns a random PHC hash. It is verified for unknown users, so that they take as long as existing users.
+/// Returns a random password hash in PHC format. Passwords of unknown users are checked against it, so that the check
+/// takes as long as for existing users.
 pub(crate) fn dummy_hash() -> String {
     let mut random = [0_u8; SALT_BYTES + OUTPUT_BYTES];
     rand::rng().fill_bytes(&mut random);

@@ -1,5 +1,6 @@
 //! Emergency admin access for when no admin user is left. A caller on the node's own machine that knows the cluster
-//! secret may act as an admin. The secret is never sent, and a proof is valid for one minute.
+//! secret may act as an admin. The caller never sends the secret, only a value derived from it that is valid for one
+//! minute.
 
 use crate::{credentials::api_token::constant_time_eq, scram::hmac};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};

@@ -80,7 +80,7 @@ impl PasswordVerifierPool {
     }
 }
 
-/// Counts one queued verification until it is dropped.
+/// Counts one password verification as queued until this guard is dropped.
 struct WaiterGuard<'a>(&'a AtomicU64);
 
 impl<'a> WaiterGuard<'a> {

@@ -96,7 +96,7 @@ impl VerifiedCache {
         CacheKey(hash.finalize().into())
     }
 
-    /// Looks up a credential. A current entry costs only a read lock and one reference count increment.
+    /// Looks up a credential. Finding an up-to-date entry costs only a read lock and one reference count increment.
     pub(crate) fn get(&self, key: &CacheKey, version: u64) -> CacheLookup {
         let shard = self.shard(key).read();
         let Some(entry) = shard.entries.get(key) else { return CacheLookup::Miss };

@@ -7,8 +7,8 @@ use rand::RngCore;
 use rollcall_cluster::{SCRAM_KEY_BYTES, ScramKeys};
 use sha2::{Digest, Sha256};
 
-/// The PBKDF2 iteration count. An attacker with stolen keys pays this cost per guess, but each device also pays it per
-/// connect.
+/// The PBKDF2 iteration count. A higher count slows down an attacker who tries passwords against stolen keys, but also
+/// every connect of a device.
 pub(super) const ITERATIONS: u32 = 15_000;
 
 /// Derives the SCRAM keys of a password with a new random salt. This takes milliseconds, so do not call it on an async

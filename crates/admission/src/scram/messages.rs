@@ -9,7 +9,7 @@ const NONCE_BYTES_MAX: usize = 256;
 /// The client-first message: `n,,n=user,r=nonce`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ClientFirst {
-    /// `n,,` or `y,,`, with the authorization identity if the client sent one.
+    /// The GS2 header: `n,,` or `y,,`, with the authorization identity if the client sent one.
     pub(super) gs2_header: String,
     pub(super) username: String,
     pub(super) nonce: String,

@@ -33,7 +33,8 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 /// The length of the server's part of the nonce, before Base64 encoding.
 const NONCE_BYTES: usize = 18;
 pub(crate) const SALT_BYTES: usize = 16;
-/// Separates dummy salts from all other values that are derived from the cluster id.
+/// A label hashed into the fake salts of users without SCRAM keys, so that they differ from all other values derived
+/// from the cluster id.
 const DUMMY_SALT_LABEL: &[u8] = b"rollcall: salts of users without keys for SCRAM-SHA-256";
 /// Counts attempts by users without SCRAM keys, whose password must be set again.
 const WITHOUT_KEYS_TOTAL: &str = "rollcall_scram_without_keys_total";
@@ -68,7 +69,7 @@ enum ExpectedMessage {
 /// The state needed to verify the client-final message.
 struct Challenge {
     username: String,
-    /// `None` for a dummy challenge, which always fails.
+    /// The user's SCRAM keys, or `None` if the user is unknown or has none. Authentication then always fails.
     keys: Option<ScramKeys>,
     gs2_header: String,
     nonce: String,
@@ -201,7 +202,8 @@ impl Exchange {
         client_key.iter_mut().zip(last.proof).for_each(|(byte, proof)| *byte ^= proof);
         let is_right: bool = Sha256::digest(client_key).as_slice().ct_eq(&keys.stored_key).into();
         let admission = &self.shared.admission;
-        // Read the last deletion before the user, so that a concurrent deletion invalidates the result.
+        // Read when this user name was last deleted before reading the user, so that a concurrent deletion invalidates
+        // the result.
         let created_after = admission.users.last_deletion(&challenge.username);
         // The password may have been changed, or the user deleted, since the challenge.
         let present = admission.users.scram_keys(&challenge.username).filter(|present| *present == keys);

@@ -74,7 +74,7 @@ impl Shared {
         self.delivery_stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns how many more messages the publisher's window allows now.
+    /// Returns how many more messages the publisher may send before it reaches its in-flight limit.
     pub(super) fn available_window(&self, flow: &PublisherCounters) -> u64 {
         let sent = flow.sent.load(Relaxed);
         let delivered = flow.delivered.load(Relaxed) / self.deliveries_per_message;

@@ -38,7 +38,7 @@ use tokio::{
 const RESERVED_FILES: u64 = 64;
 /// Timeout for one client's TCP connect and CONNACK together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait after the end for messages that are still in flight.
+/// How long to wait for messages that are still in flight when the measurement ends.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(arguments: &BenchPublishArguments) -> Result<(), Failure> {
@@ -50,7 +50,7 @@ pub(crate) fn run(arguments: &BenchPublishArguments) -> Result<(), Failure> {
     }
 }
 
-/// The publishers and subscriptions that a `Shape` requires.
+/// The publishers and subscriptions of the selected traffic pattern: pairs, fan-out or fan-in.
 struct Topology {
     publishers: u32,
     /// One topic filter per subscriber.
@@ -142,7 +142,7 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
     show_progress(&shared, arguments.duration_s, &mut running).await?;
     let (own, servers) = (Usage::own_cpu_us() - own_before, Usage::of_processes(pids)? - servers_before);
     let missing = wait_for_in_flight(&shared).await;
-    // The send cannot fail: `stopped` is a live receiver.
+    // The send cannot fail, because the channel's receiver `stopped` still exists.
     let _ = stop.send(true);
     while let Some(ended) = running.join_next().await {
         ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??;
@@ -174,7 +174,8 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
     })
 }
 
-/// Returns one publisher's share of the rate. The schedules are offset so that the publishers take turns.
+/// Returns the send schedule for one publisher's share of the total rate. The schedules are staggered so that the
+/// publishers do not send at the same time.
 fn publisher_schedule(begin: Instant, rate: NonZeroU32, number: u32, publishers: u32) -> Schedule {
     let phase = Duration::from_secs_f64(f64::from(number) / f64::from(rate.get()));
     Schedule::with_divided_rate(begin + phase, rate, publishers)

@@ -21,9 +21,10 @@ pub(super) struct Report {
     /// Deliveries during the measurement period, excluding the warm-up.
     pub(super) deliveries: u64,
     pub(super) deliveries_per_s: f64,
-    /// Deliveries still missing a few seconds after the end. Includes messages sent during the warm-up.
+    /// The number of deliveries still missing a few seconds after the measurement ended. Includes messages sent during
+    /// the warm-up.
     pub(super) missing: u64,
-    /// QoS 1 and 2 messages still unacknowledged a few seconds after the end.
+    /// The number of QoS 1 and 2 messages still unacknowledged a few seconds after the measurement ended.
     pub(super) unacknowledged: u64,
     /// Latency from a message's scheduled time to its delivery.
     pub(super) latency: LatencySummary,

@@ -1,5 +1,5 @@
-//! `rollcall bench sessions`: runs one lifecycle step for many persistent sessions. No client stays connected between
-//! steps, so the broker can be inspected, killed or restarted in between.
+//! `rollcall bench sessions`: runs one action (subscribe, queue, resume or delete) for many persistent sessions. No
+//! client stays connected between runs, so the broker can be inspected, killed or restarted in between.
 
 mod steps;
 
@@ -29,7 +29,7 @@ struct Report {
     /// Number of messages that the broker acknowledged (`queue`) or delivered (`resume`).
     messages: u64,
     duration_s: f64,
-    /// Duration of the step per session, including connect retries.
+    /// The time that the benchmarked action took per session, including connect retries.
     latency: LatencySummary,
     server_cpu_us_per_session: Option<f64>,
     server_rss_growth_bytes_per_session: Option<f64>,
@@ -85,7 +85,7 @@ async fn measure(arguments: &BenchSessionsArguments) -> Result<Report, Failure> 
     })
 }
 
-/// Runs the step sequentially for the sessions in `numbers`.
+/// Runs the benchmarked action for each session in `numbers`, one at a time.
 async fn run_worker(
     sessions: Arc<Sessions>,
     step: Step,

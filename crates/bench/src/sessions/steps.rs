@@ -1,4 +1,5 @@
-//! Implements each step for a single session, with MQTT 3.1.1 at QoS 1. The caller applies the timeout.
+//! Implements the benchmark's actions (subscribe, queue, resume and delete) for a single session, with MQTT 3.1.1 at
+//! QoS 1. The caller applies the timeout.
 
 use crate::{arguments::Step, ids::IdSpace, source_address::loopback_source};
 use rollcall_client::mqtt::{
@@ -26,12 +27,13 @@ pub(super) struct Sessions {
     pub(super) payload_bytes: usize,
     pub(super) username: Option<String>,
     pub(super) password: Option<String>,
-    /// Timeout for one step of one session.
+    /// The timeout for one action, such as subscribe or resume, on one session.
     pub(super) step_timeout: Duration,
 }
 
 impl Sessions {
-    /// Runs the step for one session. The `publisher` connection is reused across sessions.
+    /// Runs one action, such as subscribe or resume, for one session. The `publisher` connection is reused across
+    /// sessions.
     pub(super) async fn run_step(&self, step: Step, number: u64, publisher: &mut Option<TcpStream>) -> io::Result<()> {
         let id = self.ids.id(number);
         let topic = format!("bench/{id}");

@@ -1,5 +1,5 @@
-//! The MQTT clients of a reconnect storm. Each client connects; a dropped client then either reconnects or stays
-//! offline.
+//! The MQTT clients of a reconnect storm. Each client connects. If the benchmark resets its connection, the client
+//! either reconnects or stays offline.
 
 use crate::{devices::Devices, latency::Latencies};
 use rand::Rng;
@@ -19,7 +19,7 @@ use tokio::{
 pub(super) enum Phase {
     /// The clients connect and hold their connections.
     Connecting,
-    /// The selected clients reset their connections. Holds the time of the drop.
+    /// The selected clients reset their connections. The value is the time of the mass disconnect.
     Dropped(Instant),
     /// The benchmark has ended, and the clients disconnect.
     Finished,
@@ -47,7 +47,7 @@ pub(super) struct Clients {
 pub(super) struct Tally {
     pub(super) initial_connects: ConnectStats,
     pub(super) reconnects: ConnectStats,
-    /// Time from the drop to each client's CONNACK.
+    /// Time from the mass disconnect to each client's CONNACK.
     pub(super) recovery_times: Latencies,
     /// When the most recent reconnect received its CONNACK.
     pub(super) last_reconnect_at: Option<Instant>,
@@ -55,7 +55,7 @@ pub(super) struct Tally {
     pub(super) lost: u64,
 }
 
-/// Statistics for one wave of connects, either before or after the drop.
+/// Statistics for either the initial connects or the reconnects after the mass disconnect.
 pub(super) struct ConnectStats {
     pub(super) connected: u64,
     /// Latency of successful attempts, from the start of the TCP connect to the CONNACK.
@@ -105,7 +105,7 @@ impl Clients {
         if fate == DropBehavior::StaysConnected {
             return self.hold_until_finished(connection, phase).await;
         }
-        // The sender outlives all clients.
+        // The wait cannot fail, because the channel's sender outlives all clients.
         let dropped = async { drop(phase.wait_for(|phase| *phase != Phase::Connecting).await) };
         if !connection.keep_alive_until(dropped).await {
             self.tally().lost += 1;

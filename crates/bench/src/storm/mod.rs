@@ -22,7 +22,7 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep, sleep_until, timeout},
 };
 
-/// How long status queries run before the drop.
+/// How long status queries run before the mass disconnect.
 const POLL_BEFORE_DROP: Duration = Duration::from_secs(2);
 /// How long status queries continue after all clients have reconnected.
 const POLL_AFTER_RECOVERY: Duration = Duration::from_secs(1);
@@ -81,7 +81,7 @@ async fn measure(arguments: &BenchStormArguments) -> Result<Report, Failure> {
     let pids = &arguments.measured.server_pid;
     let servers_before = Usage::of_processes(pids)?;
     let dropped_at = Instant::now();
-    // The send cannot fail: `phase` is a live receiver.
+    // The send cannot fail, because the channel's receiver `phase` still exists.
     let _ = phase_sender.send(Phase::Dropped(dropped_at));
     let all_offline_at = match &questions {
         Some(questions) if arguments.stay_away => {

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Query latencies after the drop are grouped into windows of this length, and the worst window is reported.
+/// Query latencies after the mass disconnect are grouped into windows of this length, and the worst window is reported.
 const LATENCY_WINDOW: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize)]
@@ -25,22 +25,22 @@ pub(super) struct Report {
     pub(super) dropped: u64,
     pub(super) inflight: u32,
     pub(super) pause_ms: u32,
-    /// Connect attempts that failed before the drop.
+    /// Connect attempts that failed before the mass disconnect.
     pub(super) refused_before: BTreeMap<String, u64>,
     /// Number of connections that the broker closed unexpectedly.
     pub(super) lost: u64,
-    /// `None` with `--stay-away`.
+    /// The results of the reconnects, or `None` if `--stay-away` kept the clients offline.
     pub(super) returned: Option<ReconnectReport>,
-    /// `None` without `--status-url`.
+    /// The results of the status queries, or `None` if `--status-url` was not given.
     pub(super) status: Option<StatusQueryReport>,
 }
 
 #[derive(Debug, Serialize)]
 pub(super) struct ReconnectReport {
     pub(super) back: u64,
-    /// Time from the drop to the last CONNACK, or `None` if not all clients reconnected.
+    /// Time from the mass disconnect to the last CONNACK, or `None` if not all clients reconnected.
     pub(super) all_back_s: Option<f64>,
-    /// Time from the drop to each client's CONNACK.
+    /// Time from the mass disconnect to each client's CONNACK.
     pub(super) back_after: LatencySummary,
     /// Latency of successful attempts, from the start of the TCP connect to the CONNACK.
     pub(super) connack: LatencySummary,
@@ -58,24 +58,25 @@ pub(super) struct StatusQueryReport {
     pub(super) urls: Vec<String>,
     pub(super) rate_per_s: u32,
     pub(super) connections: u32,
-    /// Query latency before the drop. All latencies count from the query's scheduled time.
+    /// Query latency before the mass disconnect. All latencies count from the query's scheduled time.
     pub(super) before: LatencySummary,
     pub(super) after: LatencySummary,
-    /// The p99 latency of the worst half-second after the drop.
+    /// The p99 latency of the worst half-second after the mass disconnect.
     pub(super) worst_half_second_p99_us: f64,
     /// Counts of responses other than HTTP 200, and of queries without a usable response.
     pub(super) errors: BTreeMap<String, u64>,
-    /// Number of queries that returned `false` although they were scheduled after all clients had reconnected. These
-    /// results are wrong unless connections were lost.
+    /// Number of queries that reported a client as offline although they were scheduled after all clients had
+    /// reconnected. These results are wrong unless connections were lost.
     pub(super) false_when_back: Option<u64>,
-    /// With `--stay-away`: the time from the drop to the last `true` response.
+    /// Time from the mass disconnect to the last response that reported a client as online. Set only with
+    /// `--stay-away`.
     pub(super) last_true_s: Option<f64>,
-    /// With `--stay-away`: the time from the drop until every dropped client had been reported offline, or `None` on
-    /// timeout.
+    /// Time from the mass disconnect until every disconnected client had been reported offline, or `None` on timeout.
+    /// Set only with `--stay-away`.
     pub(super) all_false_s: Option<f64>,
 }
 
-/// The key times of a storm, against which the status queries are evaluated.
+/// The times of a reconnect storm's main events, against which the status queries are evaluated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StormTimeline {
     pub(super) dropped_at: Instant,

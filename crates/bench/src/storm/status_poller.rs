@@ -22,7 +22,7 @@ use tokio::{
     task::JoinSet,
 };
 
-/// On a busy machine a query may start this late without counting as never sent.
+/// A query that is at most this late when polling stops is not counted as unsent. This allows for a busy machine.
 const START_TOLERANCE: Duration = Duration::from_millis(20);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -127,8 +127,8 @@ impl StatusPoller {
         while let Some(ended) = self.tasks.join_next().await {
             questions.extend(ended.map_err(|error| Failure::new(format!("a connection task failed: {error}")))??);
         }
-        // A scheduled query that was never sent waited at least until the end. Omitting it would hide the worst part of
-        // a stall.
+        // Record each scheduled query that was never sent as having waited until polling stopped. Omitting it would
+        // hide the worst part of a server stall.
         questions.extend(self.shared.schedule.remaining_slots(end).filter_map(|due| unsent_query(due, end)));
         questions.sort_by_key(|query| query.scheduled_at);
         Ok(questions)

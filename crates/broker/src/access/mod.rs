@@ -36,7 +36,7 @@ pub struct AccessEnforcer {
     inboxes: Arc<Inboxes>,
     limits: Arc<InstanceLimits>,
     sessions: Arc<Sessions>,
-    /// Wakes the check of offline sessions.
+    /// Wakes the task that checks the permissions of offline sessions.
     changed: Notify,
 }
 

@@ -1,6 +1,6 @@
-//! Checks offline sessions against users and policies. The leader of an inbox group does this after each access change
-//! and when it becomes leader. It removes nothing until its access data is at least as new as the sessions that it
-//! read.
+//! Checks offline sessions against users and policies. The leader of an inbox group does this after each change to
+//! users or policies, and when it becomes leader. It removes nothing until its copy of the users and policies is at
+//! least as new as the sessions that it read.
 
 use crate::{
     access::AccessEnforcer, client_session::SessionIdentity, inboxes::queries::query_if_leader,
@@ -15,21 +15,21 @@ use tokio::time::Instant;
 
 /// Interval at which this node checks which groups it leads and counts their offline subscriptions.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay before a second pass, which is needed because a node may grant a subscription just before it learns of a
-/// change.
+/// Delay before the offline sessions are checked a second time. The second check is needed because a node may accept a
+/// subscription just before it learns of a permission change.
 const SECOND_PASS_DELAY: Duration = Duration::from_secs(15);
 /// Number of sessions per read, and of concurrent proposals.
 const BATCH_SIZE: u16 = 64;
 
-/// A check of all sessions in a group that left nothing to do.
+/// Records a permission check of all sessions in an inbox group that left nothing to revoke.
 struct CompletedPass {
     access_version: u64,
     second_pass_at: Option<Instant>,
 }
 
 impl AccessEnforcer {
-    /// Checks offline sessions for as long as it is polled. `catch_up` must return true once this node has applied
-    /// every access change that was acknowledged before the call.
+    /// Checks the permissions of offline sessions until the future is dropped. `catch_up` must return true once this
+    /// node has applied every change to users or policies that was acknowledged before the call.
     pub async fn watch_offline_sessions<F: Future<Output = bool>>(&self, catch_up: impl Fn() -> F) {
         let mut passes = BTreeMap::<InboxGroup, CompletedPass>::new();
         loop {
@@ -55,7 +55,7 @@ impl AccessEnforcer {
         }
     }
 
-    /// Checks all sessions of a group. Returns false if the pass must be repeated.
+    /// Checks the permissions of all sessions in an inbox group. Returns false if the check must be repeated.
     async fn recheck_group<F: Future<Output = bool>>(
         &self,
         log: &dyn InboxLog,
@@ -69,7 +69,8 @@ impl AccessEnforcer {
             let Some(last) = sessions.last() else { return is_done };
             after = Some(last.client_id.clone());
             sessions.retain(|session| !self.required_revocations(session).is_empty());
-            // A connected session is left to its node. That node may die before it acts, so the pass is repeated.
+            // A connected session's own node revokes its access. That node may die before it does, so this check is
+            // repeated.
             is_done &= sessions.iter().all(|session| session.expires_in_ms.is_some());
             sessions.retain(|session| session.expires_in_ms.is_some());
             if !sessions.is_empty() && !catch_up().await {
@@ -93,14 +94,16 @@ impl AccessEnforcer {
 
     /// Commits one revocation. Returns `None` if it must be retried.
     async fn apply_revocation(&self, log: &dyn InboxLog, group: InboxGroup, step: InboxMaintenance) -> Option<Outcome> {
-        // Free the client id first: after a failure, only the remaining inbox shows that work is left.
+        // Free the client id before deleting the inbox. If either write fails, the inbox still exists, so the next
+        // check retries both.
         if let InboxMaintenance::Delete(client_id, epoch) = &step {
             self.store.record_session_expiry(client_id, *epoch, 0).ok()?.await.ok()?;
         }
         log.propose_maintenance(group, step).await.ok()
     }
 
-    /// Returns the steps that delete the session or revoke its subscriptions, according to this node's access data.
+    /// Returns the operations that delete the session or revoke its subscriptions, according to this node's copy of the
+    /// users and policies.
     fn required_revocations(&self, session: &SessionView) -> Vec<InboxMaintenance> {
         let SessionView { client_id, epoch, username, identity, subscriptions, .. } = session;
         // A session whose identity cannot be decoded is checked when its client reconnects.

@@ -30,7 +30,7 @@ const NODE_PAGE_BYTES: usize = 512 * 1024;
 #[derive(Default)]
 struct PageBuilder {
     by_filter: BTreeMap<String, Subscribers>,
-    /// The last filter up to which the lists of all sources are complete.
+    /// The last topic filter, in sort order, up to which the lists from all nodes and inbox groups are complete.
     complete_up_to: Option<String>,
     unresponsive_groups: Vec<InboxGroup>,
 }
@@ -202,7 +202,8 @@ impl PageBuilder {
                 let lag = lag as usize;
                 let mut named = subscribers.on_nodes.iter_mut().flat_map(|at| &mut at.members);
                 match named.find(|named| named.client_id == client_id) {
-                    // The member's node has read only part of the inbox, so its lag may be too low.
+                    // The node of this shared subscription member has read only part of the inbox, so it may report too
+                    // few pending messages.
                     Some(named) => named.lag = named.lag.max(lag),
                     None => subscribers.inbox_entry_for_node(node).members.push(InterestedMember {
                         client_id,

@@ -31,13 +31,13 @@ pub struct RefusedConnection {
     pub client_id: Option<String>,
     /// The user name, if a CONNECT with one was read.
     pub username: Option<String>,
-    /// The category of the refusal.
+    /// The category of the reason for rejecting the connection.
     pub cause: &'static str,
     /// The reason as human-readable text.
     pub why: String,
 }
 
-/// A bounded list of recent refusals, oldest first.
+/// A bounded list of recently rejected connections, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct RecentRefusals(Mutex<VecDeque<Refusal>>);
 
@@ -52,7 +52,7 @@ impl RefusalLog {
         Arc::new(RefusalLog { peer_client: resources.peer_client.clone(), recent: RecentRefusals::default() })
     }
 
-    /// Logs a rejected connection and adds it to the recent refusals.
+    /// Logs a rejected connection and adds it to the list of recent rejections.
     pub fn record(&self, refused: RefusedConnection) {
         let RefusedConnection { address, client_id, username, cause, why } = &refused;
         tracing::debug!(address, client_id, username, cause, why, "refused a connection");

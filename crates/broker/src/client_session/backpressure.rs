@@ -19,21 +19,23 @@ use std::{
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-/// Maximum delay of one acknowledgement. A session that is sent no message for this long counts as stuck and no longer
-/// delays acknowledgements.
+/// Maximum time by which backpressure delays one acknowledgement. If a slow subscriber is sent no message for this
+/// long, it counts as stuck and no longer delays acknowledgements.
 const ACK_DELAY_MAX: Duration = Duration::from_millis(500);
-/// A session that is sent no message for this long no longer delays client events. The value exceeds the pauses of a
-/// client on a busy machine, and a dead client delays the other subscribers only once.
+/// If a slow subscriber is sent no message for this long, event delivery stops waiting for it. The value is longer than
+/// the pauses of a client on a busy machine. A dead client delays the other subscribers only once.
 const EVENT_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of congested local sessions that one acknowledgement waits for.
 const AWAITED_SESSIONS_MAX: usize = 16;
 
-/// Returns the acknowledgement delay for a queue whose upper half is `pressure` per mille full.
+/// Returns how long to delay a publisher's acknowledgement. `pressure` is the fill level of the subscriber's queue,
+/// from 0 (half full) to 1000 (full).
 pub(crate) fn delay_for_pressure(pressure: u32) -> Duration {
     ACK_DELAY_MAX * pressure / 1000 * pressure / 1000
 }
 
-/// One period of congestion of a session, from the first message that detects it until the queue has drained enough.
+/// A period in which a session's queue causes backpressure. It starts when a delivery finds the queue more than half
+/// full, and ends when the queue has emptied enough.
 #[derive(Debug)]
 pub(crate) struct Congestion {
     /// The queue limits that determine when the congestion ends.
@@ -107,7 +109,7 @@ pub(crate) enum CongestionCheck {
 #[derive(Debug)]
 pub(crate) struct CongestedSession {
     pub(crate) congestion: Arc<Congestion>,
-    /// How full the upper half of the queue is, in per mille.
+    /// The fill level of the queue, from 0 (half full) to 1000 (full).
     pub(crate) pressure: u32,
 }
 
@@ -124,8 +126,8 @@ pub(crate) struct Backpressure {
 }
 
 impl Backpressure {
-    /// Creates a collector for client events. It also records sessions that receive at QoS 0 and tolerates longer
-    /// stalls, because the wait delays no publishing client.
+    /// Creates the backpressure state for delivering an event. Unlike for a publish, it also waits for QoS 0
+    /// subscribers and tolerates longer stalls, because the wait delays no publishing client.
     pub(crate) fn for_events() -> Self {
         Backpressure { is_for_events: true, ..Backpressure::default() }
     }
@@ -152,7 +154,8 @@ impl Backpressure {
         }
     }
 
-    /// Charges one delivery to the queue memory. The message itself is charged only once.
+    /// Counts one queued delivery toward the node's queue memory limit. The message's own size is counted only once for
+    /// all its deliveries.
     pub(crate) fn charge_memory(&mut self, message: &Message, memory: &Arc<QueueMemory>) -> DeliveryCharge {
         self.memory_charge.get_or_insert_with(|| memory.charge_message(message)).charge_delivery()
     }
@@ -161,15 +164,15 @@ impl Backpressure {
         self.congestions.is_empty()
     }
 
-    /// Returns the acknowledgement delay for a publisher on another node, which cannot observe the end of the
-    /// congestion. The delay grows with the square of the pressure: it is negligible just above half full and maximal
-    /// for a full queue.
+    /// Returns the acknowledgement delay for a publisher on another node, which cannot observe when the subscriber
+    /// catches up. The delay grows quadratically with the queue's fill level: it is negligible just above half full and
+    /// maximal for a full queue.
     pub(crate) fn remote_ack_delay(&self) -> Option<Duration> {
         (!self.is_uncongested()).then(|| delay_for_pressure(self.pressure))
     }
 
-    /// Returns a future for a local publisher or an event. It resolves when each session is relieved or stuck, at most
-    /// [`ACK_DELAY_MAX`] after this call.
+    /// Returns the future that a local publisher or an event waits on for backpressure. It resolves when each slow
+    /// subscriber has caught up or stopped receiving, at most [`ACK_DELAY_MAX`] after this call.
     pub(crate) fn wait_for_relief(
         self,
         lease: Arc<dyn LeaseGate>,

@@ -1,4 +1,4 @@
-//! Overflow handling for a session's in-memory queue.
+//! Handles messages that do not fit into a session's in-memory queue.
 
 use crate::client_session::ClientSession;
 use rollcall_session::{Delivery, QueueLimits};
@@ -15,7 +15,7 @@ impl ClientSession {
         self.inner.lock().session.drop_oldest_for(delivery, limits)
     }
 
-    /// Records that the queue overflowed. Returns true only for the session's first overflow.
+    /// Records that the full queue dropped a message. Returns true only the first time for this session.
     pub(crate) fn record_overflow(&self) -> bool {
         !std::mem::replace(&mut self.inner.lock().has_overflowed, true)
     }

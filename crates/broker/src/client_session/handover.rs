@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 /// An export stops waiting for the outcome of a client's QoS 2 publish this long after the connection closed.
 const LATE_OUTCOME_TIMEOUT_MS: u64 = 30_000;
 
-/// The conditions under which a session belongs to a new claim.
+/// The conditions that a session must meet for a new claim to resume it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ResumeCriteria {
     /// The last known claim before the new one.
@@ -38,8 +38,8 @@ pub(crate) enum SessionExportError {
 }
 
 impl ClientSession {
-    /// Records a claim from the feed that followed the claim `after` without a clean start. The session belongs to the
-    /// new claim unless another node has fetched it.
+    /// Records that the feed reported a new claim without clean start, following the claim with epoch `after`. The new
+    /// claim resumes this session, unless another node has already fetched the session.
     pub(crate) fn record_later_claim(&self, after: Epoch, epoch: Epoch, serving: Incarnation) {
         let mut inner = self.inner.lock();
         if inner.resuming_epoch == after && inner.last_claim.incarnation == serving {
@@ -53,8 +53,8 @@ impl ClientSession {
     }
 
     /// Detaches the current connection, if any, because another node requests the session. The session keeps queueing
-    /// messages. Returns `None` if it cannot move, `Some(None)` if it was already offline, and otherwise its new expiry
-    /// time.
+    /// messages. Returns `None` if the session cannot be handed over, `Some(None)` if it was already offline, and
+    /// otherwise its new expiry time.
     pub(crate) fn detach_for_handover(&self, wanted: ResumeCriteria, now: BootTime) -> Option<Option<BootTime>> {
         let mut inner = self.inner.lock();
         let lives = !inner.ended && inner.matches_claim(wanted) && inner.session.expiry_s() > 0;
@@ -141,7 +141,8 @@ impl Inner {
         if may_settle && self.session.is_dispatching() {
             return Err(SessionExportError::PublishInFlight);
         }
-        // Export the held-back messages too, because the task that would release them will find the session gone.
+        // Also export the live messages that wait for retained messages, because the task that would queue them will
+        // find the session gone.
         let waiting = self.held_back.take().map_or_else(Vec::new, |held_back| held_back.into_deliveries());
         for delivery in waiting {
             self.session.offer(delivery, limits, now);

@@ -1,15 +1,17 @@
-//! Holds back a session's live messages until a new subscription has received its retained messages, so that the last
-//! message a client sees on a topic is the newest. The hold is time-limited. A retained message that arrives after it
-//! is skipped if a newer message on its topic was already queued.
+//! Delays a session's live messages until a new subscription has received its retained messages, so that the last
+//! message a client sees on a topic is the newest. The delay has a time limit. A retained message that arrives later is
+//! skipped if a newer message on its topic was already queued.
 
 use rollcall_session::{Delivery, OfferResult, Queue, QueueLimits, QueueUsage};
 use std::{collections::HashSet, time::Duration};
 use tokio::time::Instant;
 
-/// Maximum topics tracked while one page of retained messages is read. Above it, the page is read again.
+/// Maximum number of topics tracked as having a newer live message while one page of retained messages is read. If
+/// there are more, the page is read again.
 const TRACKED_TOPICS_MAX: usize = 4096;
 
-/// Live messages that wait for retained messages, and the number of holds that block them.
+/// Live messages that are delayed until retained messages are queued, and the number of operations that are delaying
+/// them.
 #[derive(Debug)]
 pub(crate) struct HeldBackQueue {
     since: Instant,
@@ -28,13 +30,13 @@ impl HeldBackQueue {
         self.holds += 1;
     }
 
-    /// Holds back a live message, subject to the queue limits.
+    /// Adds a live message to those that wait for retained messages, subject to the queue limits.
     pub(crate) fn offer(&mut self, delivery: Delivery, limits: QueueLimits) -> OfferResult {
         self.queue.offer(delivery, limits)
     }
 
-    /// Returns true if a held-back message on this topic has the retain flag. The retained store then returns that
-    /// message or an older one.
+    /// Returns true if a delayed live message on this topic has the retain flag. The topic's stored retained message is
+    /// then that message or an older one.
     pub(crate) fn has_retained(&self, topic: &str) -> bool {
         self.queue.iter().any(|delivery| delivery.message.retain && delivery.message.topic == topic)
     }
@@ -44,17 +46,17 @@ impl HeldBackQueue {
         self.queue.usage(of_all)
     }
 
-    /// Returns the time since the first hold began.
+    /// Returns how long live messages have been delayed.
     pub(crate) fn elapsed(&self) -> Duration {
         self.since.elapsed()
     }
 
-    /// Returns all held-back messages, regardless of remaining holds.
+    /// Returns all delayed live messages, even if they should still wait for retained messages.
     pub(crate) fn into_deliveries(mut self) -> Vec<Delivery> {
         std::iter::from_fn(|| self.queue.pop()).collect()
     }
 
-    /// Removes one hold. Returns true if it was the last.
+    /// Records that one operation no longer delays live messages. Returns true if it was the last.
     pub(crate) fn release_hold(&mut self) -> bool {
         self.holds = self.holds.saturating_sub(1);
         self.holds == 0
@@ -82,8 +84,8 @@ impl SupersededTopics {
         self.overflowed
     }
 
-    /// Returns whether a newer message on the topic was queued, or `None` if that is unknown because the set
-    /// overflowed.
+    /// Returns whether a newer message on the topic was queued, or `None` if that is unknown because there were too
+    /// many topics to track.
     pub(crate) fn contains(&self, topic: &str) -> Option<bool> {
         let has = self.topics.contains(topic);
         (has || !self.overflowed).then_some(has)

@@ -10,7 +10,8 @@ use std::{net::IpAddr, sync::Arc};
 /// The format version, stored as the first byte.
 const VERSION: u8 = 1;
 
-/// Omits the user name, which the inbox already stores. [`Account::created_after`] is appended if it is set.
+/// A client's identity as stored in its inbox. It omits the user name, which the inbox already stores.
+/// [`Account::created_after`] is appended if it is set.
 #[derive(Serialize, Deserialize)]
 struct StoredIdentity {
     #[serde(with = "StoredRole")]

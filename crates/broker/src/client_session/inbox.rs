@@ -26,12 +26,14 @@ pub(super) struct InboxReadState {
     paused: bool,
     report_requested: ReportDue,
     missed_events: u32,
-    /// The connection is in the group's list of unresolved barriers.
+    /// True if the connection is queued to look up the end of its inbox, which its later QoS 0 messages must not
+    /// overtake.
     barrier_requested: bool,
 }
 
 impl Inner {
-    /// Returns the reads and reports that the session needs and has not requested yet, and marks them as requested.
+    /// Returns the inbox reads and delivery position reports that the session needs and has not requested yet, and
+    /// marks them as requested.
     pub(super) fn take_inbox_work(&mut self) -> InboxWork {
         let Some(cursor) = self.session.inbox() else { return InboxWork::default() };
         let (reading, due) = (&mut self.inbox_read, cursor.report_due());
@@ -175,7 +177,8 @@ impl ClientSession {
         }
     }
 
-    /// Returns the number of barriers placed so far, which the next response from the inbox group will resolve.
+    /// Starts a lookup of the inbox's end position. Returns how many `place_barrier` calls have been made so far; the
+    /// lookup's result applies to all of them.
     pub(crate) fn begin_resolving_barriers(&self) -> u64 {
         self.update_state(false, |inner| {
             inner.inbox_read.barrier_requested = false;

@@ -1,4 +1,5 @@
-//! Links a connection's session to its inbox, and queues the connections that need a read or a progress report.
+//! Links a connection's session to its inbox, and queues the connections that need to read their inbox or report how
+//! far they have delivered it.
 
 use parking_lot::Mutex;
 use rollcall_contracts::{InboxLog, PendingOutcome};
@@ -24,7 +25,8 @@ pub(crate) struct GroupLink {
     pub(crate) last_seen_index: AtomicU64,
     pub(crate) to_read: Worklist,
     pub(crate) to_report: Worklist,
-    /// Connections with barriers whose position is not known yet.
+    /// Connections that must look up the current end of their inbox, so that later QoS 0 messages do not overtake its
+    /// contents.
     pub(crate) to_resolve: Worklist,
     pub(crate) report_now: Notify,
 }
@@ -41,19 +43,19 @@ pub(crate) struct InboxLink {
     pub(crate) group: Arc<GroupLink>,
     pub(crate) attachment: Attachment,
     pub(crate) incarnation: Incarnation,
-    /// Cancelled once the client's latest QoS 2 message is proposed. Operations that must follow that message wait for
-    /// it.
+    /// A token that is cancelled once the client's latest QoS 2 message is proposed to the inbox group. Operations that
+    /// must follow that message wait for the token.
     pub(crate) qos_2_proposed: Mutex<Option<CancellationToken>>,
     /// How many SUBSCRIBEs of each filter still wait for retained messages.
     pub(crate) retained_copies: Mutex<HashMap<String, usize>>,
     /// True once the connection has had a non-shared QoS 0 subscription. A topic may then switch between delivery
     /// through the inbox and direct delivery.
     pub(crate) has_qos_0: AtomicBool,
-    /// Cancelled once a delayed UNSUBSCRIBE is proposed.
+    /// A token that is cancelled once a delayed UNSUBSCRIBE is proposed to the inbox group.
     pub(crate) unsubscribe_proposed: Mutex<Option<CancellationToken>>,
 }
 
-/// The work that a session newly needs from the tasks of its inbox group.
+/// The inbox reads and delivery position reports that a session needs and has not requested before.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct InboxWork {
     pub(crate) read: bool,
@@ -147,8 +149,8 @@ impl InboxLink {
         *self.retained_copies.lock().entry(filter.to_owned()).or_default() += 1;
     }
 
-    /// Records that one SUBSCRIBE has stopped waiting. After the last one, removes the subscription's retained offset
-    /// from the inbox.
+    /// Records that one SUBSCRIBE has stopped waiting for the retained messages of this filter. If it was the last,
+    /// marks the filter's retained messages as complete in the inbox.
     pub(crate) fn end_retained_copy(&self, filter: &str) {
         let mut copying = self.retained_copies.lock();
         let Some(waiting) = copying.get_mut(filter) else { return };

@@ -34,8 +34,8 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// Once a connected client's queue reaches these limits, further messages count toward the node's queue memory. Below
-/// them, the client is assumed to keep up.
+/// Once a connected client's queue reaches these limits, further messages count toward the node's queue memory limit.
+/// With a shorter queue, the client is assumed to keep up.
 const MEMORY_CHARGE_THRESHOLD: QueueLimits = QueueLimits { messages: 64, bytes: 64 * 1024 };
 
 pub(crate) struct ClientSession {
@@ -65,7 +65,7 @@ pub(crate) struct SessionIdentity {
 struct Inner {
     session: Session,
     inbox_read: inbox::InboxReadState,
-    /// The number of the attached connection.
+    /// The unique number that identifies the attached connection, if there is one.
     connection_number: Option<u64>,
     last_claim: SessionClaim,
     /// The epoch of the latest claim seen in the feed that resumes this session.
@@ -80,9 +80,10 @@ struct Inner {
     /// True once the in-memory queue has dropped a message.
     has_overflowed: bool,
     held_back: Option<Box<HeldBackQueue>>,
-    /// Set while retained messages are being read.
+    /// The topics whose retained message is outdated by a queued live message. Set only while retained messages are
+    /// being read.
     superseded: Option<Box<SupersededTopics>>,
-    /// Set while the session is congested.
+    /// Set while the session's queue is full enough to slow down publishers.
     congestion: Option<Arc<Congestion>>,
 }
 
@@ -102,13 +103,14 @@ struct PendingHandover {
 }
 
 impl Inner {
-    /// Records that the client was sent a message. Returns the congestion if it has now ended.
+    /// Records that the client was sent a message. If that ends the session's backpressure, returns the state that
+    /// publishers wait on.
     fn record_sent(&mut self, now: BootTime) -> Option<Arc<Congestion>> {
         self.congestion.as_ref()?.record_sent(now);
         self.take_relieved_congestion()
     }
 
-    /// Removes and returns the congestion if the queue has drained enough.
+    /// Removes and returns the session's backpressure state if the queue has emptied enough.
     fn take_relieved_congestion(&mut self) -> Option<Arc<Congestion>> {
         let spell = self.congestion.as_ref()?;
         let asked = if spell.includes_qos_0 { CongestionCheck::IncludingQos0 } else { CongestionCheck::ExcludingQos0 };
@@ -258,9 +260,9 @@ impl ClientSession {
         result
     }
 
-    /// Queues a live message, or holds it back while retained messages are pending. If the node's queue memory is full,
-    /// the message can only replace others. Also returns the congestion, if the caller requested a check and the
-    /// session is congested.
+    /// Queues a live message, or delays it while retained messages are pending. If the node's queue memory limit is
+    /// reached, the message can only replace queued ones. If the caller asks, also reports whether the queue is full
+    /// enough to cause backpressure.
     pub(crate) fn deliver(
         &self,
         delivery: Delivery,
@@ -274,12 +276,13 @@ impl ClientSession {
             if inner.ended {
                 return Err(SessionClosed);
             }
-            // Events are never retained, so they have no older messages to wait for.
+            // Events are never retained, so they need not wait for retained messages.
             let waits = !delivery.message.topic.starts_with(EVENTS_ROOT);
             let within = |filled| if memory_is_full { limits.capped_at(filled) } else { limits };
             let offered = match inner.held_back.as_mut().filter(|_| waits) {
                 Some(held_back) => {
-                    // Both queues share one limit, so that all held-back messages fit when they are released.
+                    // The session's queue and the delayed live messages share one limit, so that all delayed messages
+                    // fit when they move to the queue.
                     let limits = within(held_back.usage(true)).remaining_after(inner.session.queue_usage(false));
                     held_back.offer(delivery, limits)
                 }
@@ -306,8 +309,8 @@ impl ClientSession {
         Ok((offered, pressed))
     }
 
-    /// Polls for the next packet to send, if the caller has capacity for one. Adds expired messages and stalls to
-    /// `noticed`.
+    /// Polls for the next packet to send, if the caller has capacity for one. Counts in `noticed` the expired messages
+    /// and the times that the client's in-flight window was full.
     pub(crate) fn poll_outgoing(
         &self,
         connection: u64,
@@ -348,7 +351,7 @@ impl ClientSession {
         self.inner.lock().session.pending_shared_groups().filter(|one| *one == group).count()
     }
 
-    /// Returns true if the connection is attached and has queued or held-back messages.
+    /// Returns true if the connection is attached and has messages that are queued or wait for retained messages.
     pub(crate) fn has_pending_messages(&self, connection: u64) -> bool {
         let inner = self.inner.lock();
         let holds = !inner.ended && inner.connection_number == Some(connection);
@@ -428,7 +431,8 @@ impl ClientSession {
 }
 
 impl Inner {
-    /// Returns the queue pressure in per mille, counting both queued and held-back messages.
+    /// Returns the queue's fill level, from 0 (half full) to 1000 (full). Includes live messages that wait for retained
+    /// messages.
     fn pressure(&self, limits: QueueLimits, asked: CongestionCheck) -> u32 {
         let of_all = match asked {
             CongestionCheck::Skip => return 0,

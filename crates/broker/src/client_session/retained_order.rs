@@ -17,8 +17,9 @@ pub(crate) enum RetainedOfferResult {
 }
 
 impl ClientSession {
-    /// Starts tracking superseded topics, until [`ClientSession::end_retained_read`]. Topics that are already tracked are
-    /// preserved unless the set has overflowed.
+    /// Starts tracking the topics whose retained message is outdated by a live message, until
+    /// [`ClientSession::end_retained_read`]. Topics that are already tracked are kept, unless there were too many to
+    /// track.
     pub(crate) fn begin_retained_read(&self) {
         let mut inner = self.inner.lock();
         if inner.superseded.as_ref().is_none_or(|overtaken| overtaken.has_overflowed()) {
@@ -32,7 +33,8 @@ impl ClientSession {
         self.inner.lock().is_superseded(topic) == Some(true)
     }
 
-    /// Stops tracking superseded topics, after all retained messages that were read are queued or discarded.
+    /// Stops tracking which retained messages are outdated. Call it after all retained messages that were read are
+    /// queued or discarded.
     pub(crate) fn end_retained_read(&self) {
         self.inner.lock().superseded = None;
     }
@@ -78,8 +80,8 @@ impl ClientSession {
         Ok(RetainedOfferResult::Queued)
     }
 
-    /// Starts holding back live messages. Each call needs a matching [`ClientSession::release_hold`]. Returns true for the
-    /// first hold.
+    /// Starts delaying live messages so that retained messages go first. Each call needs a matching
+    /// [`ClientSession::release_hold`]. Returns true if they were not already being delayed.
     pub(crate) fn hold_back(&self) -> bool {
         let mut inner = self.inner.lock();
         let is_first = inner.held_back.is_none();
@@ -87,14 +89,14 @@ impl ClientSession {
         is_first
     }
 
-    /// Releases one hold. After the last hold, queues the held-back messages and returns the number of messages
-    /// dropped.
+    /// Undoes one call to `hold_back`. If it was the last, queues the delayed live messages and returns the number of
+    /// messages dropped.
     pub(crate) fn release_hold(&self, limits: QueueLimits, now: BootTime) -> usize {
         self.release_held_back_if(HeldBackQueue::release_hold, limits, now)
     }
 
-    /// Releases all holds if live messages have been held back for at least `longest`. Returns the number of messages
-    /// dropped.
+    /// Queues the live messages that wait for retained messages, if the wait has lasted at least `longest`. Returns the
+    /// number of messages dropped.
     pub(crate) fn release_overdue_holds(&self, longest: Duration, limits: QueueLimits, now: BootTime) -> usize {
         self.release_held_back_if(|held_back| held_back.elapsed() >= longest, limits, now)
     }
@@ -134,8 +136,9 @@ impl ClientSession {
 }
 
 impl Inner {
-    /// Returns `None` if the result is unknown. A message published after the SUBACK may already be in the retained
-    /// store; the client receives it only once, as a live message.
+    /// Returns whether a live message replaces the topic's retained message, or `None` if that is unknown. A message
+    /// published after the SUBACK may already be in the retained store; the client receives it only once, as a live
+    /// message.
     fn is_superseded(&self, topic: &str) -> Option<bool> {
         if self.held_back.as_ref().is_some_and(|held_back| held_back.has_retained(topic)) {
             return Some(true);

@@ -37,13 +37,14 @@ impl Connector {
             return None;
         }
         if let Some(expiry_s) = connection.session.changed_expiry_s() {
-            // Record the expiry before the release, so that the release uses the right value. If this write fails, the
-            // client id only stays reserved longer than necessary.
+            // Record the session expiry before releasing the claim, so that the release uses the right value. If this
+            // write fails, the client id only stays reserved longer than necessary.
             let _ = self.store.record_session_expiry(&connection.client_id, connection.epoch, expiry_s);
         }
         let released = self.store.release(connection.client_id.clone(), connection.epoch, reason);
         let Some(detached) = detached else { return Some(released) };
-        // Wait for the detach, so that a client that has seen the close is not resent messages that it acknowledged.
+        // Wait until the inbox is detached, so that a client that sees the socket close and reconnects is not sent
+        // messages that it already acknowledged.
         Some(Box::pin(async move {
             detached.await;
             released.await
@@ -61,7 +62,7 @@ impl<'a> UnattachedClaim<'a> {
         UnattachedClaim { store, client_id, epoch, is_attached: false }
     }
 
-    /// Disarms the guard, because a connection now holds the claim.
+    /// Keeps this guard from releasing the claim on drop, because a connection now holds the claim.
     pub(crate) fn mark_attached(mut self) {
         self.is_attached = true;
     }

@@ -36,8 +36,8 @@ use tokio_util::task::TaskTracker;
 /// The start epoch of a session that originated in a node's memory or in a backup.
 pub(crate) const IMPORTED_SESSION_EPOCH: Epoch = Epoch(0);
 
-/// Timeout for announcing the session's new node, to which QoS 0 messages must go. An unresponsive node delays a
-/// CONNECT by at most this long.
+/// Timeout for notifying the other nodes that the session's QoS 0 messages must now go to this node. An unresponsive
+/// node delays a CONNECT by at most this long.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// An inbox that was attached for a CONNECT. Dropping it detaches the inbox unless a connection holds the session.
@@ -50,7 +50,8 @@ pub(crate) struct AttachedInbox {
     pending_retained: Vec<Subscription>,
 }
 
-/// An attach operation in flight. If its CONNECT is cancelled, a detach follows it.
+/// A request to attach to an inbox that is still in flight. If its CONNECT is cancelled, the inbox is detached
+/// afterwards.
 struct PendingAttach<'a> {
     tasks: &'a TaskTracker,
     proposed: Option<PendingOutcome>,
@@ -103,8 +104,8 @@ impl InboxAttacher {
         })
     }
 
-    /// Attaches to the inbox of the claim's session. Returns `None` if the session gets no inbox; it then ends with its
-    /// connection, unless it originated in a node's memory or in a backup.
+    /// Attaches the connection to its session's inbox. Returns `None` if the session gets no inbox. Such a session ends
+    /// with its connection, unless it originated in a node's memory or in a backup.
     pub(super) async fn attach(
         self: &Arc<Self>,
         request: &SessionRequest,

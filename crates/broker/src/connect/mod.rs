@@ -118,8 +118,8 @@ impl Connector {
         }
     }
 
-    /// Authorizes a valid CONNECT and claims its client id, or returns the refusal for the client. Drop the future to
-    /// cancel when the socket closes; the store then releases a claim that is in flight.
+    /// Authorizes a valid CONNECT and claims its client id, or returns the reason for rejecting the client. Drop the
+    /// future to cancel when the socket closes; the store then releases a claim that is in flight.
     ///
     /// After `Ok`, the caller must check that the socket is still open, and must check [`Connection::may_send`] before
     /// each write.
@@ -176,8 +176,8 @@ impl Connector {
         let turn = self.registry.acquire_connect_lock(&request.client_id, self.config.client_connects_waiting).await;
         let turn = turn.map_err(|_| ConnectRefusal::Busy)?;
         let (client_id, keep_alive_s) = (request.client_id.clone(), request.keep_alive_s);
-        // Check under the connect lock, so that two CONNECTs never see the same count. A takeover is counted after the
-        // claim, because only the claim reveals a holder on another node.
+        // Check the takeover limit under the client id's connect lock, so that two CONNECTs never see the same count. A
+        // takeover is counted after the claim, because only the claim reveals an existing connection on another node.
         let takeovers_max = self.config.client_takeovers_per_minute;
         if self.takeovers.is_exhausted(&client_id, takeovers_max, self.lease.now()) {
             self.metrics.record_limit_hit("client_takeovers_per_minute");
@@ -272,8 +272,8 @@ impl Connector {
         }
     }
 
-    /// Completes a registered connection. Releases the claim instead if the lease it was made under has ended or the
-    /// node is draining.
+    /// Finishes a CONNECT whose connection is registered. Releases the claim instead if the node is draining or has
+    /// lost the lease under which the claim was made.
     fn confirm_still_serving(
         self: &Arc<Self>,
         connection: Arc<Connection>,

@@ -32,7 +32,7 @@ impl MessageRate {
         Ok(())
     }
 
-    /// Returns the tokens of a message that was not published after all.
+    /// Puts the tokens for one message back into the bucket, because the message was not published.
     pub(crate) fn refund(&mut self) {
         self.used = self.used.saturating_sub(TOKENS_PER_MESSAGE);
     }

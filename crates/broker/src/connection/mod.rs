@@ -1,4 +1,4 @@
-//! The shared state of a connection that holds a claim, including the gate that is checked before each socket write.
+//! The shared state of a connection that holds a claim, including the check that must pass before each socket write.
 
 pub(crate) mod expiry;
 pub(crate) mod message_rate;
@@ -128,8 +128,8 @@ impl Connection {
         self.lease.may_serve(self.incarnation)
     }
 
-    /// Polls for the next command. Signals are always returned, but packets only if the caller has capacity for them.
-    /// Only the connection's own task may call this.
+    /// Polls for the connection's next command. Close requests and keep-alive changes are always returned, but packets
+    /// only if the caller has capacity for them. Only the connection's own task may call this.
     pub fn poll_next(&self, cx: &mut Context<'_>, has_room: bool) -> Poll<ConnectionCommand> {
         if let Poll::Ready(ordered) = self.signals.poll(cx) {
             return Poll::Ready(match ordered {
@@ -146,8 +146,8 @@ impl Connection {
         next.map(ConnectionCommand::Send)
     }
 
-    /// Runs one step of the connection's state machine on the session. The closure gets `None` if the session was taken
-    /// over or has ended.
+    /// Calls the closure with the state of the connection's session, or with `None` if the session was taken over or
+    /// has ended.
     pub fn with_session<R>(&self, step: impl FnOnce(Option<&mut Session>) -> R) -> R {
         self.session.with_state(self.number, step)
     }
@@ -177,8 +177,9 @@ impl Connection {
         self.signals.request_close(order)
     }
 
-    /// Like [`Self::request_close`], but a persistent session first finishes the QoS 2 handshakes that its client has started.
-    /// They could continue on another node, but Mosquitto publishes such messages again if its first reconnect fails.
+    /// Like [`Self::request_close`], but a persistent session first finishes the QoS 2 handshakes that its client has
+    /// started. The handshakes could continue on another node, but a Mosquitto client publishes those messages again if
+    /// its first reconnect fails.
     pub(crate) fn close_after_handshakes(&self, order: CloseReason) {
         if self.session.has_inbox() {
             self.with_session(|session| session.map(Session::stop_new_handshakes));

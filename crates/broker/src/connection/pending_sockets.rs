@@ -45,7 +45,7 @@ impl PendingSockets {
     /// Sends eviction requests to the oldest sockets until `wanted` are outstanding, up to [`EVICTION_CONCURRENCY`]. If the
     /// next candidate is still in its grace period, returns the milliseconds that remain.
     pub(crate) fn request_evictions(&mut self, wanted: usize, now: BootTime) -> Option<u64> {
-        // The sockets with an outstanding request are the oldest and few in number, so the loop skips few entries.
+        // Only a few of the oldest sockets were already asked to close, so the loop skips few entries.
         for waiting in self.waiting.values_mut() {
             if self.evictions_requested >= wanted.min(EVICTION_CONCURRENCY) {
                 return None;

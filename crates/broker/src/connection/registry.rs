@@ -1,4 +1,4 @@
-//! The connection registry. It has one slot per client id on this node, with the connection that holds the claim, its
+//! The connection registry. It has one entry per client id on this node, with the connection that holds the claim, its
 //! session and the queue of waiting CONNECTs.
 //!
 //! No code in this module blocks, calls other components or wakes a task while it holds a lock.
@@ -44,7 +44,8 @@ pub(crate) struct ConnectQueueFull;
 pub(crate) enum EndedClaimLookup {
     /// This local connection holds the claim or an earlier one.
     Found(Arc<Connection>),
-    /// The claim's CONNECT may still be in progress. It will fail when it registers its connection.
+    /// The claim's end was recorded because its CONNECT may still be in progress. That CONNECT will fail when it
+    /// registers its connection.
     Recorded,
     /// This node has no connection or CONNECT for the claim.
     NotFound,
@@ -76,12 +77,12 @@ impl Registry {
         &self.shards[hash]
     }
 
-    /// Returns the number of slots that hold a connection.
+    /// Returns the number of client ids that have a connection on this node.
     pub(crate) fn online_count(&self) -> usize {
         self.online.load(Ordering::SeqCst)
     }
 
-    /// Acquires the connect lock of a client id. Dropping the future leaves the queue.
+    /// Acquires the lock that serializes the CONNECTs of one client id. Dropping the future cancels the wait.
     pub(crate) async fn acquire_connect_lock(
         self: &Arc<Self>,
         client_id: &ClientId,
@@ -160,7 +161,7 @@ impl Registry {
         Ok(slot.connection.replace(connection.clone()))
     }
 
-    /// Removes the connection from its slot, unless a newer connection has replaced it.
+    /// Removes the connection from the registry, unless a newer connection has replaced it.
     pub(crate) fn unregister(&self, connection: &Arc<Connection>) {
         let mut shard = self.shard(&connection.client_id).lock();
         let Some(slot) = shard.get_mut(&connection.client_id) else { return };
@@ -177,13 +178,13 @@ impl Registry {
         self.shard(client_id).lock().get(client_id)?.session.clone()
     }
 
-    /// Stores a session in its slot and returns the one that it replaces.
+    /// Stores a session under its client id and returns the session that it replaces.
     pub(crate) fn put_session(&self, session: &Arc<ClientSession>) -> Option<Arc<ClientSession>> {
         let mut shard = self.shard(&session.client_id).lock();
         shard.entry(session.client_id.clone()).or_default().session.replace(session.clone())
     }
 
-    /// Removes the session from its slot, unless another session has replaced it.
+    /// Removes the session from the registry, unless another session has replaced it.
     pub(crate) fn remove_session(&self, session: &ClientSession) {
         let mut shard = self.shard(&session.client_id).lock();
         let Some(slot) = shard.get_mut(&session.client_id) else { return };

@@ -17,8 +17,8 @@ use tokio::{
     time::sleep,
 };
 
-/// How often a socket may survive an eviction request because its client sent data. A handshake has several steps, but
-/// a client that trickles bytes must not stay indefinitely.
+/// How many times a socket that is selected for eviction may stay open because its client sent data. A handshake needs
+/// several round trips, but a client that trickles bytes must not stay indefinitely.
 const EVICTION_DEFERRALS_MAX: u8 = 2;
 
 /// The socket counts of one node.
@@ -166,8 +166,8 @@ impl OpenSocket {
         }
     }
 
-    /// Uses up one deferral after an eviction request for a socket whose client has sent data. Returns false if none is
-    /// left.
+    /// Lets a socket that was selected for eviction stay open because its client has sent data. Returns false if it has
+    /// already been spared the maximum number of times.
     #[must_use]
     pub fn try_defer_eviction(&mut self) -> bool {
         let has = self.deferrals_left > 0;
@@ -203,7 +203,7 @@ impl Drop for OpenSocket {
 }
 
 impl ClosingSignal {
-    /// Discards earlier signals, which do not apply to a connection that has obtained its claim.
+    /// Discards earlier close signals, which do not apply to a connection that has obtained its claim.
     pub fn ignore_earlier(&mut self) {
         self.0.mark_unchanged();
     }

@@ -63,7 +63,8 @@ impl LocalDelivery {
         })
     }
 
-    /// Records that the session missed an event, if the delivery that was dropped or displaced others was an event.
+    /// Records that a connected session missed an event. `is_event` is true if an event was dropped, or if older
+    /// messages were dropped to make space for one.
     pub(crate) fn record_missed_event(&self, session: &ClientSession, is_event: bool) {
         // An offline client needs no notification, because it knows that it was offline.
         if is_event && session.is_connected() {
@@ -71,7 +72,8 @@ impl LocalDelivery {
         }
     }
 
-    /// Places a barrier in each local session that receives the marker's will through its inbox.
+    /// Keeps later QoS 0 messages from overtaking a will, in each local session that receives the will through its
+    /// inbox. `marker` has the will's topic and QoS.
     pub(crate) fn place_barriers(&self, marker: &Message) {
         if self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7()) {
             let (wanted, _) = self.subscriptions.matching_sessions(marker, None, &NodeDelivery::plain());
@@ -94,9 +96,9 @@ impl LocalDelivery {
         true
     }
 
-    /// Queues a message once for each matching local session that `part` selects, and records congested sessions in
-    /// `slow`. If the chosen member of a shared subscription cannot accept it, other local members are tried. If none
-    /// can, the group is returned as unserved, or at QoS 0 the message is dropped for that group.
+    /// Queues a message once for each matching local session that `part` selects, and records slow subscribers in
+    /// `slow`. If the chosen member of a shared subscription cannot accept the message, other local members are tried.
+    /// If none can, the result lists that subscription, or at QoS 0 the message is dropped for it.
     pub(crate) fn deliver(
         &self,
         message: &Arc<Message>,
@@ -132,8 +134,8 @@ impl LocalDelivery {
         DeliverySummary { matched, unserved }
     }
 
-    /// Charges one delivery to the quota. Over quota, a QoS 0 delivery is counted as dropped and the result is false.
-    /// QoS 1 and 2 messages are always delivered, and the excess becomes quota debt.
+    /// Counts one delivery toward the message rate limit. Over the limit, a QoS 0 delivery is counted as dropped and
+    /// the result is false. QoS 1 and 2 messages are always delivered, and the excess is deducted from future quota.
     pub(crate) fn charge_delivery(&self, qos: QoS) -> bool {
         if qos > QoS::AtMostOnce {
             self.admission.charge_with_debt(1);
@@ -181,7 +183,7 @@ impl LocalDelivery {
         false
     }
 
-    /// Counts messages dropped from an in-memory queue, and reports the session's first overflow.
+    /// Counts messages dropped from a full in-memory queue, and reports the first time that this happens to a session.
     fn count_overflow(&self, session: &ClientSession, dropped: usize) {
         (0..dropped).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
         if dropped > 0 && session.record_overflow() {
@@ -244,9 +246,9 @@ impl LocalDelivery {
         Some(Box::pin(slow.wait_for_relief(self.lease.clone(), self.metrics.clone())))
     }
 
-    /// Charges one delivery of a shared subscription and queues it for this member or another local one. Returns false
-    /// if no member can accept it. A QoS 0 message over quota is dropped and the result is true, so no other node is
-    /// tried.
+    /// Counts a shared subscription message toward the rate limit and queues it for this member or another local one.
+    /// Returns false if no member can accept it. A QoS 0 message over the limit is dropped and the result is true, so
+    /// that no other node is tried.
     fn enqueue_shared(
         &self,
         member: &ClientSession,
@@ -263,9 +265,9 @@ impl LocalDelivery {
             || group.is_some_and(|group| self.enqueue_for_member(&message, (&group, client_hash), 1, now, slow))
     }
 
-    /// Queues an already charged message for a local member of a shared subscription, after `tried` failed attempts.
-    /// The publisher's client id hash is used only by the hash strategy. Returns false if no member can accept the
-    /// message.
+    /// Queues a message for a local member of a shared subscription, after `tried` failed attempts. The message was
+    /// already counted toward the rate limit. The hash of the publisher's client id matters only if members are chosen
+    /// by hash. Returns false if no member can accept the message.
     fn enqueue_for_member(
         &self,
         message: &Arc<Message>,
@@ -307,7 +309,8 @@ impl DeliveryTarget for LocalDelivery {
         let mut slow = Backpressure::default();
         let unserved = self.deliver(&message, None, part, &mut slow).unserved;
         let (named, others): (Vec<_>, Vec<_>) = unserved.into_iter().partition(|group| part.groups.contains(group));
-        // The sending node can retry only the groups that it named, so the others count as drops.
+        // The sending node can retry only the shared subscriptions that it listed in its request, so the message counts
+        // as dropped for the others.
         others.iter().for_each(|_| self.metrics.record_dropped(DropReason::NoMember));
         let ack_delay = slow.remote_ack_delay();
         if ack_delay.is_some() {

@@ -68,7 +68,7 @@ impl PublishProgress {
         })))
     }
 
-    /// Makes acceptance also depend on `others`, the delivery to further recipients.
+    /// Makes the publish succeed only if `others`, the delivery to further recipients, also succeeds.
     pub(crate) fn also_wait_for(self, others: BoxFuture<'static, DeliveryResult>) -> PublishProgress {
         self.after_dispatch(|published| {
             let deliveries = match published {

@@ -1,8 +1,8 @@
-//! Redispatches shared subscription messages that the chosen member or node could not accept to another member, on any
-//! node.
+//! Sends a shared subscription message to another member, on any node, if the chosen member or node could not accept
+//! it.
 //!
-//! The publisher is acknowledged once a member has the message or all attempts have failed. Wills and messages left by
-//! an ended session have no waiting publisher; these orphans go through a bounded queue.
+//! The publisher is acknowledged once a member has the message or all attempts have failed. Wills, events and messages
+//! left by an ended session have no waiting publisher, so they go through a bounded queue.
 
 use crate::{
     client_session::backpressure::Backpressure,
@@ -25,9 +25,11 @@ use tokio::{sync::mpsc, task::JoinSet};
 
 /// Maximum nodes tried for one message. Inbox groups do not count toward this limit.
 const NODE_ATTEMPTS_MAX: usize = 8;
-/// Maximum orphans waiting for a member. Further orphans are dropped and counted.
+/// Maximum number of queued shared subscription messages that have no waiting publisher, such as wills. Further ones
+/// are dropped and counted.
 const ORPHANS_MAX: usize = 65_536;
-/// Maximum orphans that are dispatched concurrently.
+/// Maximum number of concurrent dispatches of shared subscription messages that have no waiting publisher, such as
+/// wills.
 const ORPHAN_CONCURRENCY: usize = 64;
 
 /// A shared subscription message that needs a member and has no waiting publisher.
@@ -63,7 +65,8 @@ impl SharedDispatcher {
         })
     }
 
-    /// Offers a message to the other members of its group. If none has capacity, the queue policy applies.
+    /// Offers a message to the other members of a shared subscription. If all their queues are full, the configured
+    /// policy for full queues applies.
     pub(crate) async fn redispatch(&self, message: &Arc<Message>, unserved: UnservedGroup) {
         let group = unserved.group.clone();
         if !self.try_other_destinations(message, unserved).await {
@@ -104,8 +107,8 @@ impl SharedDispatcher {
         homes.filter(|home| !matches!(home, Destination::Inboxes(_))).collect()
     }
 
-    /// Offers the message to the nodes and inbox groups with members that were not tried yet. Returns false if none
-    /// accepted it.
+    /// Offers the message to the remaining nodes and inbox groups that have members of the shared subscription. Returns
+    /// false if none accepted it.
     pub(crate) async fn try_other_destinations(&self, message: &Arc<Message>, mut unserved: UnservedGroup) -> bool {
         // Retries skip backpressure: they are rare, and the first attempt already applied it.
         let mut slow = Backpressure::default();
@@ -140,8 +143,9 @@ impl SharedDispatcher {
         false
     }
 
-    /// Passes an ended session's pending shared subscription messages to other members, without charging the quota
-    /// again. Their publishers are no longer known, so the hash strategy sends them all to one member.
+    /// Passes an ended session's pending shared subscription messages to other members, without counting them toward
+    /// the rate limit again. Their publishers are no longer known, so if members are chosen by publisher hash, one
+    /// member gets them all.
     pub(crate) fn redeliver_orphans(&self, orphans: Vec<Delivery>) {
         let now = self.lease.now();
         for orphan in orphans {
@@ -160,7 +164,8 @@ impl SharedDispatcher {
         }
     }
 
-    /// Dispatches queued orphans until the future is dropped. Only the first call runs; later calls return immediately.
+    /// Dispatches the queued shared subscription messages that have no waiting publisher, until the future is dropped.
+    /// Only the first call runs; later calls return immediately.
     pub async fn dispatch_orphans(self: Arc<Self>) {
         let Some(mut waiting) = self.receiver.lock().take() else { return };
         let mut in_flight = JoinSet::new();
@@ -177,7 +182,7 @@ impl SharedDispatcher {
     }
 }
 
-/// Returns an unserved group with this node marked as already tried.
+/// Returns the retry state for a shared subscription whose members on this node could not accept a message.
 pub(crate) fn unserved_locally(group: Arc<str>, client_hash: u64) -> UnservedGroup {
     UnservedGroup { group, tried: BTreeSet::from([Destination::Local]), client_hash }
 }

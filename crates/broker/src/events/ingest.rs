@@ -1,4 +1,4 @@
-//! Builds the event messages that an inbox group ingests from the feeds, and chooses their recipients.
+//! Builds the messages for events that an inbox group reads from the feeds, and chooses their recipients.
 
 use crate::{events::Events, session_events::event_message};
 use rollcall_contracts::{EventsGap, MissingEvents};
@@ -15,8 +15,8 @@ impl Events {
         }
     }
 
-    /// Returns the recipients in `group` of an event about this client. All nodes choose the same destination for a
-    /// shared subscription.
+    /// Returns the subscribers in inbox group `group` that receive an event about this client. For a shared
+    /// subscription, all nodes choose the same node or inbox group to deliver the event.
     #[must_use]
     pub fn recipients_in_group(&self, group: InboxGroup, topic: &str, about: &ClientId) -> Recipients {
         let mut parts = self.peers.plan_event_fan_out(topic, about).inboxes.into_iter();

@@ -69,9 +69,9 @@ impl Events {
         self.subscriptions.has_match(topic)
     }
 
-    /// Delivers a feed event to this node's subscribers. The caller awaits the returned future, which has a timeout,
-    /// before it delivers more, so that the queue of a client that keeps reading does not overflow. An event that does
-    /// not fit into a queue is counted as dropped.
+    /// Delivers an event from a feed to this node's subscribers. The caller awaits the returned future before it
+    /// delivers more events, so that a client that keeps reading loses none. That wait has a timeout. An event that
+    /// does not fit into a queue is counted as dropped.
     pub fn deliver(&self, topic: &str, about: &ClientId, json: String) -> Option<EventBackpressure> {
         let message = Arc::new(event_message(topic, json));
         let here = self.peers.plan_event_fan_out(topic, about).local;

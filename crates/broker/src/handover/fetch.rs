@@ -49,7 +49,7 @@ use rollcall_types::{BootTime, Epoch, FeedPosition, NodeId, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// Timeout for all steps of a handover together.
+/// Timeout for the whole handover of a session from one node to another.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(6000);
 /// Maximum number of requests to the old node for the session's contents.
 const COPY_ATTEMPTS: usize = 3;
@@ -61,8 +61,8 @@ const NODE_FLUSH_TIMEOUT: Duration = Duration::from_millis(1000);
 const FLUSH_ATTEMPTS: u32 = 3;
 /// How long a CONNECT waits for the old node to delete the session. Retries continue in the background.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
-/// Maximum number of confirmations sent to the old node. If none arrives, that node keeps an unused copy of the session
-/// until it expires.
+/// Maximum number of attempts to confirm a session handover to the session's old node. If no confirmation arrives, that
+/// node keeps an unused copy of the session until it expires.
 const CONFIRM_ATTEMPTS: usize = 60;
 const CONFIRM_RETRY_DELAY: Duration = Duration::from_millis(1000);
 
@@ -76,7 +76,7 @@ struct IncomingSessionGuard {
 
 impl Handover {
     /// Finds the session of a client whose previous claim was not served on this node, and moves it here if another
-    /// node has it. Returns the connect lock together with the session.
+    /// node has it. Returns the session and the lock that serializes the client's CONNECTs.
     pub(super) async fn fetch_session(
         self: &Arc<Self>,
         session_request: &SessionRequest,
@@ -148,7 +148,8 @@ impl Handover {
         let wants_events = subscriptions.iter().any(|one| is_event_filter(&one.filter));
         self.subscriptions.import(&session, subscriptions);
         self.announce_subscriptions().await?;
-        // Later events are delivered here, so the old node must deliver up to these positions.
+        // This node delivers the client events after these feed positions, so the session's old node must deliver those
+        // up to them.
         let events = self.event_progress.as_ref().filter(|_| wants_events).map(|progress| progress.start_positions());
         flush_all(&**links, node).await?;
         let copied = request_copy(&**links, node, epoch, events.unwrap_or_default(), sought).await?;

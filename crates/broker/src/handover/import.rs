@@ -22,7 +22,8 @@ use tokio::time::timeout;
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(2500);
 
 impl Handover {
-    /// Imports the client's in-memory session, if any node has one, into an inbox that expects the import.
+    /// Moves the client's in-memory session, if any node has one, into the client's inbox. The inbox must be waiting
+    /// for this import.
     pub(crate) async fn import_session(
         self: &Arc<Self>,
         link: &InboxLink,
@@ -59,7 +60,8 @@ impl Handover {
         Ok((turn, AttachResult { resumed: session.is_some(), ..*attached }))
     }
 
-    /// Subscribes the inbox and then copies the session's contents, so that no message is missed between the two.
+    /// Adds the session's subscriptions to the inbox and then copies the session's contents, so that no message is
+    /// missed in between.
     async fn copy_for_inbox(
         &self,
         link: &InboxLink,

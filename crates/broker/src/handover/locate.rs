@@ -21,12 +21,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(crate) struct SessionLookup {
     pub(crate) client_id: ClientId,
     pub(crate) username: Arc<str>,
-    /// True if the client requests a persistent session. Only such a client is refused because an unresponsive node may
-    /// have its session.
+    /// True if the client requests a persistent session. Only then is the CONNECT rejected when a node that may have
+    /// the session does not respond.
     pub(crate) is_persistent: bool,
     /// The epoch of the last recorded claim before the new one.
     pub(crate) previous_epoch: Epoch,
-    /// The partition whose feed contains both claims.
+    /// The partition whose feed contains the client's previous and new claims.
     pub(crate) partition: PartitionId,
     /// The epoch of the claim that will resume the session.
     pub(crate) new_epoch: Epoch,

@@ -31,7 +31,8 @@ use std::{pin::pin, sync::Arc};
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-/// While this many session tasks are running, no discard requests are sent.
+/// While this many background session tasks are running, a clean start does not ask another node to discard the
+/// client's old session.
 const HANDOVERS_MAX: usize = 4096;
 
 /// A session on this node, with the epoch of its last connection. The client may resume it unless another node has a
@@ -123,9 +124,11 @@ impl Handover {
         Ok(PreClaimState { local_session, previous_epoch: last, partition })
     }
 
-    /// Returns the local session that a CONNECT may resume. Another user's session is never resumed, and if client ids
-    /// are bound to users, the CONNECT is refused so that the session survives. The session of a connected client, on
-    /// any node, is protected by its claim.
+    /// Returns the local session that a CONNECT may resume.
+    ///
+    /// A session that belongs to another user is never resumed. If client ids are bound to users, such a CONNECT is
+    /// also rejected, so that the session survives. While a client is connected to any node, its claim protects its
+    /// session instead.
     async fn find_local_session(&self, session_request: &SessionRequest) -> Result<LocalCandidate, ConnectRefusal> {
         let is_bound = self.admission.bind_account();
         if session_request.clean_start && !is_bound {
@@ -145,8 +148,8 @@ impl Handover {
         Ok(here.filter(|(session, _)| !session_request.clean_start && session.username == session_request.username))
     }
 
-    /// Returns the session of the previous claim, and fetches it from another node if necessary. Any other session is
-    /// stale.
+    /// Returns the session that belongs to the client's previous claim, and fetches it from another node if necessary.
+    /// Any other session of the client is stale.
     pub(crate) async fn session_to_resume(
         self: &Arc<Self>,
         session_request: &SessionRequest,
@@ -172,7 +175,8 @@ impl Handover {
     pub(crate) async fn wait_until_sessions_gone(&self, mut sessions: Vec<Arc<ClientSession>>) {
         loop {
             let mut moved = pin!(self.session_moved.notified());
-            // Register before the check, so that a move right after the check is not missed.
+            // Register for notifications before checking the sessions, so that a session that moves right after the
+            // check is not missed.
             moved.as_mut().enable();
             while sessions.pop_if(|session| session.has_ended()).is_some() {}
             if sessions.is_empty() {
@@ -194,13 +198,15 @@ impl Handover {
             .spawn(async move { call_peer(&*links, displaced.owner.node, &request, PEER_REQUEST_TIMEOUT).await });
     }
 
-    /// Returns the conditions that a session must meet to be resumed by the claim `to`, whose predecessor was `last`.
+    /// Returns the conditions that a session must meet to be resumed by the claim with the epoch `to`. `previous_epoch`
+    /// is the epoch of the client's claim before that one.
     fn resume_criteria(&self, previous_epoch: Epoch, to: Epoch) -> ResumeCriteria {
         ResumeCriteria { previous_epoch, epoch_limit: to, serving: self.lease.serving() }
     }
 
     /// Returns true if an unreachable node may have the client's session and no reachable node has it. This is checked
-    /// before the claim, which would report the client as online and then as offline again.
+    /// before the client id is claimed, because a claim for a rejected CONNECT would report the client as online and
+    /// then as offline again.
     async fn may_be_unreachable(&self, client_id: &ClientId) -> bool {
         let Some(links) = self.peer_client.links.as_ref() else { return false };
         if links.live_peers().into_iter().all(|node| links.is_reachable(node)) {
@@ -211,7 +217,7 @@ impl Handover {
         !answers.iter().any(|(_, reply)| matches!(reply, Some(PeerReply::Session { .. })))
     }
 
-    /// Returns the conditions that match the session that belongs to exactly this epoch.
+    /// Returns resume conditions that only the session with exactly this epoch meets.
     fn criteria_for_epoch(&self, epoch: Epoch) -> ResumeCriteria {
         self.resume_criteria(epoch, Epoch(epoch.0.saturating_add(1)))
     }

@@ -15,10 +15,10 @@ use rollcall_types::{Epoch, FeedPosition, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Timeout for the outcomes of the messages that the client published before it disconnected.
+/// How long a session handover waits for the client's last publishes to be accepted or rejected.
 const PENDING_PUBLISH_TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout for catching up with the client events that the new node has already delivered. Together with
-/// [`PENDING_PUBLISH_TIMEOUT`] it must stay below that node's request timeout.
+/// How long a session's old node may take to catch up with the client events that its new node has already delivered.
+/// This timeout plus [`PENDING_PUBLISH_TIMEOUT`] must stay below the new node's request timeout.
 const EVENT_CATCH_UP_TIMEOUT: Duration = Duration::from_millis(750);
 /// Delay between two checks for pending publish outcomes.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -68,7 +68,8 @@ impl Handover {
             connection.request_close(CloseReason::Takeover);
         }
         if let Some(until) = left {
-            // If the store refuses the session, it stays in the registry, where the imminent handover still finds it.
+            // If the store for offline sessions rejects the session, it stays in the connection registry, where the
+            // handover still finds it.
             self.sessions.store_offline(session, until);
         }
         drop(place);

@@ -1,5 +1,5 @@
-//! Reads new messages from the inboxes for this node's connections, and reports their delivery progress to the inbox
-//! groups.
+//! Reads new messages from the inboxes for this node's connections, and reports to the inbox groups how far each
+//! connection has delivered them.
 
 use crate::{
     client_session::ClientSession,
@@ -27,12 +27,13 @@ use tokio::{
 
 /// Maximum number of inboxes in one read.
 const READ_BATCH: usize = 512;
-/// Maximum number of progress reports in one operation.
+/// Maximum number of connections whose delivery position is reported to an inbox group in one operation.
 const REPORT_BATCH: usize = 64;
-/// Minimum time between two rounds of progress reports, unless a connection is waiting for one.
+/// Minimum interval between reports of delivery positions to an inbox group, unless a connection is waiting for its
+/// report.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Reads the inboxes of this node's connections and reports their progress.
+/// Reads the inboxes of this node's connections, and reports to the inbox groups how far the messages are delivered.
 pub(crate) struct InboxReader {
     metrics: Arc<Metrics>,
     lease: Arc<dyn LeaseGate>,
@@ -57,7 +58,7 @@ impl InboxReader {
         })
     }
 
-    /// Starts one task per group. Dropping the set stops them.
+    /// Starts the background tasks for each inbox group. Dropping the returned set stops them.
     pub(crate) fn spawn_tasks(self: &Arc<Self>) -> JoinSet<()> {
         self.inboxes.groups.values().map(|readers| self.clone().serve_group(readers.clone())).collect()
     }
@@ -76,7 +77,7 @@ impl InboxReader {
         tokio::join!(readers.watch_changes(), read, self.report_progress(&readers), readers.resolve_barriers());
     }
 
-    /// Reads one page for each session. Returns false if the group did not respond.
+    /// Reads one page of messages from each session's inbox. Returns false if the inbox group did not respond.
     pub(crate) async fn read_pages(&self, readers: &GroupReaders, sessions: Vec<Arc<ClientSession>>) -> bool {
         let begun = sessions.into_iter().filter_map(|session| Some((session.begin_read()?, session)));
         let (asks, mut sessions): (Vec<_>, Vec<_>) = begun.unzip();
@@ -87,7 +88,7 @@ impl InboxReader {
         let pages = link.log.read(link.id, LogIndex(link.last_seen_index.load(Ordering::SeqCst)), asks).await;
         let answered = pages.is_ok();
         if !answered {
-            // The first inbox alone may have caused the failure, so retry it last.
+            // The first inbox in the batch may be the only cause of the failed read, so put it last for the retry.
             sessions.rotate_left(1);
         }
         let mut pages = pages.into_iter().flatten();
@@ -129,7 +130,8 @@ impl InboxReader {
             });
             let proposals: Vec<_> = proposals.collect();
             for (reports, proposed) in proposals {
-                // Any other outcome means that the serving term has ended, which also closes these connections.
+                // Any outcome other than the two below means that the serving term has ended, which also closes the
+                // reporting connections.
                 let (stale, is_bounded_by_count) = match proposed.await {
                     Ok(Outcome::Reported(stale)) => (stale, false),
                     Ok(Outcome::ReportedByCount(stale)) => (stale, true),

@@ -1,4 +1,5 @@
-//! Tracks the local connections attached to one inbox group, notifies them of new messages and resolves their barriers.
+//! Tracks the local connections attached to one inbox group and notifies them of new messages. Also looks up where an
+//! inbox ends, for sessions that hold back later messages until they have read that far.
 
 use crate::{
     client_session::{ClientSession, inbox_link::GroupLink},
@@ -14,12 +15,12 @@ use std::{
 };
 use tokio::{sync::Notify, time::sleep};
 
-/// Maximum inboxes per barrier query.
+/// Maximum number of inboxes whose end position is requested in one query.
 const BARRIER_QUERY_BATCH: usize = 4096;
 
 impl GroupReaders {
-    /// Resolves barriers in a loop by querying the end position of each inbox. If a query fails, its barriers are
-    /// removed and message order is not guaranteed.
+    /// Runs a loop that queries the end position of an inbox for each session that holds back later messages until it
+    /// has read that far. If a query fails, the sessions stop waiting and message order is not guaranteed.
     pub(crate) async fn resolve_barriers(&self) {
         loop {
             for attachments in self.link.to_resolve.take().await.chunks(BARRIER_QUERY_BATCH) {
@@ -78,8 +79,8 @@ impl GroupReaders {
                 continue;
             };
             after = after.max(changed.through);
-            // Update the index first, so that a connection that is not registered yet sees the change in its first
-            // read.
+            // Update the last seen log index before notifying the connections, so that a connection that is not
+            // registered yet sees the change in its first read.
             self.link.last_seen_index.fetch_max(after.0, Ordering::SeqCst);
             let sessions = match changed.attachments {
                 Some(attachments) => self.find(&attachments),

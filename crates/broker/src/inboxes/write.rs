@@ -8,16 +8,17 @@ use rollcall_types::{InboxGroup, Incarnation, Message};
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
-/// Maximum wait for in-flight messages when a subscription switches between direct delivery and the inbox. They have
-/// QoS 0 before or after the switch, so an unresponsive node need not block it.
+/// Maximum wait for in-flight messages when a subscription switches between direct delivery and the inbox. These
+/// messages have QoS 0 either before or after the switch and may be lost, so the switch need not wait for an
+/// unresponsive node.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum time that a message waits for capacity in the proposal queue of an inbox group.
 pub(crate) const CAPACITY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Inboxes {
-    /// Waits until the messages that this node has accepted so far are in their inbox groups, at most
-    /// [`FLUSH_TIMEOUT`].
+    /// Waits until the messages that this node has accepted so far are in their inbox groups, or until
+    /// [`FLUSH_TIMEOUT`] passes.
     pub(crate) async fn flush_writes(&self) {
         if let Some(log) = self.bootstrapped_log() {
             let _ = timeout(FLUSH_TIMEOUT, log.flush()).await;
@@ -37,8 +38,8 @@ impl Inboxes {
         })
     }
 
-    /// Returns a future that waits for the first full proposal queue among these groups, or `None` if all have
-    /// capacity.
+    /// Finds the first of these inbox groups whose proposal queue is full, and returns a future that resolves when it
+    /// has capacity. Returns `None` if no queue is full.
     pub(crate) fn wait_for_capacity(&self, mut groups: impl Iterator<Item = InboxGroup>) -> Option<CapacityWait> {
         let log = self.log.as_ref()?;
         groups.find_map(|group| log.wait_for_capacity(group))

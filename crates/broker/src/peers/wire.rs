@@ -48,7 +48,7 @@ pub(crate) enum PeerRequest {
         epoch: Epoch,
         filter: String,
     },
-    /// Ends the session and its connection, if the epoch of its last connection is at most `up_to`.
+    /// Ends the session and closes its connection, if the epoch of its last connection is at most `up_to`.
     EndSession {
         client_id: String,
         up_to: Epoch,
@@ -62,8 +62,9 @@ pub(crate) enum PeerRequest {
     },
     /// Looks up the client's session for a handover, and closes its connection if it has one.
     LocateSession(LocateSessionRequest),
-    /// Exports the session whose last connection had this epoch, for the claim `to`. The session stays until the
-    /// handover is confirmed. The export first waits, with a timeout, for the events up to these feed positions.
+    /// Exports the session whose last connection had this epoch, so that the claim `to` can resume it on another node.
+    /// The recipient first waits, with a timeout, until it has delivered the client events up to the given feed
+    /// positions. It keeps the session until the handover is confirmed.
     ExportSession {
         client_id: String,
         epoch: Epoch,

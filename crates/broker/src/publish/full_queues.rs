@@ -46,7 +46,7 @@ impl QueueCheck {
         if let Some(client_id) = target_client(&message.topic).and_then(|id| ClientId::new(id).ok()) {
             checks.push(vec![(log.group_of(&client_id), FillTarget::Client(client_id))]);
         }
-        // Unlike `spread`, this does not advance the round robin of shared subscriptions.
+        // Use `plan_event_fan_out` because it does not advance the round robin of shared subscriptions.
         for (group, to) in self.peers.plan_event_fan_out(&message.topic, publisher).inboxes {
             checks.extend(to.plain.then(|| vec![(group, FillTarget::Topic(message.topic.clone()))]));
             checks.extend(to.shared.iter().filter_map(|filter| self.member_queues(filter)));
@@ -64,7 +64,7 @@ impl QueueCheck {
     }
 
     /// Returns the inbox queues of a shared subscription's members. Returns `None` if a member has no inbox, because
-    /// only the delivery shows whether that member has space.
+    /// that member's free space cannot be checked before delivery.
     fn member_queues(&self, filter: &Arc<str>) -> Option<Vec<(InboxGroup, FillTarget)>> {
         let queue = |(home, _)| match home {
             Destination::Inboxes(group) => Some((group, FillTarget::Shared(filter.clone()))),

@@ -1,7 +1,7 @@
 //! Writes published messages to the inbox groups. A publish is acknowledged once all its groups have committed it.
 //!
 //! A QoS 2 message from a client with an inbox is committed only in that client's group, together with its packet
-//! identifier. The other groups ingest it from there, so it reaches all of them exactly once, or none.
+//! identifier. The other groups copy it from there, so it reaches all of them exactly once, or none.
 
 use crate::{
     client_session::{backpressure::delay_for_pressure, inbox_link::InboxLink},
@@ -120,10 +120,10 @@ impl InboxWriter {
                 return Ok(());
             }
             match outcome {
-                // Nothing was proposed.
+                // The message was never proposed, so it is safe to reject it.
                 Err(rejected @ PublishOutcome::QueueFull { .. }) => return Err(rejected),
-                // Disconnect instead of refusing: a refusal would free a packet identifier that the inbox may have
-                // recorded.
+                // Disconnect the client instead of rejecting the publish. A rejection would let the client reuse a
+                // packet identifier that its inbox may have recorded.
                 Err(_) => from.request_close(CloseReason::NodeLost),
                 Ok(_) => from.request_close(CloseReason::Takeover),
             };
@@ -132,8 +132,8 @@ impl InboxWriter {
         PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
     }
 
-    /// Proposes the operation after the client's earlier messages, once `direct` is accepted. The client's in-flight
-    /// limit bounds the number of waiting proposals.
+    /// Proposes the operation after the client's earlier messages, and only once `direct`, the delivery to sessions
+    /// without an inbox, has succeeded. The client's in-flight limit bounds the number of waiting proposals.
     fn propose_in_order(
         &self,
         link: &InboxLink,

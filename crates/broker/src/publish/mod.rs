@@ -78,7 +78,7 @@ pub struct Publisher {
     point_to_point: Arc<PointToPoint>,
     /// Starts at a random value, so that the message ids of different nodes do not collide.
     next_message_id: AtomicU64,
-    /// Queues the MQTT 3 publishers that wait for quota.
+    /// Keeps the MQTT 3 publishers that wait for rate limit quota in arrival order.
     rate_waiters: tokio::sync::Mutex<()>,
 }
 
@@ -113,8 +113,8 @@ impl Publisher {
         })
     }
 
-    /// Runs the publish path for an MQTT client without blocking. Unless the result is [`PublishProgress::Preparing`], this
-    /// node's sessions have queued an accepted message on return.
+    /// Publishes an MQTT client's message without blocking. If the message is accepted, it is already queued in this
+    /// node's sessions when the call returns, unless the result is [`PublishProgress::Preparing`].
     pub fn publish(
         self: &Arc<Self>,
         from: &Arc<Connection>,
@@ -127,7 +127,7 @@ impl Publisher {
         self.check_queues(&MqttOrigin(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
     }
 
-    /// Resumes at step 2 for a message that was already authorized, without counting or charging it again. Call it
+    /// Publishes a message that was already authorized, without counting it or charging it to the quota again. Call it
     /// after [`Publisher::wait_for_quota`], or to retry after a temporary failure.
     pub fn publish_authorized(
         self: &Arc<Self>,
@@ -224,8 +224,9 @@ impl Publisher {
         self.route(from, message)
     }
 
-    /// Runs the part of step 4 that must wait. A retained message is committed before it is routed, so that no
-    /// subscriber receives a message that the store refuses.
+    /// Runs the asynchronous part of storing a retained message or sending a point-to-point message, then routes the
+    /// message. A retained message is committed before it is routed, so that no subscriber receives a message that the
+    /// store rejects.
     async fn commit_then_route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
         let mut slow = Backpressure::default();
         let sent = match target_client(&message.topic) {
@@ -313,8 +314,8 @@ impl Publisher {
             })));
         }
         let Some(noted) = noted else {
-            // Write to the inboxes first: a concurrent change of a subscription to QoS 0 either waits for this write or
-            // is seen by `route_to_nodes`.
+            // Write to the inboxes before routing to the nodes. If a subscription changes to QoS 0 concurrently, that
+            // change either waits for this write or is seen by `route_to_nodes`.
             let written = self.inbox_writer.write_message(from, message, id, wanting);
             return self.route_to_nodes(from, message, spread).also_wait_for(written);
         };
@@ -339,7 +340,7 @@ impl Publisher {
             return PublishProgress::Complete(PublishOutcome::Accepted { matched });
         }
         let (is_rejected, backpressure) = (slow.is_rejected, self.delivery.backpressure_wait(slow));
-        // Fast path for the usual case on a single node: step 6 has no other node to wait for.
+        // Fast path for the usual case on a single node: the acknowledgement need not wait for any other node.
         if unserved.is_empty() && !is_rejected && self.peers.has_no_remote_targets(&spread) {
             return match backpressure {
                 None => PublishProgress::Complete(self.accept_if_lease_valid(from.incarnation(), matched)),
@@ -359,8 +360,9 @@ impl Publisher {
         }
     }
 
-    /// Step 6: Acknowledges the message once the other nodes have queued it, if this node still holds its lease. Shared
-    /// subscriptions that no member has served yet are first dispatched to other nodes.
+    /// Step 6: Acknowledges the message once the other nodes have queued it, if this node still holds its lease. If no
+    /// member of a matching shared subscription has accepted the message yet, it is first offered to members on other
+    /// nodes.
     fn acknowledge(
         self: Arc<Self>,
         charge: PendingAcks,
@@ -369,7 +371,8 @@ impl Publisher {
         incarnation: Incarnation,
     ) -> PublishProgress {
         let LocalResult { matched, unserved, client_hash, backpressure, is_rejected } = here;
-        // This includes nodes that subscribed after the fan-out was planned.
+        // The message also counts as matched if it was queued for another node, including one that subscribed after the
+        // recipients were chosen.
         let matched = matched || charge.nodes > 0;
         if charge.nodes == 0 && unserved.is_empty() && backpressure.is_none() && !is_rejected {
             return PublishProgress::Complete(self.accept_if_lease_valid(incarnation, matched));
@@ -427,7 +430,7 @@ impl Publisher {
         self.metrics.record_dropped(DropReason::OverQuota);
     }
 
-    /// Counts a per-client limit that a connection's state machine found exceeded.
+    /// Increments the metric for a per-client limit that a connection has exceeded.
     pub fn count_limit_reached(&self, limit: ClientLimit) {
         self.metrics.record_limit_hit(limit.name());
     }

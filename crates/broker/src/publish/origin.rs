@@ -33,7 +33,7 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
     }
 }
 
-/// An MQTT publisher: its connection and the receipt of its PUBLISH packet.
+/// An MQTT publisher: its connection and the record that identifies its received PUBLISH packet.
 #[derive(Clone)]
 pub(crate) struct MqttOrigin(pub(crate) Arc<Connection>, pub(crate) Option<Receipt>);
 

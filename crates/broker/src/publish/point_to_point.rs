@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 /// The topic level that marks a point-to-point message.
 const P2P_LEVEL: &str = "p2p";
-/// Number of recent message numbers that a connection remembers, to detect a resend by another node after a lost
-/// response.
+/// Number of recent point-to-point message ids that a connection remembers, to detect that another node has resent a
+/// message after a lost response.
 const DEDUPLICATION_WINDOW: usize = 64;
 
 /// Sends a message to one client, on any node.

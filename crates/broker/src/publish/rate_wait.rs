@@ -10,10 +10,11 @@ use rollcall_contracts::QuotaRefusal;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Mutex, time::sleep};
 
-/// Retry delay when this node holds no quota grant.
+/// Retry delay when this node has not been assigned a share of the quota.
 pub(crate) const NO_GRANT_RETRY_MS: u64 = 1_000;
 
-/// Number of times that the first waiter may lose the quota to other clients. After that it proceeds and incurs a debt.
+/// Number of times that the longest-waiting client may find the quota used up by other clients. After that it proceeds
+/// anyway, and its usage is deducted from future quota.
 const FAILED_CHARGES_MAX: u32 = 8;
 
 impl Publisher {
@@ -37,8 +38,8 @@ impl Publisher {
     }
 }
 
-/// Waits to be first in the queue, then retries until `charge` succeeds. If the queue is empty, it sleeps for
-/// `first_wait_ms` before the first attempt.
+/// Waits until the caller is first in the queue of rate-limited clients, then retries until `charge` succeeds. If the
+/// queue is empty, sleeps for `first_wait_ms` before the first attempt.
 pub(crate) async fn charge_in_order(
     line: &Mutex<()>,
     first_wait_ms: Option<u64>,
@@ -69,7 +70,7 @@ pub(crate) async fn charge_in_order(
     }
 }
 
-/// Returns the retry delay for a quota refusal.
+/// Returns how long to wait before retrying a request that the rate limiter rejected.
 pub(crate) fn retry_delay_ms(refusal: QuotaRefusal) -> u64 {
     match refusal {
         QuotaRefusal::OverQuota { retry_after_ms } => retry_after_ms.max(1),

@@ -1,8 +1,8 @@
 //! Sends retained messages to new subscriptions, one page at a time per client and several clients concurrently.
 //!
-//! If a client's queue is full or a partition does not respond, the read slot goes to the next client. A retry reads
-//! the store again, so a client never receives an older message of a topic after a newer one. Live messages wait at
-//! most [`HOLD_BACK_TIMEOUT`].
+//! If a client's queue is full or a partition does not respond, the next client is served in its place. A retry reads
+//! the store again, so a client never receives an older message of a topic after a newer one. Newly published (live)
+//! messages are held back behind the retained ones for at most [`HOLD_BACK_TIMEOUT`].
 
 use crate::{
     client_session::{SessionClosed, retained_order::RetainedOfferResult},
@@ -28,28 +28,33 @@ use tokio::{
 
 /// Maximum number of pages that are read concurrently.
 const READ_CONCURRENCY: usize = 64;
-/// Maximum number of waiting requests per connection. Further requests are dropped and counted.
+/// Maximum number of subscriptions per connection that wait for their retained messages. Further requests are dropped
+/// and counted.
 const REQUESTS_PER_CONNECTION_MAX: usize = 16_384;
-/// Maximum time that a session's live messages are held back, measured from its SUBSCRIBE.
+/// Maximum time that newly published messages are held back so that a session's retained messages arrive first,
+/// measured from its SUBSCRIBE.
 const HOLD_BACK_TIMEOUT: Duration = Duration::from_millis(1000);
-/// Maximum number of sessions whose live messages are held back. Above it, the longest-waiting session is released.
+/// Maximum number of sessions that hold back newly published messages until their retained messages are sent. Above it,
+/// the longest-waiting session stops holding them back.
 const HELD_BACK_SESSIONS_MAX: usize = 262_144;
 const PAGE_READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// A request that makes no progress for this long is abandoned.
+/// The delivery of a subscription's retained messages is abandoned if it does not advance for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// A retained message older than this is no longer expected to arrive as a live message too.
+/// A retained message that was stored longer ago than this is no longer expected to also reach a subscriber through
+/// normal routing.
 const LIVE_DELIVERY_WINDOW: Duration = Duration::from_millis(100);
-/// Allowance for the time between the commit of a retained message and its routing. A message that was stored up to
-/// this long before a subscription may still reach that subscription live.
+/// The time allowed between the commit of a retained message and its routing to subscribers. A message that was stored
+/// up to this long before a subscription was made may still reach it through normal routing.
 const ROUTING_ALLOWANCE: Duration = Duration::from_millis(20);
-/// Initial delay before a retry after a failed read or a full queue. It doubles until the request makes progress.
+/// Initial delay before retained messages are read again after a failed read or a full client queue. It doubles until
+/// the delivery advances.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(640);
 
 pub(crate) enum SchedulerCommand {
     /// Sends the matching retained messages to a new subscription.
     RetainedRequest(Box<RetainedRequest>),
-    /// Starts the timeout for a session whose live messages are now held back.
+    /// Starts the timeout that limits how long a session holds back newly published messages behind its retained ones.
     HeldBack(Arc<Connection>),
 }
 
@@ -62,7 +67,8 @@ pub(crate) struct RetainedRequest {
     /// The position at which the next page starts.
     pub(super) next: RetainedPosition,
     created_at: Instant,
-    /// The time at which the request started to wait for a message that may also arrive live.
+    /// When this request started to wait for a retained message that may also reach the subscriber through normal
+    /// routing.
     awaiting_live_since: Option<Instant>,
     /// The last time at which the client was sent a message or an empty page was read. Initially the time of the
     /// SUBACK.
@@ -143,7 +149,8 @@ impl Retained {
         }
     }
 
-    /// Releases the finished request's hold on live messages, and starts the connection's next request.
+    /// Stops holding back newly published messages for the finished request, and starts the connection's next request
+    /// for retained messages.
     fn finish_request(&self, scheduler: &mut Scheduler, served: &RetainedRequest) {
         if let Some(link) = served.connection.session.inbox.as_ref().filter(|_| served.qos > QoS::AtMostOnce) {
             link.end_retained_copy(&served.filter);
@@ -152,8 +159,8 @@ impl Retained {
         let number = served.connection.number;
         match scheduler.waiting_by_connection.get_mut(&number).and_then(VecDeque::pop_front) {
             Some(mut next) => {
-                // Time spent behind the previous request is not a stall, so a slow client that keeps reading is not
-                // abandoned.
+                // Restart the stall timer, because waiting for the connection's previous request is not a stall. A slow
+                // client that keeps reading thus gets all its retained messages.
                 next.last_progress_at = next.last_progress_at.max(served.last_progress_at);
                 scheduler.ready.push_back(next);
             }
@@ -163,7 +170,8 @@ impl Retained {
         }
     }
 
-    /// Takes the longest-waiting session, and releases its live messages if they were held for at least `longest`.
+    /// Removes the oldest session from the list of those that hold back newly published messages, and releases the
+    /// messages if they were held for at least `longest`.
     fn release_oldest_session(&self, scheduler: &mut Scheduler, longest: Duration) {
         let Some((_, connection)) = scheduler.held_back.pop_front() else { return };
         let dropped = connection.session.release_overdue_holds(longest, self.config.queue_limits(), self.lease.now());
@@ -189,7 +197,8 @@ impl Retained {
             }
             Err(_elapsed) => self.retry_or_abandon(request),
         };
-        // While a live message is expected, keep tracking superseded topics until the page is read again.
+        // If the request waits for a message to arrive through normal routing, keep recording which topics receive
+        // newer messages until the page is read again.
         if !matches!(&after, PageOutcome::RetryLater(request) if request.awaiting_live_since.is_some()) {
             session.end_retained_read();
         }
@@ -242,7 +251,7 @@ impl Retained {
     }
 
     /// Queues or skips one retained message. Returns false if the caller must retry, because the queue is full or the
-    /// message may still arrive live.
+    /// same message may still arrive through normal routing.
     fn queue_message(
         &self,
         request: &mut RetainedRequest,
@@ -342,8 +351,8 @@ impl RetainedRequest {
         (self.last_progress_at, self.retry_delay, self.awaiting_live_since) = (Instant::now(), RETRY_DELAY, None);
     }
 
-    /// Returns true if a message of this age may still arrive live, so that it must be checked again later. A publish
-    /// is routed and acknowledged shortly after the message is stored.
+    /// Returns true if a retained message of this age may still reach the subscriber through normal routing, so that it
+    /// must be checked again later. A publish is routed and acknowledged shortly after the message is stored.
     pub(super) fn should_await_live(&mut self, kept_ago: Duration) -> bool {
         let may_come = kept_ago < LIVE_DELIVERY_WINDOW && kept_ago <= self.created_at.elapsed() + ROUTING_ALLOWANCE;
         // The wait is bounded even for a topic that is published to continuously.

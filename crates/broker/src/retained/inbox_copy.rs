@@ -8,12 +8,13 @@ use tokio::time::timeout;
 
 /// Maximum number of messages in one `CopyRetained` operation.
 const COPY_BATCH: usize = 256;
-/// Timeout for the commit of one batch. After it the request is abandoned, which frees its read slot.
+/// Timeout for committing one batch of retained messages to an inbox. After it the delivery is abandoned, so that
+/// another client can be served.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl RetainedRequest {
-    /// Copies one batch and returns the number of messages that were copied or skipped. A message that was stored very
-    /// recently comes with its age.
+    /// Copies one batch of retained messages into the inbox and returns how many were copied or skipped. In `read`, a
+    /// message that was stored very recently is paired with its age.
     pub(super) async fn copy_to_inbox(
         &mut self,
         read: &[(Arc<Message>, Option<Duration>)],

@@ -35,7 +35,7 @@ pub struct Retained {
     delivery: Arc<LocalDelivery>,
     system_topics: Arc<SystemTopics>,
     store: Option<Arc<dyn RetainedStore>>,
-    /// One permit for each waiting subscription.
+    /// Limits the number of subscriptions that wait for retained messages. Each holds one permit.
     permits: Arc<Semaphore>,
     command_sender: mpsc::Sender<SchedulerCommand>,
     command_receiver: Mutex<Option<mpsc::Receiver<SchedulerCommand>>>,
@@ -118,18 +118,18 @@ impl Retained {
         }
     }
 
-    /// Holds back the session's live messages until [`Retained::release_live_messages`], so that a new subscription receives its
-    /// retained messages first. A short timeout releases them in any case.
+    /// Holds back newly published messages for the session until [`Retained::release_live_messages`], so that a new
+    /// subscription receives its retained messages first. A short timeout releases them in any case.
     pub fn hold_live_messages(&self, connection: &Arc<Connection>) {
         if connection.session.hold_back()
             && self.command_sender.try_send(SchedulerCommand::HeldBack(connection.clone())).is_err()
         {
-            // The scheduler did not get the command, so no timeout would release the messages.
+            // The task that enforces the timeout did not receive the command, so release the held-back messages now.
             self.release_live_messages(connection);
         }
     }
 
-    /// Ends one hold that was started by [`Retained::hold_live_messages`].
+    /// Undoes one call of [`Retained::hold_live_messages`].
     pub fn release_live_messages(&self, connection: &Connection) {
         for _ in 0..connection.session.release_hold(self.config.queue_limits(), self.lease.now()) {
             self.metrics.record_dropped(DropReason::QueueFull);

@@ -31,7 +31,7 @@ pub struct ClaimTracker {
     sessions: Arc<Sessions>,
     /// The epoch of the latest claim seen in each partition's feed.
     latest_epochs: Mutex<BTreeMap<PartitionId, Epoch>>,
-    /// Claims whose sessions are being fetched; one per client at most.
+    /// The claims whose sessions this node is fetching from another node, at most one per client.
     fetching: Mutex<HashMap<ClientId, Epoch>>,
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 impl Sessions {
-    /// Waits until the client's previous connection has proposed its detach.
+    /// Waits until the client's previous connection has proposed to detach from its inbox.
     pub(crate) async fn await_detach(&self, client_id: &ClientId) {
         let detaching = self.detaching.lock().get(client_id).cloned();
         if let Some(detaching) = detaching {
@@ -28,13 +28,14 @@ impl Sessions {
         let accepting = link.qos_2_proposed.lock().clone().filter(|accepting| !accepting.is_cancelled());
         let detached = match accepting {
             None => link.propose(detach).map(drop).boxed(),
-            // A QoS 2 message that some subscribers already have must be recorded before the client can resend it.
+            // Delay the detach until pending QoS 2 messages are proposed. Some subscribers already have them, so the
+            // inbox must record them before the client can resend them.
             Some(accepting) => {
                 let (detaching, session, proposed) =
                     (self.detaching.clone(), session.clone(), CancellationToken::new());
                 detaching.lock().insert(session.client_id.clone(), proposed.clone());
-                // The guard also fires if the task is dropped with the listener's thread, so the next CONNECT never
-                // hangs.
+                // The guard cancels the token even if this task is dropped when the listener's thread stops, so the
+                // client's next CONNECT never waits forever.
                 let proposed = proposed.drop_guard();
                 let later = self.session_tasks.spawn(async move {
                     accepting.cancelled().await;

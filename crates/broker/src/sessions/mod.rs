@@ -25,7 +25,7 @@ use rollcall_types::{BootTime, ClientId, Incarnation};
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Maximum sessions that one sweep ends. The next sweep continues with the rest.
+/// Maximum number of expired sessions that one periodic check ends. The next check continues with the rest.
 const SWEEP_MAX: usize = 10_000;
 /// Number of sessions ended before yielding to other tasks.
 const END_BATCH: usize = 256;
@@ -52,7 +52,7 @@ pub struct Sessions {
     shared: Arc<SharedDispatcher>,
     /// In-memory sessions without a connection.
     pub(crate) detached: Arc<dyn SessionStore>,
-    /// Clients whose last connection has not proposed its detach yet.
+    /// Clients whose last connection has not yet proposed to detach from its inbox.
     detaching: Arc<Mutex<HashMap<ClientId, CancellationToken>>>,
 }
 
@@ -91,8 +91,8 @@ impl Sessions {
         }
     }
 
-    /// Attaches a connection with a granted claim to the session `resume`, or else to a new session that replaces any
-    /// existing one. The flag is true if the session was resumed.
+    /// Attaches a connection whose claim has succeeded to the session `resume`, or else to a new session that replaces
+    /// any existing one. The returned flag is true if the session was resumed.
     pub(crate) fn resume_or_create(
         &self,
         request: SessionRequest,

@@ -62,8 +62,9 @@ pub trait SessionStore: Send + Sync + 'static {
     /// Fails if the store is unavailable. The client is then rejected with 0x88 instead of getting an empty session.
     async fn find(&self, client_id: &ClientId) -> Result<Option<DetachedSession>, SessionsUnavailable>;
 
-    /// Looks up a session without blocking; `None` does not prove that it is absent. The broker uses this to record
-    /// later claims. Without it, a client loses its session when a CONNECT on another node fails.
+    /// Looks up a session without blocking; `None` does not prove that it is absent. The broker uses this to assign the
+    /// session to its client's later claims. If a store does not implement it, a client loses its session when a
+    /// CONNECT on another node fails.
     fn find_cached(&self, _client_id: &ClientId) -> Option<DetachedSession> {
         None
     }

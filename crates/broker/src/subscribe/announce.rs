@@ -12,13 +12,14 @@ use std::{
     time::Duration,
 };
 
-/// Timeout of a SUBSCRIBE's wait for the other nodes, in lease durations. An unresponsive node is fenced sooner.
+/// How long a SUBSCRIBE waits for the other nodes to learn of it, as a multiple of the lease duration. An unresponsive
+/// node is fenced sooner than that.
 const ANNOUNCE_TIMEOUT_LEASES: u64 = 3;
 
 /// The immediate or pending result of a SUBSCRIBE.
 #[derive(Debug)]
 pub enum SubscribeProgress {
-    /// The results are final.
+    /// The results for the SUBACK are available immediately.
     Now(Vec<SubscribeResult>),
     /// The results are pending, usually until the other nodes know the subscriptions. The caller must not handle the
     /// client's later packets before this resolves.
@@ -58,7 +59,8 @@ impl SubscribeHandler {
         })))
     }
 
-    /// Refuses every filter and removes the newly added ones, after an announcement that did not reach every node.
+    /// Rejects every filter of a SUBSCRIBE and removes the subscriptions that it added, because not every node could be
+    /// informed of them.
     fn roll_back(
         &self,
         connection: &Connection,

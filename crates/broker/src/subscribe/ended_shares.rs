@@ -14,7 +14,8 @@ use rollcall_types::{ClientId, InboxGroup, LogIndex};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// Long enough for a leader election. After it the client subscribes anyway, so that an unavailable group blocks no
+/// How long a new member waits for the cleanup of an ended shared subscription with the same name. It is long enough
+/// for a leader election. Afterwards the client subscribes anyway, so that an unavailable inbox group blocks no
 /// subscription.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -61,8 +62,8 @@ impl ShareCleanup {
         let _ = timeout(CLEANUP_TIMEOUT, cleanup).await;
     }
 
-    /// Deletes the client's previous inbox. It may still exist, because a clean start without session expiry does not
-    /// attach.
+    /// Deletes the inbox of the client's previous session. It may still exist, because a connection with a clean start
+    /// and no session expiry never attaches to an inbox and so does not replace it.
     async fn delete_replaced_inbox(&self, connection: &Connection) -> Option<()> {
         let previous = self.inboxes.find_session(&connection.client_id).await.ok()?;
         if let Some(previous) = previous.filter(|previous| previous.epoch < connection.epoch) {
@@ -71,8 +72,8 @@ impl ShareCleanup {
         Some(())
     }
 
-    /// Deletes one page of members that belong to deleted users. Returns `Some` once no member is left or a member of
-    /// an existing user is found, and `None` if the caller must call again.
+    /// Deletes the sessions of deleted users from one page of a shared subscription's members. Returns `Some` once no
+    /// member is left or a member of an existing user is found, and `None` if the caller must call again.
     async fn delete_members_of_deleted_users(&self, log: &dyn InboxLog, group: InboxGroup, filter: &str) -> Option<()> {
         let query = Query::Filters {
             prefix: filter.to_owned(),
@@ -96,7 +97,8 @@ impl ShareCleanup {
         if !self.admission.belongs_to_deleted_user(&session) {
             return Some(false);
         }
-        // Free the client id first: after a failure, only the remaining inbox shows that work is left.
+        // Expire the session in the client's record before deleting the inbox. After a failure in between, only the
+        // remaining inbox lets a retry find the session.
         self.store.record_session_expiry(client_id, session.epoch, 0).ok()?.await.ok()?;
         self.inboxes.delete_session(client_id, session.epoch).await.ok().map(|_| true)
     }

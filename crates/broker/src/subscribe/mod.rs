@@ -179,10 +179,12 @@ impl SubscribeHandler {
         };
         let answers: Vec<_> = filters.iter().map(answer).collect();
         let written = self.write_subscriptions(connection, subscription_id, filters, &answers, paths);
-        // A concurrent access check may have missed the new subscriptions.
+        // If users or policies changed during this SUBSCRIBE, the resulting permission check may have missed the new
+        // subscriptions, so check again.
         if self.admission.access_version() != access_version {
             self.access.recheck(connection);
-            // A subscription that was revoked before the write has just been written to the inbox, so remove it again.
+            // The inbox write above may have stored a subscription that was already revoked, so remove such
+            // subscriptions again.
             for (requested, _) in
                 filters.iter().filter(|(one, _)| written.is_some() && self.refusal_code(connection, one).is_some())
             {

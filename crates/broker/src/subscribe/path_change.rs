@@ -16,12 +16,12 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Delay between two checks of whether a group has relayed its messages.
+/// Delay between two checks of whether an inbox group has relayed its QoS 2 messages to another group.
 const RELAY_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 impl SubscribeHandler {
-    /// Writes subscriptions that change the delivery path. It runs as a task, so that the node's table and the inbox
-    /// end up consistent even if the caller drops the future.
+    /// Writes subscriptions that switch messages between direct delivery and the inbox. It runs as a task, so that the
+    /// node's subscription table and the inbox end up consistent even if the caller drops the future.
     pub(super) fn subscribe_with_path_change(
         self: &Arc<Self>,
         session: Arc<ClientSession>,
@@ -76,7 +76,8 @@ impl SubscribeHandler {
         });
     }
 
-    /// Waits until all nodes route to this node and their earlier messages are committed in `group`.
+    /// Waits until all nodes know this node's current routes, and the messages that they accepted earlier are committed
+    /// in the inbox group `group`.
     async fn flush_path_to_inbox(&self, group: InboxGroup) {
         let flushed = async {
             OptionFuture::from(self.subscriptions.announce()).await;
@@ -91,7 +92,8 @@ impl SubscribeHandler {
     }
 }
 
-/// Waits until `target` has ingested the QoS 2 messages that `source` currently holds for it.
+/// Waits until the inbox group `target` has copied the QoS 2 messages that the inbox group `source` currently holds for
+/// it.
 async fn flush_relay(log: &dyn InboxLog, source: InboxGroup, target: InboxGroup) -> Option<()> {
     let waiting = async || match log.query(source, Query::NumberRanges(vec![Reader::Group(target)])).await {
         Ok((_, InboxQueryResponse::NumberRanges(mut numbers))) => numbers.pop(),

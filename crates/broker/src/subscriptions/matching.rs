@@ -36,9 +36,10 @@ impl MatchedSession {
 }
 
 impl Subscriptions {
-    /// Returns the matching sessions that `part` selects: each non-shared subscriber once, ordered by session number,
-    /// then one member per shared subscription. For an event, the member is chosen by the event's client id. The flag
-    /// is true if any subscription matched, even one that No Local excludes.
+    /// Returns the sessions that match the message, limited to the recipients in `part`. Each non-shared subscriber
+    /// appears once, ordered by session number, followed by one member per shared subscription. For a client event, the
+    /// member is chosen by that client's id. The returned flag is true if any subscription matched, even one that No
+    /// Local excludes.
     pub(crate) fn matching_sessions(
         &self,
         message: &Message,
@@ -110,7 +111,8 @@ impl Subscriptions {
     }
 }
 
-/// Returns the affinity of the client that an event describes, or `None` for other messages.
+/// If the message is an event about a client, returns the hash of that client's id, which selects the
+/// shared-subscription member. Returns `None` for other messages.
 fn affinity_of(message: &Message) -> Option<Affinity> {
     let is_event = message.topic.starts_with(EVENTS_ROOT);
     let about = is_event.then(|| client_of_event(&message.payload)).flatten();

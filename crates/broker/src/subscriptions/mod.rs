@@ -51,7 +51,7 @@ struct Subscriber(Arc<ClientSession>);
 
 #[derive(Clone, Copy)]
 pub(crate) struct SubscriptionLimits {
-    /// 0 means no limit.
+    /// The maximum number of subscriptions per client, or 0 for no limit.
     pub(crate) per_client: usize,
     pub(crate) total: usize,
 }
@@ -74,7 +74,7 @@ pub(crate) struct PathChange {
 pub(crate) enum AddSubscriptionError {
     /// The connection is no longer attached to its session.
     NotAttached,
-    /// The named limit is reached.
+    /// A subscription limit is reached. The string names the limit.
     LimitReached(&'static str),
 }
 
@@ -321,7 +321,7 @@ impl SubscriptionOptions {
 }
 
 impl Routes {
-    /// For a shared subscription the current members are announced, not the change.
+    /// For a shared subscription, announce its current members to the other nodes instead of the single change.
     fn announce_change(&self, groups: &SharedGroups, filter: &str, added: bool, qos_0_only: bool) {
         let Some(routes) = self.0.as_ref() else { return };
         if split_shared(filter).is_some() {

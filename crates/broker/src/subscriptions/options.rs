@@ -12,8 +12,8 @@ pub(crate) struct SubscriptionOptions {
     pub(crate) inbox_switch: InboxSwitch,
 }
 
-/// Tracks the switch of a subscription's QoS 1 and 2 messages to the inbox. Until it completes, they use the previous
-/// path.
+/// Tracks a subscription whose QoS 1 and 2 messages are switching to delivery through the inbox. Until the switch
+/// completes, they are delivered as before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InboxSwitch {
     /// The switch is complete, or the subscription does not use an inbox.

@@ -158,8 +158,8 @@ impl SharedGroups {
         if held > 0 { (held, false, with_inbox) } else { (away, away > 0, with_inbox) }
     }
 
-    /// Chooses the member that receives all events about one client, preferring connected members. Without an affinity,
-    /// uses the configured strategy.
+    /// Chooses the shared-subscription member that receives all events about one client, preferring connected members.
+    /// `about` is the hash of that client's id; if it is `None`, the configured strategy chooses.
     pub(crate) fn choose_by_affinity(
         &self,
         group: u64,

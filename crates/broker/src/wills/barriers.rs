@@ -1,8 +1,8 @@
 //! Orders a client's new messages after the will of its previous connection, although QoS 0 bypasses the inboxes.
 //!
-//! Before CONNACK, the client's node sends a marker to the nodes of the will's subscribers. The marker follows a QoS 0
-//! will and precedes the client's QoS 0 messages in the same stream. For a will in an inbox, the marker places a
-//! barrier in the subscriber's session.
+//! Before CONNACK, the client's node sends a marker message to the nodes of the will's subscribers. The marker follows
+//! a QoS 0 will and precedes the client's QoS 0 messages in the same stream. If the will is in an inbox, the marker
+//! makes the subscriber's session hold back later messages until it has read the inbox up to its current end.
 
 use crate::wills::Wills;
 use rollcall_contracts::{FanOut, NodeDelivery};
@@ -10,8 +10,8 @@ use rollcall_types::{ClientId, Message, MessageProperties, QoS};
 use std::sync::Arc;
 
 impl Wills {
-    /// Sends the marker and returns when no later message can overtake the will. The will must already be in its
-    /// inboxes or, at QoS 0, queued for the other nodes.
+    /// Sends a marker message to the nodes of a will's subscribers, and returns when no later message can overtake the
+    /// will. The will must already be in its inboxes or, at QoS 0, queued for the other nodes.
     pub(super) async fn send_ordering_marker(&self, client_id: &ClientId, topic: &str, qos: QoS) {
         if self.inboxes.bootstrapped_log().is_none()
             || (qos > QoS::AtMostOnce && self.peers.plan_event_fan_out(topic, client_id).inboxes.is_empty())

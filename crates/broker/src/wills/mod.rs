@@ -1,5 +1,5 @@
-//! Publishes wills. Each node delivers a due will from the feed to its own subscribers, and inbox groups ingest it from
-//! the feed too.
+//! Publishes wills. When a will becomes due, each node reads it from the feed and delivers it to its own subscribers.
+//! Inbox groups also copy it from the feed into their inboxes.
 
 pub(crate) mod barriers;
 pub(crate) mod pending;

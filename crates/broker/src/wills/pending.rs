@@ -1,5 +1,5 @@
-//! Tracks due wills that inbox groups may not have ingested from the feed yet. The client's next CONNECT waits for
-//! them. Otherwise its "online" message could enter an inbox before the "offline" will of its previous connection.
+//! Tracks due wills that inbox groups may not have copied from the feed yet. The client's next CONNECT waits for them.
+//! Otherwise its "online" message could enter an inbox before the "offline" will of its previous connection.
 
 use parking_lot::Mutex;
 use rollcall_contracts::InboxLog;
@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep};
 
 /// Maximum number of tracked wills. The oldest are evicted first.
 const WILLS_MAX: usize = 131_072;
-/// How long a will is tracked. A group that has a quorum ingests it much sooner.
+/// How long a due will is tracked. An inbox group that has a quorum copies the will from the feed much sooner.
 const RETENTION: Duration = Duration::from_secs(60);
-/// Delay between two queries for a group's feed offset.
+/// Delay between two queries for how far an inbox group has read the feed.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A due will's position in the feed, and the inbox groups that have subscribers for it.
@@ -77,7 +77,8 @@ impl PendingWills {
         self.recent.lock().latest(client_id, Instant::now())
     }
 
-    /// Waits until all of the will's groups have ingested it. The caller sets the timeout.
+    /// Waits until every inbox group with subscribers for the will has copied it from the feed. The caller sets the
+    /// timeout.
     pub(crate) async fn wait_until_ingested(&self, log: &dyn InboxLog, will: DueWill) {
         for group in will.groups {
             let bookmark = Arc::clone(self.offsets.lock().entry((group, will.partition)).or_default());

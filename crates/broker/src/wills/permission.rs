@@ -27,7 +27,8 @@ impl Wills {
             return will;
         }
         let mut account = account.clone();
-        // A token's rules never change, so only their decision on this will is stored.
+        // The permission rules in a client's token never change, so store only whether they allow this will, not the
+        // rules themselves.
         if account.own_rules.is_some() {
             let Message { topic, qos, retain, .. } = &will.message;
             let request = PermissionRequest {

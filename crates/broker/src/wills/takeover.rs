@@ -2,7 +2,7 @@
 //! message, before the new connection's CONNACK. The new connection's messages therefore follow it, on every node and
 //! in the retained store.
 //!
-//! Each node delivers all other due wills to its own subscribers (`wills/mod.rs`). Inbox groups ingest those from the
+//! Each node delivers all other due wills to its own subscribers (`wills/mod.rs`). Inbox groups copy those from the
 //! feed, and a CONNECT waits for that too.
 
 use crate::{
@@ -54,7 +54,7 @@ impl Wills {
     /// Waits until the will of the client's previous connection, if any, is published, or until [`PREVIOUS_WILL_TIMEOUT`] passes.
     pub(crate) async fn wait_for_previous_will(&self, client_id: &ClientId, granted: &ClaimGranted) {
         let until = Instant::now() + PREVIOUS_WILL_TIMEOUT;
-        // The feed delivers the will before the claim.
+        // The feed delivers the previous connection's will before the new claim, so wait for the claim first.
         if granted.displaced.is_some()
             && let Some(known) = self.store.local_claim_info(client_id, granted.epoch)
             && !self.claims.wait_until_settled(known.partition, client_id, granted.epoch).await

@@ -45,8 +45,8 @@ pub struct HttpConnection {
     stream: TcpStream,
     buffer: Vec<u8>,
     body: Vec<u8>,
-    /// Fires at or before the current deadline and is reset only when it fires, so most requests need no timer
-    /// operation.
+    /// The timer for request deadlines. It fires at or before the current deadline and is reset only then, so most
+    /// requests need no timer operation.
     timer: Pin<Box<Sleep>>,
     usable: bool,
 }

@@ -44,14 +44,15 @@ pub struct Head {
     pub keep_alive: bool,
 }
 
-/// Parses the head, or returns `None` if it is incomplete. The first `searched` bytes are known not to contain its end.
+/// Parses the status line and headers, or returns `None` if they are incomplete. The first `searched` bytes are known
+/// not to contain the empty line that ends them.
 pub fn parse_head(bytes: &[u8], searched: usize) -> Result<Option<Head>, Malformed> {
     let from = searched.saturating_sub(3);
     let Some(end) = bytes.get(from..).and_then(|tail| find(tail, b"\r\n\r\n")).map(|at| from + at + 4) else {
         return Ok(None);
     };
     let head = &bytes[..end];
-    // HTTP/1.1 200 OK
+    // The status line has the form `HTTP/1.1 200 OK`.
     let version = head.get(..9).ok_or(Malformed)?;
     if !version.starts_with(b"HTTP/1.") || version[8] != b' ' {
         return Err(Malformed);

@@ -17,7 +17,7 @@ pub struct Will {
 /// A CONNECT packet.
 #[derive(Clone, Debug)]
 pub struct Connect {
-    /// Determines the packet layout. Changing it later does not update `name` and `level`.
+    /// The protocol version, which determines the packet layout. Changing it later does not update `name` and `level`.
     pub version: Version,
     /// The protocol name.
     pub name: Vec<u8>,

@@ -13,7 +13,7 @@ pub struct Delivered {
     pub qos: u8,
     pub dup: bool,
     pub retain: bool,
-    /// Present at QoS 1 and 2.
+    /// The packet identifier, or `None` at QoS 0.
     pub packet_id: Option<u16>,
 }
 

@@ -13,7 +13,7 @@ pub const TOKEN_REMARK_BYTES_MAX: usize = 256;
 pub struct ApiToken {
     /// The public part of the token that a client presents.
     pub id: String,
-    /// `Debug` omits this hash.
+    /// The SHA-256 hash of the token's secret. `Debug` omits it.
     pub secret_hash: [u8; TOKEN_HASH_BYTES],
     pub role: Role,
     /// A free-text description.

@@ -10,9 +10,9 @@ use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
 
-/// All replicas must use the same value.
+/// The maximum number of registered certificate authorities. All replicas must use the same value.
 pub const AUTHORITIES_MAX: usize = 32;
-/// All replicas must use the same value.
+/// The maximum number of registered device certificates. All replicas must use the same value.
 pub const DEVICE_CERTIFICATES_MAX: usize = 100_000;
 
 /// A certificate authority that is registered to sign client certificates.
@@ -23,9 +23,9 @@ pub struct Authority {
     pub common_name: String,
     /// If false, clients with a certificate from this authority cannot connect.
     pub active: bool,
-    /// Seconds since the Unix epoch.
+    /// The start of the validity period, in seconds since the Unix epoch.
     pub not_before_s: u64,
-    /// Seconds since the Unix epoch.
+    /// The end of the validity period, in seconds since the Unix epoch.
     pub not_after_s: u64,
     pub registered_at: ClusterTime,
     pub changed_at: ClusterTime,
@@ -79,9 +79,9 @@ pub struct DeviceCertificate {
     pub state: CertificateState,
     /// True if the certificate was registered automatically when the device first connected.
     pub just_in_time: bool,
-    /// Seconds since the Unix epoch.
+    /// The start of the validity period, in seconds since the Unix epoch.
     pub not_before_s: u64,
-    /// Seconds since the Unix epoch.
+    /// The end of the validity period, in seconds since the Unix epoch.
     pub not_after_s: u64,
     pub registered_at: ClusterTime,
     pub changed_at: ClusterTime,
@@ -120,7 +120,8 @@ impl ClusterState {
         let expired = certificate.not_after_s.saturating_mul(1_000) <= self.real_now().0;
         match only_if {
             _ if certificate.state == CertificateState::Revoked && !expired => Err(ClusterRefusal::CertificateRevoked),
-            // The tag makes the deletion fail if the certificate is revoked before it is applied.
+            // Require the certificate to be unchanged, so that the deletion fails if the certificate is revoked before
+            // the deletion is applied.
             Condition::Always | Condition::Present => Ok(Condition::Tagged(vec![certificate.tag()])),
             other => Ok(other),
         }

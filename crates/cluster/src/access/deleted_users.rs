@@ -1,5 +1,5 @@
-//! The time at which each user name was last deleted. It distinguishes a user from an earlier user with the same name:
-//! an authenticated identity records the value at login, and a greater value later means that its user was deleted.
+//! Records when each user name was last deleted, to distinguish a user from an earlier user with the same name. A
+//! client's identity stores this time at login. If the time is greater later, the client's user has been deleted.
 
 use crate::{ClusterState, state::USERS_MAX};
 use rollcall_types::ClusterTime;
@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 /// The number of names to retain; the oldest deletion is dropped first. All replicas must use the same value.
 const DELETED_USERS_MAX: usize = USERS_MAX;
 
-/// The last deletion time of each name. It is in real time, which unlike a log index keeps growing after a restore.
+/// The last deletion time of each user name. It is a real-world time, because a log index would not keep growing after
+/// a backup is restored.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct DeletedUsers(BTreeMap<String, ClusterTime>);
 

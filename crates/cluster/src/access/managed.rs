@@ -27,7 +27,7 @@ pub enum Condition {
     Absent,
     /// The object must exist.
     Present,
-    /// The object must exist and have one of these tags.
+    /// The object must exist, and its version hash (like an ETag) must be one of these values.
     Tagged(Vec<u64>),
 }
 
@@ -71,8 +71,8 @@ pub enum ManagedChange {
     Leave {
         node: NodeId,
     },
-    /// Writes only an audit record, for an action that does not change this state. It is recorded before the action
-    /// runs.
+    /// Writes only an audit record, for an operator action that does not change the cluster state. The record is
+    /// written before the action runs.
     Note {
         deed: AuditAction,
         object: String,
@@ -307,7 +307,7 @@ impl User {
 }
 
 impl Policy {
-    /// The policy's position in the list is not hashed.
+    /// Returns the policy's version hash. It does not cover the policy's position in the list.
     #[must_use]
     pub fn tag(&self) -> u64 {
         let actions: Vec<u8> = self.actions.iter().map(|action| *action as u8).collect();
@@ -353,7 +353,8 @@ impl Authority {
 }
 
 impl DeviceCertificate {
-    /// The certificate's contents are not hashed, because its id already covers them.
+    /// Returns the certificate's version hash. It does not cover the certificate's contents, because the id is already
+    /// a hash of them.
     #[must_use]
     pub fn tag(&self) -> u64 {
         let certificate =

@@ -18,9 +18,9 @@ use rollcall_types::{ClusterTime, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// All replicas must use the same value.
+/// The maximum number of block rules. All replicas must use the same value.
 pub const BLOCK_RULES_MAX: usize = 1_000;
-/// All replicas must use the same value.
+/// The maximum number of API tokens. All replicas must use the same value.
 pub const TOKENS_MAX: usize = 1_000;
 
 /// Block rules, tokens, SCRAM keys, certificates, the audit log and the drained members. A snapshot stores them after
@@ -104,8 +104,8 @@ impl ClusterState {
         ClusterState { access, ..self }
     }
 
-    /// Removes the block rules and tokens that have expired in both real time and cluster time. Both are required,
-    /// because a wall clock that jumped ahead may be set back.
+    /// Removes the block rules and tokens that have expired by both the real-world time and the cluster group's own
+    /// clock. Both must agree, because a wall clock that jumped ahead may be set back.
     pub(crate) fn remove_expired(&mut self) {
         if self.access.remove_expired(self.real_now().min(self.time)) {
             self.access_revision += 1;
@@ -140,7 +140,7 @@ impl ClusterState {
         }
     }
 
-    /// Returns the tag of the object that the change affects, if the object exists.
+    /// Returns the version hash (like an ETag) of the object that the change affects, if the object exists.
     fn tag_of(&self, change: &ManagedChange) -> Option<u64> {
         let of_user = |name: &String| self.users.get(name).map(User::tag);
         let of_policy = |name: &String| self.policies().iter().find(|policy| policy.name == *name).map(Policy::tag);
@@ -266,7 +266,7 @@ impl ClusterState {
     fn add_token(&mut self, token: ApiToken) -> Result<ClusterOutcome, ClusterRefusal> {
         match self.access.tokens.get(&token.id) {
             Some(present) if *present == token => return Ok(ClusterOutcome::Unchanged),
-            // Ids are random, so this is a collision. The existing token must not be replaced.
+            // Token ids are random, so an existing token with this id is a collision and must not be replaced.
             Some(_) => return Err(ClusterRefusal::ConditionFailed),
             None if self.access.tokens.len() >= TOKENS_MAX => return Err(limit_reached(TOKENS_MAX)),
             None => {}

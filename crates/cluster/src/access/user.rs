@@ -53,7 +53,7 @@ pub enum UserError {
     EmptyName,
     #[error("the user name must be at most {USERNAME_BYTES_MAX} bytes long")]
     NameTooLong,
-    /// HTTP Basic authentication cannot carry the name (RFC 7617, 2).
+    /// The user name cannot be sent with HTTP Basic authentication (RFC 7617, 2).
     #[error("the user name must not contain a colon or a control character")]
     InvalidName,
     #[error("the password hash is not a PHC string")]

@@ -20,7 +20,8 @@ struct IncarnationLease {
 }
 
 impl NodeLease {
-    /// Creates the lease of a node without an incarnation. `terms` apply until an acknowledgement specifies others.
+    /// Creates the lease of a node without an incarnation. The lease duration in `terms` applies until a heartbeat
+    /// acknowledgement specifies another.
     #[must_use]
     pub fn new(terms: LeaseTerms) -> Self {
         NodeLease { terms, current: None }
@@ -91,7 +92,7 @@ impl NodeLease {
         self.current.map(|serving| serving.incarnation)
     }
 
-    /// Returns the lease terms from the last acknowledgement.
+    /// Returns the lease duration and derived timeouts from the last heartbeat acknowledgement.
     #[must_use]
     pub fn terms(&self) -> LeaseTerms {
         self.terms

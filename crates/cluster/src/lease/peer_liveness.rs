@@ -12,9 +12,11 @@ pub const UNRESPONSIVE_GRACE_MS: u64 = 1_000;
 /// clock.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PeerLiveness {
-    /// `None` while the leader runs a release that sends no reports.
+    /// When the leader's last report of unresponsive nodes arrived, or when the wait for the first one began. `None`
+    /// while the leader runs a release that sends no reports.
     reported_at: Option<BootTime>,
-    /// True if no report has arrived since startup, so any node may have been down for any length of time.
+    /// True if the leader has sent no report of unresponsive nodes since this node started, so any node may have been
+    /// down for any length of time.
     awaiting_first_report: bool,
     unresponsive: BTreeMap<NodeId, (Incarnation, BootTime)>,
 }
@@ -33,7 +35,7 @@ impl PeerLiveness {
         (self.reported_at, self.awaiting_first_report) = (Some(now), false);
     }
 
-    /// Starts expecting reports, unless one has already arrived.
+    /// Starts waiting for the leader's first report of unresponsive nodes, unless one has already arrived.
     pub fn expect_reports(&mut self, now: BootTime) {
         self.awaiting_first_report |= self.reported_at.is_none();
         self.reported_at.get_or_insert(now);
@@ -49,7 +51,7 @@ impl PeerLiveness {
         self.unresponsive_since(owner).or(self.reported_at).filter(|_| !self.awaiting_first_report)
     }
 
-    /// Clears the state because the leader sends no reports.
+    /// Clears what is known about the peers, because the leader does not report unresponsive nodes.
     pub fn disable_reports(&mut self) {
         *self = PeerLiveness::default();
     }

@@ -11,11 +11,11 @@ use crate::{ClusterChange, ClusterState, LivenessChange, ProcessIdentity};
 use rollcall_types::{BootTime, Incarnation, LogIndex, NodeId, Owner};
 use std::collections::BTreeMap;
 
-/// The leases that the cluster group's leader tracks. Other nodes track only silences, in case they become leader.
-/// Times use this node's boot clock.
+/// The leases that the cluster group's leader tracks. Other nodes track only the periods without heartbeats that the
+/// log records, in case they become leader. Times use this node's boot clock.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct LeaseTable {
-    /// The ongoing silences that the log records.
+    /// For each node, the ongoing period without heartbeats that the log records.
     silences: BTreeMap<NodeId, ActiveSilence>,
     leader_state: Option<LeaderState>,
 }
@@ -24,7 +24,7 @@ pub struct LeaseTable {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ActiveSilence {
     pub incarnation: Incarnation,
-    /// The sequence number of this silence within the incarnation.
+    /// The sequence number of this period among the incarnation's periods without heartbeats.
     pub number: u64,
     pub since: BootTime,
 }
@@ -35,7 +35,8 @@ struct LeaderState {
     /// one.
     elected_at: BootTime,
     heartbeats: BTreeMap<NodeId, HeartbeatState>,
-    /// The log index of a lease change that some node may not use yet, and when this leader first saw the change.
+    /// The log index of a change to the lease duration that may not have reached every node yet, and when this leader
+    /// first saw the change.
     pending_lease_change: Option<(LogIndex, BootTime)>,
 }
 
@@ -43,9 +44,11 @@ struct LeaderState {
 struct HeartbeatState {
     incarnation: Incarnation,
     last_seen_at: BootTime,
-    /// The number of the last silence that was proposed. It may be committed at any time.
+    /// The sequence number of the last period without heartbeats that this leader proposed to record. The proposal may
+    /// still be committed at any time.
     proposed_silence: u64,
-    /// True once the lease has expired. Later heartbeats do not reset it, because the retirement may be in flight.
+    /// True once the lease has expired. Later heartbeats do not reset it, because the command that retires the
+    /// incarnation may be in flight.
     expired: bool,
     /// True if a heartbeat has arrived in this leader's term.
     has_heartbeat: bool,
@@ -82,9 +85,10 @@ pub struct ReceivedHeartbeat {
 /// How the leader must respond to a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LeaseDecision {
-    /// Acknowledge the heartbeat and grant a lease with these terms.
+    /// Acknowledge the heartbeat and extend the node's lease by this duration.
     Acknowledged(LeaseTerms),
-    /// First commit the end of the silence with this number ([`LivenessChange::Heard`]).
+    /// Before acknowledging, commit [`LivenessChange::Heard`] to end the recorded period without heartbeats that has
+    /// this number.
     MustEndSilence(u64),
     Retired,
     /// Do not acknowledge the heartbeat.
@@ -103,8 +107,8 @@ impl LeaseTable {
         self.leader_state = None;
     }
 
-    /// Records a heartbeat and returns how to respond. Call it after a quorum round that began after the heartbeat
-    /// arrived, with the state that the round confirmed. Late and duplicate heartbeats are harmless.
+    /// Records a heartbeat and returns how to respond. Pass the state from a linearizable read that began after the
+    /// heartbeat arrived. Late and duplicate heartbeats are harmless.
     #[must_use]
     pub fn heartbeat(&mut self, received: ReceivedHeartbeat, state: &ClusterState) -> LeaseDecision {
         let ReceivedHeartbeat { owner: owner @ Owner { node, incarnation }, at, configured_lease_ms, process } =
@@ -134,12 +138,13 @@ impl LeaseTable {
         }
     }
 
-    /// Updates the silences from `state`. On the leader, also checks all live incarnations and the lease duration, and
-    /// returns the changes to propose. Each call returns a change again until `state` reflects it.
+    /// Updates the recorded periods without heartbeats from `state`. On the leader, also checks all live incarnations
+    /// and the lease duration, and returns the changes to propose. Each call returns a change again until `state`
+    /// reflects it.
     ///
-    /// On the leader, `state` must include an entry from the current term; an older state may lack the latest silences
-    /// or lease duration. Propose the changes in the same term and do not forward them: a later leader may have
-    /// extended a lease.
+    /// On the leader, `state` must include an entry from the current term; an older state may lack the latest periods
+    /// without heartbeats or the lease duration. Propose the changes in the same term and do not forward them: a later
+    /// leader may have extended a lease.
     ///
     /// `earlier_release` is this node's configured lease while members with an earlier release may be serving. Those
     /// members take the lease duration from their configuration files, and the log must not contain entries that they
@@ -165,8 +170,8 @@ impl LeaseTable {
             if known.incarnation == incarnation {
                 let owner = Owner { node, incarnation };
                 let noted = self.silences.get(&node);
-                // This leader has acknowledged no heartbeat since then. If the log records a silence, no other leader
-                // has either.
+                // This leader has acknowledged no heartbeat from the node after the time `since`. If the log records a
+                // period without heartbeats, no other leader has either.
                 let since = noted.map_or(known.last_seen_at, |silent| silent.since.min(known.last_seen_at));
                 let silent_ms = now.since(since);
                 known.expired |= silent_ms >= terms.retire_after_ms();
@@ -212,7 +217,8 @@ impl LeaseTable {
         &self.silences
     }
 
-    /// Merges another node's start time for a silence. That node may have seen the log entry earlier.
+    /// Adopts another node's start time for a period without heartbeats, if it is earlier. That node may have seen the
+    /// log entry for the period sooner.
     pub fn record_silence(&mut self, node: NodeId, silent: ActiveSilence) {
         if let Some(known) = self.silences.get_mut(&node)
             && (known.incarnation, known.number) == (silent.incarnation, silent.number)
@@ -256,9 +262,9 @@ impl LeaseTable {
 }
 
 impl LeaderState {
-    /// Returns the next change to the lease duration, if one is due. A change settles once every lease with the old
-    /// duration has expired or been renewed with the new one. A new change starts only when all live nodes are
-    /// configured with the same new duration.
+    /// Returns the next command for changing the lease duration, if one is due. A change is completed once every lease
+    /// with the old duration has expired or been renewed with the new one. A new change starts only when all live nodes
+    /// are configured with the same new duration.
     fn next_lease_change(
         &mut self,
         now: BootTime,

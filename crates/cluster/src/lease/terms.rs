@@ -4,7 +4,8 @@
 pub const LEASE_MS_MIN: u32 = 250;
 /// The longest lease. With a longer one, clock drift alone would use more than half of the safety margin.
 pub const LEASE_MS_MAX: u32 = 25_000;
-/// The largest safety margin. It ensures that a dead node is detected within the lease duration plus one second.
+/// The maximum time that the leader waits after a lease expires before it retires the incarnation. The limit ensures
+/// that a dead node is detected within the lease duration plus one second.
 pub const MARGIN_MS_MAX: u64 = 500;
 /// The maximum difference between the clock rates of two machines, in thousandths.
 pub const CLOCK_RATE_ERROR_PER_MILLE: u64 = 10;
@@ -56,7 +57,8 @@ impl LeaseTerms {
         self.lease_ms() + self.margin_ms()
     }
 
-    /// Returns the part of the margin in which a node must close its listeners and sockets after its lease expired.
+    /// Returns how long a node has to close its listeners and sockets after its lease expired. This time is part of the
+    /// leader's safety margin.
     #[must_use]
     pub fn closing_ms(self) -> u64 {
         let rates = (self.lease_ms() * CLOCK_RATE_ERROR_PER_MILLE).div_ceil(1_000);
@@ -73,8 +75,8 @@ impl LeaseTerms {
         (self.lease_ms() / TICKS_PER_LEASE).min(TICK_MS_MAX)
     }
 
-    /// Returns how long the leader waits for a heartbeat before it records a silence in the cluster group's log. By
-    /// then two heartbeats are missing.
+    /// Returns how long the leader waits for a heartbeat before it records in the cluster group's log that the node is
+    /// unresponsive. By then two heartbeats are missing.
     #[must_use]
     pub fn unresponsive_after_ms(self) -> u64 {
         self.lease_ms() / UNRESPONSIVE_DIVISOR

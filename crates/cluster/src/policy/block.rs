@@ -18,7 +18,7 @@ pub struct BlockRule {
     pub kind: BlockKind,
     /// The clients to block: a pattern, an IP address or a CIDR block.
     pub include: String,
-    /// Exceptions to `include`.
+    /// Patterns or addresses of clients that are not blocked even if they match `include`.
     pub excludes: Vec<String>,
     /// The time at which the rule stops applying and is deleted. `None` means that it never expires.
     pub expires_at: Option<ClusterTime>,
@@ -65,7 +65,7 @@ impl BlockRule {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CompiledBlockRules {
-    /// Indexed by [`BlockKind`].
+    /// The compiled block rules, in one list per [`BlockKind`].
     rules: [Vec<CompiledBlockRule>; 3],
 }
 
@@ -81,7 +81,8 @@ struct CompiledBlockRule {
 enum Matcher {
     Pattern(TextPattern),
     Network(Network),
-    /// Replaces a pattern that another release stored and this one cannot parse, so that the rule fails closed.
+    /// Matches every client. It replaces a stored pattern that this release cannot parse, so that the rule fails
+    /// closed.
     MatchAll,
 }
 

@@ -6,8 +6,8 @@ use super::{Action, Effect, Policy, PolicyError};
 use super::{index::RuleIndex, request::AccessRequest};
 use crate::Role;
 
-/// The name of [`Policy::default_policy`]. It also names the built-in equivalent in older clusters that store no
-/// policy.
+/// The name of [`Policy::default_policy`]. Older clusters that store no policies apply that policy implicitly, under
+/// the same name.
 pub const DEFAULT_POLICY: &str = "default_policy";
 /// The name of the built-in rule that prevents clients from publishing under `$events/` and `$SYS/`.
 pub const RESERVED_TOPICS: &str = "reserved_topics";
@@ -20,20 +20,20 @@ pub struct Decision<'p> {
     pub rule: Option<&'p str>,
 }
 
-/// The source of an authorization decision. The sources are evaluated in this order.
+/// The kind of rule that made an authorization decision. The kinds are evaluated in the order listed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DecidedBy {
     /// The built-in rule for topics to which only the broker may publish.
     ReservedTopics,
     /// The user is a superuser, so policies do not apply.
     Superuser,
-    /// A rule that came with the credentials.
+    /// A rule that came with the client's credentials, such as an entry in a token's ACL.
     CredentialRules,
     /// A policy of the cluster.
     Policy,
     /// [`Policy::default_policy`], either stored or implied in an older cluster that has no policies.
     BuiltIn,
-    /// No rule matched.
+    /// No rule matched, so the default effect (allow or deny) applies.
     Default,
 }
 

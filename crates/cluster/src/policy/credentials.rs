@@ -30,7 +30,8 @@ impl CredentialRules {
 
     /// Compiles a token's ACL claim and names its entries `acl[0]`, `acl[1]`, …. Fails like [`CredentialRules::compile`].
     pub fn from_claims(claims: &[AclClaim]) -> Result<Self, PolicyError> {
-        // An empty topic list would match every topic. A token must grant that explicitly.
+        // An empty topic list would match every topic, so it is rejected. A token that allows all topics must do so
+        // explicitly.
         if claims.iter().any(|claim| claim.action != AclAction::Connect && claim.topics.to_vec().is_empty()) {
             return Err(PolicyError::NoTopic);
         }
@@ -117,16 +118,16 @@ impl AclClaim {
 /// The subject fields of a client's verified certificate, used for the `${Certificate.Subject.…}` variables.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct CertificateFields {
-    /// `CN`.
+    /// The subject's common name (`CN`).
     pub common_name: Option<Box<str>>,
-    /// `C`.
+    /// The subject's country (`C`).
     pub country: Option<Box<str>>,
-    /// `O`.
+    /// The subject's organization (`O`).
     pub organization: Option<Box<str>>,
-    /// `OU`.
+    /// The subject's organizational unit (`OU`).
     pub organizational_unit: Option<Box<str>>,
-    /// `ST`.
+    /// The subject's state or province (`ST`).
     pub state: Option<Box<str>>,
-    /// `serialNumber` of the subject, not of the certificate.
+    /// The subject's `serialNumber` attribute, which is not the certificate's serial number.
     pub serial_number: Option<Box<str>>,
 }

@@ -15,11 +15,11 @@ use std::collections::BTreeMap;
 /// The number of distinct name or network prefix lengths that are indexed. Rules with rarer lengths are scanned
 /// linearly.
 const PREFIX_LENGTHS_MAX: usize = 6;
-/// The maximum number of candidate lists per request: three for exact keys, one for unindexed rules, two for topics
-/// that start with a variable, and one per prefix length in each of the three prefix indexes.
+/// The maximum number of rule lists that one authorization request looks at: three for exact matches, one for unindexed
+/// rules, two for topics that start with a variable, and one per prefix length in each of the three prefix indexes.
 const CANDIDATE_LISTS_MAX: usize = 4 + 2 + 3 * PREFIX_LENGTHS_MAX;
 
-/// The positions of the rules, indexed separately for each action.
+/// An index of the policy rules for each action. It refers to a rule by its position in the evaluation order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct RuleIndex {
     by_action: [ActionIndex; 3],
@@ -27,8 +27,8 @@ pub(super) struct RuleIndex {
     without_client_id: ActionIndex,
 }
 
-/// The rule positions for one action. Besides `all`, each rule is in one list, or in one list per distinct topic
-/// prefix.
+/// The index of the rules for one action, as lists of positions in the evaluation order. Every rule is in `all`. It is
+/// also in one other list, or in one list for each of its distinct topic prefixes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct ActionIndex {
     all: Vec<u32>,
@@ -49,7 +49,7 @@ struct ActionIndex {
 struct IndexEntry<'r> {
     position: u32,
     rule: &'r Rule,
-    /// Whether lookups provide a client id and a topic, respectively.
+    /// Whether the requests that use this index have a client id (`has_client`) and a topic (`has_topic`).
     has_client: bool,
     has_topic: bool,
 }
@@ -81,7 +81,8 @@ impl RuleIndex {
         of.add_user_candidates(request, &mut lists);
         lists.add(of.by_client_id.get(client_id).map_or(&[], Vec::as_slice));
         lists.add(of.by_first_level.get(level).map_or(&[], Vec::as_slice));
-        // If the name spans several levels, a filter can match it with a wildcard after the first level.
+        // A client id or user name that contains `/` spans several topic levels, so a filter can match its later levels
+        // with a wildcard.
         let may_begin_with = |name: &str| topic.starts_with(name) || name.contains('/');
         if may_begin_with(client_id) {
             lists.add(&of.client_id_topics);
@@ -147,7 +148,7 @@ impl ActionIndex {
         true
     }
 
-    /// Adds the candidates that do not depend on the client id or the topic.
+    /// Adds the lists of rules that may match the request and are not indexed by client id or topic.
     fn add_user_candidates<'i>(&'i self, request: &AccessRequest<'_>, lists: &mut Candidates<'i>) {
         lists.add(&self.unindexed);
         lists.add(self.by_username.get(request.username).map_or(&[], Vec::as_slice));
@@ -181,7 +182,7 @@ impl<L, K> Default for PrefixIndex<L, K> {
 }
 
 impl<L: Ord, K: Ord> PrefixIndex<L, K> {
-    /// Indexes the rules whose key has one of the most common lengths, and returns the other rules.
+    /// Indexes the rules whose name or network prefix has one of the most common lengths, and returns the other rules.
     fn insert_rules<'n, 'r>(
         &mut self,
         rules: Vec<&'n IndexEntry<'r>>,

@@ -82,11 +82,11 @@ pub enum Action {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
 pub enum RetainCondition {
-    /// Serialized as 1.
+    /// Matches only publishes with the RETAIN flag. Serialized as 1.
     Retained,
-    /// Serialized as 2.
+    /// Matches only publishes without the RETAIN flag. Serialized as 2.
     NotRetained,
-    /// Serialized as 3.
+    /// Matches publishes with or without the RETAIN flag. Serialized as 3.
     #[default]
     Both,
 }

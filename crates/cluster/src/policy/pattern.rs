@@ -17,7 +17,7 @@ pub(super) enum PatternToken {
 /// The syntax that a pattern supports in addition to literals and `*`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Syntax {
-    /// Supports variables.
+    /// The syntax of client id and user name patterns in policies, which supports variables.
     Text,
     /// Supports variables, and treats `+` as a wildcard in both the pattern and the matched text.
     Topic,
@@ -87,8 +87,9 @@ pub(super) fn matches(
 ) -> bool {
     let text = text.as_bytes();
     let (mut part, mut at) = (0, 0);
-    // The backtracking point: the token after the last star, and the offset up to which that star currently matches.
-    // Earlier stars need no backtracking, because the earliest match of the tokens between two stars is always best.
+    // The position to backtrack to after a mismatch: the token after the last `*`, and the text offset up to which that
+    // `*` currently matches. Earlier `*` tokens need no backtracking, because the earliest match of the tokens between
+    // two of them is always best.
     let mut star: Option<(usize, usize)> = None;
     loop {
         let rest = text.get(at..).unwrap_or(&[]);

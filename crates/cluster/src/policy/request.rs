@@ -12,10 +12,10 @@ pub struct AccessRequest<'a> {
     /// The topic of a publish or the filter of a subscription, including any `$share/…` prefix. It must be valid in
     /// MQTT. It is empty for `connect`.
     pub resource: &'a str,
-    /// Only `connect` may omit the client id. The request is then allowed if a `connect` rule allows the user and
-    /// address, and no earlier rule denies them for all client ids.
+    /// The client id, which only a `connect` request may omit. A request without one is allowed if a `connect` rule
+    /// allows the user and address, and no earlier rule denies them for all client ids.
     pub client_id: Option<&'a str>,
-    /// Empty for an anonymous client.
+    /// The user name, which is empty for an anonymous client.
     pub username: &'a str,
     /// The user's role. Only the built-in rules use it.
     pub role: Role,

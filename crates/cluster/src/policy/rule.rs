@@ -20,7 +20,7 @@ pub(super) struct Rule {
     pub(super) network: Option<Network>,
     qos: [bool; 3],
     retain: RetainCondition,
-    /// An empty list matches every topic.
+    /// The topic patterns that the rule applies to. An empty list matches every topic.
     pub(super) resources: Vec<TopicPattern>,
 }
 
@@ -92,8 +92,9 @@ impl Rule {
             }
     }
 
-    /// Returns true if the rule matches a connect request without a client id: it allows some client id, or denies all
-    /// of them. A user name pattern that refers to the client id cannot be evaluated and never matches.
+    /// Returns true if the rule matches a connect request without a client id. An allow rule must allow at least one
+    /// client id, and a deny rule must deny all of them. A user name pattern that refers to the client id cannot be
+    /// evaluated and never matches.
     pub(super) fn matches_without_client_id(&self, username: &str, ip: IpAddr, values: VariableValues<'_>) -> bool {
         let for_account = |pattern: &TextPattern| !pattern.needs_client_id() && pattern.matches(username, values);
         self.actions[Action::Connect as usize]

@@ -7,11 +7,13 @@ use super::variable::VariableValues;
 /// The prefix that all topics matching a pattern share.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum TopicPrefix<'a> {
-    /// A literal first level.
+    /// Matching topics have this literal text as their first level.
     Level(&'a str),
-    /// The request's client id, which may span several levels or be only a part of the first level.
+    /// Matching topics start with the request's client id, which may span several levels or be only a part of the first
+    /// level.
     ClientId,
-    /// The request's user name, which may also span several levels or be only a part of the first level.
+    /// Matching topics start with the request's user name, which may span several levels or be only a part of the first
+    /// level.
     Username,
 }
 
@@ -51,7 +53,7 @@ impl TopicPattern {
         }
     }
 
-    /// Returns true if the pattern matches every topic that the topic or filter matches.
+    /// Returns true if the pattern matches the given topic or, for a filter, every topic that the filter matches.
     ///
     /// A topic that starts with `$` is covered only by a pattern that starts with a literal, not with a wildcard or a
     /// value chosen by the client. A pattern with a `+` after a `*` can give a false negative.
@@ -96,7 +98,8 @@ enum Step {
 struct OverlapAutomaton {
     steps: Vec<Step>,
     includes_subtree: bool,
-    /// The reachable states: one per step, one for the end of the pattern, and one for the levels below the end.
+    /// Whether each state of the automaton is reachable. There is one state per byte or wildcard of the pattern, one
+    /// for the end of the pattern, and one for the topic levels below the end.
     reached: Vec<bool>,
 }
 
@@ -155,7 +158,8 @@ impl OverlapAutomaton {
             return true;
         }
         if everything_below {
-            // From any reachable state, some topic leads to the end of the pattern.
+            // The filter's `#` matches any remaining text, so the pattern overlaps the filter if any state is still
+            // reachable after the `/`.
             self.consume_byte(b'/');
             return self.reached.contains(&true);
         }

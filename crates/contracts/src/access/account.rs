@@ -8,11 +8,11 @@ use std::sync::Arc;
 /// A user's permission level on the management API. `Client` may only use the data plane.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub enum Role {
-    /// Devices and back ends, which may use MQTT and the status query as the policies allow.
+    /// The role of devices and back ends, which may use MQTT and the status query as the policies allow.
     Client,
     /// May read the management API.
     Viewer,
-    /// May also kick clients and drain nodes.
+    /// May read the management API, kick clients and drain nodes.
     Operator,
     /// May use the whole management API.
     Admin,
@@ -34,12 +34,13 @@ pub enum AccountOrigin {
 /// An authenticated user. Contains no secrets.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Account {
-    /// Empty for an anonymous client.
+    /// The user name, which is empty for an anonymous client.
     pub username: String,
     pub role: Role,
     pub origin: AccountOrigin,
-    /// For a stored user, the value of [`crate::Admission::last_deletion`] at authentication. A later deletion
-    /// invalidates this `Account`, even if a user with the same name is created again.
+    /// For a user stored in the cluster, when a user with this name was last deleted before this login
+    /// ([`crate::Admission::last_deletion`]). A later deletion invalidates this `Account`, even if a user with the same
+    /// name is created again.
     pub created_after: Option<ClusterTime>,
     /// A superuser bypasses policies, but not the restrictions that apply to every client.
     pub superuser: bool,

@@ -10,7 +10,7 @@ use std::{fmt, sync::Arc, time::Duration};
 /// The unverified credentials from a client's CONNECT packet.
 #[derive(Clone, Copy)]
 pub struct PresentedCredentials<'a> {
-    /// Assigned by the broker if the client sent an empty id.
+    /// The client id, which the broker assigns if the client sent an empty one.
     pub client_id: &'a str,
     pub username: Option<&'a str>,
     /// A password, or a token sent in the password field.
@@ -37,7 +37,7 @@ pub enum AuthenticationResult {
     Accepted(Arc<Account>),
     /// The authenticator handles this kind of credentials, and they are invalid.
     Refused,
-    /// The credentials were valid but have expired. This does not count as a guessing attempt.
+    /// The credentials were valid but have expired. This does not count toward the limit on failed authentications.
     Expired,
     /// The authenticator does not handle this kind of credentials, so the next one is tried.
     NotApplicable,
@@ -66,7 +66,8 @@ pub struct ConfiguredAuthenticator {
     pub name: &'static str,
     /// One of `password`, `token`, `certificate` and `service`.
     pub kind: &'static str,
-    /// `None` for an entry that only checks the stored users.
+    /// The authenticator, or `None` if this entry of the authentication chain only checks the users stored in the
+    /// cluster.
     pub authenticator: Option<Arc<dyn Authenticator>>,
 }
 

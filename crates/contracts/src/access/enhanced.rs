@@ -21,19 +21,20 @@ pub trait EnhancedAuthenticator: Send + Sync + 'static {
     /// Returns the method name that clients send.
     fn method(&self) -> &str;
 
-    /// Starts an exchange without doing any work. The client's first data is passed to the first step.
+    /// Creates an authentication exchange without processing any data. The client's initial authentication data is
+    /// passed to the first call of `step`.
     fn begin(&self, client: AuthenticatingClient) -> Box<dyn AuthenticationExchange>;
 }
 
-/// An authentication exchange with one client. The caller limits the number of rounds and the duration. Dropping the
-/// exchange cancels it.
+/// An authentication exchange with one client. The caller limits the number of challenges and the duration. Dropping
+/// the exchange cancels it.
 #[async_trait]
 pub trait AuthenticationExchange: Send + 'static {
     /// Processes the client's authentication data, which is empty if the client sent none.
     async fn step(&mut self, data: &[u8]) -> AuthenticationStep;
 }
 
-/// The result of one round of an authentication exchange.
+/// The result of processing the authentication data of one CONNECT or AUTH packet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AuthenticationStep {
     /// A challenge that the client must respond to.

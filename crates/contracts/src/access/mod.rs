@@ -34,7 +34,7 @@ pub enum AuthError {
     /// Authentication failed too often from this source address.
     #[error("too many failed authentications; wait {retry_after_s} s")]
     TooManyFailures {
-        /// At least 1.
+        /// Seconds to wait before the next attempt; at least 1.
         retry_after_s: u32,
     },
     /// The user data cannot be read at the moment.
@@ -56,10 +56,10 @@ pub enum ConnectPermission {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum QuotaRefusal {
     OverQuota {
-        /// At least 1.
+        /// Milliseconds to wait before retrying; at least 1.
         retry_after_ms: u64,
     },
-    /// The node holds no valid quota grant.
+    /// The leader has not assigned this node a share of the cluster-wide quota, or that share is no longer valid.
     NoGrant,
 }
 
@@ -97,7 +97,7 @@ impl RateLimitedPacket {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PermissionRequest<'a> {
     pub action: Action,
-    /// May be `None` only for a connect, where it means any client id.
+    /// The client id. It may be `None` only for a connect request, and then stands for any client id.
     pub client_id: Option<&'a str>,
     /// The topic of a publish, or the filter of a subscription without its `$share/group/` prefix. Empty for a connect.
     pub resource: &'a str,
@@ -191,8 +191,8 @@ pub trait Admission: Send + Sync + 'static {
         None
     }
 
-    /// Returns true for a stored user whose deletion is recorded. Unlike [`Admission::account_exists`], this never mistakes a
-    /// new user for a deleted one on a lagging node.
+    /// Returns true if the user was stored in the cluster and its deletion has been recorded. Unlike
+    /// [`Admission::account_exists`], this never mistakes a new user for a deleted one on a lagging node.
     fn is_deleted(&self, account: &Account) -> bool {
         account.origin == AccountOrigin::StoredUser && self.last_deletion(&account.username) > account.created_after
     }
@@ -201,17 +201,19 @@ pub trait Admission: Send + Sync + 'static {
     /// node.
     fn access_version(&self) -> u64;
 
-    /// Charges `n` units to the instance's quota. A query or a QoS 0 publish costs one unit. Never blocks.
+    /// Counts `n` operations against the cluster-wide rate limit. A query or a QoS 0 publish counts as one. Never
+    /// blocks.
     fn charge(&self, n: u32) -> Result<(), QuotaRefusal>;
 
-    /// Returns the current limit for a single charge. A larger charge exceeds one second's quota and would never
-    /// succeed.
+    /// Returns the largest `n` that one call of `charge` can currently accept. A larger value exceeds one second's
+    /// quota and would never succeed.
     fn max_single_charge(&self) -> u32 {
         u32::MAX
     }
 
-    /// Charges `n` units for work that was already accepted and cannot be refused. Units above the quota become debt,
-    /// and no new work is admitted until the debt is paid. Never blocks.
+    /// Counts `n` operations against the cluster-wide rate limit, for work that was already accepted and cannot be
+    /// rejected. Any excess is deducted from future quota, and no new work is admitted until it is made up. Never
+    /// blocks.
     fn charge_with_debt(&self, n: u32);
 
     /// Returns true if the source address must wait after too many failed authentications, for this name or in total.

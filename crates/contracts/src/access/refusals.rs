@@ -4,13 +4,13 @@ use async_trait::async_trait;
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of refusal records that a node retains.
+/// Maximum number of records of rejected connections that a node retains.
 pub const REFUSAL_HISTORY_MAX: usize = 1000;
 
-/// A connection that closed before CONNACK, or several consecutive similar ones.
+/// A record of a connection that closed before CONNACK, or of several consecutive similar connections.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Refusal {
-    /// When the last of these connections closed, in milliseconds since the Unix epoch.
+    /// When the last connection in this record closed, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// Number of connections that this record covers.
     pub times: u32,
@@ -26,18 +26,19 @@ pub struct Refusal {
     pub why: String,
 }
 
-/// Refusals from all nodes, newest first.
+/// The records of rejected connections from all nodes, newest first.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RefusalSearchResult {
-    /// Each refusal with the node that recorded it; `None` means the local node.
+    /// Each rejected connection with the node that recorded it; `None` means the local node.
     pub refusals: Vec<(Option<NodeId>, Refusal)>,
-    /// The refusals of these nodes are missing because the nodes did not respond.
+    /// The nodes that did not respond, so that the connections they rejected are missing from the result.
     pub unresponsive_nodes: Vec<NodeId>,
 }
 
-/// Searches the refusal records of all nodes.
+/// Searches all nodes for records of rejected connections.
 #[async_trait]
 pub trait Refusals: Send + Sync + 'static {
-    /// Returns the newest refusals whose client id, username or address contains `text`, up to the given limit.
+    /// Returns the newest records of rejected connections whose client id, username or address contains `text`, up to
+    /// the given limit.
     async fn refusals(&self, text: &str, most: usize) -> RefusalSearchResult;
 }

@@ -16,7 +16,7 @@ pub enum EventKind {
 pub struct ClientEvent<'a> {
     partition: PartitionId,
     entry: &'a FeedEntry,
-    /// `None` for a connect event.
+    /// Why the client disconnected; `None` for a connect event.
     disconnect_reason: Option<DisconnectReason>,
     node: Option<&'a str>,
 }
@@ -110,7 +110,7 @@ fn connected_at(entry: &FeedEntry, facts: Option<&ConnectionDetails>) -> Option<
 struct Fields<'a> {
     event: &'static str,
     clientid: &'a str,
-    /// `null` for an anonymous client.
+    /// The user name, or `null` for an anonymous client.
     username: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
@@ -125,7 +125,7 @@ struct Fields<'a> {
     disconnected_at: Option<u64>,
     timestamp: u64,
     epoch: u64,
-    /// `null` if no earlier connection is recorded.
+    /// The epoch of the client's previous connection, or `null` if none is recorded.
     prev_epoch: Option<u64>,
     partition: u16,
     index: u64,

@@ -3,7 +3,7 @@
 use rollcall_types::{FeedPosition, PartitionId};
 use serde::Serialize;
 
-/// Events were or may have been missed; a subscriber that needs the current state must query it.
+/// A notice that a subscriber has or may have missed events. A subscriber that needs the current state must query it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EventsGap<'a> {
     /// Name of the node that sends the notice to its own subscribers.

@@ -4,11 +4,12 @@
 use async_trait::async_trait;
 use rollcall_types::{FeedPosition, PartitionId};
 
-/// The broker's view of event delivery progress. Implemented by the `serving` crate.
+/// Tells the broker how far this node has delivered the events of each partition's feed. Implemented by the `serving`
+/// crate.
 #[async_trait]
 pub trait EventProgress: Send + Sync + 'static {
-    /// Returns a position in each partition's feed. Every later event will be delivered to the subscriptions that
-    /// existed on this node before the call.
+    /// Returns a position in each partition's feed. Every event after these positions will be delivered to the
+    /// subscriptions that existed on this node before the call.
     fn start_positions(&self) -> Vec<(PartitionId, FeedPosition)>;
 
     /// Waits until this node has delivered every event up to these positions. The caller sets the timeout.

@@ -22,7 +22,7 @@ pub enum SubscriptionChange {
 pub struct SessionEvent<'a> {
     pub change: SubscriptionChange,
     pub client_id: &'a ClientId,
-    /// Empty for an anonymous client.
+    /// The user name, which is empty for an anonymous client.
     pub username: &'a str,
     pub peer_host: IpAddr,
     /// Name of the client's node.
@@ -36,7 +36,7 @@ pub struct SessionEvent<'a> {
     pub user_properties: &'a [(String, String)],
     /// Epoch of the connection that sent the packet.
     pub epoch: Epoch,
-    /// Locally known details of that connection's claim.
+    /// The details that this node knows about the claim of the connection that sent the packet.
     pub claim: Option<LocalClaimInfo>,
     /// Wall clock of the client's node, in milliseconds since the Unix epoch.
     pub at_ms: u64,
@@ -46,7 +46,7 @@ pub struct SessionEvent<'a> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SessionEnded<'a> {
     pub client_id: &'a ClientId,
-    /// Empty for an anonymous client.
+    /// The user name, which is empty for an anonymous client.
     pub username: &'a str,
     /// Name of the node that held the session.
     pub node: &'a str,
@@ -81,7 +81,7 @@ impl SessionEnded<'_> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QueueOverflowed<'a> {
     pub client_id: &'a ClientId,
-    /// Empty for an anonymous client.
+    /// The user name, which is empty for an anonymous client.
     pub username: &'a str,
     /// Name of the node that reports the event.
     pub node: &'a str,
@@ -155,7 +155,8 @@ impl SessionEvent<'_> {
             epoch: self.epoch.0,
             partition: self.claim.map(|claim| claim.partition.0),
             connected_at: self.claim.and_then(|claim| claim.connected_at).map(|at| at.0),
-            // The client sent the packet over a live connection, and its own node publishes the event.
+            // The client is online, because it sent the packet over a live connection and its own node publishes the
+            // event.
             online: true,
             synthetic: false,
         };
@@ -178,7 +179,7 @@ pub fn client_of_event(json: &[u8]) -> Option<ClientId> {
 struct Fields<'a> {
     event: &'static str,
     clientid: &'a str,
-    /// `null` for an anonymous client.
+    /// The user name, or `null` for an anonymous client.
     username: Option<&'a str>,
     node: &'a str,
     peerhost: IpAddr,
@@ -200,7 +201,7 @@ struct Fields<'a> {
 struct SessionEndedFields<'a> {
     event: &'static str,
     clientid: &'a str,
-    /// `null` for an anonymous client.
+    /// The user name, or `null` for an anonymous client.
     username: Option<&'a str>,
     node: &'a str,
     subscriptions: usize,
@@ -213,7 +214,7 @@ struct SessionEndedFields<'a> {
 struct Properties<'a> {
     #[serde(rename = "Subscription-Identifier", skip_serializing_if = "Option::is_none")]
     subscription_identifier: Option<u32>,
-    /// A list of pairs, because a property name may occur more than once.
+    /// The user properties, as a list of pairs because a name may occur more than once.
     #[serde(rename = "User-Property", skip_serializing_if = "<[_]>::is_empty")]
     user_properties: &'a [(String, String)],
 }

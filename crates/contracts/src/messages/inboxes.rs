@@ -19,7 +19,8 @@ pub trait InboxLog: Send + Sync + 'static {
     /// Returns true if this node knows that the inbox groups have been bootstrapped.
     fn is_bootstrapped(&self) -> bool;
 
-    /// Returns true if the cluster has adopted format 7, so the steps and queries of that format may be used.
+    /// Returns true if the cluster has adopted data format version 7, so the inbox commands and queries added in that
+    /// version may be used.
     fn has_format_7(&self) -> bool;
 
     /// Returns the group that stores the client's inbox.
@@ -33,12 +34,12 @@ pub trait InboxLog: Send + Sync + 'static {
     /// proposing a message or a new connection.
     fn wait_for_capacity(&self, group: InboxGroup) -> Option<CapacityWait>;
 
-    /// Proposes a maintenance step once, with a deadline. Needs no lease. A step that ingests from a feed is applied
-    /// only while this node is the leader.
+    /// Proposes a maintenance command to an inbox group, with a deadline and without retries. Needs no lease. A command
+    /// that copies messages from a feed into the inboxes is applied only while this node leads the group.
     async fn propose_maintenance(&self, group: InboxGroup, step: InboxMaintenance) -> Result<Outcome, InboxError>;
 
-    /// Reads from a replica that has applied the entry `at_least`, with a deadline. The response size is limited, so
-    /// the result may cover only the first requests, but always at least one.
+    /// Reads inbox pages from a replica that has applied the log entry `at_least`, with a deadline. The response size
+    /// is limited, so the result may cover only the first few of the requested pages, but always at least one.
     async fn read(
         &self,
         group: InboxGroup,
@@ -62,8 +63,8 @@ pub trait InboxLog: Send + Sync + 'static {
     fn inspect_if_leader(&self, group: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime));
 }
 
-/// The future outcome of a proposed operation. After `NotServing` the operation may have been applied. `Unavailable`
-/// means that it is too large for a log entry.
+/// A future for the outcome of an operation proposed to an inbox group. If it fails with `NotServing`, the operation
+/// may still have been applied. `Unavailable` means that the operation is too large for a log entry.
 pub type PendingOutcome = BoxFuture<'static, Result<Outcome, InboxError>>;
 
 /// Resolves when the proposal queue has capacity again, or the incarnation ends.
@@ -75,7 +76,7 @@ pub type FetchedPage = Option<Page<Arc<Message>>>;
 /// Why a request to an inbox group failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InboxError {
-    /// Retry later. A change may have been applied.
+    /// No quorum of the inbox group responded in time. A change may still have been applied. Retry later.
     #[error("no quorum of the inbox group responded in time")]
     Unavailable,
     /// This node's incarnation has ended or has not started.

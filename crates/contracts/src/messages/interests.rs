@@ -36,9 +36,9 @@ pub struct InterestPage {
     pub interests: Vec<Interest>,
     /// The filter after which the next page starts; `None` on the last page. May be set on an empty page.
     pub next: Option<String>,
-    /// The subscriptions of these nodes are missing because the nodes did not respond.
+    /// The nodes that did not respond, so that their subscriptions are missing from the page.
     pub unresponsive_nodes: Vec<NodeId>,
-    /// The offline sessions of these inbox groups are missing because the groups did not respond.
+    /// The inbox groups that did not respond, so that their offline sessions are missing from the page.
     pub unresponsive_groups: Vec<InboxGroup>,
 }
 
@@ -56,9 +56,10 @@ pub struct Interest {
 /// The subscribers of one filter on one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeInterest {
-    /// `None` means the local node.
+    /// The node that the subscribers are on; `None` means the local node.
     pub node: Option<NodeId>,
-    /// Number of subscriptions. For a shared filter, only connected members count if there are any.
+    /// Number of subscriptions. For a shared subscription, this is the number of connected members, or of all members
+    /// if none is connected.
     pub subscriptions: u32,
     /// The members of a shared subscription, if requested; at most [`LISTED_MEMBERS_MAX`].
     pub members: Vec<InterestedMember>,

@@ -13,9 +13,10 @@ use std::{collections::BTreeSet, fmt, pin::Pin, sync::Arc, time::Duration};
 pub struct NodeDelivery {
     /// Whether the node delivers to its non-shared subscribers.
     pub plain: bool,
-    /// The shared groups that this node was chosen for. It delivers to one member of each.
+    /// The shared subscriptions for which the receiving node must deliver the message, to one member each.
     pub groups: Vec<Arc<str>>,
-    /// If set, the node also delivers to every other shared group with local members, except the listed groups.
+    /// If set, the node also delivers to every other shared subscription that has members on it, except those in this
+    /// list.
     pub except: Option<Vec<Arc<str>>>,
     /// Hash of the publisher's client id, for shared groups that choose a member by hash; 0 if unknown.
     pub client_hash: u64,
@@ -37,8 +38,8 @@ impl NodeDelivery {
         NodeDelivery { plain: true, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
     }
 
-    /// Selects no subscribers. On its own, this marks the position of a will: later QoS 0 messages must not overtake
-    /// that will.
+    /// Selects no subscribers. A message that is sent with this selection is only a placeholder for a will, and later
+    /// QoS 0 messages must not be delivered before that will.
     #[must_use]
     pub const fn none() -> Self {
         NodeDelivery { plain: false, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
@@ -52,7 +53,7 @@ impl NodeDelivery {
     }
 }
 
-/// The destinations of a message: one node per shared group, and every node that has non-shared subscribers.
+/// The nodes that must receive a message: one per shared subscription, and every node that has non-shared subscribers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FanOut {
     /// The subscribers that the local node delivers to.
@@ -62,8 +63,9 @@ pub struct FanOut {
     /// The inbox groups with matching subscriptions, in ascending order. The broker proposes the message to them
     /// itself; [`PeerPublisher::publish`] and [`PeerPublisher::has_no_remote_targets`] ignore them.
     pub inboxes: Vec<(InboxGroup, Recipients)>,
-    /// The version of the routing table used for this decision. Nodes that subscribe between that version and
-    /// enqueueing also receive the message. With `None`, the destinations are final.
+    /// The version of the routing table from which the recipients were chosen. Nodes that add a matching subscription
+    /// after that version, but before the message is queued, also receive the message. With `None`, no recipients are
+    /// added.
     pub routes_version: Option<u64>,
 }
 
@@ -88,33 +90,36 @@ impl FanOut {
 pub struct UnservedGroup {
     /// The group's full filter.
     pub group: Arc<str>,
-    /// The destinations that have already failed to deliver the message.
+    /// The nodes and inbox groups that have already failed to deliver the message.
     pub tried: BTreeSet<Destination>,
-    /// See [`NodeDelivery::client_hash`].
+    /// Hash of the publisher's client id; see [`NodeDelivery::client_hash`].
     pub client_hash: u64,
 }
 
 /// Forwards the broker's messages to other nodes over the mesh. Messages from one caller reach each peer in the order
 /// of the calls.
 pub trait PeerPublisher: Send + Sync + 'static {
-    /// Computes the destinations of a message, using all routes announced before this call. `client_hash` is the
-    /// publisher's hash (see [`NodeDelivery`]). QoS 0 messages are never routed to inbox groups.
+    /// Computes which nodes and inbox groups receive a message, using all routes announced before this call.
+    /// `client_hash` is the hash of the publisher's client id (see [`NodeDelivery`]). QoS 0 messages are never routed
+    /// to inbox groups.
     fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut;
 
-    /// Computes the destinations of a QoS 1 or 2 event about one client. All nodes that know the same members choose
-    /// the same node for a shared group, so the group receives that client's events in order.
+    /// Computes which nodes and inbox groups receive a QoS 1 or 2 event about one client. All nodes that know the same
+    /// members of a shared subscription choose the same node for it, so the subscription receives that client's events
+    /// in order.
     fn plan_event_fan_out(&self, topic: &str, about: &ClientId) -> FanOut;
 
-    /// Chooses another destination for a QoS 1 or 2 message that no member accepted; `None` if none is left.
+    /// Chooses another node or inbox group for a QoS 1 or 2 message that no member of a shared subscription accepted;
+    /// `None` if all have been tried.
     fn choose_next_destination(&self, unserved: &UnservedGroup) -> Option<Destination>;
 
-    /// Returns the destinations that have QoS 1 or 2 members of this shared group, and whether each has a connected
-    /// member.
+    /// Returns the nodes and inbox groups that have QoS 1 or 2 members of this shared subscription, and whether each
+    /// has a connected member.
     fn member_destinations(&self, shared: &str) -> Vec<(Destination, bool)>;
 
-    /// Returns `None` if this node has caught up with the routes of all inbox groups in its serving term. Otherwise the
-    /// caller must await the future before routing a QoS 1 or 2 message; it resolves to false on timeout. Await it only
-    /// once, because a node without a serving term catches up again on every call.
+    /// Returns `None` if this node has loaded the current routes of all inbox groups during its serving term. Otherwise
+    /// returns a future that the caller must await before routing a QoS 1 or 2 message; it resolves to false on
+    /// timeout. Do not call this in a loop: a node without a serving term returns a new future on every call.
     fn inbox_routes_pending(&self) -> Option<RoutePropagation>;
 
     /// Sends a QoS 0 message to the given peers, in order per peer. Never blocks: if a peer's queue is full, the
@@ -156,7 +161,7 @@ pub struct PeerAcks {
 }
 
 impl PendingAcks {
-    /// Returns a value for a message that goes to no other node.
+    /// Returns an empty set of pending acknowledgements, for a message that goes to no other node.
     pub fn none() -> Self {
         PendingAcks { nodes: 0, acks: Box::pin(ready(PeerAcks::default())) }
     }

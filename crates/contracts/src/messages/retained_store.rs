@@ -16,8 +16,8 @@ pub trait RetainedStore: Send + Sync + 'static {
     /// Like [`Self::store_message`], but does not wait for the commit. Never blocks. Fails if the message cannot be queued.
     fn store_in_background(&self, message: Arc<Message>) -> Result<(), RetainError>;
 
-    /// Returns the next page of messages that match a valid filter, reading the partitions in turn. The read of each
-    /// partition is linearizable, or the call fails.
+    /// Returns the next page of retained messages that match a valid filter, reading one partition after another. The
+    /// read of each partition is linearizable, or the call fails.
     async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError>;
 }
 
@@ -50,13 +50,13 @@ pub struct RetainedPage {
 /// Why a retained message was not stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RetainError {
-    /// Not applied; do not retry.
+    /// The limit on retained messages is reached. The message was not stored; do not retry.
     #[error("the retained message limit is reached")]
     LimitReached,
-    /// Not applied; do not retry.
+    /// The message is too large to be retained. It was not stored; do not retry.
     #[error("the message is too large to be retained")]
     TooLarge,
-    /// Not applied; retry later.
+    /// Too many retained messages are waiting to be stored. This one was not stored; retry later.
     #[error("too many retained messages are waiting to be stored")]
     Busy,
     /// No quorum responded in time, so the change may or may not have been applied. Retry later.

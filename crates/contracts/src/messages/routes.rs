@@ -25,8 +25,9 @@ pub trait RouteAnnouncer: Send + Sync + 'static {
     /// page). Each route comes with its number of subscriptions, including the QoS 0-only ones.
     fn announced_routes(&self, prefix: &str, after: &str, most: usize) -> Vec<(String, u32)>;
 
-    /// Returns a future that resolves once messages accepted by any other node reach the subscriptions announced before
-    /// this call; `None` if there is no other node. An unresponsive node is awaited until its lease expires.
+    /// Returns a future that resolves once every other node forwards matching messages to the subscriptions announced
+    /// before this call; `None` if there is no other node. The future waits for an unresponsive node until that node's
+    /// lease expires.
     fn announce(&self) -> Option<RoutePropagation>;
 
     /// Resolves to true once every node with a lease, including this one, has applied the group's routes up to this

@@ -29,7 +29,8 @@ pub trait PresenceFeeds: Send + Sync + 'static {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FeedMetadata {
-    /// Identifies the log history. Positions from a different history are invalid.
+    /// Identifies the history of the partitions' logs. A feed position is valid only with the history id under which it
+    /// was read.
     pub history: String,
     /// Number of partitions.
     pub partitions: u16,
@@ -38,7 +39,7 @@ pub struct FeedMetadata {
 /// The result of one read of the feeds.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct FeedBatch {
-    /// In log order within each partition.
+    /// The feed entries that were read, in log order within each partition.
     pub entries: Vec<(PartitionId, Arc<FeedEntry>)>,
     /// For each partition, the position reached after these entries. Never earlier than the requested position.
     pub through: Vec<FeedPosition>,

@@ -51,7 +51,7 @@ pub struct PresenceQueryResult {
     pub index: LogIndex,
     /// The lease duration: how long a node may serve clients without contact with the cluster.
     pub lease_ms: u32,
-    /// `None` if the client never connected or its record was removed.
+    /// The client's presence record; `None` if the client never connected or its record was removed.
     pub client: Option<KnownClient>,
 }
 

@@ -47,8 +47,8 @@ pub trait PresenceStore: Send + Sync + 'static {
         Err(StatusError::NotReady)
     }
 
-    /// Returns true if a will may be stored together with its owner's identity. This requires that every node strips
-    /// the identity before it publishes the will.
+    /// Returns true if a will may be stored together with the identity of the client that set it. This is safe only if
+    /// every node removes that identity before it publishes the will.
     fn stores_will_owners(&self) -> bool {
         false
     }
@@ -61,9 +61,9 @@ pub trait PresenceStore: Send + Sync + 'static {
     /// Returns the client's linearizable status within `status_deadline_ms`, or an error.
     async fn status(&self, client_id: ClientId) -> Result<OnlineStatus, StatusError>;
 
-    /// Starts a query like [`Self::status`], for a caller with many queries in flight. The result is sent to the given
-    /// receiver under `ticket`, batched with other results to save wake-ups. Returns the deadline after which the
-    /// caller may ignore the result, or `None` if the store does not support batching.
+    /// Starts a query like [`Self::status`], for a caller with many queries in flight. The given receiver gets the
+    /// result tagged with `ticket`, in a batch with other results to save wake-ups. Returns the deadline after which
+    /// the caller may ignore the result, or `None` if the store does not support batching.
     fn submit_status_query(
         &self,
         _client_id: &ClientId,
@@ -77,8 +77,8 @@ pub trait PresenceStore: Send + Sync + 'static {
     async fn wait_for_releases(&self, deadline: std::time::Duration) -> bool;
 }
 
-/// Resolves to true once the update is committed, or to false if its target no longer exists. An error means that the
-/// outcome is not known yet.
+/// Resolves to true once a keep-alive or session expiry update is committed, or to false if the claim or session no
+/// longer exists. An error means that the outcome is not known yet.
 pub type RecordFuture = Pin<Box<dyn Future<Output = Result<bool, ClaimError>> + Send>>;
 
 /// The pending result of a keep-alive update; false if the claim had already ended.
@@ -86,7 +86,8 @@ pub type KeepAliveFuture = RecordFuture;
 
 /// Receives the results of [`PresenceStore::submit_status_query`].
 pub trait StatusReceiver: Send + Sync + 'static {
-    /// Delivers a batch of results with their tickets. Never blocks.
+    /// Delivers a batch of status results, each with the id (`ticket`) under which its query was submitted. Never
+    /// blocks.
     fn deliver_results(&self, answers: Vec<(u64, Result<OnlineStatus, StatusError>)>);
 }
 
@@ -118,13 +119,13 @@ pub enum ClaimError {
     /// This node's incarnation has ended or has not started. Not applied; retry on another node.
     #[error("this node is not serving clients")]
     NotServing,
-    /// A newer claim replaced this one before the response. Applied; do not retry.
+    /// The claim was applied, but a newer claim replaced it before the response was sent. Do not retry.
     #[error("displaced by a newer connection")]
     Displaced,
     /// Another user holds the client id or has an unexpired session with it. Not applied; do not retry.
     #[error("the client id is held by another user")]
     OtherAccount,
-    /// Not applied; retry later.
+    /// Too many connection attempts are pending. The claim was not applied; retry later.
     #[error("too many connection attempts are pending")]
     Busy,
     /// The connection's details, mainly its will, exceed the size limit of a claim. Not applied; do not retry.

@@ -66,7 +66,7 @@ impl Worker {
 /// Parses the body as JSON regardless of `Content-Type`, because `curl -d` and many libraries label every body as a
 /// form.
 fn parse_request(body: &[u8]) -> Result<BatchRequest<'_>, Problem> {
-    // UTF-8 is checked once here, and not for each id.
+    // Validate UTF-8 once for the whole body, instead of once per client id.
     let text = std::str::from_utf8(body::strip_bom(body)).map_err(|_| Problem::BAD_JSON)?;
     serde_json::from_str(text).map_err(|error| match error.classify() {
         serde_json::error::Category::Data => Problem::BAD_BATCH,
@@ -98,7 +98,7 @@ fn batch_response(client_ids: &[JsonString<'_>], answers: &[OnlineStatus]) -> Re
     for (place, (JsonString(client_id), answer)) in client_ids.iter().zip(answers).enumerate() {
         body.extend_from_slice(if place == 0 { b"{\"client_id\":" } else { b",{\"client_id\":" });
         match client_id {
-            // A borrowed id had no escapes in the request, so it needs none in the response.
+            // A client id is borrowed only if it had no JSON escapes in the request, so it needs none in the response.
             Cow::Borrowed(unescaped) => {
                 body.push(b'"');
                 body.extend_from_slice(unescaped.as_bytes());

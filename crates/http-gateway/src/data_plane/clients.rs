@@ -96,7 +96,8 @@ impl Worker {
         let _permit = self.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
         let until = Instant::now() + SCAN_TIMEOUT;
         let mut asked = query.clone();
-        // With a selective filter, a scan may find no match. Keep scanning to avoid returning an empty page.
+        // With a selective filter, one scan may find no matching client. Keep scanning to avoid returning an empty
+        // page.
         let ClientsPage { clients, next } = loop {
             let future = pin!(self.deps.queries.clients(asked.clone()));
             let page = InRuntime { runtime: &self.deps.runtime, future }.await?;

@@ -32,14 +32,14 @@ pub(crate) struct StatusBatcher {
     dispatch_task: rt::task::JoinHandle<()>,
 }
 
-/// Sends results from any thread to the worker. Each message completes pending queries, so the number of connections
-/// bounds the queue length.
+/// Sends query results from any thread to the worker thread. Every queued batch of results answers pending queries, so
+/// the queue is never longer than the number of connections.
 struct ResultSender(mpsc::Sender<ResultBatch>);
 
 impl StatusReceiver for ResultSender {
     fn deliver_results(&self, answers: ResultBatch) {
-        // Sending fails if the worker has exited, which ends its requests, or if it is stalled, in which case its
-        // requests time out.
+        // A send error can be ignored. Either the worker has exited and its requests are gone, or it is stalled and its
+        // requests will time out.
         let _ = self.0.try_send(answers);
     }
 }

@@ -293,7 +293,7 @@ impl Worker {
         check_presence_access(&self.deps, account, connecting_as, source_address(request))
     }
 
-    /// Checks that the user may connect with this client id. Publishing requires this for every role.
+    /// Checks that the user may connect with this client id. Users of every role need this permission to publish.
     pub(crate) fn check_connect_permission(
         &self,
         account: &Account,

@@ -46,13 +46,14 @@ pub(crate) fn check_presence_access(
     }
 }
 
-/// The credentials and scope of an event stream's reader, kept to authorize the reader again.
+/// The credentials of an event stream's client and what it may read, kept to repeat the authorization while the stream
+/// is open.
 pub(crate) struct StreamReader {
     deps: Dependencies,
     credentials: Credentials,
     scope: ReadScope,
-    /// Interval for authorizing again while the access rules are unchanged, because credentials and block rules can
-    /// expire.
+    /// How often authorization is repeated even if the access rules are unchanged, because credentials and block rules
+    /// can expire.
     recheck_interval: Duration,
     checked_at: Instant,
     /// The version of users, policies, block rules and tokens at the last check.
@@ -64,7 +65,7 @@ enum ReadScope {
     Management,
     OneClient(ClientId),
     AllClients {
-        /// The client id for the connect permission check, if known.
+        /// The client id that the caller must have permission to connect with, if known.
         connecting_as: Option<String>,
         /// The client id for the subscribe permission check.
         client_id: String,
@@ -144,7 +145,8 @@ impl StreamReader {
             return true;
         }
         (self.access_version, self.checked_at) = (version, now);
-        // The stream continues while authorisation is unavailable.
+        // Only an explicit denial (401 or 403) ends the stream. It stays open if authorization is temporarily
+        // unavailable.
         !matches!(self.authorize().await, Err(no) if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&no.status))
     }
 }

@@ -143,7 +143,7 @@ async fn start_positions(
         return Err(Problem::from(StatusError::NotReady));
     }
     if from.iter().zip(&now).any(|(from, now)| from > now) {
-        // This cluster never issued a position beyond the end of its log.
+        // A position beyond the end of the log cannot come from a resume token that this cluster issued.
         return Err(Problem::OTHER_HISTORY);
     }
     match feeds.next(&from, 1, Duration::ZERO).await {

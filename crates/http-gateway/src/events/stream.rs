@@ -1,9 +1,9 @@
 //! Generates one presence event stream. The next chunk is built only when the socket can accept it, so a slow reader
 //! delays only itself.
 //!
-//! An idle stream must mean that nothing happened. The stream therefore periodically reads each partition's
-//! quorum-confirmed position, and sends a `position` event once it has sent everything up to there. If a quorum does
-//! not respond, the stream sends `stalled_since` and ends after a timeout.
+//! A reader must be able to trust that no events means no changes. The stream therefore periodically reads each
+//! partition's quorum-confirmed position, and sends a `position` event once it has sent all events up to that position.
+//! If a quorum does not respond, the stream sends a `stalled` event and ends after a timeout.
 
 use crate::events::{
     access::StreamReader,
@@ -27,11 +27,11 @@ use tokio::{runtime::Handle, sync::watch};
 
 /// Approximate number of feed entries per read. An event is about 500 bytes, and the write buffer holds 32 KiB.
 const READ_BATCH_ENTRIES: usize = 64;
-/// How long a stream may stay stalled before the server ends it.
+/// The server ends an event stream if it cannot confirm for this long that all events were sent.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying after a quorum did not respond.
 const CONFIRM_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How often to check whether the reader has reached the quorum's position.
+/// How often to check whether the stream has sent all events up to the positions that a quorum confirmed.
 const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 type ConfirmFuture = BoxFuture<'static, Vec<Result<FeedPosition, StatusError>>>;
@@ -102,9 +102,10 @@ struct StreamState {
     confirm_in_flight: Option<ConfirmFuture>,
     /// When to read the quorum-confirmed positions next.
     confirm_at: Instant,
-    /// The quorum-confirmed positions and when they arrived. Cleared once the cursors reach them.
+    /// The quorum-confirmed position of each partition, and when the confirmation arrived. Cleared once all events up
+    /// to those positions are sent.
     confirmed: Option<(Instant, Vec<FeedPosition>)>,
-    /// When the stream stalled, meaning that it can no longer be confirmed as complete.
+    /// The time since which the server has been unable to confirm that the stream has sent all events.
     stalled_since: Option<Instant>,
     ended: bool,
 }
@@ -141,7 +142,7 @@ impl StreamState {
     fn send_position(&mut self) {
         let complete = |cursor: &FeedPosition| match cursor.ordinal {
             u32::MAX => cursor.index.0,
-            // More of this log entry may follow.
+            // This log entry may have more events to send, so only the previous entry is complete.
             _ => cursor.index.0.saturating_sub(1),
         };
         let through: Vec<u64> = self.cursors.iter().map(complete).collect();
@@ -168,7 +169,8 @@ impl StreamState {
                 continue;
             }
             let next = self.next_input().await;
-            // Checked before anything is sent, so a reader that resumes from its last id misses nothing.
+            // Check authorization before sending anything, so that a reader that is cut off and resumes from its last
+            // event id misses no event.
             if !self.context.reader.is_still_authorized().await {
                 self.end(EndReason::NotAuthorized);
                 continue;
@@ -282,8 +284,8 @@ impl StreamState {
         true
     }
 
-    /// Sends a `position` event once all cursors have reached the quorum-confirmed positions. Reports a stall if a
-    /// lagging cursor stops moving.
+    /// Sends a `position` event once the stream has reached the quorum-confirmed position in every partition. Reports
+    /// the stream as stalled if it is behind in a partition and stops advancing.
     fn check_progress(&mut self, now: Instant) {
         let Some((since, positions)) = &self.confirmed else { return };
         let is_behind = |place: &usize| self.cursors[*place] < positions[*place];
@@ -303,8 +305,8 @@ impl StreamState {
         }
     }
 
-    /// Sends one `stalled_since` event for partitions that may have unsent events, and ends the stream if the stall lasts for
-    /// `STALL_TIMEOUT`.
+    /// Sends one `stalled` event that lists the partitions that may have unsent events. Ends the stream if it stays
+    /// stalled for `STALL_TIMEOUT`.
     fn stall(&mut self, partitions: &[u16], now: Instant) {
         match self.stalled_since {
             None => {

@@ -1,7 +1,7 @@
 //! Limits the number of open event streams on this node and evicts idle ones.
 //!
-//! Actix polls a stream only when the socket can accept more data, so a reader that has stopped reading costs only one
-//! buffer and one slot. When all slots are in use, a new stream takes over the slot of such a reader.
+//! Actix polls a stream only when the socket can accept more data, so a client that has stopped reading only holds one
+//! buffer and counts toward the limit. At the limit, a new stream evicts the stream of such a client.
 
 use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
 use parking_lot::Mutex;
@@ -11,19 +11,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Streams open now.
+/// The gauge of currently open event streams.
 const STREAMS: &str = "rollcall_event_streams";
-/// Streams that have ended, by reason.
+/// The counter of event streams that have ended, by reason.
 const STREAMS_ENDED_TOTAL: &str = "rollcall_event_streams_ended_total";
-/// Events sent on streams.
+/// The counter of events sent on event streams.
 const EVENTS_TOTAL: &str = "rollcall_event_stream_events_total";
-/// The limit's key in `[limits]`.
+/// The key in the configuration section `[limits]` that limits the number of event streams.
 const LIMIT_KEY: &str = "event_streams";
 
-/// A stream that has not been polled for this long, even for a heartbeat, may lose its slot.
+/// An event stream that has not been polled for this long, even for a heartbeat, may be evicted to admit a new one.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pool of slots for this node's event streams.
+/// Tracks this node's open event streams and limits their number.
 #[derive(Clone)]
 pub(crate) struct StreamPool(Arc<Shared>);
 
@@ -38,11 +38,11 @@ struct Shared {
 #[derive(Default)]
 struct Slots {
     next_id: u64,
-    /// The time at which each slot's stream was last polled.
+    /// The time at which each open stream was last polled, by stream id.
     last_polled: BTreeMap<u64, Instant>,
 }
 
-/// One stream's slot in the pool, released on drop.
+/// A permit for one open event stream, released on drop.
 pub(crate) struct StreamSlot {
     pool: StreamPool,
     id: u64,
@@ -50,7 +50,7 @@ pub(crate) struct StreamSlot {
 }
 
 impl StreamPool {
-    /// Creates a pool with `limit` slots; 0 means unlimited.
+    /// Creates a pool that allows `max` open streams; 0 means unlimited.
     pub(crate) fn new(max: usize) -> StreamPool {
         describe_gauge!(STREAMS, "streams of presence events that are open now");
         describe_counter!(STREAMS_ENDED_TOTAL, "streams of presence events that have ended, by reason");
@@ -64,7 +64,8 @@ impl StreamPool {
         }))
     }
 
-    /// Returns a free slot, or evicts an idle stream and returns its slot. Returns `None` if all streams are active.
+    /// Admits a new stream, evicting an idle one if the limit is reached. Returns `None` if the limit is reached and no
+    /// stream is idle.
     pub(crate) fn try_acquire(&self, now: Instant) -> Option<StreamSlot> {
         let mut places = self.0.slots.lock();
         if places.last_polled.len() >= self.0.limit {

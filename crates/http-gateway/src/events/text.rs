@@ -6,9 +6,10 @@ use serde::Serialize;
 /// The reconnection delay that clients are told to use.
 const RETRY_MS: u32 = 1000;
 
-/// The heartbeat event: reports the stream's position and confirms that nothing else happened.
+/// The name of the heartbeat event, which reports the stream's position and confirms that all events up to it were
+/// sent.
 const POSITION: &str = "position";
-/// The event sent when no quorum confirms that the stream is complete.
+/// The name of the event that is sent when no quorum confirms that the stream has sent all events.
 const STALLED: &str = "stalled";
 /// The event sent when the reader has missed events that are no longer retained.
 const GAP: &str = "gap";
@@ -83,7 +84,7 @@ impl SseBuffer {
         self.0.split().freeze()
     }
 
-    /// Writes the `write_retry` field, which starts every stream.
+    /// Writes the SSE `retry` field (the reconnection delay), which starts every stream.
     pub(crate) fn write_retry(&mut self) {
         self.0.put_slice(format!("retry: {RETRY_MS}\n").as_bytes());
     }
@@ -105,7 +106,7 @@ impl SseBuffer {
         self.write_event(id, kind, &serde_json::to_string(data).unwrap_or_default());
     }
 
-    /// Writes a `write_position` event. `through` holds, for each partition, the log index up to which all events were sent.
+    /// Writes a `position` event. `through` holds, for each partition, the log index up to which all events were sent.
     pub(crate) fn write_position(&mut self, id: &str, through: &[u64]) {
         self.write_json_event(Some(id), POSITION, &PositionData { through });
     }
@@ -114,7 +115,8 @@ impl SseBuffer {
         self.write_json_event(None, STALLED, &StalledData { partitions });
     }
 
-    /// Writes a `write_gap` event. Its empty id makes a client that reconnects automatically start without a resume token.
+    /// Writes a `gap` event, which reports missed events. Its id is empty, so a client that reconnects automatically
+    /// sends no resume token.
     pub(crate) fn write_gap(&mut self, partition: u16) {
         let detail = "events after the last id are no longer retained; query the current state again and start a new \
              stream";

@@ -1,5 +1,5 @@
 //! Resume tokens for presence event streams. A token is an opaque string with one position per partition, and is valid
-//! only for the event history that issued it.
+//! only for the event history (the partition logs of one cluster) that it refers to.
 //!
 //! A token grants no access: each request is authorized separately. Its checksum distinguishes a truncated token from a
 //! token of another history, which can never be resumed.
@@ -23,7 +23,7 @@ pub(crate) enum BadToken {
     OtherHistory,
 }
 
-/// Encodes and decodes the resume tokens of one event history.
+/// Encodes and decodes the resume tokens for one cluster's presence event streams.
 #[derive(Clone, Debug)]
 pub(crate) struct TokenCodec {
     history: [u8; HISTORY_BYTES],
@@ -46,8 +46,8 @@ impl TokenCodec {
         bytes.extend_from_slice(&self.history);
         for position in positions {
             write_varint(&mut bytes, position.index.0);
-            // The usual ordinal is `u32::MAX` (the end of a log entry). Adding 1 wraps it to 0, which has the shortest
-            // encoding.
+            // Most positions are at the end of a log entry, which is marked by the ordinal `u32::MAX`. Adding 1 wraps
+            // that to 0, which has the shortest encoding.
             write_varint(&mut bytes, u64::from(position.ordinal.wrapping_add(1)));
         }
         let check = checksum(&bytes);

@@ -59,8 +59,8 @@ impl Caller {
 }
 
 impl Call<'_> {
-    /// Writes an audit record for an action that is not itself a cluster state change. Call it before the action, and
-    /// skip the action if it fails.
+    /// Writes an audit record for an action that does not change the cluster state. Call this before the action, and
+    /// skip the action if the record cannot be written.
     pub(super) async fn record_audit(&self, deed: AuditAction, object: &str, detail: &str) -> Result<(), Problem> {
         let (object, detail) = (object.to_owned(), detail.to_owned());
         self.submit_change(Condition::Always, ManagedChange::Note { deed, object, detail }).await

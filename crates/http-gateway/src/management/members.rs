@@ -39,8 +39,8 @@ struct Partition {
     replicas: Vec<u64>,
     leader: Option<u64>,
     moving: bool,
-    /// The number of log entries by which each of `replicas` lags. The values are null unless the responding node leads
-    /// the partition.
+    /// The replication lag of each node in `replicas`, in log entries. The values are null unless the responding node
+    /// leads the partition.
     lags: Vec<Option<u64>>,
 }
 

@@ -62,8 +62,8 @@ pub(super) enum Resource {
 }
 
 impl Resource {
-    /// Returns true if writes accept preconditions: the resource has an `ETag`, or creates objects identified by their
-    /// content.
+    /// Returns true if writes to this resource accept `If-Match` and `If-None-Match`. They do if the resource has an
+    /// `ETag`, or creates objects that are identified by their content.
     pub(super) fn supports_preconditions(&self) -> bool {
         use Resource as R;
         matches!(

@@ -20,11 +20,12 @@ struct Quota {
 struct Limit {
     /// The key in the configuration section `[limits]`.
     name: &'static str,
-    /// 0 means unlimited.
+    /// The configured limit; 0 means unlimited.
     limit: u32,
-    /// The sum of the shares granted to the nodes.
+    /// The sum of all nodes' shares of this limit.
     granted: u64,
-    /// The requested rate, or the current count. Always 0 for a rate without a limit, which is not measured.
+    /// For a rate limit, the requested rate; otherwise the current count. A rate that has no limit is not measured and
+    /// shows 0.
     demand: u64,
     nodes: Vec<Part>,
 }

@@ -17,14 +17,14 @@ const PARAMETERS: &[&str] = &["text", "limit"];
 #[schema(as = Refusals)]
 struct RefusalsResponse {
     refusals: Vec<RefusalResponse>,
-    /// Nodes that did not respond. Their rejections are missing from the result.
+    /// Nodes that did not respond. The connections that they rejected are missing from the result.
     unanswered: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Refusal)]
 struct RefusalResponse {
-    /// The time of the latest of these rejections, as Unix time in milliseconds on the rejecting node.
+    /// When the most recent connection in this entry was rejected, as Unix time in milliseconds on the rejecting node.
     at: u64,
     /// The number of consecutive identical rejections merged into this entry.
     times: u32,
@@ -33,7 +33,8 @@ struct RefusalResponse {
     /// The client id from the CONNECT packet; null if no CONNECT was received.
     client_id: Option<String>,
     username: Option<String>,
-    /// One of `refused` (by the broker), `tls`, `invalid`, `connect_timeout`, `proxy_header` or `wait_for_eviction`.
+    /// Why the connection was rejected: `refused` (by the broker), `tls`, `invalid`, `connect_timeout`, `proxy_header`
+    /// or `wait_for_eviction`.
     cause: String,
     why: String,
 }

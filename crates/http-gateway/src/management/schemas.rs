@@ -64,7 +64,7 @@ pub(super) struct PolicyShape {
     retain: u8,
 }
 
-/// One entry of a token's ACL claim.
+/// One entry of the access control list that a client's token carries.
 #[derive(Serialize, ToSchema)]
 pub(super) struct AclEntry {
     permission: EffectName,

@@ -42,8 +42,8 @@ async fn for_each_chunk(
         Payload::None => return Ok(()),
         _ => request.take_payload(),
     };
-    // An ignored upgrade request (RFC 9110, 7.8) appears to have an endless body. Leave it unread, which closes the
-    // connection after the response.
+    // The server ignores `Upgrade` (RFC 9110, 7.8), but such a request appears to have an endless body. Leave that body
+    // unread; the connection then closes after the response.
     let headers = request.head().headers();
     let framed = headers.contains_key(CONTENT_LENGTH) || headers.contains_key(TRANSFER_ENCODING);
     if !framed && request.version() < Version::HTTP_2 {

@@ -18,8 +18,8 @@ use std::{
 
 /// The client certificate of one connection, with its cached authentication result.
 pub(crate) struct PeerCertificate {
-    /// `None` if the requested server name (SNI) requires a certificate, and the client presented none or an
-    /// unacceptable one.
+    /// The client's certificate. `None` if the requested server name (SNI) requires one and the client presented no
+    /// acceptable certificate.
     certificate: Option<Arc<ClientCertificate>>,
     cached: Mutex<Option<CachedAccount>>,
 }
@@ -63,7 +63,8 @@ impl PeerCertificate {
         source: SourceAddress,
     ) -> Result<Arc<Account>, AuthError> {
         let client_id = client_id.map(ClientId::as_str).or(self.common_name()).unwrap_or_default();
-        // Read the version first, so that a concurrent change invalidates the cached result.
+        // Read the version of the access rules before authenticating, so that a concurrent rule change invalidates the
+        // cached result.
         let access_version = parts.admission.access_version();
         let is_this = |found: &&CachedAccount| found.access_version == access_version && found.client_id == client_id;
         let remembered = self.cached.lock().as_ref().filter(is_this).map(|found| Arc::clone(&found.account));

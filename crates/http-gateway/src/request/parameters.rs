@@ -23,8 +23,8 @@ pub(crate) enum BadParameter {
 pub(crate) struct Parameters<'a>(BTreeMap<&'static str, Cow<'a, str>>);
 
 impl<'a> Parameters<'a> {
-    /// Parses the `known` parameters. Set `others_are_refused` if ignoring a misspelled parameter, such as a filter,
-    /// would give a misleading result.
+    /// Parses the query parameters named in `known`. If `others_are_refused` is set, any other parameter is an error.
+    /// Set it where ignoring a misspelled parameter, such as a filter, would give a misleading result.
     pub(crate) fn parse(
         query: Option<&'a str>,
         known: &'static [&'static str],

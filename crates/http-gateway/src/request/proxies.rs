@@ -11,7 +11,8 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// Replaces the request's peer address with the client address that trusted proxies report.
 pub(crate) fn apply_forwarded_for(request: &mut Request, proxies: &[Network]) {
     let Some(peer) = request.peer_addr().filter(|_| !proxies.is_empty()) else { return };
-    // A client can put any bytes in front of the entry that its proxy appends. They must not hide that entry.
+    // A client can put arbitrary bytes into `X-Forwarded-For`. Invalid bytes must not hide the entry that the proxy
+    // appends after them.
     let forwarded_for: Vec<_> =
         request.head().headers.get_all(FORWARDED_FOR).map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
     let address = client_address(peer.ip(), &forwarded_for.join(","), proxies);

@@ -1,5 +1,5 @@
-//! The packet ids of a client's own QoS 2 messages that await PUBREL. Few sessions have any, so the set is boxed and
-//! costs the others only a pointer.
+//! The packet ids of a client's own QoS 2 messages that await PUBREL. Few sessions have any, so the set is boxed and an
+//! empty one takes only a pointer.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU16;

@@ -1,5 +1,5 @@
-//! A FIFO queue of numbered deliveries. It holds messages relayed to another group, orphans, and messages buffered
-//! during an import.
+//! A FIFO queue of numbered messages. It is used for messages relayed to another group, shared-subscription messages
+//! without a member, and messages that arrive while a session is being imported.
 
 use std::collections::VecDeque;
 

@@ -1,9 +1,10 @@
 //! A bit vector with a variable-length integer encoding.
 //!
-//! A number is encoded relative to its expected [`Width`]: one 0 for each bit by which it is wider, then a 1, then its
-//! bits. The highest bit of a wider number is always 1 and is omitted.
+//! A number is encoded relative to its expected bit [`Width`]. The encoding starts with one 0 for each bit by which the
+//! number exceeds that width, followed by a 1 and then the number's bits. If the number exceeds the width, its highest
+//! bit is always 1 and is omitted.
 
-/// Stores the least significant bit first. All bits past the end are 0.
+/// A bit vector that stores the least significant bit first. All bits past the end are 0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bits {
     words: Box<[u64]>,
@@ -46,13 +47,14 @@ impl Bits {
         expected.adapt(width);
     }
 
-    /// Appends the signed difference between `number` and `guess`. A small difference takes few bits.
+    /// Appends the signed difference between `number` and its predicted value, `guess`. A small difference takes few
+    /// bits.
     pub(crate) fn push_delta(&mut self, expected: &mut Width, guess: u64, number: u64) {
         self.push_number(expected, zigzag(guess, number));
     }
 
-    /// Grows in small steps, because doubling would waste a quarter of the memory. An odd word count plus the
-    /// allocator's header fills an allocation exactly.
+    /// Grows the buffer by a small amount, because doubling would waste a quarter of the memory. The word count is kept
+    /// odd, so that the words and the allocator's header fill an allocation exactly.
     #[cold]
     fn grow(&mut self) {
         let count = (self.len.div_ceil(64) + self.words.len() / 16).max(3) | 1;

@@ -1,4 +1,5 @@
-//! An index of inbox slots, sorted by client id. It reads the ids from the inboxes, so that no id is stored twice.
+//! An index that finds a group's inboxes by client id, in sorted order. It reads the ids from the inboxes, so that no
+//! id is stored twice.
 
 use rollcall_types::ClientId;
 
@@ -26,14 +27,14 @@ impl ClientIndex {
         self.0.iter_from(at).skip(passed).copied()
     }
 
-    /// Call this after the inbox has been stored in its slot.
+    /// Adds an inbox to the index. The inbox must already be stored in `inboxes`.
     pub(crate) fn insert(&mut self, slot: Slot, inboxes: &Slots) {
         if let Some(Err(at)) = inboxes.get(slot).map(|inbox| self.search(&inbox.client_id, inboxes)) {
             self.0.insert_at(at, slot);
         }
     }
 
-    /// Call this before the inbox is removed from its slot.
+    /// Removes an inbox from the index. The inbox must still be stored in `inboxes`.
     pub(crate) fn remove(&mut self, slot: Slot, inboxes: &Slots) {
         if let Some(Ok(at)) = inboxes.get(slot).map(|inbox| self.search(&inbox.client_id, inboxes)) {
             self.0.remove_at(at);

@@ -10,7 +10,8 @@ use crate::command::DirectMessage;
 use crate::contents::counted_bytes;
 use crate::query::{Item, LogPosition};
 
-/// Only this many of the newest labels are searched for a duplicate.
+/// When a label (subscription ids and shared filter) is added to a list, only this many of the newest labels are
+/// searched for a duplicate.
 const LABEL_SEARCH_LIMIT: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,9 +20,9 @@ pub(crate) struct Delivery {
     /// The log position is split into two fields to avoid struct padding.
     pub(crate) index: LogIndex,
     pub(crate) ordinal: u32,
-    /// 0 if only PUBREL is pending.
+    /// The message's size; 0 for a QoS 2 message for which only PUBREL remains to be sent.
     pub(crate) bytes: u32,
-    /// In cluster time.
+    /// When the message expires, in cluster time.
     pub(crate) expires_at: Option<NonZeroU64>,
     pub(crate) exactly_once: bool,
     pub(crate) retain: bool,
@@ -43,7 +44,8 @@ impl Labels {
     }
 }
 
-/// Assigns numbers to labels, starting at 1.
+/// Numbers the labels (subscription ids and shared filter) of queued messages from 1, so that an encoded message can
+/// refer to its label by number.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LabelList(Vec<Arc<Labels>>);
 

@@ -1,7 +1,9 @@
-//! An in-memory encoding of an offline client's deliveries that takes two to four bytes each. It is never stored.
+//! A compressed in-memory encoding of an offline client's queue, which takes two to four bytes per message. It is never
+//! stored.
 //!
-//! A delivery starts with its ordinal plus 1. A 0 before that introduces flags, which apply until the next such 0. The
-//! other numbers follow, most of them as the difference from a value predicted from the earlier deliveries.
+//! Each message starts with its index within its log entry, plus 1. A 0 in that position means that new flags come
+//! first; they apply until the next such 0. The message's other fields follow, most of them as the difference from a
+//! value predicted from the earlier messages.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -18,25 +20,28 @@ const SKIPS: u8 = 1 << 2;
 const EXPIRES: u8 = 1 << 3;
 const LABELLED: u8 = 1 << 4;
 const FLAG_BITS: u32 = 5;
-/// Written instead of an ordinal.
+/// Written in place of a message's index within its log entry, to indicate that new flags follow.
 const FLAGS_FOLLOW: u64 = 0;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DenseQueue {
     bits: Bits,
     predictor: Predictor,
-    /// Allocated once a delivery has an expiry or labels, or is removed.
+    /// Rarely needed state. It is allocated once a message has an expiry, subscription ids or a shared filter, or is
+    /// removed.
     extras: Option<Box<Extras>>,
 }
 
-/// Predicts the next delivery from the earlier ones. The writer and the reader update it identically.
+/// Predicts the fields of the next queued message from the earlier ones. The encoder and the decoder update it
+/// identically.
 #[derive(Clone, Debug, Default)]
 struct Predictor {
     count: u32,
     flags: u8,
     next_number: u64,
     index: u64,
-    /// The distance between the last two log indexes. Many publishers send at a steady rate.
+    /// The difference between the last two log indexes. It predicts the next index, because many publishers send at a
+    /// steady rate.
     index_step: u32,
     bytes: u32,
     index_width: Width,
@@ -52,7 +57,7 @@ struct Extras {
     head: Option<Box<Head>>,
 }
 
-/// The state of a reader after the deliveries that were removed from the front.
+/// The decoder state at the first remaining message, after earlier messages were removed from the front of the queue.
 #[derive(Clone, Debug, Default)]
 struct Head {
     position: usize,
@@ -77,7 +82,8 @@ impl DenseQueue {
         self.extras.as_ref()?.head.as_deref()
     }
 
-    /// Takes amortized constant time: the queue is re-encoded only after more than half of it has been removed.
+    /// Removes the first message in amortized constant time: the queue is re-encoded only after more than half of it
+    /// has been removed.
     pub(crate) fn pop_front(&mut self) -> Option<Delivery> {
         let mut rest = self.iter();
         let first = rest.next()?;
@@ -91,7 +97,7 @@ impl DenseQueue {
         Some(first)
     }
 
-    /// Returns true only if no delivery has an expiry or labels.
+    /// Returns true only if no message has an expiry, subscription ids or a shared filter.
     pub(crate) fn is_plain(&self) -> bool {
         self.extras.is_none()
     }

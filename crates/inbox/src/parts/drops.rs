@@ -8,13 +8,13 @@ pub(crate) struct Drops {
     pub(crate) report: DropReport,
 }
 
-/// Ensures that each overflow is reported to operators once, however many messages it drops.
+/// Ensures that operators get one report when a full queue starts to drop messages, instead of one per dropped message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DropReport {
-    /// The next drop starts an overflow.
+    /// The next message that is dropped from the full queue triggers a report.
     #[default]
     Armed,
     Due,
-    /// The overflow was reported. This state lasts until the queue is empty again.
+    /// The dropping of messages was reported. No further report is made until the queue has been empty again.
     Done,
 }

@@ -18,7 +18,7 @@ pub(crate) struct FilterIndex {
     pub(crate) shared: SubscriptionTable<Arc<str>, ()>,
     pub(crate) subscribers: BTreeMap<Arc<str>, Subscribers>,
     pub(crate) offline_subscriptions: u64,
-    /// Route changes that the state has not yet moved to its change window.
+    /// Route changes that have not been moved yet to the group's list of recent route changes.
     pub(crate) changes: Vec<Route>,
 }
 
@@ -36,10 +36,10 @@ pub(crate) struct Options {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Subscribers {
     all: u32,
-    /// The number of QoS 1 or 2 subscribers, and (next field) how many of them are connected.
+    /// `routed` counts the QoS 1 or 2 subscribers, and `routed_connected` counts those of them that are connected.
     routed: u32,
     routed_connected: u32,
-    /// The number of offline subscribers per last node, sorted by node.
+    /// The number of offline subscribers, grouped by the node of their last connection and sorted by node.
     pub(crate) offline: Vec<(NodeId, u32)>,
     pub(crate) members: Option<Box<Members>>,
 }

@@ -1,4 +1,4 @@
-//! The inbox of one session, and the slot table that holds all inboxes of a group.
+//! The inbox of one session, and the table that holds all inboxes of a group.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use super::subscribed::StoredSubscription;
 use crate::command::Attachment;
 use crate::outcome::UNREPORTED_MAX;
 
-/// Identifies an inbox within its group. Snapshots preserve slots, so outcomes may depend on slot order.
+/// The index of an inbox in its group's table. Snapshots preserve these indexes, so the state machine's results may
+/// depend on their order.
 pub(crate) type Slot = u32;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -43,12 +44,12 @@ pub(crate) struct Inbox {
 pub(crate) struct Connection {
     pub(crate) attachment: Attachment,
     pub(crate) incarnation: Incarnation,
-    /// When the reader last made progress, or had nothing to read.
+    /// When the connection last reported delivered messages, or had none to deliver.
     pub(crate) last_progress_at: ClusterTime,
     pub(crate) missed_events: u32,
-    /// While an import is pending, the messages that matched in the meantime, with their publish ids.
+    /// The messages that arrive while the session is still being imported, each with its deduplication id.
     pub(crate) import_buffer: Option<Box<Backlog<u64>>>,
-    /// The last entry that was recorded as a change for this connection.
+    /// The index of the last log entry that was recorded as changing this connection's inbox.
     #[serde(skip)]
     pub(crate) last_change_index: Option<LogIndex>,
 }
@@ -92,7 +93,8 @@ impl Inbox {
         self.connection.as_ref()?.import_buffer.as_deref()
     }
 
-    /// Iterates over all deliveries. Those in the import buffer come last and are numbered as unsent.
+    /// Iterates over all messages in the inbox. Those that arrived during a pending import come last, with the number
+    /// `u64::MAX` so that they count as unsent.
     pub(crate) fn deliveries(&self) -> impl Iterator<Item = Delivery> {
         let set_aside = self.import_buffer().into_iter().flat_map(|backlog| backlog.iter_from(0));
         self.queue.iter_from(0).chain(set_aside.map(|(one, _)| Delivery { number: u64::MAX, ..one.clone() }))
@@ -104,8 +106,9 @@ impl Inbox {
         (self.queue.len() + messages, self.queue.bytes() + bytes)
     }
 
-    /// Returns the number below which messages may have been sent, for use when the connection has not reported it.
-    /// `by_count` selects the rules of format 7.
+    /// Returns a message number from which on no message can have been sent, for use when the connection has not
+    /// reported what it sent. If `by_count` is set (storage format 7), the connection is limited by the count of sent
+    /// messages, not by the range of their numbers.
     pub(crate) fn sent_upper_bound(&self, by_count: bool) -> u64 {
         if self.connection.is_none() || self.import_buffer().is_some() {
             return self.sent_below;
@@ -144,7 +147,7 @@ pub(crate) struct Slots {
 }
 
 impl Slots {
-    /// Returns all slots, including free ones.
+    /// Returns the range of all indexes in the inbox table, including unused ones.
     pub(crate) fn all(&self) -> std::ops::Range<Slot> {
         0..self.inboxes.len() as Slot
     }

@@ -7,8 +7,8 @@ const SEPARATOR: u8 = 0xff;
 /// Values up to this length are stored inline, like short client ids.
 const SHORT_BYTES_MAX: usize = 22;
 
-/// Serialized as the username followed by the identity. Not shared between sessions, because an identity contains the
-/// client's address.
+/// A session's username and the broker's opaque identity data, serialized in that order. Sessions do not share this
+/// value, because the identity contains the client's address.
 #[derive(Clone, Debug)]
 pub(crate) enum Login {
     Short(u8, [u8; SHORT_BYTES_MAX]),

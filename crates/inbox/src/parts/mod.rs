@@ -1,4 +1,4 @@
-//! The data structures that make up the state. None of them depends on the state as a whole.
+//! The data structures that make up an inbox group's state. None of them depends on `InboxState`.
 
 pub(crate) mod accepted;
 pub(crate) mod backlog;

@@ -1,5 +1,5 @@
-//! Tracks which messages in the log are still needed by an inbox. A message with a single delivery takes one bit; only
-//! messages with more deliveries have a reference count.
+//! Tracks which messages in the log are still needed by an inbox. A message that is queued once takes one bit; only
+//! messages that are queued several times have a reference count.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,13 +13,14 @@ use crate::query::LogPosition;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NeededMessages {
     blocks: SortedList<Block>,
-    /// The number of deliveries of a message beyond the first.
+    /// For each message that is queued more than once, the number of additional references.
     extra_references: BTreeMap<LogPosition, u32>,
     deliveries: u64,
     bytes: u64,
 }
 
-/// Covers 128 consecutive messages of one entry. Packed because aligning the `u128` would add 8 bytes of padding.
+/// A bitmap of the still needed messages among 128 consecutive messages of one log entry. It is packed because aligning
+/// the `u128` would add 8 bytes of padding.
 #[derive(Clone, Copy, Debug)]
 #[repr(Rust, packed(8))]
 struct Block {

@@ -1,7 +1,7 @@
-//! The snapshot encoding of deliveries, which takes a few bytes each.
+//! The encoding of queued messages (without payloads) in snapshots, which takes a few bytes per message.
 //!
-//! A delivery consists of six numbers and two flags. Its first byte holds the flags and one bit for each number that
-//! differs from the previous delivery. The differences follow as zigzag varints.
+//! A message consists of six numeric fields and two flags. Its first byte holds the flags and one bit for each field
+//! that differs from the previous message. The differences follow as zigzag varints.
 
 use std::num::NonZeroU64;
 
@@ -18,7 +18,7 @@ const RETAIN: u8 = 1 << 7;
 pub(crate) struct PackedDeliveries {
     bytes: Vec<u8>,
     labels: LabelList,
-    /// The numbers of the last delivery.
+    /// The six numeric fields of the last encoded message. The next message is encoded as differences from them.
     last: [u64; 6],
     len: usize,
 }
@@ -26,7 +26,8 @@ pub(crate) struct PackedDeliveries {
 impl PackedDeliveries {
     fn push(&mut self, delivery: &Delivery) {
         let numbers = [
-            // This value is constant while the message numbers are consecutive.
+            // Subtracting the count gives a constant for consecutive message numbers, so no difference has to be
+            // stored.
             delivery.number.wrapping_sub(self.len as u64),
             delivery.index.0,
             delivery.ordinal.into(),

@@ -39,7 +39,7 @@ impl Queue {
         self.bytes
     }
 
-    /// All messages with a lower number are finished.
+    /// Returns the number of the first message whose delivery is not complete.
     pub(crate) fn first(&self) -> u64 {
         self.iter_from(0).next().map_or(self.next, |first| first.number)
     }
@@ -61,7 +61,8 @@ impl Queue {
         }
     }
 
-    /// Iterates over the deliveries that have an expiry or labels. Most packed queues have none and are not decoded.
+    /// Iterates over the messages that have an expiry, subscription ids or a shared filter. Most compressed queues have
+    /// no such message and are not decoded.
     pub(crate) fn iter_expiring_or_labelled(&self) -> impl Iterator<Item = Delivery> {
         let is_plain = matches!(&self.storage, Storage::Dense(dense) if dense.is_plain());
         let all = (!is_plain).then(|| self.iter_from(0)).into_iter().flatten();
@@ -77,8 +78,8 @@ impl Queue {
         number.unwrap_or(self.next)
     }
 
-    /// Skips message numbers whose packet id is still used by an old unacknowledged message. A long queue is exempt: it
-    /// repeats packet ids anyway, and its reader waits until they are free.
+    /// Advances the next message number past any number whose packet id is still used by an old unacknowledged message.
+    /// A very long queue skips nothing: it repeats packet ids anyway, and the connection waits until an id is free.
     pub(crate) fn skip_held_packet_ids(&mut self) {
         while self.next >= PACKET_IDS && self.len() < PACKET_IDS / 2 && self.next - self.number_at(0) >= PACKET_IDS {
             let mut distances =
@@ -91,12 +92,12 @@ impl Queue {
         }
     }
 
-    /// Removes the oldest message with this number or a higher one. The queue must be unpacked.
+    /// Removes the oldest message with this number or a higher one. The queue must not be compressed.
     pub(crate) fn remove_first_from(&mut self, number: u64) -> Option<Delivery> {
         self.remove_with(|open| open.remove(open.partition_point(|one| one.number < number)))
     }
 
-    /// Removes the oldest message, except QoS 2 messages below `sent`.
+    /// Removes the oldest message, skipping QoS 2 messages with a number below `sent`, which may have been sent.
     pub(crate) fn remove_oldest(&mut self, sent: u64) -> Option<Delivery> {
         if let Storage::Dense(dense) = &mut self.storage
             && !dense.iter().next()?.is_pinned(sent)
@@ -132,18 +133,18 @@ impl Queue {
         }
     }
 
-    /// Removes the first message if its number is below `number`. The queue must be unpacked.
+    /// Removes the first message if its number is below `number`. The queue must not be compressed.
     pub(crate) fn pop_below(&mut self, number: u64) -> Option<Delivery> {
         self.remove_with(|open| open.pop_front_if(|first| first.number < number))
     }
 
-    /// The queue must be unpacked.
+    /// Removes the message with this number. The queue must not be compressed.
     pub(crate) fn remove(&mut self, number: u64) -> Option<Delivery> {
         self.remove_with(|open| open.remove(open.binary_search_by_key(&number, |one| one.number).ok()?))
     }
 
-    /// Replaces a QoS 2 message with a placeholder for its pending PUBREL, and returns the message. The queue must be
-    /// unpacked.
+    /// Replaces a QoS 2 message with a placeholder for its pending PUBREL, and returns the message. The queue must not
+    /// be compressed.
     pub(crate) fn mark_received(&mut self, number: u64) -> Option<Delivery> {
         self.remove_with(|open| {
             let at = open.binary_search_by_key(&number, |one| one.number).ok()?;
@@ -162,7 +163,7 @@ impl Queue {
         Some(taken)
     }
 
-    /// Removes the deliveries that match the predicate, and packs the rest.
+    /// Removes and returns the messages that match the predicate, and compresses the remaining queue.
     pub(crate) fn extract(&mut self, goes: impl FnMut(&Delivery) -> bool) -> Vec<Delivery> {
         let (taken, kept): (Vec<_>, Vec<_>) = self.iter_from(0).partition(goes);
         self.bytes = kept.iter().map(|one| u64::from(one.bytes)).sum();
@@ -171,8 +172,8 @@ impl Queue {
     }
 }
 
-/// An iterator over either queue representation. Unlike a chained iterator, it gives the size hint that readers use to
-/// allocate a page.
+/// An iterator over a compressed or an uncompressed queue. Unlike a chained iterator, it gives the size hint that
+/// callers use to preallocate a page of messages.
 enum Either<O, D> {
     Unpacked(O),
     Dense(D),

@@ -1,4 +1,5 @@
-//! A map that retains entries for at least a minute. It evicts a whole generation at once, so keys need no timestamps.
+//! A map that retains entries for at least a minute. It groups entries into generations by time and evicts a whole
+//! generation at once, so keys need no timestamps.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +22,8 @@ impl<K: Ord, V> Default for RecentMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Ord + Copy> RecentMap<K, V> {
-    /// Evicts at most one generation, however long the group was stalled, because delayed batches arrive right after a
-    /// stall.
+    /// Evicts the oldest generation of entries if it is due. Only one is evicted, however long the group was stalled,
+    /// because delayed batches arrive right after a stall and still need the entries.
     pub(crate) fn rotate_if_due(&mut self, now: ClusterTime) {
         if now.since(self.young_since) >= GENERATION_MS {
             self.old = std::mem::take(&mut self.young);

@@ -10,7 +10,7 @@ const CHUNK_MAX: usize = 64;
 
 #[derive(Clone, Debug)]
 pub(crate) struct SortedList<T> {
-    /// No chunk is empty.
+    /// The items in sorted order, split into non-empty chunks.
     chunks: VecDeque<Vec<T>>,
     len: usize,
 }

@@ -10,7 +10,7 @@ const CHANGES_MAX: usize = 65_536;
 #[derive(Clone, Debug)]
 pub(crate) struct ChangeWindow<T> {
     changes: VecDeque<(LogIndex, T)>,
-    /// The window contains all changes after this entry.
+    /// The list contains every change after this log index.
     begins_after: LogIndex,
 }
 

@@ -97,8 +97,8 @@ impl InboxState {
         };
         let fenced: Vec<_> = self.attachments.values().filter_map(fenced).collect();
         let ended = fenced.into_iter().filter_map(|(slot, sent)| self.disconnect(slot, sent)).collect();
-        // Discard the node's change window, because the node may never return. If it is still running, it checks all
-        // its inboxes once.
+        // Discard the list of this node's recently changed inboxes, because the node may never return. If the node is
+        // still running, it checks all its inboxes once instead.
         self.changed_attachments.insert(node, ChangeWindow::beginning_after(self.stored.index));
         Outcome::Ended(ended)
     }

@@ -15,7 +15,7 @@ const EVENTS_ROOT: &str = "$events/";
 #[derive(Clone, Copy)]
 pub(crate) struct IncomingMessage<'a> {
     pub(crate) message: &'a Message,
-    /// See [`crate::Publish::id`].
+    /// The message's deduplication id. See [`crate::Publish::id`].
     pub(crate) id: u64,
     /// True for a will or an event from a feed. Such a message has no publisher that could be rejected.
     pub(crate) is_from_feed: bool,

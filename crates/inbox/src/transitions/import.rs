@@ -60,7 +60,8 @@ impl InboxState {
                     published.with_options(to.qos, to.retain, Labels::of(&to.subscription_ids, to.shared.as_ref()));
                 match (self.clients.get(&to.client_id, &self.stored.inboxes), delivery) {
                     (Some(slot), Some(delivery)) => self.append(slot, delivery, 0),
-                    // The session has expired since the backup, or the message was parked. Only shared ones are kept.
+                    // The message has no inbox: its session has expired since the backup, or it was parked. Park it if
+                    // it belongs to a shared subscription, and drop it otherwise.
                     (None, Some(delivery)) if self.stored.policy.is_some() => self.park(delivery),
                     _ => {}
                 }

@@ -1,4 +1,5 @@
-//! Ingests messages from another log exactly once: the entry that contains the messages also advances the offset.
+//! Copies messages exactly once from another group's log or a partition's feed: the log entry that contains the
+//! messages also advances the stored read offset.
 
 use rollcall_types::{Epoch, FeedPosition, InboxGroup, PartitionId};
 
@@ -8,7 +9,7 @@ use crate::query::LogPosition;
 use crate::state::InboxState;
 
 impl InboxState {
-    /// Returns how far a partition's feed has been ingested.
+    /// Returns the position up to which the group has copied a partition's feed.
     #[must_use]
     pub fn feed_offset(&self, partition: PartitionId) -> Option<FeedPosition> {
         self.stored.feed_offsets.get(&partition).copied()

@@ -1,5 +1,5 @@
-//! Implements the individual operations and steps. A function returns `None` for a stale operation. A `place` argument
-//! is the log position of the operation's first message.
+//! Implements the client operations and maintenance commands of an inbox group. A function returns `None` for a stale
+//! operation. A `place` argument is the log position of the operation's first message.
 
 mod attach;
 mod deliver;

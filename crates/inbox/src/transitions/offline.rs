@@ -1,4 +1,5 @@
-//! Expires the sessions and messages of offline clients. For a connected client, the reader skips expired messages.
+//! Expires the sessions and messages of offline clients. A connected client's expired messages are instead skipped when
+//! its inbox is read.
 
 use rollcall_types::ClusterTime;
 
@@ -7,7 +8,8 @@ use crate::parts::delivery::Delivery;
 use crate::parts::inbox::Slot;
 use crate::state::InboxState;
 
-/// Expiry times are rounded up to this interval and processed together, because each removal re-encodes the inbox.
+/// Expiry times are rounded up to this interval, so that messages are removed in batches. Each removal re-encodes the
+/// whole inbox.
 const SWEEP_INTERVAL_MS: u64 = 1000;
 
 pub(super) fn sweep_time(delivery: &Delivery) -> Option<ClusterTime> {

@@ -10,13 +10,14 @@ use crate::query::Overflow;
 use crate::state::InboxState;
 
 impl InboxState {
-    /// Returns `None` while the group follows the rules of format 6, which drop the newest message.
+    /// Returns the policy for full queues. Returns `None` while the group still behaves as in storage format 6, where a
+    /// full queue drops the newest message.
     #[must_use]
     pub fn policy(&self) -> Option<QueuePolicy> {
         self.stored.policy
     }
 
-    /// Returns up to `max` sessions whose overflow has not been reported yet.
+    /// Returns up to `max` sessions whose full queue has started to drop messages and that have not been reported yet.
     #[must_use]
     pub fn overflows(&self, max: usize) -> Vec<Overflow> {
         let overflow = |slot: &Slot| {
@@ -43,14 +44,14 @@ impl InboxState {
             && self.group_bytes() / 2 < self.group_bytes_max()
     }
 
-    /// Drops old messages until the new one fits or enough bytes are freed to replace them. A queue above its limit
-    /// therefore does not shrink to the limit at once.
+    /// Drops the oldest messages until the new message fits, or until as many bytes are freed as the new message takes.
+    /// A queue above its limit therefore does not shrink to the limit at once.
     pub(super) fn drop_oldest_for(&mut self, slot: Slot, new: &Delivery) -> bool {
         let inbox = self.stored.inboxes.get(slot).filter(|inbox| inbox.import_buffer().is_none());
         let Some(inbox) = inbox.filter(|_| self.group_has_capacity(new)) else { return false };
         let (sent, bytes_before) = (inbox.sent_upper_bound(true), inbox.queue.bytes());
-        // Prefer messages from `sent` on. The connection may already have read earlier ones, and would deliver them
-        // although they count as dropped.
+        // Prefer to drop messages numbered `sent` or higher. The connection may already have read earlier ones, and
+        // would deliver them although they count as dropped.
         let remove_one = |inbox: &mut Inbox| {
             let unread = inbox.connection.is_some().then(|| inbox.queue.remove_first_from(sent)).flatten();
             unread.or_else(|| inbox.queue.remove_oldest(sent))
@@ -92,7 +93,7 @@ impl InboxState {
         }
     }
 
-    /// Re-enables overflow reporting after the queue has become empty.
+    /// Called when the queue has become empty, so that the next dropped message is reported to operators again.
     pub(super) fn end_overflow(&mut self, slot: Slot) {
         if let Some(drops) = self.stored.drops.get_mut(&slot).filter(|drops| drops.report == DropReport::Done) {
             drops.report = DropReport::Armed;

@@ -1,4 +1,5 @@
-//! Applies the progress reports of connections, and removes the finished messages.
+//! Applies the connections' reports of acknowledged messages, and removes the fully delivered messages from their
+//! inboxes.
 
 use crate::command::Progress;
 use crate::outcome::Outcome;
@@ -13,7 +14,7 @@ impl InboxState {
         if self.stored.policy.is_some() { Outcome::ReportedByCount(former) } else { Outcome::Reported(former) }
     }
 
-    /// Applies one report. Returns `None` if its attachment is outdated.
+    /// Applies one connection's report of acknowledged messages. Returns `None` if the report's attachment is outdated.
     pub(super) fn apply_progress(&mut self, line: &Progress) -> Option<Slot> {
         let slot = *self.attachments.get(&line.attachment)?;
         let inbox = self.stored.inboxes.get_mut(slot)?;

@@ -72,7 +72,7 @@ impl InboxState {
     }
 
     /// Fans out a message that its proposer will not retry elsewhere. If no member of a shared subscription accepts the
-    /// message, it becomes an orphan or is subject to the queue policy.
+    /// message, it is kept for a later member or, if there is no space for that, handled by the policy for full queues.
     pub(super) fn fan_out_or_orphan(
         &mut self,
         publish: &Publish,
@@ -151,7 +151,8 @@ impl InboxState {
             if !(options.no_local && is_publisher(*slot)) {
                 matches.push((*slot, options.clone()));
             } else if options.is_copying_retained {
-                // The default QoS 0 delivers nothing, but the match still marks the retained topic as superseded.
+                // No Local suppresses this delivery, so use the default QoS 0, which queues nothing. The match is kept
+                // so that the older retained message on this topic is not copied.
                 matches.push((*slot, Options { is_copying_retained: true, ..Options::default() }));
             }
         });

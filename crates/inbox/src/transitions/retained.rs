@@ -14,8 +14,9 @@ use crate::parts::inbox::Slot;
 use crate::query::LogPosition;
 use crate::state::InboxState;
 
-/// Limits on the number of superseded topics, per subscription and (next constant) per group. A subscription that
-/// exceeds either limit receives no more retained messages from the copy.
+/// While retained messages are copied for a subscription, topics that get a newer retained message are remembered and
+/// skipped. These two constants limit the number of such topics per subscription and per group. If either is exceeded,
+/// the subscription's remaining retained messages are dropped.
 const SUPERSEDED_MAX: usize = 65_536;
 const GROUP_SUPERSEDED_MAX: usize = 1 << 20;
 

@@ -13,14 +13,14 @@ use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
 use crate::state::InboxState;
 
-/// Orphans beyond this limit are dropped.
+/// Maximum number of shared-subscription messages that wait for another member. Further ones are dropped.
 const ORPHANS_MAX: u64 = 65_536;
-/// Messages are taken from offline members only while there are fewer orphans than this. The rest stay in their inboxes
-/// and are reassigned later.
+/// Messages are taken from offline members only while fewer than this many are waiting for another member. The rest
+/// stay in their inboxes and are reassigned later.
 const REASSIGNED_MAX: u64 = ORPHANS_MAX / 4;
 
 impl InboxState {
-    /// Returns true if any messages are waiting for another member.
+    /// Returns true if any shared-subscription messages are waiting to be assigned to another member.
     #[must_use]
     pub fn has_orphans(&self) -> bool {
         self.stored.orphans.len() > 0

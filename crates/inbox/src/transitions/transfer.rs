@@ -1,7 +1,7 @@
 //! Moves messages of shared subscriptions between members without loss or duplicates.
 //!
-//! A message is always in exactly one location: an inbox, the parked messages of its filter, or a relay queue. One
-//! entry moves it into a relay queue, and the target group ingests it from there exactly once. The leader moves only as
+//! A message is always in exactly one location: an inbox, the parked messages of its filter, or a relay queue. One log
+//! entry moves it into a relay queue, and the target group copies it from there exactly once. The leader moves only as
 //! much as the target has capacity for, so a backlog stays where it is until a member can accept it.
 
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use crate::parts::inbox::Slot;
 use crate::query::{MemberCapacity, SharedBacklog};
 use crate::state::InboxState;
 
-/// A new message is parked only while its filter has fewer parked messages than this. Messages from an inbox are always
-/// parked.
+/// A newly published message is parked only while its shared subscription has fewer parked messages than this. The
+/// limit does not apply to messages that were already in an inbox.
 const PARKED_MAX: u64 = 16_384;
 const TRANSFER_MAX: Capacity = Capacity { messages: 4096, bytes: 16 << 20 };
 
@@ -35,7 +35,7 @@ impl Capacity {
         }
     }
 
-    /// Subtracts a message. Returns false if there is no space left.
+    /// Reserves capacity for one message. Returns false if there is no space left.
     fn try_reserve(&mut self, delivery: &Delivery) -> bool {
         let fits = !self.is_empty();
         if fits {
@@ -114,7 +114,7 @@ impl InboxState {
         }
     }
 
-    /// Converts the orphans left by format 6 into parked messages.
+    /// Parks the shared-subscription messages without a member that storage format 6 kept in the `orphans` queue.
     pub(super) fn park_orphans(&mut self) {
         let mut orphans = Vec::new();
         self.stored.orphans.remove_below(u64::MAX, |one| orphans.push(one.clone()));

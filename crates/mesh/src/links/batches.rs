@@ -1,7 +1,7 @@
 //! The write side of a link: combines the queued frames into a batch without waiting for more to arrive.
 //!
-//! Bulk frames (mainly inbox group traffic) alternate with other frames. A heartbeat or a claim therefore waits for at
-//! most one batch of bulk frames, regardless of how many were queued before it.
+//! Low-priority frames, called bulk frames (mainly inbox group traffic), alternate with other frames. A heartbeat or a
+//! claim therefore waits for at most one batch of bulk frames, regardless of how many were queued before it.
 
 use crate::{
     limits::{BATCH_BYTES, BATCH_FRAMES_MAX, BULK_BYTES},
@@ -31,7 +31,8 @@ pub(crate) struct FrameBatcher {
     buffered: Vec<Frame>,
     /// True if the writer has already yielded once so that other tasks can queue more frames.
     yielded: bool,
-    /// True if the previous batch contained a bulk frame.
+    /// True if the previous batch contained a low-priority frame, such as a large response or an ordered call to an
+    /// inbox group.
     sent_bulk: bool,
     backlog: Backlog,
     metrics: Arc<Metrics>,
@@ -50,7 +51,8 @@ impl FrameBatcher {
                     return Poll::Ready(None);
                 }
             } else {
-                // The first frame wakes this task immediately. Yield once so that other senders can add to the batch.
+                // This task wakes as soon as the first frame is queued. Yield once so that other senders can add frames
+                // to the batch.
                 self.yielded = true;
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -80,8 +82,8 @@ impl FrameBatcher {
     }
 }
 
-/// Returns true if other frames may overtake this one. All ordered (lane) calls of an inbox group are bulk frames, so
-/// they stay in order.
+/// Returns true if this frame has low priority, so that other frames may overtake it. All ordered calls to an inbox
+/// group have low priority, so they cannot overtake each other.
 fn is_bulk(frame: &Frame) -> bool {
     let is_large = payload_bytes(frame) > BULK_BYTES;
     let Some(frame::Body::Request(request)) = &frame.body else { return is_large };

@@ -1,7 +1,8 @@
-//! The server side of a link: passes calls to the handler, in order within each lane, and queues the responses.
+//! The server side of a link: passes calls to the handler and queues the responses. Calls with the same non-zero
+//! ordering key (`lane`) are handled in order.
 //!
-//! Handlers are cancelled when their link closes. A peer that reconnects therefore has no earlier calls in flight,
-//! which preserves the order within a lane across links.
+//! Handlers are cancelled when their link closes. A peer that reconnects therefore has no earlier calls in flight, so
+//! the order also holds across reconnects.
 
 use crate::{
     limits::{
@@ -35,7 +36,7 @@ pub(crate) struct Inbound {
     replies: mpsc::Sender<Frame>,
     close_status: Arc<OnceLock<Status>>,
     tasks: JoinSet<()>,
-    /// The call queues, keyed by originating node and lane number.
+    /// The queues of calls that must be handled in order, keyed by originating node and the call's ordering key.
     lanes: HashMap<(NodeId, u32), mpsc::Sender<Job>>,
     relay_budget: RelayBudget,
 }
@@ -77,8 +78,8 @@ impl Inbound {
         let (place, former) = self.links.inbound.register((self.from, dialled_by), connection_ended);
         let _gone: DropGuard = place.stopped.clone().drop_guard();
         if let Some(former) = former {
-            // The previous link's handlers normally stop at once. The timeout keeps a stuck one from blocking the new
-            // link.
+            // Wait for the handlers of the peer's previous link, which normally stop at once. The timeout keeps a stuck
+            // handler from blocking the new link.
             let _ = tokio::time::timeout(PREVIOUS_LINK_TIMEOUT, former.stopped.cancelled()).await;
         }
         tracing::debug!(peer = %self.from, node = %self.links.local.name, "inbound link opened");
@@ -118,7 +119,8 @@ impl Inbound {
         }
     }
 
-    /// Removes finished handler tasks. Returns false if one panicked, because its lane would then be stuck.
+    /// Removes finished handler tasks. Returns false if one panicked, because the ordered calls queued behind it would
+    /// never be handled.
     fn reap_handlers(&mut self) -> bool {
         while let Some(ended) = self.tasks.try_join_next() {
             if let Err(error) = ended
@@ -143,7 +145,7 @@ impl Inbound {
         }
     }
 
-    /// Dispatches a call to this node's handler, or queues it in its lane.
+    /// Passes a call to this node's handler, or queues it behind earlier calls if it must be handled in order.
     fn dispatch(&mut self, number: u64, from: NodeId, request: Request, now: Instant) {
         let Request { kind, group, lane, deadline_ms, payload, relayed: _, traceparent } = request;
         let deadline = now + Duration::from_millis(u64::from(deadline_ms));
@@ -208,7 +210,8 @@ impl Inbound {
         let (handler, replies) = (Arc::clone(&self.links.local.handler), self.replies.clone());
         self.tasks.spawn(async move {
             while let Some(job) = jobs.recv().await {
-                // Skip calls whose deadline has passed. The caller has given up, and they would delay the lane.
+                // Skip calls whose deadline has passed. The caller has given up, and they would delay the calls queued
+                // behind them.
                 if job.deadline > Instant::now() {
                     handle_job(&*handler, &replies, job).await;
                 }
@@ -237,7 +240,8 @@ async fn handle_job(handler: &dyn PeerHandler, replies: &mpsc::Sender<Frame>, jo
     let handled = async {
         let result = match handler.handle(call).await {
             Ok(payload) if payload.len() > PAYLOAD_BYTES_MAX => {
-                // A rejection would wrongly imply that the call had no effect, so let the caller time out.
+                // The response is too large to send. An error response would wrongly imply that the call had no effect,
+                // so let the caller time out.
                 tracing::error!(kind, bytes = payload.len(), "a response is too large to send");
                 return;
             }

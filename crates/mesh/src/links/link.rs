@@ -43,7 +43,7 @@ struct CallTable {
 }
 
 impl Link {
-    /// Creates a link that allows `waiting_max` pending calls, and the stream of its outgoing batches.
+    /// Creates a link that allows `pending_max` pending calls, and the stream of its outgoing batches.
     pub(crate) fn new(pending_max: usize, metrics: Arc<Metrics>) -> (Arc<Self>, RequestBatches) {
         let (queue, receiver) = mpsc::channel(pending_max);
         let backlog = Backlog::default();

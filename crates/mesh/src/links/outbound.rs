@@ -26,7 +26,7 @@ use tonic::{Streaming, transport::Channel};
 /// A new link, its response stream and the gRPC client of its connection.
 type OpenedLink = (Arc<Link>, Streaming<FrameBatch>, MeshClient<Channel>);
 
-/// Consecutive failed dials, and when that was last logged.
+/// The number of consecutive failed attempts to connect to a peer, and when a failure was last logged.
 #[derive(Default)]
 struct DialFailures {
     tries: u64,
@@ -159,7 +159,7 @@ async fn serve_return_link(links: Arc<Links>, peer: NodeId, mut client: MeshClie
                 .serve(calls.into_inner(), DialledBy::ThisNode, &ended)
                 .await;
         }
-        // Older releases do not support return links and reject the RPC.
+        // Older releases reject this RPC, because they cannot send calls over a connection that they accepted.
         Some(Err(status)) => tracing::debug!(%peer, why = dial::status_text(&status), "cannot open a return link"),
         None => {}
     }

@@ -26,7 +26,7 @@ pub(crate) struct Peer {
 
 pub(crate) enum State {
     Up(Arc<Link>),
-    /// Contains the reason why there is no link.
+    /// The link to the peer is down, for the given reason.
     Down(String),
 }
 
@@ -49,8 +49,8 @@ impl Peer {
         }
     }
 
-    /// Starts a call on the outbound link. Uses the return link instead if the outbound link is down, or if only the
-    /// return link is responsive.
+    /// Starts a call on the connection that this node opened to the peer. Uses the connection that the peer opened
+    /// instead if this node's connection is down, or if only the peer's is responsive.
     pub(crate) fn begin_call(
         &self,
         returns: &ReturnLinks,
@@ -68,19 +68,19 @@ impl Peer {
         link.begin_call(request, deadline)
     }
 
-    /// Probes the outbound link and the return link if the outbound link has had no recent response. This identifies
-    /// the working link before a call needs it.
+    /// Probes both links to the peer (one dialled by each side) if the link that this node dialled has had no recent
+    /// response. This identifies the working link before a call needs it.
     pub(crate) fn probe_links_if_unresponsive(&self, returns: &ReturnLinks, request: &Request) {
         let State::Up(own) = &*self.state.read() else { return };
         if own.is_unresponsive_for(UNRESPONSIVE_AFTER / 2) {
             for link in [Some(Arc::clone(own)), returns.get(self.id)].into_iter().flatten() {
-                // The result is not needed, because the link records the time of every response.
+                // The probe's result is not needed, because the link records the time of every response.
                 drop(link.begin_call(request.clone(), REACHABILITY_TIMEOUT));
             }
         }
     }
 
-    /// Returns the time of the peer's last response on either link.
+    /// Returns the time of the peer's last response on a direct link, regardless of which side dialled it.
     pub(crate) fn last_seen(&self, returns: &ReturnLinks) -> Option<Instant> {
         let own = match &*self.state.read() {
             State::Up(link) => Some(link.last_seen()),
@@ -89,7 +89,7 @@ impl Peer {
         own.max(returns.get(self.id).map(|link| link.last_seen()))
     }
 
-    /// Returns true if the outbound link or the return link is open.
+    /// Returns true if a direct link to the peer is open, regardless of which side dialled it.
     pub(crate) fn is_up(&self, returns: &ReturnLinks) -> bool {
         matches!(&*self.state.read(), State::Up(_)) || returns.get(self.id).is_some()
     }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use rollcall_types::NodeId;
 use std::{collections::HashMap, sync::Arc};
 
-/// The newest return link to each peer.
+/// For each peer, the newest link on which this node can send calls over a connection that the peer opened.
 #[derive(Default)]
 pub(crate) struct ReturnLinks(Mutex<HashMap<NodeId, Arc<Link>>>);
 

@@ -102,7 +102,8 @@ impl RelayBudget {
 /// Unwraps a call received from a relay and returns the originating node and the inner request.
 ///
 /// # Errors
-/// Fails if the envelope is invalid, or if the origin and the relay are not two different known members.
+/// Fails if the relay header is missing or invalid, or if the originating node and the relay are not two different
+/// known members.
 pub(crate) fn unwrap_relayed(
     links: &Links,
     common: NodeId,
@@ -119,8 +120,8 @@ pub(crate) fn unwrap_relayed(
     Ok((origin, request))
 }
 
-/// Returns the node named in the envelope and the inner call, or `None` if the envelope is missing or the inner call
-/// belongs to the relay protocol.
+/// Unwraps a relayed call and returns the node id from its relay header together with the inner call. Returns `None` if
+/// the header is missing or the inner call itself belongs to the relay protocol.
 fn open_envelope(request: Request) -> Option<(NodeId, Request)> {
     let Request { kind: _, group, lane: _, deadline_ms, payload, relayed, traceparent } = request;
     let relayed = relayed?;

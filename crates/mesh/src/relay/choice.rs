@@ -67,8 +67,10 @@ impl LinkStates {
 /// reported yet.
 type Reachability = BTreeMap<NodeId, Option<BTreeSet<NodeId>>>;
 
-/// Selects the relay for a peer. Prefers the current relay if it still reaches the peer, then the lowest node id that
-/// does. Otherwise keeps the current relay if it is connected but has no valid report.
+/// Selects the relay for a peer, in this order of preference:
+/// * the current relay, if it reports that it reaches the peer
+/// * the node with the lowest id that reports this
+/// * the current relay, if it is connected but is unresponsive or has not reported yet
 fn select_relay(peer: NodeId, present: Option<NodeId>, reach: &Reachability) -> Option<NodeId> {
     let reaches = |node: &NodeId| reach.get(node).and_then(Option::as_ref).is_some_and(|set| set.contains(&peer));
     let silent = |node: &NodeId| reach.get(node).is_some_and(Option::is_none);
@@ -80,7 +82,7 @@ fn select_relay(peer: NodeId, present: Option<NodeId>, reach: &Reachability) -> 
 #[derive(Default)]
 struct RelaySelector {
     states: LinkStates,
-    /// The latest reachability report of each peer.
+    /// The nodes that each peer last reported it can reach.
     reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// The peers with a reachability query in flight.
     queries_in_flight: BTreeSet<NodeId>,
@@ -106,8 +108,8 @@ impl RelaySelector {
         links.next_hops.set(over, answering, &links.connected);
     }
 
-    /// Records the result of a reachability query. If no response arrived, the previous report is kept, because the
-    /// link state already reflects the failure.
+    /// Records which nodes a peer reports it can reach. If the query got no response, the peer's previous report is
+    /// kept, because the link is already marked as down or unresponsive.
     fn record_report(&mut self, node: NodeId, answer: Result<Bytes, CallError>) {
         self.queries_in_flight.remove(&node);
         match answer.map(ReachReply::decode) {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 pub enum NextHop {
     /// A direct link, dialled by either side.
     Direct,
-    /// Through the given node, which can reach both ends.
+    /// Calls go through the given relay node, which can reach both this node and the peer.
     Relay(NodeId),
 }
 
@@ -97,7 +97,8 @@ impl NextHops {
     }
 }
 
-/// Wraps a call in a relay envelope. The outer call needs no lane, because a relay forwards calls in arrival order.
+/// Wraps a call in an outer call for relaying. The outer call is sent as unordered, because a relay forwards calls in
+/// arrival order anyway.
 pub(crate) fn wrap_in_envelope(kind: Kind, node: NodeId, request: Request) -> Request {
     let Request { kind: inner, group, lane, deadline_ms, payload, relayed: _, traceparent } = request;
     let relayed = Some(RelayedCall { node: node.0, kind: inner, lane });

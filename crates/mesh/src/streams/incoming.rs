@@ -14,9 +14,11 @@ use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
 
 /// Handles the items that peers send on their streams.
 pub trait StreamItemHandler: Send + Sync + 'static {
-    /// Handles one item. `waited` is the time that the item spent in the sender's queue. If the handler requests a
-    /// restart, the item is not consumed and is sent again after the stream's initial items. Must not block. The items
-    /// of one peer are handled sequentially.
+    /// Handles one item from a peer's stream. Must not block. The items of one peer are handled sequentially. `waited`
+    /// is the time that the item spent in the sender's queue.
+    ///
+    /// If the handler requests a restart of the stream, the item is not consumed. The sender first sends the items that
+    /// initialize a new stream, then this item again.
     fn handle_item(&self, from: NodeId, item: Bytes, waited: Duration) -> ItemOutcome;
 }
 
@@ -24,11 +26,12 @@ pub trait StreamItemHandler: Send + Sync + 'static {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ItemOutcome {
     Accepted,
-    /// The item was accepted but went to a slow consumer. The sender should delay its completion by this duration.
+    /// The item was accepted but went to a slow consumer. The sending node should wait this long before it reports the
+    /// item as acknowledged.
     Throttled(Duration),
     /// The item was accepted, and this response is returned to the sender.
     Response(Bytes),
-    /// The receiver lacks earlier state, so the sender must restart the stream.
+    /// The receiver lacks the state that it needs to handle the item, so the sender must restart the stream.
     Restart,
 }
 
@@ -39,7 +42,7 @@ pub struct IncomingStreams {
     /// The placeholder stream id for a peer that has not started a stream. It is random, so it differs between
     /// processes.
     initial_stream_id: u64,
-    /// Entries are never removed during the life of the process.
+    /// The receive position in each peer's stream. Entries are never removed while the process runs.
     peers: Mutex<BTreeMap<NodeId, Arc<Mutex<StreamCursor>>>>,
 }
 

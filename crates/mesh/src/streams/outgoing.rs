@@ -1,9 +1,10 @@
-//! The sending side of the ordered streams: one stream per peer, built on mesh calls.
+//! The sending side of the ordered streams: one stream per peer, built on calls between nodes.
 //!
-//! Several batches are in flight at once. They share one lane, so they arrive in order. If a call fails, all
-//! unacknowledged items are retransmitted with the same sequence numbers, and the receiver discards duplicates. If the
-//! receiver does not know the stream or lacks earlier state, the stream restarts with its initial items. The route
-//! (direct or relayed) may change between batches. Items are opaque to the mesh.
+//! Several batches are in flight at once, and the receiver handles them in the order in which they were sent. If a call
+//! fails, all unacknowledged items are retransmitted with the same sequence numbers, and the receiver discards
+//! duplicates. If the receiver does not know the stream or lacks earlier state, the stream restarts, beginning with the
+//! items that initialize the receiver. The route (direct or relayed) may change between batches. Items are opaque to
+//! the mesh.
 
 use crate::{
     Mesh,
@@ -22,7 +23,7 @@ use std::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// All stream batches use this lane, which keeps them in order.
+/// The id of the ordered call queue that all stream batches use, so that the receiver handles them in order.
 const STREAM_LANE: u32 = u32::MAX;
 
 /// Provides the items that a peer must receive first whenever a stream starts or restarts.
@@ -154,8 +155,8 @@ async fn run(mesh: Arc<Mesh>, opening: Arc<dyn StreamInitializer>, peer: NodeId,
         };
         match halt {
             StopReason::Restart => {
-                // Delay the restart, because the receiver may lack state from another source and repeats its request
-                // until that arrives.
+                // Delay the restart. The receiver may be waiting for state that does not come from this stream, and it
+                // keeps requesting restarts until that state arrives.
                 tokio::time::sleep(STREAM_RETRY_DELAY).await;
                 start_over();
             }

@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// The minimum queueing delay that is reported to the receiver.
+/// A batch tells the receiver how long its items were queued only if one of them waited at least this long.
 const REPORTED_WAIT_MS_MIN: u32 = 100;
 
 /// The reason why a stream item was not queued.
@@ -66,7 +66,8 @@ struct Item {
     submitted_at: Instant,
     /// `None` if the caller does not wait for the acknowledgement.
     receipt: Option<oneshot::Sender<Receipt>>,
-    /// The item's share of the queue capacity. `None` for a stream's initial items, which are exempt from the limit.
+    /// The queue capacity reserved for this item. `None` for the items that initialize a new stream, which are exempt
+    /// from the limit.
     permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -133,7 +134,8 @@ impl StreamQueue {
         self.state.lock().peer_stream = stream;
     }
 
-    /// Starts a new stream with the given id: puts the initial items first and renumbers the queue from 1.
+    /// Starts a new stream with the given id. Puts the items that initialize the receiver at the front of the queue,
+    /// and renumbers all items from 1.
     pub(crate) fn restart(&self, stream: u64, opening: Vec<Bytes>) {
         let mut waiting = self.state.lock();
         waiting.stream = stream;
@@ -178,9 +180,9 @@ impl StreamQueue {
         Some((StreamBatch { stream: waiting.stream, first, items, settled, after, waited_ms }, behind))
     }
 
-    /// Removes all items with a sequence number below `next` and completes their receipts with the peer's responses.
-    /// Items in `slow` went to slow consumers, so their callers wait an extra delay from now. Those items release their
-    /// capacity immediately and do not block other items.
+    /// Removes all items with a sequence number below `next` and passes the peer's responses to the waiting callers.
+    /// The items in `slow` went to slow consumers, so their callers are throttled by an extra delay that starts now.
+    /// Throttled items still release their queue capacity immediately and do not block other items.
     pub(crate) fn acknowledge_before(&self, next: u64, answers: Vec<StreamAnswer>, slow: &[SlowItem]) {
         let throttle_until = |item: &SlowItem| {
             let wait = Duration::from_millis(u64::from(item.wait_ms)).min(STREAM_THROTTLE_MAX);

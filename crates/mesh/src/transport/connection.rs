@@ -36,9 +36,10 @@ enum HandshakeStage {
 /// The role of an authenticated remote node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Caller {
-    /// The node named no target, so it may only fetch the hello or request to join.
+    /// A node that did not specify which node id it wants to reach. It may only fetch this node's self-description or
+    /// request to join.
     Guest,
-    /// A node that named this one as its target.
+    /// A cluster member whose handshake specified this node's id as the one it wants to reach.
     Peer(NodeId),
 }
 
@@ -53,7 +54,7 @@ impl ConnectionAuth {
         ConnectionAuth { stage: Mutex::new(HandshakeStage::Initial), accepted: AtomicBool::new(false) }
     }
 
-    /// Stores the challenge. Returns false if this connection has already received one.
+    /// Stores the authentication challenge for this connection. Returns false if a challenge was already issued on it.
     pub(crate) fn begin_challenge(&self, nonce: [u8; NONCE_BYTES]) -> bool {
         let mut stage = self.stage.lock();
         let fresh = matches!(*stage, HandshakeStage::Initial);
@@ -63,7 +64,8 @@ impl ConnectionAuth {
         fresh
     }
 
-    /// Consumes the open challenge. The connection then counts as rejected unless `accept` is called.
+    /// Removes and returns the pending authentication challenge. The connection then counts as rejected unless `accept`
+    /// is called.
     pub(crate) fn take_challenge(&self) -> Option<[u8; NONCE_BYTES]> {
         let mut stage = self.stage.lock();
         match *stage {

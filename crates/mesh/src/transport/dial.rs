@@ -46,12 +46,12 @@ impl From<DialError> for CallError {
 
 pub(crate) struct AuthenticatedChannel {
     pub(crate) channel: Channel,
-    /// The peer's hello; empty when a target was named.
+    /// The remote node's self-description. Empty if the dial specified which node id to reach.
     pub(crate) hello: Bytes,
 }
 
 /// Connects to `host:port` and authenticates both sides. With a `target`, the remote node must have that id. Without
-/// one, any node is accepted and returns its hello. The caller applies the timeout.
+/// one, any node is accepted, and it returns its self-description. The caller applies the timeout.
 pub(crate) async fn dial(
     local: &LocalNode,
     address: &str,
@@ -99,7 +99,7 @@ async fn connect(local: &LocalNode, host: &str, socket: SocketAddr) -> Result<Ch
     endpoint.connect().await
 }
 
-/// Performs the two-step handshake and returns the peer's hello.
+/// Performs the challenge-response handshake and returns the remote node's self-description.
 async fn handshake(local: &LocalNode, channel: Channel, target: Option<NodeId>) -> Result<Bytes, DialError> {
     let mut client = MeshClient::new(channel)
         .max_decoding_message_size(HELLO_REPLY_BYTES_MAX)

@@ -1,4 +1,5 @@
-//! The gRPC server of the mesh. A connection may call only the hello RPC until it has authenticated.
+//! The gRPC server for traffic between nodes. Until a connection has authenticated, it may call only the handshake
+//! (hello) RPC.
 
 use crate::{
     join,
@@ -75,7 +76,7 @@ impl Service<http::Request<Body>> for AuthRouter {
             return self.hello.call(request);
         }
         match request.extensions().get::<Arc<ConnectionAuth>>().and_then(|session| session.caller()) {
-            // Join messages are small, so they use the size limits of the hello RPC.
+            // Join messages are small, so they use the same size limits as the handshake RPC.
             Some(_) if request.uri().path() == JOIN_PATH => self.hello.call(request),
             Some(Caller::Peer(_)) => self.links.call(request),
             Some(Caller::Guest) | None => {
@@ -278,7 +279,8 @@ fn validate_peer(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, S
     Ok(Caller::Peer(NodeId(claim.node)))
 }
 
-/// Registers a return link and processes the peer's responses until the connection closes.
+/// Registers a connection that the peer opened as a link for this node's own calls, and processes the peer's responses
+/// until the connection closes.
 async fn run_return_link(links: Arc<Links>, peer: NodeId, link: Arc<Link>, answers: Streaming<FrameBatch>) {
     links.return_links.register(peer, &link);
     links.refresh_connectivity(peer);

@@ -38,22 +38,24 @@ impl Secret {
         Secret(Hmac::new(&key.into()))
     }
 
-    /// Computes the caller's proof over its handshake fields, excluding `proof`.
+    /// Computes the HMAC with which the dialling node proves that it knows the secret. It covers that node's handshake
+    /// fields except `proof`.
     pub(crate) fn prove_claim(&self, claim: &Claim, challenge: &[u8]) -> Vec<u8> {
         self.claim_mac(CALLER_LABEL, claim, challenge).finalize().into_bytes().to_vec()
     }
 
-    /// Verifies the caller's proof in constant time.
+    /// Verifies the HMAC in the dialling node's handshake message, in constant time.
     pub(crate) fn is_claim_valid(&self, claim: &Claim, challenge: &[u8]) -> bool {
         self.claim_mac(CALLER_LABEL, claim, challenge).verify_slice(&claim.proof).is_ok()
     }
 
-    /// Computes the callee's proof over both handshake messages, excluding their `proof` fields.
+    /// Computes the HMAC with which the accepting node proves that it knows the secret. It covers both handshake
+    /// messages except their `proof` fields.
     pub(crate) fn prove_welcome(&self, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> Vec<u8> {
         self.welcome_mac(claim, challenge, welcome).finalize().into_bytes().to_vec()
     }
 
-    /// Verifies the callee's proof in constant time.
+    /// Verifies the HMAC in the accepting node's handshake response, in constant time.
     pub(crate) fn is_welcome_valid(&self, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> bool {
         self.welcome_mac(claim, challenge, welcome).verify_slice(&welcome.proof).is_ok()
     }

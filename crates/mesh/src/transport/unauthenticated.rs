@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 /// Enforces the connection limit and tracks the connections that have not authenticated.
 pub(crate) struct ConnectionLimiter {
     permits: Arc<Semaphore>,
-    /// Ordered from oldest to newest.
+    /// The connections that have not authenticated yet, oldest first.
     unauthenticated: Mutex<VecDeque<PendingConnection>>,
 }
 

@@ -14,7 +14,7 @@ use std::{
 pub(crate) enum Authentication {
     AwaitingAuthenticator(Pin<Box<dyn Future<Output = AuthExchangeOutcome> + Send>>),
     AwaitingClient(AuthExchange),
-    /// The exchange has authenticated the user; the CONNECT is admitted next.
+    /// The AUTH exchange has authenticated the user. The broker next decides whether to accept the CONNECT.
     Succeeded(broker::VerifiedAccount),
 }
 
@@ -45,7 +45,7 @@ impl Engine {
         self.authentication = Some(Box::new(Authentication::AwaitingAuthenticator(Box::pin(exchange.step(data)))));
     }
 
-    /// Takes the user that the AUTH exchange authenticated, to admit the CONNECT that started the exchange.
+    /// Takes the user that the AUTH exchange authenticated, so that the client's CONNECT can be processed as that user.
     pub(crate) fn take_authenticated_user(&mut self) -> Option<broker::VerifiedAccount> {
         match self.authentication.take().map(|boxed| *boxed) {
             Some(Authentication::Succeeded(account)) => Some(account),
@@ -54,7 +54,7 @@ impl Engine {
     }
 }
 
-/// Polls the authenticator for the result of the current step.
+/// Polls the authenticator for its response to the client's latest authentication data.
 pub(crate) fn poll_auth_result(
     authentication: &mut Option<Box<Authentication>>,
     is_open: bool,

@@ -1,5 +1,6 @@
-//! Ends a connection: sends the final packet, closes the socket, releases the claim and reports late publish outcomes
-//! to the session. If the client sent DISCONNECT, the claim is released before the socket closes.
+//! Ends a connection: sends the final packet, closes the socket and releases the claim. Publish results that arrive
+//! afterwards are reported to the session. If the client sent DISCONNECT, the claim is released before the socket
+//! closes.
 
 use crate::{
     connection::{Engine, pending_step::PendingStep, publish_outcomes::PendingOutcomes},
@@ -23,8 +24,8 @@ impl Engine {
     /// sent DISCONNECT. Outcomes of QoS 2 publishes that arrive later are stored for the client's next connection.
     pub(crate) async fn finish(mut self, ending: DisconnectPlan) {
         let was_open = !self.outbound.io.is_closed();
-        // Fail the throttled publish, because others may be queued behind it. It reached no subscriber, so a
-        // retransmission counts as a new message.
+        // Fail the publish that is waiting for a retry, because other publishes may be queued behind it. It reached no
+        // subscriber, so a retransmission counts as a new message.
         if let Some(receipt) = self.throttled.take().and_then(|slowed| slowed.receipt())
             && let Some(connection) = self.outbound.connection()
         {
@@ -83,9 +84,9 @@ impl Engine {
     }
 
     /// Releases the claim after the client's DISCONNECT, before the socket closes. A client that sees the close may
-    /// reconnect to any node at once. Its new claim must find this one ended, or it would count as a takeover and
-    /// publish the will (MQTT-3.14.4-3). `docs/concepts/messages.md` explains why other disconnects close the socket
-    /// first.
+    /// reconnect to any node at once. If the old claim were still active then, the reconnect would count as a session
+    /// takeover and publish the will (MQTT-3.14.4-3). `docs/concepts/messages.md` explains why other disconnects close
+    /// the socket first.
     async fn release_before_close(&mut self, held: HeldClaim, reason: DisconnectReason) {
         self.closing.ignore_earlier();
         let has_lease = held.connection().has_lease();

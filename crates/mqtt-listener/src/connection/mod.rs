@@ -38,16 +38,16 @@ pub(crate) struct Engine {
     pub(crate) session: Connection,
     pub(crate) timer: Timer,
     pub(crate) throttled: Option<Box<Throttled>>,
-    /// How often the throttled publish was rejected by a full queue.
+    /// The number of times that a full queue has rejected the publish that is being retried.
     pub(crate) queue_full_retries: u8,
     /// When reading from the client was paused; `None` while the client is being read.
     pub(crate) read_paused_since: Option<BootTime>,
     pub(crate) pending_step: Option<Box<PendingStep>>,
-    /// Set while a SUBSCRIBE is in progress.
+    /// Holds back newly published messages while a SUBSCRIBE is in progress, so that retained messages are sent first.
     live_message_hold: Option<LiveMessageHold>,
     pub(crate) pending_outcomes: PendingOutcomes,
     pub(crate) deferred_acks: DeferredAcks,
-    /// The number of consecutive session packets sent without polling other event sources.
+    /// The number of packets from the session that were sent to the client in a row, without polling for other events.
     pub(crate) consecutive_sends: u8,
     pub(crate) claim: Option<HeldClaim>,
     pub(crate) socket: OpenSocket,
@@ -56,9 +56,9 @@ pub(crate) struct Engine {
     pub(crate) closing: ClosingSignal,
     pub(crate) peer: Peer,
     pub(crate) broker: Arc<Broker>,
-    /// Set only for a client that specified an authentication method.
+    /// The state of the AUTH exchange. Set only if the client specified an authentication method.
     pub(crate) authentication: Option<Box<Authentication>>,
-    /// The client id and username of a connecting client, kept until admission is decided.
+    /// The client id and username of a connecting client, kept until its CONNECT is accepted or rejected.
     pub(crate) connecting_client: Option<Box<ConnectingClient>>,
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct Engine {
 enum Step {
     /// Wait for the next event.
     Wait,
-    /// Request admission from the broker; the result is the next event.
+    /// Pass the CONNECT to the broker to accept or reject. The broker's decision is the next event.
     Admit(Box<ConnectRequest>),
     /// Close the connection.
     End(DisconnectPlan),
@@ -116,7 +116,7 @@ impl Engine {
         let mut event = Box::pin(self.next_event_before_connack()).await;
         loop {
             event = match self.step(event) {
-                // No claim yet: an exchange of AUTH packets comes first.
+                // The connection has no claim yet, because the exchange of AUTH packets must finish first.
                 Step::Wait if self.claim.is_none() => Box::pin(self.next_event_before_connack()).await,
                 Step::Wait => self.next_event().await,
                 Step::Admit(request) => Box::pin(self.admit(request)).await,
@@ -149,8 +149,8 @@ impl Engine {
                 self.outbound.connection().map(|connection| LiveMessageHold::new(&self.broker, connection));
         }
         let step = self.execute_effects(event);
-        // Keep the hold while the subscription is announced to other nodes: retained messages are requested only with
-        // the SUBACK.
+        // Keep holding back newly published messages while the subscription is announced to other nodes. Retained
+        // messages must be sent first, and they are requested only when the SUBACK is sent.
         if !matches!(self.pending_step.as_deref(), Some(PendingStep::Subscribe { .. })) {
             self.live_message_hold = None;
         }
@@ -208,7 +208,7 @@ impl Engine {
                     (self.session.handle(event, session, now), is_held)
                 });
                 // The session has moved to a newer connection or is being handed over to another node. It still needs
-                // the outcome.
+                // the result of this publish.
                 if let Some((receipt, outcome)) = outcome.filter(|_| !is_held) {
                     self.broker.publisher.record_late_outcome(connection, receipt, outcome);
                 }
@@ -218,9 +218,9 @@ impl Engine {
         }
     }
 
-    /// Waits for the claim. Aborts if the node closes its sockets, or if the client is gone and no packets are buffered
-    /// after its CONNECT (a client need not wait for CONNACK: MQTT 5.0, 3.1.4). Aborting drops the claim's future, and
-    /// the presence store releases the claim if it is still granted.
+    /// Waits until the client's claim is granted or rejected. Aborts if the node closes its sockets, or if the client
+    /// has disconnected and sent no packets after its CONNECT (a client need not wait for CONNACK: MQTT 5.0, 3.1.4). If
+    /// the claim is granted after an abort, the presence store releases it.
     async fn admit(&mut self, request: Box<ConnectRequest>) -> Event {
         let proved = self.take_authenticated_user();
         self.connecting_client = Some(Box::new(ConnectingClient::from(&*request)));
@@ -253,7 +253,8 @@ impl Engine {
         }
     }
 
-    /// Returns the event for a closed gate: the broker's close reason if there is one, otherwise loss of the lease.
+    /// Returns the close event for a connection that may no longer send. Its reason is the one that the broker gave, if
+    /// any, and otherwise the loss of the lease.
     fn gate_closed_event(&self) -> Event {
         let ordered = self.outbound.connection().and_then(|connection| connection.close_reason());
         Event::Close(ordered.unwrap_or(CloseReason::NodeLost))
@@ -283,15 +284,16 @@ impl Engine {
                 }
                 None
             }
-            // Packets that the client sent before the close, especially DISCONNECT, must still be processed. The read
-            // path reports the close after them.
+            // Ignore the closed socket here: packets that the client sent before closing, especially DISCONNECT, must
+            // still be processed. The read path reports the close after those packets.
             Err(SendError::Closed) => None,
             Err(SendError::GateClosed) => Some(self.gate_closed_event()),
             // A client whose maximum packet size is too small for CONNACK or AUTH cannot be served.
             Err(SendError::TooLarge) if is_connack || matches!(outgoing, Outgoing::Auth(_)) => {
                 Some(Event::ConnectionLost)
             }
-            // Only a PUBLISH may be dropped (MQTT-3.1.2-25). The client would wait forever for any other packet.
+            // Only a PUBLISH may be dropped for being too large (MQTT-3.1.2-25). If any other packet were dropped, the
+            // client would wait for it forever.
             Err(SendError::TooLarge) => {
                 let Outgoing::Publish(publish) = outgoing else { return Some(Event::ResponseTooLarge) };
                 self.broker.publisher.count_dropped_too_large();

@@ -12,7 +12,7 @@ use rollcall_session::{ConnAck, DisconnectPacket, DisconnectPlan, Outgoing, Reas
 use rollcall_types::{DisconnectReason, Protocol};
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-/// Encodes and writes packets after checking the gate.
+/// Encodes and writes packets to a client, after checking that the lease is valid and the claim has not ended.
 pub(crate) struct Outbound {
     pub(crate) io: IoBoxed,
     pub(crate) wire: WireCodec,
@@ -43,10 +43,10 @@ impl Outbound {
         self.gate.connection()
     }
 
-    /// Returns the number of unsent bytes, before and after the filters.
+    /// Returns the number of unsent bytes in the write buffers on both sides of the TLS or WebSocket layer.
     fn unsent_bytes(&self) -> usize {
         let behind = self.io.with_write_dst_buf(|pages| pages.len());
-        // Without filters, both calls refer to the same buffer.
+        // Without TLS or WebSocket there is only one write buffer, which must not be counted twice.
         let before = if self.has_filters { self.io.with_write_buf(|pages| pages.len()).unwrap_or(0) } else { 0 };
         before + behind
     }
@@ -106,8 +106,8 @@ impl Outbound {
         sent.is_ok()
     }
 
-    /// Returns true if the TLS `close_notify` (RFC 8446, 6.1) and the WebSocket close frame should be sent. They are
-    /// skipped while bytes are unsent, unless the client sent DISCONNECT, so that a dead client does not delay the
+    /// Returns true if the TLS `close_notify` (RFC 8446, 6.1) and the WebSocket close frame should be sent. If unsent
+    /// bytes remain and the client did not send DISCONNECT, both are skipped, so that a dead client does not delay the
     /// release of its claim.
     pub(crate) fn can_close_layers(&self, reason: DisconnectReason) -> bool {
         self.has_filters

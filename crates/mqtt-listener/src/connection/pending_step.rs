@@ -35,7 +35,7 @@ pub(crate) enum PendingStep {
     },
 }
 
-/// The result of a [`PendingStep`].
+/// The result of an asynchronous publish, subscribe or unsubscribe operation ([`PendingStep`]).
 pub(crate) enum StepResult {
     Dispatched(PublishProgress),
     SubscribeResults(Vec<SubscribeResult>),
@@ -88,7 +88,8 @@ impl Engine {
         None
     }
 
-    /// Turns the result of the pending step into the next event.
+    /// Converts the result of an asynchronous publish, subscribe or unsubscribe operation into the connection's next
+    /// event.
     pub(crate) fn complete_pending_step(&mut self, done: StepResult) -> Option<Event> {
         match (*self.pending_step.take()?, done) {
             (PendingStep::Publish { message, receipt, .. }, StepResult::Dispatched(published)) => {
@@ -102,13 +103,13 @@ impl Engine {
                 Some(Event::Unsubscribed { packet_id, results: answers })
             }
             (_, StepResult::Committed(_)) => Some(Event::Close(CloseReason::NodeLost)),
-            // Unreachable: each kind of step produces its own kind of result.
+            // This case cannot occur, because the type of a result always matches the pending operation.
             (_, StepResult::SubscribeResults(_) | StepResult::Dispatched(_)) => None,
         }
     }
 }
 
-/// A guard that holds back a session's live messages, so that retained messages are sent first.
+/// A guard that holds back newly published messages for a session, so that retained messages are sent first.
 pub(crate) struct LiveMessageHold {
     broker: Arc<Broker>,
     connection: Arc<Connection>,

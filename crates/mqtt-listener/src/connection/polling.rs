@@ -22,8 +22,8 @@ use std::{
 /// large message slowly. New messages already stop at the high watermark of ntex's write buffer.
 const UNSENT_RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-/// The maximum number of session packets sent before yielding to the client's own packets and to other connections on
-/// the thread.
+/// The maximum number of packets that a connection sends from its session in a row. It then lets incoming packets and
+/// other connections on the thread be processed.
 const CONSECUTIVE_SENDS_MAX: u8 = 64;
 
 /// Why an open connection's task woke up.
@@ -35,14 +35,14 @@ enum Wakeup {
     Acknowledge(Outgoing),
     /// The retry delay of a throttled request has elapsed.
     Retry,
-    /// The pending step has finished.
+    /// The asynchronous publish, subscribe or unsubscribe operation has finished.
     PendingStep(StepResult),
     /// Write backpressure has ended.
     Flushed,
 }
 
 impl Engine {
-    /// Waits for the next event of an admitted connection.
+    /// Waits for the next event of a connection whose CONNECT was accepted.
     pub(crate) async fn next_event(&mut self) -> Event {
         loop {
             self.rearm_timer();
@@ -73,7 +73,7 @@ impl Engine {
         }
     }
 
-    /// Waits for the next event of a connection that is not admitted yet.
+    /// Waits for the next event of a connection whose CONNECT has not been accepted yet.
     pub(crate) async fn next_event_before_connack(&mut self) -> Event {
         self.rearm_timer();
         let authentication = &mut self.authentication;
@@ -102,7 +102,7 @@ impl Engine {
         let io = &self.outbound.io;
         let others_turn = self.consecutive_sends >= CONSECUTIVE_SENDS_MAX;
         if let Some(connection) = self.outbound.connection()
-            // Take no packets for a closed socket; they stay in the session.
+            // If the socket is closed, leave outgoing packets in the session.
             && let Poll::Ready(next) = connection.poll_next(cx, !others_turn && !io.is_wr_backpressure() && !io.is_closed())
         {
             return Poll::Ready(match next {
@@ -192,7 +192,7 @@ impl Engine {
         if poll_closed_and_empty(io, cx).is_ready() {
             return Poll::Ready(Wakeup::Event(Event::ConnectionLost));
         }
-        // The poll above may have cleared the backpressure, and there is no second wakeup for that.
+        // Polling the socket may have ended the write backpressure. Report that now, because no further wakeup follows.
         if had_no_room && !io.is_wr_backpressure() { Poll::Ready(Wakeup::Flushed) } else { Poll::Pending }
     }
 

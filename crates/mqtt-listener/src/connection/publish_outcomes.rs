@@ -10,10 +10,11 @@ use std::{
     task::{Context, Poll},
 };
 
-/// Reading from the client pauses when this many outcomes are pending.
+/// Reading from the client pauses when this many of its publishes are waiting for their results.
 const PENDING_MAX: usize = 1024;
 
-/// An empty queue with a larger capacity is deallocated. Clients typically have about this many publishes in flight.
+/// When the queue becomes empty, its memory is freed if its capacity exceeds this value. Clients typically have about
+/// this many publishes in flight.
 const IDLE_CAPACITY_MAX: usize = 16;
 
 /// Publishes that are not yet acknowledged, oldest first.
@@ -21,12 +22,13 @@ const IDLE_CAPACITY_MAX: usize = 16;
 pub(crate) struct PendingOutcomes(VecDeque<(Receipt, PublishProgress)>);
 
 impl PendingOutcomes {
-    /// Returns true if reading from the client must pause until outcomes arrive.
+    /// Returns true if so many publishes are waiting for their results that reading from the client must pause.
     pub(crate) fn is_full(&self) -> bool {
         self.0.len() >= PENDING_MAX
     }
 
-    /// Returns the outcome if it is known and no earlier one is pending; otherwise queues the publish.
+    /// Returns a publish's result if it is known and no earlier publish is still waiting. Otherwise queues the publish,
+    /// to keep acknowledgements in order.
     pub(crate) fn resolve_or_enqueue(
         &mut self,
         receipt: Receipt,

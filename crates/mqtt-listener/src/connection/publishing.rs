@@ -8,12 +8,13 @@ use rollcall_types::Message;
 use std::{future::Future, num::NonZeroU16, pin::Pin, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
-/// Delay before retrying an uncommitted message of an MQTT 3 client, which has no negative acknowledgement.
+/// The delay before the node retries an MQTT 3 client's publish that could not be committed. MQTT 3 has no way to
+/// report the failure to the client.
 const UNAVAILABLE_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Delay before retrying a message of an MQTT 3 client that a full queue rejected.
+/// The delay before the node retries an MQTT 3 client's publish that was rejected because a queue was full.
 const QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The client is disconnected after this many retries. Reading pauses during retries, and the client's acknowledgements
-/// and pings must not wait forever.
+/// The client is disconnected after this many retries of a publish that a full queue rejects. Reading pauses during
+/// retries, so without a limit the client's acknowledgements and pings could stay unread forever.
 const QUEUE_FULL_RETRIES_MAX: u8 = 50;
 
 /// A request of an MQTT 3 client that waits for a retry because of a rate limit, a full queue or a missing quorum.
@@ -31,7 +32,7 @@ enum ThrottledRequest {
 }
 
 impl Throttled {
-    /// Returns the receipt if the throttled request is a publish.
+    /// If the throttled request is a QoS 1 or 2 publish, returns the value that identifies it for acknowledgement.
     pub(crate) fn receipt(&self) -> Option<Receipt> {
         match &self.request {
             ThrottledRequest::Publish(_, receipt) => Some(*receipt),
@@ -47,8 +48,8 @@ impl Engine {
         self.handle_publish_result(message, receipt, published)
     }
 
-    /// Returns the event for the broker's result of a publish, or `None` if the publish is still pending, will be
-    /// retried or needs no acknowledgement.
+    /// Converts the broker's result for a publish into the connection's next event. Returns `None` if the publish is
+    /// still pending, will be retried or needs no acknowledgement.
     pub(crate) fn handle_publish_result(
         &mut self,
         message: &Arc<Message>,

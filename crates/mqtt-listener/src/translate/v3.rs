@@ -12,7 +12,8 @@ use rollcall_session::{
 use rollcall_types::{Message, MessageProperties, Protocol, Will};
 use std::sync::Arc;
 
-/// Converts a decoded packet. Returns `None` for a payload chunk, which a complete frame never produces.
+/// Converts a decoded packet. Returns `None` for a partial PUBLISH payload, which cannot occur because only complete
+/// packets are decoded.
 pub(crate) fn packet(decoded: Decoded, protocol: Protocol) -> Option<Packet> {
     Some(match decoded {
         Decoded::Publish(publish, payload, _) => Packet::Publish(self::publish(&publish, &payload)),

@@ -1,5 +1,5 @@
-//! Sets up the transport layers of a socket within the connect timeout: PROXY protocol header, TLS, WebSocket. The gate
-//! is below all layers, so none of them can write without the lease check.
+//! Sets up the transport layers of a socket within the connect timeout: PROXY protocol header, TLS, WebSocket. The
+//! lease is checked below all of these layers, so none of them can bypass the check when it writes.
 
 use crate::{
     config::{ListenerContext, Transport},
@@ -27,7 +27,8 @@ pub(crate) struct MqttStream {
     pub(crate) peer: Peer,
 }
 
-/// Sets up all layers. `limit` bounds only the TLS handshake; the caller must apply it to the whole call.
+/// Sets up the PROXY protocol, TLS and WebSocket layers that the socket needs. The timeout `limit` is enforced only for
+/// the TLS handshake, so the caller must also apply it to the whole call.
 pub(crate) async fn open(
     tcp: std::net::TcpStream,
     address: SocketAddr,
@@ -73,7 +74,8 @@ pub(crate) async fn open(
         Ok(admitted) => admitted,
         Err((cause, why)) => {
             if cause == ConnectFailureCause::Tls {
-                // Linger, so that data that the client still sends does not cause a reset that discards the alert.
+                // Keep reading for a while during the close. Otherwise more data from the client would cause a TCP
+                // reset that discards the TLS alert.
                 gate.linger();
                 io.close();
                 closed.wait(REJECTION_FLUSH_TIMEOUT).await;

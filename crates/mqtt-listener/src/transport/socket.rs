@@ -48,7 +48,8 @@ thread_local! {
 /// State shared between the connection's task and the socket's I/O task, including the lease check for writes.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
-    /// Set when the claim is granted. Before that, writes need no lease.
+    /// The connection whose lease is checked before each write. It is set when the claim is granted; earlier writes
+    /// need no lease.
     connection: OnceCell<Arc<Connection>>,
     /// The connection is closing; incoming bytes are read and discarded.
     closing: Cell<bool>,
@@ -109,7 +110,7 @@ impl Gate {
     }
 }
 
-/// An ntex stream over a TCP socket whose writes pass the gate.
+/// An ntex stream over a TCP socket that checks the lease before each write.
 pub(crate) struct GatedTcp(Socket);
 
 /// Signals that the socket can no longer send.
@@ -174,8 +175,8 @@ async fn run_io_task(socket: Rc<Socket>, ctx: IoContext) {
     })
     .await;
     socket.gate.wait_until_close_allowed().await;
-    // ntex 3.14 (`poll_write_ready`) can report a graceful shutdown as a termination, so also check the gate's linger
-    // flag.
+    // ntex 3.14 (`poll_write_ready`) can report a graceful shutdown as a termination, so also check whether the
+    // connection's task requested a graceful close.
     if matches!(done, IoExit::Shutdown) || socket.gate.lingers.get() {
         socket.write(&ctx);
         socket.shutdown_write();

@@ -43,7 +43,8 @@ pub(crate) async fn handshake<F: Filter>(io: &Io<Layer<TlsFilter, F>>) -> io::Re
         if !io.filter().session.borrow().is_handshaking() {
             return Ok(());
         }
-        // Checked last: in TLS 1.3 one read can hold the end of the handshake, packets and the close (RFC 8446, 6.1).
+        // Check for a closed connection last: in TLS 1.3, a single read can contain the end of the handshake, MQTT
+        // packets and the close (RFC 8446, 6.1).
         if !is_open {
             return Err(io::ErrorKind::NotConnected.into());
         }

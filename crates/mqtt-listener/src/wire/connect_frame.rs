@@ -26,7 +26,8 @@ const NAME: &[u8] = b"MQTT";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ConnectFrame {
     pub(crate) protocol: Protocol,
-    /// Set if the will's message expiry is 0: see [`properties::check`].
+    /// If the will's Message Expiry Interval is 0, the number of packet bytes after that value. See
+    /// [`properties::check`].
     pub(crate) bytes_after_zero_expiry: Option<usize>,
 }
 

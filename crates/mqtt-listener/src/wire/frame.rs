@@ -4,7 +4,7 @@
 pub(crate) const CONNECT: u8 = 0x10;
 /// DUP flag, which MQTT 3.1 allows on SUBSCRIBE, UNSUBSCRIBE and PUBREL.
 const DUP: u8 = 0x08;
-/// First bytes of PUBREL, SUBSCRIBE and UNSUBSCRIBE with DUP.
+/// The first header byte of PUBREL, SUBSCRIBE and UNSUBSCRIBE when the DUP flag is set.
 const WITH_DUP_IN_31: [u8; 3] = [0x6A, 0x8A, 0xAA];
 
 /// The first byte and the size of a packet at the start of the buffer.

@@ -100,8 +100,8 @@ impl WireCodec {
         translate::v3::packet(decoded, protocol).ok_or_else(|| self.malformed()).map(Some)
     }
 
-    /// Decodes an MQTT 5 packet. The codec rejects a message expiry of 0, so the value is patched to 1 and restored
-    /// after decoding. The last argument is the number of packet bytes after such a value.
+    /// Decodes an MQTT 5 packet. The codec rejects a Message Expiry Interval of 0, so that value is patched to 1 and
+    /// restored after decoding. `behind_no_expiry` locates the value: it is the number of packet bytes that follow it.
     fn decode_v5(
         &self,
         frame: &Frame,

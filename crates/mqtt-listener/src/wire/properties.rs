@@ -67,7 +67,7 @@ fn property_rule(identifier: u8) -> Option<(ValueType, &'static [PropertyContext
         0x26 => (ValueType::StringPair, &[Connect, Will, Publish, Ack, Subscribe, Unsubscribe, Disconnect, Auth]),
         0x27 => (ValueType::NonZeroU32, &[Connect]),
         0x1C => (ValueType::Text, &[Disconnect]), // meant for servers, but not forbidden for clients
-        // Only a server sends these.
+        // Only a server may send these properties.
         0x12 | 0x1A => (ValueType::Text, &[]),
         0x13 => (ValueType::U16, &[]),
         0x24 | 0x25 | 0x28 | 0x29 | 0x2A => (ValueType::Boolean, &[]),
@@ -75,8 +75,9 @@ fn property_rule(identifier: u8) -> Option<(ValueType, &'static [PropertyContext
     })
 }
 
-/// Consumes and validates a property block, including its length prefix. If the message expiry is 0, which is valid but
-/// which the codec rejects, returns the number of packet bytes after that value.
+/// Consumes and validates a property block, including its length prefix. A Message Expiry Interval of 0 is valid, but
+/// the codec rejects it. If the block contains one, returns the number of packet bytes after it, so that the caller can
+/// patch it.
 pub(crate) fn check(cursor: &mut Cursor<'_>, place: PropertyContext) -> CheckResult<Option<usize>> {
     let mut rest = Cursor::new(cursor.properties()?);
     let mut seen = 0_u64;

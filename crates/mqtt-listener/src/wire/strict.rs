@@ -45,7 +45,7 @@ fn check_packet(first: u8, body: &[u8], protocol: Protocol, names: NamePolicy) -
     if kind == PUBLISH {
         return check_publish(&mut cursor, flags, protocol, names);
     }
-    // MQTT-2.1.3-1; 3.1.1: MQTT-2.2.2-2
+    // The reserved flags of the fixed header must have their specified values (MQTT-2.1.3-1; in 3.1.1, MQTT-2.2.2-2).
     let reserved = if matches!(kind, PUBREL | SUBSCRIBE | UNSUBSCRIBE) { 0x02 } else { 0x00 };
     if flags != reserved {
         return Err(Violation::Malformed);
@@ -155,8 +155,8 @@ fn check_unsubscribe(cursor: &mut Cursor<'_>, protocol: Protocol, names: NamePol
 
 fn check_disconnect(cursor: &mut Cursor<'_>, protocol: Protocol) -> CheckResult<()> {
     if protocol == Protocol::V5 && !cursor.is_empty() {
-        // The reason codes of 3.14.2.1 that a client may send. A client reads no response after its DISCONNECT
-        // (MQTT-3.14.4-1).
+        // Accept only the DISCONNECT reason codes that a client may send (3.14.2.1). For any other code, close without
+        // a response, because a client reads nothing after its DISCONNECT (MQTT-3.14.4-1).
         if !matches!(cursor.byte()?, 0x00 | 0x04 | 0x80..=0x83 | 0x90 | 0x93..=0x99) {
             return Err(Violation::CloseSilently);
         }
@@ -167,8 +167,8 @@ fn check_disconnect(cursor: &mut Cursor<'_>, protocol: Protocol) -> CheckResult<
     Ok(())
 }
 
-/// Requires a reason code and properties. The short form of AUTH, which omits both, has no method and so cannot
-/// continue an exchange (MQTT-4.12.0-6).
+/// Validates an AUTH packet, which must have a reason code and properties. Without them it has no authentication
+/// method, so it cannot continue an exchange (MQTT-4.12.0-6).
 fn check_auth(cursor: &mut Cursor<'_>) -> CheckResult<()> {
     if cursor.is_empty() {
         return Err(Violation::Protocol);

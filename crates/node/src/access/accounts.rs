@@ -28,9 +28,11 @@ pub(crate) struct ReplicatedAccounts {
     default_effect: Effect,
     compiled_policies: ArcSwap<CompiledPolicies>,
     block_rules: ArcSwap<CompiledBlockRules>,
-    /// The access revision from which `compiled` was built, or 0 before the first build.
+    /// The revision of the access settings from which the policies were last compiled, or 0 before the first
+    /// compilation.
     revision: AtomicU64,
-    /// Tags of the policies whose `%u` or `%c` was logged. The API rejects new such policies, which bounds the set.
+    /// Identifies the policies for which a warning about the Mosquitto variables `%u` and `%c` was logged. The set
+    /// stays bounded, because the API rejects new policies that use them.
     warned_policies: Mutex<BTreeSet<u64>>,
 }
 
@@ -49,8 +51,8 @@ impl ReplicatedAccounts {
         accounts
     }
 
-    /// Recompiles the policies and block rules if the access revision has changed, and returns true in that case. Call
-    /// it after each change of the cluster state.
+    /// Recompiles the policies and the rules that block clients if the access settings have a new revision, and returns
+    /// true in that case. Call it after each change of the cluster state.
     pub(crate) fn refresh(&self) -> bool {
         let applied = self.replication.groups().cluster().replica().read();
         // The revision of a bootstrapped cluster is never 0.
@@ -79,7 +81,7 @@ impl ReplicatedAccounts {
     async fn catch_up(&self) -> bool {
         let caught_up = self.replication.state_reads().catch_up_with_cluster().await.is_ok();
         let applied = self.replication.groups().cluster().replica().read();
-        // A restore loads the sessions before the backup's users take effect.
+        // Return false during a restore, because the backup's sessions are loaded before its users take effect.
         caught_up && !applied.state.is_restoring() && applied.state.permissions_revision() == self.version()
     }
 }

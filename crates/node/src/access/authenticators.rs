@@ -35,7 +35,7 @@ pub(crate) fn enhanced_methods(
     scram.then(|| Arc::new(ScramSha256::new(Arc::clone(admission))) as Arc<dyn EnhancedAuthenticator>).into_iter()
 }
 
-/// The configured authenticators and the key sets that they need refreshed.
+/// The configured authenticators, and the JSON Web Key Sets that must be refreshed for them.
 #[derive(Default)]
 pub(crate) struct Authenticators {
     /// One entry per configured authenticator; `None` for those that need the cluster state.

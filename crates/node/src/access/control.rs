@@ -51,8 +51,8 @@ pub(crate) async fn commit_managed_change(
     Ok(outcome)
 }
 
-/// Appends the end-of-list marker to the policies if it is missing. Call it before deleting a policy: older clusters
-/// have no marker, and deleting their last policy would allow everything.
+/// Appends the placeholder policy that marks the end of the policy list, if it is missing. Call this before deleting a
+/// policy: older clusters have no placeholder, so deleting their last policy would allow everything.
 async fn ensure_policy_end_marker(replication: &Arc<Replication>) -> Result<(), ChangeUnavailable> {
     let has_end = {
         let applied = replication.groups().cluster().replica().read();

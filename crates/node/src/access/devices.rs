@@ -29,7 +29,7 @@ pub(crate) struct ReplicatedDevices {
     blocked_serials: Mutex<BlockedSerials>,
 }
 
-/// Caches the CA and serial number of each revoked or inactive certificate for one access revision.
+/// Caches the CA and serial number of each revoked or inactive certificate until the access settings change.
 #[derive(Default)]
 struct BlockedSerials {
     revision: u64,

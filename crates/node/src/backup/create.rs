@@ -42,7 +42,8 @@ impl Backups for ReplicatedBackups {
     async fn create_backup(&self) -> Result<Box<dyn ChunkStream>, BackupError> {
         let replication = &self.replication;
         let room = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| BackupError::Busy)?;
-        // Read before the response starts, so that a node without a quorum can still return an error.
+        // Read the cluster group's state before the HTTP response starts, so that a node without a quorum can still
+        // return an error.
         let accounts =
             replication.state_reads().read_state(GroupId::CLUSTER).await.map_err(|_| BackupError::Unavailable)?;
         let remaining_inbox_groups: VecDeque<_> = replication.groups().inbox_groups().collect();
@@ -120,7 +121,8 @@ impl BackupStream {
         self.ready_chunks.push_back(Bytes::from(behind));
     }
 
-    /// Queues the next group state, the next batch of sessions, or the end of the file.
+    /// Queues the next piece of the backup for download: a Raft group's state, a batch of sessions, or the end-of-file
+    /// marker.
     async fn advance(&mut self) -> Result<(), StatusError> {
         let replication = Arc::clone(&self.replication);
         if let Some(group) = self.remaining_groups.pop_front() {

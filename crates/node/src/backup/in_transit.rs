@@ -12,10 +12,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum messages and bytes per read.
 const PAGE_LIMITS: (u32, u32) = (4096, 1 << 20);
 
-/// Waits until the messages that are in transit now have reached their inboxes.
+/// Waits until the messages that are currently moving between inbox groups or shared-subscription members have reached
+/// their inboxes.
 pub(super) async fn wait_for_arrival(log: &dyn InboxLog) -> Result<(), StatusError> {
     let all = async {
-        // Orphans come last, because a message ingested from another group may become an orphan.
+        // Wait last for shared-subscription messages that have no assigned member, because a message that arrives from
+        // another inbox group may become one of them.
         for readers in [log.groups().into_iter().map(Reader::Group).collect(), vec![Reader::Orphans]] {
             for group in log.groups() {
                 let (point, _) = log.query(group, Query::FeedOffset(group.placement_partition())).await?;

@@ -27,7 +27,7 @@ use rollcall_types::{BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, Par
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// Timeout for committing one part. It is long enough for an election or the loss of a node.
+/// Timeout for committing one chunk of a backup. It is long enough for an election or the loss of a node.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for all nodes to stop serving. Live nodes must disconnect their clients, and the leases of dead nodes must
 /// expire.
@@ -51,14 +51,14 @@ struct ActiveRestore {
     /// The id of the cluster that was backed up.
     cluster_id: String,
     fences: Vec<(NodeId, Incarnation)>,
-    /// Number of the next part of the users and policies.
+    /// The sequence number of the next chunk of users and policies to restore.
     next_access_part: u32,
-    /// Number of the next part, per partition.
+    /// For each partition, the sequence number of the next backup chunk to restore.
     next_partition_parts: Vec<u32>,
 }
 
 impl RestoreJob {
-    /// Creates a restore that the audit log attributes to `by`.
+    /// Creates a restore that the audit log attributes to `actor`.
     pub(crate) fn new(replication: Arc<Replication>, actor: Actor) -> Self {
         RestoreJob { replication, actor }
     }
@@ -101,7 +101,8 @@ impl RestoreJob {
         match earlier {
             Some((other, _)) if other != backup => return Err(RestoreError::OtherBackup),
             Some((_, true)) => return Err(RestoreError::AlreadyRestored),
-            // Check first, so that no node stops serving for a restore that would be rejected.
+            // Check that the cluster is empty before the restore begins, so that no node stops serving for a restore
+            // that would be rejected.
             None => self.ensure_empty(head.partitions).await?,
             Some((_, false)) => {}
         }
@@ -121,7 +122,8 @@ impl RestoreJob {
             match self.propose_partition_part(&begun, partition, ClusterTime(0), RestorePart::first(backup)).await {
                 Ok(next) => begun.next_partition_parts.push(next),
                 Err(error @ (RestoreError::NotEmpty | RestoreError::OtherBackup)) => {
-                    // This attempt has restored nothing. Abandoning has no effect if it resumed an earlier attempt.
+                    // Abandon the restore, because this attempt has restored nothing. If this attempt resumed an
+                    // earlier one, the command has no effect.
                     self.commit_step(RestoreStep::Abandon { backup, attempt }).await?;
                     return Err(error);
                 }
@@ -193,8 +195,8 @@ impl RestoreJob {
         Ok(())
     }
 
-    /// Restores one part of the sessions. The inbox groups need no emptiness check: every session begins with a claim,
-    /// and the partitions were empty.
+    /// Restores one chunk of the backup's sessions. The inbox groups need no check that they are empty: every session
+    /// begins with a claim, and the partitions had no claims.
     async fn restore_sessions(
         &self,
         group: InboxGroup,
@@ -220,7 +222,8 @@ impl RestoreJob {
         Err(RestoreError::Unavailable)
     }
 
-    /// Proposes one part to a partition and returns the number of the next part that it expects.
+    /// Proposes one backup chunk to a partition and returns the sequence number of the chunk that the partition expects
+    /// next.
     async fn propose_partition_part(
         &self,
         begun: &ActiveRestore,
@@ -233,7 +236,7 @@ impl RestoreJob {
         let outcome = self.replication.restore().propose_part(partition, &proposal, PART_TIMEOUT).await;
         match outcome.map_err(|_| RestoreError::Unavailable)? {
             RestoreOutcome::Progress { next, done } if next > number && (done || !last) => Ok(next),
-            // Earlier parts are missing, so this is a different file with the same backup id.
+            // The partition lacks earlier chunks, so the upload must be a different file with the same backup id.
             RestoreOutcome::Progress { .. } | RestoreOutcome::OtherBackup => Err(RestoreError::OtherBackup),
             RestoreOutcome::NotEmpty => Err(RestoreError::NotEmpty),
         }
@@ -263,7 +266,8 @@ impl RestoreJob {
         Ok(())
     }
 
-    /// Commits one restore step in the cluster group and returns the number of the next part of the users and policies.
+    /// Commits one restore command in the cluster group and returns the sequence number of the next expected chunk of
+    /// users and policies.
     async fn commit_step(&self, step: RestoreStep) -> Result<u32, RestoreError> {
         let wanted = match &step {
             RestoreStep::Accounts { number, .. } => *number + 1,
@@ -311,7 +315,7 @@ async fn decode_blocking<T: Send + 'static>(
 ) -> Result<T, RestoreError> {
     let done = tokio::task::spawn_blocking(work).await.map_err(|_| RestoreError::Unavailable)?;
     done.map_err(|error| {
-        // The checksum is valid, so a newer release must have written this state.
+        // The state cannot be decoded although its checksum is valid, so a newer release must have written it.
         tracing::warn!(error, "cannot decode a group's state in the backup");
         RestoreError::NewerRelease
     })

@@ -20,10 +20,11 @@ const ADMIN_PASSWORD_FILE: &str = "ROLLCALL_ADMIN_PASSWORD_FILE";
 /// This setting has no configuration key, because the Helm chart also sets it for older images, which reject unknown
 /// keys.
 const ADMIN_FIREWALLED: &str = "ROLLCALL_ADMIN_FIREWALLED";
-/// The size of the data volume as a Kubernetes quantity; it has no configuration key either. An upgrade cannot resize
-/// the volume, so the default of `limits.inbox_bytes` is lowered to fit it.
+/// The environment variable for the size of the data volume, as a Kubernetes quantity. It has no configuration key. An
+/// upgrade cannot resize the volume, so the default of `limits.inbox_bytes` is lowered to fit it.
 const VOLUME_SIZE: &str = "ROLLCALL_VOLUME_SIZE";
-/// The journal may grow to three times `limits.inbox_bytes`, and snapshots and the other groups also need space.
+/// The disk space needed per byte of `limits.inbox_bytes`. The journal may grow to three times that limit, and
+/// snapshots and the other Raft groups also need space.
 const VOLUME_PER_INBOX_BYTE: u64 = 4;
 /// Maximum entries that variables may create in one list of tables.
 const LIST_ENTRIES_MAX: usize = 1_000;
@@ -68,8 +69,8 @@ pub(super) fn apply(
     special
 }
 
-/// Lowers the default of `limits.inbox_bytes` to fit the volume. The key's own variable sorts earlier, so it is already
-/// applied.
+/// Lowers the default of `limits.inbox_bytes` to fit the data volume. An explicit value is kept: variables are applied
+/// in name order, so the one that sets this key has already been applied.
 fn fit_inbox_limit_to_volume(merged: &mut MergedConfig, volume_bytes: u64) {
     const KEY: &str = "limits.inbox_bytes";
     let fits = (volume_bytes / VOLUME_PER_INBOX_BYTE).max(1);
@@ -105,7 +106,8 @@ enum PathSegment {
 fn apply_variable(merged: &mut MergedConfig, variable: &str, text: &str) -> Result<(), String> {
     let Some(rest) = variable.strip_prefix(PREFIX) else { return Ok(()) };
     if !rest.contains("__") {
-        // Container platforms inject variables such as ROLLCALL_SERVICE_HOST, so only a misspelled key is an error.
+        // A variable without `__` is an error only if it is a known key written with single underscores. Others are
+        // ignored, because container platforms inject variables such as ROLLCALL_SERVICE_HOST.
         return match KEYS.iter().map(|key| variable_name(key.path)).find(|known| known.replace("__", "_") == variable) {
             Some(known) => Err(format!("unknown environment variable {variable}; did you mean {known}?")),
             None => Ok(()),
@@ -202,7 +204,7 @@ fn parse_value(key: &Key, variable: &str, text: &str) -> Result<Value, String> {
     }
 }
 
-/// Validates the keys of a list of tables that a single variable sets.
+/// Validates the keys in each table when one environment variable sets a whole list of TOML tables.
 fn check_entries(key: &Key, variable: &str, entries: &[Value]) -> Result<(), String> {
     for (index, entry) in entries.iter().enumerate() {
         let place = format!("{variable}[{index}]");

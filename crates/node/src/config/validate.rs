@@ -15,12 +15,13 @@ const USERNAME_BYTES_MAX: usize = 256;
 const PARTITIONS_MAX: u16 = 1_024;
 /// More replicas than this would slow every commit without making it safer.
 const REPLICAS_MAX: u32 = 7;
-/// With a shorter lease, a busy disk looks like a dead node. With a longer one, a dead node's clients appear online for
-/// too long.
+/// The allowed lease durations. With a shorter lease, a node with a busy disk would be considered dead. With a longer
+/// one, a dead node's clients would appear online for too long.
 const LEASE_MS_RANGE: (u64, u64) = (1_000, rollcall_cluster::LEASE_MS_MAX as u64);
-/// With fewer feed entries per partition, few consumers can keep up. More entries take gigabytes of memory.
+/// The allowed number of feed entries per partition. With fewer, few consumers could keep up. More would take gigabytes
+/// of memory.
 const FEED_ENTRIES_RANGE: (u32, u32) = (1_000, 10_000_000);
-/// One round trip between nodes takes about this long.
+/// The minimum timeout of a status query, which is about one round trip between nodes.
 const STATUS_DEADLINE_MS_MIN: u64 = 10;
 /// The smallest packet size limit that still fits a plain CONNECT.
 const PACKET_BYTES_MIN: u32 = 128;

@@ -21,7 +21,7 @@ const SEED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SEED_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for one member's response to a join request.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(4);
-/// The reason for waiting is logged once per this many polling rounds.
+/// While the node waits to bootstrap or join a cluster, it logs the reason once per this many polls of the seeds.
 const LOG_INTERVAL_ROUNDS: u32 = 50;
 
 /// The encoded [`Hello`] that this node returns to nodes that query it.
@@ -65,7 +65,8 @@ pub(crate) async fn bootstrap_or_join(
                 }
             }
             BootstrapDecision::JoinExisting { cluster_id, node } => {
-                // A late bootstrap member computes the same plan as the others. Any other node sends a join request.
+                // If this node is one of the bootstrap members but the others finished first, it recomputes their
+                // bootstrap plan. Otherwise it sends a join request.
                 let plan = node.and_then(|_| recompute_bootstrap_plan(mine, &answers, &cluster_id));
                 if let Some(plan) = plan {
                     return adopt_plan(plan, offline_record_keep_s, directory, mine);
@@ -132,8 +133,8 @@ async fn query_seeds(seeds: &[String], mesh: &Mesh) -> (Vec<SeedResponse>, Vec<S
     (answers.collect(), refusals)
 }
 
-/// Recomputes the bootstrap plan from the seeds' hellos, for the case that other members bootstrapped before this node
-/// saw them all. Returns the plan only if it yields the existing cluster's id.
+/// Recomputes the bootstrap plan from the seeds' self-descriptions. This is needed if the other members bootstrapped
+/// the cluster before this node had reached all of them. Returns the plan only if it yields the existing cluster's id.
 fn recompute_bootstrap_plan(mine: &Hello, answers: &[SeedResponse], cluster_id: &str) -> Option<BootstrapPlan> {
     let before: Vec<SeedResponse> = answers
         .iter()

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-/// How often a new member checks whether its replicas have arrived.
+/// How often a new member checks whether its replicas have been copied to it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tracks whether a new member is still waiting for its replicas.
@@ -66,7 +66,8 @@ impl JoinReadiness {
             partitions.chain(inboxes).filter(is_settled).collect()
         };
         settled.extend(voters.iter().any(|voters| voters.contains(&me)).then_some(GroupId::CLUSTER));
-        // The other voters can commit a move while this replica still lacks its last entries.
+        // Check the local replicas too: the other voters can commit a replica's move to this node before this node has
+        // received the latest log entries.
         let has_data =
             |group: GroupId| groups.handle(group).is_some_and(|h| h.is_voter() && h.configuration_is_committed());
         settled

@@ -17,8 +17,8 @@ const ADD_MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct JoinResponse {
     /// The id assigned to the new member.
     pub(crate) node: NodeId,
-    /// The current cluster without the new member. Its absence records permanently that it did not bootstrap the
-    /// cluster.
+    /// A description of the current cluster. Its member list omits the new node, as a permanent record that the node
+    /// joined later and did not bootstrap the cluster.
     pub(crate) founding: ClusterBootstrap,
 }
 

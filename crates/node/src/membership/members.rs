@@ -1,5 +1,5 @@
-//! Reacts to membership changes. It updates the mesh links, the forwarding streams, this node's share of the
-//! cluster-wide limits, and the hello that new nodes receive.
+//! Reacts to membership changes. It updates the links to other nodes, the streams that forward messages to them, this
+//! node's share of the cluster-wide limits, and the self-description that this node gives to new nodes.
 
 use crate::{
     config::Config,
@@ -22,7 +22,8 @@ pub(crate) struct MembershipWatcher {
     pub(crate) advertised_hello: Arc<AdvertisedHello>,
     pub(crate) quota: Arc<NodeQuota>,
     pub(crate) config: Config,
-    /// This node's own part of the hello. The cluster part is filled in on each membership change.
+    /// The self-description that this node gives to other nodes, without the cluster information, which is filled in on
+    /// each membership change.
     pub(crate) hello: Hello,
 }
 

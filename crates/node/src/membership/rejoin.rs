@@ -24,9 +24,10 @@ use tokio::time::Instant;
 
 /// Timeout for one member's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Delay before the members are queried again about another process that may still be alive.
+/// The delay before the members are queried again after they report that another process may still be running as this
+/// node.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// Allowance for network delay, added to the last-seen age that a response reports.
+/// A margin for network delay. It is added to the time since a member last saw another process running as this node.
 const TRANSIT_ALLOWANCE: Duration = Duration::from_millis(500);
 
 /// Sends this process's rejoin request to the other members.
@@ -34,7 +35,7 @@ pub(crate) struct RejoinClient {
     pub(crate) mesh: Arc<Mesh>,
     /// Mesh addresses of the known members and the configured seeds.
     pub(crate) addresses: BTreeSet<String>,
-    /// The request, with the last log indexes as of start-up.
+    /// The rejoin request, which contains the last index that each Raft log had at start-up.
     pub(crate) request: RejoinRequest,
     pub(crate) store: Weak<Store>,
 }
@@ -60,8 +61,8 @@ impl RejoinClient {
         }
     }
 
-    /// Returns the most serious rejection from any member. Unreachable members and those of an earlier release reject
-    /// nothing.
+    /// Sends the rejoin request to the members and returns the most serious rejection, if any. A member that is
+    /// unreachable or runs an earlier release counts as not rejecting.
     pub(crate) async fn query_members(&self) -> Option<RejoinRejection> {
         let ends_now = || self.store.upgrade().map(|store| store.last_log_indexes()).unwrap_or_default();
         query_ignoring_changed_logs(&self.request.log_ends, ends_now, |log_ends| self.query_members_once(log_ends))
@@ -81,8 +82,10 @@ impl RejoinClient {
 
 type LogEnds = BTreeMap<GroupId, u64>;
 
-/// Queries the members and excludes every log that has changed since start-up from the staleness check. A running node
-/// keeps acknowledging entries, so the initial end of such a log proves nothing. Retries at most once per log.
+/// Queries the members whether this node's data directory is out of date. Raft logs that have changed since start-up
+/// are excluded from the check: a running node keeps acknowledging entries, so their last index at start-up proves
+/// nothing. If a log changes during a query that reports the directory as out of date, the query is repeated, at most
+/// once per log.
 async fn query_ignoring_changed_logs<F: Future<Output = Option<RejoinRejection>>>(
     at_start: &LogEnds,
     now: impl Fn() -> LogEnds,

@@ -11,17 +11,20 @@ use rollcall_raft::Groups;
 use std::time::Duration;
 use tokio::{sync::watch, time::Instant};
 
-/// How long a node waits for incoming dials before it serves alone: the maximum reconnect backoff plus time to connect.
+/// How long a node waits for connections from an existing cluster before it serves as a single-node cluster. This is
+/// the maximum reconnect backoff plus the time to connect.
 const LISTEN_TIME: Duration = BACKOFF_MAX.saturating_add(Duration::from_millis(250));
-/// A cluster that has not dialled for this long no longer prevents a bootstrap.
+/// Another cluster with the same name stops blocking this node's bootstrap when it has not tried to connect for this
+/// long.
 const DIAL_EXPIRY: Duration = Duration::from_secs(5);
 
-/// Watches for dials from another cluster that has the same name as this node's cluster.
+/// Watches for connection attempts from another cluster that has the same name as this node's cluster.
 pub(crate) struct SecondClusterGuard {
     dials: watch::Receiver<Option<ForeignDial>>,
-    /// The time by which another cluster would have dialled this address.
+    /// The time by which another cluster that has this node as a member would have tried to connect.
     listen_deadline: Instant,
-    /// False if this cluster awaits a restore, because it is then meant to replace the cluster that may still dial.
+    /// Whether connection attempts from another cluster can stop this node. False if this cluster awaits a restore,
+    /// because it is then meant to replace the other cluster.
     is_enabled: bool,
 }
 
@@ -29,7 +32,8 @@ impl SecondClusterGuard {
     /// Creates the guard. Call it after the mesh has started listening.
     pub(crate) fn new(config: &Config, mesh: &Mesh) -> Self {
         let cluster = &config.cluster;
-        // Without a secret or TLS the mesh is confined to one machine, where a quick start matters more.
+        // Do not wait for another cluster to connect if there is no secret or TLS. All nodes are then on one machine,
+        // where a quick start matters more.
         let listens = !cluster.await_restore && (cluster.secret.is_some() || cluster.tls.is_some());
         let listen_deadline = Instant::now() + if listens { LISTEN_TIME } else { Duration::ZERO };
         SecondClusterGuard { dials: mesh.foreign_dials(), listen_deadline, is_enabled: !cluster.await_restore }
@@ -42,7 +46,8 @@ impl SecondClusterGuard {
             tokio::time::sleep_until(self.listen_deadline).await;
         }
         let dial = self.dials.borrow().clone()?;
-        // Bootstrap members that finished earlier dial with the new cluster's own id.
+        // Ignore connection attempts that carry the new cluster's own id. They come from members that finished the
+        // bootstrap earlier.
         (self.is_enabled && dial.cluster_id != cluster_id && dial.at.elapsed() < DIAL_EXPIRY).then(|| {
             format!(
                 "not bootstrapping a new cluster: cluster {}, which has the same name, connects to this node \

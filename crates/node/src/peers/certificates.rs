@@ -5,7 +5,7 @@ use rollcall_mesh::Mesh;
 use rollcall_tls::FileWatch;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-/// Changed files of `[cluster.tls]` that were read again, by result.
+/// Counts the reloads of changed `[cluster.tls]` files, labelled by result.
 const RELOADS: &str = "rollcall_mesh_tls_reloads_total";
 
 /// Checks the files at the interval `every` until the returned watch is dropped. If the new files are invalid, the old

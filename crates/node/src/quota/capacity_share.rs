@@ -1,5 +1,5 @@
-//! Tracks this node's share of the cluster-wide limits on connections and subscriptions. It applies the grants that
-//! come with each lease renewal, and reports usage and demand.
+//! Tracks this node's share of the cluster-wide limits on connections and subscriptions. The leader assigns the share
+//! with each lease renewal, and this node reports its usage and demand.
 //!
 //! The `quota` crate divides the limits among the nodes, and the broker enforces the share.
 
@@ -11,14 +11,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Minimum period over which demand is measured.
+/// The minimum period over which requests for new connections and subscriptions are counted to estimate demand.
 const DEMAND_WINDOW: Duration = Duration::from_millis(400);
-/// The node requests this multiple of its recent demand, because more requests arrive before the next grant.
+/// The node requests this multiple of its recent demand for connections or subscriptions, because more requests arrive
+/// before the leader next updates the node's share.
 const DEMAND_MULTIPLIER: u32 = 2;
-/// The node requests at least one extra slot for this long after the last request, because a rejected client will
-/// retry.
+/// For this long after the last client request, the node requests capacity for at least one more connection or
+/// subscription, because a rejected client will retry.
 const DEMAND_HOLD_TIME: Duration = Duration::from_secs(5);
-/// A starting node waits for at most this many grants to get capacity. It then serves even with a share of zero.
+/// A starting node waits for at most this many quota updates from the leader to get a non-zero share. It then serves
+/// even with a share of zero.
 const STARTUP_GRANTS_MAX: u32 = 20;
 
 /// This node's share of the cluster-wide connection and subscription limits.
@@ -32,7 +34,7 @@ pub(crate) struct CapacityShare {
 struct State {
     shares: PerCapacity<ShareState>,
     window_start: Instant,
-    /// The number of grants received since the lease began.
+    /// The number of quota updates received from the leader since the lease began.
     grants_received: u32,
 }
 
@@ -40,18 +42,20 @@ struct State {
 #[derive(Clone, Copy)]
 struct ShareState {
     local_limit: u32,
-    /// The equal share, which applies if the leader does not divide this limit.
+    /// This node's share if the limit is split equally among the nodes. It applies if the leader assigns no share.
     equal_share: u32,
     uses_equal_share: bool,
-    /// The total number of requests at the start of the current window.
+    /// The value of the request counter at the start of the current period of demand measurement.
     requests_at_window_start: u64,
     demand: u32,
-    /// The end of the last window in which a request arrived.
+    /// The end of the last measurement period in which a client requested a connection or subscription under this
+    /// limit.
     last_request_at: Instant,
 }
 
 impl CapacityShare {
-    /// Creates a share that admits nothing under a configured limit until the first grant.
+    /// Creates this node's share of the limits. For each configured limit, the share is zero until the first quota
+    /// update from the leader.
     pub(crate) fn new(limits: PerCapacity<u32>, equal_share: PerCapacity<u32>, usage: Arc<InstanceLimits>) -> Self {
         let now = Instant::now();
         let shares = equal_share.map(|equal_share| ShareState {
@@ -68,7 +72,8 @@ impl CapacityShare {
         shares
     }
 
-    /// Updates the equal shares and applies those that are in use.
+    /// Updates this node's equal share of each limit, and enforces it for the limits for which the leader has assigned
+    /// no share.
     pub(crate) fn set_equal_shares(&self, even: PerCapacity<u32>) {
         let mut state = self.state.lock();
         for (part, even) in state.shares.iter_mut().zip(even) {
@@ -111,8 +116,8 @@ impl CapacityShare {
         said
     }
 
-    /// Applies a grant. Returns true if the node should send its next heartbeat early, because a share changed or it
-    /// still awaits capacity.
+    /// Applies the shares that the leader assigned to this node. Returns true if the node should send its next
+    /// heartbeat early, because a share changed or the node is still waiting for a non-zero share.
     pub(crate) fn apply_grant(&self, granted: PerCapacity<Option<u32>>) -> bool {
         let mut state = self.state.lock();
         state.grants_received = state.grants_received.saturating_add(1);
@@ -126,12 +131,13 @@ impl CapacityShare {
         changed || self.awaits_capacity(&state)
     }
 
-    /// Returns true if the node is starting and still awaits capacity.
+    /// Returns true if the node is starting and is still waiting for a non-zero share of a connection or subscription
+    /// limit.
     pub(crate) fn is_starved(&self) -> bool {
         self.awaits_capacity(&self.state.lock())
     }
 
-    /// Revokes all grants when the lease ends.
+    /// Gives up this node's share of the connection and subscription limits when the lease ends.
     pub(crate) fn revoke(&self) {
         let mut state = self.state.lock();
         state.grants_received = 0;

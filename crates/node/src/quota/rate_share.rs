@@ -1,5 +1,5 @@
-//! Tracks this node's share of the cluster-wide rate limits. It applies the grants that come with each lease renewal,
-//! reports demand, and delegates the connection and subscription limits to [`CapacityShare`].
+//! Tracks this node's share of the cluster-wide rate limits. The leader assigns the share with each lease renewal, and
+//! this node reports its demand. [`CapacityShare`] handles the connection and subscription limits.
 //!
 //! The `quota` crate divides the limits among the nodes, and the `admission` crate enforces the share.
 
@@ -35,9 +35,9 @@ pub(crate) struct NodeQuota {
 
 struct State {
     rates: PerRate<RateState>,
-    /// Every node's share of each rate limit, as of the last grant.
+    /// Every node's share of each rate limit, as last reported by the leader.
     rate_shares: PerRate<Vec<NodeQuotaShare>>,
-    /// Every node's share of the connection and subscription limits, as of the last grant.
+    /// Every node's share of the connection and subscription limits, as last reported by the leader.
     capacity_shares: PerCapacity<Vec<NodeQuotaShare>>,
     window_start: Instant,
 }
@@ -46,16 +46,18 @@ struct State {
 #[derive(Clone, Copy)]
 struct RateState {
     current_share: Share,
-    /// The equal share, which applies if the leader does not divide this limit.
+    /// This node's share if the limit is split equally among the nodes. It applies if the leader assigns no share.
     equal_share: Share,
     uses_equal_share: bool,
-    /// The total number of requested units at the start of the current window.
+    /// The total amount that clients had requested under this rate limit when the current period of demand measurement
+    /// began.
     requests_at_window_start: u64,
     demand: u32,
 }
 
 impl NodeQuota {
-    /// Creates a quota that admits nothing under a configured limit until the first grant.
+    /// Creates this node's quota. For each configured limit, the node's share is zero until the first quota update from
+    /// the leader.
     pub(crate) fn new(
         limits: PerRate<u32>,
         burst_percent: u32,
@@ -88,7 +90,8 @@ impl NodeQuota {
         NodeQuota { admission, limits, burst_percent, state: Mutex::new(state), capacities }
     }
 
-    /// Updates the equal shares and applies those that are in use.
+    /// Updates this node's equal share of each limit, and enforces it for the limits for which the leader has assigned
+    /// no share.
     pub(crate) fn set_equal_shares(&self, even: PerRate<Share>, of_levels: PerCapacity<u32>) {
         self.capacities.set_equal_shares(of_levels);
         let mut state = self.state.lock();
@@ -175,7 +178,7 @@ impl QuotaShare for NodeQuota {
                 Some(None) => Share::NoGrant,
                 None => part.equal_share,
             };
-            // Without a grant, the node sends its next heartbeat early to request one.
+            // If its share of a rate limit is zero, the node sends its next heartbeat early to request a share.
             soon |= self.set_share(rate, part, share) || share == Share::NoGrant;
         }
         (state.rate_shares, state.capacity_shares) = (grant.rate_shares, grant.capacity_shares);

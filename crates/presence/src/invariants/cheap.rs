@@ -92,7 +92,8 @@ pub fn check_incremental(watch: &mut InvariantCheckpoint, state: &PartitionState
 /// Checks one feed entry against its client's current record, which may be newer than the entry.
 fn check_against_record(entry: &FeedEntry, state: &PartitionState) -> Result<(), Violation> {
     let (id, at) = (&entry.client_id, entry.position);
-    // The record was deleted after a disconnect, or was lost. The counter check detects a loss.
+    // A missing client record was either deleted after a disconnect or lost through a bug. The separate check of the
+    // counters detects a lost record.
     let Some(record) = state.record(id.as_str()) else { return Ok(()) };
     ensure_invariant("epochs_only_grow", entry.epoch <= record.epoch, || {
         format!("the record of {id} has a lower epoch than the feed entry at {at}")

@@ -20,7 +20,7 @@ pub fn one_owner_per_client(state: &PartitionState) -> Result<(), Violation> {
                 })?;
             }
             Transition::Disconnected(_) => {
-                // The entry for the connect may have been evicted from the feed.
+                // A disconnect may have no matching connect, because that entry may have been evicted from the feed.
                 let ended = holding.remove(id);
                 let same = ended.is_none_or(|held| held.epoch == entry.epoch && held.owner == entry.owner);
                 ensure_invariant(NAME, same, || {
@@ -127,7 +127,8 @@ pub fn feed_follows_the_log(state: &PartitionState) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Returns true if `position` comes after `before` and skips no ordinal within its log entry.
+/// Returns true if the feed position `position` comes after `before` and skips none of the transitions that its log
+/// entry produced.
 fn is_next_position(before: Option<FeedPosition>, position: FeedPosition) -> bool {
     match before {
         Some(before) if before.index == position.index => before.ordinal.checked_add(1) == Some(position.ordinal),

@@ -14,10 +14,10 @@ use rollcall_types::{ClientId, DisconnectReason, Epoch, OperationNumber, Owner};
 enum ClaimKind {
     /// If the client id is bound to its user, no other user may take over the connection.
     Plain,
-    /// No other user may claim the id of an offline session either, which would discard the session and its scheduled
-    /// will.
+    /// The user binding also protects an offline session: no other user may claim its client id, which would discard
+    /// the session and its scheduled will.
     Guarded,
-    /// The session is identified by the epoch at which it began.
+    /// Like `Guarded`, and the claim also records the epoch at which its session began, which identifies the session.
     Session,
 }
 
@@ -81,7 +81,8 @@ impl PartitionState {
             Operation::GuardedClaim(details) => claimed(details, ClaimKind::Guarded),
             Operation::SessionClaim(details) => claimed(details, ClaimKind::Session),
             Operation::Release { .. } | Operation::Kick { .. } => Outcome::NotCurrent,
-            // If the claim is active now, it was also active when the operation was first applied.
+            // A retried keep-alive change reports success if the claim is still active, because it was then also active
+            // for the first attempt.
             Operation::ChangeKeepAlive { client_id, epoch, .. } => {
                 match self.records.get(client_id.as_str()).is_some_and(|record| record.is_held_by(owner, *epoch)) {
                     true => Outcome::Changed,

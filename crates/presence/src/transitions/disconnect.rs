@@ -22,7 +22,7 @@ pub(crate) enum Successor {
     /// No connection follows, and all clients of the node were lost at once. Their wills fire in batches, so that the
     /// bounded feed does not evict them before consumers can read them.
     NoneAfterNodeLoss,
-    /// A newer connection of the same client id (MQTT 5.0, 3.1.4.5 and the comment in 3.1.3.2.2).
+    /// A newer connection with the same client id takes over (MQTT 5.0, 3.1.4.5 and the comment in 3.1.3.2.2).
     Connection {
         /// If true, the new connection discards the old session.
         clean_start: bool,
@@ -94,8 +94,8 @@ impl DisconnectContext<'_> {
         }
     }
 
-    /// Applies a changed session expiry to an offline record. A scheduled will is moved forward if the session now ends
-    /// first (MQTT 5.0, 3.1.3.2.2), and the record may expire at a different time.
+    /// Applies a changed session expiry to an offline record. A scheduled will becomes due earlier if the session now
+    /// ends before the will delay does (MQTT 5.0, 3.1.3.2.2). The record's own expiry time may change too.
     pub(crate) fn apply_expiry_change(&mut self, client_id: &ClientId, record: &mut Record) {
         let Some(offline) = record.offline() else { return };
         if record.can_expire() {

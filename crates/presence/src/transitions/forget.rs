@@ -1,25 +1,27 @@
-//! Deletes expired records incrementally. Each step resumes where the previous one stopped, and the scan restarts from
-//! the beginning after it reaches the end.
+//! Deletes expired client records incrementally. Each `Forget` command resumes the scan where the previous one stopped,
+//! and the scan restarts from the beginning after it reaches the end.
 
 use crate::{PartitionState, Record};
 use rollcall_types::{ClientId, ClusterTime};
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
 
-/// The progress of the scan for expired records, and the time that determines when another pass is useful.
+/// The cursor of the scan for expired client records, and a timestamp that shows when the next scan can find something
+/// to delete.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ExpiryScan {
     /// The last client scanned in the current pass.
     pub(crate) cursor: Option<ClientId>,
     /// No record can be deleted before this time plus the retention period.
     pub(crate) oldest: Option<ClusterTime>,
-    /// Like `oldest`, but only for the records scanned in this pass and those that went offline during it.
+    /// Like `oldest`, but only for the records that the current scan has visited and the clients that went offline
+    /// during it.
     oldest_in_pass: Option<ClusterTime>,
 }
 
 impl ExpiryScan {
-    /// Records that a client whose record can expire went offline. The next pass determines whether its session extends
-    /// the retention.
+    /// Records that a client whose record can expire went offline. The next scan determines whether its session keeps
+    /// the record beyond the retention period.
     pub(crate) fn record_offline(&mut self, at: ClusterTime) {
         self.oldest = earlier(self.oldest, at);
         self.update_pass_oldest(at);

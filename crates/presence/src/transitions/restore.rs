@@ -36,7 +36,7 @@ impl PartitionState {
         let clients = records.into_entries().map(move |(client_id, mut record)| {
             let waiting = record.will_due().and_then(|due| wills.take(due, record.epoch));
             record.session = Epoch(0);
-            // The new cluster's time starts from wall-clock time.
+            // Times are converted to wall-clock time, because the new cluster's time starts from the wall clock.
             if let Presence::Offline { at, will_due, .. } = &mut record.presence {
                 *at = real_time.to_wall_clock(*at);
                 *will_due = will_due.map(|due| real_time.to_wall_clock(due));

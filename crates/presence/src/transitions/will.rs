@@ -8,7 +8,8 @@ use rollcall_types::{ClientId, ClusterTime, Epoch, Owner, Will};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The scheduled wills, ordered by due time. Each client has at most one, so the number of records bounds their number.
+/// The scheduled wills, ordered by due time. Each client has at most one, so there are never more wills than client
+/// records.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct WillSchedule {
     pub(crate) by_due: BTreeMap<(ClusterTime, Epoch), ScheduledWill>,

@@ -19,7 +19,8 @@ pub struct RestorePart {
     pub number: u32,
     /// True for the final part.
     pub last: bool,
-    /// The highest epoch that the backed-up partition had assigned; 0 in the first part.
+    /// The highest epoch that the backed-up partition had assigned. It is 0 in part 0 of the restore, which carries no
+    /// data.
     pub last_epoch: Epoch,
     pub clients: Vec<RestoredClient>,
     /// The retained messages in this part.
@@ -42,7 +43,7 @@ pub enum RestoreOutcome {
     OtherBackup,
 }
 
-/// A partition's progress in restoring a backup.
+/// Records which backup a partition is restoring and how many of its parts have been applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartitionRestore {
     backup: BackupId,
@@ -132,8 +133,8 @@ enum PartitionItem {
     Message(RestoredMessage),
 }
 
-/// Splits the users in the cluster group's backed-up state into ordered restore steps, and returns them with the
-/// cluster time of that state. Fails if `state` cannot be decoded.
+/// Splits the users in the cluster group's backed-up state into an ordered list of restore commands, and returns them
+/// with the cluster time of that state. Fails if `state` cannot be decoded.
 pub fn account_steps(
     backup: BackupId,
     state: &[u8],

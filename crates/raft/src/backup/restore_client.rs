@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// A restore part, with the cluster time and the fences that the same log entry applies before it.
+/// One part of a backup to restore. The same log entry first advances the cluster time and applies the fences.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RestoreProposal {
     /// The backup's cluster time. The log entry's time is never earlier than this.
@@ -29,7 +29,8 @@ pub struct RestoreProposal {
     pub part: RestorePart,
 }
 
-/// No quorum responded in time, so the part may or may not have been applied. Proposing it again is safe.
+/// No quorum responded in time, so this part of the backup may or may not have been applied. Proposing it again is
+/// safe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the partition did not respond in time")]
 pub struct RestoreUnavailable;
@@ -50,7 +51,7 @@ impl RestoreClient {
         RestoreClient { groups }
     }
 
-    /// Proposes a part, and retries until its outcome is known or the deadline passes.
+    /// Proposes one part of a backup to a partition, and retries until its outcome is known or the deadline passes.
     pub async fn propose_part(
         &self,
         partition: PartitionId,

@@ -20,7 +20,8 @@ const NEVER_EXPIRES_S: u32 = u32::MAX;
 
 /// A message that is queued in one inbox.
 struct QueuedMessage {
-    /// How many times the log positions in this inbox decreased before this message. They can decrease after an import.
+    /// Counts the earlier points in this inbox at which a message has a lower log position than the one before it,
+    /// which can happen after an import. Sorting by this count and then by position preserves the inbox's order.
     rewinds: u32,
     position: LogPosition,
     expires_in_s: Option<u32>,
@@ -33,7 +34,7 @@ pub(crate) struct SessionParts {
     taken_at: ClusterTime,
     next_part_number: u64,
     sessions: VecDeque<RestoredSession>,
-    /// Sorted in a way that preserves the message order of every inbox.
+    /// The messages still to be written, sorted in a way that preserves the message order of every inbox.
     queued: VecDeque<QueuedMessage>,
 }
 
@@ -50,8 +51,8 @@ impl SessionParts {
             after = Some(last.client_id.clone());
             sessions.into_iter().for_each(|session| parts.add_session(state, session));
         }
-        // Parked messages are written under an unused client id, because a restore parks the shared messages of a
-        // missing session.
+        // Parked messages are written as if queued for a client id that has no session. A restore parks the
+        // shared-subscription messages of such a client, so they end up parked again.
         let mut names = (0_u64..).filter_map(|number| ClientId::new(&format!("parked-{number}")).ok());
         if let Some(absent) = names.find(|name| state.epoch_of(name).is_none()) {
             for backlog in state.shared_backlogs().into_iter().filter(|backlog| backlog.has_parked) {
@@ -85,7 +86,8 @@ impl SessionParts {
         while more && let Some(page) = state.read(&ask, state.time()) {
             (ask.from, more) = (page.next, page.has_more);
             for Item { message, qos, retain, subscription_ids, shared, expires_in_ms, .. } in page.items {
-                // An item without a message only needs a PUBREL: the client already has the message.
+                // A queued item without a message is a QoS 2 delivery that only needs a PUBREL: the client already has
+                // the message.
                 let Some(position) = message else { continue };
                 let recipient =
                     RestoredDelivery { client_id: client_id.clone(), qos, retain, subscription_ids, shared };
@@ -114,8 +116,8 @@ impl SessionParts {
         self.queued.iter().map(|queued| queued.position)
     }
 
-    /// Encodes the next part. The part ends before the first message that is not loaded, and skips messages that no
-    /// inbox needs any more.
+    /// Encodes the next part of the backup. The part ends before the first message that has not been loaded from the
+    /// log yet, and skips messages that no inbox needs any more.
     pub(crate) fn next_part(
         &mut self,
         message_at: impl Fn(LogPosition) -> MessageLookup,
@@ -128,8 +130,8 @@ impl SessionParts {
             bytes += encoded_size(&session)?;
             part.sessions.push(session);
         }
-        // Recipients have their own byte budget on top of a full part, so that a large message is not written again for
-        // each recipient.
+        // Recipient lists are counted separately from the part's size limit. Otherwise a large message would fill the
+        // part and be written again for each recipient.
         let mut bytes_of_recipients = 0;
         while bytes_of_recipients < RESTORE_PART_BYTES
             && let Some(queued) = self.queued.front()
@@ -165,7 +167,7 @@ impl SessionParts {
 pub(crate) enum MessageLookup {
     Loaded(Arc<Message>),
     NotLoaded,
-    /// No session needs the message any more. This happened after the state was read.
+    /// The message stopped being needed by any session after the backup read the group's state.
     NoLongerNeeded,
 }
 

@@ -84,7 +84,8 @@ impl SessionBackupReader {
         self.parts.next_part(message_at).map(Some).map_err(|_| StatusError::NotReady)
     }
 
-    /// Loads the next messages with the same pull request that a replica sends after it receives a snapshot.
+    /// Loads the next messages for the backup. It uses the same request with which a replica fetches messages after it
+    /// receives a snapshot.
     async fn next_excerpts(&self) -> Option<BTreeMap<LogIndex, Excerpt>> {
         let mut entries: Vec<_> =
             self.parts.remaining_positions().take(LOOKAHEAD_MAX).map(|place| place.index).collect();

@@ -31,8 +31,8 @@ use tokio::{
     time::Instant,
 };
 
-/// The first header byte of a state transfer. A Raft snapshot header starts with its format version, which is always
-/// greater.
+/// The first header byte of a transfer that carries a group's state for a backup. It distinguishes the transfer from a
+/// Raft snapshot, whose header starts with a nonzero format version.
 const STATE_HEADER_TAG: u8 = 0;
 
 /// The applied log index of a group, and its state in snapshot encoding.
@@ -189,8 +189,8 @@ impl GroupStateReader {
     async fn cluster_read_point(&self) -> Option<LogIndex> {
         let to = self.groups.request_target(GroupId::CLUSTER)?;
         let handle = &self.groups.cluster().handle;
-        // The saved term must be read after the request arrived. Only a voter's term counts towards the quorum
-        // confirmation.
+        // The query carries this node's highest persisted Raft term, which must be read after the caller's request
+        // arrived. The term helps the leader confirm its quorum only if this node is a voter.
         let asks =
             [ReadPointQuery { group: GroupId::CLUSTER, saved_term: handle.is_voter().then(|| handle.saved_term()) }];
         let answers = if to == self.groups.me() {

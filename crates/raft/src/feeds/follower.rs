@@ -15,17 +15,17 @@ use rollcall_types::{FeedPosition, GroupId, LogIndex, PartitionId};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-/// Receives the entries that the feed followers read.
+/// Receives the entries that this node reads from the partitions' feeds.
 pub trait FeedSink: Send + Sync + 'static {
     /// Receives new entries in log order. Must not block.
     fn on_entries(&self, partition: PartitionId, entries: &[Arc<FeedEntry>]);
-    /// Reports that this reader missed entries up to `until` and must read the state again. Delivery resumes with the
-    /// entries that the feed still holds.
+    /// Reports that the feed evicted entries up to `until` before they were delivered, so the receiver must read the
+    /// partition's state again. Delivery resumes with the entries that the feed still holds.
     fn on_gap(&self, partition: PartitionId, until: FeedPosition);
     /// Reports the start position: only entries after it are delivered. Must not block.
     fn on_start(&self, _partition: PartitionId, _at: FeedPosition) {}
-    /// Reports that every entry up to this position was delivered, precedes the start position, or was lost in a gap.
-    /// Must not block.
+    /// Reports that no more feed entries up to this position will be delivered: each was already delivered, precedes
+    /// the start position, or was evicted unread. Must not block.
     fn on_progress(&self, _partition: PartitionId, _position: FeedPosition) {}
 }
 
@@ -37,8 +37,8 @@ pub struct FeedRead {
     /// True if the feed has already dropped the entries between the cursor and `last`. It still holds the entries after
     /// `last`.
     pub gap: bool,
-    /// The cursor for the next read. Every entry up to it is in `entries`, precedes the old cursor, or was lost in the
-    /// gap.
+    /// The cursor for the next read. Every feed entry up to it is in `entries`, precedes the old cursor, or was evicted
+    /// unread.
     pub last: FeedPosition,
 }
 

@@ -94,7 +94,7 @@ impl Feeds {
         Ok(batch)
     }
 
-    /// Reads one partition from its window or from a replica. Returns `None` if no replica responded.
+    /// Reads one partition's feed from the in-memory cache or from a replica. Returns `None` if no replica responded.
     async fn read_partition(
         &self,
         partition: PartitionId,
@@ -114,8 +114,8 @@ impl Feeds {
     }
 }
 
-/// Confirms the feed positions for all waiting callers in one round. A caller that arrives during a round waits for the
-/// next.
+/// Obtains the quorum-confirmed end position of each feed, with one set of queries for all waiting callers. A caller
+/// that arrives while the queries are in flight waits for the next set.
 ///
 /// This is a separate task because an event stream whose consumer stops reading can stall at any await point, and must
 /// not block the other callers.

@@ -8,7 +8,8 @@ use std::{collections::VecDeque, sync::Arc};
 /// Holds the feed entries after `from`, up to and including `through`.
 #[derive(Debug, Default)]
 pub(crate) struct FeedWindow {
-    /// `None` until the feed follower has reported its position.
+    /// The feed position after which the cached entries start. `None` until the task that reads the feed has reported
+    /// its position.
     from: Option<FeedPosition>,
     entries: VecDeque<Arc<FeedEntry>>,
     through: FeedPosition,
@@ -43,7 +44,8 @@ impl FeedWindow {
         }
     }
 
-    /// Records that every entry up to `position` is either in the window or older than the window.
+    /// Advances the end of the cached range to `position` without adding entries. Every feed entry up to it must be
+    /// either cached or older than the cache.
     pub(crate) fn advance_to(&mut self, position: FeedPosition) {
         self.from.get_or_insert(position);
         self.through = self.through.max(position);
@@ -58,7 +60,7 @@ impl FeedWindow {
         let entries: Vec<_> = self.entries.range(start..).take(limit).cloned().collect();
         let through = match entries.last() {
             Some(last) if start + entries.len() < self.entries.len() => last.position,
-            // A reader may be ahead of this node's feed follower.
+            // A reader's cursor may be ahead of this node's cache of the feed, and must not move back.
             _ => self.through.max(cursor),
         };
         WindowRead::Entries(entries, through)

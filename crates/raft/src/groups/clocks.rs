@@ -22,7 +22,8 @@ use std::{
 /// How often the clocks are compared with the saved ones.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A loaded clock whose replica is not opened within this time is dropped: the replica has moved, and its clock would drift.
+/// A group's saved clock is dropped if its replica is not opened within this time after startup. The replica has then
+/// moved to another node, and the unused clock would drift.
 const OPEN_TIMEOUT_MS: u64 = 600_000;
 
 /// The clocks of all groups that have a replica on this node.
@@ -60,7 +61,8 @@ impl Clocks {
         clock
     }
 
-    /// Keeps the file up to date. Runs forever, or returns immediately if there is no file.
+    /// Saves the groups' clocks to their file whenever one is adjusted. Runs forever, or returns immediately if there
+    /// is no file.
     pub(crate) async fn run_save_loop(self: Arc<Self>) {
         let Some(file) = &self.file else { return };
         let mut saved = SavedClocks { at: self.started.clone(), readings: BTreeMap::new() };

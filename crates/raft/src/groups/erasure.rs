@@ -19,7 +19,8 @@ use rollcall_storage::TypeConfig;
 use rollcall_types::GroupId;
 use std::{collections::BTreeSet, sync::Arc};
 
-/// Earlier formats have no tombstones, so nothing is erased while a rollback is possible.
+/// The first format version that can mark a replica as erased (a tombstone). No replica is erased while a rollback to
+/// an earlier format is possible.
 const TOMBSTONE_FORMAT_VERSION: u8 = SECTIONS_FORMAT_VERSION;
 
 /// Erases closed replicas. It must run in the task that opens them, so that none is opened while it is erased.
@@ -32,7 +33,7 @@ pub(crate) struct ReplicaEraser {
 }
 
 impl ReplicaEraser {
-    /// Creates an eraser for the groups that `is_of_kind` accepts.
+    /// Creates an eraser for the replicas of the groups for which `is_of_kind` returns true.
     pub(crate) fn new(
         groups: &Arc<Groups>,
         store: &Arc<dyn StartRaft>,
@@ -56,7 +57,8 @@ impl ReplicaEraser {
         if !self.groups.can_write_format(TOMBSTONE_FORMAT_VERSION) {
             return false;
         }
-        // After a restart the local cluster state may be older than a placement that this node has already acted on.
+        // Catch up with the cluster group before erasing. After a restart, the local cluster state may predate a
+        // placement that moved a replica to this node.
         if tokio::time::timeout(2 * READ_ATTEMPT_TIMEOUT, self.catch_up()).await != Ok(Some(())) {
             return false;
         }

@@ -43,7 +43,7 @@ pub struct GroupHandle {
     pub(crate) last_erased: Option<LogId>,
     /// A voter counts as unresponsive if its last acknowledgement is older than this.
     ack_timeout: Duration,
-    /// An [`ReplicaActivity`], stored as its discriminant.
+    /// The replica's [`ReplicaActivity`], stored as its discriminant.
     activity: AtomicU8,
 }
 
@@ -51,9 +51,10 @@ pub struct GroupHandle {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReplicaActivity {
     Active,
-    /// The disk hangs. A leader resumes its term afterwards, unless another leader has been elected.
+    /// The replica is paused because a disk write hangs. A leader resumes its term afterwards, unless another leader
+    /// has been elected.
     Suspended,
-    /// The disk or a group has failed.
+    /// The replica takes no further part in its group, because the disk or a Raft group on this node has failed.
     Failed,
 }
 
@@ -174,8 +175,8 @@ impl GroupHandle {
         self.raft.runtime_config().elect(activity == ReplicaActivity::Active && self.may_campaign());
     }
 
-    /// Returns the term in which this node considers itself the leader. A term that has ended must never reappear, so
-    /// the term is still returned while the disk hangs, unlike with [`Self::is_leader`].
+    /// Returns the term in which this node considers itself the leader. Unlike [`Self::is_leader`], it ignores a hung
+    /// disk: once this method stops returning a term, it must never return that term again.
     #[must_use]
     pub fn leading_term(&self) -> Option<u64> {
         // A stopped Raft instance no longer updates its server metrics.
@@ -409,8 +410,8 @@ impl GroupHandle {
 fn raft_config(config: &GroupsConfig) -> Result<openraft::Config, GroupError> {
     let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
     let snapshot_every = config.entries_per_snapshot;
-    // Snapshots are taken sooner when a crash point is set, so that the process reaches the crash points in snapshot
-    // code.
+    // Snapshots are taken sooner when a test has configured an injected crash, so that the process reaches the
+    // injection points in the snapshot code.
     #[cfg(feature = "mutants")]
     let snapshot_every =
         if rollcall_contracts::crash_points::is_configured() { snapshot_every.min(200) } else { snapshot_every };

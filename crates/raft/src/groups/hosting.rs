@@ -1,7 +1,8 @@
 //! Opens and closes this node's partition replicas according to the cluster state. A replica is opened when it is
 //! placed on this node, and closed when the node is no longer a member of the group.
 //!
-//! A closed replica is erased except for its vote (`erasure`). The controller decides the placement.
+//! The `erasure` module then deletes a closed replica's data, except for its Raft vote. The controller decides the
+//! placement.
 
 use crate::{
     config::{HOSTING_RETRY_DELAY, INITIAL_FEED_LIMITS},

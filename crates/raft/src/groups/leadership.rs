@@ -44,8 +44,9 @@ async fn check_quorum(groups: &Groups, handle: &GroupHandle) {
 }
 
 async fn request_election(groups: &Groups, handle: &GroupHandle) {
-    // All leases depend on this group, and appends that are still in the socket delay the election timeout. openraft's own
-    // transfer would wait for entries that a muted leader does not send.
+    // Request the cluster group's election explicitly: all leases depend on this group, and appends still buffered in
+    // the socket would delay the followers' election timeout. openraft's own leadership transfer would wait for entries
+    // that this leader has stopped sending.
     let voters = other_voters(handle);
     let Some(successor) = voters.iter().max_by_key(|voter| handle.lag_of(**voter).map(Reverse)) else { return };
     let vote = handle.raft.server_metrics().borrow_watched().vote;
@@ -63,8 +64,8 @@ async fn request_election(groups: &Groups, handle: &GroupHandle) {
     .await;
 }
 
-/// Returns true if a quorum responds to an empty term check, which needs no disk access. Any response counts, because a
-/// voter with a later term must receive an append in order to depose this leader.
+/// Returns true if a quorum responds to a probe: a request for the Raft terms of no groups, which needs no disk access.
+/// Even a voter with a later term counts, because it can depose this leader only if appends keep being sent to it.
 async fn is_quorum_reachable(groups: &Groups, handle: &GroupHandle) -> bool {
     let (voters, no_terms) = (handle.voter_sets(), BTreeMap::new());
     let mut answers: FuturesUnordered<_> =

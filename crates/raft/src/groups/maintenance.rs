@@ -1,7 +1,7 @@
-//! Periodic maintenance by a partition's leader. The leader proposes the fences that the cluster state has and the
-//! partition lacks, enlarges the feed for the resulting disconnects, fires due wills, and deletes expired records.
+//! Periodic maintenance by a partition's leader. The leader copies missing fences from the cluster state to the
+//! partition, enlarges the feed for the resulting disconnects, fires due wills, and deletes expired records.
 //!
-//! Every step is idempotent and may be delayed, so a new leader simply starts over.
+//! Each of these commands is idempotent and may be delayed, so a new leader simply starts over.
 
 use crate::{
     config::{
@@ -107,7 +107,8 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<HostedPartition>, metri
             let applied = group.replica.read();
             let fences = missing_fences(&groups, &applied.state.presence);
             let (now, keep_ms) = (group.replica.now(), groups.config().offline_record_keep_ms);
-            // The feed limit is changed first, so that the feed has capacity for the fences.
+            // The feed limit is changed before fences are applied, so that the feed can hold the disconnects that they
+            // cause.
             let bound = feed_limit_step(&applied.state.presence, &fences, groups.config().feed_entries_max, now)
                 .filter(|step| groups.can_write_format(step.format_version()));
             let mut steps: Vec<MaintenanceStep> = bound.into_iter().chain(fences).collect();
@@ -139,10 +140,10 @@ fn missing_fences(groups: &Groups, state: &PartitionState) -> Vec<MaintenanceSte
         .collect()
 }
 
-/// Returns a step that changes the feed limit, if one is needed. Fencing a dead node disconnects all of its clients in
-/// one log entry. If there are many, the feed is enlarged to hold them in addition to its existing entries, until
-/// readers have had time to catch up. The limit never exceeds `wanted` plus the clients of one such failure and a small
-/// reserve.
+/// Returns a command that changes the feed's entry limit, if one is needed. Fencing a dead node disconnects all of its
+/// clients in one log entry. If there are many, the feed is enlarged to hold them in addition to its existing entries,
+/// until readers have had time to catch up. The limit never exceeds `wanted` plus the clients of one such failure and a
+/// small reserve.
 fn feed_limit_step(
     state: &PartitionState,
     fences: &[MaintenanceStep],
@@ -153,7 +154,8 @@ fn feed_limit_step(
     let feed = state.feed();
     let bound_to = |entries_max| Some(MaintenanceStep::BoundFeed { entries_max });
     let room = wanted.saturating_add(lost).saturating_add(FEED_SPARE_CAPACITY);
-    // With fewer disconnects, enough older entries remain for readers that lag.
+    // Enlarge the feed only if the disconnects would fill more than half of it. Otherwise enough older entries remain
+    // for readers that lag.
     if lost > wanted / 2 && room > feed.entries_max() {
         return bound_to(room);
     }

@@ -64,9 +64,10 @@ pub struct Groups {
     pub(crate) clocks: Arc<Clocks>,
     hosted_partitions: ArcSwap<BTreeMap<PartitionId, Arc<HostedPartition>>>,
     inboxes: ArcSwap<BTreeMap<InboxGroup, Arc<HostedInboxes>>>,
-    /// Cached from the cluster state, so that message handling need not lock that state.
+    /// True once the cluster has inbox groups. Cached from the cluster state, so that message handling need not lock
+    /// that state.
     inboxes_bootstrapped: AtomicBool,
-    /// The format version that the cluster has adopted. Also cached from the cluster state.
+    /// The format version that the cluster has adopted, cached from the cluster state.
     adopted_format: AtomicU8,
     topology: ArcSwap<Topology>,
     leader_hints: BTreeMap<GroupId, AtomicU64>,
@@ -83,7 +84,7 @@ pub struct Groups {
     restoring: AtomicBool,
     /// True if the local state cannot be trusted and the process is about to exit.
     halted: AtomicBool,
-    /// The first group whose leader contradicted this node's replica.
+    /// The first group whose leader was found to lack log entries that this node has already applied.
     diverged: watch::Sender<Option<GroupId>>,
 }
 
@@ -227,7 +228,7 @@ impl Groups {
         self.restoring.store(awaits || state.is_restoring(), Ordering::SeqCst);
     }
 
-    /// Returns the ended claims whose owners have confirmed the end.
+    /// Returns the revoked claims whose previous owners have confirmed that the connection has ended.
     pub(crate) fn confirmed_claim_ends(&self) -> &ConfirmedClaimEnds {
         &self.confirmed_claim_ends
     }
@@ -389,7 +390,7 @@ impl Groups {
     }
 }
 
-/// Inbox groups.
+/// Methods for the inbox groups.
 impl Groups {
     /// Returns true if this node knows that the cluster has inbox groups. The result never changes back to false.
     #[must_use]

@@ -1,9 +1,10 @@
-//! Sends openraft's messages over the mesh.
+//! Sends openraft's messages over the connections between nodes.
 //!
 //! Every call has openraft's timeout, except that appends with entries get a longer one. The highest commit index is
 //! recorded before it is sent, because read points depend on it (`read_point`).
 //!
-//! Each request and reply ends with the sender's reading of the group's clock. Earlier releases ignore those bytes.
+//! Each request and reply ends with the sender's current cluster time for the group. Earlier releases ignore those
+//! bytes.
 
 use crate::{
     clock::GroupClock,
@@ -37,7 +38,7 @@ use tokio::sync::watch;
 
 const SNAPSHOT_SEND_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// State shared between a group's handle and all of its peer clients.
+/// State shared between a group's handle and the clients that send its Raft messages to each peer.
 #[derive(Default)]
 pub(crate) struct OutboundState {
     highest_commit_sent: AtomicU64,
@@ -73,7 +74,7 @@ impl OutboundState {
     }
 }
 
-/// Creates the peer clients of one group.
+/// Creates, for each peer, the client that sends one group's Raft messages to it.
 pub(crate) struct Network {
     pub(crate) mesh: Arc<dyn PeerLinks>,
     pub(crate) me: NodeId,
@@ -91,7 +92,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             me: self.me,
             target: NodeId(target),
             group: self.group,
-            // A lane keeps the appends of one group to one peer in order. Heartbeats may overtake them.
+            // Calls to a peer with the same `lane` number stay in order, so each group uses its own number for appends.
+            // Heartbeats may overtake them.
             lane: self.group.0 + 1,
             outbound: Arc::clone(&self.outbound),
             clock: Arc::clone(&self.clock),

@@ -1,4 +1,4 @@
-//! Receives openraft's messages from the mesh.
+//! Receives openraft's messages from other nodes.
 
 use crate::groups::{divergence::contradicts, group::GroupHandle, network::SnapshotHeader};
 use bytes::Bytes;
@@ -11,8 +11,8 @@ impl GroupHandle {
     /// Handles one Raft message from a peer.
     ///
     /// # Errors
-    /// A message for the peer's log, if the request cannot be decoded or the local Raft instance is stopped or
-    /// suspended.
+    /// Returns an error text for the peer to log if the request cannot be decoded or the local Raft instance is stopped
+    /// or suspended.
     pub(crate) async fn receive(
         &self,
         kind: Kind,

@@ -63,7 +63,8 @@ pub struct DiskStatus {
     pub oldest_write: Option<u64>,
 }
 
-/// Provides the saved term, on which read points depend; see [`LogStore::saved_term`].
+/// Provides the highest Raft term that this node has started to persist, on which read points depend; see
+/// [`LogStore::saved_term`].
 pub trait SavedTerm: Send + Sync + 'static {
     /// Returns the highest term of a vote that this node has started to save.
     fn saved_term(&self) -> u64;
@@ -78,9 +79,10 @@ pub trait Archive: Send + Sync + 'static {
     async fn save_excerpts(&self, excerpts: Vec<(u64, Bytes)>) -> io::Result<()>;
     /// Returns true if an excerpt of the entry is durable.
     fn has_excerpt(&self, index: u64) -> bool;
-    /// Lists the index and size of archived entries, starting at `from`; see [`LogStore::list_archived`].
+    /// Lists the index and size of the entries that are kept on disk after Raft purged them, starting at `from`; see
+    /// [`LogStore::list_archived`].
     fn list_archived(&self, from: u64, most: usize) -> Vec<(u64, u64)>;
-    /// Removes these entries from the archive; see [`LogStore::release_archived`].
+    /// Stops keeping these purged log entries on disk; see [`LogStore::release_archived`].
     fn release_archived(&self, indexes: &[u64]);
 }
 
@@ -192,7 +194,7 @@ impl<S: Stores> Snapshots for LogSyncedSnapshots<S> {
     }
 }
 
-/// A running Raft instance and the source of its saved term.
+/// A running Raft instance, and a handle for reading the highest term that it has started to persist.
 pub(crate) type StartedRaft = (Raft<TypeConfig, ReplicaStateMachine>, Arc<dyn SavedTerm>);
 
 /// A type-erased [`Stores`].
@@ -208,7 +210,7 @@ impl AnyStores {
 }
 
 impl From<Arc<Store>> for AnyStores {
-    // Otherwise this small function would be compiled in the calling crate, together with all of openraft.
+    // This small function must not be inlined, or the calling crate would compile it together with all of openraft.
     #[inline(never)]
     fn from(store: Arc<Store>) -> AnyStores {
         AnyStores(store)
@@ -276,7 +278,8 @@ impl<S: Stores> StartRaft for S {
     ) -> Result<StartedRaft, String> {
         let (log, snapshots) = self.open(group)?;
         let config = match group.as_inbox_group() {
-            // openraft counts entries, so an inbox group triggers its own snapshots and purges, based on bytes.
+            // openraft's snapshot policy counts log entries, not bytes, so an inbox group triggers its own snapshots
+            // and purges by size.
             Some(_) => {
                 Config { snapshot_policy: SnapshotPolicy::Never, max_in_snapshot_log_to_keep: u64::MAX, ..config }
             }

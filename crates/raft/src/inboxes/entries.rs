@@ -1,4 +1,5 @@
-//! Merges proposed steps into log entries on an inbox group's leader.
+//! Merges proposals (batches of client operations and maintenance commands) into log entries on an inbox group's
+//! leader.
 
 use crate::{
     groups::hosted::HostedInboxes,
@@ -24,13 +25,13 @@ pub(crate) async fn run(
     queue: &mut mpsc::Receiver<PendingProposal>,
 ) {
     let commit_seconds = metrics::histogram!(COMMIT_SECONDS);
-    // Every entry starts with this leader's limits until one is committed, so that no message is subject to a previous
-    // leader's limits.
+    // Every log entry carries this leader's inbox limits until one such entry is committed, so that no message is
+    // subject to a previous leader's limits.
     let mut limits = Some(limits);
     let mut in_flight = FuturesUnordered::new();
     let mut waiting: Vec<PendingProposal> = Vec::new();
     loop {
-        // Drop the steps whose proposers timed out. They will propose the same step again.
+        // Drop the proposals whose senders timed out, because the senders will propose them again.
         waiting.retain(|step| !step.reply.is_closed());
         while in_flight.len() < ENTRIES_IN_FLIGHT_MAX {
             let congested = congested_groups(hosted, &waiting);
@@ -51,7 +52,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns the target groups whose relay backlog in this group exceeds the limit.
+/// Returns the inbox groups for which this group holds more than `PENDING_BYTES_MAX` of messages that are still to be
+/// relayed.
 fn congested_groups(hosted: &HostedInboxes, waiting: &[PendingProposal]) -> BTreeSet<InboxGroup> {
     if waiting.iter().all(|step| step.proposal.targets.is_empty()) {
         return BTreeSet::new();
@@ -60,8 +62,8 @@ fn congested_groups(hosted: &HostedInboxes, waiting: &[PendingProposal]) -> BTre
     to_relay.into_iter().filter(|(_, bytes)| *bytes > PENDING_BYTES_MAX as u64).map(|(group, _)| group).collect()
 }
 
-/// Removes and returns the steps for the next log entry. Steps may be reordered, because no proposer has two
-/// order-dependent steps in flight.
+/// Removes and returns the proposals for the next log entry. They may be reordered, because no sender has two
+/// order-dependent proposals in flight.
 fn next_steps(waiting: &mut Vec<PendingProposal>, congested: &BTreeSet<InboxGroup>) -> Vec<PendingProposal> {
     let mut bytes = 0;
     let goes = |step: &mut PendingProposal| {
@@ -75,8 +77,8 @@ fn next_steps(waiting: &mut Vec<PendingProposal>, congested: &BTreeSet<InboxGrou
     waiting.extract_if(.., goes).collect()
 }
 
-/// Writes one log entry and sends each step's outcome to its proposer. Returns the commit latency, or `None` on
-/// failure.
+/// Writes one log entry and sends the outcome of each proposal in it to its sender. Returns the commit latency, or
+/// `None` on failure.
 async fn commit(
     hosted: &HostedInboxes,
     term: u64,
@@ -93,7 +95,7 @@ async fn commit(
     Some(begun.elapsed())
 }
 
-/// Builds an encoded [`rollcall_inbox::Command`] from steps that are already encoded.
+/// Builds an encoded [`rollcall_inbox::Command`] from proposals that are already encoded.
 fn encode_entry(
     now: ClusterTime,
     limits: Option<InboxLimits>,

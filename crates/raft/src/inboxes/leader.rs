@@ -42,7 +42,7 @@ pub(crate) async fn run(
         let duties = async {
             match term {
                 Some(term) => lead(&groups, group, &hosted, term, &mut queue).await,
-                // Drop steps that arrived as the term ended. Their proposers retry at the new leader.
+                // Drop proposals that arrived as this node lost leadership. Their senders retry at the new leader.
                 None => while queue.recv().await.is_some() {},
             }
         };
@@ -92,8 +92,8 @@ async fn run_maintenance(groups: &Groups, hosted: &HostedInboxes) {
     }
 }
 
-/// Returns the steps that the group still lacks: fences from the cluster state, and this node's limits and queue
-/// policy.
+/// Returns the maintenance commands that the inbox group has yet to apply: fences from the cluster state, and this
+/// node's limits and queue policy.
 fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<InboxMaintenance> {
     let mut fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
     let has_policies = groups.cluster().replica.read().state.format_version_in_use() >= SECTIONS_FORMAT_VERSION;

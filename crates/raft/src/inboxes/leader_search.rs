@@ -43,7 +43,7 @@ pub(crate) async fn call_leader<T, F: Future<Output = Result<T, LeaderCallError>
                 return answer;
             }
             Err(LeaderCallError::Redirect(leader)) => {
-                // Two nodes may briefly redirect to each other.
+                // Pause after a repeated redirect, because two nodes may briefly name each other as the leader.
                 if named.is_some() {
                     sleep(RETRY_DELAY).await;
                 }

@@ -22,7 +22,8 @@ pub(crate) async fn read(hosted: &HostedInboxes, asks: &[InboxReadRequest]) -> i
         let page = match read_page(hosted, ask).await {
             Ok(page) => page,
             Err(error) if pages.is_empty() => return Err(error),
-            // The caller's next read starts with this request and gets the error then.
+            // Return the pages read so far. The caller's next read starts with the failed request and gets the error
+            // then.
             Err(_) => break,
         };
         bytes += page.iter().flat_map(|page| &page.items).map(item_bytes).sum::<usize>();
@@ -34,7 +35,7 @@ pub(crate) async fn read(hosted: &HostedInboxes, asks: &[InboxReadRequest]) -> i
     Ok(pages)
 }
 
-/// Serves one page request. If the page skips a message number, the inbox no longer needs that message.
+/// Reads one page of an inbox. A gap in the page's message numbers means that the inbox no longer needs those messages.
 pub(crate) async fn read_page(hosted: &HostedInboxes, ask: &InboxReadRequest) -> io::Result<FetchedPage> {
     let ask = InboxReadRequest { max_bytes: ask.max_bytes.min(RESPONSE_BYTES_MAX as u32), ..ask.clone() };
     let now = hosted.replica().now();

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 pub(crate) enum LeaderCallError {
     /// The given node is the leader; the caller should retry there.
     Redirect(NodeId),
-    /// The caller should retry. A proposed step may have been applied.
+    /// The caller should retry. If the request was a proposal, it may already have been applied.
     Unavailable,
 }
 
@@ -31,23 +31,25 @@ impl LeaderCallError {
     }
 }
 
-/// A proposed step. It is encoded once, and the bytes are reused for all retries and for the log entry.
+/// A batch of operations or a maintenance command proposed to an inbox group. It is encoded once, and the bytes are
+/// reused for all retries and for the log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proposal {
     pub(crate) encoded: Bytes,
-    /// The other groups to which the step's messages must be relayed.
+    /// The other inbox groups to which this proposal's messages must be relayed.
     pub(crate) targets: BTreeSet<InboxGroup>,
-    /// The oldest format version that can represent the step.
+    /// The oldest format version that can represent this proposal.
     pub(crate) version: u8,
 }
 
 impl Proposal {
-    /// Encodes a step. Returns `None` if it is too large to replicate in a log entry.
+    /// Encodes `step` as a proposal. Returns `None` if it is too large to replicate in a log entry.
     pub(crate) fn from_step(step: &Step) -> Option<Self> {
         Self::new(step, postcard::to_stdvec(step).ok()?.into())
     }
 
-    /// Returns `None` unless the bytes decode to exactly one step. Invalid bytes in the log would stop every replica.
+    /// Builds a proposal from encoded bytes. Returns `None` unless they decode to exactly one `Step`, because invalid
+    /// bytes in the log would stop every replica.
     pub(crate) fn from_encoded(encoded: Bytes) -> Option<Self> {
         let (step, []) = postcard::take_from_bytes(&encoded).ok()? else { return None };
         Self::new(&step, encoded)
@@ -90,7 +92,7 @@ impl InboxProposer {
         (InboxProposer { handle, steps }, queue)
     }
 
-    /// Makes one attempt to commit and apply a step.
+    /// Makes one attempt to commit and apply a proposal.
     pub(crate) async fn propose(&self, proposal: Proposal) -> Result<StepOutcome, LeaderCallError> {
         LeaderCallError::require_leader(&self.handle)?;
         let (reply, outcome) = oneshot::channel();
@@ -102,7 +104,8 @@ impl InboxProposer {
             .ok_or(LeaderCallError::Unavailable)
     }
 
-    /// Makes one attempt to commit a maintenance step from the leader itself. Returns true if the step was applied.
+    /// Makes one attempt to commit a maintenance command from the leader itself. Returns true if the command was
+    /// applied.
     pub(crate) async fn propose_maintenance(&self, step: InboxMaintenance) -> bool {
         let Some(proposal) = Proposal::from_step(&Step::Maintenance(step)) else { return false };
         self.propose(proposal).await.is_ok()

@@ -1,8 +1,8 @@
 //! Relays QoS 2 messages from the publisher's inbox group to other inbox groups, exactly once.
 //!
-//! The source group's leader sends the pending messages to the target group. The target applies a transfer only if it
-//! starts at the offset that the target has stored, and always responds with its current offset. A new leader therefore
-//! needs no saved state: it starts at offset 0.
+//! The leader of the publisher's group sends the pending messages to the target group in batches. The target applies a
+//! batch only if it starts at the offset that the target has stored, and always responds with its current offset. A new
+//! leader therefore needs no saved state: it starts at offset 0.
 
 use crate::{
     config::UNAVAILABLE_RETRY_DELAY,
@@ -28,7 +28,7 @@ struct GroupRelay<'a> {
     source: InboxGroup,
     target: InboxGroup,
     has_pending: Notify,
-    /// The offset that the target reported last.
+    /// The offset up to which the target group last reported that it has stored the relayed messages.
     target_offset: watch::Sender<u64>,
 }
 
@@ -110,8 +110,8 @@ impl GroupRelay<'_> {
     }
 }
 
-/// Converts a queued item into a publish for the target group. Expiry restarts at the transfer, so the message gets its
-/// remaining expiry interval, rounded up.
+/// Converts a queued item into a publish for the target group. The target counts message expiry from when it receives
+/// the message, so the publish carries the remaining expiry interval, rounded up.
 fn to_publish(item: Item<Arc<Message>>) -> Option<Publish> {
     let (mut message, (to, id)) = (item.message?, *item.relay?);
     let left_s = item.expires_in_ms.map(|ms| u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX));

@@ -1,8 +1,9 @@
-//! Makes the send queues of one incarnation send their batches together, in rounds, so that their log entries share
-//! network packets and disk syncs on every node.
+//! Makes one incarnation send its batches for different inbox groups at the same time, so that their log entries share
+//! network packets and disk syncs on every node. One such set of batches is called a round.
 //!
 //! A log entry costs about as much as 50 messages. Publishers that were just acknowledged usually publish again at
-//! once, so the next round lingers briefly for them. Otherwise the first of them would get a log entry to itself.
+//! once, so the node waits briefly for them before it sends the next batches. Otherwise the first publisher would get a
+//! log entry to itself.
 
 use crate::inboxes::limits::{LINGER_OPERATIONS_MAX, LINGER_TIMEOUT, ROUND_JOIN_WINDOW, ROUND_TIMEOUT};
 use parking_lot::Mutex;
@@ -16,7 +17,7 @@ pub(crate) struct SendRounds {
     latest: Mutex<Round>,
     /// The number of operations, over all send queues, that are not in a batch yet.
     waiting: AtomicUsize,
-    /// The next round stops lingering once this many operations are queued.
+    /// The next batches are sent without waiting for more operations once this many are queued.
     linger_target: AtomicUsize,
     changed: Notify,
 }
@@ -24,14 +25,16 @@ pub(crate) struct SendRounds {
 struct Round {
     number: u64,
     started_at: Instant,
-    /// The time at which the next round may start, even if batches are still in flight or few operations are queued.
+    /// The time at which the next set of batches may be sent, even if earlier batches are still in flight or few
+    /// operations are queued.
     deadline: Instant,
     batches_in_flight: usize,
-    /// The number of operations in this round's batches; `None` once the first batch has completed.
+    /// The total number of operations in the batches that were sent together; `None` once the first of them has
+    /// completed.
     operations: Option<usize>,
 }
 
-/// A batch's permission to be sent, with the number of its round.
+/// Permission to send one batch. The number identifies the set of batches that are sent together with it.
 pub(crate) struct RoundTicket(u64);
 
 impl SendRounds {
@@ -87,9 +90,10 @@ impl SendRounds {
         }
     }
 
-    /// Records that a batch has completed. Call it before the batch's publishers are acknowledged. The next round
-    /// lingers until three quarters as many operations as were in flight are queued again, but for at most half of this
-    /// round's duration.
+    /// Records that a batch has completed. Call it before the batch's publishers are acknowledged.
+    ///
+    /// The next batches wait until the number of queued operations reaches three quarters of the number that were
+    /// outstanding. They wait at most half as long as the current batches took.
     pub(crate) fn record_completed(&self, RoundTicket(number): RoundTicket) {
         let mut round = self.latest.lock();
         if round.number != number {

@@ -1,6 +1,5 @@
-//! The send queue (or "lane") from one incarnation to one inbox group. Operations are sent in numbered batches, one
-//! batch at a time, and each batch is retried unchanged until its outcome is known. `rounds.rs` decides when a batch is
-//! sent.
+//! The send queue from one incarnation to one inbox group. Operations are sent in numbered batches, one batch at a
+//! time, and each batch is retried unchanged until its outcome is known. `rounds.rs` decides when a batch is sent.
 
 use crate::{
     groups::Groups,
@@ -20,8 +19,8 @@ use std::{collections::VecDeque, sync::Arc};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// The memory that a queued operation uses beyond its encoded size: the queue slot, the message's fields and the reply
-/// channel.
+/// The memory that a queued operation uses beyond its encoded size: the queue element, the message's fields and the
+/// reply channel.
 const QUEUED_OVERHEAD_BYTES: usize = 384;
 
 type ReplySender = oneshot::Sender<Result<Outcome, InboxError>>;
@@ -160,8 +159,8 @@ impl SendQueue {
     }
 }
 
-/// Returns the operation limit for the next batch, assuming that its messages fan out to as many inboxes as in these
-/// outcomes.
+/// Returns the maximum number of operations for the next batch. It assumes that each message goes to as many inboxes as
+/// those of the previous batch did, according to `outcomes`.
 fn next_batch_limit(outcomes: &[Outcome]) -> usize {
     let places = |outcome: &Outcome| if let Outcome::Queued(queued) = outcome { queued.inboxes as usize } else { 0 };
     let places: usize = outcomes.iter().map(places).sum();

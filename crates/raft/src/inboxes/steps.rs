@@ -1,9 +1,10 @@
-//! Sends a proposed step from any node to its inbox group's leader, and returns the outcome.
+//! Sends a proposal (a batch of operations or a maintenance command) from any node to an inbox group's leader, and
+//! returns the outcome.
 //!
-//! A request contains a byte offset and the step. A reply contains the length of the encoded outcome and its bytes from
-//! that offset on. The outcome of a batch that attaches many sessions includes all their subscriptions, and may not fit
-//! in one reply. A retried batch has the same outcome, so the sender fetches the rest by sending the batch again with a
-//! higher offset.
+//! The outcome of a batch that attaches many sessions includes all their subscriptions, and may not fit in one reply. A
+//! request therefore contains a byte offset along with the proposal. The reply contains the length of the encoded
+//! outcome and its bytes from that offset on. A retried batch has the same outcome, so the sender fetches the rest by
+//! sending the batch again with a higher offset.
 
 use crate::{
     config::PROPOSE_ATTEMPT_TIMEOUT,
@@ -24,7 +25,8 @@ use std::time::Duration;
 
 type ReplyHeader = Result<usize, LeaderCallError>;
 
-/// Proposes a step and retries until its outcome is known. The caller must apply a timeout.
+/// Sends a proposal to the inbox group's leader and retries until its outcome is known. The caller must apply a
+/// timeout.
 pub(crate) async fn propose_with_retry(groups: &Groups, group: InboxGroup, proposal: &Proposal) -> StepOutcome {
     let try_at = |to| async move {
         if to == groups.me() {
@@ -35,10 +37,10 @@ pub(crate) async fn propose_with_retry(groups: &Groups, group: InboxGroup, propo
     call_leader(groups, group, Duration::ZERO, try_at).await
 }
 
-/// Proposes a maintenance step. Returns `None` if its outcome is not known within the timeout of one attempt.
+/// Proposes a maintenance command. Returns `None` if its outcome is not known within the timeout of one attempt.
 pub(crate) async fn propose_maintenance(groups: &Groups, group: InboxGroup, step: InboxMaintenance) -> Option<Outcome> {
-    // Messages copied from a feed were selected using the local state. Never forward them: a deposed leader's state may
-    // lack subscriptions.
+    // A command that copies messages from a feed is never forwarded to another leader. Its messages were selected using
+    // the local state, which may lack subscriptions if this node is no longer the leader.
     let stays_here =
         matches!(&step, InboxMaintenance::Ingest(take) if matches!(take.source, IngestSource::Feed { .. }));
     let proposal = Proposal::from_step(&Step::Maintenance(step))?;
@@ -82,7 +84,8 @@ async fn propose_remote(
             .and_then(|reply| split_header::<ReplyHeader>(&reply))
             .ok_or(LeaderCallError::Unavailable)?;
         let whole = head?;
-        // A fence applied between two chunks changes the outcome.
+        // The outcome is fetched in chunks, and its length can change if a fence is applied between two of them. The
+        // caller must then retry.
         if *length.get_or_insert(whole) != whole || part.is_empty() {
             return Err(LeaderCallError::Unavailable);
         }
@@ -91,7 +94,7 @@ async fn propose_remote(
     payload::decode_body(&outcome).map_err(|_| LeaderCallError::Unavailable)
 }
 
-/// Handles a step that a peer proposes. The step is never forwarded to a third node.
+/// Handles a proposal from a peer. The proposal is never forwarded to a third node.
 pub(crate) async fn handle_peer_request(groups: &Groups, group: InboxGroup, request: &Bytes) -> Result<Bytes, String> {
     let (offset, step) = split_header::<usize>(request).ok_or("cannot decode the request")?;
     let proposal = Proposal::from_encoded(step).ok_or("cannot decode the proposed step")?;
@@ -99,7 +102,8 @@ pub(crate) async fn handle_peer_request(groups: &Groups, group: InboxGroup, requ
         Ok(outcome) => outcome,
         Err(turned_away) => return encode_with_header(&ReplyHeader::Err(turned_away), &[]),
     };
-    // A retried maintenance step has a different outcome, so its outcome is sent in one piece.
+    // The outcome of a maintenance command is sent in one reply, because repeating the command to fetch the rest would
+    // give a different outcome.
     let max = if matches!(outcome, StepOutcome::Batch(_)) { RESPONSE_BYTES_MAX } else { usize::MAX };
     let outcome = postcard::to_stdvec(&outcome).map_err(|e| e.to_string())?;
     let rest = outcome.get(offset..).unwrap_or_default();

@@ -1,21 +1,23 @@
-//! Paces the requests of a reader's lanes (one queue per target node) so that queries form larger batches.
+//! Briefly delays the requests that carry status queries to other nodes, so that the queries form larger batches. Each
+//! target node has its own queue of queries.
 //!
 //! A request starts immediately if no other request is in flight, or if the others have only just started. Otherwise it
 //! waits briefly for them to finish, while more queries accumulate. Under load, a few requests therefore carry many
 //! queries. Under light load no query waits, and neither do simultaneous queries for different leaders. An unresponsive
-//! peer delays the other lanes only by that brief wait.
+//! peer delays the requests to other nodes only by that brief wait.
 
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::{sync::Notify, time::Instant};
 
-/// Maximum time to wait for the requests of other lanes.
+/// The maximum time that a request waits for the in-flight requests to other nodes to finish.
 const PACING_DELAY_MAX: Duration = Duration::from_millis(2);
 
-/// A request that starts within this time after the first in-flight request does not wait.
+/// A request is sent without delay if the first of the in-flight requests started less than this long ago.
 const CONCURRENT_START_WINDOW: Duration = Duration::from_micros(200);
 
-/// Shared by all lanes of one reader.
+/// Tracks the in-flight status requests to all target nodes, and delays new requests so that queries form larger
+/// batches.
 #[derive(Default)]
 pub(crate) struct BatchPacing {
     in_flight: Mutex<InFlightRequests>,
@@ -25,12 +27,13 @@ pub(crate) struct BatchPacing {
 #[derive(Default)]
 struct InFlightRequests {
     requests: usize,
-    /// When the first of these requests started.
+    /// When the first of the in-flight requests started.
     since: Option<Instant>,
 }
 
 impl BatchPacing {
-    /// Waits until the lane may send a request. The caller must call [`Self::finish_request`] afterwards.
+    /// Waits until the caller may send its next batch of queries. The caller must call [`Self::finish_request`]
+    /// afterwards.
     pub(crate) async fn begin_request(&self) {
         let none = self.idle.notified();
         tokio::pin!(none);

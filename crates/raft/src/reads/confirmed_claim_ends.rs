@@ -1,4 +1,5 @@
-//! Caches the ended claims whose owners have confirmed the end, so that no owner is notified twice.
+//! Remembers the ended claims whose owning node has confirmed that it knows of the end, so that the node is not
+//! notified twice.
 
 use parking_lot::Mutex;
 use rollcall_types::{Epoch, PartitionId};

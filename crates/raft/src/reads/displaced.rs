@@ -15,7 +15,8 @@ use std::time::Duration;
 /// A claim that was ended by a takeover or a kick.
 pub(crate) type DisplacedClaim = (ClientId, RevokedClaim);
 
-/// Notifies the owners that these claims have ended. Returns true if all owners confirmed.
+/// Notifies the node that owned each claim that a takeover or kick has ended it. Returns true if all those nodes
+/// confirmed.
 pub(crate) async fn confirm_with_owners(groups: &Groups, partition: PartitionId, displaced: &[DisplacedClaim]) -> bool {
     let ask = |(client_id, claim): &DisplacedClaim| {
         let (client_id, RevokedClaim { epoch, owner, kicked }) = (client_id.clone(), *claim);

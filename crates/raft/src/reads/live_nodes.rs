@@ -59,7 +59,7 @@ impl NodeLiveness {
         boot_time().0 >= self.all_alive_until.load(Ordering::Acquire)
     }
 
-    /// Waits until a query encounters a suspected node.
+    /// Waits until a query finds a client on a node that has been unresponsive for too long.
     pub async fn until_suspect_found(&self) {
         self.suspect_found.notified().await;
     }
@@ -82,7 +82,8 @@ impl NodeLiveness {
         self.all_alive_until.store(until, Ordering::Release);
     }
 
-    /// Returns the reports received so far, which this node uses if it becomes the leader.
+    /// Returns what the leader has reported so far about which nodes are alive. This node starts from that data if it
+    /// becomes the leader.
     #[must_use]
     pub fn reports(&self) -> PeerLiveness {
         self.reports.lock().0.clone()
@@ -103,8 +104,8 @@ impl NodeLiveness {
         Some(known.0.unresponsive_since(owner).map_or(lately, |since| now.since(since)))
     }
 
-    /// Returns true if the clients of `node` must not be reported as online: the node is suspected, or it is retired
-    /// but not yet fenced in the partition.
+    /// Returns true if the clients of `node` must not be reported as online: the node has been unresponsive for too
+    /// long, or it is retired but not yet fenced in the partition.
     pub(crate) fn is_suspected_in(&self, node: NodeId, partition: &PartitionState) -> bool {
         if self.is_suspected(node) {
             self.suspect_found.notify_one();

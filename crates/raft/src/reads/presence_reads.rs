@@ -33,7 +33,7 @@ pub(crate) enum PartitionQuery {
     Statuses(Vec<ClientId>),
     /// The record of one client.
     Facts(ClientId),
-    /// The next `limit` or fewer clients that match the filter.
+    /// Requests the next page of at most `limit` clients that match the filter.
     Page { filter: ClientFilter, from: Option<PageCursor>, limit: u32 },
     /// The pending will of one client.
     Will(ClientId),
@@ -82,7 +82,8 @@ pub(crate) struct BatchStatusEntry {
     pub(crate) node: Option<NodeId>,
 }
 
-/// Delay before retrying a local read that failed because a claim's owner is suspected or no quorum responded.
+/// The delay before a local read is retried after it failed because no quorum responded or the node that owns a claim
+/// is unresponsive.
 const LOCAL_READ_RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// Runs queries on single partitions.
@@ -102,7 +103,8 @@ impl PresenceReads {
         let until = Instant::now() + self.groups.config().status_deadline;
         while self.groups.readable_replica_of(partition).is_some() {
             match tokio::time::timeout_at(until, self.query_local(partition, &look)).await {
-                // The owner may be confirmed as alive shortly.
+                // Retry, because a quorum may respond soon, or the unresponsive node that owns a claim may turn out to
+                // be alive.
                 Ok(Err(StatusError::NoQuorum)) if Instant::now() + LOCAL_READ_RETRY_DELAY < until => {
                     tokio::time::sleep(LOCAL_READ_RETRY_DELAY).await
                 }
@@ -143,8 +145,8 @@ impl PresenceReads {
         let point = tokio::select! {
             biased;
             point = &mut reading => point?,
-            // The read point requests for this and the other partitions are now in flight. A thousand lookups take
-            // about as long as that round trip, so they run in the meantime.
+            // The read point requests for all queried partitions are now in flight. Looking up a thousand client ids
+            // takes about as long as their round trip, so do the lookups in the meantime.
             () = tokio::task::yield_now(), if matches!(look, PartitionQuery::Statuses(_)) => {
                 let hosted = self.groups.readable_replica_of(partition);
                 early = hosted.map(|hosted| query_replica(&hosted.replica().read(), look));
@@ -173,8 +175,8 @@ impl PresenceReads {
         Ok(seen)
     }
 
-    /// Returns the taken-over or kicked claims of the offline clients in the result, if their owners have not confirmed
-    /// the end.
+    /// For the clients that the result reports as offline, returns the claims that a takeover or kick ended and whose
+    /// owning node has not confirmed that yet.
     fn unconfirmed_displaced(
         &self,
         partition: PartitionId,

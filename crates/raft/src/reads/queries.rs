@@ -23,7 +23,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Minimum number of clients requested from each partition for a larger page. Smaller requests would not be cheaper.
+/// The minimum number of clients requested from each partition, unless the whole page is smaller. Smaller requests
+/// would not be cheaper.
 const PAGE_SHARE_MIN: usize = 64;
 
 type QueriesByPartition = BTreeMap<PartitionId, PartitionQuery>;
@@ -44,7 +45,7 @@ impl Queries {
         Queries { groups, reader, reads, waiters, stop }
     }
 
-    /// Returns the waiting queries, which the feeds wake.
+    /// Returns the registry of queries that wait for a client's status to change. Feed entries wake those queries.
     pub(crate) fn waiters(&self) -> &Arc<Waiters> {
         &self.waiters
     }
@@ -62,7 +63,7 @@ impl Queries {
         self.groups.topology().names.iter().find(|(_, known)| *known == name).map(|(node, _)| *node)
     }
 
-    /// Returns a page of clients, even while the node waits for a restore.
+    /// Returns a page of clients. It also works while the node waits for a backup to be restored.
     pub async fn stored_clients(&self, query: ClientListQuery) -> Result<ClientsPage, StatusError> {
         let limit = query.limit.clamp(1, CLIENTS_PER_PAGE_MAX);
         let node = match &query.node {
@@ -144,8 +145,8 @@ async fn query_all_in_tasks(
     Ok(seen)
 }
 
-/// Runs the future in a separate task, which is aborted if the caller stops waiting. The caller may have its own
-/// thread, which is expensive to wake, so it is woken only once, at the end.
+/// Runs the future in a separate task, which is aborted if the caller stops waiting. The caller is then woken only
+/// once, at the end. That matters because the caller may run on its own thread, which is expensive to wake.
 async fn offload<T: Send + 'static>(
     all: impl Future<Output = Result<T, StatusError>> + Send + 'static,
 ) -> Result<T, StatusError> {
@@ -245,7 +246,7 @@ impl PresenceQueries for Queries {
             let again = match &answer {
                 Ok(known) if known.online == online || Instant::now() >= until => return answer,
                 Ok(_) => until,
-                // An election may finish before the deadline.
+                // Retry after the error, because a leader election may finish before the deadline.
                 Err(_) if !is_last => until.min(Instant::now() + UNAVAILABLE_RETRY_DELAY),
                 Err(_) => return answer,
             };

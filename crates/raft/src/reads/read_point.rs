@@ -1,12 +1,13 @@
 //! Issues read points on the leader. A read point is the log index that a linearizable read must reach, and it is valid
 //! only if a quorum still recognizes the leader.
 //!
-//! A **term check** proves leadership. A voter that leaves a term raises its saved term before it grants or casts a
-//! vote (`rollcall_storage::LogStore::saved_term`). Suppose that, at some moment after a query arrived, every voter of
-//! a quorum still had a saved term no higher than the leader's. Then no later leader had been elected at that moment,
-//! and this leader's commit index covers every write acknowledged by then.
+//! The leader proves that by checking the voters' Raft terms. Each voter records its term
+//! (`rollcall_storage::LogStore::saved_term`), and raises that record before it grants or casts a vote in a later term.
+//! Suppose that, at some moment after a query arrived, every voter of a quorum still had a recorded term no higher than
+//! the leader's. Then no later leader had been elected at that moment, and this leader's commit index covers every
+//! write acknowledged by then.
 //!
-//! If the requesting node is a voter, it reads its saved term after its queries arrive and includes the term in the
+//! If the requesting node is a voter, it reads its recorded term after its queries arrive and includes the term in the
 //! request. With three replicas, one round trip is then enough. Otherwise the leader contacts the other voters
 //! (`term_check`).
 //!
@@ -29,8 +30,8 @@ use tokio::time::Instant;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReadPointQuery {
     pub group: GroupId,
-    /// The requester's saved term for this group, read after the queries that need the read point arrived. `None` if
-    /// the requester has no replica of the group.
+    /// The Raft term in the requesting node's log store for this group, read after the queries that need the read point
+    /// arrived. `None` if that node has no replica of the group.
     pub saved_term: Option<u64>,
 }
 
@@ -53,7 +54,8 @@ pub enum ReadPointResult {
 pub struct ReadPoints {
     groups: Arc<Groups>,
     check: TermCheck,
-    /// A separate term check, so that presence queries never wait for the voters of an inbox group.
+    /// Confirms leadership for inbox groups. It is separate from the check for other groups, so that presence queries
+    /// never wait for the voters of an inbox group.
     inbox_check: TermCheck,
 }
 
@@ -77,8 +79,8 @@ impl ReadPoints {
             };
         };
         let me = self.groups.me();
-        // The cluster group is exempt so that leases are still renewed: a slow disk, or a hung disk on another node,
-        // must not disconnect this node's clients.
+        // A group whose commits have stalled issues no read points. The cluster group is exempt so that leases are
+        // still renewed: a slow disk, or a hung disk on another node, must not disconnect this node's clients.
         let is_stuck = ask.group != GroupId::CLUSTER && !handle.check_commit_progress();
         if is_stuck || handle.log.saved_term() != term || ask.saved_term.is_some_and(|saved| saved > term) {
             return ReadPointResult::Unavailable;

@@ -1,4 +1,4 @@
-//! Batches status queries and sends them to the leaders. Each target node has a queue, called a lane, whose queries
+//! Batches status queries and sends them to the leaders. Each target node has a queue, and the queries in that queue
 //! share one request.
 //!
 //! A response is valid only for the queries that were waiting when its request was sent. A query that arrives later, or
@@ -44,7 +44,7 @@ struct Inner {
     stop: CancellationToken,
     metrics: Metrics,
     pacing: BatchPacing,
-    /// Used only by [`Mutant::ReadPointReused`].
+    /// Earlier read points by partition. Only the bug that tests inject with [`Mutant::ReadPointReused`] uses them.
     earlier_points: parking_lot::Mutex<BTreeMap<PartitionId, ReadPointResult>>,
 }
 
@@ -100,8 +100,8 @@ impl Reader {
         self.query(partition, client_id).await
     }
 
-    /// Submits a query whose result is delivered to `inbox`, for callers with many queries in flight. Returns the
-    /// query's deadline.
+    /// Submits a status query without waiting, and returns its deadline. The result goes to the receiver passed as
+    /// `inbox`. Intended for callers with many queries in flight.
     pub(crate) fn submit(&self, client_id: &ClientId, ticket: u64, inbox: &Arc<dyn StatusReceiver>) -> Instant {
         let deadline = Instant::now() + self.inner.groups.config().status_deadline;
         let partition = self.inner.groups.partition_of(client_id);
@@ -130,7 +130,7 @@ impl Reader {
 }
 
 impl Inner {
-    /// Queues a query in the lane of its partition's presumed leader.
+    /// Adds a query to the queue for the node that is believed to lead its partition.
     fn dispatch(self: &Arc<Self>, query: PendingStatusQuery) {
         if Instant::now() >= query.deadline {
             query.reply.send(Err(StatusError::NoQuorum));
@@ -204,7 +204,8 @@ impl Inner {
             .keys()
             .map(|partition| {
                 let group = GroupId::partition(*partition);
-                // The saved term must be read after the queries arrived, because it is part of the proof of leadership.
+                // Read the local Raft term only after the queries have arrived, because the leader uses it as proof
+                // that it was still the leader then.
                 ReadPointQuery { group, saved_term: self.groups.handle(group).map(|h| h.log.saved_term()) }
             })
             .collect();
@@ -236,7 +237,7 @@ impl Inner {
         }
     }
 
-    /// Under [`Mutant::ReadPointReused`], replaces a failed result with an earlier read point.
+    /// If a test has injected the bug [`Mutant::ReadPointReused`], replaces a failed result with an earlier read point.
     fn mutant_reuse_point(&self, partition: PartitionId, answer: ReadPointResult) -> ReadPointResult {
         if !Mutant::ReadPointReused.is_on() {
             return answer;

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 type StatusQueryResult = Result<OnlineStatus, StatusError>;
 
-/// The destination of one query's result.
+/// The recipient of one status query's result.
 pub(crate) enum ReplyTarget {
     /// A caller that waits for this query only.
     One(oneshot::Sender<StatusQueryResult>),

@@ -1,5 +1,6 @@
-//! Confirms leadership by checking the saved terms of the other voters. In each round, one task sends a peer a single
-//! request for all waiting groups. A confirmation that arrives during a round joins the next round.
+//! Confirms that this node is still the leader by querying the Raft terms of the other voters. One task processes these
+//! leadership checks in batches, and sends a peer a single request for all groups in a batch. A check that arrives
+//! while a batch is in flight joins the next batch.
 
 use crate::{
     config::READ_ATTEMPT_TIMEOUT,
@@ -20,13 +21,13 @@ use tokio::{
     time::Instant,
 };
 
-/// Maximum number of confirmations that wait for the next round.
+/// The maximum number of leadership checks that can wait for the next batch.
 const WAITING_MAX: usize = 16_384;
 
 /// If a voter has not responded within this time, the next voter is queried as well.
 const HEDGE_DELAY: Duration = Duration::from_millis(5);
 
-/// A handle for submitting confirmations to the term check task.
+/// A handle to the task that confirms this node's leadership by querying the Raft terms of the other voters.
 #[derive(Clone)]
 pub(crate) struct TermCheck {
     waiting: mpsc::Sender<PendingConfirmation>,
@@ -48,8 +49,8 @@ impl TermCheck {
         (TermCheck { waiting }, run(groups, queue))
     }
 
-    /// Returns true if a quorum still had a saved term of at most `term` after this call began. The voters in
-    /// `confirmed` count toward the quorum without being queried.
+    /// Returns true if, at some moment after this call began, a quorum of voters still had a Raft term of at most
+    /// `term`. The voters in `confirmed` count toward the quorum without being queried.
     pub(crate) async fn confirm(
         &self,
         group: GroupId,
@@ -74,7 +75,8 @@ async fn run(groups: Arc<Groups>, mut queue: mpsc::Receiver<PendingConfirmation>
     }
 }
 
-/// Runs one round, which ends when every confirmation is decided or every voter has responded or failed.
+/// Queries the voters for one batch of leadership checks. Returns when every check is decided, or every voter has
+/// responded or failed.
 async fn run_round(groups: &Groups, mut waiting: Vec<PendingConfirmation>) {
     let now = Instant::now();
     waiting.retain(|w| w.deadline > now && !w.reply.is_closed());
@@ -118,7 +120,7 @@ pub(crate) async fn request_saved_terms(
     (peer, reply.ok().and_then(|bytes| ConfirmTermReply::decode(bytes).ok()))
 }
 
-/// Applies a voter's reply, and returns the confirmations that are still undecided.
+/// Applies a voter's reply to the pending leadership checks, and returns those that are still undecided.
 fn apply_reply(waiting: Vec<PendingConfirmation>, peer: NodeId, reply: &ConfirmTermReply) -> Vec<PendingConfirmation> {
     let saved: BTreeMap<u32, u64> = reply.saved.iter().map(|s| (s.group, s.term)).collect();
     let mut still = Vec::with_capacity(waiting.len());
@@ -143,7 +145,8 @@ fn apply_reply(waiting: Vec<PendingConfirmation>, peer: NodeId, reply: &ConfirmT
     still
 }
 
-/// Responds to a peer's term check with this node's saved term for each requested group that has a local replica.
+/// Returns this node's Raft term for each requested group that has a local replica. The requesting peer uses the terms
+/// to confirm that it is still the leader.
 pub(crate) fn saved_terms(groups: &Groups, request: &ConfirmTermRequest) -> ConfirmTermReply {
     let saved = request
         .asks
@@ -151,8 +154,8 @@ pub(crate) fn saved_terms(groups: &Groups, request: &ConfirmTermRequest) -> Conf
         .filter_map(|ask| {
             let handle = groups.handle(GroupId(ask.group))?;
             let term = handle.log.saved_term();
-            // A node that cannot write may be stuck in an election that no other node knows about. It must not veto the
-            // leader.
+            // A node that cannot write to disk may be stuck in an election that no other node knows about. Omit its
+            // higher term, which would keep the leader from serving reads.
             (handle.is_active() || term <= ask.term).then_some(TermOf { group: ask.group, term })
         })
         .collect();

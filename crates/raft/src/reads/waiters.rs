@@ -50,7 +50,7 @@ fn wake(clients: &WatchedClients, concerned: impl Fn(&ClientId) -> bool) {
 }
 
 impl WaitRegistration {
-    /// Waits for a wake-up that occurred after the registration or the previous call.
+    /// Waits until the client's status may have changed since the registration or the previous call.
     pub(crate) async fn changed(&mut self) {
         if self.changes.changed().await.is_err() {
             // The sender lives as long as any waiter, so this is unreachable. Blocking here guards against a busy loop.
@@ -86,12 +86,13 @@ impl FeedSink for Waiters {
     }
 
     fn on_start(&self, partition: PartitionId, at: FeedPosition) {
-        // Earlier changes will not be delivered as entries.
+        // Wake all queries that wait on this partition, because the feed will not deliver the changes from before its
+        // start position.
         self.on_gap(partition, at);
     }
 }
 
-/// Lets several sinks share one feed follower. The sinks are called in order.
+/// Passes the entries from one feed reader to several sinks, which are called in order.
 pub(crate) struct FanOutSink(pub(crate) Vec<Arc<dyn FeedSink>>);
 
 impl FeedSink for FanOutSink {

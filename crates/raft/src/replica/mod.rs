@@ -67,7 +67,8 @@ pub struct Replica<S> {
     applied: RwLock<AppliedState<S>>,
     position: watch::Sender<AppliedPosition>,
     clock: Arc<GroupClock>,
-    /// Cached from the state, so that readers need not lock the state.
+    /// The offset of wall-clock time from cluster time, in milliseconds. It is copied from the state, so that reading
+    /// it needs no lock.
     real_time_ahead_ms: AtomicI64,
     growth: Mutex<LogGrowth>,
 }
@@ -147,7 +148,7 @@ impl<S: ReplicatedState> Replica<S> {
         self.clock.now()
     }
 
-    /// Returns this replica's estimate of the current real time.
+    /// Returns this replica's estimate of the current wall-clock time.
     pub fn real_now(&self) -> ClusterTime {
         ClusterTime(self.now().0.saturating_add_signed(self.real_time_ahead_ms.load(Ordering::Relaxed)))
     }

@@ -30,7 +30,7 @@ pub struct Partition {
 /// One log entry of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionEntry {
-    /// Claims, releases and maintenance steps, with the entry's cluster time.
+    /// The entry's claims, releases and maintenance operations, and its cluster time.
     pub presence: PartitionCommand,
     pub retained: RetainedCommand,
     /// A part of a backup to restore.
@@ -91,8 +91,9 @@ impl ReplicatedState for Partition {
         self.presence.real_time()
     }
 
-    /// Applies presence first, so that a node fenced by this entry cannot retain messages in it. The backup part is
-    /// applied last, so that the check whether it can be restored sees all other changes in the entry.
+    /// Applies the presence operations first, so that a node that this entry fences cannot store retained messages in
+    /// the same entry. Backup data is applied last, so that the check for whether it may be restored sees the entry's
+    /// other changes.
     fn apply(&mut self, index: LogIndex, entry: PartitionEntry) -> PartitionOutcome {
         let presence = self.presence.apply(index, entry.presence);
         let at = self.presence.time();

@@ -126,7 +126,8 @@ impl Replication {
                 .try_acquire()
                 .map_err(|_| "too many inbox group snapshots are being received; retry later")?;
             let receiving = hosted.messages().receive_snapshot(hosted.handle(), &**self.groups.mesh(), head, data);
-            // A closed replica is erased, and must not pull messages after that.
+            // Stop receiving when the replica is closed: its data is then erased, so it must not store any more
+            // messages.
             hosted.stop.run_until_cancelled(receiving).await.ok_or("the replica has been closed")?
         })
     }

@@ -38,7 +38,8 @@ impl PendingChanges {
     pub(crate) async fn wait_for_earlier(&self, within: Duration) {
         let now = self.0.borrow().next;
         let mut turns = self.0.subscribe();
-        // The timeout is ignored: a change that takes longer has no quorum, so the query will fail as well.
+        // A timeout is not an error here: if a change takes that long, its partition has no quorum, and the caller's
+        // query will fail anyway.
         let _ =
             timeout(within, turns.wait_for(|waiting| waiting.numbers.first().is_none_or(|first| *first >= now))).await;
     }

@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct QueuedRetained {
     pub(crate) operation: RetainedOperation,
     pub(crate) reply: Option<oneshot::Sender<Result<(), RetainError>>>,
-    /// Queries on this node wait until this guard is dropped.
+    /// Marks the change as pending. Queries for retained messages on this node wait until it is dropped.
     pub(crate) pending_guard: Option<PendingChangeGuard>,
 }
 

@@ -24,7 +24,7 @@ pub struct ClusterClient {
     readable_formats: Mutex<BTreeMap<NodeId, (Incarnation, u8)>>,
 }
 
-/// The reason why a change has no known outcome.
+/// The reason why the outcome of a proposed change to the cluster state is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChangeError {
     /// No quorum responded in time. The change may or may not have been applied.
@@ -139,7 +139,7 @@ impl ClusterClient {
             return AttemptResult::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers));
         }
         match self.is_readable_by_all(change.format_version()) {
-            // The proposer of this change has already checked with every member.
+            // The node that proposes a new format has already confirmed with every member that it supports the format.
             _ if matches!(change, ClusterChange::AdoptFormat { .. }) => {}
             Some(true) => {}
             Some(false) => return AttemptResult::Outcome(ClusterOutcome::Refused(ClusterRefusal::OlderMembers)),
@@ -184,9 +184,9 @@ impl ClusterClient {
     }
 }
 
-/// Returns whether all `members` can read this format version, or `None` while that depends on a missing report.
-/// Offline members are not included: one that cannot read the change stops when it reaches it and reports that it must
-/// be upgraded.
+/// Returns whether all `members` can read this format version, or `None` while that depends on a member that has not
+/// reported its version. Offline members are not included. If such a member cannot read a log entry later, it stops at
+/// that entry and reports that it must be upgraded.
 fn is_readable_by(
     members: impl Iterator<Item = (NodeId, Incarnation)>,
     version: u8,

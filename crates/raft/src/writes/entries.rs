@@ -1,8 +1,8 @@
-//! Merges the batches proposed by all nodes, and the leader's own maintenance steps, into log entries on a partition's
-//! leader.
+//! On a partition's leader, merges the batches proposed by all nodes and the leader's own maintenance operations into
+//! log entries.
 //!
-//! A burst of connects thus needs only one entry, one disk sync and one replication round. Several entries may be in
-//! flight at once. Operation numbers preserve each incarnation's order even if an entry is lost.
+//! A burst of connects thus needs only one entry, one disk sync and one replication round trip. Several entries may be
+//! in flight at once. Sequence numbers keep each incarnation's operations in order even if an entry is lost.
 
 use crate::{
     config::{BATCHES_PER_ENTRY_MAX, BATCHES_WAITING_MAX, ENTRIES_IN_FLIGHT_MAX, ENTRY_BYTES_MAX},

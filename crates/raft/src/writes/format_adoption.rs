@@ -17,11 +17,11 @@ use rollcall_types::{Incarnation, NodeId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// The maximum wait for a member that has never served clients. Such a member has nothing to roll back to, and must not
-/// prevent a new cluster from serving.
+/// How long a change of storage format waits for the response of a member that has never served clients. Such a member
+/// has no earlier release to roll back to, and must not prevent a new cluster from serving.
 const NEW_MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay between two attempts by the cluster group's leader.
+/// The delay between two attempts by the cluster group's leader to switch to a new storage format.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The format versions that need the agreement of all members, in the order of adoption.
@@ -99,7 +99,8 @@ async fn attempt(groups: &Groups, cluster: &ClusterClient, version: u8) -> Resul
     }
 }
 
-/// Queries the members and proposes the format in a loop. Returns only when either step fails.
+/// Repeatedly queries the members for their agreement and proposes the new format. Returns only when the agreement
+/// check or the proposal fails.
 async fn propose(groups: &Groups, cluster: &ClusterClient, version: u8) -> AdoptionError {
     if groups.format_version_max() < version {
         return AdoptionError::FormatNotSupported(groups.me());

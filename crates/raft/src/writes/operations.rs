@@ -29,8 +29,8 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span};
 
-/// The first format version in which a claim can guard the session of a disconnected client, and a session's expiry can
-/// change.
+/// The first format version that can protect an offline client's session from claims by another user, and that can
+/// change a session's expiry.
 pub(crate) const GUARDED_CLAIMS_VERSION: u8 = 3;
 
 type ClaimOperation = fn(Box<ClaimDetails>) -> Operation;
@@ -72,7 +72,7 @@ impl OutstandingOperations {
 
 /// A queued operation and the channel to its caller.
 pub(crate) enum QueuedOperation {
-    /// Includes the tracing span of the CONNECT, if it is traced.
+    /// A request to claim a client id, with the tracing span of its CONNECT if that is traced.
     Claim(Box<ClaimDetails>, oneshot::Sender<Result<ClaimGranted, ClaimError>>, Span),
     Release {
         client_id: ClientId,
@@ -150,7 +150,7 @@ impl OperationQueue {
                     behind.push(release);
                 }
             }
-            // Releases of abandoned claims go first in the next batch.
+            // If a claim succeeded after its caller stopped waiting, release it at the start of the next batch.
             for release in behind.into_iter().rev() {
                 waiting.push_front(release);
             }
@@ -212,8 +212,8 @@ impl OperationQueue {
                     return outcomes;
                 }
                 ProposeResult::Outcomes(outcomes) => {
-                    // The state machine rejected the rest of the batch because of a numbering gap or a fence. Those
-                    // operations will never be applied.
+                    // The state machine rejected the rest of the batch because a sequence number was missing or the
+                    // incarnation was fenced. Those operations will never be applied.
                     let mut all = outcomes;
                     all.resize(batch.operations.len(), Outcome::Refused(Refusal::Fenced));
                     return all;

@@ -88,8 +88,8 @@ impl PresenceClient {
         self.stop_serving().await;
     }
 
-    /// Notifies the previous owner of a takeover if it is on another node, so that it disconnects its client without
-    /// waiting for the feed.
+    /// After a takeover, notifies the node that had the client's previous connection, unless that is this node. That
+    /// node then closes the connection without waiting for the feed.
     fn notify_displaced(&self, client_id: ClientId, granted: &ClaimGranted) {
         let Some(ReplacedClaim { owner, epoch }) = granted.displaced else { return };
         if owner.node == self.groups.me() || self.takeover_notifications.len() >= TAKEOVER_NOTIFY_CONCURRENCY {
@@ -158,8 +158,9 @@ impl PresenceStore for PresenceClient {
     fn release(&self, client_id: ClientId, epoch: Epoch, reason: DisconnectReason) -> RecordFuture {
         let queued = |reply| QueuedOperation::Release { client_id: client_id.clone(), epoch, reason, reply };
         self.submit(&client_id, queued).unwrap_or_else(|error| {
-            // If the incarnation has ended, the fence ends the claim. Otherwise the claim remains until reconciliation
-            // finds that it has no socket and releases it.
+            // The release could not be queued. If the incarnation has ended, fencing it ends the claim. Otherwise the
+            // claim remains until the periodic comparison of sockets and claims finds that it has no socket and
+            // releases it.
             if error != ClaimError::NotServing {
                 tracing::warn!(%error, "cannot queue the release of a claim");
             }

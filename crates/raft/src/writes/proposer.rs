@@ -33,7 +33,7 @@ pub(crate) struct Proposer {
 
 /// A proposal and the channel to its proposer.
 pub(crate) enum PendingProposal {
-    /// Includes the caller's tracing span, if the request is traced.
+    /// A batch of presence operations, with the caller's tracing span if the request is traced.
     Batch(Batch, oneshot::Sender<ProposeResult>, Span),
     Maintenance(Vec<MaintenanceStep>, oneshot::Sender<ProposeResult>),
     Retained(RetainedBatch, oneshot::Sender<RetainedProposeResult>),
@@ -48,7 +48,7 @@ impl Proposer {
         self.submit(|reply| PendingProposal::Batch(batch, reply, trace::current_span())).await
     }
 
-    /// Proposes maintenance steps and waits until they are applied.
+    /// Proposes maintenance operations for the partition and waits until they are applied.
     pub(crate) async fn propose_maintenance(&self, steps: Vec<MaintenanceStep>) -> ProposeResult {
         self.submit(|reply| PendingProposal::Maintenance(steps, reply)).await
     }

@@ -14,7 +14,7 @@ pub(super) enum ReportedStatus {
         node: String,
     },
     Offline,
-    /// The query failed for this reason.
+    /// The query failed. The string contains the reason.
     Unknown(String),
 }
 
@@ -24,15 +24,16 @@ pub(super) type ClientLocation = Option<String>;
 /// Checks responses against the clients' locations before and after a change.
 pub(super) struct StatusChecker {
     expected: BTreeMap<String, ClientLocation>,
-    /// The previous locations, which nodes may still report during the change.
+    /// The node that each client was connected to before the change. Queries may still return it while the change is in
+    /// progress.
     before: BTreeMap<String, ClientLocation>,
-    /// The clients whose expected location at least one node has reported.
+    /// The clients whose new status has been reported by at least one node.
     changed: BTreeSet<String>,
 }
 
 impl StatusChecker {
-    /// Creates a checker from the previous and the expected locations. Changes that were acknowledged before the first
-    /// query must be in both maps.
+    /// Creates a checker from two maps that say where each client is connected, before and after a change. Changes that
+    /// were acknowledged before the first query must be in both maps.
     pub(super) fn new(
         before: BTreeMap<String, ClientLocation>,
         expected: BTreeMap<String, ClientLocation>,

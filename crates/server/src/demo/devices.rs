@@ -42,7 +42,8 @@ impl Devices {
             }
         };
         let (leave, left) = oneshot::channel();
-        // On a takeover, this drops the old connection's sender. The node closes that connection.
+        // If the client id is already connected, this drops the channel that signals the old connection to disconnect.
+        // The node closes that connection as part of the takeover.
         self.disconnect_senders.insert(id.to_owned(), leave);
         self.tasks.spawn(async move {
             let leave = async {

@@ -15,12 +15,13 @@ use std::{
 };
 use tokio::time::{MissedTickBehavior, interval};
 
-/// A client must be reported online as soon as it has its CONNACK. This timeout only allows for 503 responses.
+/// How long the demo retries queries that fail with 503 after a client connects. Any successful query must report the
+/// client as online once it has its CONNACK.
 const ONLINE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may still be reported online after a clean DISCONNECT, while its release is committed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a killed node's clients may still be reported online: the lease, one second, and one election in case the
-/// node was a leader.
+/// How long a killed node's clients may still be reported online: the lease duration, plus one second, plus time for
+/// one election in case the node was a leader.
 const FENCE_TIMEOUT: Duration = Duration::from_millis(LEASE_MS + 1_000 + 3_000);
 /// How long a restarted node may take until it serves status queries.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
@@ -129,7 +130,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// Queries every running node for every client until all responses are correct, then prints the last round.
+    /// Queries every running node for every client, repeats that until all responses are correct, and prints the final
+    /// responses.
     async fn verify_statuses(
         &mut self,
         before: &BTreeMap<String, ClientLocation>,
@@ -167,7 +169,8 @@ impl Scenario {
             if all_right {
                 return self.print(&table);
             }
-            // A round that started before the deadline counts, however long it took.
+            // Compare the deadline with the time at which these queries started, so that slow responses alone do not
+            // fail the check.
             if begun >= deadline {
                 self.print(&table)?;
                 return Err(Failure::new(format!(

@@ -19,8 +19,8 @@ use std::{
 };
 use ureq::SendBody;
 
-/// How long a node may send no data. It covers an election, the loss of a node, and the time that a restore waits for
-/// all nodes to stop serving.
+/// How long a backup or restore waits without receiving data from the node. It is long enough for an election, the loss
+/// of a node, and a restore's wait for all nodes to stop serving.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const READ_BUFFER_BYTES: usize = 256 * 1024;
 /// The file name that means standard output.
@@ -154,7 +154,7 @@ struct RestoreSummary {
     accounts: u64,
     clients: u64,
     messages: u64,
-    /// Older releases omit this field.
+    /// The number of sessions. Older releases omit this field.
     #[serde(default)]
     sessions: u64,
     #[serde(default)]

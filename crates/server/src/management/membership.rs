@@ -1,5 +1,5 @@
-//! `rollcall join` and `rollcall leave`. A node joins automatically through its seeds, so `join` only waits for that.
-//! `leave` requests a node's removal and can wait for it.
+//! Implements `rollcall join` and `rollcall leave`. A node joins automatically by contacting its seed nodes, so `join`
+//! only waits until it has joined. `leave` requests a node's removal and can wait for it.
 
 use super::{Api, Node};
 use crate::{
@@ -66,8 +66,8 @@ pub(crate) fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
     output::print_result(arguments.api.json, &gone, format_args!("{name} has left the cluster"))
 }
 
-/// Polls until `look` returns `None`, and prints the pending condition whenever it changes. Errors are retried until
-/// the timeout, because an unreachable node may recover.
+/// Calls `look` repeatedly until it returns `None`. Until then it returns a description of what is still pending, which
+/// is printed whenever it changes. Errors are retried until the timeout, because an unreachable node may recover.
 fn poll_until_done(
     arguments: &WaitArguments,
     look: impl Fn() -> Result<Option<String>, Failure>,
@@ -118,7 +118,7 @@ fn pending_join_step(name: &str, cluster: &Cluster, partitions: &[Partition]) ->
     let all_serve = cluster.members.iter().all(|member| member.alive && !member.leaving && !member.draining);
     let members = u16::try_from(cluster.members.len()).unwrap_or(u16::MAX).max(1);
     let share = u32::from(cluster.partitions) * u32::from(cluster.replicas.min(members)) / u32::from(members);
-    // A node's share can only be computed while all members are serving.
+    // The number of partitions that a node should hold can be computed only while all members are serving.
     (all_serve && u32::from(member.partitions) < share)
         .then(|| format!("{name} is serving; it holds {} partitions and should hold about {share}", member.partitions))
 }

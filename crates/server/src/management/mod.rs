@@ -19,7 +19,8 @@ use serde_json::{Value, json};
 use std::{path::Path, time::Duration};
 use ureq::{Agent, http::Response};
 
-/// Longer than a node's own quorum timeout, so that the node can report that error first.
+/// The timeout for a management request. It is longer than the node's own wait for a quorum, so that the node can
+/// report a missing quorum first.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 

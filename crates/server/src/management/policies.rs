@@ -1,4 +1,4 @@
-//! `rollcall policies`.
+//! Implements `rollcall policies`, which lists and edits access policies and explains their decisions.
 
 use super::{
     Api, Method,

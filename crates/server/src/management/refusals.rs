@@ -1,4 +1,4 @@
-//! `rollcall refusals`.
+//! Implements `rollcall refusals`, which lists recently rejected connections.
 
 use super::{Api, arguments::RefusalsArguments};
 use crate::utc::utc;

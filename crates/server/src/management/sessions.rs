@@ -1,4 +1,4 @@
-//! `rollcall sessions`.
+//! Implements `rollcall sessions`, which lists, shows and deletes MQTT sessions.
 
 use super::{
     Api,

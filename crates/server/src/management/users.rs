@@ -1,4 +1,4 @@
-//! `rollcall users`.
+//! Implements `rollcall users`, which lists, adds and removes users and changes their roles and passwords.
 
 use super::{
     Api, Method,

@@ -14,12 +14,12 @@ const HEADINGS: [&str; 10] =
 pub(super) enum ParsedLine<'a> {
     /// An id, without the padding, quotes and empty columns around it.
     Id(String),
-    /// An id or other text, such as a title. The line is queried as an id and the user gets a warning.
+    /// The line may be a client id, or other text such as a title. It is queried as an id, and a warning is printed.
     Doubtful(&'a str),
     Heading,
     /// A row of empty cells, or a spreadsheet's `sep=` line.
     Blank,
-    /// The line does not contain exactly one usable id, for this reason.
+    /// No single client id can be extracted from the line. The string explains why.
     Ambiguous(&'static str),
 }
 

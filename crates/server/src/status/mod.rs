@@ -21,7 +21,8 @@ use std::{
 
 /// The number of ids that are queried and printed together. It equals the limit of one batch request.
 const BATCH_IDS: usize = 1000;
-/// A batch is sent once its ids reach this size. A request is limited to 1 MiB, including quotes and escapes.
+/// A batch is sent once its ids total this many bytes. That leaves space for quotes and escapes within the 1 MiB limit
+/// of a request.
 const BATCH_BYTES: usize = 256 * 1024;
 /// Batches up to this size use concurrent single queries, which also return each client's partition and log index.
 const SINGLE_QUERIES_MAX: usize = 16;
@@ -35,7 +36,7 @@ const WARNINGS_MAX: usize = 10;
 
 type QueryResult = Result<ClientStatus, QueryError>;
 
-/// The line number, if the id came from standard input, and the unmodified id.
+/// A client id exactly as it was given, preceded by its line number if it came from standard input.
 type InputId = (Option<usize>, String);
 
 /// Queries all ids and prints the results in input order.
@@ -94,8 +95,8 @@ fn ids(arguments: &[String]) -> impl Iterator<Item = Result<InputId, Failure>> {
     })
 }
 
-/// Queries a batch of unmodified ids. Lines that are not known clients are then parsed by [`id_list`], and queried
-/// again if that yields a different id. Returns the rows to print.
+/// Queries a batch of client ids exactly as they were given, and returns the rows to print. An input line that matches
+/// no known client is then parsed by [`id_list`], and queried again if that yields a different id.
 fn resolve(
     batch: Vec<InputId>,
     query: impl Fn(&[String]) -> Vec<QueryResult>,

@@ -1,5 +1,5 @@
 //! Sends status queries over HTTP or HTTPS and retries them according to `Retry-After`. Batch queries are used only if
-//! the server supports them; other products may not.
+//! the server supports them, which a server other than Rollcall may not.
 
 use crate::web_client;
 use rollcall_client::http::encode_segment;

@@ -20,7 +20,7 @@ use ureq::Agent;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The initial retry delay after every node has failed once.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
-/// The upper limit of the retry delay, which doubles after each failed round.
+/// The maximum retry delay. The delay doubles each time that all nodes have been tried without success.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 const ERROR_BODY_BYTES_MAX: u64 = 1 << 16;
 
@@ -91,7 +91,8 @@ impl<'a> Watch<'a> {
             match over {
                 StreamEnd::Refused(failure) => return Err(failure),
                 StreamEnd::Gap(why) => {
-                    // A stream without a token can start on any node, so reconnect to the same node immediately.
+                    // Discard the resume token and reconnect to the same node immediately, because any node can start a
+                    // stream of new events.
                     (self.from, reached) = (None, true);
                     sink(self.gap_notice(&why))?;
                     continue;

@@ -17,11 +17,11 @@ pub(crate) struct FeedReader {
     pub(crate) me: NodeId,
     pub(crate) broker: Arc<Broker>,
     pub(crate) groups: Arc<Groups>,
-    /// Notified after a gap in a feed, to trigger a reconciliation of sockets and claims.
+    /// Notified when feed entries were missed, to trigger a comparison of this node's sockets with its claims.
     pub(crate) reconcile: Arc<Notify>,
     pub(crate) events: Arc<EventFeeds>,
-    /// Per partition, a will that was the last entry of a batch. It is held until the next entry shows which node must
-    /// publish it.
+    /// For each partition, a due will that was the last entry in a batch of feed entries. It is held back until the
+    /// next entry shows which node must publish it.
     pub(crate) held_wills: Mutex<BTreeMap<PartitionId, Arc<FeedEntry>>>,
 }
 
@@ -71,7 +71,7 @@ impl FeedSink for FeedReader {
                         DisconnectReason::Takeovered | DisconnectReason::Discarded => ClaimEndReason::Takeover,
                         DisconnectReason::Kicked => ClaimEndReason::Kicked,
                         DisconnectReason::NodeLost => ClaimEndReason::NodeLost,
-                        // This node's own release.
+                        // The other reasons mean that this node released the claim itself, so it has nothing to close.
                         _ => continue,
                     };
                     self.broker.connections.claim_ended(&entry.client_id, entry.epoch, how);
@@ -101,7 +101,8 @@ impl FeedSink for FeedReader {
     }
 
     fn on_progress(&self, partition: PartitionId, position: FeedPosition) {
-        // Once the feed is past the held will's log entry, no claim from that entry can follow.
+        // Once the feed has moved past the log entry of a held-back will, no claim that triggered the will can follow,
+        // so deliver the will.
         let is_over = self.held_wills.lock().get(&partition).is_some_and(|held| position > held.position);
         if is_over {
             self.deliver_held_will(partition, None);

@@ -1,7 +1,7 @@
-//! Delivers client events to this node's subscribers. While any local subscriber wants events, each partition's feed is
-//! read with a separate cursor, so a leader change neither skips nor duplicates an entry.
+//! Delivers client connect and disconnect events to this node's subscribers. While any local subscriber wants events,
+//! each partition's feed is read with a separate cursor, so a leader change neither skips nor duplicates an entry.
 //!
-//! The feed follower (`feed_reader.rs`) always runs and reports how far each feed can be read.
+//! Another reader (`feed_reader.rs`) always follows the feeds, and reports how far each can be read.
 
 use crate::events::progress::EventDeliveryProgress;
 use rollcall_broker::Broker;
@@ -19,26 +19,29 @@ use tokio_util::sync::CancellationToken;
 
 /// Counts reads whose cursor was older than the oldest entry that the feed retains.
 pub(crate) const FEED_GAPS: &str = "rollcall_event_feed_gaps_total";
-/// How long a starting node waits for all feed followers to start before it serves clients.
+/// How long a starting node waits until it is reading the feeds of all partitions before it serves clients anyway.
 const FOLLOWER_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before a failed feed read is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(15);
-/// The maximum saved-up time for which one feed may stall for slow subscribers; see also [`STALL_REFILL_DIVISOR`].
+/// The maximum time for which event delivery from one feed may pause for slow subscribers. Pauses use up this budget,
+/// and it refills over time; see [`STALL_REFILL_DIVISOR`].
 const STALL_BUDGET_MAX: Duration = Duration::from_secs(10);
-/// The stall budget refills by the elapsed time divided by this value, which limits stalls in the long run.
+/// Event delivery earns the elapsed time divided by this value as time that it may pause for slow subscribers. This
+/// limits such pauses in the long run.
 const STALL_REFILL_DIVISOR: u32 = 2;
 
 /// Turns the feeds of all partitions into client events.
 pub(crate) struct EventFeeds {
     broker: Arc<Broker>,
     groups: Arc<Groups>,
-    /// The range that each feed's follower has read; `None` before the follower starts.
+    /// For each partition, the range of its feed that this node has read; `None` before reading starts.
     followed: BTreeMap<PartitionId, watch::Sender<Option<FollowedRange>>>,
-    /// Delivery progress, which session handovers wait on.
+    /// How far client events have been delivered in each partition. Moving a session to another node waits for this
+    /// position to advance.
     pub(crate) progress: Arc<EventDeliveryProgress>,
 }
 
-/// The range that a feed's follower has read.
+/// The range of a partition's feed that this node has read.
 #[derive(Clone, Copy)]
 struct FollowedRange {
     /// The start position (exclusive).
@@ -47,31 +50,31 @@ struct FollowedRange {
     reached: FeedPosition,
 }
 
-/// Lets another reader observe the progress of one feed's follower.
+/// Lets a task observe how far this node has read one partition's feed.
 #[derive(Clone)]
 pub(crate) struct FeedWatch {
     pub(crate) partition: PartitionId,
-    /// The follower's position when this watch was created; `None` if it had not started.
+    /// How far this node had read the feed when this watch was created; `None` if reading had not started.
     start: Option<FeedPosition>,
     followed: watch::Receiver<Option<FollowedRange>>,
 }
 
 impl FeedWatch {
-    /// Returns the follower's position when this watch was created, or else waits for its start position. Returns
-    /// `None` if the node stops.
+    /// Returns how far this node had read the feed when this watch was created. If reading had not started then, waits
+    /// for it and returns its start position. Returns `None` if the node stops.
     pub(crate) async fn start(&mut self) -> Option<FeedPosition> {
         let followed = (*self.followed.wait_for(Option::is_some).await.ok()?)?;
         Some(self.start.unwrap_or(followed.from))
     }
 
-    /// Waits until the follower is past the cursor. Returns `None` if the node stops.
+    /// Waits until this node has read the feed past `cursor`. Returns `None` if the node stops.
     pub(crate) async fn wait_until_past(&mut self, cursor: FeedPosition) -> Option<()> {
         self.followed.wait_for(|now| now.is_some_and(|now| now.reached > cursor)).await.ok().map(drop)
     }
 }
 
-/// The remaining time for which a feed may stall for slow subscribers. The budget refills over time, so a subscriber
-/// that never keeps up cannot delay the others for long.
+/// The remaining time for which event delivery from one feed may pause for slow subscribers. This budget refills
+/// gradually, so a subscriber that never keeps up cannot delay the others for long.
 pub(crate) struct StallBudget {
     remaining: Duration,
     updated_at: Instant,
@@ -82,7 +85,7 @@ impl StallBudget {
         StallBudget { remaining: STALL_BUDGET_MAX, updated_at: now }
     }
 
-    /// Refills the budget and returns the remaining time.
+    /// Adds the time earned since the last update, and returns how long delivery may still pause for slow subscribers.
     pub(crate) fn remaining_at(&mut self, now: Instant) -> Duration {
         let gained = now.saturating_duration_since(self.updated_at) / STALL_REFILL_DIVISOR;
         self.remaining = (self.remaining + gained).min(STALL_BUDGET_MAX);
@@ -90,7 +93,7 @@ impl StallBudget {
         self.remaining
     }
 
-    /// Deducts a stall of length `waited` that ended at `now`.
+    /// Deducts from the budget a pause for slow subscribers that lasted `waited` and ended at `now`.
     pub(crate) fn spend(&mut self, waited: Duration, now: Instant) {
         self.remaining = self.remaining.saturating_sub(waited);
         self.updated_at = now;
@@ -110,7 +113,7 @@ impl EventFeeds {
         EventFeeds { broker, groups, followed, progress }
     }
 
-    /// Records that this feed's follower has read up to `position`. Never blocks.
+    /// Records that this node has read the partition's feed up to `position`. Never blocks.
     pub(crate) fn record_reached(&self, partition: PartitionId, position: FeedPosition) {
         // Record the position first, so that delivery cannot skip past a position that is not recorded yet.
         self.progress.record_reached(partition, position);
@@ -129,8 +132,9 @@ impl EventFeeds {
         Some(FeedWatch { partition, start, followed })
     }
 
-    /// Waits until all feed followers have started, so that a new subscriber receives every event committed after it
-    /// subscribes. Gives up after a timeout; subscribers of an unavailable feed are notified of the gap later.
+    /// Waits until this node is reading the feeds of all partitions, so that a new subscriber receives every event
+    /// committed after it subscribes. Gives up after a timeout; subscribers are then notified later of the events that
+    /// they may have missed.
     pub(crate) async fn wait_until_started(&self) {
         let all = async {
             for followed in self.followed.values() {
@@ -163,7 +167,8 @@ impl EventFeeds {
             if let Some(FollowedRange { from, reached }) = latest {
                 let mut cursor = read.unwrap_or(from);
                 if !self.has_subscribers() {
-                    // Never move the cursor back: entries read ahead of the follower were already delivered.
+                    // Never move the cursor back: delivery can be ahead of the node's main feed reader, and entries
+                    // must not be delivered twice.
                     cursor = cursor.max(reached);
                 }
                 self.progress.record_delivered(partition, cursor);
@@ -221,8 +226,8 @@ impl EventFeeds {
         let Some(eased) = self.broker.events.deliver(topic, &entry.client_id, event.to_json()) else { return };
         let began = Instant::now();
         let max = patience.remaining_at(began);
-        // When the budget is exhausted, a subscriber with a full queue loses events. It can detect that through
-        // `prev_epoch`.
+        // Once the time allowed for waiting on slow subscribers is used up, a subscriber with a full queue loses
+        // events. It can detect the loss from the `prev_epoch` field of later events.
         if !max.is_zero() {
             let _ = timeout(max, eased).await;
             let now = Instant::now();

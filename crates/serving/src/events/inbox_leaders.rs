@@ -1,4 +1,5 @@
-//! Runs one feed ingester for each inbox group that this node leads, and restarts it when the Raft term changes.
+//! For each inbox group that this node leads, runs the task that copies wills and client events from the feeds into its
+//! inboxes. The task restarts when the Raft term changes.
 
 use crate::events::{feeds::EventFeeds, ingester::FeedIngester};
 use futures_util::future::join_all;
@@ -12,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 /// How often the node checks which inbox groups it leads.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Ingests wills and client events into the inbox groups until `stop` is cancelled.
+/// Copies wills and client events from the feeds into the inbox groups that this node leads, until `stop` is cancelled.
 pub(crate) async fn ingest_feeds(
     replication: Arc<Replication>,
     broker: Arc<Broker>,

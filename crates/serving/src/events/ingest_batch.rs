@@ -1,4 +1,4 @@
-//! Selects the feed entries for one ingest proposal of an inbox group.
+//! Selects the feed entries that are copied into an inbox group with one Raft proposal.
 
 use rollcall_presence::{ConnectionDetails, FeedEntry, Transition};
 use rollcall_raft::FeedRead;
@@ -6,13 +6,14 @@ use rollcall_types::{FeedPosition, Message, QoS};
 use std::sync::Arc;
 
 pub(crate) const BATCH_ENTRIES_MAX: usize = 256;
-/// A batch ends with the entry that brings it to this size.
+/// The size limit of a batch of feed entries. The entry that reaches the limit is still included.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 
-/// The leading entries of a feed read that fit into one proposal.
+/// The first entries read from a feed, as many as fit into one proposal to an inbox group.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct IngestBatch<'a> {
-    /// Excludes QoS 0 wills and wills that the node of a new claim publishes.
+    /// The batch's feed entries, without QoS 0 wills and without wills that a new claim triggered, which that claim's
+    /// node publishes.
     pub(crate) entries: Vec<&'a FeedEntry>,
     /// The cursor for the next read.
     pub(crate) through: FeedPosition,
@@ -28,7 +29,8 @@ impl<'a> IngestBatch<'a> {
                 return portion;
             }
             match &entry.transition {
-                // The next entry determines which node publishes the will, and this read does not include it.
+                // End the batch before this will: the entry after it determines which node publishes it, and that entry
+                // has not been read yet.
                 Transition::WillDue(_) if entry.position == read.last => return portion,
                 Transition::WillDue(will) => {
                     let next = read.entries.get(place + 1).map(Arc::as_ref);
@@ -57,7 +59,7 @@ pub(crate) fn is_will_trigger(next: &FeedEntry, will: &FeedEntry) -> bool {
 
 fn will_bytes(Message { topic, payload, properties, .. }: &Message) -> usize {
     let texts = [&properties.content_type, &properties.response_topic].into_iter().flatten().map(String::len);
-    // Add 2 so that an empty pair also counts.
+    // Add 2 bytes per user property, so that one with an empty name and value also counts towards the size.
     let user = properties.user.iter().map(|(name, value)| name.len() + value.len() + 2);
     let data = properties.correlation_data.as_ref().map_or(0, Vec::len);
     topic.len() + payload.len() + data + texts.chain(user).sum::<usize>()

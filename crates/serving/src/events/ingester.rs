@@ -1,4 +1,4 @@
-//! Ingests wills and client events from the feeds into an inbox group that this node leads. One log entry both stores
+//! Copies wills and client events from the feeds into an inbox group that this node leads. One log entry both stores
 //! the messages and advances the feed offset, so each message enters an inbox exactly once across leader changes.
 //!
 //! Entries without subscribers are skipped immediately, in memory, so that a later subscriber does not receive them.
@@ -21,15 +21,18 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
-/// How long the committed offset may lag behind skipped entries. A new leader evaluates those entries again.
+/// How long the leader may delay committing its feed offset after it skips entries that have no subscribers. After a
+/// leader change, the new leader evaluates those entries again.
 const OFFSET_COMMIT_DELAY: Duration = Duration::from_secs(1);
 /// Delay before a failed feed read or group request is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(25);
 const CONGESTION_CHECK_INTERVAL: Duration = Duration::from_millis(5);
-/// The maximum number of in-flight proposals with messages per group. Together they fit into an uncongested inbox.
+/// The maximum number of in-flight proposals that copy messages from the feeds into one inbox group. All of their
+/// messages together fit into an inbox that is not congested.
 const INGEST_CONCURRENCY: usize = 4;
 
-/// Ingests the feeds into one inbox group during one Raft term in which this node leads it.
+/// Copies wills and client events from the feeds into one inbox group, during one Raft term in which this node leads
+/// the group.
 pub(crate) struct FeedIngester {
     replication: Arc<Replication>,
     broker: Arc<Broker>,
@@ -50,7 +53,7 @@ impl FeedIngester {
         FeedIngester { replication, broker, group, term, in_flight: Semaphore::new(INGEST_CONCURRENCY) }
     }
 
-    /// Ingests one feed until the future is dropped.
+    /// Copies wills and client events from one feed into the inbox group, until the future is dropped.
     pub(crate) async fn follow(self: Arc<Self>, mut feed: FeedWatch) {
         let mut patience = StallBudget::new(Instant::now());
         loop {
@@ -59,7 +62,8 @@ impl FeedIngester {
         }
     }
 
-    /// Ingests from the group's committed offset. Returns when an error leaves that offset uncertain.
+    /// Copies feed entries into the inbox group, starting at the group's committed feed offset. Returns when an error
+    /// leaves that offset uncertain.
     async fn follow_from_offset(&self, feed: &mut FeedWatch, patience: &mut StallBudget) -> Option<Infallible> {
         let partition = feed.partition;
         let mut bookmark = self.load_offset(feed).await?;
@@ -83,8 +87,8 @@ impl FeedIngester {
                 take.source = IngestSource::Feed { partition, after: Some(bookmark), through };
             }
             if !take.messages.is_empty() {
-                // Waiting for a permit counts against the stall budget; otherwise the budgets of many feeds would add
-                // up.
+                // The wait for a permit is deducted from the time that this feed may pause for slow subscribers.
+                // Otherwise the pauses of many feeds would add up.
                 let began = Instant::now();
                 let _turn = self.in_flight.acquire().await.ok()?;
                 self.wait_for_capacity(&take, began, patience).await;
@@ -110,7 +114,8 @@ impl FeedIngester {
         Some(first)
     }
 
-    /// Fills the proposal from the entries after the cursor. Returns the read and the last position consumed.
+    /// Reads the feed entries after `cursor` and adds their messages to the proposal. Returns the entries read and the
+    /// position of the last one consumed.
     async fn read_next_batch(
         &self,
         partition: PartitionId,
@@ -118,7 +123,8 @@ impl FeedIngester {
         take: &mut Ingest,
     ) -> Option<(FeedRead, FeedPosition)> {
         let read = match self.replication.feeds().read_cached(partition, cursor, BATCH_ENTRIES_MAX) {
-            // A will that is the last cached entry needs the entry after it, so the cache cannot be used for it.
+            // Use the cached read only if it has no entries or extends past its first entry, because a will cannot be
+            // processed without the entry after it.
             Some(read) if read.entries.first().is_none_or(|first| first.position < read.last) => read,
             _ => read_feed(self.replication.groups(), partition, cursor).await?,
         };
@@ -189,8 +195,8 @@ impl FeedIngester {
             .then(|| rollcall_broker::Events::message_for_inboxes(topic, event.to_json(), to))
     }
 
-    /// Waits, within the stall budget, while inboxes of slow connected subscribers are congested. `feeds.rs` does the
-    /// same for subscribers without an inbox.
+    /// Waits while the inboxes of slow connected subscribers are congested, but no longer than this feed may still
+    /// pause. `feeds.rs` does the same for subscribers without an inbox.
     async fn wait_for_capacity(&self, take: &Ingest, began: Instant, patience: &mut StallBudget) {
         let mut topics: Vec<&str> = take.messages.iter().map(|publish| publish.message.topic.as_str()).collect();
         topics.sort_unstable();
@@ -206,7 +212,8 @@ impl FeedIngester {
 
     /// Proposes the batch. Returns `None` unless the group's offset is `through` afterwards.
     async fn propose(&self, take: Ingest, through: FeedPosition) -> Option<()> {
-        // Propose only in the original term: a subscription from a later term may need the entries skipped in this one.
+        // Propose only in the Raft term in which this task started: a subscription made in a later term may need feed
+        // entries that this task has skipped.
         let handle = self.replication.groups().handle(GroupId::inbox_group(self.group))?;
         handle.leading_term().filter(|term| *term == self.term)?;
         let outcome =
@@ -237,16 +244,16 @@ fn empty_ingest(partition: PartitionId, after: Option<FeedPosition>, through: Fe
     }
 }
 
-/// Returns true if the entry is a claim that starts a new session while an inbox still holds the client's previous
-/// session. An inbox whose session has expired needs no such notification.
+/// Returns true if the feed entry is a claim that starts a new session while an inbox still holds the client's previous
+/// session. Expiry of the previous session is not checked, because the inbox group handles that itself.
 fn ends_inbox(state: &InboxState, entry: &FeedEntry) -> bool {
     let (Transition::Connected, Some(facts)) = (&entry.transition, &entry.facts) else { return false };
     let is_of_another = || match state.execute_query(&Query::Session(entry.client_id.clone()), state.time()) {
         InboxQueryResponse::Sessions(found) => found.iter().any(|session| *session.username != *facts.username()),
         _ => false,
     };
-    // Skip the costly username lookup if the connection has a session expiry: it attaches to the inbox, which already
-    // ends another user's session.
+    // Skip the costly username lookup if the connection has a nonzero session expiry. Such a connection attaches to the
+    // inbox, and attaching ends the stored session if it belongs to another user.
     state.epoch_of(&entry.client_id).is_some_and(|attached| attached < entry.epoch)
         && (facts.clean_start() || facts.prev_epoch().is_none() || (facts.session_expiry_s() == 0 && is_of_another()))
 }

@@ -1,4 +1,5 @@
-//! How far this node has delivered client events in each partition; a session handover waits on it. Delivery is in `feeds.rs`.
+//! Tracks how far this node has delivered client events in each partition. Moving a session to another node waits for
+//! this position to advance. The delivery itself is in `feeds.rs`.
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -16,9 +17,10 @@ pub struct EventDeliveryProgress {
 
 #[derive(Clone, Copy, Default)]
 struct PartitionProgress {
-    /// The last position that the follower has read. Delivery may skip to here while there are no event subscribers.
+    /// The last feed position that this node has read. Event delivery may skip to it while no client subscribes to
+    /// events.
     reached: FeedPosition,
-    /// The feed has no entries after `reached` up to this position.
+    /// The position up to which the feed is known to contain no entries after `reached`.
     complete_through: FeedPosition,
     /// Events up to this position may be in flight to the clients that were subscribed at the time.
     delivery_started: FeedPosition,
@@ -33,12 +35,12 @@ impl PartitionProgress {
 }
 
 impl EventDeliveryProgress {
-    /// Records that the follower has read entries up to this position.
+    /// Records that this node has read the partition's feed up to this position.
     pub(crate) fn record_reached(&self, partition: PartitionId, at: FeedPosition) {
         self.advance(partition, |mark| &mut mark.reached, at);
     }
 
-    /// Records that the follower has seen every entry up to this position.
+    /// Records that the partition's feed has no unread entries up to this position.
     pub(crate) fn record_complete_through(&self, partition: PartitionId, at: FeedPosition) {
         self.advance(partition, |mark| &mut mark.complete_through, at);
     }

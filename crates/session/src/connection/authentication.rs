@@ -6,7 +6,8 @@ use crate::{
 };
 use rollcall_types::{BootTime, ClientId};
 
-/// Maximum number of AUTH packets from the client in one exchange. More close the connection.
+/// The maximum number of AUTH packets that a client may send in one authentication exchange. If it sends more, the
+/// connection is closed.
 const ROUNDS_MAX: u8 = 16;
 
 /// An AUTH packet from the client or the server.

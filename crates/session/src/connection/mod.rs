@@ -318,8 +318,8 @@ impl Connection {
             Packet::PubAckError(packet_id) => (session.puback(packet_id, true), None),
             Packet::PubComp(packet_id) => (session.pubcomp(packet_id), None),
             Packet::PubRec { packet_id, refused } => {
-                // For an unknown id, PUBREL lets the client discard its state. A rejecting PUBREC ends the handshake by
-                // itself.
+                // Respond to a PUBREC for an unknown packet id with PUBREL, so that the client can discard its state. A
+                // PUBREC with an error code needs no response, because it ends the QoS 2 handshake.
                 let forget = Outgoing::PubRel(packet_id, ReasonCode::PacketIdentifierNotFound);
                 (session.pubrec(packet_id, refused), (!refused).then_some(forget))
             }
@@ -426,7 +426,7 @@ pub(crate) fn send(outgoing: Outgoing) -> Vec<Effect> {
     vec![Effect::Send(outgoing)]
 }
 
-/// Lets callers pass a refusal to the state machine without naming the event variant.
+/// Lets callers convert the reason for rejecting a CONNECT directly into an event for the state machine.
 impl From<ConnectRefusal> for Event {
     fn from(refusal: ConnectRefusal) -> Self {
         Event::Refused(refusal)

@@ -81,13 +81,15 @@ impl Connection {
         let Some(session) = session else { return Vec::new() };
         let speaks_5 = self.protocol == Some(Protocol::V5);
         let code = match verdict {
-            // Other brokers do not send this code in PUBREC, and clients are tested against those brokers.
+            // Send "No matching subscribers" only in PUBACK. Other brokers do not send it in PUBREC, and clients are
+            // tested against those brokers.
             PublishOutcome::Accepted { matched: false } if speaks_5 && !receipt.exactly_once => {
                 ReasonCode::NoMatchingSubscribers
             }
             PublishOutcome::Accepted { .. } => ReasonCode::Success,
             PublishOutcome::NotAuthorized if speaks_5 => ReasonCode::NotAuthorized,
-            // MQTT 3 cannot report this; the broker must either acknowledge or disconnect (3.1.1, MQTT-3.3.5-2).
+            // MQTT 3 has no code for an unauthorized publish, so the broker must either acknowledge it or disconnect
+            // (3.1.1, MQTT-3.3.5-2).
             PublishOutcome::NotAuthorized => ReasonCode::Success,
             PublishOutcome::OverQuota { .. } => ReasonCode::QuotaExceeded,
             PublishOutcome::NoReceiver | PublishOutcome::RetainedLimit if !speaks_5 => ReasonCode::Success,

@@ -1,7 +1,8 @@
 //! Prevents QoS 0 messages from overtaking earlier messages in the inbox.
 //!
-//! A barrier is placed after the will that a takeover triggers. Its position is the end of the inbox at that moment,
-//! which becomes known shortly afterwards.
+//! A barrier is a marker that holds back later QoS 0 messages until the inbox has been read up to a given position. One
+//! is placed after the will that a takeover triggers. Its position is the end of the inbox at that moment, which
+//! becomes known shortly afterwards.
 
 use std::collections::VecDeque;
 
@@ -16,7 +17,8 @@ pub(crate) struct Barriers {
 
 #[derive(Clone, Debug)]
 enum BarrierQueueItem {
-    /// A barrier whose position is not known yet. Holds its sequence number on this connection.
+    /// A marker that holds back later messages, but whose inbox position is not known yet. The value is the marker's
+    /// sequence number on this connection.
     Unresolved(u64),
     /// Later messages wait until the inbox has been read up to this message number.
     Barrier(u64),
@@ -32,15 +34,16 @@ impl Barriers {
         self.placed
     }
 
-    /// Places a barrier. It replaces a trailing barrier with no message after it, so the queue limits also bound the
-    /// number of barriers.
+    /// Appends a marker that holds back later QoS 0 messages. If the last item is already a marker, the new one
+    /// replaces it, so the limits on queued messages also bound the number of markers.
     pub(crate) fn place(&mut self) {
         self.placed += 1;
         self.waiting.pop_back_if(|last| !matches!(last, BarrierQueueItem::Message(_)));
         self.waiting.push_back(BarrierQueueItem::Unresolved(self.placed));
     }
 
-    /// Sets the position of each unresolved barrier among the first `placed` to `end`.
+    /// Makes the QoS 0 messages behind the first `placed` ordering markers wait until the inbox has been read up to
+    /// message number `end`. Markers that already have an inbox position keep it.
     pub(crate) fn resolve(&mut self, placed: u64, end: u64) {
         for waiting in &mut self.waiting {
             if matches!(waiting, BarrierQueueItem::Unresolved(count) if *count <= placed) {
@@ -58,7 +61,8 @@ impl Barriers {
         OfferResult::Queued
     }
 
-    /// Removes and returns the next unblocked message, given that all inbox messages below `read` are queued.
+    /// Removes and returns the oldest held QoS 0 message if it no longer has to wait for the inbox. `read` is the
+    /// number of the first inbox message that has not been queued for the client yet.
     pub(crate) fn release(&mut self, read: u64) -> Option<Delivery> {
         while self
             .waiting

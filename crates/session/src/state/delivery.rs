@@ -13,9 +13,9 @@ const OVERHEAD_BYTES: usize = 64;
 /// A message for one client, with the options of the matching subscription applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivery {
-    /// Shared by all recipients.
+    /// The message, which is shared by all recipients.
     pub message: Arc<Message>,
-    /// QoS of this delivery: the lower of the publish's and the subscription's.
+    /// QoS of this delivery: the lower of the published QoS and the subscription's QoS.
     pub qos: QoS,
     /// RETAIN flag of this delivery.
     pub retain: bool,
@@ -28,7 +28,7 @@ pub struct Delivery {
     pub group: Option<Arc<str>>,
     /// Identifies the message across nodes; 0 if unknown.
     pub id: u64,
-    /// This delivery's share of the node's queue memory, if it is tracked.
+    /// Counts this delivery toward the node's memory use for queued messages. `None` if the delivery is not counted.
     pub memory_charge: Option<DeliveryCharge>,
 }
 
@@ -53,8 +53,8 @@ impl Delivery {
         self.expires_at.is_some_and(|at| now >= at)
     }
 
-    /// Returns the size that counts against the queue limit. A shared message counts fully in every queue, so that one
-    /// client's limit does not depend on other clients.
+    /// Returns the size that counts against the queue limit. A message with several recipients counts fully in each of
+    /// their queues, so that one client's limit does not depend on other clients.
     pub(crate) fn bytes(&self) -> usize {
         message_bytes(&self.message)
     }

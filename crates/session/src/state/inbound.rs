@@ -2,15 +2,16 @@
 
 use std::{collections::BTreeMap, num::NonZeroU16};
 
-/// Messages that were received but are not fully acknowledged. Bounded by the Receive Maximum that the caller passes,
-/// and always by the 65 535 packet identifiers.
+/// Messages from a client that are not fully acknowledged yet. Their number is limited by the Receive Maximum that the
+/// caller passes, and can never exceed the 65 535 packet identifiers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inbound {
     waiting: BTreeMap<NonZeroU16, Stage>,
     /// The number of messages carried over from earlier connections. They do not count against Receive Maximum, which
     /// restarts with each connection (MQTT 5.0, 4.9).
     carried_over: usize,
-    /// True if the connection is about to close. New QoS 2 messages are then left for the next connection.
+    /// True if the connection is about to close. New QoS 2 messages then get no response, so that the client resends
+    /// them on its next connection.
     pub(crate) is_closing: bool,
 }
 
@@ -26,7 +27,8 @@ pub(crate) enum Stage {
     },
     /// QoS 2: the broker sent PUBREC and is waiting for PUBREL (MQTT-4.3.3-10).
     Received {
-        /// The payload size of the last resend without the DUP flag on the current connection, if any.
+        /// The payload size of the last duplicate of this message that the client sent on the current connection
+        /// without setting the DUP flag, if any.
         resent_bytes: Option<usize>,
     },
 }
@@ -48,7 +50,8 @@ pub(crate) struct InboundPublish {
 pub(crate) enum InboundDecision {
     /// The message is new and must be dispatched.
     New,
-    /// Send no response now: the message is still being dispatched, or is left for the next connection.
+    /// The PUBLISH gets no response now: either the message is still being dispatched, or the connection is closing and
+    /// the client must resend it on the next one.
     Pending,
     /// A duplicate of a received QoS 2 message. Acknowledge it again, but do not dispatch it (MQTT-4.3.3-10).
     Duplicate,
@@ -87,8 +90,8 @@ impl Inbound {
         }
     }
 
-    /// Finishes the dispatch of a message. `keep` is true for an accepted QoS 2 message, whose identifier stays in use
-    /// until PUBREL.
+    /// Records that a message from the client has been routed to its subscribers. `keep` is true for an accepted QoS 2
+    /// message, whose packet identifier stays in use until PUBREL.
     pub(crate) fn finish_dispatch(&mut self, packet_id: NonZeroU16, keep: bool) {
         if keep {
             self.waiting.insert(packet_id, RECEIVED);
@@ -97,8 +100,8 @@ impl Inbound {
         }
     }
 
-    /// Finishes the dispatch of a QoS 2 message after its connection has ended. Returns true if a later connection is
-    /// waiting for the acknowledgement.
+    /// Records the result of routing a QoS 2 message whose publisher disconnected in the meantime. Returns true if the
+    /// client has resent the message on a later connection and is waiting for the acknowledgement.
     pub(crate) fn finish_late_dispatch(&mut self, packet_id: NonZeroU16, accepted: bool) -> bool {
         let Some(Stage::Dispatching { exactly_once: true, resent }) = self.waiting.get(&packet_id).copied() else {
             return false;

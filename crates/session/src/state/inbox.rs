@@ -1,9 +1,9 @@
-//! Tracks one connection's progress through its session's replicated inbox: which messages are read, sent, finished and
-//! reported.
+//! Tracks the delivery of a session's replicated inbox over one connection: which messages have been read, sent and
+//! finished (acknowledged or discarded), and how much of this has been reported back to the inbox.
 //!
 //! The inbox numbers its messages, and every node maps a number to the same packet identifier. A later connection reads
-//! the inbox again, so no state is kept here for it. PUBREL and PUBCOMP are sent only after the report that permits
-//! them is committed.
+//! the inbox again, so it needs none of this state. PUBREL and PUBCOMP are sent only after the inbox has committed the
+//! report of the client's PUBREC or PUBREL.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
@@ -13,57 +13,61 @@ use rollcall_types::QoS;
 use crate::state::window::{AckResult, PACKET_ID_COUNT, WINDOW_MAX, packet_id};
 use crate::{Outgoing, ReasonCode};
 
-/// A report becomes due immediately after this many finished messages, to free capacity in the inbox.
+/// Once this many messages have been acknowledged or discarded, they are reported to the inbox immediately, so that it
+/// can free their space.
 const REPORT_THRESHOLD: usize = 1024;
-/// A list shrinks to this capacity when it becomes empty.
+/// The lists of unsent and in-flight messages shrink to this capacity when they become empty.
 const IDLE_CAPACITY: usize = 16;
-/// Messages whose numbers differ by less than this never share a packet identifier, even if one of them borrowed its
-/// identifier.
+/// Two inbox messages whose numbers differ by less than this never get the same packet identifier, even if one of them
+/// got a substitute identifier because its regular one was in use.
 const DISTINCT_IDS_SPAN: u64 = PACKET_ID_COUNT - 2 * WINDOW_MAX as u64;
 
 /// The state of an inbox at the time a connection attaches to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InboxStart {
-    /// All messages with lower numbers are finished.
+    /// The number of the first inbox message that still needs delivery. All earlier messages were acknowledged or
+    /// discarded.
     pub first: u64,
-    /// Messages with lower numbers may already have been sent.
+    /// Inbox messages with numbers below this one may already have been sent on an earlier connection.
     pub sent: u64,
-    /// Maximum number of sent messages that the inbox may still regard as unfinished.
+    /// Maximum number of messages that may be sent to the client before the inbox has recorded their acknowledgement.
     pub unreported_max: u64,
-    /// Identifiers of the client's own QoS 2 messages that await PUBREL.
+    /// Packet identifiers of the QoS 2 messages that the client published and has not yet released with PUBREL.
     pub accepted: Vec<NonZeroU16>,
 }
 
-/// The delivery progress since the last report to the inbox.
+/// The acknowledgements that a connection reports to its session's inbox. Covers the time since the previous report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InboxProgressReport {
-    /// All messages with lower numbers are finished.
+    /// All inbox messages with numbers below this one have been acknowledged or discarded.
     pub below: u64,
-    /// Finished messages with higher numbers.
+    /// The numbers of acknowledged or discarded inbox messages that `below` does not cover.
     pub finished: Vec<u64>,
     /// Messages for which the client sent PUBREC.
     pub received: Vec<u64>,
-    /// Identifiers of the client's own messages for which it sent PUBREL.
+    /// Packet identifiers of the QoS 2 messages that the client published and has now released with PUBREL.
     pub released: Vec<NonZeroU16>,
 }
 
-/// When the next report is due.
+/// How soon a connection must report its client's acknowledgements to the inbox.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReportDue {
     /// There is nothing to report.
     #[default]
     Never,
-    /// The report can wait for the next reporting round.
+    /// The acknowledgements are not urgent and can be reported to the inbox after a delay.
     Soon,
-    /// A packet is waiting for the report, or many messages are finished.
+    /// The acknowledgements must be reported to the inbox now, because an outgoing packet depends on them or many have
+    /// accumulated.
     Now,
 }
 
-/// One connection's read position, in-flight messages and unreported progress in an inbox.
+/// One connection's view of its inbox: the read position, the in-flight messages, and the acknowledgements that the
+/// inbox has not recorded yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InboxCursor {
-    /// Items that were read but not sent. Except for PUBRELs, their messages are in the session's queue in the same
-    /// order.
+    /// Messages and PUBRELs that were read from the inbox but not yet sent to the client. The contents of the messages
+    /// are in the session's queue, in the same order.
     unsent: VecDeque<Unsent>,
     in_flight: VecDeque<InFlight>,
     next_read: u64,
@@ -73,27 +77,30 @@ pub struct InboxCursor {
     unreported_max: u64,
     report: InboxProgressReport,
     due: ReportDue,
-    /// Identifiers whose PUBCOMP is waiting for a commit.
+    /// Packet identifiers whose PUBCOMP is deferred until the inbox has committed the client's PUBREL.
     releasing: BTreeSet<NonZeroU16>,
-    /// Progress for the next report (`unreported`) and in the in-flight report (`reported`). At most one report is in
-    /// flight.
+    /// Acknowledgements that the inbox has not committed: `unreported` covers those not yet sent to the inbox, and
+    /// `reported` those in the in-flight report. At most one report is in flight.
     unreported: Uncommitted,
     reported: Uncommitted,
-    /// True if the inbox applies `unreported_max` to the number of messages instead of the range of their message
-    /// numbers.
+    /// True if `unreported_max` limits the count of sent messages whose acknowledgement the inbox has not recorded. If
+    /// false, it limits the distance from the oldest such message to the next message to send.
     is_bounded_by_count: bool,
-    /// True once a report was taken. Only the result of a report reveals how the inbox applies its limit.
+    /// True once this connection has produced a report for the inbox. Only the response to a report shows whether the
+    /// inbox limits unacknowledged messages by count or by their range of message numbers.
     has_reported: bool,
 }
 
-/// Finished messages that the inbox still holds.
+/// A summary of the messages that were acknowledged or discarded, but that the inbox has not removed yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Uncommitted {
     finished: u64,
-    /// The client rejected a message. It must not be resent (MQTT-4.4.0-2), so PINGRESP waits for the commit.
+    /// True if the client rejected a message. The message must not be resent (MQTT-4.4.0-2), so PINGRESP is deferred
+    /// until the inbox has committed the rejection.
     has_refusal: bool,
     pings: u16,
-    /// A finished message was old enough that its packet identifier may be needed again.
+    /// True if one of the acknowledged or discarded messages is so old that a new message may need its packet
+    /// identifier.
     frees_packet_id: bool,
 }
 
@@ -135,7 +142,7 @@ impl InboxCursor {
         self.next_read
     }
 
-    /// Returns the number after the last message sent on this connection.
+    /// Returns one more than the number of the last inbox message sent on this connection.
     #[must_use]
     pub fn sent(&self) -> u64 {
         self.sent
@@ -179,8 +186,8 @@ impl InboxCursor {
         self.in_flight.len() < max.min(WINDOW_MAX)
     }
 
-    /// Returns true if the next message must wait until a report is committed. Makes a report due if that would unblock
-    /// the message.
+    /// Returns true if the next message cannot be sent until the inbox has committed earlier acknowledgements. Requests
+    /// an immediate report to the inbox if that would unblock the message.
     pub(crate) fn awaits_report(&mut self) -> bool {
         let outstanding = match self.is_bounded_by_count {
             true => self.in_flight.len() as u64 + self.unreported.finished + self.reported.finished,
@@ -196,9 +203,9 @@ impl InboxCursor {
         awaits
     }
 
-    /// Returns the packet identifier for the next message. If an old message still uses it, a QoS 1 message borrows a
-    /// free identifier. A QoS 2 message gets `None` and waits, because its identifier must be the same on every
-    /// connection.
+    /// Returns the packet identifier for the next message, which is derived from its inbox number. If an older
+    /// in-flight message still uses that identifier, a QoS 1 message gets another, free one. A QoS 2 message gets
+    /// `None` and waits, because its identifier must be the same on every connection.
     pub(crate) fn next_packet_id(&self, qos: QoS) -> Option<NonZeroU16> {
         let number = self.first_unsent();
         if number - self.first_unfinished() < DISTINCT_IDS_SPAN {
@@ -216,7 +223,8 @@ impl InboxCursor {
         self.in_flight.push_back(InFlight { number, id, awaiting });
     }
 
-    /// Marks the next message as finished without sending it.
+    /// Discards the next inbox message without sending it, and includes it in the next report so that the inbox removes
+    /// it.
     pub(crate) fn skip(&mut self) {
         if let Some(number) = self.pop_unsent() {
             self.record_finished(number);
@@ -266,8 +274,8 @@ impl InboxCursor {
         self.finish(place)
     }
 
-    /// Defers a PINGRESP until the report of a rejected message is committed. Returns false if no such report is
-    /// pending.
+    /// Defers a PINGRESP until the inbox has committed the client's rejection of a message. Returns false if there is
+    /// no uncommitted rejection.
     pub(crate) fn defer_ping(&mut self) -> bool {
         let waits_for = [&mut self.unreported, &mut self.reported].into_iter().find(|one| one.has_refusal);
         waits_for.map(|one| one.pings = one.pings.saturating_add(1)).is_some()
@@ -287,8 +295,8 @@ impl InboxCursor {
 
     pub(crate) fn pubrec(&mut self, id: NonZeroU16, refused: bool) -> AckResult {
         match self.find(id) {
-            // The PUBREC may be for a message that has yet to be resent. After a PUBREL, the client would treat the
-            // resend as a new message.
+            // This PUBREC may be for a message from an earlier connection that has yet to be resent. Do not respond:
+            // after a PUBREL, the client would treat the resend as a new message.
             None if self.is_next_redelivery() => AckResult::Done(None),
             None => AckResult::Unknown,
             Some((_, Awaiting::PubAck)) => AckResult::UnexpectedType,
@@ -304,14 +312,14 @@ impl InboxCursor {
         }
     }
 
-    /// Finishes a message that cannot be sent to this client.
+    /// Discards an in-flight message that cannot be sent to this client, as if the client had acknowledged it.
     pub(crate) fn discard(&mut self, id: NonZeroU16) {
         if let Some((place, _)) = self.find(id) {
             self.finish(place);
         }
     }
 
-    /// Handles the client's PUBREL. Returns true if the PUBCOMP must wait for a commit.
+    /// Handles the client's PUBREL. Returns true if the PUBCOMP must wait until the inbox has committed the PUBREL.
     pub(crate) fn pubrel(&mut self, id: NonZeroU16, awaited: bool) -> bool {
         if awaited && self.releasing.insert(id) {
             self.report.released.push(id);
@@ -320,7 +328,7 @@ impl InboxCursor {
         self.releasing.contains(&id)
     }
 
-    /// Returns true if a PUBCOMP is waiting for a commit.
+    /// Returns true if a PUBCOMP is deferred until the inbox has committed the client's PUBREL.
     pub(crate) fn has_pending_pubcomp(&self) -> bool {
         !self.releasing.is_empty()
     }
@@ -337,7 +345,8 @@ impl InboxCursor {
         self.is_bounded_by_count = true;
     }
 
-    /// Handles a committed report by appending the packets that waited for it to `packets`.
+    /// Handles the inbox's commit of `report`: appends to `packets` the PUBREL, PUBCOMP and PINGRESP packets that were
+    /// deferred until then.
     pub(crate) fn handle_report_committed(&mut self, report: &InboxProgressReport, packets: &mut VecDeque<Outgoing>) {
         self.committed_below = self.committed_below.max(report.below);
         for number in &report.received {

@@ -1,7 +1,8 @@
 //! Tracks the node's memory use for messages queued for offline or slow clients.
 //!
-//! A message queued for many clients is counted once, plus a small amount per delivery. The bytes are released on drop,
-//! so no path out of a queue can leak them. The broker sets the limit and decides which messages to track.
+//! A message queued for many clients is counted once, plus a small amount per delivery. Guards subtract the bytes when
+//! they are dropped, so the count stays correct however a message leaves a queue. The broker sets the limit and decides
+//! which messages to track.
 
 use crate::state::delivery::message_bytes;
 use rollcall_types::Message;
@@ -74,7 +75,7 @@ impl Drop for DeliveryCharge {
     }
 }
 
-/// Always equal, so that memory accounting does not affect comparisons of deliveries.
+/// Any two values compare as equal, so that memory accounting does not affect comparisons of deliveries.
 impl PartialEq for DeliveryCharge {
     fn eq(&self, _: &Self) -> bool {
         true

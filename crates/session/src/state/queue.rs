@@ -33,11 +33,11 @@ pub enum OfferResult {
     NotStored,
 }
 
-/// The amount of data in a queue, or in several queues of one client.
+/// The message count and size of one queue, or of several queues of one client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct QueueUsage {
     pub messages: usize,
-    /// Bytes as [`QueueLimits`] counts them.
+    /// The size in bytes, measured in the same way as for [`QueueLimits`].
     pub bytes: usize,
 }
 
@@ -147,7 +147,8 @@ impl Queue {
         before - self.waiting.len()
     }
 
-    /// Returns the queue's usage. QoS 0 messages count only if `of_all` is true, because other messages can evict them.
+    /// Returns the number and size of the queued messages. QoS 0 messages are excluded unless `of_all` is true, because
+    /// QoS 1 and 2 messages can evict them.
     pub fn usage(&self, of_all: bool) -> QueueUsage {
         let all = QueueUsage { messages: self.waiting.len(), bytes: self.bytes };
         let (messages, bytes) = if of_all { (0, 0) } else { (self.qos_0_count, self.qos_0_bytes) };
@@ -174,7 +175,7 @@ impl QueueLimits {
         }
     }
 
-    /// Returns limits that stop the queue from growing beyond the given message count.
+    /// Returns these limits with the message limit lowered to the message count in `filled`, if that count is smaller.
     #[must_use]
     pub fn capped_at(self, filled: QueueUsage) -> QueueLimits {
         QueueLimits { messages: self.messages.min(filled.messages), ..self }
@@ -194,7 +195,7 @@ impl QueueUsage {
         self.messages < limits.messages && (self.messages == 0 || self.bytes < limits.bytes)
     }
 
-    /// Returns a value that rises from 0 at half of the limits to 1000 at the full limits.
+    /// Returns the backpressure level of a queue: 0 while it is at most half full, rising to 1000 when it is full.
     #[must_use]
     pub fn pressure(self, limits: QueueLimits) -> u32 {
         per_mille_above_half(self.messages, limits.messages).max(per_mille_above_half(self.bytes, limits.bytes))
@@ -209,7 +210,7 @@ impl Add for QueueUsage {
     }
 }
 
-/// Returns a value that rises from 0 at half of `limit` to 1000 at `limit`.
+/// Returns 0 while `filled` is at most half of `limit`, and a value that rises to 1000 as `filled` reaches `limit`.
 fn per_mille_above_half(filled: usize, limit: usize) -> u32 {
     let half = limit / 2;
     if filled <= half {

@@ -20,7 +20,7 @@ use std::{collections::VecDeque, num::NonZeroU16, sync::Arc};
 /// The MQTT 5 session expiry that means "never" (3.1.2.11.2). The listener's limit still caps it.
 pub const EXPIRY_NEVER_S: u32 = u32::MAX;
 
-/// Used for messages that were already checked against the limits elsewhere.
+/// Queue limits that reject nothing, for messages that were already checked against the real limits elsewhere.
 const UNLIMITED: QueueLimits = QueueLimits { messages: usize::MAX, bytes: usize::MAX };
 
 #[derive(Clone, Debug, Default)]
@@ -29,9 +29,10 @@ pub struct Session {
     pub(crate) queue: Queue,
     pub(crate) window: Window,
     pub(crate) inbound: Inbound,
-    /// Replaces the window if a replicated inbox stores the QoS 1 and 2 messages.
+    /// Tracks in-flight messages instead of `window` if a replicated inbox stores the session's QoS 1 and 2 messages.
     inbox: Option<Box<InboxCursor>>,
-    /// Set once a barrier is placed, which happens only for sessions with an inbox.
+    /// Holds back QoS 0 messages that must not overtake earlier inbox messages. Created on first use, and only for
+    /// sessions with an inbox.
     barriers: Option<Box<Barriers>>,
     connection: Option<Box<AttachedConnection>>,
     expired: usize,
@@ -45,8 +46,8 @@ pub struct Session {
 struct AttachedConnection {
     receive_maximum: usize,
     aliases: OutgoingAliases,
-    /// Responses that were waiting for a dispatch from an earlier connection or for a commit. There is at most one per
-    /// packet identifier and direction.
+    /// Deferred responses that are now ready to send. Each was waiting either for the routing of a message published on
+    /// an earlier connection, or for the inbox to commit. There is at most one per packet identifier and direction.
     responses: VecDeque<Outgoing>,
 }
 
@@ -75,8 +76,8 @@ impl Session {
         self.inbox.as_deref()
     }
 
-    /// Queues the inbox items with numbers below `next`. An item without a delivery is a PUBREL. The caller must limit
-    /// the number of items.
+    /// Queues items read from the inbox and advances the read position to `next`. An item without a delivery stands for
+    /// a PUBREL that must be sent. The caller must limit the number of items, because the queue limits do not apply.
     pub fn enqueue_from_inbox(&mut self, items: Vec<(u64, Option<Delivery>)>, next: u64) {
         for (number, delivery) in items {
             self.release_held(number);
@@ -98,13 +99,15 @@ impl Session {
         self.barriers.get_or_insert_default().place();
     }
 
-    /// Returns the number of barriers placed so far.
+    /// Returns how many times `place_barrier` has been called to make QoS 0 messages wait for the inbox.
     #[must_use]
     pub fn barriers_placed(&self) -> u64 {
         self.barriers.as_ref().map_or(0, |barriers| barriers.placed())
     }
 
-    /// Resolves the first `placed` barriers. `end` is the end of the inbox as observed after they were placed.
+    /// Supplies the inbox position for the first `placed` calls to `place_barrier`: the QoS 0 messages that they hold
+    /// back wait until the inbox has been read up to `end`. `end` must be the end of the inbox as observed after those
+    /// calls.
     pub fn resolve_barriers(&mut self, placed: u64, end: u64) {
         if let (Some(barriers), Some(inbox)) = (&mut self.barriers, &self.inbox) {
             barriers.resolve(placed, end);
@@ -118,20 +121,21 @@ impl Session {
         }
     }
 
-    /// Records that the inbox limits unreported messages by count, so that one unacknowledged message does not block
-    /// the others.
+    /// Records that the inbox limits unacknowledged messages by count instead of by their range of message numbers, so
+    /// that one old unacknowledged message does not block later ones.
     pub fn bound_unreported_by_count(&mut self) {
         if let Some(inbox) = &mut self.inbox {
             inbox.bound_by_count();
         }
     }
 
-    /// Takes the progress that has not been reported to the inbox yet.
+    /// Removes and returns the acknowledgements that have not been reported to the inbox yet. Returns `None` if the
+    /// session has no inbox.
     pub fn take_report(&mut self) -> Option<InboxProgressReport> {
         self.inbox.as_mut().map(|inbox| inbox.take_report())
     }
 
-    /// Releases the packets that were waiting for this report to be committed.
+    /// Queues the packets that were deferred until the inbox committed the acknowledgements in `report`.
     pub fn report_committed(&mut self, report: &InboxProgressReport) {
         if let (Some(inbox), Some(link)) = (&mut self.inbox, &mut self.connection) {
             inbox.handle_report_committed(report, &mut link.responses);
@@ -352,8 +356,8 @@ impl Session {
         std::mem::take(&mut self.stalls)
     }
 
-    /// Finishes the dispatch of a QoS 2 publish after its connection has ended. Returns true if a PUBREC is now ready
-    /// to send.
+    /// Records the result of routing a QoS 2 message whose publisher disconnected in the meantime. Returns true if a
+    /// PUBREC is now ready to send on the client's new connection.
     pub fn finish_late_dispatch(&mut self, packet_id: NonZeroU16, accepted: bool) -> bool {
         let wanted = self.inbound.finish_late_dispatch(packet_id, accepted);
         match self.connection.as_deref_mut() {
@@ -384,8 +388,9 @@ impl Session {
         orphans
     }
 
-    /// Ends the local copy of a session that has moved to another node. The last `newest` messages were queued after
-    /// the export; returns those that came from shared subscriptions, for delivery to other group members.
+    /// Ends the local copy of a session that has moved to another node. `newest` is the number of messages that were
+    /// queued after the session was exported. Returns the shared-subscription messages among them, for delivery to
+    /// other group members.
     pub fn end_after_handover(&mut self, newest: usize) -> Vec<Delivery> {
         let known = self.queue.len().saturating_sub(newest);
         let orphans = self.queue.iter().skip(known).filter(|delivery| delivery.group.is_some()).cloned().collect();
@@ -402,7 +407,7 @@ impl Session {
         self.inbound.receive_publish(packet_id, publish, max)
     }
 
-    /// Returns true if the PINGRESP is deferred until an inbox report is committed.
+    /// Returns true if the PINGRESP is deferred until the inbox has committed the client's rejection of a message.
     pub(crate) fn defer_ping(&mut self) -> bool {
         self.inbox.as_mut().is_some_and(|inbox| inbox.defer_ping())
     }
@@ -421,7 +426,8 @@ impl Session {
         }
     }
 
-    /// Handles PUBREL and returns the PUBCOMP, or `None` if the PUBCOMP must wait for a commit.
+    /// Handles PUBREL and returns the PUBCOMP, or `None` if the PUBCOMP must wait until the inbox has committed the
+    /// PUBREL.
     pub(crate) fn pubrel(&mut self, packet_id: NonZeroU16) -> Option<Outgoing> {
         let awaited = self.inbound.release(packet_id);
         let waits = self.inbox.as_mut().is_some_and(|inbox| inbox.pubrel(packet_id, awaited));

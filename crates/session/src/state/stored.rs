@@ -32,8 +32,8 @@ pub struct SessionState {
     pub received: Vec<NonZeroU16>,
 }
 
-/// Per-message data that the first version of [`SessionState`] lacks, in the same order as its messages. Missing
-/// entries default to unknown.
+/// Additional data for each message of a [`SessionState`], in the same order as its messages. It is separate because
+/// the first version of that format lacks it. For a message without an entry, the data is treated as unknown.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SessionMessageMetadata {
     /// One entry per queued message.
@@ -42,7 +42,7 @@ pub struct SessionMessageMetadata {
     pub in_flight: Vec<DeliveryMetadata>,
 }
 
-/// A message's id, and the shared subscription to return it to if the session ends.
+/// A message's id, and the shared subscription that must redeliver the message to another member if the session ends.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DeliveryMetadata {
     /// See [`Delivery::id`].
@@ -67,7 +67,7 @@ pub struct StoredDelivery {
 pub struct StoredInFlight {
     /// Determines the message's packet identifier and its order.
     pub sequence: u64,
-    /// `None` once PUBREL was sent.
+    /// The message, or `None` once PUBREL was sent and the message is no longer needed.
     pub delivery: Option<StoredDelivery>,
 }
 
@@ -119,9 +119,9 @@ impl Session {
 }
 
 impl Session {
-    /// Appends the messages that the new node collected for the client after those from the old node. A QoS 2 message
-    /// that both nodes queued is delivered once; a QoS 1 message may be delivered twice. Drops the newest messages that
-    /// do not fit, and returns how many were dropped.
+    /// Appends the messages in `collected`, which the client's new node queued during a takeover, to the messages
+    /// imported from its old node. A QoS 2 message that both nodes queued is delivered once; a QoS 1 message may be
+    /// delivered twice. Drops the newest messages that do not fit, and returns how many were dropped.
     pub fn append(&mut self, collected: &Session, limits: QueueLimits) -> usize {
         let mut known: Vec<&Delivery> = Vec::new();
         let mut left_out = 0;

@@ -3,7 +3,7 @@
 //!
 //! Each message has an increasing sequence number, and its packet identifier is that number wrapped into the range 1 to
 //! 65 535. Two identifiers collide only if their sequence numbers differ by a multiple of 65 535, so no collision check
-//! is needed while the oldest message is closer than that.
+//! is needed while the oldest in-flight message is fewer than 65 535 numbers behind.
 
 use crate::{Delivery, Outgoing, OutgoingPublish, ReasonCode};
 use rollcall_types::{BootTime, QoS};
@@ -15,10 +15,11 @@ pub(crate) const PACKET_ID_COUNT: u64 = 65_535;
 /// Maximum number of in-flight messages to one client, even if its Receive Maximum is higher.
 pub(crate) const WINDOW_MAX: usize = 1024;
 
-/// Caps sequence numbers imported from a peer, which may be corrupt. A valid window never reaches this value.
+/// The upper limit for message sequence numbers imported from another node, whose data may be corrupt. Valid sequence
+/// numbers never reach it.
 const SEQUENCE_MAX: u64 = u64::MAX / 2;
 
-/// A window with a larger capacity frees its buffer when it becomes empty.
+/// When the list of in-flight messages becomes empty, its buffer is freed if its capacity exceeds this value.
 const IDLE_CAPACITY: usize = 8;
 
 #[derive(Clone, Debug, Default)]
@@ -58,8 +59,9 @@ pub(crate) enum AckResult {
 
 impl Window {
     pub(crate) fn restore(mut in_flight: VecDeque<InFlightMessage>, next: u64) -> Self {
-        // Imported sequence numbers must not cause identifier collisions or overflow. Subtracting whole multiples of 65
-        // 535 changes no identifier, and after that only corrupt data can reach the maximum.
+        // Reduce the imported sequence numbers so that they cannot cause packet identifier collisions or integer
+        // overflow. Subtracting a multiple of 65 535 leaves the packet identifiers unchanged. After that, only corrupt
+        // data can reach `SEQUENCE_MAX`.
         let oldest = in_flight.iter().map(|one| one.sequence).chain([next]).min().unwrap_or(next);
         let turns = oldest - oldest % PACKET_ID_COUNT;
         let within = |sequence: u64| sequence.saturating_sub(turns).min(SEQUENCE_MAX);

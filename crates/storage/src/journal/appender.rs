@@ -1,8 +1,9 @@
 //! Appends atomic, durable writes to the journal and compacts it.
 //!
 //! Only the oldest segment is ever deleted, so no record outlives the one that replaced it. Compaction first copies
-//! that segment's live records to the end of the journal, a few with each write. A commit then repeats the log metadata
-//! of all groups and names the next segment as the first. Only then is the file deleted.
+//! that segment's live records to the end of the journal, a few with each write. It then writes a commit record that
+//! repeats the log metadata of all groups and declares the next segment to be the oldest. Only then is the old
+//! segment's file deleted.
 
 use crate::{
     config::StoreConfig,
@@ -66,7 +67,7 @@ pub(crate) struct Appender {
 }
 
 impl Appender {
-    /// The segment `active_segment` must already be truncated to the end of its last commit.
+    /// Creates the journal's writer. `active_segment` must already be truncated to the end of its last commit record.
     pub(crate) fn new(
         folder: SegmentDirectory,
         witness: Witness,
@@ -93,7 +94,8 @@ impl Appender {
         self.state.log_metadata.entry(group).or_default()
     }
 
-    /// Returns true if the oldest segment should be compacted or deleted. Each write advances that work.
+    /// Returns true if the journal's oldest segment should be compacted or deleted. Each write does a part of that
+    /// work.
     pub(crate) fn needs_compaction(&self) -> bool {
         let JournalState { index, segment_ends, first_segment, .. } = &self.state;
         let index = index.lock();
@@ -143,7 +145,7 @@ impl Appender {
         Ok(bytes)
     }
 
-    /// Deletes the segments before the first segment named by the last commit.
+    /// Deletes the segment files that the last commit record has declared obsolete.
     pub(crate) fn delete_obsolete_segments(&mut self) -> io::Result<()> {
         let JournalState { segment_ends, first_segment, .. } = &mut self.state;
         while let Some(retired) = segment_ends.first_entry().filter(|first| *first.key() < *first_segment) {
@@ -157,7 +159,8 @@ impl Appender {
         self.witness.sync().map_err(|error| disk_error("syncing the witness", &error))
     }
 
-    /// Runs the compaction step for a write of `new_bytes`. Returns the live records that must be rewritten.
+    /// Does the part of the journal's compaction that accompanies a write of `new_bytes`. Returns the live records from
+    /// the oldest segment that this write must copy.
     fn compact(&mut self, new_bytes: u64) -> io::Result<Vec<(RecordKey, Bytes)>> {
         let mut copies = Vec::new();
         if !self.needs_compaction() {
@@ -212,7 +215,7 @@ impl Appender {
     fn write(&mut self, start: u64, mut buffer: Vec<u8>) -> io::Result<()> {
         let end = start + buffer.len() as u64;
         if end > self.file_bytes && end - start <= PADDED_WRITE_BYTES_MAX {
-            // A full segment must end with a commit, not with padding.
+            // Do not pad beyond the segment size limit: a full segment must end with a commit record.
             let padding = PADDING_BYTES.min(self.config.segment_bytes.saturating_sub(end));
             buffer.extend_from_slice(&vec![0; padding as usize]);
         }

@@ -1,5 +1,5 @@
-//! Log operations that inbox groups need in addition to openraft's traits: reading purged entries and storing excerpts.
-//! Other groups have no archive.
+//! Log operations that inbox groups need in addition to openraft's traits. They access a group's archive, which holds
+//! the purged entries and excerpts that are still needed. Other groups have no archive.
 
 use crate::{
     journal::record::RecordKey,
@@ -19,8 +19,8 @@ pub enum EntryOrExcerpt {
 }
 
 impl LogStore {
-    /// Returns the entry's excerpt if there is one, otherwise the entry, even if it is purged. Returns `None` if it has
-    /// been released from the archive.
+    /// Returns the excerpt of a log entry if there is one, otherwise the entry itself, even if Raft has purged it.
+    /// Returns `None` if the group has released the purged entry because it no longer needs it.
     ///
     /// # Errors
     /// Fails if the store has failed. A damaged record also marks the store as failed.
@@ -66,7 +66,8 @@ impl LogStore {
         self.journal.as_ref().is_some_and(|journal| journal.index.lock().get(key).is_some())
     }
 
-    /// Returns the log index and size on disk of up to `max` archived entries, in ascending order starting at `from`.
+    /// Lists the excerpts and the purged entries that are still stored. Returns the log index and size on disk of up to
+    /// `max` of them, in ascending order starting at index `from`.
     #[must_use]
     pub fn list_archived(&self, from: u64, max: usize) -> Vec<(u64, u64)> {
         self.journal
@@ -74,8 +75,8 @@ impl LogStore {
             .map_or_else(Vec::new, |journal| journal.index.lock().list_archived(self.group.id, from, max))
     }
 
-    /// Removes purged entries from the archive. This changes only memory, so after a restart they reappear unless their
-    /// segment has been deleted.
+    /// Releases purged entries that the group no longer needs. This changes only the in-memory index, so after a
+    /// restart they reappear unless their segment has been deleted.
     pub fn release_archived(&self, indexes: &[u64]) {
         if let Some(journal) = &self.journal {
             journal.index.lock().release(self.group.id, indexes);

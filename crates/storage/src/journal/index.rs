@@ -19,7 +19,7 @@ pub(crate) struct Index {
 #[derive(Default)]
 struct GroupRecords {
     log: BTreeMap<u64, RecordLocation>,
-    /// Purged entries, and excerpts.
+    /// The locations of excerpts, and of purged entries that are still needed, by log index.
     archive: BTreeMap<u64, RecordLocation>,
     /// The index after the last purged entry.
     purged_end: u64,
@@ -66,8 +66,8 @@ impl Index {
             }
             while let Some(purged) = records.log.first_entry().filter(|first| *first.key() < records.purged_end) {
                 let (index, location) = purged.remove_entry();
-                // An excerpt takes precedence: an entry that was purged by installing a leader's snapshot may never
-                // have been committed.
+                // If an excerpt exists for this index, keep it and drop the purged entry. An entry that was purged by
+                // installing a leader's snapshot may never have been committed.
                 let has_excerpt = records.archive.get(&index).is_some_and(|kept| kept.is_excerpt);
                 self.live.subtract(if has_excerpt { Some(location) } else { records.archive.insert(index, location) });
             }
@@ -80,7 +80,8 @@ impl Index {
         found.find(|location| location.is_excerpt == key.is_excerpt)
     }
 
-    /// Returns the log index and size of up to `max` archived entries, starting at `from`.
+    /// Returns the log index and size of up to `max` of a group's excerpts and retained purged entries, starting at
+    /// index `from`.
     pub(crate) fn list_archived(&self, group: GroupId, from: u64, max: usize) -> Vec<(u64, u64)> {
         let Some(records) = self.groups.get(&group) else { return Vec::new() };
         let purged = records.archive.range(from.min(records.purged_end)..records.purged_end);
@@ -93,7 +94,8 @@ impl Index {
         }
     }
 
-    /// Releases a group's entire archive, including excerpts from a snapshot that was never installed.
+    /// Releases all excerpts and retained purged entries of a group, including excerpts from a snapshot that was never
+    /// installed.
     pub(crate) fn release_all(&mut self, group: GroupId) {
         if let Some(records) = self.groups.get_mut(&group) {
             self.live.subtract(std::mem::take(&mut records.archive).into_values());

@@ -1,6 +1,6 @@
-//! The journal's on-disk format. A record is a length (4 bytes, little-endian) followed by an
-//! [`envelope`](crate::envelope) that contains a header and a body. The checksum also covers the data directory id, the
-//! segment number and the offset.
+//! The journal's on-disk format. A record is a length (4 bytes, little-endian) followed by a header and a body, which
+//! are wrapped with a format version and a checksum (see [`envelope`](crate::envelope)). The checksum also covers the
+//! data directory id, the segment number and the offset.
 //!
 //! Records count only once a [`Commit`] follows them, which makes one write atomic over all groups.
 
@@ -42,7 +42,7 @@ pub(crate) struct RecordKey {
 pub(crate) struct Commit {
     /// Increases by one with each commit, so that recovery detects a lost write.
     pub(crate) sequence: u64,
-    /// Segments before this one contain no live records.
+    /// The number of the oldest journal segment that is still needed. Earlier segments contain no live records.
     pub(crate) first_segment: u64,
     /// The log metadata of the groups that this write changed.
     pub(crate) marks: Vec<(GroupId, LogMetadata)>,
@@ -90,12 +90,12 @@ pub(crate) fn encode(
     Ok(length)
 }
 
-/// Decodes the header and body of a record. `sealed` excludes the length prefix.
+/// Decodes the header and body of a journal record. `sealed` is the stored record without its length prefix.
 pub(crate) fn decode(address: RecordAddress, sealed: &[u8]) -> Result<(RecordHeader, &[u8]), RecordError> {
     Ok(postcard::take_from_bytes(ChecksumScope { domain: DOMAIN, location: &address.bytes() }.unseal(sealed)?)?)
 }
 
-/// Encodes a log entry as a record body. Journal entries always consist of a single part.
+/// Encodes a log entry as the body of a journal record. Unlike in sled, a large entry is never split into parts.
 pub(crate) fn encode_entry(group: GroupId, entry: &Entry) -> Result<EncodedEntry, String> {
     let body = postcard::to_allocvec(entry).map_err(|error| error.to_string())?;
     let (index, bytes) = (entry.log_id.index, body.len());

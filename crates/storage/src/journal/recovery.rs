@@ -1,7 +1,8 @@
 //! Replays the journal at startup and rejects it unless it contains every acknowledged write.
 //!
-//! Data after the last complete commit of the last segment is a torn write and is truncated, unless the witness records
-//! a later commit. That case, like a bad record anywhere else, is corruption. A rejected journal is not modified.
+//! Data after the last complete commit of the last segment is treated as a torn write and truncated. If the witness
+//! records a later commit, however, the journal is corrupt. A bad record anywhere else also means corruption. A
+//! rejected journal is not modified.
 
 use crate::{
     atomic_file,
@@ -46,7 +47,8 @@ pub(crate) fn open(directory: &DataDirectory, config: &StoreConfig) -> Result<Ap
     for number in &numbers {
         let segment = folder.open(*number).map_err(io)?;
         let is_last = numbers.last() == Some(number);
-        // Only the last segment can have had a failed sync: a new segment is created only after a successful one.
+        // Evict the last segment from the page cache, in case its sync failed. Earlier segments need no eviction,
+        // because a new segment is created only after a successful sync.
         if is_last {
             page_cache::evict(&segment.file).map_err(io)?;
         }
@@ -120,7 +122,7 @@ fn replay_segment(
     Ok(())
 }
 
-/// Checks that each group has reached the revision recorded in the witness and that its log has no gaps.
+/// Checks that each group's log has no gaps and includes the last acknowledged write that the witness records.
 fn check_groups(contents: &JournalState, witness: &Witness) -> Result<(), CorruptLog> {
     for (&group, &witnessed) in witness.revisions() {
         let revision = contents.log_metadata.get(&group).map_or(0, |mark| mark.revision);

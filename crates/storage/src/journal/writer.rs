@@ -26,7 +26,7 @@ use std::{
 };
 use tokio::task::yield_now;
 
-/// How often an idle writer checks whether released records allow compaction.
+/// How often the idle journal writer checks whether enough records have become obsolete to start compaction.
 const COMPACTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// State shared between the writer thread and the logs of the inbox groups.
@@ -43,12 +43,12 @@ impl Journal {
         Ok((journal, thread::Builder::new().name("rollcall-journal".to_owned()).spawn(move || writer.run())?))
     }
 
-    /// Queues a write, or returns it if the queue is closed. The writer is woken only after all ready tasks have run:
-    /// appends for several groups arrive in one packet, and otherwise all but the first would wait for a second sync.
+    /// Queues a write, or returns it if the queue is closed. The writer thread is woken only after all ready tasks have
+    /// run, so that appends for several groups that arrive in one packet share one sync.
     pub(crate) fn push(self: &Arc<Self>, op: WriteOp) -> Result<(), WriteOp> {
         if self.queue.push_without_waking(op)? {
-            // `yield_now` makes tokio call the waker after the ready tasks have run, so the caller does not have to
-            // wait for that.
+            // Polling `yield_now` once makes tokio wake the writer thread after the ready tasks have run, without
+            // suspending the caller.
             let _ = pin!(yield_now()).poll(&mut Context::from_waker(&Waker::from(Arc::clone(self))));
         }
         Ok(())
@@ -161,7 +161,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Applies the staged writes to the log metadata and moves their records into the result.
+    /// Applies the dequeued writes to their groups' log metadata, and returns the records to append to the journal.
     fn take_values(&mut self) -> Vec<(RecordKey, Bytes)> {
         let mut values = Vec::new();
         for op in &mut self.staged {

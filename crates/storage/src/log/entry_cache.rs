@@ -3,11 +3,11 @@
 use crate::raft_types::Entry;
 use std::{collections::VecDeque, ops::Range};
 
-/// Memory overhead per cached entry: its slot in the queue and one allocation. Most entries are small, so ignoring this
-/// would exceed the size limit several times over.
+/// Memory overhead per cached entry: its element in the `VecDeque` and one allocation. Most entries are small, so
+/// without counting this the cache would use several times its size limit.
 const ENTRY_OVERHEAD_BYTES: usize = size_of::<(Entry, usize)>() + 48;
 
-/// Consecutive entries that end with the last entry of the log.
+/// An in-memory cache of the newest entries of a log. The entries are consecutive and end with the log's last entry.
 #[derive(Default, Debug)]
 pub(crate) struct EntryCache {
     /// The index of the first cached entry, or of the next entry if the cache is empty.

@@ -17,10 +17,11 @@ use std::{
 /// One Raft group's log state, shared by its handles and the writer thread.
 pub(crate) struct GroupLog {
     pub(crate) id: GroupId,
-    /// See [`LogStore::saved_term`](crate::LogStore::saved_term).
+    /// The highest term of any vote that this node has started to save. See
+    /// [`LogStore::saved_term`](crate::LogStore::saved_term).
     saved_term: AtomicU64,
-    /// `None` if the log is stored in the journal or the store is closed. Remaining handles must not keep a closed
-    /// database open.
+    /// The sled tree that stores the log, or `None` if the log is in the journal or the store is closed. Closing clears
+    /// it, so that remaining log handles do not keep the database open.
     tree: RwLock<Option<sled::Tree>>,
     view: Mutex<LogView>,
     writer_state: Mutex<WriterState>,
@@ -33,7 +34,8 @@ pub(crate) struct LogView {
     /// The last durable vote.
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
-    /// The number of truncations so far. A change invalidates any read or durability update that started earlier.
+    /// How often the log has been truncated. A read, or an update of the log's durable position, is invalid if this
+    /// count has changed since it started.
     pub(crate) truncations: u64,
 }
 
@@ -41,14 +43,14 @@ pub(crate) struct LogView {
 pub(crate) struct WriterState {
     /// The log metadata that the next batch will store.
     pub(crate) metadata: LogMetadata,
-    /// The indexes of purged entries that may still be in the sled tree. This covers only purges that have been written
-    /// to the tree: deleting entries earlier could leave a log without its first entries after a crash.
+    /// The indexes of purged entries that still have to be deleted from the sled tree. A purge is added here only after
+    /// the tree's log metadata records it. Otherwise, a crash could leave a log whose first entries are missing.
     pub(crate) pending_deletion: Option<Range<u64>>,
 }
 
 impl WriterState {
-    /// Schedules the purged entries from `from` onwards for deletion. Call it after the purge has been written to the
-    /// tree.
+    /// Schedules the purged entries from index `from` onwards for deletion. Call it only after the log metadata in the
+    /// sled tree records the purge.
     pub(crate) fn schedule_deletion(&mut self, from: u64, extent: LogExtent) {
         let from = self.pending_deletion.as_ref().map_or(from, |leftover| leftover.start.min(from));
         self.pending_deletion = extent.purged.map(|purged| from..purged.index.saturating_add(1));

@@ -1,7 +1,7 @@
-//! openraft's log storage traits for one group.
+//! Implements openraft's log storage traits for one group.
 //!
-//! A write is encoded, waits for queue capacity, and then updates the readers' view and enters the queue under one
-//! lock, so the queue order is the log order. Reads use the entry cache and fall back to the disk.
+//! A write is encoded and waits for capacity in the write queue. It is then made visible to readers and queued under
+//! the same lock, so the queue order is the log order. Reads use the entry cache and fall back to the disk.
 
 use crate::{
     error::{CorruptLog, disk_error},
@@ -27,8 +27,8 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-/// The maximum size of the entries returned by one limited read, which bounds the messages sent to a lagging follower.
-/// The first entry is returned regardless of its size.
+/// The maximum total size of the entries that one size-limited log read returns. This bounds the size of replication
+/// messages to a lagging follower. The first entry is returned regardless of its size.
 pub(crate) const BOUNDED_READ_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of attempts for a read that races with a truncation or purge.
@@ -41,7 +41,7 @@ const READ_ATTEMPTS: u32 = 8;
 pub struct LogStore {
     pub(crate) group: Arc<GroupLog>,
     pub(crate) shared: Arc<SharedState>,
-    /// Set for inbox groups. All other groups store their logs in sled.
+    /// The journal that stores the log of an inbox group. `None` for all other groups, which store their logs in sled.
     pub(crate) journal: Option<Arc<Journal>>,
 }
 
@@ -167,7 +167,8 @@ impl LogStore {
         )))
     }
 
-    /// Returns `None` if the log was truncated during the read, or if entries still to be read were purged.
+    /// Makes one attempt to read log entries. Returns `None` if the log was truncated during the read, or if entries
+    /// still to be read were purged.
     async fn try_read(&self, range: Range<u64>, bytes_max: Option<usize>) -> io::Result<Option<Vec<Entry>>> {
         let (mut at, truncations) = {
             let view = self.group.view();
@@ -295,7 +296,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        // This must happen before the vote is queued; see `saved_term`.
+        // Publish the vote's term before the vote is queued, because read points depend on this order; see
+        // `saved_term`.
         self.group.raise_saved_term(vote.leader_id.term);
         let permit = self.reserve_capacity(0).await?;
         let (done, waiting) = oneshot::channel();

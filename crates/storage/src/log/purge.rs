@@ -1,9 +1,9 @@
-//! Deletes purged entries from sled in small steps between commits.
+//! Deletes purged log entries from sled in small batches between commits.
 //!
 //! A purge takes effect as soon as the group's log metadata records it; deleting the entries only reclaims space. In
-//! sled, deleting costs more than writing: ten thousand keys at once would delay every append by 200 ms. Steps
-//! therefore run when the queue is empty. Under load they run in proportion to the entries written, which keeps disk
-//! usage bounded.
+//! sled, deleting costs more than writing: ten thousand keys at once would delay every append by 200 ms. Deletion
+//! therefore runs when the write queue is empty. Under load it runs in proportion to the entries written, which keeps
+//! disk usage bounded.
 
 use crate::{
     error::disk_error,
@@ -14,13 +14,14 @@ use crate::{
 };
 use std::{collections::VecDeque, io, sync::Arc};
 
-/// The number of sled values deleted in one step.
+/// The maximum number of sled values that are deleted in one batch after a log purge.
 pub(crate) const PURGE_STEP: usize = 512;
 
-/// The number of values that may be deleted per entry written under load. It is above one so that deletion catches up.
+/// Under load, each log entry written allows this many purged sled values to be deleted. It is above one so that
+/// deletion catches up with writing.
 const VALUES_PER_ENTRY: u64 = 2;
 
-/// Tracks the groups that have purged entries to delete, and the current deletion budget.
+/// Tracks the groups that have purged entries to delete from sled, and how many values may currently be deleted.
 #[derive(Default)]
 pub(crate) struct Purger {
     /// A round-robin queue that contains each group at most once.
@@ -40,13 +41,13 @@ impl Purger {
         !self.groups.is_empty()
     }
 
-    /// Increases the deletion budget in proportion to the number of entries written.
+    /// Allows more purged values to be deleted, in proportion to the number of log entries written.
     pub(crate) fn add_credit(&mut self, entries: u64) {
         self.credit += entries * VALUES_PER_ENTRY;
     }
 
-    /// Runs one step if the store is idle, otherwise as many as the budget allows. Returns the number of deleted
-    /// values.
+    /// Deletes purged entries from sled: one batch if the store is idle, otherwise as many batches as the recent writes
+    /// allow (see `add_credit`). Returns the number of deleted values.
     pub(crate) fn run_steps(&mut self, idle: bool) -> io::Result<u64> {
         let mut deleted = 0;
         let step = PURGE_STEP as u64;

@@ -15,18 +15,19 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// The queue's capacity in units of [`UNIT_BYTES`]. Each write takes at least one unit. Callers wait while the queue is
-/// full.
+/// The write queue's capacity in multiples of [`UNIT_BYTES`]. Even the smallest write counts as one multiple. Callers
+/// wait while the queue is full.
 pub(crate) const QUEUE_UNITS: u32 = 65_536;
 
-/// The number of record bytes per unit of queue capacity.
+/// The granularity, in bytes, in which the size of a write is counted against the write queue's capacity.
 pub(crate) const UNIT_BYTES: usize = 1024;
 
-/// The maximum size of one group commit, in capacity units. A single larger write is committed alone.
+/// The maximum size of the writes that share one disk sync, in multiples of `UNIT_BYTES`. A single larger write is
+/// committed alone.
 pub(crate) const COMMIT_UNITS_MAX: u32 = 8_192;
 
-/// How long a commit index update or a purge may wait to share a group commit with other writes before it gets its own.
-/// It may first spend the same time in the queue.
+/// How long a commit index update or a purge may wait to share a disk sync with other writes before it is synced alone.
+/// Before that, it may spend up to the same time in the write queue.
 pub(crate) const BACKGROUND_WRITE_DELAY: Duration = Duration::from_millis(50);
 
 /// One write to a group's log. A group's writes are applied in the order in which they were queued.
@@ -41,7 +42,7 @@ pub(crate) enum WriteOpKind {
     Append {
         entries: Vec<EncodedEntry>,
         last: LogId,
-        /// The log's truncation count when the entries were queued.
+        /// How often the log had been truncated when the entries were queued.
         truncations: u64,
         done: IOFlushed<TypeConfig>,
     },
@@ -165,8 +166,8 @@ impl Queue {
         self.not_empty.notify_one();
     }
 
-    /// Dequeues writes up to [`COMMIT_UNITS_MAX`]. If the queue is empty, blocks until `deadline`, or indefinitely if
-    /// there is none.
+    /// Dequeues writes up to a total size of [`COMMIT_UNITS_MAX`]. If the queue is empty, blocks until `deadline`, or
+    /// indefinitely if there is none.
     pub(crate) fn pop_batch(&self, deadline: Option<Instant>) -> DequeuedBatch {
         let mut state = self.state.lock();
         // Each append is followed by a commit index update. Under load, this short wait batches the update with the

@@ -1,8 +1,8 @@
 //! The format of a group's log in sled: one record per entry (split into parts if it is large) and one metadata record.
 //!
 //! Each group has its own sled tree. The key is `01` for the metadata and `02 index part` for an entry, with big-endian
-//! numbers so that key order is log order. Every value is an [`envelope`](crate::envelope) whose checksum covers the
-//! group and, for an entry, the index and part.
+//! numbers so that key order is log order. Every value has a format version and a checksum (see
+//! [`envelope`](crate::envelope)). The checksum also covers the group and, for an entry, the index and part.
 
 use crate::{
     envelope::{ChecksumScope, EnvelopeError},
@@ -210,7 +210,8 @@ impl LogExtent {
 /// All stored state of a group's log except its entries. It is written atomically with every batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LogMetadata {
-    /// Increases by one with each batch of the group. The witness records the last acknowledged revision.
+    /// A counter that increases by one with each batch written to the group's log. The witness records its value for
+    /// the last acknowledged batch.
     pub(crate) revision: u64,
     pub(crate) extent: LogExtent,
     pub(crate) vote: Option<Vote>,
@@ -218,7 +219,8 @@ pub(crate) struct LogMetadata {
 }
 
 impl LogMetadata {
-    /// Resets the log but keeps the vote, and the revision because the witness has recorded it.
+    /// Resets the log metadata, except for the vote and the `revision` counter. The counter must not fall below the
+    /// value that the witness has recorded.
     pub(crate) fn erase(&mut self) {
         (self.extent, self.committed) = (LogExtent::default(), None);
     }

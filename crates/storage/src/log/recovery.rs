@@ -20,7 +20,8 @@ use crate::{
 use rollcall_types::GroupId;
 use std::path::Path;
 
-/// Loads and verifies a group's log. `witnessed` is its last acknowledged revision, or 0 if none is known.
+/// Loads and verifies a group's log. `witnessed` is the sequence number of the group's last acknowledged batch
+/// according to the witness, or 0 if none is known.
 pub(crate) fn recover(
     id: GroupId,
     tree: sled::Tree,
@@ -72,7 +73,7 @@ pub(crate) fn recover(
     Ok(GroupLog::new(id, Some(tree), mark, leftover, cache))
 }
 
-/// Verifies that entries are consecutive and that each one names its predecessor's term.
+/// Verifies that log entries are consecutive and that the previous term stored with each entry matches its predecessor.
 struct ChainValidator {
     group: GroupId,
     next_index: u64,
@@ -90,7 +91,8 @@ impl ChainValidator {
         }
         let before = match self.last {
             Some(last) => Some(last.leader_id.term),
-            // The first entry ever appended names no previous term, even if a purge was later recorded before it.
+            // The first entry ever appended is stored without a previous term. That stays valid even if a purge of
+            // earlier indexes was recorded afterwards.
             None if stored.previous_term.is_none() => None,
             None => self.last_purged.map(|before| before.leader_id.term),
         };

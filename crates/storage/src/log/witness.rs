@@ -25,15 +25,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The size of a slot, which is a multiple of both the sector size and the page size.
+/// The size of each of the two alternately written blocks of the witness file. It is a multiple of both the sector size
+/// and the page size.
 const SLOT_BYTES: usize = 4096;
 
-/// The content of one slot.
+/// The record that each of the witness file's two blocks stores.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct WitnessRecord {
-    /// Increases with each write, which identifies the newer slot.
+    /// A counter that increases with each write, and so shows which of the witness file's two blocks is newer.
     pub(crate) sequence: u64,
-    /// The last acknowledged revision of each group.
+    /// The sequence number of the last acknowledged batch of each group.
     pub(crate) revisions: BTreeMap<GroupId, u64>,
 }
 
@@ -41,7 +42,7 @@ pub(crate) struct Witness {
     file: File,
     directory: DirectoryId,
     record: WitnessRecord,
-    /// The slot that the next write goes to.
+    /// Which of the witness file's two blocks the next write overwrites.
     slot: usize,
     /// True if there was a write since the last sync.
     unsynced: bool,
@@ -52,8 +53,8 @@ impl Witness {
     pub(crate) fn open(path: &Path, directory: DirectoryId) -> Result<Option<Witness>, StoreError> {
         let io = |source: io::Error| StoreError::Io { path: path.to_owned(), source };
         let refuse = |reason: String| StoreError::Witness { path: path.to_owned(), reason };
-        // Eviction also syncs the file. If the previous process was killed, the newest slot may not be on disk yet, and
-        // the other slot is about to be overwritten.
+        // Evicting the witness file from the page cache also syncs it. The sync is needed because a killed process may
+        // have left the newer of the file's two blocks unsynced, and the other block is about to be overwritten.
         page_cache::evict_path(path).map_err(io)?;
         let Some(bytes) = atomic_file::read_if_exists(path).map_err(io)? else {
             return Ok(None);
@@ -89,12 +90,13 @@ impl Witness {
         Ok(Witness { file, directory, record, slot: 0, unsynced: false })
     }
 
-    /// Returns the last acknowledged revision of each group.
+    /// Returns the sequence number of the last acknowledged batch of each group.
     pub(crate) fn revisions(&self) -> &BTreeMap<GroupId, u64> {
         &self.record.revisions
     }
 
-    /// Records the revisions. They survive a process crash immediately, and a machine crash after [`Witness::sync`].
+    /// Records the sequence number of each given group's latest batch. The numbers survive a process crash immediately,
+    /// and a machine crash after [`Witness::sync`].
     pub(crate) fn write(&mut self, revisions: impl IntoIterator<Item = (GroupId, u64)>) -> io::Result<()> {
         self.record.revisions.extend(revisions);
         self.record.sequence += 1;
@@ -120,7 +122,8 @@ impl Witness {
     }
 }
 
-/// Encodes a slot: the envelope's length (little-endian), the envelope with the record, and zero padding.
+/// Encodes one fixed-size block of the witness file: a little-endian length, the record with its format version and
+/// checksum, and zero padding.
 pub(crate) fn encode(statement: &WitnessRecord, directory: DirectoryId) -> io::Result<Vec<u8>> {
     let body = postcard::to_allocvec(statement).map_err(io::Error::other)?;
     let sealed = checksum_scope(&directory).seal(&body);

@@ -86,7 +86,7 @@ struct StagedWrites {
     permits: Vec<OwnedSemaphorePermit>,
     entries: u64,
     bytes: usize,
-    /// When the first write without a waiting caller was staged.
+    /// The time at which the writer dequeued the oldest uncommitted write that no caller waits for.
     first_background_write_at: Option<Instant>,
     has_waiter: bool,
 }
@@ -95,10 +95,11 @@ struct StagedGroup {
     group: Arc<GroupLog>,
     /// The values to write; `None` deletes the key.
     values: BTreeMap<EntryKey, Option<Vec<u8>>>,
-    /// The end of the durable log after this commit, and the truncation count for which that end is valid.
+    /// The index after the last durable entry once this commit completes, and the number of log truncations at the
+    /// time. A later truncation invalidates the index.
     durable_end: Option<(u64, u64)>,
     has_vote: bool,
-    /// The first index removed by a staged purge.
+    /// The first log index removed by a purge that is dequeued but not yet durable.
     purge_from: Option<u64>,
 }
 
@@ -110,7 +111,8 @@ impl Writer {
         let panicked = catch_unwind(AssertUnwindSafe(|| self.write_loop(&mut staged))).is_err();
         if panicked {
             shared.health.fail(&io::Error::other("the storage thread panicked"));
-            // sled may be in any state: running its destructors could hang or write.
+            // Leak the writer: after a failure sled may be in any state, and its destructors could hang or write to the
+            // disk.
             std::mem::forget(self);
         }
         shared.fail_pending_writes(&shared.queue, staged.waiters);
@@ -155,7 +157,7 @@ impl Writer {
         let mut ops = ops.into_iter();
         for op in ops.by_ref() {
             if let Err(error) = self.stage(op, staged) {
-                // The remaining callers receive the error together with those already staged.
+                // Add the callers of the remaining writes to the waiting list, so that they also receive the error.
                 staged.waiters.extend(ops.filter_map(|op| WriteWaiter::from_op(op.kind)));
                 return Err(error);
             }
@@ -274,7 +276,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Applies the staged writes of all groups in one transaction. Returns each group's new revision.
+    /// Writes the dequeued changes of all groups to sled in one transaction. Returns each group's new batch sequence
+    /// number, for the witness.
     fn apply(&mut self, staged: &mut StagedWrites) -> io::Result<Vec<(GroupId, u64)>> {
         let mut trees = Vec::with_capacity(staged.groups.len());
         let mut batches = Vec::with_capacity(staged.groups.len());
@@ -325,7 +328,8 @@ impl Writer {
 }
 
 impl StagedGroup {
-    /// Stages the deletion of all stored and staged entries from index `start` onwards.
+    /// Adds to the next batch the deletion of all entries from index `start` onwards, whether they are already stored
+    /// or not yet written.
     fn remove_from(&mut self, start: u64) -> io::Result<()> {
         let start = entry_key(start, 0);
         for value in self.values.range_mut(start..).map(|(_, value)| value) {
@@ -341,7 +345,7 @@ impl StagedGroup {
         Ok(())
     }
 
-    /// Builds the group's sled batch, including its log metadata. Returns the batch and its revision.
+    /// Builds the group's sled batch, including its log metadata. Returns the batch and its sequence number.
     fn build_batch(&mut self) -> io::Result<(sled::Batch, u64)> {
         let mark = {
             let mut written = self.group.writer_state();

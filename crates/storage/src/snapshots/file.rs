@@ -1,7 +1,7 @@
 //! The format of a snapshot file.
 //!
-//! Layout: `RCSN`, the length of the header's envelope (4 bytes, little-endian), the envelope with the header, and the
-//! content.
+//! Layout: `RCSN`, the length of the encoded header (4 bytes, little-endian), the header with its format version and
+//! checksum, and the content.
 
 use crate::{
     envelope::ChecksumScope,

@@ -91,8 +91,8 @@ impl SnapshotStore {
         let inner = Arc::clone(&self.inner);
         let saving = tokio::task::spawn_blocking(move || inner.save(&meta, &content));
         let saved = saving.await.map_err(io::Error::other)?;
-        // This error stops the group. Fail the store too, because only a failed store makes the node restart once disk
-        // space is free.
+        // An I/O error in saving a snapshot stops the Raft group. Mark the store as failed too, because only a failed
+        // store makes the node restart once disk space is free.
         if let Err(SnapshotError::Io { source, .. }) = &saved {
             self.health.fail(&disk_error("writing a snapshot", source));
         }
@@ -129,8 +129,8 @@ impl Inner {
         let path = self.directory.join(file::file_name(meta.last_log_id));
         let io = |source: io::Error| SnapshotError::Io { group: self.group, path: path.clone(), source };
         let head = file::encode_header(self.group, meta, content).map_err(|error| io(io::Error::other(error)))?;
-        // Every startup installs the snapshot that it has just loaded. Skip that write, because a second copy would
-        // need free space.
+        // Skip the write if this snapshot is already on disk. That happens at every startup, when the loaded snapshot
+        // is installed again, and a second copy would need free space.
         if newest.as_ref().is_some_and(|(_, kept)| file_starts_with(kept, &head)) {
             return Ok(());
         }

@@ -2,8 +2,8 @@
 //! entry: if the replica returns, Raft needs both to reject an outdated candidate.
 //!
 //! The tombstone is first written as `erasing` in the group's snapshot directory. Then the log is erased in one write,
-//! the snapshots are deleted, and the tombstone is renamed to `erased`. After a crash, the last two steps are completed
-//! before the group is opened.
+//! the snapshots are deleted, and the tombstone is renamed to `erased`. After a crash, the snapshot deletion and the
+//! rename are completed before the group is opened.
 
 use super::Store;
 use crate::{

@@ -1,11 +1,12 @@
-//! Changes the keep-alive of a live connection on any node. The owner is looked up in the presence store. It applies
-//! changes to the connection and to the stored record in the same order.
+//! Changes the keep-alive of a live connection on any node. The node that has the connection is looked up in the
+//! presence store. That node applies changes to the connection and to the client's stored record in the same order.
 
 use crate::admin::clients::ClientAdmin;
 use rollcall_contracts::{ClaimError, KeepAliveError};
 use rollcall_types::{ClientId, Epoch};
 
-/// Maximum number of owner lookups for one change. The lookup is repeated if the client reconnects in the meantime.
+/// Maximum number of times that one keep-alive change looks up the client's node. The lookup is repeated if the client
+/// reconnects in the meantime.
 const LOOKUP_ATTEMPTS: usize = 3;
 
 impl ClientAdmin {

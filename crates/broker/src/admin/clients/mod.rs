@@ -98,7 +98,8 @@ impl ClientAdmin {
     async fn find_session(&self, client_id: &ClientId) -> Result<CurrentSession, ControlError> {
         let last = self.store.status(client_id.clone()).await?.epoch;
         let Some(last) = last else {
-            // A restored inbox may be a little newer than the restored record of its client.
+            // After a restore from a backup, a client may have an inbox but no recorded claim, because the inbox may be
+            // slightly newer.
             return self
                 .inboxes
                 .find_session(client_id)
@@ -216,7 +217,8 @@ impl ClientAdmin {
         };
         self.limits.update_subscription_gauge();
         if removed && let Some(link) = &session.inbox {
-            // This empty operation is a barrier: its outcome shows that the removal before it is committed.
+            // Propose an empty operation and wait for it. Its success shows that the preceding unsubscribe is
+            // committed.
             let behind =
                 tokio::time::timeout(CHANGE_TIMEOUT, link.propose(Operation::Unsubscribe(link.attachment, Vec::new())));
             if !matches!(behind.await, Ok(Ok(Outcome::Done))) {

@@ -1,6 +1,6 @@
 //! MQTT 5 enhanced authentication: selects the authenticator and checks which user an exchange authenticates. The
-//! broker has no authenticators by default. The `session` crate handles the AUTH packets, the round limit and the
-//! timeout.
+//! broker has no authenticators by default. The `session` crate handles the AUTH packets, the limit on their number and
+//! the timeout.
 
 use crate::{
     connect::authorize::ConnectAuthorizer,
@@ -25,7 +25,7 @@ pub struct AuthExchange {
 #[derive(Debug)]
 pub struct VerifiedAccount(pub(crate) Arc<Account>);
 
-/// The result of one step of an enhanced authentication exchange.
+/// The result of processing one client message in an MQTT 5 enhanced authentication exchange.
 #[derive(Debug)]
 pub enum AuthExchangeOutcome {
     /// The client must respond to this challenge.
@@ -65,8 +65,8 @@ impl ConnectAuthorizer {
         })
     }
 
-    /// Charges the connect rate before credentials are checked, as for every CONNECT. An address that is blocked for
-    /// repeated failures is not charged.
+    /// Counts the CONNECT toward the connect rate limit before credentials are checked, as for every CONNECT. It is not
+    /// counted if its IP address is blocked for repeated failures.
     fn admit_exchange(&self, asked: &AuthExchangeStart, peer: &Peer) -> Result<(), ConnectRefusal> {
         if self.sockets.is_draining() {
             return Err(ConnectRefusal::ShuttingDown);

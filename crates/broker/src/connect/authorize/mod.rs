@@ -68,9 +68,9 @@ impl ConnectAuthorizer {
         from: &Peer,
         proved: Option<VerifiedAccount>,
     ) -> Result<(Arc<Account>, InFlightConnect<'_>), ConnectRefusal> {
-        // Charge the rate before checking credentials, so that a connect storm does not cost one password hash per
-        // attempt. A blocked address costs no hash and must not use up the rate, so it is charged only if it
-        // authenticates.
+        // Apply the connect rate limit before checking credentials, so that a connect storm does not cost one password
+        // hash per attempt. A CONNECT from a blocked IP address costs no hash and must not use up the limit, so it
+        // counts only if it authenticates.
         let is_charged = proved.is_some();
         let name = attempted_name(request.username.as_deref(), request.client_id.as_str());
         let is_blocked = !is_charged && self.admission.is_blocked(from.address.ip(), name);
@@ -109,8 +109,8 @@ impl ConnectAuthorizer {
         }
     }
 
-    /// Charges a CONNECT to the instance's rate limits. `is_charged` is true if the general connect rate was already
-    /// charged.
+    /// Counts a CONNECT toward the cluster-wide rate limits. `is_charged` is true if it was already counted toward the
+    /// general connect limit.
     fn charge_connect(&self, request: &ConnectRequest, is_charged: bool) -> Result<(), ConnectRefusal> {
         let will = request.will.is_some().then_some(RateLimitedPacket::WillConnects);
         for rated in (!is_charged).then_some(RateLimitedPacket::Connects).into_iter().chain(will) {

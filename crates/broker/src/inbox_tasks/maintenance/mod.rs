@@ -18,14 +18,16 @@ use rollcall_types::LogIndex;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of inboxes that one `Expire` step removes.
+/// Maximum number of expired inboxes that one `Expire` operation removes.
 const EXPIRY_BATCH: u32 = 2048;
-/// Maximum number and total bytes of orphaned messages that one round dispatches.
+/// Limits how many shared-subscription messages without a member one maintenance pass dispatches again, as a count and
+/// in total bytes.
 const ORPHAN_BATCH: (u32, u32) = (1024, 4 * 1024 * 1024);
-/// Maximum number of queue overflows that one round reports.
+/// Maximum number of sessions that one maintenance pass reports as having dropped messages from a full queue.
 const OVERFLOW_BATCH: usize = 512;
 
-/// Each group runs one task of each kind at a time, so that a slow transfer delays no expiry.
+/// The kind of a maintenance task. Each inbox group runs at most one task of each kind, so that a slow transfer of
+/// messages does not delay session expiry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum TaskKind {
     Sessions,
@@ -36,7 +38,8 @@ enum TaskKind {
 #[derive(Default, PartialEq)]
 struct PendingMaintenance {
     has_expired_sessions: bool,
-    /// Only groups in format 6 have orphaned messages.
+    /// True if the inbox group has shared-subscription messages without a member that must be dispatched again. Only
+    /// groups in storage format 6 have them.
     has_orphans: bool,
     overflows: Vec<Overflow>,
 }

@@ -14,7 +14,8 @@ use rollcall_inbox::{
 use rollcall_types::{Destination, InboxGroup, LogIndex};
 use std::sync::Arc;
 
-/// Maximum number of parked messages that one round drops or offers to members without an inbox.
+/// Maximum number of parked messages that one maintenance pass drops or offers to shared-subscription members without
+/// an inbox.
 const PAGE_MESSAGES: u32 = 1024;
 const PAGE_BYTES: u32 = 4 << 20;
 
@@ -35,7 +36,7 @@ impl GroupMaintainer {
 
     pub(super) async fn move_backlogs(&self, link: &GroupLink, backlogs: Vec<SharedBacklog>) {
         for backlog in backlogs {
-            // Only a node that is serving and has current routes knows all members.
+            // Only a node that is serving and has current routes knows all members of a shared subscription.
             if self.lease.serving().is_none() || self.peers.inbox_routes_pending().is_some() {
                 return;
             }
@@ -60,7 +61,7 @@ impl GroupMaintainer {
                 if !capacity.is_empty() {
                     has_target = true;
                     let transfer = Transfer { filter: filter.clone(), to, capacity, from_offline };
-                    // The next round retries a failed transfer.
+                    // If the transfer fails, the next maintenance pass retries it.
                     let _ = link.log.propose_maintenance(link.id, InboxMaintenance::Transfer(Box::new(transfer))).await;
                 }
             }
@@ -113,11 +114,12 @@ impl GroupMaintainer {
     }
 }
 
-/// Returns the spare capacity of the members in `group`, or zero if the group does not respond.
+/// Returns the free queue capacity of a shared subscription's members in the inbox group `group`, or zero if that group
+/// does not respond.
 async fn member_capacity(link: &GroupLink, group: InboxGroup, filter: &Arc<str>) -> MemberCapacity {
     let query = Query::MemberCapacity(filter.clone());
-    // While the members are slow this query runs in every round, so a result of zero is accepted from the local
-    // replica.
+    // While the members' queues are full, every maintenance pass repeats this query. To keep it cheap, trust the local
+    // replica when it reports no free capacity.
     if matches!(link.log.query_local(group, &query), Some(InboxQueryResponse::MemberCapacity(local)) if local.all.is_empty())
     {
         return MemberCapacity::default();

@@ -18,12 +18,12 @@ struct Authenticators {
 struct AuthenticatorResponse {
     /// The name used in the configuration key `auth.authenticators`.
     name: &'static str,
-    /// How it authenticates: `password`, `token`, `certificate` or `service`.
+    /// The authentication method: `password`, `token`, `certificate` or `service`.
     kind: &'static str,
     state: State,
-    /// Age of the fetched keys in seconds; null if it has fetched none.
+    /// Age in seconds of the keys that the authenticator fetched; null if it has fetched none.
     keys_age_s: Option<u64>,
-    /// The error of its last attempt; null if that attempt succeeded.
+    /// The error of the authenticator's last attempt; null if that attempt succeeded.
     last_error: Option<LastError>,
 }
 
@@ -33,9 +33,9 @@ struct AuthenticatorResponse {
 enum State {
     /// The authenticator can verify credentials.
     Ready,
-    /// Its last attempt failed. The keys that it already has remain in use.
+    /// The authenticator's last attempt failed. The keys that it already has remain in use.
     Failing,
-    /// It has no keys yet. Clients are told to retry later.
+    /// The authenticator has no keys yet. Clients are told to retry later.
     Waiting,
 }
 

@@ -36,10 +36,10 @@ struct AuthorityResponse {
     id: String,
     common_name: String,
     state: State,
-    /// Unix time in seconds, like `not_after`.
+    /// The start of the certificate's validity. This and `not_after` are Unix times in seconds.
     not_before: u64,
     not_after: u64,
-    /// Unix time in milliseconds, like `changed_at`.
+    /// When the authority was registered. This and `changed_at` are Unix times in milliseconds.
     registered_at: u64,
     changed_at: u64,
     /// The certificate in PEM format.

@@ -36,12 +36,12 @@ struct CertificateResponse {
     client_id: Option<String>,
     #[schema(value_type = CertificateStateName)]
     state: CertificateState,
-    /// How it was registered: `API`, or `JITP` (just-in-time provisioning).
+    /// How the certificate was registered: `API`, or `JITP` (just-in-time provisioning).
     source: &'static str,
-    /// Unix time in seconds, like `not_after`.
+    /// The start of the certificate's validity. This and `not_after` are Unix times in seconds.
     not_before: u64,
     not_after: u64,
-    /// Unix time in milliseconds, like `changed_at`.
+    /// When the certificate was registered. This and `changed_at` are Unix times in milliseconds.
     registered_at: u64,
     changed_at: u64,
 }

@@ -115,7 +115,8 @@ pub(in crate::management) async fn put(
         retain: given.retain,
     };
     policy.validate().map_err(|error| Problem::invalid("invalid_policy", policy_error_detail(&error)))?;
-    // A stored policy may be written back unchanged, so that an exported list can still be applied.
+    // Reject patterns with Mosquitto variables, unless the identical policy is already stored, so that an exported
+    // policy list can still be applied.
     if policy.pattern_with_mosquitto_variable().is_some()
         && !call.read_state(|state| state.policies().contains(&policy))?
     {

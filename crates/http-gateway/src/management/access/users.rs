@@ -208,7 +208,8 @@ fn scram_keys_change(username: &str, hashed: &HashedPassword) -> Option<ManagedC
 
 async fn store_scram_keys(call: &Call<'_>, keys: Option<ManagedChange>) -> Result<(), Problem> {
     match keys {
-        // A failed precondition means that the password has changed again and has its own keys.
+        // A failed precondition means that the password was changed again in the meantime, so these SCRAM keys are no
+        // longer needed.
         Some(change) => match call.submit_change(Condition::Always, change).await {
             Err(problem) if problem == Problem::PRECONDITION_FAILED => Ok(()),
             outcome => outcome,

@@ -19,8 +19,8 @@ use utoipa::ToSchema;
 
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
-/// Maximum number of store pages read for one response page. A prefix may exclude most messages that the filter
-/// matches.
+/// Maximum number of reads from the retained message store for one response page. Several may be needed, because the
+/// `prefix` parameter may exclude most of the messages read.
 const STORE_READS_MAX: usize = 16;
 const PARAMETERS: &[&str] = &["filter", "prefix", "limit", "cursor"];
 const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are filter, prefix, limit and cursor";

@@ -30,7 +30,7 @@ struct Sessions {
 #[derive(Serialize, ToSchema)]
 struct Session {
     client_id: String,
-    /// Empty for an anonymous client.
+    /// The client's user name; empty for an anonymous client.
     username: String,
     /// Whether a connection holds the session. To check presence, use the status query instead.
     connected: bool,

@@ -17,9 +17,9 @@ pub struct AuthConfig {
     pub jwks: JwksConfig,
     pub http: HttpAuthConfig,
     pub x509: X509Config,
-    /// The effect if no policy matches.
+    /// Whether a request that matches no policy is allowed or denied.
     pub policy_default_effect: PolicyEffect,
-    /// Whether to reject a client id that another user holds.
+    /// Whether to reject a client id for which another user has a connection or a stored session.
     pub bind_account: bool,
     pub bind_client_id: BindClientId,
     /// Users that are created once, when the cluster is bootstrapped.
@@ -68,9 +68,9 @@ pub enum BindClientId {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BootstrapUser {
-    /// It must not contain a colon, which ends the user name in HTTP Basic authentication.
+    /// The user name. It must not contain a colon, which ends the user name in HTTP Basic authentication.
     pub username: String,
-    /// Always `Some` after the configuration is loaded.
+    /// The user's password. It is always `Some` after the configuration is loaded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
     /// A file that contains the password. Loading copies its content into `password`.
@@ -127,7 +127,7 @@ pub struct BootstrapPolicy {
     pub ip: Option<String>,
     /// The QoS levels that the policy matches.
     pub qos: Vec<u8>,
-    /// 1: retained messages only, 2: others only, 3: both.
+    /// Which messages the policy matches: 1 for retained only, 2 for non-retained only, 3 for both.
     pub retain: u8,
 }
 

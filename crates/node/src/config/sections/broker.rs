@@ -19,6 +19,7 @@ pub enum SharedStrategy {
     #[default]
     RoundRobin,
     Random,
-    /// Hashes the publisher's client id, so a publisher keeps its member while the membership is unchanged.
+    /// Selects the member by a hash of the publisher's client id, so one publisher's messages go to the same member
+    /// while the membership is unchanged.
     HashOfClient,
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterConfig {
-    /// It must be the same on all nodes. A node with another cluster name is rejected.
+    /// The cluster name, which must be the same on all nodes. A node with a different one is rejected.
     pub name: String,
     /// Mesh addresses (`host:port`) to contact at the first start. Host names are resolved again for each connection
     /// attempt.
@@ -25,7 +25,7 @@ pub struct ClusterConfig {
     pub status_deadline_ms: u64,
     /// How long the record of an offline client without a session is kept, in seconds.
     pub offline_record_keep_s: u64,
-    /// The number of recent transitions that each partition keeps for feed consumers.
+    /// The number of recent client state changes that each partition keeps for feed consumers.
     pub feed_entries_max: u32,
     /// Whether to write only formats that the previous release can read, so that an upgrade can be rolled back.
     pub keep_way_back: bool,

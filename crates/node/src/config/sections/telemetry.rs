@@ -11,7 +11,8 @@ pub struct TelemetryConfig {
     pub log_level: String,
     /// The trace collector (OTLP over gRPC). Empty disables trace export.
     pub otlp_endpoint: String,
-    /// Traces one in this many CONNECTs and status queries. 0 traces only those whose caller requests it.
+    /// One in this many CONNECTs and status queries is traced. With 0, only requests whose `traceparent` header asks
+    /// for tracing are traced.
     pub trace_one_in: u32,
     /// Publish interval of the `$SYS/broker/` topics, in seconds. 0 publishes them only on subscribe.
     pub sys_interval_s: u32,

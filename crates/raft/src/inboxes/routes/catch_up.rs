@@ -1,5 +1,5 @@
-//! Loads the routes of every inbox group up to a read point at the start of each serving term. This is necessary
-//! because a SUBACK does not wait for unregistered nodes.
+//! Loads the subscription routes of every inbox group up to a read point at the start of each serving term. A SUBACK
+//! waits only for nodes with a registered incarnation, so this node may have missed earlier subscriptions.
 
 use super::{progress::Progress, source::read_point};
 use crate::{groups::Groups, reads::read_point::ReadPoints};
@@ -54,13 +54,14 @@ impl CatchUp {
         self.is_done.load(Ordering::Acquire)
     }
 
-    /// Waits until this node has caught up. Returns false if the node has stopped.
+    /// Waits until this node has loaded the subscription routes for its serving term. Returns false if the node has
+    /// stopped.
     pub(super) fn wait_until_done(&self) -> impl Future<Output = bool> + Send + use<> {
         let mut term = self.term.subscribe();
         async move { term.wait_for(|term| term.stage == Stage::Done).await.is_ok() }
     }
 
-    /// Catches up at the start of each serving term. Never returns.
+    /// Brings this node's subscription routes up to date at the start of each serving term. Never returns.
     pub(super) async fn run(&self, groups: &Groups, points: &ReadPoints, followed: &BTreeMap<InboxGroup, Progress>) {
         let mut terms = self.term.subscribe();
         loop {
@@ -96,7 +97,8 @@ pub(super) async fn catch_up(
     while cluster.read().state.last_incarnation(groups.me()) < incarnation {
         let _ = position.changed().await;
     }
-    // Groups bootstrapped after the registration need no catch-up: all their SUBACKs have waited for this node.
+    // Inbox groups created after this incarnation registered need no catch-up, because every SUBACK in them has waited
+    // for this node to apply the route.
     if cluster.read().state.inbox_groups().is_some() {
         let each = followed.iter().map(|(group, followed)| async move {
             followed.wait_for_index(read_point(groups, points, GroupId::inbox_group(*group)).await).await

@@ -1,9 +1,9 @@
-//! Replicates the routes of every inbox group to every node, so that a node knows which groups have subscribers for a
-//! message.
+//! Replicates the routes (subscribed topic filters) of every inbox group to every node, so that a node knows which
+//! groups have subscribers for a message.
 //!
-//! Two rules prevent a node from acknowledging a message that missed such a group. A SUBACK waits until all registered
-//! nodes have applied the subscription's route change (`propagation.rs`). A node that registers later first catches up to a
-//! read point (`catch_up.rs`).
+//! Two rules prevent a node from acknowledging a message without sending it to all those groups. A SUBACK waits until
+//! all registered nodes have applied the subscription's route change (`propagation.rs`). A node that registers later
+//! first catches up to a read point (`catch_up.rs`).
 
 mod catch_up;
 mod follower;
@@ -56,13 +56,14 @@ impl InboxRoutes {
         }
     }
 
-    /// Starts catching up for a new serving term. Call it after the registration is committed and before the lease
-    /// starts.
+    /// Starts bringing the subscription routes up to date for a new serving term. Call it after the incarnation's
+    /// registration is committed and before its lease starts.
     pub fn start_serving(&self, incarnation: Incarnation) {
         self.catch_up.begin(incarnation);
     }
 
-    /// Records that the serving term has ended. SUBACKs no longer wait for this node.
+    /// Records that the serving term has ended, after which SUBACKs no longer wait for this node to apply route
+    /// changes.
     pub fn stop_serving(&self) {
         self.catch_up.end();
     }
@@ -105,8 +106,8 @@ impl InboxRouteProgress for InboxRoutes {
         if !self.groups.inboxes_bootstrapped() {
             return None;
         }
-        // A drained node may still lead a group and publish wills and events. SUBACKs do not wait for it, so it must
-        // catch up every time.
+        // A drained node may still lead a group and publish wills and events. SUBACKs do not wait for it to apply route
+        // changes, so it must bring its routes up to date every time it needs them.
         let (groups, points, followed) = (self.groups.clone(), self.read_points.clone(), self.local_progress.clone());
         let last = self.catch_up.incarnation();
         Some(Box::pin(

@@ -1,5 +1,5 @@
 //! Tracks the log index that a task has reached and the highest index that callers are waiting for. Both only increase,
-//! so all callers share one round of work and no queue is needed.
+//! so the task serves all callers by reaching the highest index, and no queue is needed.
 
 use rollcall_types::LogIndex;
 use tokio::sync::watch;
@@ -18,7 +18,8 @@ impl Progress {
         async move { reached.wait_for(|reached| *reached >= index).await.is_ok() }
     }
 
-    /// Waits until the target is higher than the index reached, and returns the target.
+    /// Waits until a caller is waiting for a log index that the task has not reached, and returns the highest such
+    /// index.
     pub(super) async fn next_target(&self) -> LogIndex {
         let reached = *self.reached.borrow();
         let mut wanted = self.target.subscribe();

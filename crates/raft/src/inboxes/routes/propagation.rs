@@ -1,5 +1,5 @@
-//! Confirms that all registered nodes have applied an inbox group's route changes up to a log index. One round of
-//! requests serves all waiting callers.
+//! Confirms that all registered nodes have applied an inbox group's route changes up to a log index. All waiting
+//! callers share the same requests to those nodes.
 
 use super::{progress::Progress, source::read_point};
 use crate::{
@@ -26,14 +26,15 @@ pub(super) struct PropagationCheck<'a> {
 }
 
 impl PropagationCheck<'_> {
-    /// Runs a confirmation round whenever a caller waits for a higher index. Never returns.
+    /// Whenever a caller waits for a higher log index, confirms that all registered nodes have applied the route
+    /// changes up to it. Never returns.
     pub(super) async fn run(&self, known: &Progress) {
         loop {
             let index = known.next_target().await;
             let registered = self.other_live_nodes();
             let newcomers = async {
-                // The local replica may not have applied a recent registration yet. A node that registers after this
-                // read point catches up by itself.
+                // The local cluster state may lack a node that registered recently, so catch up to a read point first.
+                // A node that registers after that read point loads the routes by itself.
                 let point = read_point(self.groups, self.read_points, GroupId::CLUSTER).await;
                 let _ = self.groups.cluster().replica().watch().wait_for(|applied| applied.index >= point.0).await;
                 let mut newcomers = self.other_live_nodes();
@@ -93,7 +94,8 @@ pub(super) async fn handle_peer_request(
     let (incarnation, index): (Incarnation, LogIndex) =
         payload::decode_up_to(INBOX_FORMAT_VERSION, request).map_err(|e| e.to_string())?;
     if begun < incarnation {
-        // Another process with this node id may still hold that incarnation's lease.
+        // Do not confirm for an incarnation that this process has not started: another process with this node id may
+        // still hold its lease.
         return Err(format!("incarnation {incarnation} has not started in this process"));
     }
     match timeout(CONFIRM_ATTEMPT_TIMEOUT, followed.wait_for_index(index)).await {

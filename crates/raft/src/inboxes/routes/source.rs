@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// The maximum time that one request waits for a route change.
 const CHANGE_POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time allowed for a response, in addition to the request's own wait.
+/// The time allowed for a response to a route request, in addition to the request's long-poll timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,8 +66,8 @@ pub(super) async fn read(groups: &Groups, group: InboxGroup, request: RouteReque
     }
 }
 
-/// Reads from the local replica, and also from the leader if the replica has not reached an index that is known to
-/// exist. Without such an index, a stalled replica looks the same as an idle one.
+/// Reads a route update from the local replica. Falls back to the leader if the replica has not reached a log index
+/// that is known to exist, which is the only way to tell a stalled replica from an idle one.
 async fn read_local_with_fallback(groups: &Groups, group: InboxGroup, request: &RouteRequest) -> Option<RouteUpdate> {
     let here = read_local(groups, group, request, request.long_poll_timeout()).await;
     if here.as_ref().is_some_and(|update| request.until.is_none() || request.is_satisfied_by(update)) {

@@ -11,7 +11,8 @@ use std::{collections::BTreeSet, ops::Bound};
 
 /// The maximum number of routes per page, and the approximate maximum number of changes sent with it.
 const ROUTES_PER_UPDATE: usize = 1024;
-/// The maximum size of a page, and separately of the changes, in one update. A filter is at most 64 KiB.
+/// The maximum size of a page of routes in one update. The same limit applies separately to the update's route changes.
+/// A filter is at most 64 KiB.
 const UPDATE_BYTES_MAX: usize = 1 << 20;
 /// The maximum encoded size of a route, excluding its filter.
 const ROUTE_OVERHEAD_BYTES: usize = 9;

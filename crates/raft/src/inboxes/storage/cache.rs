@@ -36,8 +36,8 @@ impl Cache {
         }
     }
 
-    /// Evicts the oldest excerpts until one is still needed, so that the cache stays almost empty while readers keep
-    /// up.
+    /// Evicts excerpts, oldest first, and stops at the first one that is still needed. This keeps the cache almost
+    /// empty while readers keep up.
     pub(super) fn trim(&mut self, is_needed: impl Fn(LogIndex) -> bool) {
         while self.insertion_order.front().is_some_and(|(index, _)| !is_needed(*index)) {
             self.remove_oldest();

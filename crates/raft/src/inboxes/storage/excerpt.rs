@@ -1,5 +1,5 @@
-//! An excerpt holds the messages of one log entry that are still needed. It is the unit of caching, and can replace the
-//! entry on disk.
+//! An excerpt holds the messages of one log entry that are still needed. Messages are cached as whole excerpts, and an
+//! excerpt can replace its entry on disk.
 
 use crate::payload::{self, INBOX_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION};
 use bytes::Bytes;
@@ -9,10 +9,11 @@ use rollcall_types::Message;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The memory that a message uses beyond its strings and payload: the struct, its slot and allocator overhead.
+/// The memory that a message uses beyond its strings and payload: the struct, its element in the excerpt's list, and
+/// allocator overhead.
 const MESSAGE_OVERHEAD_BYTES: usize = size_of::<Message>() + 80;
 
-/// Messages with their ordinals in the log entry, sorted by ordinal.
+/// The needed messages of one log entry, each with its index within that entry, sorted by that index.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Excerpt(pub(super) Vec<(u32, Arc<Message>)>);
 

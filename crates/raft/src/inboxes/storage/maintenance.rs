@@ -1,5 +1,6 @@
-//! Limits the disk use of a replica: takes snapshots, purges the log that they cover, and sweeps the purged entries. A
-//! sweep releases entries that contain no needed message, and replaces entries that are largely unneeded with excerpts.
+//! Limits the disk use of an inbox group's replica. It takes snapshots and purges the log that they cover, but purged
+//! entries stay on disk for their messages. A periodic sweep releases those that contain no needed message, and
+//! replaces those that are largely unneeded with excerpts.
 
 use crate::{groups::group::GroupHandle, inboxes::storage::messages::MessageStore, replica::LogGrowth};
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -7,7 +8,7 @@ use rollcall_storage::sleep_coarsely;
 use rollcall_types::LogIndex;
 use std::{io, time::Duration};
 
-/// How often a replica checks whether a snapshot or a sweep is due.
+/// How often a replica checks whether to take a snapshot or to reclaim the disk space of purged log entries.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A snapshot is due once the log has grown by this many bytes, regardless of the number of entries.
@@ -17,10 +18,11 @@ const SNAPSHOT_AFTER_BYTES: u64 = 32 << 20;
 /// small share of disk writes.
 const LOG_TO_SNAPSHOT_RATIO: u64 = 8;
 
-/// The maximum number of entries that one sweep step checks. The replica cannot apply entries during that check.
+/// The maximum number of purged log entries that are checked for needed messages at once. The replica cannot apply
+/// entries during that check.
 const SWEEP_ENTRIES_MAX: usize = 1024;
 
-/// A sweep writes its buffered excerpts to disk once they reach this size.
+/// Excerpts that replace purged log entries are buffered until they reach this size, and then written to disk.
 const SWEEP_WRITE_BYTES: usize = 1 << 20;
 
 /// The maximum disk space that an excerpt uses beyond the bytes that the state machine counts for its messages.
@@ -50,7 +52,7 @@ pub(super) async fn take_snapshots(handle: &GroupHandle, messages: &MessageStore
     }
 }
 
-/// Sweeps the purged entries periodically. Never returns.
+/// Periodically reclaims the disk space of purged log entries whose messages are no longer needed. Never returns.
 pub(super) async fn sweep(handle: &GroupHandle, messages: &MessageStore) {
     let mut sweep = Sweep::default();
     let mut has_failed = false;
@@ -64,7 +66,8 @@ pub(super) async fn sweep(handle: &GroupHandle, messages: &MessageStore) {
     }
 }
 
-/// Releases all unneeded archived entries. A restart makes entries that were released earlier reappear.
+/// Releases all purged log entries that contain no needed message. Entries that were released before a restart reappear
+/// after it.
 pub(super) fn release_unneeded(messages: &MessageStore) {
     let mut from = 0;
     while let Some((next, _)) = release_from(messages, from) {
@@ -72,14 +75,15 @@ pub(super) fn release_unneeded(messages: &MessageStore) {
     }
 }
 
-/// The progress of the sweep over the purged entries.
+/// The cursors of the scan that reclaims the disk space of purged log entries.
 #[derive(Default)]
 struct Sweep {
     /// The first log index that has never been checked.
     first_unchecked: u64,
     /// The index at which the current pass over previously checked entries continues.
     recheck_from: Option<u64>,
-    /// The applied index when that pass started. Messages become unneeded only when the applied index changes.
+    /// The applied index when the latest recheck of older entries started. No further message becomes unneeded until
+    /// the applied index changes.
     recheck_applied_index: u64,
 }
 
@@ -101,7 +105,8 @@ impl Sweep {
     }
 }
 
-/// Sweeps one batch of entries starting at `from`. Returns the start index of the next batch, or `None` at the end.
+/// Reclaims the disk space of one batch of purged log entries, starting at `from`. Returns the start index of the next
+/// batch, or `None` at the end.
 async fn sweep_batch(messages: &MessageStore, from: u64) -> io::Result<Option<u64>> {
     let Some((next, sparse)) = release_from(messages, from) else { return Ok(None) };
     let (mut excerpts, mut bytes) = (Vec::new(), 0);
@@ -127,7 +132,8 @@ async fn sweep_batch(messages: &MessageStore, from: u64) -> io::Result<Option<u6
 fn release_from(messages: &MessageStore, from: u64) -> Option<(u64, Vec<(u64, u64)>)> {
     let mut archived = messages.archive.list_archived(from, SWEEP_ENTRIES_MAX);
     let applied = messages.replica.read();
-    // Skip messages pulled for a snapshot: the state does not refer to them until the snapshot is installed.
+    // Skip messages that were fetched for an incoming snapshot: the state does not refer to them until the snapshot is
+    // installed.
     archived.retain(|(index, _)| *index <= applied.index().0);
     let next = archived.last()?.0 + 1;
     let (mut unneeded, mut sparse) = (Vec::new(), Vec::new());

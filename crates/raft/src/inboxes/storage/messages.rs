@@ -18,7 +18,8 @@ const DISK_READS_MAX: usize = 4;
 pub struct MessageStore {
     pub(super) replica: Arc<Replica<Inboxes>>,
     pub(super) archive: Arc<dyn Archive>,
-    /// Held while messages are pulled for a snapshot, so that a retry does not pull the same messages twice.
+    /// A lock held while the messages that a snapshot refers to are fetched from its sender, so that a retry does not
+    /// fetch them twice.
     pub(super) pull_lock: tokio::sync::Mutex<()>,
     cache: Arc<Mutex<Cache>>,
     disk_reads: Semaphore,
@@ -31,8 +32,9 @@ impl MessageStore {
         MessageStore { replica, archive, pull_lock: tokio::sync::Mutex::default(), cache, disk_reads }
     }
 
-    /// Returns the messages at log positions taken from this replica's state. A message is `None` if no inbox needs it
-    /// any more, according to a committed entry that this replica may not have applied yet.
+    /// Returns the messages at the given log positions, which must come from this replica's state. A message is `None`
+    /// if no inbox needs it any more. The committed entry that made it unnecessary may not be applied on this replica
+    /// yet.
     pub async fn fetch(&self, places: &[LogPosition]) -> io::Result<Vec<Option<Arc<Message>>>> {
         let mut messages = Vec::with_capacity(places.len());
         for run in places.chunk_by(|a, b| a.index == b.index) {
@@ -48,7 +50,7 @@ impl MessageStore {
             return Ok(excerpt);
         }
         let _turn = self.disk_reads.acquire().await.map_err(io::Error::other)?;
-        // Another reader of the same entry may have cached it while this one waited.
+        // Another task may have cached this log entry's messages while this task waited for a disk read permit.
         if let Some(excerpt) = cached() {
             return Ok(excerpt);
         }

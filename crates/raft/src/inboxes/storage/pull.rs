@@ -25,8 +25,8 @@ pub(crate) const PULL_ENTRIES_MAX: usize = 1024;
 /// The maximum size of a reply with more than one excerpt. It is small because heartbeats share the link.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// After this time the sender replies with the excerpts read so far, so that a pull from a slow disk still makes
-/// progress.
+/// The time after which a node replies to a request for excerpts with those that it has read so far, so that a slow
+/// disk does not stall the snapshot transfer.
 const REPLY_TIME_BUDGET: Duration = Duration::from_secs(1);
 
 const PULL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,7 +95,8 @@ impl MessageStore {
         let snapshot = LogIndex(head.last_log_id.map_or(0, |last| last.index));
         let _alone = self.pull_lock.lock().await;
         let inboxes = run_blocking(move || Inboxes::decode(&data)).await?.map_err(io::Error::other)?;
-        // For entries that it has already applied, this replica has every message that a later state can need.
+        // Skip the log entries that this replica has applied: it already has all of their messages that are still
+        // needed.
         let mut done = self.replica.position().index;
         loop {
             let needed = inboxes.state.needed_entries(LogIndex(done + 1), PULL_ENTRIES_MAX);
@@ -104,8 +105,8 @@ impl MessageStore {
             let lacking = needed.iter().map(|(index, _)| *index).filter(|index| !self.archive.has_excerpt(index.0));
             let mut pull = PullRequest { snapshot, entries: lacking.collect() };
             while !pull.entries.is_empty() {
-                // Empty excerpts are saved too, because each one masks any uncommitted entry that the local log has at
-                // its index.
+                // Empty excerpts are saved too. An excerpt takes precedence over the local log, which may hold an
+                // uncommitted entry at the same index.
                 self.archive.save_excerpts(pull.fetch_remote(mesh, sender, group).await?).await?;
             }
             tokio::task::yield_now().await;

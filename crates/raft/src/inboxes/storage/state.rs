@@ -20,7 +20,8 @@ pub struct Inboxes {
     pub state: InboxState,
     /// The message cache. It is local to this replica and not part of a snapshot.
     pub(super) cache: Arc<Mutex<Cache>>,
-    /// Never updated, because an inbox group reports no wall-clock times to users.
+    /// The mapping from cluster time to wall-clock time. It is never updated, because an inbox group reports no
+    /// wall-clock times to users.
     real_time: RealTime,
 }
 
@@ -33,7 +34,8 @@ impl Default for Inboxes {
 
 impl Inboxes {
     fn from_snapshot(snapshot: Snapshot) -> Inboxes {
-        // The hash seed is random, so that clients cannot choose colliding filters. No outcome depends on it.
+        // The hash seed is random, so that clients cannot choose topic filters whose hashes collide. The seed does not
+        // affect the result of any command.
         let state = InboxState::from_snapshot(snapshot, RandomState::new().hash_one(0));
         Inboxes { state, cache: Arc::default(), real_time: RealTime::default() }
     }
