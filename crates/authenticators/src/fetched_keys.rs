@@ -1,5 +1,5 @@
 //! A JSON Web Key Set (JWKS) that is fetched periodically from a URL. If a fetch fails, the last valid set stays in
-//! use. Until the first fetch succeeds, no token can be verified and clients are told to retry.
+//! use. Until the first fetch succeeds, no token can be verified and clients must retry.
 
 use crate::{
     OutboundTls, SetupError, VerifyingKeys,

@@ -17,7 +17,7 @@ pub struct MemberView {
     pub alive: Option<Incarnation>,
     /// The member is being removed or was replaced.
     pub leaving: bool,
-    /// The member was told to stop serving clients temporarily.
+    /// The member was instructed to stop serving clients temporarily.
     pub draining: bool,
     /// Number of partitions assigned to the member.
     pub partitions: u16,

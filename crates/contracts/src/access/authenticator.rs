@@ -43,7 +43,7 @@ pub enum AuthenticationResult {
     NotApplicable,
 }
 
-/// The authenticator cannot decide at the moment. The chain stops, and the client is told to retry.
+/// The authenticator cannot decide at the moment. The chain stops, and the client must retry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the authenticator is temporarily unavailable")]
 pub struct AuthenticatorUnavailable;

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 
-/// The reconnection delay that clients are told to use.
+/// The reconnection delay that the stream announces to clients.
 const RETRY_MS: u32 = 1000;
 
 /// The name of the heartbeat event, which reports the stream's position and confirms that all events up to it were

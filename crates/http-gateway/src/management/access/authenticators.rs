@@ -35,7 +35,7 @@ enum State {
     Ready,
     /// The authenticator's last attempt failed. The keys that it already has remain in use.
     Failing,
-    /// The authenticator has no keys yet. Clients are told to retry later.
+    /// The authenticator has no keys yet. Clients must retry later.
     Waiting,
 }
 
