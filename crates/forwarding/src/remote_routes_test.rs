@@ -102,7 +102,7 @@ fn routes_may_come_in_parts() {
     let first = RoutesPart { last: false, ..first };
     assert_eq!(remote.apply_snapshot_part(PEER, first.clone()), ItemOutcome::Accepted);
     assert!(wants(&remote, "x"));
-    assert_eq!(remote.apply_snapshot_part(PEER, first), ItemOutcome::Accepted, "the stream began anew");
+    assert_eq!(remote.apply_snapshot_part(PEER, first), ItemOutcome::Accepted, "the stream restarted");
     assert_eq!(remote.apply_snapshot_part(PEER, RoutesPart { part: 1, ..second }), ItemOutcome::Accepted);
     assert!(wants(&remote, "a") && wants(&remote, "b") && !wants(&remote, "x"));
 }

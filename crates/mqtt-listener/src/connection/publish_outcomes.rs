@@ -22,7 +22,7 @@ const IDLE_CAPACITY_MAX: usize = 16;
 pub(crate) struct PendingOutcomes(VecDeque<(Receipt, PublishProgress)>);
 
 impl PendingOutcomes {
-    /// Returns true if so many publishes are waiting for their results that reading from the client must pause.
+    /// Returns true if the limit of publishes awaiting a result is reached, so reading from the client must pause.
     pub(crate) fn is_full(&self) -> bool {
         self.0.len() >= PENDING_MAX
     }

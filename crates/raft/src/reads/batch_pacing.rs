@@ -66,7 +66,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_lane_waits_for_the_others_but_not_for_ever() {
         let pace = BatchPacing::default();
-        assert!(pace.begin_request().now_or_never().is_some(), "nobody is under way");
+        assert!(pace.begin_request().now_or_never().is_some(), "no request is in flight");
         assert!(pace.begin_request().now_or_never().is_some(), "they came at once");
         pace.finish_request();
         tokio::time::advance(CONCURRENT_START_WINDOW * 2).await;

@@ -143,8 +143,8 @@ pub(in crate::management) async fn put(
         remark: given.remark,
     };
     rule.validate().map_err(|error| Problem::invalid("invalid_block_rule", policy_error_detail(&error)))?;
-    let (now, asker) = (call.deps.access.now(), &call.caller);
-    if CompiledBlockRules::new([&rule]).find_blocking_rule(None, asker.name(), asker.address(), now).is_some() {
+    let (now, caller) = (call.deps.access.now(), &call.caller);
+    if CompiledBlockRules::new([&rule]).find_blocking_rule(None, caller.name(), caller.address(), now).is_some() {
         return Err(Problem::RULE_BLOCKS_CALLER);
     }
     let exists = call.read_state(|state| state.access().block_rules().contains_key(&name))?;
