@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::{sync::watch, time::Instant};
 
 /// How long a node waits for connections from an existing cluster before it serves as a single-node cluster. This is
-/// the maximum reconnect backoff plus the time to connect.
-const LISTEN_TIME: Duration = BACKOFF_MAX.saturating_add(Duration::from_millis(250));
+/// the maximum reconnect backoff plus the time that a busy node needs to connect.
+const LISTEN_TIME: Duration = BACKOFF_MAX.saturating_add(Duration::from_millis(1500));
 /// Another cluster with the same name stops blocking this node's bootstrap when it has not tried to connect for this
 /// long.
 const DIAL_EXPIRY: Duration = Duration::from_secs(5);
