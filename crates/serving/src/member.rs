@@ -134,12 +134,11 @@ impl Member {
                 not_ready.push(format!("{}: {failure}", handle.id()));
             } else if handle.id() != GroupId::CLUSTER && !needed.contains(&handle.id()) {
                 continue;
-            } else if handle.leader().is_none() {
-                not_ready.push(format!("{}: no leader is known", handle.id()));
             } else {
                 // Measure the lag against the group's commit index: the local log of a node that was offline does not
                 // show what it missed.
-                match handle.apply_lag() {
+                match handle.recent_lag() {
+                    None if handle.leader().is_none() => not_ready.push(format!("{}: no leader is known", handle.id())),
                     None => not_ready.push(format!("{}: the group's commit index is not known yet", handle.id())),
                     Some(behind) if behind > LAG_MAX => {
                         not_ready.push(format!("{}: {behind} entries behind", handle.id()));

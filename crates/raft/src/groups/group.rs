@@ -29,6 +29,9 @@ use std::{
     time::Duration,
 };
 
+/// How long a group may have no leader before its replica counts as not ready. A leadership transfer takes less.
+const LEADER_CHANGE_MS_MAX: u64 = 1_000;
+
 /// The part of a group that does not depend on the type of its state machine.
 pub struct GroupHandle {
     pub(crate) id: GroupId,
@@ -39,6 +42,8 @@ pub struct GroupHandle {
     pub(crate) clock: Arc<GroupClock>,
     pub(crate) violations: Violations,
     pub(crate) commit_wait: Mutex<CommitWaitTimer>,
+    /// The last lag that was measured under a known leader, and when.
+    last_lag: Mutex<Option<(u64, BootTime)>>,
     /// The last entry of this node's previous replica of the group, if that replica was erased. See `erasure`.
     pub(crate) last_erased: Option<LogId>,
     /// A voter counts as unresponsive if its last acknowledgement is older than this.
@@ -137,6 +142,7 @@ impl<S: ReplicatedState> Group<S> {
             clock,
             violations,
             commit_wait,
+            last_lag: Mutex::default(),
             last_erased,
             ack_timeout,
             activity,
@@ -373,6 +379,17 @@ impl GroupHandle {
         let metrics = metrics.borrow_watched();
         let applied = metrics.last_applied.as_ref().map_or(0, |l| l.index);
         metrics.cluster_committed.as_ref().map(|committed| committed.index.saturating_sub(applied))
+    }
+
+    /// Like [`Self::apply_lag`], but `None` without a leader. During a leader change it returns the previous value, for
+    /// up to `LEADER_CHANGE_MS_MAX`. Call it often, because that time is measured from the last call with a leader.
+    pub fn recent_lag(&self) -> Option<u64> {
+        let (now, lag) = (boot_time(), self.leader().and_then(|_| self.apply_lag()));
+        let mut last = self.last_lag.lock();
+        if let Some(lag) = lag {
+            *last = Some((lag, now));
+        }
+        last.filter(|(_, at)| self.is_active() && now.since(*at) <= LEADER_CHANGE_MS_MAX).map(|(lag, _)| lag)
     }
 
     /// Returns true unless an entry has been uncommitted for longer than [`COMMIT_WAIT_MS_MAX`]. Call it often, because

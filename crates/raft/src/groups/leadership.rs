@@ -30,6 +30,8 @@ pub(crate) async fn check_quorums(groups: Arc<Groups>) {
 }
 
 async fn check_quorum(groups: &Groups, handle: &GroupHandle) {
+    // Keeps the value current, because readiness probes are too rare to do so.
+    handle.recent_lag();
     let muted = match handle.leading_term() {
         Some(term) if !handle.is_acknowledged_by_quorum() && !is_quorum_reachable(groups, handle).await => Some(term),
         _ => None,

@@ -6,6 +6,7 @@ pub(crate) mod four_nodes;
 pub(crate) mod inspect;
 pub(crate) mod membership;
 pub(crate) mod metrics_show;
+pub(crate) mod outage_messages;
 pub(crate) mod rolling;
 pub(crate) mod sessions;
 pub(crate) mod traces;
