@@ -154,14 +154,15 @@ fn parse_jwk(json: &Value) -> Option<VerifyingKey> {
     };
     let algorithms = match jwk.common.key_algorithm {
         None => able.to_vec(),
-        Some(only) => vec![able.iter().copied().find(|one| *one == algorithm(only))?],
+        Some(only) => vec![able.iter().copied().find(|one| Some(*one) == signature_algorithm(only))?],
     };
     let key = DecodingKey::from_jwk(&jwk).ok()?;
     Some(VerifyingKey { id: jwk.common.key_id, key, algorithms })
 }
 
-fn algorithm(of_key: KeyAlgorithm) -> Algorithm {
-    match of_key {
+/// Returns `None` for an encryption algorithm.
+fn signature_algorithm(of_key: KeyAlgorithm) -> Option<Algorithm> {
+    Some(match of_key {
         KeyAlgorithm::HS256 => Algorithm::HS256,
         KeyAlgorithm::HS384 => Algorithm::HS384,
         KeyAlgorithm::HS512 => Algorithm::HS512,
@@ -173,9 +174,9 @@ fn algorithm(of_key: KeyAlgorithm) -> Algorithm {
         KeyAlgorithm::PS384 => Algorithm::PS384,
         KeyAlgorithm::PS512 => Algorithm::PS512,
         KeyAlgorithm::EdDSA => Algorithm::EdDSA,
-        // This arm matches RS256 and the encryption algorithms. Keys marked for encryption use were already skipped.
-        _ => Algorithm::RS256,
-    }
+        KeyAlgorithm::RS256 => Algorithm::RS256,
+        _ => return None,
+    })
 }
 
 fn decode_base64(text: &str) -> Option<Vec<u8>> {
@@ -206,7 +207,8 @@ mod tests {
     fn a_key_set_keeps_what_it_can_use() {
         let usable = r#"{"kty":"oct","kid":"a","alg":"HS256","k":"MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY"}"#;
         let unknown = r#"{"kty":"EC","crv":"secp256k1","x":"AA","y":"AA"},{"kty":"what"},7"#;
-        let encrypting = r#"{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"}"#;
+        let encrypting = r#"{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"},
+            {"kty":"RSA","alg":"RSA-OAEP","n":"AQAB","e":"AQAB"}"#;
         let set =
             VerifyingKeys::from_jwks(format!(r#"{{"keys":[{unknown},{encrypting},{usable}]}}"#).as_bytes()).unwrap();
         assert!(set.has_key_for(Some("a"), Algorithm::HS256) && set.has_key_for(None, Algorithm::HS256));
