@@ -321,8 +321,7 @@ pub(crate) fn hello(config: &Config, directory: DirectoryId) -> Hello {
 }
 
 pub(crate) fn addresses(config: &Config) -> NodeAddresses {
-    let host = &config.node.advertise_host;
-    let at = |address: Option<SocketAddr>| address.map(|a| format!("{host}:{}", a.port()));
+    let at = |address: Option<SocketAddr>| address.map(|a| host_and_port(&config.node.advertise_host, a.port()));
     NodeAddresses {
         mesh: mesh_address(config),
         mqtt: at(config.listeners.mqtt),
@@ -333,7 +332,12 @@ pub(crate) fn addresses(config: &Config) -> NodeAddresses {
 }
 
 fn mesh_address(config: &Config) -> String {
-    format!("{}:{}", config.node.advertise_host, config.listeners.mesh.port())
+    host_and_port(&config.node.advertise_host, config.listeners.mesh.port())
+}
+
+/// Joins a host and a port. An IPv6 address gets brackets.
+fn host_and_port(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 fn read_tls_file(path: &Path) -> Result<Vec<u8>, MeshError> {
