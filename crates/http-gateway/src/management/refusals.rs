@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 
 const LIMIT_DEFAULT: u64 = 100;
 const PARAMETERS: &[&str] = &["text", "limit"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are text and limit";
 
 #[derive(Serialize, ToSchema)]
 #[schema(as = Refusals)]
@@ -47,7 +48,7 @@ struct RefusalResponse {
     responses((status = 200, description = "success", body = RefusalsResponse)),
 )]
 pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true)?;
+    let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let limit = parameters
         .number("limit", 1..=REFUSAL_HISTORY_MAX as u64, "limit must be an integer from 1 to 1000")?
         .unwrap_or(LIMIT_DEFAULT);

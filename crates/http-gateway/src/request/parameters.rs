@@ -33,6 +33,18 @@ impl<'a> Parameters<'a> {
         Parameters::parse_with(query, known, |_| others_are_refused)
     }
 
+    /// Parses the query parameters named in `known`, and rejects any other one with the detail `unknown_error`.
+    pub(crate) fn parse_known(
+        query: Option<&'a str>,
+        known: &'static [&'static str],
+        unknown_error: &'static str,
+    ) -> Result<Parameters<'a>, BadParameter> {
+        Parameters::parse(query, known, true).map_err(|error| match error {
+            BadParameter::Unknown => BadParameter::Invalid(unknown_error),
+            other => other,
+        })
+    }
+
     /// Like `parse`, but `is_refused` decides for each unknown name whether to reject it.
     pub(crate) fn parse_with(
         query: Option<&'a str>,

@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["before", "limit"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are before and limit";
 
 #[derive(Serialize, ToSchema)]
 struct AuditPage {
@@ -53,7 +54,7 @@ fn view(record: &AuditRecord) -> AuditRecordResponse {
     responses((status = 200, description = "success", body = AuditPage)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true)?;
+    let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let limit = parameters
         .number("limit", 1..=PAGE_SIZES.1, "limit must be an integer from 1 to 1000")?
         .unwrap_or(PAGE_SIZES.0);

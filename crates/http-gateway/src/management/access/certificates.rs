@@ -14,6 +14,7 @@ use utoipa::ToSchema;
 /// The default and the maximum page size.
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PARAMETERS: &[&str] = &["after", "limit", "authority", "state"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are after, limit, authority and state";
 const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
 const BODY_ERROR: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"client_id\":\"…\",\"state\":\"ACTIVE|INACTIVE|PENDING_ACTIVATION\"}; only certificate is required; state defaults to ACTIVE";
 const STATE_BODY_ERROR: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE|REVOKED\"}";
@@ -90,7 +91,7 @@ fn view(id: &str, certificate: &DeviceCertificate) -> CertificateResponse {
     responses((status = 200, description = "success", body = Page)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true)?;
+    let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let limit = parameters.number("limit", 1..=PAGE_SIZES.1, LIMIT_ERROR)?.unwrap_or(PAGE_SIZES.0);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let (after, authority) = (parameters.get("after").unwrap_or_default(), parameters.get("authority"));

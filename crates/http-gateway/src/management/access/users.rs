@@ -20,6 +20,7 @@ use utoipa::ToSchema;
 const PAGE_SIZES: (u64, u64) = (100, 1_000);
 const PASSWORD_BYTES_MAX: usize = 1_024;
 const PARAMETERS: &[&str] = &["after", "limit"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are after and limit";
 const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
 const BODY_ERROR: &str = "the body must be {\"role\":\"client|viewer|operator|admin\",\"password\":\"…\"}; for an existing user, either field may be omitted";
 const PASSWORD_BODY_ERROR: &str = "the body must be {\"password\":\"…\"}";
@@ -74,7 +75,7 @@ struct GivenPassword {
     responses((status = 200, description = "success", body = Users)),
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
-    let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true)?;
+    let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let limit = parameters.number("limit", 1..=PAGE_SIZES.1, LIMIT_ERROR)?.unwrap_or(PAGE_SIZES.0);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let after = parameters.get("after").unwrap_or_default();
