@@ -8,7 +8,7 @@ use super::{
     latency::{Latencies, LatencySummary, round},
     pace::{PreciseTimer, Schedule},
     progress,
-    report::{self, format_counts},
+    report::{self, format_connect_errors},
     runtime,
 };
 use crate::process_usage::Usage;
@@ -61,7 +61,7 @@ pub(crate) fn run(arguments: &BenchConnectArguments) -> Result<(), Failure> {
     match report.connected {
         0 => Err(Failure::new(format!(
             "no client connected; check --target and the credentials. Failures by cause: {}",
-            format_counts(&report.failures)
+            format_connect_errors(&report.failures)
         ))),
         _ => Ok(()),
     }
@@ -255,7 +255,7 @@ impl Report {
             self.connack.to_line()
         );
         if self.failed > 0 {
-            text.push_str(&format!("failed   {}\n", format_counts(&self.failures)));
+            text.push_str(&format!("failed   {}\n", format_connect_errors(&self.failures)));
         }
         if self.hold_s > 0 || self.lost_while_held > 0 {
             text.push_str(&format!("held     {} s, {} lost\n", self.hold_s, self.lost_while_held));

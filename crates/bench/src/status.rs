@@ -65,7 +65,10 @@ pub(crate) fn run(arguments: &BenchStatusArguments) -> Result<(), Failure> {
     let report = runtime::run(arguments.measured.threads, measure(arguments))?;
     report::print_report(&report, arguments.measured.json, Report::to_text)?;
     match report.answers {
-        0 => Err(Failure::new(format!("no response was received; errors: {:?}", report.errors))),
+        0 => Err(Failure::new(format!(
+            "no response was received; check --url. Errors: {}",
+            format_counts(&report.errors)
+        ))),
         _ => {
             if !report.codes.contains_key(&200) {
                 rollcall_terminal::output::print_stderr("no response had status 200; check --url and the credentials");

@@ -97,7 +97,7 @@ async fn run_worker(
         let begin = Instant::now();
         let done = timeout(sessions.step_timeout, sessions.run_step(step, number, &mut publisher)).await;
         let failed = |why: String| Failure::new(format!("session {}: {why}", sessions.ids.id(number)));
-        done.map_err(|_| failed(format!("timed out after {:?}", sessions.step_timeout)))?
+        done.map_err(|_| failed(format!("timed out after {} ms", sessions.step_timeout.as_millis())))?
             .map_err(|error| failed(error.to_string()))?;
         latencies.record(begin.elapsed());
         bar.inc(1);

@@ -6,7 +6,7 @@ mod report;
 mod status_poller;
 
 use super::{arguments::BenchStormArguments, devices::Devices, ids::IdSpace, latency::round, progress, runtime};
-use crate::{process_usage::Usage, report::format_counts};
+use crate::{process_usage::Usage, report::format_connect_errors};
 use clients::{Clients, DropBehavior, Phase};
 use indicatif::ProgressBar;
 use report::{ReconnectReport, Report, StatusQueryReport, StormTimeline};
@@ -187,7 +187,7 @@ fn check_all_connected(clients: &Clients, count: u64) -> Result<(), Failure> {
     match tally.initial_connects.connected {
         connected if connected == count => Ok(()),
         connected => {
-            let refused = format_counts(&tally.initial_connects.failed_attempts);
+            let refused = format_connect_errors(&tally.initial_connects.failed_attempts);
             Err(Failure::new(format!("only {connected} of {count} clients connected before the drop: {refused}")))
         }
     }

@@ -3,7 +3,7 @@
 use super::status_poller::{Outcome, QueryRecord};
 use crate::{
     latency::{Latencies, LatencySummary, round},
-    report::format_counts,
+    report::{format_connect_errors, format_counts},
 };
 use rollcall_terminal::failure::Failure;
 use serde::Serialize;
@@ -148,7 +148,7 @@ impl Report {
             text.push_str(&format!("back     {}\n", returned.back_after.to_line()));
             text.push_str(&format!("CONNACK  {}\n", returned.connack.to_line()));
             if returned.refused_tries > 0 {
-                text.push_str(&format!("refused  {}\n", format_counts(&returned.refused)));
+                text.push_str(&format!("refused  {}\n", format_connect_errors(&returned.refused)));
             }
             if let Some(cpu_us) = returned.server_cpu_us_per_return {
                 text.push_str(&format!("servers  {cpu_us:.2} us of CPU time per reconnect\n"));

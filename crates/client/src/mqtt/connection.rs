@@ -26,14 +26,14 @@ pub enum ConnectError {
     #[error("TCP connection failed: {0}")]
     Tcp(io::Error),
     /// The broker rejected the connection with this return code (MQTT 3.1.1, 3.2.2.3) or reason code (MQTT 5, 3.2.2.2).
-    #[error("refused with CONNACK code {0}")]
+    #[error("the broker rejected the connection: {} (CONNACK code {})", connack_meaning(*.0), .0)]
     Refused(u8),
-    #[error("closed before a CONNACK")]
+    #[error("the connection was closed before a CONNACK arrived")]
     Closed,
     /// The TCP connection or the CONNACK did not arrive before the deadline.
     #[error("timed out waiting for CONNACK")]
     Timeout,
-    #[error("the response is not a CONNACK")]
+    #[error("the response is not a CONNACK; check that this is an MQTT port")]
     Malformed,
     /// The client id, user name or password exceeds MQTT's length limit.
     #[error("a field is longer than 65535 bytes")]
@@ -64,6 +64,33 @@ impl ConnectError {
             ConnectError::Malformed => "malformed".to_owned(),
             ConnectError::TooLong => "too_long".to_owned(),
         }
+    }
+
+    /// Explains a [`Self::name`] that is not self-explanatory.
+    pub fn explain_name(name: &str) -> Option<&'static str> {
+        match name {
+            "closed" => Some("closed before CONNACK"),
+            "malformed" => Some("the response is not MQTT; check the port"),
+            "too_long" => Some("client id or credentials too long"),
+            _ => name.strip_prefix("connack_")?.parse().ok().map(connack_meaning),
+        }
+    }
+}
+
+/// Returns the meaning of a return code of MQTT 3.1.1 or a reason code of MQTT 5.
+fn connack_meaning(code: u8) -> &'static str {
+    match code {
+        1 | 0x84 => "unsupported protocol version",
+        2 | 0x85 => "invalid client id",
+        3 | 0x88 => "server unavailable",
+        4 | 0x86 => "bad user name or password",
+        5 | 0x87 => "not authorized",
+        0x89 => "server busy",
+        0x8a => "banned",
+        0x97 => "quota exceeded",
+        0x9c | 0x9d => "use another server",
+        0x9f => "connection rate exceeded",
+        _ => "see the MQTT specification",
     }
 }
 

@@ -58,6 +58,8 @@ pub(crate) struct KickArguments {
 #[derive(Subcommand, Debug)]
 pub(crate) enum SessionsCommand {
     /// List persistent sessions with their queues.
+    ///
+    /// The state `away` means that the client is offline. The column `account` is the session's user name.
     List(SessionListArguments),
     /// Show the persistent session of a client.
     Show(SessionArguments),

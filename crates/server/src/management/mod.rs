@@ -100,19 +100,21 @@ pub(crate) fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     }
     let members = api.read::<Nodes>("nodes").map(|list| list.nodes).unwrap_or_default();
     let is_leaving = members.iter().any(|node| node.name == *name && node.leaving);
-    let sentence = match arguments.undo {
-        _ if is_leaving => {
-            format!("{name} is leaving the cluster and will not serve clients again; a drain does not change that")
-        }
-        true => format!("{name} will serve clients again as soon as it is ready"),
-        false => {
-            format!(
-                "{name} is drained: it disconnects its clients and accepts none until you run `rollcall drain \
-                 {name} --undo`"
-            )
-        }
-    };
+    let sentence = drain_result(name, arguments.undo, is_leaving);
     output::print_result(arguments.api.json, &json!({ "name": name, "draining": !arguments.undo }), sentence)
+}
+
+fn drain_result(name: &str, undo: bool, is_leaving: bool) -> String {
+    if is_leaving {
+        format!("{name} is leaving the cluster and will not serve clients again; a drain does not change that")
+    } else if undo {
+        format!("{name} will serve clients again as soon as it is ready")
+    } else {
+        format!(
+            "{name} is drained: it disconnects its clients and accepts none until you run `rollcall drain \
+             {name} --undo`"
+        )
+    }
 }
 
 /// Returns the `Authorization` value for `--as-node`, derived from the cluster secret in this configuration file.
@@ -243,5 +245,11 @@ mod tests {
         assert_eq!([state(true, false, true), state(false, false, true)], ["draining", "drained"]);
         assert_eq!([state(true, false, false), state(false, false, false)], ["alive", "down"]);
         assert_eq!([state(true, true, true), state(false, true, false)], ["leaving", "leaving"]);
+    }
+
+    #[test]
+    fn undoing_a_drain_promises_no_clients_to_a_leaving_node() {
+        assert!(drain_result("n1", true, false).contains("will serve clients again"));
+        assert!(drain_result("n1", true, true).contains("will not serve clients again"));
     }
 }

@@ -21,6 +21,8 @@ use std::{
 };
 
 const HEADER: [&str; 7] = ["policy", "effect", "actions", "resources", "client", "account", "address"];
+const EFFECTS: &[&str] = &["allow", "deny"];
+const ACTIONS: &[&str] = &["connect", "pub", "sub"];
 
 #[derive(Deserialize)]
 struct Policies {
@@ -64,24 +66,30 @@ fn show(arguments: &NamedArguments) -> Result<(), Failure> {
 fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
     let PolicyPlaceArguments { name, place, api } = arguments;
     let body = json!({ "place": place }).to_string();
-    Api::new(api)?.send(Method::Put, &format!("{}/place", path(name)), &[], &body)?;
-    let sentence =
-        format!("moved {} to position {place}; a position past the end of the list means last", printable(name));
+    let node = Api::new(api)?;
+    node.send(Method::Put, &format!("{}/place", path(name)), &[], &body)?;
+    // A position past the end means last, so report where the policy is now.
+    let policies = node.read::<Policies>("policies").map(|list| list.policies).unwrap_or_default();
+    let sentence = match policies.iter().position(|policy| policy["name"] == name.as_str()) {
+        Some(at) => format!("{} is now at position {at} (0 is first, {} is last)", printable(name), policies.len() - 1),
+        None => format!("{} is moved", printable(name)),
+    };
     output::print_result(api.json, &json!({ "name": name, "place": place }), sentence)
 }
 
 fn remove(arguments: &NamedArguments) -> Result<(), Failure> {
     let name = &arguments.name;
     Api::new(&arguments.api)?.delete(&path(name))?;
+    let removed = json!({ "name": name, "removed": true });
+    output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))?;
     if name == "default_policy" && !arguments.api.json {
         output::print_stderr(
-            "connecting, publishing and subscribing now depend on the other policies and \
+            "note: connecting, publishing and subscribing now depend on the other policies and \
              auth.policy_default_effect, for administrators too; check a user's access with `rollcall \
              policies explain`",
         );
     }
-    let removed = json!({ "name": name, "removed": true });
-    output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))
+    Ok(())
 }
 
 fn list(arguments: &ListArguments) -> Result<(), Failure> {
@@ -109,6 +117,7 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
     let policies = read_policies(&arguments.file)?;
     for policy in &policies {
         let name = policy["name"].as_str().ok_or_else(|| Failure::new("a policy in the file has no name"))?;
+        check_keywords(name, policy)?;
         let put = api.send(Method::Put, &path(name), &[], &policy.to_string());
         put.map_err(|failure| {
             Failure::from_messages(failure.messages().iter().map(|why| format!("{name}: {why}")).collect())
@@ -120,6 +129,18 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
         )?;
     }
     Ok(())
+}
+
+/// Names an unknown effect or action. The node rejects it too, but its errors never repeat request data.
+fn check_keywords(name: &str, policy: &Value) -> Result<(), Failure> {
+    let effect = policy.get("effect").map(|effect| ("effect", effect, EFFECTS));
+    let actions = policy["actions"].as_array().into_iter().flatten().map(|action| ("action", action, ACTIONS));
+    match effect.into_iter().chain(actions).find(|(_, value, known)| !known.iter().any(|word| *value == word)) {
+        Some((field, value, known)) => {
+            Err(Failure::new(format!("{}: unknown {field} {value}; use one of: {}", printable(name), known.join(", "))))
+        }
+        None => Ok(()),
+    }
 }
 
 fn read_policies(file: &Path) -> Result<Vec<Value>, Failure> {

@@ -147,7 +147,11 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
     assert_eq!(admin.says(&["policies", "set", file.to_str().unwrap()]), "no-home is set\n");
     assert_eq!(first_column(&admin.says(&["policies", "list"])).last(), Some(&"no-home"));
     assert_eq!(admin.says(&explain), "allowed by policy all-others-may\n");
+    let last = admin.says(&["policies", "list"]).lines().count() - 2;
+    assert!(admin.says(&["policies", "place", "no-home", "99"]).contains(&format!("is now at position {last} ")));
     admin.says(&["policies", "place", "no-home", "0"]);
+    std::fs::write(&file, r#"{"name":"typo","effect":"deny","actions":["publish"]}"#).unwrap();
+    assert!(admin.refuses(&["policies", "set", file.to_str().unwrap()]).contains("unknown action \"publish\""));
     assert_eq!(first_column(&admin.says(&["policies", "list"])).first(), Some(&"no-home"));
     assert_eq!(admin.says(&explain), "denied by policy no-home\n");
     assert_eq!(admin.json(&["policies", "show", "no-home"])["effect"], "deny");
