@@ -25,15 +25,15 @@ pub struct RejoinRequest {
 
 /// The reason why a process must not rejoin. If members give different reasons, the variant listed first takes
 /// precedence.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum RejoinRejection {
-    /// The member has left, or was replaced.
+    #[error("the node has left the cluster or was replaced")]
     Departed,
-    /// The cluster was replaced by a new one that was restored from its backup.
+    #[error("the node's cluster was replaced by cluster {cluster_id}, which was restored from its backup")]
     Remade { cluster_id: String },
-    /// The node's data directory is older than the state that other members have seen from this node.
+    #[error("the node's data directory is older than the state that other members have seen from it")]
     OldDirectory,
-    /// Another process is running as this member on another machine or in a copy of the directory.
+    #[error("another process is running as this node, on another machine or in a copy of its data directory")]
     InUse {
         /// The other process was alive at most this many milliseconds ago.
         heard_ms: u64,

@@ -1,7 +1,7 @@
 //! The lease duties of the cluster group's leader: responding to heartbeats and retiring incarnations. Membership and
 //! placement are reconciled concurrently ([`crate::placement_reconciler`]).
 
-use crate::{metrics::INCARNATIONS_RETIRED, placement_reconciler::PlacementReconciler};
+use crate::{log_throttle::LogThrottle, metrics::INCARNATIONS_RETIRED, placement_reconciler::PlacementReconciler};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_cluster::{
@@ -34,9 +34,6 @@ const GRANTED_CAPACITY: &str = "rollcall_quota_granted_at_a_time";
 const QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for committing a retirement, after which it is proposed again.
 const RETIRE_TIMEOUT: Duration = Duration::from_millis(1000);
-/// The minimum interval between warnings about failed commits. Without a quorum, every periodic lease check would
-/// otherwise log one.
-const WARNING_INTERVAL_MS: u64 = 10_000;
 
 /// Grants leases and quota shares while this node leads the cluster group.
 pub struct LeaseManager {
@@ -48,7 +45,7 @@ pub struct LeaseManager {
     rate_limits: PerRate<u32>,
     /// True if the sum of the nodes' quota shares has ever exceeded a cluster-wide rate limit.
     quota_exceeded: AtomicBool,
-    last_warning: Mutex<Option<BootTime>>,
+    warnings: LogThrottle,
 }
 
 struct LeaderState {
@@ -98,7 +95,7 @@ impl LeaseManager {
             configured_terms,
             rate_limits,
             quota_exceeded: AtomicBool::new(false),
-            last_warning: Mutex::default(),
+            warnings: LogThrottle::default(),
         }
     }
 
@@ -378,21 +375,14 @@ impl LeaseManager {
                 tracing::warn!(%change, "a node's lease expired; its clients are now offline");
                 metrics::counter!(INCARNATIONS_RETIRED).increment(1);
             }
+            // Routine, and repeated while a new cluster settles.
+            Ok(_) if matches!(change, ClusterChange::RealTime { .. }) => tracing::debug!(%change, "committed"),
             Ok(_) => tracing::info!(%change, "committed a cluster change"),
-            Err(error) if self.is_warning_due() => {
+            Err(error) if self.warnings.is_due(boot_time()) => {
                 tracing::warn!(%change, %error, "cannot commit cluster changes; check that a majority of the nodes is reachable");
             }
             Err(error) => tracing::debug!(%change, %error, "a cluster change is not committed yet"),
         }
-    }
-
-    fn is_warning_due(&self) -> bool {
-        let (now, mut last) = (boot_time(), self.last_warning.lock());
-        let is_due = last.is_none_or(|last| now.since(last) >= WARNING_INTERVAL_MS);
-        if is_due {
-            *last = Some(now);
-        }
-        is_due
     }
 }
 

@@ -14,6 +14,7 @@ mod counter;
 mod gate;
 mod lease_manager;
 mod lease_renewal;
+mod log_throttle;
 pub mod metrics;
 mod placement_reconciler;
 

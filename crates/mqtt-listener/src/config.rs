@@ -72,6 +72,16 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
+    /// Returns the listener's key in the configuration.
+    pub(crate) fn listener_name(self) -> &'static str {
+        match self {
+            Transport::Tcp => "mqtt",
+            Transport::Tls => "mqtts",
+            Transport::WebSocket => "ws",
+            Transport::SecureWebSocket => "wss",
+        }
+    }
+
     pub(crate) fn is_secure(self) -> bool {
         matches!(self, Transport::Tls | Transport::SecureWebSocket)
     }

@@ -201,7 +201,7 @@ impl Acceptor {
                 }
                 let opened =
                     Listener::open(address, config.backlog).map_err(|source| StartError::Listen { address, source })?;
-                tracing::info!(address = %opened.address, ?transport, "listening");
+                tracing::info!(address = %opened.address, listener = %transport.listener_name(), "listening");
                 *listener = Some(opened);
             }
         }

@@ -237,7 +237,10 @@ impl<'a> ServingLoop<'a> {
                         desired_state::wait_until_retired(&self.member.replication, Owner { node, incarnation });
                     let _ = tokio::time::timeout(PREDECESSOR_RETIRE_TIMEOUT, retired).await;
                 }
-                Ok(other) => tracing::info!(?other, "registration rejected by the cluster; retrying"),
+                Ok(ClusterOutcome::Refused(reason)) => {
+                    tracing::info!(%reason, "registration rejected by the cluster; retrying");
+                }
+                Ok(other) => tracing::debug!(?other, "unexpected response to a registration; retrying"),
                 Err(error) => tracing::info!(%error, "registration not committed yet"),
             }
             tokio::select! {

@@ -80,11 +80,11 @@ async fn maintain_link(peer: Arc<Peer>, links: Arc<Links>) {
         };
         match opened {
             Ok((link, answers, client)) => {
-                tracing::info!(peer = %peer.id, node = %links.local.name, "link up");
+                tracing::info!(peer = %peer.id, address = %peer.address(), "connected to peer");
                 failures = DialFailures::default();
                 let since = Instant::now();
                 let why = run_link(&peer, &links, &link, answers, client).await;
-                tracing::info!(peer = %peer.id, node = %links.local.name, %why, "the link from this node to a peer is down");
+                tracing::info!(peer = %peer.id, address = %peer.address(), %why, "lost the connection to peer");
                 if since.elapsed() >= BACKOFF_RESET_UPTIME {
                     pause = BACKOFF_INITIAL;
                 }

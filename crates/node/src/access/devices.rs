@@ -123,10 +123,11 @@ impl DeviceRegistry for ReplicatedDevices {
         let made = match outcome {
             ClusterOutcome::Done => true,
             ClusterOutcome::Unchanged => false,
-            refused => {
-                tracing::warn!(node = %self.node_name, ?refused, "cannot register a certificate at its first connect");
+            ClusterOutcome::Refused(reason) => {
+                tracing::warn!(node = %self.node_name, %reason, "cannot register a certificate at its first connect");
                 return Err(AuthenticatorUnavailable);
             }
+            _ => return Err(AuthenticatorUnavailable),
         };
         let replica = replication.groups().cluster().replica();
         let mut watch = replica.watch();

@@ -90,7 +90,9 @@ impl Backups for ReplicatedBackups {
             rollcall_cluster::Actor { name: by.to_owned(), source: source.to_owned(), node: self.node_name.clone() };
         let restored = RestoreJob::new(Arc::clone(replication), by).restore(file).await;
         match &restored {
-            Ok(restored) => tracing::info!(?restored, "backup restored"),
+            Ok(RestoreSummary { backup, cluster, clients, sessions, queued_messages, .. }) => {
+                tracing::info!(backup, cluster, clients, sessions, queued_messages, "backup restored");
+            }
             Err(error) => tracing::warn!(%error, "restore failed"),
         }
         restored

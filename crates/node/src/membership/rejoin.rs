@@ -55,7 +55,7 @@ impl RejoinClient {
                         return Err(RejoinRejection::InUse { heard_ms });
                     }
                 }
-                Some(objection) => return Err(objection),
+                Some(rejection) => return Err(rejection),
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -70,13 +70,13 @@ impl RejoinClient {
     }
 
     async fn query_members_once(&self, log_ends: LogEnds) -> Option<RejoinRejection> {
-        let introduction = RejoinRequest { log_ends, ..self.request.clone() };
-        let request = Bytes::from(payload::encode_as(LIVENESS_FORMAT_VERSION, &introduction).ok()?);
+        let rejoin = RejoinRequest { log_ends, ..self.request.clone() };
+        let request = Bytes::from(payload::encode_as(LIVENESS_FORMAT_VERSION, &rejoin).ok()?);
         let asked = self.addresses.iter().map(|address| self.mesh.join(address, request.clone(), RESPONSE_TIMEOUT));
         let answers = join_all(asked).await;
-        let said =
+        let decode =
             |bytes: Bytes| payload::decode_up_to::<Option<RejoinRejection>>(LIVENESS_FORMAT_VERSION, &bytes).ok();
-        answers.into_iter().filter_map(|answer| said(answer.ok()?)?).min()
+        answers.into_iter().filter_map(|answer| decode(answer.ok()?)?).min()
     }
 }
 
@@ -98,10 +98,10 @@ async fn query_ignoring_changed_logs<F: Future<Output = Option<RejoinRejection>>
     };
     let mut ends = excuse_changed(at_start.clone());
     loop {
-        let objection = ask(ends.clone()).await;
+        let rejection = ask(ends.clone()).await;
         let later = excuse_changed(ends.clone());
-        if objection != Some(RejoinRejection::OldDirectory) || later == ends {
-            return objection;
+        if rejection != Some(RejoinRejection::OldDirectory) || later == ends {
+            return rejection;
         }
         ends = later;
     }
@@ -133,19 +133,19 @@ pub(crate) fn handle_rejoin_request(replication: &Replication, request: &[u8]) -
     let (LIVENESS_FORMAT_VERSION, body) = payload::split_version(request, LIVENESS_FORMAT_VERSION).ok()? else {
         return None;
     };
-    let judge = || {
-        let introduction: RejoinRequest = payload::decode_body(body).map_err(|e| e.to_string())?;
+    let respond = || {
+        let rejoin: RejoinRequest = payload::decode_body(body).map_err(|e| e.to_string())?;
         let groups = replication.groups();
-        let acknowledged = groups.match_indexes(introduction.node);
+        let acknowledged = groups.match_indexes(rejoin.node);
         let applied = groups.cluster().replica().read();
         let heard_ms = |owner| groups.liveness().last_seen_ms_max(owner);
-        let objection = introduction.rejection(&applied.state, heard_ms, &acknowledged);
-        if let Some(objection) = &objection {
-            tracing::info!(node = %introduction.node, ?objection, "rejected a node's rejoin request");
+        let rejection = rejoin.rejection(&applied.state, heard_ms, &acknowledged);
+        if let Some(reason) = &rejection {
+            tracing::info!(node = %rejoin.node, %reason, "rejected a node's rejoin request");
         }
-        payload::encode_as(LIVENESS_FORMAT_VERSION, &objection).map(Bytes::from).map_err(|e| e.to_string())
+        payload::encode_as(LIVENESS_FORMAT_VERSION, &rejection).map(Bytes::from).map_err(|e| e.to_string())
     };
-    Some(judge())
+    Some(respond())
 }
 
 #[cfg(test)]
