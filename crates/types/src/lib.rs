@@ -12,6 +12,7 @@ mod message;
 mod queue_policy;
 mod real_time;
 mod reason;
+mod subscription;
 mod time;
 mod topic;
 
@@ -25,6 +26,7 @@ pub use message::{Message, MessageProperties, QoS, Will};
 pub use queue_policy::QueuePolicy;
 pub use real_time::RealTime;
 pub use reason::DisconnectReason;
+pub use subscription::{ConditionId, Subscription, join_condition, share_key, split_condition, split_share_key};
 pub use time::{BootTime, ClusterTime};
 pub use topic::{
     SHARE_PREFIX, TOPIC_BYTES_MAX, TopicFilterError, TopicNameError, check_topic_filter, check_topic_name,
