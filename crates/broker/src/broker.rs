@@ -7,11 +7,12 @@ use crate::{
         refusals::RefusalLog,
     },
     config::BrokerConfig,
-    connect::{Connector, authorize::ConnectAuthorizer, inbox::InboxAttacher},
+    connect::{Connector, authorize::ConnectAuthorizer, auto_subscribe::AutoSubscriber, inbox::InboxAttacher},
     connection::sockets::Sockets,
     delivery::{LocalDelivery, shared::SharedDispatcher},
     dependencies::{Connections, Dependencies, Extensions},
     drain::Drainer,
+    enrichment::Enricher,
     events::Events,
     handover::Handover,
     inbox_tasks::{maintenance::GroupMaintainer, reader::InboxReader, shared_lag::SharedLag},
@@ -25,7 +26,7 @@ use crate::{
     retained::Retained,
     session_events::SessionEvents,
     sessions::{Sessions, claim_updates::ClaimTracker},
-    subscribe::{SubscribeHandler, ended_shares::ShareCleanup},
+    subscribe::{SubscribeHandler, ended_shares::ShareCleanup, server_side::ServerSubscriber},
     subscriptions::Subscriptions,
     system_topics::SystemTopics,
     wills::Wills,
@@ -84,6 +85,7 @@ impl Broker {
         let resources = Resources {
             sockets: Arc::new(Sockets::new(lease.clone(), metrics.clone())),
             subscriptions: Arc::new(Subscriptions::new(config.shared_strategy, routes)),
+            enricher: Arc::new(Enricher::new(catalog.watch(), metrics.clone(), &config.node_name)),
             config: Arc::new(config),
             metrics,
             store,
@@ -125,6 +127,8 @@ impl Broker {
         let share_cleanup = ShareCleanup::new(&resources, &inboxes);
         let subscriber =
             SubscribeHandler::new(&resources, &session_events, &inboxes, &limits, &sessions, &access, &share_cleanup);
+        let server_subscriber = ServerSubscriber::new(&subscriber, &retained);
+        let auto_subscriber = AutoSubscriber::new(&resources, catalog.watch(), &server_subscriber);
         let inbox_reader = InboxReader::new(&resources, &inboxes, &delivery, &sessions);
         let inbox_maintenance = GroupMaintainer::new(&resources, &session_events, &inboxes, &shared);
         let shared_lag = SharedLag::new(&resources, &inboxes);
@@ -150,8 +154,9 @@ impl Broker {
             &handover,
             &authorizer,
             &attacher,
+            &auto_subscriber,
         );
-        let clients = ClientAdmin::new(&resources, &inboxes, &limits, &sessions, &retained, &subscriber);
+        let clients = ClientAdmin::new(&resources, &inboxes, &limits, &sessions, &subscriber, &server_subscriber);
         let interests = InterestQueries::new(&resources, &inboxes);
         let refusals = RefusalLog::new(&resources);
         let data_plane = HttpDataPlane::new(&publisher, &clients);

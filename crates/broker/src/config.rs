@@ -21,6 +21,9 @@ pub struct BrokerConfig {
     pub client_messages_per_second: u32,
     /// Maximum subscriptions per client; 0 means no limit.
     pub client_filters: usize,
+    /// Maximum bytes and levels of a filter from an auto-subscription rule; 0 means no limit.
+    pub topic_bytes_max: usize,
+    pub topic_levels_max: usize,
     /// Selects which local member of a shared subscription receives a message.
     pub shared_strategy: Strategy,
     /// A filter that SUBSCRIBE always rejects with 0x80, because external conformance suites expect one.
@@ -60,6 +63,8 @@ impl Default for BrokerConfig {
             queue_memory_bytes: usize::MAX,
             client_messages_per_second: 0,
             client_filters: 0,
+            topic_bytes_max: 0,
+            topic_levels_max: 0,
             shared_strategy: Strategy::RoundRobin,
             refused_filter: None,
             client_connects_per_minute: 0,

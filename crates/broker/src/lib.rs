@@ -11,7 +11,7 @@
 //! | modules | responsibility |
 //! |---|---|
 //! | `client_session`, `connection`, `subscriptions`, `peers` | session, connection and subscription state; peer requests |
-//! | `session_events`, `inboxes`, `instance_limits` | the session event queue, access to the inbox groups, limits |
+//! | `session_events`, `inboxes`, `instance_limits`, `enrichment` | the session event queue, access to the inbox groups, limits, enhancement rules |
 //! | `delivery`, `sessions`, `retained` | delivery to queues, the session life cycle, retained messages |
 //! | `publish`, `wills`, `events`, `access`, `subscribe` | PUBLISH, wills, client events, access changes, SUBSCRIBE |
 //! | `inbox_tasks`, `handover`, `connect` | inbox readers and maintenance, session handover, CONNECT |
@@ -31,6 +31,7 @@ mod connection;
 mod delivery;
 mod dependencies;
 mod drain;
+mod enrichment;
 mod events;
 mod handover;
 mod inbox_tasks;

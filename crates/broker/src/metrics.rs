@@ -15,6 +15,8 @@ const DISCONNECTS: &str = "rollcall_disconnects_total";
 const MESSAGES_RECEIVED: &str = "rollcall_messages_received_total";
 const MESSAGES_SENT: &str = "rollcall_messages_sent_total";
 const MESSAGES_DROPPED: &str = "rollcall_messages_dropped_total";
+const MESSAGES_ENHANCED: &str = "rollcall_messages_enhanced_total";
+const AUTO_SUBSCRIPTIONS: &str = "rollcall_auto_subscriptions_total";
 const ACKNOWLEDGEMENTS_DELAYED: &str = "rollcall_acknowledgements_delayed_total";
 const SESSIONS_STUCK: &str = "rollcall_sessions_stuck_total";
 const SUBSCRIPTIONS: &str = "rollcall_subscriptions";
@@ -32,6 +34,8 @@ pub fn describe_metrics() {
     describe_counter!(MESSAGES_RECEIVED, Unit::Count, "messages received from clients, by QoS");
     describe_counter!(MESSAGES_SENT, Unit::Count, "messages queued to be sent to clients, by QoS");
     describe_counter!(MESSAGES_DROPPED, Unit::Count, "messages dropped, by reason");
+    describe_counter!(MESSAGES_ENHANCED, Unit::Count, "messages and wills that an enhancement rule matched");
+    describe_counter!(AUTO_SUBSCRIPTIONS, Unit::Count, "subscriptions from auto-subscription rules, by result");
     describe_counter!(
         ACKNOWLEDGEMENTS_DELAYED,
         Unit::Count,
@@ -100,6 +104,7 @@ pub(crate) struct Metrics {
     pub(crate) connects_accepted: Counter,
     pub(crate) acknowledgements_delayed: Counter,
     pub(crate) sessions_stuck: Counter,
+    pub(crate) messages_enhanced: Counter,
     sent: [Counter; 3],
     received: [Counter; 3],
     inflight_limited: Counter,
@@ -137,6 +142,7 @@ impl Metrics {
             connects_accepted: counter!(CONNECTS, "result" => "accepted"),
             acknowledgements_delayed: counter!(ACKNOWLEDGEMENTS_DELAYED),
             sessions_stuck: counter!(SESSIONS_STUCK),
+            messages_enhanced: counter!(MESSAGES_ENHANCED),
             sent: ["0", "1", "2"].map(|qos| counter!(MESSAGES_SENT, "qos" => qos)),
             received: ["0", "1", "2"].map(|qos| counter!(MESSAGES_RECEIVED, "qos" => qos)),
             inflight_limited: counter!(QUOTA_LIMITED, "kind" => "client_inflight"),
@@ -157,6 +163,10 @@ impl Metrics {
 
     pub(crate) fn record_refused_connect(result: &'static str) {
         counter!(CONNECTS, "result" => result).increment(1);
+    }
+
+    pub(crate) fn record_auto_subscriptions(result: &'static str, count: usize) {
+        counter!(AUTO_SUBSCRIPTIONS, "result" => result).increment(count as u64);
     }
 
     pub(crate) fn record_disconnect(reason: DisconnectReason) {

@@ -3,6 +3,7 @@
 use crate::{
     config::BrokerConfig,
     connection::{expiry::CredentialExpiries, registry::Registry, sockets::Sockets},
+    enrichment::Enricher,
     metrics::Metrics,
     peers::PeerClient,
     subscriptions::Subscriptions,
@@ -24,6 +25,7 @@ pub(crate) struct Resources {
     pub(crate) sockets: Arc<Sockets>,
     pub(crate) expiries: Arc<CredentialExpiries>,
     pub(crate) subscriptions: Arc<Subscriptions>,
+    pub(crate) enricher: Arc<Enricher>,
     /// Session work that must finish even if its CONNECT or SUBSCRIBE is cancelled.
     pub(crate) session_tasks: TaskTracker,
     /// Publishes that must finish even if their publisher disconnects.

@@ -15,6 +15,7 @@ use rollcall_contracts::{
     SubscriptionChange,
 };
 use rollcall_inbox::{EndedSession, Overflow};
+use rollcall_routing::IgnoreConditions;
 use rollcall_types::{BootTime, ClientId, Epoch, Message, MessageProperties, QoS};
 use std::{
     sync::Arc,
@@ -123,7 +124,7 @@ impl SessionEvents {
 
     /// Queues an event if it has a subscriber on any node. Otherwise the payload is not even built.
     fn queue_event(&self, topic: &str, about: &ClientId, json: impl FnOnce(u64) -> String) {
-        let spread = self.peers.plan_event_fan_out(topic, about);
+        let spread = self.peers.plan_event_fan_out(topic, about, &IgnoreConditions);
         if spread.peers.is_empty() && spread.inboxes.is_empty() && !self.subscriptions.has_match(topic) {
             return;
         }

@@ -7,8 +7,8 @@ use crate::{
     client_session::backpressure::Backpressure, connection::Connection, delivery::LocalDelivery,
     instance_limits::InstanceLimits, metrics::Metrics, resources::Resources, sessions::Sessions,
 };
-use rollcall_contracts::{LeaseGate, NodeDelivery};
-use rollcall_routing::filter_matches;
+use rollcall_contracts::{MessageFields, LeaseGate, NodeDelivery};
+use rollcall_routing::{ConditionCheck as _, SubscriptionCondition, filter_matches};
 use rollcall_session::Delivery;
 use rollcall_types::{Message, MessageProperties, QoS};
 use std::{
@@ -49,8 +49,10 @@ impl SystemTopics {
     /// Publishes the current values to the subscribers on this node. Call it periodically.
     pub fn publish(&self) {
         for (name, value) in self.current_values() {
+            let message = Arc::new(system_message(name, value));
             self.delivery.deliver(
-                &Arc::new(system_message(name, value)),
+                &message,
+                &MessageFields::new(&message, None),
                 None,
                 &NodeDelivery::all_subscribers(),
                 &mut Backpressure::default(),
@@ -63,19 +65,21 @@ impl SystemTopics {
         &self,
         connection: &Arc<Connection>,
         filter: &str,
+        condition: Option<&SubscriptionCondition>,
         subscription_id: Option<NonZeroU32>,
     ) {
         if !filter.starts_with("$SYS/") {
             return;
         }
         for (name, value) in self.current_values() {
-            let message = system_message(name, value);
-            if filter_matches(filter, &message.topic) {
+            let message = Arc::new(system_message(name, value));
+            let passes = |condition| MessageFields::new(&message, None).passes(condition);
+            if filter_matches(filter, &message.topic) && condition.is_none_or(passes) {
                 let now = self.lease.now();
                 let delivery = Delivery {
                     retain: true,
                     subscription_ids: subscription_id.into_iter().collect(),
-                    ..Delivery::new(Arc::new(message), QoS::AtMostOnce, now)
+                    ..Delivery::new(message, QoS::AtMostOnce, now)
                 };
                 self.delivery.charge_and_enqueue(&connection.session, delivery, now, &mut Backpressure::default());
             }

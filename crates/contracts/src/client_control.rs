@@ -4,8 +4,8 @@
 use crate::{ClaimError, StatusError};
 use async_trait::async_trait;
 use rollcall_inbox::SessionView;
-use rollcall_types::{ClientId, QoS};
-use std::{num::NonZeroU32, sync::Arc};
+use rollcall_types::{ClientId, Subscription};
+use std::sync::Arc;
 
 /// The management API's interface to the broker.
 #[async_trait]
@@ -14,15 +14,15 @@ pub trait ClientControl: Send + Sync + 'static {
     async fn kick(&self, client_id: &ClientId, and_session: bool) -> Result<(), ControlError>;
 
     /// Returns the subscriptions of the client's session, whether the client is connected or not.
-    async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<SessionSubscription>, ControlError>;
+    async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<Subscription>, ControlError>;
 
-    /// Adds a subscription for a connected client as if it had sent SUBSCRIBE: the client's permissions and limits
+    /// Adds a subscription to a session as if its client had sent SUBSCRIBE: the client's permissions and limits
     /// apply, and it receives retained messages. Returns once later messages from any node will reach the client. The
     /// result is true for a new subscription and false if the options of an existing one were replaced.
     async fn subscribe_client(
         self: Arc<Self>,
         client_id: &ClientId,
-        wanted: SessionSubscription,
+        wanted: Subscription,
     ) -> Result<bool, ControlError>;
 
     /// Removes a subscription from the client's session.
@@ -79,17 +79,6 @@ pub struct SessionPage {
     pub next: Option<ClientId>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SessionSubscription {
-    /// The full filter, including any `$share/…` prefix.
-    pub filter: String,
-    /// The granted QoS.
-    pub qos: QoS,
-    pub no_local: bool,
-    pub retain_as_published: bool,
-    pub subscription_id: Option<NonZeroU32>,
-}
-
 /// Why an operator action on a client failed or was not confirmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ControlError {
@@ -109,6 +98,9 @@ pub enum ControlError {
     /// A per-client or instance-wide limit is reached. No state was changed.
     #[error("a subscription limit is reached")]
     LimitReached,
+    /// The cluster does not use storage format 7 yet. No state was changed.
+    #[error("conditions need all members to be upgraded")]
+    ConditionsUnavailable,
     /// The client's node cannot be determined at the moment. No state was changed; retry.
     #[error("{0}")]
     LookupFailed(#[from] StatusError),

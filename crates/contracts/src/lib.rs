@@ -36,7 +36,7 @@ pub use access::{
     SourceAddress, attempted_name,
 };
 pub use backups::{BackupError, Backups, ChunkStream, RestoreError, RestoreSummary, StreamTruncated};
-pub use client_control::{ClientControl, ControlError, PersistentSession, SessionPage, SessionSubscription};
+pub use client_control::{ClientControl, ControlError, PersistentSession, SessionPage};
 pub use data_plane::{DataPlane, HttpPublisher, KeepAliveError, PublishAccepted, PublishError};
 pub use events::certificate::CertificateEvent;
 pub use events::client::{ClientEvent, EventKind};

@@ -11,14 +11,14 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_util::future::{Either, join_all};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use rollcall_contracts::{
     EnqueueFuture, FanOut, InboxRouteProgress, InboxRouteSink, NodeDelivery, PeerAcks, PeerPublisher, PendingAcks,
     RouteAnnouncer, RoutePropagation, UnservedGroup,
 };
 use rollcall_mesh::{EnqueueError, ItemOutcome, Mesh, OutgoingStreams, PendingReceipt, StreamInitializer};
 use rollcall_proto::{RouteChange, RoutesDigest, RoutesPart};
-use rollcall_routing::Strategy;
+use rollcall_routing::{ConditionCheck, RouteMatches, Strategy};
 use rollcall_types::{ClientId, Destination, InboxGroup, Incarnation, LogIndex, Message, NodeId, QoS};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -75,6 +75,25 @@ impl Routes {
     /// Compares a peer's route digest with the local copy of its routes.
     pub(crate) fn check_digest(&self, from: NodeId, digest: RoutesDigest) -> ItemOutcome {
         self.remote.write().check_digest(from, digest)
+    }
+
+    /// Finds the routes that match a message and whose conditions it passes, and passes them to `plan`.
+    fn plan(
+        &self,
+        topic: &str,
+        qos: QoS,
+        check: &dyn ConditionCheck,
+        plan: impl FnOnce(&RemoteRoutes, RouteMatches) -> FanOut,
+    ) -> FanOut {
+        // Read the version before the routes, so that a concurrent change triggers a second lookup.
+        let routes_version = Some(self.version());
+        let mut remote = self.remote.read();
+        let mut matches = remote.matching_routes(topic, qos);
+        if matches.has_conditions() {
+            // Parsing a large payload must not block route updates, and with them all other publishers.
+            RwLockReadGuard::unlocked(&mut remote, || matches.apply_conditions(check));
+        }
+        FanOut { routes_version, ..plan(&remote, matches) }
     }
 
     fn update_remote(&self, update: impl FnOnce(&mut RemoteRoutes) -> ItemOutcome) -> ItemOutcome {
@@ -204,7 +223,7 @@ impl Forwarder {
         (mut peers, mut sent): (Vec<(NodeId, NodeDelivery)>, Vec<Option<PendingReceipt>>),
     ) -> PendingAcks {
         if self.routes_changed_since(view) {
-            let wanting = self.routes.remote.read().subscribed_nodes(&message.topic, message.qos);
+            let wanting = self.routes.remote.read().matching_routes(&message.topic, message.qos).nodes;
             for node in wanting {
                 if !peers.iter().any(|(peer, part)| *peer == node && part.plain) {
                     let part = NodeDelivery { id, ..NodeDelivery::plain() };
@@ -281,15 +300,13 @@ impl RouteAnnouncer for Forwarder {
 }
 
 impl PeerPublisher for Forwarder {
-    fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
-        // Read the version before the routes, so that a concurrent change triggers a second lookup.
-        let routes_version = Some(self.routes.version());
-        FanOut { routes_version, ..self.routes.remote.read().plan_fan_out(topic, qos, client_hash) }
+    fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64, check: &dyn ConditionCheck) -> FanOut {
+        self.routes.plan(topic, qos, check, |remote, matches| remote.fan_out(matches, topic, qos, client_hash))
     }
 
-    fn plan_event_fan_out(&self, topic: &str, about: &ClientId) -> FanOut {
-        let routes_version = Some(self.routes.version());
-        FanOut { routes_version, ..self.routes.remote.read().plan_event_fan_out(topic, about, self.me) }
+    fn plan_event_fan_out(&self, topic: &str, about: &ClientId, check: &dyn ConditionCheck) -> FanOut {
+        self.routes
+            .plan(topic, QoS::AtLeastOnce, check, |remote, matches| remote.event_fan_out(matches, topic, about, self.me))
     }
 
     fn choose_next_destination(&self, unserved: &UnservedGroup) -> Option<Destination> {
@@ -305,10 +322,8 @@ impl PeerPublisher for Forwarder {
     }
 
     fn publish_to_peers(&self, message: Arc<Message>, peers: Vec<(NodeId, NodeDelivery)>) {
-        if peers.is_empty() {
-            return;
-        }
-        let Some(items) = EncodedMessage::encode(&message) else { return };
+        let Some((_, first)) = peers.first() else { return };
+        let Some(items) = EncodedMessage::encode(&message, first.publisher.as_ref()) else { return };
         for (peer, part) in peers {
             if self.streams.try_send_without_receipt(peer, items.item_for(&part)) == Err(EnqueueError::Full) {
                 metrics::counter!("rollcall_messages_dropped_total", "reason" => "peer_queue_full").increment(1);
@@ -321,7 +336,7 @@ impl PeerPublisher for Forwarder {
             return PendingAcks::none().into_ready();
         }
         let FanOut { local, peers, routes_version, .. } = spread;
-        let Some(items) = EncodedMessage::encode(&message) else { return PendingAcks::none().into_ready() };
+        let Some(items) = EncodedMessage::encode(&message, local.publisher.as_ref()) else { return PendingAcks::none().into_ready() };
         let mut sent = Vec::with_capacity(peers.len());
         let mut without_room = Vec::new();
         for (place, (peer, part)) in peers.iter().enumerate() {

@@ -125,7 +125,7 @@ impl Node {
     }
 
     fn receivers(&self, topic: &str) -> Vec<NodeId> {
-        self.forwarder.plan_fan_out(topic, QoS::AtLeastOnce, 0).peers.into_iter().map(|(node, _)| node).collect()
+        self.forwarder.plan_fan_out(topic, QoS::AtLeastOnce, 0, &IgnoreConditions).peers.into_iter().map(|(node, _)| node).collect()
     }
 
     /// Subscribes, and waits until the others know.
@@ -143,7 +143,7 @@ impl Node {
         let PendingAcks { acks, .. } = self
             .forwarder
             .clone()
-            .publish(message(topic), self.forwarder.plan_fan_out(topic, QoS::AtLeastOnce, 0))
+            .publish(message(topic), self.forwarder.plan_fan_out(topic, QoS::AtLeastOnce, 0, &IgnoreConditions))
             .await;
         within(acks).await.unserved
     }
@@ -213,7 +213,7 @@ async fn what_is_announced_is_known_everywhere_and_nothing_else_crosses() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_that_comes_to_want_a_message_while_it_is_queued_gets_it() {
     let nodes = cluster(2).await;
-    let decided = nodes[0].forwarder.plan_fan_out("a", QoS::AtLeastOnce, 0);
+    let decided = nodes[0].forwarder.plan_fan_out("a", QoS::AtLeastOnce, 0, &IgnoreConditions);
     assert_eq!(decided.peers, []);
     nodes[1].announces("a").await;
     let charge = nodes[0].forwarder.clone().publish(message("a"), decided.clone()).await;
@@ -289,7 +289,7 @@ async fn what_a_node_was_chosen_for_comes_back_when_it_dies() {
     let charge = nodes[0]
         .forwarder
         .clone()
-        .publish(message("s"), nodes[0].forwarder.plan_fan_out("s", QoS::AtLeastOnce, 0))
+        .publish(message("s"), nodes[0].forwarder.plan_fan_out("s", QoS::AtLeastOnce, 0, &IgnoreConditions))
         .await;
     assert_eq!(charge.nodes, 1);
     let mut taken = charge.acks;
@@ -327,14 +327,14 @@ async fn a_route_that_was_lost_on_the_way_is_there_after_the_next_comparison() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_node_that_wants_only_qos_0_holds_no_acknowledgement_up() {
     let nodes = cluster(2).await;
-    let decided = nodes[0].forwarder.plan_fan_out("s", QoS::AtLeastOnce, 0);
+    let decided = nodes[0].forwarder.plan_fan_out("s", QoS::AtLeastOnce, 0, &IgnoreConditions);
     nodes[1].forwarder.route_added("s", true);
     nodes[1].forwarder.set_member_count(GROUP, 0, false, 2);
     assert!(within(nodes[1].forwarder.announce().unwrap()).await);
     assert_eq!(nodes[1].forwarder.announced_routes("", "", 9), [(GROUP.to_owned(), 2), ("s".to_owned(), 1)]);
     nodes[1].mesh.shutdown().await;
     let both = NodeDelivery { groups: vec![GROUP.into()], ..NodeDelivery::plain() };
-    assert_eq!(nodes[0].forwarder.plan_fan_out("s", QoS::AtMostOnce, 0).peers, [(nodes[1].id, both)]);
+    assert_eq!(nodes[0].forwarder.plan_fan_out("s", QoS::AtMostOnce, 0, &IgnoreConditions).peers, [(nodes[1].id, both)]);
     assert_eq!(nodes[0].publishes("s").await, []);
     assert_eq!(nodes[0].forwarder.clone().publish(message("s"), decided).await.nodes, 0, "nor as a latecomer");
 }

@@ -22,7 +22,7 @@ fn each_group_that_wants_a_message_is_named_once_and_none_at_qos_0() {
         set(&mut remote, group, filter, 1, false);
     }
     set(&mut remote, 3, "s", 0, false);
-    let to = |plain, shared: &str| Recipients { plain, shared: vec![shared.into()], choice: MemberChoice::RoundRobin };
+    let to = |plain, shared: &str| Recipients { plain, shared: vec![shared.into()], ..Recipients::default() };
     let expected = [(InboxGroup(1), to(false, SHARED)), (InboxGroup(4), to(true, "$share/h/+"))];
     assert_eq!(remote.plan_fan_out("s", QoS::ExactlyOnce, 0).inboxes, expected);
     assert_eq!(remote.plan_fan_out("x/y", QoS::AtLeastOnce, 0).inboxes.len(), 1);

@@ -106,5 +106,5 @@ fn encode_route(route: rollcall_routing::Route) -> Route {
 }
 
 fn encode_item(item: Item) -> Bytes {
-    Bytes::from(StreamItem { item: Some(item) }.encode_to_vec())
+    Bytes::from(StreamItem { item: Some(item), publisher: Bytes::new() }.encode_to_vec())
 }

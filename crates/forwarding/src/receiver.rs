@@ -8,7 +8,7 @@ use rollcall_contracts::{DeliveryTarget, LocalDeliveryOutcome, NodeDelivery};
 use rollcall_mesh::{ItemOutcome, StreamItemHandler};
 use rollcall_proto::{PartialMessage, StreamItem, stream_item::Item};
 use rollcall_raft::payload;
-use rollcall_types::{Message, MessageProperties, NodeId};
+use rollcall_types::{ClientId, Message, MessageProperties, NodeId};
 use std::{sync::Arc, time::Duration};
 
 /// Counts messages received from other nodes for local subscribers.
@@ -46,7 +46,7 @@ impl StreamReceiver {
         }
     }
 
-    fn deliver_partial(&self, from: NodeId, partial: PartialMessage, waited: Duration) -> ItemOutcome {
+    fn deliver_partial(&self, from: NodeId, partial: PartialMessage, publisher: Option<ClientId>, waited: Duration) -> ItemOutcome {
         let texts = |texts: Vec<String>| texts.into_iter().map(Arc::from).collect();
         let part = NodeDelivery {
             plain: partial.plain,
@@ -54,6 +54,7 @@ impl StreamReceiver {
             except: partial.other_groups.then(|| texts(partial.except)),
             client_hash: partial.client_hash,
             id: partial.id,
+            publisher,
         };
         self.deliver(from, &partial.message, waited, &part)
     }
@@ -64,14 +65,20 @@ impl StreamItemHandler for StreamReceiver {
         if item.is_empty() {
             return ItemOutcome::Accepted;
         }
-        match StreamItem::decode(item).map(|item| item.item) {
-            Ok(Some(Item::Message(message))) => self.deliver(from, &message, waited, &NodeDelivery::plain()),
-            Ok(Some(Item::Partial(partial))) => self.deliver_partial(from, partial, waited),
-            Ok(Some(Item::RouteChange(change))) => self.routes.apply_change(from, change),
-            Ok(Some(Item::Routes(part))) => self.routes.apply_snapshot_part(from, part),
-            Ok(Some(Item::RoutesDigest(digest))) => self.routes.check_digest(from, digest),
-            Ok(None) => drop_undecodable(from, &"unknown item kind"),
-            Err(error) => drop_undecodable(from, &error),
+        let StreamItem { item, publisher } = match StreamItem::decode(item) {
+            Ok(decoded) => decoded,
+            Err(error) => return drop_undecodable(from, &error),
+        };
+        let publisher = str::from_utf8(&publisher).ok().and_then(|id| ClientId::new(id).ok());
+        match item {
+            Some(Item::Message(message)) => {
+                self.deliver(from, &message, waited, &NodeDelivery { publisher, ..NodeDelivery::plain() })
+            }
+            Some(Item::Partial(partial)) => self.deliver_partial(from, partial, publisher, waited),
+            Some(Item::RouteChange(change)) => self.routes.apply_change(from, change),
+            Some(Item::Routes(part)) => self.routes.apply_snapshot_part(from, part),
+            Some(Item::RoutesDigest(digest)) => self.routes.check_digest(from, digest),
+            None => drop_undecodable(from, &"unknown item kind"),
         }
     }
 }

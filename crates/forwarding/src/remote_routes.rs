@@ -9,7 +9,7 @@ use rollcall_inbox::{MemberChoice, Recipients};
 use rollcall_mesh::ItemOutcome;
 use rollcall_proto::{Route, RouteChange, RoutesDigest, RoutesPart};
 use rollcall_routing::{
-    Affinity, Group, PeerRoutes, RouteDigest, RouteSnapshot, SelectionInput, Strategy, UpdateOutcome, hash_of_client,
+    Affinity, Group, PeerRoutes, RouteDigest, RouteMatches, RouteSnapshot, SelectionInput, Strategy, UpdateOutcome, hash_of_client,
 };
 use rollcall_types::{ClientId, Destination, InboxGroup, Incarnation, NodeId, QoS};
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,13 +102,14 @@ impl RemoteRoutes {
     /// Selects the nodes and inbox groups that receive a message: all that have non-shared subscribers, and one for
     /// each shared subscription with remote members. A peer whose routes are unknown receives every message, but must
     /// skip the shared subscriptions that are served elsewhere.
-    pub(crate) fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
+    pub(crate) fn fan_out(&self, matches: RouteMatches, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
         let member = || match self.strategy {
             Strategy::RoundRobin => MemberChoice::RoundRobin,
             Strategy::Random => MemberChoice::ByHash(rand::random()),
             Strategy::HashOfClient => MemberChoice::ByHash(client_hash),
         };
-        self.plan_fan_out_with(
+        self.fan_out_with(
+            matches,
             topic,
             qos,
             client_hash,
@@ -117,12 +118,13 @@ impl RemoteRoutes {
         )
     }
 
-    /// Like `plan_fan_out`, for an event about one client. The client id determines which node or inbox group receives
+    /// Like `fan_out`, for an event about one client. The client id determines which node or inbox group receives
     /// the event for each shared subscription, so all nodes that know the same members select the same one.
-    pub(crate) fn plan_event_fan_out(&self, topic: &str, about: &ClientId, me: NodeId) -> FanOut {
+    pub(crate) fn event_fan_out(&self, matches: RouteMatches, topic: &str, about: &ClientId, me: NodeId) -> FanOut {
         let of = Affinity::of(about.as_str());
         let member = || MemberChoice::ByHash(hash_of_client(about.as_str()));
-        self.plan_fan_out_with(
+        self.fan_out_with(
+            matches,
             topic,
             QoS::AtLeastOnce,
             0,
@@ -131,16 +133,17 @@ impl RemoteRoutes {
         )
     }
 
-    fn plan_fan_out_with(
+    fn fan_out_with(
         &self,
+        interested: RouteMatches,
         topic: &str,
         qos: QoS,
         client_hash: u64,
         choose: impl Fn(&str) -> Option<Destination>,
         member: impl Fn() -> MemberChoice,
     ) -> FanOut {
-        let interested = self.routes.matching_routes(topic, qos);
-        if interested.nodes.is_empty() && interested.groups.is_empty() && interested.inboxes.is_empty() {
+        let has_inboxes = !interested.inboxes.is_empty() || !interested.inbox_conditions.is_empty();
+        if interested.nodes.is_empty() && interested.groups.is_empty() && !has_inboxes {
             return FanOut::local_only();
         }
         let mut local = NodeDelivery { client_hash, ..NodeDelivery::all_subscribers() };
@@ -148,6 +151,11 @@ impl RemoteRoutes {
             interested.nodes.iter().map(|node| (*node, NodeDelivery::plain())).collect();
         let plain = |group: &InboxGroup| (*group, Recipients { plain: true, ..Recipients::default() });
         let mut inboxes: Vec<_> = interested.inboxes.iter().map(plain).collect();
+        for (group, condition) in interested.inbox_conditions.keys() {
+            let recipients = recipients_entry(&mut inboxes, *group);
+            recipients.plain = true;
+            recipients.conditions.push(*condition);
+        }
         for group in &interested.groups {
             match choose(group) {
                 Some(Destination::Local) => local.groups.push(group.clone()),
@@ -175,9 +183,8 @@ impl RemoteRoutes {
         FanOut { local, peers: peers.into_iter().collect(), inboxes, routes_version: None }
     }
 
-    /// Returns the nodes that have non-shared subscribers for the topic.
-    pub(crate) fn subscribed_nodes(&self, topic: &str, qos: QoS) -> BTreeSet<NodeId> {
-        self.routes.matching_routes(topic, qos).nodes
+    pub(crate) fn matching_routes(&self, topic: &str, qos: QoS) -> RouteMatches {
+        self.routes.matching_routes(topic, qos)
     }
 
     /// Selects a node or inbox group that has not been tried yet, for a shared-subscription message that could not be
@@ -289,4 +296,15 @@ fn recipients_entry(inboxes: &mut Vec<(InboxGroup, Recipients)>, group: InboxGro
 
 fn decode_route(Route { filter, count, away, qos_0_only }: Route) -> rollcall_routing::Route {
     rollcall_routing::Route { filter, count, offline: away, qos_0_only }
+}
+
+#[cfg(test)]
+impl RemoteRoutes {
+    pub(crate) fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut {
+        self.fan_out(self.matching_routes(topic, qos), topic, qos, client_hash)
+    }
+
+    pub(crate) fn plan_event_fan_out(&self, topic: &str, about: &ClientId, me: NodeId) -> FanOut {
+        self.event_fan_out(self.matching_routes(topic, QoS::AtLeastOnce), topic, about, me)
+    }
 }

@@ -5,7 +5,7 @@ use prost::Message as _;
 use rollcall_contracts::NodeDelivery;
 use rollcall_proto::{NotServed, PartialMessage, StreamItem, stream_item::Item};
 use rollcall_raft::payload;
-use rollcall_types::Message;
+use rollcall_types::{ClientId, Message};
 use std::sync::Arc;
 
 /// The typical size of an encoded message without its topic and payload.
@@ -14,19 +14,22 @@ const MESSAGE_OVERHEAD_BYTES: usize = 24;
 /// A message that is encoded once for several peers.
 pub(crate) struct EncodedMessage {
     message: Bytes,
+    publisher: Bytes,
     /// The message, already encoded for the common case of a peer that has only non-shared subscribers.
     plain_item: Bytes,
 }
 
 impl EncodedMessage {
     /// Returns `None` if the message cannot be encoded.
-    pub(crate) fn encode(message: &Message) -> Option<Self> {
+    pub(crate) fn encode(message: &Message, publisher: Option<&ClientId>) -> Option<Self> {
         let room = message.topic.len() + message.payload.len() + MESSAGE_OVERHEAD_BYTES;
         match payload::encode_with_capacity(message, room) {
             Ok(bytes) => {
                 let message = Bytes::from(bytes);
-                let plain_item = encode_item(Item::Message(message.clone()));
-                Some(EncodedMessage { message, plain_item })
+                let publisher = Bytes::copy_from_slice(publisher.map_or("", ClientId::as_str).as_bytes());
+                let plain = StreamItem { item: Some(Item::Message(message.clone())), publisher };
+                let plain_item = Bytes::from(plain.encode_to_vec());
+                Some(EncodedMessage { message, publisher: plain.publisher, plain_item })
             }
             Err(error) => {
                 tracing::error!(%error, "failed to encode a message for forwarding");
@@ -37,11 +40,11 @@ impl EncodedMessage {
 
     /// Returns the bytes to forward to one peer: the message, and which of the peer's subscribers receive it.
     pub(crate) fn item_for(&self, part: &NodeDelivery) -> Bytes {
-        if *part == NodeDelivery::plain() {
+        if matches!(part, NodeDelivery { plain: true, except: None, client_hash: 0, id: 0, .. }) && part.groups.is_empty() {
             return self.plain_item.clone();
         }
         let texts = |texts: &[Arc<str>]| texts.iter().map(|text| text.as_ref().to_owned()).collect();
-        encode_item(Item::Partial(PartialMessage {
+        let partial = PartialMessage {
             message: self.message.clone(),
             plain: part.plain,
             groups: texts(&part.groups),
@@ -49,7 +52,8 @@ impl EncodedMessage {
             except: texts(part.except.as_deref().unwrap_or_default()),
             client_hash: part.client_hash,
             id: part.id,
-        }))
+        };
+        Bytes::from(StreamItem { item: Some(Item::Partial(partial)), publisher: self.publisher.clone() }.encode_to_vec())
     }
 }
 
@@ -82,10 +86,6 @@ pub(crate) fn failed_groups(part: NodeDelivery, answer: Option<&Bytes>) -> Vec<A
         // If the response cannot be decoded, treat all the shared subscriptions as not served.
         Err(_) => part.groups,
     }
-}
-
-fn encode_item(item: Item) -> Bytes {
-    Bytes::from(StreamItem { item: Some(item) }.encode_to_vec())
 }
 
 #[cfg(test)]

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use rollcall_types::{
     ClientId, ClusterTime, Epoch, FeedPosition, InboxGroup, Incarnation, Message, NodeId, OperationNumber, Owner,
-    PartitionId, QoS, QueuePolicy,
+    PartitionId, QoS, QueuePolicy, join_condition, split_condition,
 };
 use serde::{Deserialize, Serialize};
+
+use crate::recipients::Recipients;
 
 /// Identifies the binding of one connection to one inbox. A group never reuses an id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -59,7 +61,8 @@ pub enum Operation {
         expiry_s: u32,
     },
     /// Adds subscriptions or replaces their options. If a subscription specifies no position from which to copy
-    /// retained messages, it keeps its previous position.
+    /// retained messages, it keeps its previous position. If its condition changes, the replaced one also stays in
+    /// effect until the subscription is written again, because messages in flight were evaluated only against it.
     Subscribe(Attachment, Vec<Subscription>),
     Unsubscribe(Attachment, Vec<String>),
     /// Reports which messages the connections have finished delivering. Reports from outdated attachments are ignored
@@ -120,9 +123,11 @@ pub struct Attach {
     pub expects_import: bool,
 }
 
+/// The stored form of a [`rollcall_types::Subscription`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscription {
-    /// The full filter, including any `$share/…` prefix.
+    /// The full filter, including any `$share/…` prefix, joined with its condition by [`join_condition`]. Conditions
+    /// were added in storage format 7.
     pub filter: String,
     /// The granted QoS. A message whose effective QoS is 0 is not stored in the inbox.
     pub qos: QoS,
@@ -131,6 +136,29 @@ pub struct Subscription {
     pub subscription_id: Option<NonZeroU32>,
     /// The position after which retained messages still have to be copied into the inbox; `None` if none remain.
     pub retained: Option<RetainedOffset>,
+}
+
+impl Subscription {
+    #[must_use]
+    pub fn new(subscription: &rollcall_types::Subscription, retained: Option<RetainedOffset>) -> Self {
+        let rollcall_types::Subscription { qos, no_local, retain_as_published, subscription_id, .. } = *subscription;
+        let filter = join_condition(&subscription.filter, subscription.condition.as_deref()).into_owned();
+        Subscription { filter, qos, no_local, retain_as_published, subscription_id, retained }
+    }
+
+    #[must_use]
+    pub fn has_condition(&self) -> bool {
+        split_condition(&self.filter).1.is_some()
+    }
+}
+
+impl From<&Subscription> for rollcall_types::Subscription {
+    fn from(stored: &Subscription) -> Self {
+        let Subscription { qos, no_local, retain_as_published, subscription_id, .. } = *stored;
+        let (filter, condition) = split_condition(&stored.filter);
+        let (filter, condition) = (filter.to_owned(), condition.map(Arc::from));
+        Self { filter, qos, no_local, retain_as_published, subscription_id, condition }
+    }
 }
 
 /// How far retained messages have been copied for a subscription. The default is the start.
@@ -168,32 +196,6 @@ pub struct Publish {
     /// needed.
     pub id: u64,
     pub to: Recipients,
-}
-
-/// Selects the subscriptions of one group that receive a message.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recipients {
-    /// Whether all matching non-shared subscriptions receive the message.
-    pub plain: bool,
-    /// One member of each of these shared subscriptions receives the message. The member must have capacity, and
-    /// connected members are preferred.
-    pub shared: Vec<Arc<str>>,
-    pub choice: MemberChoice,
-}
-
-/// How a member of a shared subscription is chosen.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MemberChoice {
-    #[default]
-    RoundRobin,
-    /// The same hash selects the same member as long as that member remains subscribed.
-    ByHash(u64),
-    /// Chooses a member for a message that a [`Transfer`] moves. The message is never dropped: if no member can accept
-    /// it, it is parked. Added in storage format 7.
-    Transferred,
-    /// Chooses a member even if its inbox is full, and applies the queue policy. Used when no member in the cluster had
-    /// capacity. Added in storage format 7.
-    Overflow,
 }
 
 /// A message with the delivery options for one specific session.
@@ -266,6 +268,18 @@ pub enum InboxMaintenance {
     Unpark(Arc<str>, u64),
     /// Records that the dropping of messages from these sessions' full queues has been logged and published as events.
     DropsReported(Vec<ClientId>),
+    Subscribe(Box<OfflineSubscribe>),
+}
+
+/// Like [`Operation::Subscribe`], for an offline session. Has no effect if the client is connected or its last
+/// connection had a different epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OfflineSubscribe {
+    pub client_id: ClientId,
+    pub epoch: Epoch,
+    pub subscription: Subscription,
+    /// The maximum number of subscriptions of the session, or 0 for no limit.
+    pub subscriptions_max: u32,
 }
 
 /// Moves messages of a shared subscription into the relay queue for a target group, which copies them exactly once.

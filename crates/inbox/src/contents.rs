@@ -4,10 +4,8 @@ use std::sync::Arc;
 
 use rollcall_types::Message;
 
-use crate::command::{
-    Command, DirectMessage, InboxMaintenance, MemberChoice, Operation, Progress, Publish, Recipients, Step,
-    Subscription,
-};
+use crate::command::{Command, DirectMessage, InboxMaintenance, Operation, Progress, Publish, Restore, Step, Subscription};
+use crate::recipients::{Recipients};
 use crate::query::LogPosition;
 
 /// Per-message overhead that counts against the limits, in addition to topic, payload and properties. In-memory session
@@ -39,18 +37,16 @@ impl Step {
     /// Returns true if releases older than storage format 7 cannot decode this command.
     #[must_use]
     pub fn needs_format_7(&self) -> bool {
-        let is_new =
-            |publish: &Publish| matches!(publish.to.choice, MemberChoice::Transferred | MemberChoice::Overflow);
         match self {
-            Step::Batch(batch) => {
-                batch.operations.iter().any(|one| matches!(one, Operation::Publish(one) if is_new(one)))
-            }
-            Step::Maintenance(InboxMaintenance::Ingest(take)) => take.messages.iter().any(is_new),
+            Step::Batch(batch) => batch.operations.iter().any(Operation::needs_format_7),
+            Step::Maintenance(InboxMaintenance::Ingest(take)) => take.messages.iter().any(|one| one.to.needs_format_7()),
+            Step::Maintenance(InboxMaintenance::Restore(part)) => part.has_conditions(),
             Step::Maintenance(
                 InboxMaintenance::SetPolicy(_)
                 | InboxMaintenance::Transfer(_)
                 | InboxMaintenance::Unpark(..)
-                | InboxMaintenance::DropsReported(_),
+                | InboxMaintenance::DropsReported(_)
+                | InboxMaintenance::Subscribe(_),
             ) => true,
             Step::Maintenance(_) => false,
         }
@@ -68,7 +64,27 @@ impl Step {
     }
 }
 
+impl Restore {
+    /// Returns true if a subscription has a `$where` condition, which needs storage format 7.
+    #[must_use]
+    pub fn has_conditions(&self) -> bool {
+        self.sessions.iter().flat_map(|session| &session.subscriptions).any(Subscription::has_condition)
+    }
+}
+
 impl Operation {
+    fn needs_format_7(&self) -> bool {
+        match self {
+            Operation::Publish(publish) => publish.to.needs_format_7(),
+            Operation::Accept { publish, other_groups, .. } => {
+                let others = other_groups.iter().map(|(_, to)| to);
+                publish.iter().map(|publish| &publish.to).chain(others).any(Recipients::needs_format_7)
+            }
+            Operation::Subscribe(_, subscriptions) => subscriptions.iter().any(Subscription::has_condition),
+            _ => false,
+        }
+    }
+
     pub(crate) fn for_each_message<'a>(&'a self, mut visit: impl FnMut(&'a Arc<Message>)) {
         match self {
             Operation::Publish(publish) => visit(&publish.message),
@@ -143,7 +159,7 @@ fn publish_bytes(publish: &Publish) -> usize {
 }
 
 pub(crate) fn recipients_bytes(to: &Recipients) -> usize {
-    2 * NUMBER_BYTES + to.shared.iter().map(|filter| NUMBER_BYTES + filter.len()).sum::<usize>()
+    3 * NUMBER_BYTES + size_of_val(to.conditions.as_slice()) + to.shared.iter().map(|filter| NUMBER_BYTES + filter.len()).sum::<usize>()
 }
 
 fn direct_bytes(direct: &DirectMessage) -> usize {

@@ -19,6 +19,7 @@ mod parts;
 mod query;
 mod query_execution;
 mod reading;
+mod recipients;
 mod routes;
 mod snapshot;
 mod state;
@@ -26,7 +27,7 @@ mod transitions;
 
 pub use command::{
     Attach, Attachment, Batch, Capacity, Command, DirectMessage, Import, InboxLimits, InboxMaintenance, Ingest,
-    IngestSource, MemberChoice, Operation, Progress, Publish, Recipients, Restore, RestoredDelivery, RestoredSession,
+    IngestSource, OfflineSubscribe, Operation, Progress, Publish, Restore, RestoredDelivery, RestoredSession,
     RetainedOffset, Step, Subscription, Transfer,
 };
 pub use contents::counted_bytes;
@@ -36,5 +37,6 @@ pub use query::{
     InboxStats, Item, LogPosition, Member, MemberCapacity, Overflow, Page, Query, Reader, Route, RouteChanges,
     SessionView, SharedBacklog,
 };
+pub use recipients::{MemberChoice, Recipients};
 pub use snapshot::{Sections, Snapshot};
 pub use state::InboxState;

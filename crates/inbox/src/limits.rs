@@ -3,7 +3,7 @@
 //! Any inbox may use the first half of its group's byte limit, first come, first served. The second half is divided
 //! evenly among the inboxes, so that unread inboxes cannot starve the others.
 
-use rollcall_types::{ClusterTime, QoS};
+use rollcall_types::{ClusterTime, ConditionId, QoS};
 
 use crate::command::{Capacity, InboxLimits};
 use crate::outcome::UNREPORTED_MAX;
@@ -49,6 +49,7 @@ impl InboxState {
             }
         };
         self.filters.plain.for_each_match(topic, &mut visit);
+        self.filters.conditional.table.for_each_match(topic, |slot, (options, _)| visit(slot, options));
         self.filters.shared.for_each_match(topic, |filter, ()| {
             let connected = self.filters.members(filter).into_iter().flat_map(|members| &members.connected);
             connected.for_each(|(slot, options)| visit(slot, options));
@@ -148,17 +149,19 @@ impl InboxState {
             false if self.is_far_from_full(inbox, &delivery) => FillLevel::Low,
             false => FillLevel::High,
         };
+        let fullest = |topic: &str, passed: &[ConditionId]| {
+            let mut fullest = FillLevel::Low;
+            self.filters.for_each_plain_match(topic, passed, |slot, options| {
+                fullest = fullest.max(self.eligible_inbox(slot, options).map_or(FillLevel::Low, fill_of));
+            });
+            fullest
+        };
         match &query.target {
             FillTarget::Client(client_id) => {
                 self.inbox_of(client_id).map_or(FillLevel::Low, |(_, inbox)| fill_of(inbox))
             }
-            FillTarget::Topic(topic) => {
-                let mut fullest = FillLevel::Low;
-                self.filters.plain.for_each_match(topic, |slot, options| {
-                    fullest = fullest.max(self.eligible_inbox(*slot, options).map_or(FillLevel::Low, fill_of));
-                });
-                fullest
-            }
+            FillTarget::Topic(topic) => fullest(topic, &[]),
+            FillTarget::TopicWithConditions(topic, passed) => fullest(topic, passed),
             FillTarget::Shared(filter) => {
                 let members =
                     self.filters.members(filter).into_iter().flat_map(|all| all.connected.iter().chain(&all.offline));

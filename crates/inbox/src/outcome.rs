@@ -29,7 +29,7 @@ pub enum Outcome {
     Done,
     /// Nothing changed: a later connection is known, or there is no such session or subscription.
     Stale,
-    /// The group has no capacity for another inbox.
+    /// The group has no capacity for another inbox, or an offline session has none for another subscription.
     Full,
     /// The outcome of an attach, or of the last part of an import.
     Attached(Box<AttachResult>),

@@ -4,10 +4,11 @@ use std::num::NonZeroU32;
 use std::ops::Range;
 use std::sync::Arc;
 
-use rollcall_types::{ClientId, Epoch, FeedPosition, InboxGroup, LogIndex, NodeId, PartitionId, QoS};
+use rollcall_types::{ClientId, ConditionId, Epoch, FeedPosition, InboxGroup, LogIndex, NodeId, PartitionId, QoS};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Attachment, Capacity, Recipients, Subscription};
+use crate::command::{Attachment, Capacity, Subscription};
+use crate::recipients::{Recipients};
 
 /// The position of a message in the group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -89,7 +90,7 @@ pub struct ChangedAttachments {
 /// A filter that has QoS 1 or 2 subscriptions in the group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// The full filter, including any `$share/…` prefix.
+    /// The filter or share key, joined with its condition by [`rollcall_types::join_condition`].
     pub filter: String,
     /// The route's subscriber count: 0 if the route was removed, and always 1 for a non-shared filter. For a shared
     /// filter, it is the number of connected members, or of all members if none is connected.
@@ -152,6 +153,8 @@ pub enum FillTarget {
     /// The emptiest member of this shared subscription.
     Shared(Arc<str>),
     Client(ClientId),
+    /// Like `Topic`, for a message that passed these conditions.
+    TopicWithConditions(String, Vec<ConditionId>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -239,7 +242,7 @@ pub struct SessionView {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilterSubscribers {
-    /// The full filter, including any `$share/…` prefix.
+    /// The filter, or the [`rollcall_types::share_key`] of a shared subscription.
     pub filter: String,
     /// The number of offline sessions per node of their last connection.
     pub offline: Vec<(NodeId, u32)>,

@@ -1,8 +1,9 @@
 //! An inbox group's routes: the topic filters that tell the nodes which messages to send to the group.
 
+use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
 
-use rollcall_types::{LogIndex, QoS};
+use rollcall_types::{ConditionId, LogIndex, QoS, split_condition};
 
 use crate::query::{Route, RouteChanges};
 use crate::state::InboxState;
@@ -15,7 +16,11 @@ impl InboxState {
     #[must_use]
     pub fn routes(&self, after: &str, max: usize) -> Vec<Route> {
         let behind = self.filters.subscribers.range::<str, _>((Excluded(after), Unbounded));
-        behind.filter(|(_, users)| users.is_routed()).take(max).map(|(filter, users)| users.route(filter)).collect()
+        let routed = behind.filter(|(_, users)| users.is_routed()).map(|(filter, users)| users.route(filter));
+        let mut routes: Vec<_> = routed.take(max).chain(self.filters.conditional.routes_after(after).take(max)).collect();
+        routes.sort_by(|one, other| one.filter.cmp(&other.filter));
+        routes.truncate(max);
+        routes
     }
 
     /// Returns the route changes after an entry, or `None` if they are no longer retained. The limit is approximate,
@@ -33,12 +38,22 @@ impl InboxState {
         Some(RouteChanges { through: after.max(self.stored.index), routes })
     }
 
-    /// Returns true if a non-shared QoS 1 or 2 subscription matches the topic.
+    /// Returns true if a non-shared QoS 1 or 2 subscription without a condition matches the topic.
     #[must_use]
     pub fn has_plain_match(&self, topic: &str) -> bool {
         let mut found = false;
         self.filters.plain.for_each_match(topic, |_, options| found |= options.qos != QoS::AtMostOnce);
         found
+    }
+
+    /// Returns the sorted ids of the conditions of the non-shared QoS 1 and 2 subscriptions that match the topic.
+    #[must_use]
+    pub fn conditions_for(&self, topic: &str) -> Vec<ConditionId> {
+        let mut ids = BTreeSet::new();
+        self.filters.conditional.table.for_each_match(topic, |_, (options, accepted)| {
+            ids.extend((options.qos != QoS::AtMostOnce).then_some(accepted.current));
+        });
+        ids.into_iter().collect()
     }
 
     /// Returns true if a shared subscription with a QoS 1 or 2 member matches the topic.
@@ -55,7 +70,7 @@ impl InboxState {
         for route in std::mem::take(&mut self.filters.changes) {
             self.stored.routes_changed_at = self.stored.index;
             if route.count == 0 {
-                self.stored.round_robin_cursors.remove(route.filter.as_str());
+                self.stored.round_robin_cursors.remove(split_condition(&route.filter).0);
             }
             self.route_window_bytes += route.filter.len();
             if let Some(oldest) = self.route_window.push(self.stored.index, route) {

@@ -9,7 +9,8 @@ use rollcall_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Attachment, InboxLimits, Recipients};
+use crate::command::{Attachment, InboxLimits};
+use crate::recipients::{Recipients};
 use crate::outcome::Outcome;
 use crate::parts::backlog::Backlog;
 use crate::parts::drops::Drops;

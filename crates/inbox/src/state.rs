@@ -77,7 +77,7 @@ impl InboxState {
         inbox.deliveries().for_each(|delivery| self.needed.add_reference(&delivery));
         let away_from = inbox.last_node_if_offline();
         for subscribed in &mut inbox.subscriptions {
-            self.filters.intern(&mut subscribed.filter);
+            self.filters.intern(&mut subscribed.joined);
             self.filters.replace(slot, None, Some((subscribed, away_from)));
             self.superseded_count += subscribed.superseded_count();
         }
@@ -166,6 +166,7 @@ impl InboxState {
             InboxMaintenance::Ingest(take) => return Some(self.ingest(take, place)),
             InboxMaintenance::Delete(client_id, epoch) => return self.delete(client_id, *epoch),
             InboxMaintenance::Revoke(client_id, epoch, filter) => return self.revoke(client_id, *epoch, filter),
+            InboxMaintenance::Subscribe(request) => return self.subscribe_offline(request),
             InboxMaintenance::Restore(part) => return self.restore(part, place),
             InboxMaintenance::SetLimits(limits) => self.set_limits(*limits),
             InboxMaintenance::SetPolicy(policy) => self.set_policy(*policy),

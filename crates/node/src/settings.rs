@@ -197,6 +197,8 @@ pub(crate) fn broker(config: &Config) -> BrokerConfig {
         node_name: config.node.name.clone(),
         client_queue_messages: limit_or_max(config.limits.client_queue_messages),
         client_queue_bytes: limit_or_max(config.limits.client_queue_bytes),
+        topic_bytes_max: config.limits.topic_bytes_max as usize,
+        topic_levels_max: config.limits.topic_levels_max as usize,
         queue_policy: config.limits.queue_full,
         queue_memory_bytes: memory::queue_budget(config.broker.queue_memory_bytes),
         client_messages_per_second: config.limits.client_messages_per_second,

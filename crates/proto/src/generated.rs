@@ -1457,6 +1457,9 @@ pub struct SlowItem {
 /// accepted.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StreamItem {
+    /// The client id of a message's publisher in UTF-8, for `$where` conditions. Empty if the message has none.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub publisher: ::prost::bytes::Bytes,
     #[prost(oneof = "stream_item::Item", tags = "1, 2, 3, 4, 5")]
     pub item: ::core::option::Option<stream_item::Item>,
 }

@@ -12,12 +12,14 @@
 #![forbid(unsafe_code)]
 
 mod affinity;
+mod conditions;
 mod destinations;
 mod peer_routes;
 mod routes;
 mod shared;
 
 pub use affinity::Affinity;
+pub use conditions::{ConditionCache, ConditionCheck, IgnoreConditions, SubscriptionCondition};
 pub use peer_routes::{PeerRoutes, RouteMatches, UpdateOutcome};
 pub use rollcall_filters::{AddOutcome, SubscriptionTable, filter_matches};
 pub use rollcall_types::{

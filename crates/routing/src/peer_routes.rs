@@ -6,13 +6,13 @@
 //! drops them.
 
 use crate::{
-    Affinity, Group, Route, RouteChange, RouteDigest, RouteSnapshot, SelectionInput, Strategy, SubscriptionTable,
+    Affinity, ConditionCache, ConditionCheck, Group, SubscriptionCondition, Route, RouteChange, RouteDigest, RouteSnapshot, SelectionInput, Strategy, SubscriptionTable,
     destinations::GroupDestinations,
     filter_matches,
     routes::{Members, route_hash},
     split_shared,
 };
-use rollcall_types::{Destination, InboxGroup, Incarnation, NodeId, QoS};
+use rollcall_types::{ConditionId, Destination, InboxGroup, Incarnation, NodeId, QoS, split_condition};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -40,6 +40,11 @@ pub struct PeerRoutes {
     inboxes: SubscriptionTable<(InboxGroup, Option<Arc<str>>), ()>,
     /// For each shared subscription, the number of members on each node (including this one) and in each inbox group.
     groups: BTreeMap<Arc<str>, GroupDestinations>,
+    /// The inbox groups' routes for non-shared subscriptions that have a condition.
+    conditional_inboxes: SubscriptionTable<(InboxGroup, ConditionId), Arc<SubscriptionCondition>>,
+    /// The conditions of the entries in `groups` that have one.
+    group_conditions: BTreeMap<Arc<str>, Arc<SubscriptionCondition>>,
+    cache: ConditionCache,
     me: NodeId,
 }
 
@@ -74,6 +79,27 @@ pub struct RouteMatches {
     pub inboxes: BTreeSet<InboxGroup>,
     /// The full filters of matching shared subscriptions that have members on other nodes or in inbox groups.
     pub groups: BTreeSet<Arc<str>>,
+    /// The conditions of the matching non-shared subscriptions in inbox groups. `inboxes` does not cover them.
+    pub inbox_conditions: BTreeMap<(InboxGroup, ConditionId), Arc<SubscriptionCondition>>,
+    /// The entries of `groups` that have a condition.
+    group_conditions: Vec<(Arc<str>, Arc<SubscriptionCondition>)>,
+}
+
+impl RouteMatches {
+    #[must_use]
+    pub fn has_conditions(&self) -> bool {
+        !self.inbox_conditions.is_empty() || !self.group_conditions.is_empty()
+    }
+
+    /// Removes the subscriptions whose condition the message does not pass.
+    pub fn apply_conditions(&mut self, check: &dyn ConditionCheck) {
+        self.inbox_conditions.retain(|_, condition| check.passes(condition));
+        for (group, condition) in self.group_conditions.drain(..) {
+            if !check.passes(&condition) {
+                self.groups.remove(&group);
+            }
+        }
+    }
 }
 
 impl PeerRoutes {
@@ -182,7 +208,8 @@ impl PeerRoutes {
         self.peers.get(&node).is_some_and(|peer| peer.sequence.is_some() && peer.incarnation >= incarnation)
     }
 
-    /// Returns the other nodes, inbox groups and shared subscriptions that match a message with this topic and QoS.
+    /// Returns the other nodes, inbox groups and shared subscriptions that match a message with this topic and QoS,
+    /// before conditions are applied.
     #[must_use]
     pub fn matching_routes(&self, topic: &str, qos: QoS) -> RouteMatches {
         let unknown = |(node, peer): (&NodeId, &Peer)| {
@@ -199,9 +226,22 @@ impl PeerRoutes {
                 };
             });
         }
-        if self.table.is_empty() {
-            return interested;
+        if qos != QoS::AtMostOnce && !self.conditional_inboxes.is_empty() {
+            self.conditional_inboxes.for_each_match(topic, |key, condition| {
+                interested.inbox_conditions.insert(*key, Arc::clone(condition));
+            });
         }
+        if !self.table.is_empty() {
+            self.add_peer_matches(topic, qos, &mut interested);
+        }
+        let with_condition = |group: &Arc<str>| Some((Arc::clone(group), Arc::clone(self.group_conditions.get(group)?)));
+        if !self.group_conditions.is_empty() {
+            interested.group_conditions = interested.groups.iter().filter_map(with_condition).collect();
+        }
+        interested
+    }
+
+    fn add_peer_matches(&self, topic: &str, qos: QoS, interested: &mut RouteMatches) {
         self.table.for_each_match(topic, |interest, qos_0_only| match &interest.group {
             _ if *qos_0_only && qos != QoS::AtMostOnce => {}
             None => {
@@ -211,22 +251,31 @@ impl PeerRoutes {
                 interested.groups.insert(Arc::clone(group));
             }
         });
-        interested
     }
 
     /// Sets this node's member counts for a shared subscription, as announced to peers. Counts of 0 remove the node.
     /// Ignores non-shared filters.
     pub fn set_local_members(&mut self, group: &str, count: u32, offline: bool, qos_0_only: u32) {
+        let (group, condition) = split_condition(group);
         if split_shared(group).is_some() {
-            self.set_members(&group.into(), Destination::Local, Members { count, offline, qos_0_only });
+            self.set_members(&group.into(), condition, Destination::Local, Members { count, offline, qos_0_only });
         }
     }
 
     /// Sets a route of an inbox group. A count of 0 removes the route.
     pub fn set_inbox_route(&mut self, inboxes: InboxGroup, filter: &str, count: u32, offline: bool) {
+        let (filter, condition) = split_condition(filter);
         let (group, filter) = split_shared(filter).map_or((None, filter), |(_, bare)| (Some(Arc::from(filter)), bare));
         if let Some(group) = &group {
-            self.set_members(group, Destination::Inboxes(inboxes), Members { count, offline, qos_0_only: 0 });
+            self.set_members(group, condition, Destination::Inboxes(inboxes), Members { count, offline, qos_0_only: 0 });
+        } else if let Some(text) = condition {
+            let key = (inboxes, ConditionId::of(text));
+            if count == 0 {
+                self.conditional_inboxes.remove(&key, filter);
+            } else {
+                self.conditional_inboxes.add(key, filter, self.cache.compile(text));
+            }
+            return;
         }
         if count == 0 {
             self.inboxes.remove(&(inboxes, group), filter);
@@ -276,7 +325,8 @@ impl PeerRoutes {
     fn set(&mut self, node: NodeId, route: &Route) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let members = Members { count: route.count, offline: route.offline, qos_0_only: route.qos_0_only };
-        let Some((_, filter)) = split_shared(&route.filter) else {
+        let (key, condition) = split_condition(&route.filter);
+        let Some((_, filter)) = split_shared(key) else {
             let (interest, filter) = (RouteKey { node, group: None }, &route.filter);
             let before = self.table.options_of(&interest, filter).copied().map(Members::non_shared).unwrap_or_default();
             peer.digest ^= route_hash(filter, before) ^ route_hash(filter, members);
@@ -287,7 +337,7 @@ impl PeerRoutes {
             }
             return;
         };
-        let text: Arc<str> = route.filter.as_str().into();
+        let text: Arc<str> = key.into();
         let before = match members.total() {
             0 => peer.shared.remove(&text),
             _ => peer.shared.insert(Arc::clone(&text), members),
@@ -299,14 +349,17 @@ impl PeerRoutes {
         } else {
             self.table.add(interest, filter, members.count == 0);
         }
-        self.set_members(&text, Destination::Peer(node), members);
+        self.set_members(&text, condition, Destination::Peer(node), members);
     }
 
-    fn set_members(&mut self, text: &Arc<str>, home: Destination, members: Members) {
+    fn set_members(&mut self, text: &Arc<str>, condition: Option<&str>, home: Destination, members: Members) {
         let group = self.groups.entry(Arc::clone(text)).or_default();
         group.set(home, members);
         if group.is_empty() {
             self.groups.remove(text);
+            self.group_conditions.remove(text);
+        } else if let Some(condition) = condition {
+            self.group_conditions.entry(Arc::clone(text)).or_insert_with(|| self.cache.compile(condition));
         }
     }
 
@@ -318,7 +371,7 @@ impl PeerRoutes {
         peer.digest = 0;
         self.table.remove_all(&RouteKey { node, group: None });
         for text in shared.into_keys() {
-            self.set_members(&text, Destination::Peer(node), Members::default());
+            self.set_members(&text, None, Destination::Peer(node), Members::default());
             self.table.remove_all(&RouteKey { node, group: Some(text) });
         }
     }

@@ -7,7 +7,7 @@
 //! Changes are numbered from 1 in each incarnation. A peer that misses a change requests a snapshot, and digests show
 //! whether two nodes agree. `peer_routes.rs` is the receiving side.
 
-use rollcall_types::Incarnation;
+use rollcall_types::{Incarnation, join_condition, split_condition};
 use std::{collections::BTreeMap, ops::Bound};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -24,7 +24,7 @@ pub struct RouteChange {
 /// One route. If both counts are 0, the route is removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Route {
-    /// The topic filter, including the `$share/group/` prefix of a shared subscription.
+    /// The topic filter. For a shared subscription it is the share key, joined with the condition if there is one.
     pub filter: String,
     /// The number of subscriptions that receive messages of any QoS. If a shared subscription has connected members,
     /// its offline members are not counted.
@@ -64,6 +64,8 @@ pub struct OwnRoutes {
     digest: u64,
     /// Subscription counts by filter.
     routes: BTreeMap<String, Members>,
+    /// The conditions of shared subscriptions, by share key. The key already identifies the text, so digests omit it.
+    conditions: BTreeMap<String, String>,
 }
 
 /// The subscription counts for one filter.
@@ -118,7 +120,14 @@ impl OwnRoutes {
     /// Sets the member counts of a shared filter and returns the change to announce, if any. `count` is the number of
     /// connected members, or the number of offline members if none is connected.
     pub fn set_members(&mut self, filter: &str, count: u32, away: bool, qos_0_only: u32) -> Option<RouteChange> {
-        self.set(filter, Members { count, offline: away && count > 0, qos_0_only })
+        let (key, condition) = split_condition(filter);
+        let members = Members { count, offline: away && count > 0, qos_0_only };
+        if members.total() == 0 {
+            self.conditions.remove(key);
+        } else if let Some(condition) = condition {
+            self.conditions.insert(key.to_owned(), condition.to_owned());
+        }
+        self.set(key, members)
     }
 
     /// Returns the number of subscriptions with this filter.
@@ -140,7 +149,7 @@ impl OwnRoutes {
     /// Returns all routes, for a peer that is new or has missed a change.
     #[must_use]
     pub fn snapshot(&self) -> RouteSnapshot {
-        let to_route = |(filter, members): (&String, &Members)| route(filter, announced_members(filter, *members));
+        let to_route = |(filter, members): (&String, &Members)| self.route(filter, announced_members(filter, *members));
         RouteSnapshot {
             incarnation: self.incarnation,
             sequence: self.sequence,
@@ -184,12 +193,13 @@ impl OwnRoutes {
         }
         self.digest ^= route_hash(filter, announced) ^ route_hash(filter, now);
         self.sequence += 1;
-        Some(RouteChange { incarnation: self.incarnation, sequence: self.sequence, route: route(filter, now) })
+        Some(RouteChange { incarnation: self.incarnation, sequence: self.sequence, route: self.route(filter, now) })
     }
-}
 
-fn route(filter: &str, Members { count, offline: away, qos_0_only }: Members) -> Route {
-    Route { filter: filter.to_owned(), count, offline: away, qos_0_only }
+    fn route(&self, filter: &str, Members { count, offline, qos_0_only }: Members) -> Route {
+        let filter = join_condition(filter, self.conditions.get(filter).map(String::as_str)).into_owned();
+        Route { filter, count, offline, qos_0_only }
+    }
 }
 
 /// Returns the subscription counts for a filter as they are announced to peers, without the detail that peers do not

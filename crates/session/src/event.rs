@@ -181,6 +181,12 @@ pub enum SubscribeResult {
         is_new: bool,
     },
     Refused(ReasonCode),
+    /// The `$where` condition has a syntax error. The reason code is 0x83.
+    InvalidCondition {
+        /// The position of the error in characters, starting at 1.
+        position: u32,
+        problem: &'static str,
+    },
 }
 
 /// The result for one filter of an UNSUBSCRIBE.

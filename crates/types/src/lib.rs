@@ -7,6 +7,7 @@
 
 mod client;
 mod destination;
+mod envelope;
 mod ids;
 mod message;
 mod queue_policy;
@@ -18,6 +19,7 @@ mod topic;
 
 pub use client::{CLIENT_ID_BYTES_MAX, ClientId, ClientIdError, Protocol, partition_of};
 pub use destination::Destination;
+pub use envelope::{Envelope, MessageId};
 pub use ids::{
     BackupId, Epoch, FeedPosition, GroupId, InboxGroup, Incarnation, LogIndex, NodeId, NodeName, OperationNumber,
     Owner, PartitionId,

@@ -9,7 +9,7 @@ use crate::{
 use futures_util::future::join_all;
 use rollcall_contracts::InboxLog;
 use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, Outcome, Query, SessionView};
-use rollcall_types::InboxGroup;
+use rollcall_types::{InboxGroup, Subscription};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
@@ -115,7 +115,8 @@ impl AccessEnforcer {
         }
         let forbidden = subscriptions
             .iter()
+            .map(Subscription::from)
             .filter(|one| !self.admission.may_subscribe(&account, client_id, &one.filter, one.qos, source));
-        forbidden.map(|one| InboxMaintenance::Revoke(client_id.clone(), *epoch, one.filter.clone())).collect()
+        forbidden.map(|one| InboxMaintenance::Revoke(client_id.clone(), *epoch, one.filter)).collect()
     }
 }

@@ -193,7 +193,7 @@ impl InboxAttacher {
             Arc::new(ClientSession::with_inbox(whose, link, start, served, request.attach_params.session_expiry_s));
         let is_subscribed = !subscriptions.is_empty();
         if is_subscribed {
-            self.subscriptions.import(&session, subscriptions.iter().cloned().map(Into::into).collect());
+            self.subscriptions.import(&session, subscriptions.iter().map(Into::into).collect());
             self.limits.update_subscription_gauge();
         }
         readers.link.last_seen_index.fetch_max(index.0, Ordering::SeqCst);
@@ -218,17 +218,13 @@ impl InboxAttacher {
             return;
         };
         // The client's permissions may have changed.
-        let allowed = open.pending_retained.iter().filter(|one| {
-            self.admission.may_subscribe(
-                &connection.account,
-                &connection.client_id,
-                &one.filter,
-                one.qos,
-                connection.source,
-            )
-        });
-        for Subscription { filter, qos, subscription_id, retained, .. } in allowed.cloned() {
-            let RetainedOffset { partition, after } = retained.unwrap_or_default();
+        let (account, client_id, source) = (&connection.account, &connection.client_id, connection.source);
+        for stored in &open.pending_retained {
+            let rollcall_types::Subscription { filter, qos, subscription_id, .. } = stored.into();
+            if !self.admission.may_subscribe(account, client_id, &filter, qos, source) {
+                continue;
+            }
+            let RetainedOffset { partition, after } = stored.retained.clone().unwrap_or_default();
             let from = after.map_or(RetainedPosition { partition, within: None }, |topic| {
                 RetainedPosition::after_topic(partition, &topic)
             });

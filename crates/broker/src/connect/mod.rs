@@ -1,7 +1,8 @@
 //! The CONNECT path: authorize the client, take its connect lock, claim the client id, resume or create the session,
-//! and check that this node still holds its lease.
+//! check that this node still holds its lease, and add the subscriptions of auto-subscription rules.
 
 pub(crate) mod authorize;
+pub(crate) mod auto_subscribe;
 pub(crate) mod deleted_users;
 pub(crate) mod flapping;
 pub(crate) mod held_claim;
@@ -13,6 +14,7 @@ use crate::{
     config::BrokerConfig,
     connect::{
         authorize::{ConnectAuthorizer, enhanced::VerifiedAccount},
+        auto_subscribe::AutoSubscriber,
         flapping::FlappingLimit,
         held_claim::{HeldClaim, UnattachedClaim},
         inbox::{IMPORTED_SESSION_EPOCH, InboxAttacher},
@@ -24,6 +26,7 @@ use crate::{
         registry::{RegisterError, Registry},
         sockets::Sockets,
     },
+    enrichment::Enricher,
     handover::Handover,
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
@@ -37,7 +40,7 @@ use rollcall_presence::ClaimDetails;
 use rollcall_session::{CloseReason, ConnectRefusal, ConnectRequest};
 use rollcall_types::{ClientId, DisconnectReason, Incarnation};
 use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::Instrument as _;
 
 /// Runs the CONNECT path, and releases the claim when the connection ends.
@@ -58,6 +61,8 @@ pub struct Connector {
     handover: Arc<Handover>,
     authorizer: Arc<ConnectAuthorizer>,
     attacher: Arc<InboxAttacher>,
+    auto_subscriber: Arc<AutoSubscriber>,
+    enricher: Arc<Enricher>,
     takeovers: FlappingLimit,
     contention_log_limit: FlappingLimit,
 }
@@ -74,6 +79,7 @@ impl Connector {
         handover: &Arc<Handover>,
         authorizer: &Arc<ConnectAuthorizer>,
         attacher: &Arc<InboxAttacher>,
+        auto_subscriber: &Arc<AutoSubscriber>,
     ) -> Arc<Self> {
         Arc::new(Connector {
             config: resources.config.clone(),
@@ -92,6 +98,8 @@ impl Connector {
             handover: handover.clone(),
             authorizer: authorizer.clone(),
             attacher: attacher.clone(),
+            auto_subscriber: auto_subscriber.clone(),
+            enricher: resources.enricher.clone(),
             takeovers: FlappingLimit::default(),
             contention_log_limit: FlappingLimit::default(),
         })
@@ -140,15 +148,19 @@ impl Connector {
         proved: Option<VerifiedAccount>,
     ) -> Result<HeldClaim, ConnectRefusal> {
         let peer = peer.into();
-        let deadline = Duration::from_millis(self.config.connect_deadline_ms);
         let span = trace::begin(None, || {
             let client = request.client_id.as_str();
             let result = tracing::field::Empty;
             tracing::info_span!(target: trace::TRACE, "CONNECT", otel.kind = "server", messaging.client.id = client, result)
         });
+        let deadline = Instant::now() + Duration::from_millis(self.config.connect_deadline_ms);
         let admitted = self.admit_and_claim(request, &peer, proved).instrument(span.clone());
-        let result = match tokio::time::timeout(deadline, admitted).await {
-            Ok(result) => result,
+        let result = match timeout_at(deadline, admitted).await {
+            Ok(Ok(held)) => {
+                let subscribed = timeout_at(deadline, self.auto_subscriber.subscribe(held.connection())).await;
+                subscribed.unwrap_or(Err(ConnectRefusal::Unavailable)).map(|()| held)
+            }
+            Ok(Err(refusal)) => Err(refusal),
             Err(_elapsed) => Err(ConnectRefusal::Unavailable),
         };
         span.record("result", result.as_ref().map_or_else(|refusal| refusal.name(), |_| "accepted"));
@@ -295,8 +307,10 @@ impl Connector {
     }
 
     fn claim_details(&self, request: &ConnectRequest, account: &Account, peer: SocketAddr) -> ClaimDetails {
-        let will =
-            request.will.clone().map(|will| self.wills.attach_owner(will, &request.client_id, account, peer.ip()));
+        let will = request.will.clone().map(|will| {
+            let will = self.enricher.enrich_will(&request.client_id, account, will);
+            self.wills.attach_owner(will, &request.client_id, account, peer.ip())
+        });
         ClaimDetails {
             client_id: request.client_id.clone(),
             username: account.username.clone(),

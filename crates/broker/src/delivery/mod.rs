@@ -13,8 +13,9 @@ use crate::{
     subscriptions::{Subscriptions, matching::MatchedSession},
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Admission, DeliveryTarget, EVENTS_ROOT, LeaseGate, LocalDeliveryOutcome, NodeDelivery};
+use rollcall_contracts::{Admission, DeliveryTarget, EVENTS_ROOT, LeaseGate, LocalDeliveryOutcome, MessageFields, NodeDelivery};
 use rollcall_inbox::{DirectMessage, Operation, Overflow};
+use rollcall_routing::{ConditionCheck, IgnoreConditions};
 use rollcall_session::{Delivery, OfferResult, QueueMemory};
 use rollcall_types::{BootTime, Message, QoS, QueuePolicy};
 use std::{collections::BTreeSet, future::Future, pin::Pin, sync::Arc, time::Duration};
@@ -76,7 +77,7 @@ impl LocalDelivery {
     /// inbox. `marker` has the will's topic and QoS.
     pub(crate) fn place_barriers(&self, marker: &Message) {
         if self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7()) {
-            let (wanted, _) = self.subscriptions.matching_sessions(marker, None, &NodeDelivery::plain());
+            let (wanted, _) = self.subscriptions.matching_sessions(marker, &IgnoreConditions, None, &NodeDelivery::plain());
             for one in wanted.iter().filter(|one| one.session.reads_from_inbox(one.qos.min(marker.qos))) {
                 one.session.place_barrier();
             }
@@ -102,11 +103,12 @@ impl LocalDelivery {
     pub(crate) fn deliver(
         &self,
         message: &Arc<Message>,
+        check: &dyn ConditionCheck,
         from: Option<&ClientSession>,
         part: &NodeDelivery,
         slow: &mut Backpressure,
     ) -> DeliverySummary {
-        let (wanted, matched) = self.subscriptions.matching_sessions(message, from, part);
+        let (wanted, matched) = self.subscriptions.matching_sessions(message, check, from, part);
         let now = self.lease.now();
         // A member may have unsubscribed since the publisher's node chose this node.
         let missing = |named: &&Arc<str>| !wanted.iter().any(|one| one.group.as_ref() == Some(*named));
@@ -307,7 +309,8 @@ impl DeliveryTarget for LocalDelivery {
             return LocalDeliveryOutcome::default();
         }
         let mut slow = Backpressure::default();
-        let unserved = self.deliver(&message, None, part, &mut slow).unserved;
+        let fields = MessageFields::new(&message, part.publisher.as_ref());
+        let unserved = self.deliver(&message, &fields, None, part, &mut slow).unserved;
         let (named, others): (Vec<_>, Vec<_>) = unserved.into_iter().partition(|group| part.groups.contains(group));
         // The sending node can retry only the shared subscriptions that it listed in its request, so the message counts
         // as dropped for the others.

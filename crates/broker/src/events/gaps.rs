@@ -2,12 +2,14 @@
 //! are notified. If a subscriber's queue was full, only that subscriber is notified.
 //!
 //! Members of shared subscriptions are not notified, because it is unknown which member would have received the events.
+//! Conditions do not apply, because the missed events may have passed them.
 
 use crate::{
     client_session::backpressure::Backpressure, events::Events, session_events::event_message,
     subscriptions::matching::MatchedSession,
 };
 use rollcall_contracts::{EventsGap, MissingEvents, NodeDelivery};
+use rollcall_routing::IgnoreConditions;
 use rollcall_session::Delivery;
 use std::sync::Arc;
 
@@ -15,7 +17,7 @@ impl Events {
     /// Notifies this node's subscribers that a range of a feed was not delivered. Never blocks.
     pub fn report_gap(&self, missing: MissingEvents) {
         let message = Arc::new(event_message(EventsGap::TOPIC, self.gap_json(Some(missing))));
-        self.delivery.deliver(&message, None, &NodeDelivery::plain(), &mut Backpressure::default());
+        self.delivery.deliver(&message, &IgnoreConditions, None, &NodeDelivery::plain(), &mut Backpressure::default());
     }
 
     fn gap_json(&self, missing: Option<MissingEvents>) -> String {
@@ -30,7 +32,7 @@ impl Events {
         }
         let message = Arc::new(event_message(EventsGap::TOPIC, self.gap_json(None)));
         let now = self.lease.now();
-        let (wanted, _) = self.subscriptions.matching_sessions(&message, None, &NodeDelivery::plain());
+        let (wanted, _) = self.subscriptions.matching_sessions(&message, &IgnoreConditions, None, &NodeDelivery::plain());
         for MatchedSession { session, qos, subscription_ids, .. } in wanted {
             if missed.contains(&session.number) {
                 let delivery = Delivery { subscription_ids, ..Delivery::new(message.clone(), qos, now) };

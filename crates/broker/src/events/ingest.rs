@@ -1,7 +1,7 @@
 //! Builds the messages for events that an inbox group reads from the feeds, and chooses their recipients.
 
 use crate::{events::Events, session_events::event_message};
-use rollcall_contracts::{EventsGap, MissingEvents};
+use rollcall_contracts::{EventsGap, MessageFields, MissingEvents};
 use rollcall_inbox::{Publish, Recipients};
 use rollcall_types::{ClientId, InboxGroup};
 use std::sync::Arc;
@@ -15,18 +15,18 @@ impl Events {
         }
     }
 
-    /// Returns the subscribers in inbox group `group` that receive an event about this client. For a shared
-    /// subscription, all nodes choose the same node or inbox group to deliver the event.
+    /// Returns the subscribers in inbox group `group` that receive an event about this client, or its will. For a
+    /// shared subscription, all nodes choose the same node or inbox group to deliver an event.
     #[must_use]
-    pub fn recipients_in_group(&self, group: InboxGroup, topic: &str, about: &ClientId) -> Recipients {
-        let mut parts = self.peers.plan_event_fan_out(topic, about).inboxes.into_iter();
+    pub fn recipients_in_group(&self, group: InboxGroup, message: &MessageFields<'_>, about: &ClientId) -> Recipients {
+        let mut parts = self.peers.plan_event_fan_out(&message.message().topic, about, message).inboxes.into_iter();
         parts.find(|(chosen, _)| *chosen == group).map(|(_, to)| to).unwrap_or_default()
     }
 
-    /// Builds the message with which an inbox group delivers an event to these recipients.
+    /// Builds the message with which an inbox group delivers an event to its non-shared subscribers.
     #[must_use]
-    pub fn message_for_inboxes(topic: &str, json: String, to: Recipients) -> Publish {
-        Publish { message: Arc::new(event_message(topic, json)), publisher: None, id: 0, to }
+    pub fn message_for_inboxes(topic: &str, json: String) -> Publish {
+        Publish { message: Arc::new(event_message(topic, json)), publisher: None, id: 0, to: non_shared_recipients() }
     }
 
     /// Builds the message that tells a group's non-shared subscribers about a feed range that the group did not read in
@@ -34,7 +34,7 @@ impl Events {
     #[must_use]
     pub fn gap_message_for_inboxes(&self, missing: MissingEvents) -> Publish {
         let json = EventsGap { node: &self.config.node_name, missing: Some(missing) }.to_json();
-        Self::message_for_inboxes(EventsGap::TOPIC, json, non_shared_recipients())
+        Self::message_for_inboxes(EventsGap::TOPIC, json)
     }
 }
 

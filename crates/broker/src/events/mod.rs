@@ -12,17 +12,17 @@ pub(crate) mod ingest;
 use crate::{
     client_session::backpressure::Backpressure,
     config::BrokerConfig,
-    delivery::{LocalDelivery, shared::SharedDispatcher},
+    delivery::{LocalDelivery, shared::{SharedDispatcher, unserved_locally}},
     publish::{inbox_writer::InboxWriter, origin::ConnectionlessOrigin},
     resources::Resources,
     session_events::{QueuedEvent, SessionEvents, event_message},
     subscriptions::Subscriptions,
 };
 use futures_util::FutureExt;
-use rollcall_contracts::{FanOut, LeaseGate, PeerPublisher, PendingAcks, UnservedGroup};
+use rollcall_contracts::{LeaseGate, MessageFields, NodeDelivery, PeerPublisher};
 use rollcall_routing::hash_of_client;
-use rollcall_types::{ClientId, Destination, Message};
-use std::{collections::BTreeSet, pin::Pin, sync::Arc};
+use rollcall_types::ClientId;
+use std::{pin::Pin, sync::Arc};
 use tokio::task::JoinSet;
 
 /// Maximum number of session event sends that other nodes and inbox groups have not acknowledged yet.
@@ -74,18 +74,14 @@ impl Events {
     /// does not fit into a queue is counted as dropped.
     pub fn deliver(&self, topic: &str, about: &ClientId, json: String) -> Option<EventBackpressure> {
         let message = Arc::new(event_message(topic, json));
-        let here = self.peers.plan_event_fan_out(topic, about).local;
+        let fields = MessageFields::new(&message, None);
+        self.deliver_locally(about, &fields, &self.peers.plan_event_fan_out(topic, about, &fields).local)
+    }
+
+    fn deliver_locally(&self, about: &ClientId, event: &MessageFields<'_>, here: &NodeDelivery) -> Option<EventBackpressure> {
         let mut slow = Backpressure::for_events();
-        let unserved = self.delivery.deliver(&message, None, &here, &mut slow).unserved;
-        for group in unserved {
-            self.shared.enqueue_orphan(
-                &message,
-                UnservedGroup {
-                    group,
-                    tried: BTreeSet::from([Destination::Local]),
-                    client_hash: hash_of_client(about.as_str()),
-                },
-            );
+        for group in self.delivery.deliver(event.message(), event, None, here, &mut slow).unserved {
+            self.shared.enqueue_orphan(event.message(), unserved_locally(group, hash_of_client(about.as_str())));
         }
         self.delivery.backpressure_wait(slow)
     }
@@ -100,13 +96,18 @@ impl Events {
                 Some(_) = unanswered.join_next(), if !unanswered.is_empty() => {}
                 queued = waiting.recv(), if unanswered.len() < UNACKNOWLEDGED_MAX => {
                     let Some(QueuedEvent { client_id: about, message }) = queued else { return };
-                    let mut spread = self.peers.plan_event_fan_out(&message.topic, &about);
+                    let fields = MessageFields::new(&message, None);
+                    let mut spread = self.peers.plan_event_fan_out(&message.topic, &about, &fields);
                     if let Some(incarnation) = self.lease.serving().filter(|_| !spread.inboxes.is_empty()) {
                         let from = ConnectionlessOrigin { incarnation, client_id: about.clone() };
                         let written = self.inbox_writer.write_message(&from, &message, 0, std::mem::take(&mut spread.inboxes));
                         unanswered.spawn(written.map(drop));
                     }
-                    let charge = self.publish_session_event(&about, &message, spread).await;
+                    let backpressure = self.deliver_locally(&about, &fields, &spread.local);
+                    let charge = self.peers.clone().publish(message.clone(), spread).await;
+                    if let Some(backpressure) = backpressure {
+                        backpressure.await;
+                    }
                     if charge.nodes > 0 {
                         let this = self.clone();
                         unanswered.spawn(async move {
@@ -118,25 +119,5 @@ impl Events {
                 }
             }
         }
-    }
-
-    async fn publish_session_event(&self, about: &ClientId, message: &Arc<Message>, spread: FanOut) -> PendingAcks {
-        let mut slow = Backpressure::for_events();
-        let unserved = self.delivery.deliver(message, None, &spread.local, &mut slow).unserved;
-        for group in unserved {
-            self.shared.enqueue_orphan(
-                message,
-                UnservedGroup {
-                    group,
-                    tried: BTreeSet::from([Destination::Local]),
-                    client_hash: hash_of_client(about.as_str()),
-                },
-            );
-        }
-        let charge = self.peers.clone().publish(message.clone(), spread).await;
-        if let Some(eased) = self.delivery.backpressure_wait(slow) {
-            eased.await;
-        }
-        charge
     }
 }

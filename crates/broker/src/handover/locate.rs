@@ -3,13 +3,13 @@
 use crate::{
     peers::{
         PEER_REQUEST_TIMEOUT, PeerCallResult, call_peer,
-        wire::{LocateSessionRequest, PeerReply, PeerRequest, WireSubscription},
+        wire::{LocateSessionRequest, PeerReply, PeerRequest},
     },
     sessions::store::SessionsUnavailable,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use rollcall_contracts::SessionLinks;
-use rollcall_types::{ClientId, Epoch, NodeId, PartitionId};
+use rollcall_types::{ClientId, Epoch, NodeId, PartitionId, Subscription};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -36,7 +36,7 @@ pub(crate) struct SessionLocation {
     pub(crate) node: NodeId,
     /// The epoch of the session's last connection.
     pub(crate) epoch: Epoch,
-    pub(crate) subscriptions: Vec<WireSubscription>,
+    pub(crate) subscriptions: Vec<Subscription>,
 }
 
 /// One node's response to a session lookup.

@@ -69,7 +69,7 @@ impl Inboxes {
             return false;
         }
         let Some(incarnation) = self.lease.serving() else { return false };
-        let to = Recipients { plain: false, shared: vec![filter.clone()], choice };
+        let to = Recipients { shared: vec![filter.clone()], choice, ..Recipients::default() };
         let publish = Publish { message: message.clone(), publisher: None, id: 0, to };
         let outcome = self.propose_publish(group, incarnation, publish).await;
         matches!(outcome, Some(Ok(Outcome::Queued(queued))) if queued.unserved.is_empty())

@@ -3,10 +3,8 @@
 use crate::client_session::handover::ExportedSession;
 use bytes::Bytes;
 use rollcall_contracts::Refusal;
-use rollcall_inbox::Subscription;
-use rollcall_types::{ClientId, Epoch, FeedPosition, NodeId, PartitionId, QoS};
+use rollcall_types::{ClientId, Epoch, FeedPosition, NodeId, PartitionId, Subscription};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::num::NonZeroU32;
 
 pub(crate) fn parse_client_id(client_id: &str) -> Result<ClientId, String> {
     ClientId::new(client_id).map_err(|error| error.to_string())
@@ -40,7 +38,7 @@ pub(crate) enum PeerRequest {
     Subscribe {
         client_id: String,
         epoch: Epoch,
-        subscription: WireSubscription,
+        subscription: Subscription,
     },
     /// Removes a subscription from the session whose last connection had this epoch.
     Unsubscribe {
@@ -110,7 +108,7 @@ pub(crate) enum PeerReply {
     /// The client's session, with the epoch of its last connection.
     Session {
         epoch: Epoch,
-        subscriptions: Vec<WireSubscription>,
+        subscriptions: Vec<Subscription>,
     },
     ChangeResult(SessionChangeResult),
     /// One page of filters in sorted order.
@@ -161,16 +159,6 @@ pub(crate) enum SessionChangeResult {
     },
 }
 
-/// A subscription in the form that brokers exchange.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct WireSubscription {
-    pub(crate) filter: String,
-    pub(crate) qos: QoS,
-    pub(crate) no_local: bool,
-    pub(crate) retain_as_published: bool,
-    pub(crate) subscription_id: Option<NonZeroU32>,
-}
-
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
     postcard::to_extend(value, vec![VERSION]).map(Bytes::from).map_err(|error| error.to_string())
 }
@@ -206,28 +194,14 @@ pub(crate) fn encode_session(mut copied: ExportedSession) -> Result<(Bytes, usiz
     }
 }
 
-impl From<Subscription> for WireSubscription {
-    fn from(Subscription { filter, qos, no_local, retain_as_published, subscription_id, .. }: Subscription) -> Self {
-        WireSubscription { filter, qos, no_local, retain_as_published, subscription_id }
-    }
-}
-
-impl From<WireSubscription> for Subscription {
-    fn from(
-        WireSubscription { filter, qos, no_local, retain_as_published, subscription_id }: WireSubscription,
-    ) -> Self {
-        Subscription { filter, qos, no_local, retain_as_published, subscription_id, retained: None }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
     use rollcall_session::{DeliveryMetadata, SessionMessageMetadata, SessionState, StoredDelivery, StoredInFlight};
-    use rollcall_types::{LogIndex, Message, MessageProperties};
-    use std::sync::Arc;
+    use rollcall_types::{LogIndex, Message, MessageProperties, QoS};
+    use std::{num::NonZeroU32, sync::Arc};
 
     fn message(bytes: usize) -> StoredDelivery {
         let message = Message {
@@ -254,12 +228,13 @@ mod tests {
     /// Nodes of two releases speak with each other.
     #[test]
     fn version_1_is_read_and_written_as_ever() {
-        let wanted = || WireSubscription {
+        let wanted = || Subscription {
             filter: "f".to_owned(),
             qos: QoS::AtLeastOnce,
             no_local: false,
             retain_as_published: true,
             subscription_id: None,
+            condition: None,
         };
         let client_id = || "c".to_owned();
         let sought = LocateSessionRequest {
@@ -309,12 +284,13 @@ mod tests {
             assert_eq!(encode(&request).unwrap(), bytes);
             assert_eq!(decode::<PeerRequest>(bytes).unwrap(), request);
         }
-        let found = WireSubscription {
+        let found = Subscription {
             filter: "f".to_owned(),
             qos: QoS::ExactlyOnce,
             no_local: true,
             retain_as_published: false,
             subscription_id: NonZeroU32::new(9),
+            condition: None,
         };
         let member = LocalMember { client_id: ClientId::new("c").unwrap(), connected: true, lag: 300 };
         let interest = LocalInterest { filter: "f".to_owned(), subscriptions: 1, members: vec![member] };

@@ -5,7 +5,7 @@ use crate::{
     subscriptions::Subscriptions,
 };
 use futures_util::future::join_all;
-use rollcall_contracts::{InboxLog, NodeDelivery, PeerPublisher};
+use rollcall_contracts::{InboxLog, MessageFields, NodeDelivery, PeerPublisher};
 use rollcall_inbox::{FillLevel, FillQuery, FillTarget, InboxQueryResponse, Query, counted_bytes};
 use rollcall_types::{ClientId, Destination, InboxGroup, Message, QoS};
 use std::sync::Arc;
@@ -30,9 +30,10 @@ impl QueueCheck {
 
     /// Returns whether a subscriber's queue is full, checking all inboxes and this node's clean sessions. Returns
     /// `None` if an inbox group does not respond.
-    pub(super) async fn is_any_full(&self, publisher: &ClientId, message: &Message) -> Option<bool> {
+    pub(super) async fn is_any_full(&self, publisher: &ClientId, message: &Arc<Message>) -> Option<bool> {
         let bytes = counted_bytes(message);
-        let (mut here, _) = self.subscriptions.matching_sessions(message, None, &NodeDelivery::plain());
+        let fields = MessageFields::new(message, Some(publisher));
+        let (mut here, _) = self.subscriptions.matching_sessions(message, &fields, None, &NodeDelivery::plain());
         here.retain(|wanted| wanted.qos > QoS::AtMostOnce && !wanted.session.has_inbox());
         if here.iter().any(|wanted| wanted.session.is_full(bytes as usize, self.config.queue_limits())) {
             return Some(true);
@@ -47,8 +48,14 @@ impl QueueCheck {
             checks.push(vec![(log.group_of(&client_id), FillTarget::Client(client_id))]);
         }
         // Use `plan_event_fan_out` because it does not advance the round robin of shared subscriptions.
-        for (group, to) in self.peers.plan_event_fan_out(&message.topic, publisher).inboxes {
-            checks.extend(to.plain.then(|| vec![(group, FillTarget::Topic(message.topic.clone()))]));
+        for (group, to) in self.peers.plan_event_fan_out(&message.topic, publisher, &fields).inboxes {
+            if to.plain {
+                let target = match to.conditions.is_empty() {
+                    true => FillTarget::Topic(message.topic.clone()),
+                    false => FillTarget::TopicWithConditions(message.topic.clone(), to.conditions),
+                };
+                checks.push(vec![(group, target)]);
+            }
             checks.extend(to.shared.iter().filter_map(|filter| self.member_queues(filter)));
         }
         let all_are_full = async |queues: Vec<(InboxGroup, FillTarget)>| {

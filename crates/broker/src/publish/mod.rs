@@ -1,11 +1,12 @@
 //! The publish path. The methods of [`Publisher`] are its steps, in order:
 //!
 //! 1. Authorize the message and charge it to the quota.
-//! 2. Under the queue policy `reject`, check that it fits into all queues.
-//! 3. Wait until this node knows the routes of the inbox groups.
-//! 4. Retain the message, and send a point-to-point message to its client.
-//! 5. Route it to the inbox groups, this node's sessions and the other nodes.
-//! 6. Acknowledge it once all of them have it, if this node still holds its lease.
+//! 2. Enrich it by the enhancement rules.
+//! 3. Under the queue policy `reject`, check that it fits into all queues.
+//! 4. Wait until this node knows the routes of the inbox groups.
+//! 5. Retain the message, and send a point-to-point message to its client.
+//! 6. Route it to the inbox groups, this node's sessions and the other nodes.
+//! 7. Acknowledge it once all of them have it, if this node still holds its lease.
 //!
 //! A step that need not wait calls the next one directly, so the usual publish creates no future.
 
@@ -25,6 +26,7 @@ use crate::{
         outcome::{PreDispatchFuture, PublishOutcomeFuture, PublishProgress, REJECTED_LATE, require_lease},
         shared::{SharedDispatcher, unserved_locally},
     },
+    enrichment::Enricher,
     inboxes::{Inboxes, write::CAPACITY_TIMEOUT},
     metrics::{DropReason, Metrics},
     permissions::Permissions,
@@ -38,7 +40,7 @@ use crate::{
     resources::Resources,
     retained::Retained,
 };
-use rollcall_contracts::{Admission, FanOut, LeaseGate, PeerAcks, PeerPublisher, PendingAcks};
+use rollcall_contracts::{Account, Admission, FanOut, LeaseGate, MessageFields, PeerAcks, PeerPublisher, PendingAcks};
 use rollcall_session::{ClientLimit, PublishOutcome, Receipt};
 use rollcall_types::{Incarnation, Message, QoS, QueuePolicy};
 use std::{
@@ -69,6 +71,7 @@ pub struct Publisher {
     admission: Arc<dyn Admission>,
     peers: Arc<dyn PeerPublisher>,
     publish_tasks: TaskTracker,
+    enricher: Arc<Enricher>,
     inboxes: Arc<Inboxes>,
     delivery: Arc<LocalDelivery>,
     shared: Arc<SharedDispatcher>,
@@ -101,6 +104,7 @@ impl Publisher {
             admission: resources.admission.clone(),
             peers: resources.peers.clone(),
             publish_tasks: resources.publish_tasks.clone(),
+            enricher: resources.enricher.clone(),
             inboxes: inboxes.clone(),
             delivery: delivery.clone(),
             shared: shared.clone(),
@@ -124,7 +128,7 @@ impl Publisher {
         if let Err(verdict) = self.authorize(from, message) {
             return PublishProgress::Complete(verdict);
         }
-        self.check_queues(&MqttOrigin(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
+        self.publish_authorized(from, message, receipt)
     }
 
     /// Publishes a message that was already authorized, without counting it or charging it to the quota again. Call it
@@ -135,7 +139,7 @@ impl Publisher {
         message: &Arc<Message>,
         receipt: Option<Receipt>,
     ) -> PublishProgress {
-        self.check_queues(&MqttOrigin(from.clone(), receipt), message, message.qos != QoS::AtMostOnce)
+        self.enrich(&MqttOrigin(from.clone(), receipt), &from.account, message, message.qos != QoS::AtMostOnce)
     }
 
     /// Step 1: Counts the message, checks the client's permission and charges the rate limits.
@@ -159,7 +163,18 @@ impl Publisher {
         })
     }
 
-    /// Step 2: Under the policy `reject`, checks that the message fits, so that a rejected message reaches no
+    /// Step 2: Applies the enhancement rules. Later steps may run again after a wait, but this one does not.
+    fn enrich<O: Origin>(
+        self: &Arc<Self>,
+        from: &O,
+        account: &Account,
+        message: &Arc<Message>,
+        acknowledged: bool,
+    ) -> PublishProgress {
+        self.check_queues(from, &self.enricher.enrich(from.client_id(), account, message), acknowledged)
+    }
+
+    /// Step 3: Under the policy `reject`, checks that the message fits, so that a rejected message reaches no
     /// subscriber.
     fn check_queues<O: Origin>(
         self: &Arc<Self>,
@@ -183,7 +198,7 @@ impl Publisher {
         })))
     }
 
-    /// Step 3: For QoS 1 and 2, waits until this node knows the routes of the inbox groups. `acknowledged` is true if
+    /// Step 4: For QoS 1 and 2, waits until this node knows the routes of the inbox groups. `acknowledged` is true if
     /// the publisher waits for the outcome.
     pub(crate) fn dispatch<O: Origin>(
         self: &Arc<Self>,
@@ -205,7 +220,7 @@ impl Publisher {
         self.retain_and_route(from, message, acknowledged)
     }
 
-    /// Step 4: Stores a retained message and sends a point-to-point message to its client, then routes the message.
+    /// Step 5: Stores a retained message and sends a point-to-point message to its client, then routes the message.
     fn retain_and_route<O: Origin>(
         self: &Arc<Self>,
         from: &O,
@@ -282,16 +297,18 @@ impl Publisher {
         }
     }
 
-    /// Step 5: Routes the message to all subscribers. If the queue to a peer or an inbox group is full, it first waits
+    /// Step 6: Routes the message to all subscribers. If the queue to a peer or an inbox group is full, it first waits
     /// for capacity, which slows the publisher down.
     fn route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
-        let mut spread = self.peers.plan_fan_out(&message.topic, message.qos, from.client_hash());
+        let fields = MessageFields::new(message, Some(from.client_id()));
+        let spread = self.peers.plan_fan_out(&message.topic, message.qos, from.client_hash(), &fields);
+        let mut spread = spread.with_publisher(from.client_id());
         if message.qos == QoS::ExactlyOnce {
             spread = spread.with_message_id(self.next_message_id.fetch_add(1, Ordering::Relaxed).max(1));
         }
         let noted = from.packet_id_to_record().and_then(|packet_id| Some((from.connection()?.clone(), packet_id)));
         if spread.inboxes.is_empty() && noted.is_none() {
-            return self.route_to_nodes(from, message, spread);
+            return self.route_to_nodes(from, &fields, spread);
         }
         let (wanting, id) = (std::mem::take(&mut spread.inboxes), spread.local.id);
         let room = match &noted {
@@ -317,9 +334,9 @@ impl Publisher {
             // Write to the inboxes before routing to the nodes. If a subscription changes to QoS 0 concurrently, that
             // change either waits for this write or is seen by `route_to_nodes`.
             let written = self.inbox_writer.write_message(from, message, id, wanting);
-            return self.route_to_nodes(from, message, spread).also_wait_for(written);
+            return self.route_to_nodes(from, &fields, spread).also_wait_for(written);
         };
-        let direct = self.route_to_nodes(from, message, spread);
+        let direct = self.route_to_nodes(from, &fields, spread);
         let (this, message) = (self.clone(), message.clone());
         direct.after_dispatch(move |direct| this.inbox_writer.commit_qos_2(noted, (message, id), wanting, direct))
     }
@@ -328,12 +345,13 @@ impl Publisher {
     fn route_to_nodes<O: Origin>(
         self: &Arc<Self>,
         from: &O,
-        message: &Arc<Message>,
+        fields: &MessageFields<'_>,
         spread: FanOut,
     ) -> PublishProgress {
+        let message = fields.message();
         let (client_hash, session) = (from.client_hash(), from.connection().map(|connection| &*connection.session));
         let mut slow = Backpressure::default();
-        let DeliverySummary { matched, unserved } = self.delivery.deliver(message, session, &spread.local, &mut slow);
+        let DeliverySummary { matched, unserved } = self.delivery.deliver(message, fields, session, &spread.local, &mut slow);
         let matched = matched || !spread.peers.is_empty();
         if message.qos == QoS::AtMostOnce {
             self.peers.publish_to_peers(message.clone(), spread.peers);
@@ -360,7 +378,7 @@ impl Publisher {
         }
     }
 
-    /// Step 6: Acknowledges the message once the other nodes have queued it, if this node still holds its lease. If no
+    /// Step 7: Acknowledges the message once the other nodes have queued it, if this node still holds its lease. If no
     /// member of a matching shared subscription has accepted the message yet, it is first offered to members on other
     /// nodes.
     fn acknowledge(

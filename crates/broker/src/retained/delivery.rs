@@ -10,7 +10,8 @@ use crate::{
     metrics::DropReason,
     retained::Retained,
 };
-use rollcall_contracts::{RetainedPage, RetainedPosition};
+use rollcall_contracts::{MessageFields, RetainedPage, RetainedPosition};
+use rollcall_routing::ConditionCheck as _;
 use rollcall_session::Delivery;
 use rollcall_types::{Message, QoS};
 use std::{
@@ -206,14 +207,18 @@ impl Retained {
     }
 
     async fn queue_page(&self, page: RetainedPage, mut request: Box<RetainedRequest>) -> PageOutcome {
-        if page.messages.is_empty() {
-            request.record_progress();
-        }
         let mut recent = page.recent.into_iter().peekable();
         let mut kept_ago = |place| recent.next_if(|(recent, _)| *recent == place).map(|(_, ago)| ago);
         let messages =
             page.messages.into_iter().enumerate().map(|(place, message)| (Arc::new(message), kept_ago(place)));
-        let messages: Vec<_> = messages.collect();
+        let mut messages: Vec<_> = messages.collect();
+        if let Some(condition) = self.subscriptions.condition_of(&request.connection.session, &request.filter) {
+            // The store does not keep the publisher.
+            messages.retain(|(message, _)| MessageFields::new(message, None).passes(&condition));
+        }
+        if messages.is_empty() {
+            request.record_progress();
+        }
         let (session, granted) = (request.connection.session.clone(), request.qos);
         let is_copied = |message: &Message| session.reads_from_inbox(granted.min(message.qos));
         let mut done = 0;

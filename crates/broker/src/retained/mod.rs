@@ -90,9 +90,20 @@ impl Retained {
         filters: Vec<RequestedSubscription>,
     ) {
         for RequestedSubscription { filter, qos, .. } in filters {
-            self.system_topics.send_matching(connection, &filter, subscription_id);
-            self.enqueue_request(connection, filter, qos, subscription_id, RetainedPosition::default());
+            self.send_for_filter(connection, filter, qos, subscription_id);
         }
+    }
+
+    pub(crate) fn send_for_filter(
+        &self,
+        connection: &Arc<Connection>,
+        filter: String,
+        qos: QoS,
+        subscription_id: Option<NonZeroU32>,
+    ) {
+        let condition = self.subscriptions.condition_of(&connection.session, &filter);
+        self.system_topics.send_matching(connection, &filter, condition.as_deref(), subscription_id);
+        self.enqueue_request(connection, filter, qos, subscription_id, RetainedPosition::default());
     }
 
     pub(crate) fn enqueue_request(

@@ -1,9 +1,9 @@
 //! Delays the SUBACK until every other live node knows the subscription, so that a message accepted on any node after
 //! the SUBACK reaches the subscriber.
 
-use crate::{connection::Connection, subscribe::SubscribeHandler};
+use crate::{connection::Connection, subscribe::{SubscribeHandler, request::SubscribeRequest}};
 use rollcall_contracts::RoutePropagation;
-use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult};
+use rollcall_session::{ReasonCode, SubscribeResult};
 use std::{
     fmt,
     pin::Pin,
@@ -30,13 +30,22 @@ pub enum SubscribeProgress {
 /// remove subscriptions that were already added.
 pub struct PendingSubscribeResults(pub(super) Pin<Box<dyn Future<Output = Vec<SubscribeResult>> + Send>>);
 
+impl SubscribeProgress {
+    pub(super) async fn results(self) -> Vec<SubscribeResult> {
+        match self {
+            SubscribeProgress::Now(results) => results,
+            SubscribeProgress::Later(results) => results.await,
+        }
+    }
+}
+
 impl SubscribeHandler {
     /// Delays the results until the other nodes know the granted subscriptions. This includes filters that already
     /// existed, because their announcement may still be in flight.
     pub(super) fn respond_after_announcement(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
-        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+        requests: &[SubscribeRequest],
         answers: Vec<SubscribeResult>,
         written: Option<RoutePropagation>,
     ) -> SubscribeProgress {
@@ -50,7 +59,7 @@ impl SubscribeHandler {
         };
         let within = Duration::from_millis(self.lease.lease_ms().saturating_mul(ANNOUNCE_TIMEOUT_LEASES));
         let (this, connection) = (self.clone(), connection.clone());
-        let filters: Vec<String> = filters.iter().map(|(requested, _)| requested.filter.clone()).collect();
+        let filters: Vec<String> = requests.iter().map(|request| request.subscription.filter.clone()).collect();
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
             match tokio::time::timeout(within, known).await {
                 Ok(true) => answers,
@@ -76,7 +85,7 @@ impl SubscribeHandler {
                 }
                 SubscribeResult::Refused(ReasonCode::UnspecifiedError)
             }
-            refused @ SubscribeResult::Refused(_) => refused,
+            refused => refused,
         };
         let answers = filters.iter().zip(answers).map(taken_back).collect();
         self.limits.update_subscription_gauge();

@@ -46,20 +46,29 @@ impl ShareCleanup {
     /// Waits until no messages remain from ended shared subscriptions with these filters, or until [`CLEANUP_TIMEOUT`]
     /// passes.
     pub(super) async fn wait_until_done(&self, connection: &Connection, filters: &[Arc<str>]) {
-        let Some(log) = self.inboxes.bootstrapped_log().map(Arc::as_ref) else { return };
         let cleanup = async {
             if !connection.session.has_inbox() {
                 retry(|| self.delete_replaced_inbox(connection)).await;
             }
             for filter in filters {
-                if self.admission.last_deletion(&connection.account.username).is_some() {
-                    let purge = |group| retry(move || self.delete_members_of_deleted_users(log, group, filter));
-                    join_all(log.groups().into_iter().map(purge)).await;
-                }
-                self.wait_for_parked_messages(log, filter).await;
+                self.clean_up(&connection.account.username, filter).await;
             }
         };
         let _ = timeout(CLEANUP_TIMEOUT, cleanup).await;
+    }
+
+    /// Like [`Self::wait_until_done`], for an offline session of this user.
+    pub(super) async fn wait_for_offline_member(&self, username: &str, filter: Arc<str>) {
+        let _ = timeout(CLEANUP_TIMEOUT, self.clean_up(username, &filter)).await;
+    }
+
+    async fn clean_up(&self, username: &str, filter: &Arc<str>) {
+        let Some(log) = self.inboxes.bootstrapped_log().map(Arc::as_ref) else { return };
+        if self.admission.last_deletion(username).is_some() {
+            let purge = |group| retry(move || self.delete_members_of_deleted_users(log, group, filter));
+            join_all(log.groups().into_iter().map(purge)).await;
+        }
+        self.wait_for_parked_messages(log, filter).await;
     }
 
     /// Deletes the inbox of the client's previous session. It may still exist, because a connection with a clean start

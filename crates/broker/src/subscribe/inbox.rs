@@ -1,11 +1,11 @@
 //! Writes the subscriptions of a persistent session to its inbox group before the SUBACK is sent.
 
-use crate::{connection::Connection, subscribe::SubscribeHandler, subscriptions::PathChange};
+use crate::{connection::Connection, subscribe::{SubscribeHandler, request::SubscribeRequest}, subscriptions::PathChange};
 use rollcall_contracts::RoutePropagation;
 use rollcall_inbox::{RetainedOffset, Subscription};
-use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult};
+use rollcall_session::SubscribeResult;
 use rollcall_types::QoS;
-use std::{num::NonZeroU32, sync::Arc};
+use std::sync::Arc;
 
 impl SubscribeHandler {
     /// Writes the granted subscriptions to the inbox. Returns `None` if the session has no inbox or nothing was
@@ -13,27 +13,25 @@ impl SubscribeHandler {
     pub(super) fn write_subscriptions(
         self: &Arc<Self>,
         connection: &Connection,
-        subscription_id: Option<NonZeroU32>,
-        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+        requests: &[SubscribeRequest],
         answers: &[SubscribeResult],
         paths: PathChange,
     ) -> Option<RoutePropagation> {
         let link = connection.session.inbox.as_ref()?;
         let mut granted = Vec::new();
-        for ((requested, _), answer) in filters.iter().zip(answers) {
+        for (SubscribeRequest { subscription, retain_handling, .. }, answer) in requests.iter().zip(answers) {
             let SubscribeResult::Granted { qos, .. } = *answer else { continue };
-            let RequestedSubscription { filter, no_local, retain_as_published, .. } = requested.clone();
-            let retained = (qos > QoS::AtMostOnce && requested.gets_retained(answer)).then(RetainedOffset::default);
-            if retained.is_some() {
-                link.begin_retained_copy(&filter);
+            let copies = qos > QoS::AtMostOnce && retain_handling.sends_retained(&subscription.filter, answer);
+            if copies {
+                link.begin_retained_copy(&subscription.filter);
             }
-            granted.push(Subscription { filter, qos, no_local, retain_as_published, subscription_id, retained });
+            granted.push(Subscription::new(subscription, copies.then(RetainedOffset::default)));
         }
         if granted.is_empty() {
             return None;
         }
         connection.session.pause_reading();
-        if paths.into_inbox || paths.out_of_inbox {
+        if paths.into_inbox || paths.out_of_inbox || paths.new_condition {
             return Some(self.subscribe_with_path_change(connection.session.clone(), granted, paths));
         }
         Some(self.inboxes.subscribe(link, granted))

@@ -4,7 +4,10 @@
 pub(crate) mod announce;
 pub(crate) mod ended_shares;
 pub(crate) mod inbox;
+pub(crate) mod offline;
 pub(crate) mod path_change;
+pub(crate) mod request;
+pub(crate) mod server_side;
 
 use crate::{
     access::AccessEnforcer,
@@ -22,14 +25,15 @@ use crate::{
     subscribe::{
         announce::{PendingSubscribeResults, SubscribeProgress},
         ended_shares::ShareCleanup,
+        request::{SubscribeRequest, share_key_of},
     },
     subscriptions::{
         AddSubscriptionError, AddedSubscription, GrantedSubscription, PathChange, SubscriptionLimits, Subscriptions,
     },
 };
 use rollcall_contracts::{Admission, CapacityLimit, LeaseGate, RateLimitedPacket, SubscriptionChange};
-use rollcall_routing::split_shared;
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult, UnsubscribeResult};
+use rollcall_types::Subscription;
 use std::{num::NonZeroU32, sync::Arc};
 use tokio_util::task::TaskTracker;
 
@@ -103,72 +107,98 @@ impl SubscribeHandler {
         user: &[(String, String)],
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
     ) -> SubscribeProgress {
-        self.limits.record_demand(CapacityLimit::Subscriptions, filters.len());
-        if self.admission.admit(RateLimitedPacket::Subscribes).is_err() {
+        if !self.charge_subscribe() {
+            self.limits.record_demand(CapacityLimit::Subscriptions, filters.len());
             let refuse =
                 |(_, refused): &(_, Option<_>)| SubscribeResult::Refused(refused.unwrap_or(ReasonCode::QuotaExceeded));
             return SubscribeProgress::Now(filters.iter().map(refuse).collect());
         }
-        let joined = self.shares_to_join(connection, filters);
-        if joined.is_empty() {
-            return self.add_subscriptions(connection, subscription_id, user, filters);
+        self.subscribe_admitted(connection, user, SubscribeRequest::from_packet(subscription_id, user, filters))
+    }
+
+    /// Charges one SUBSCRIBE to the rate limit. Returns false if the limit is exceeded.
+    pub(crate) fn charge_subscribe(&self) -> bool {
+        self.admission.admit(RateLimitedPacket::Subscribes).is_ok()
+    }
+
+    /// Returns true if every member can store and evaluate conditions.
+    pub(crate) fn has_format_7(&self) -> bool {
+        self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7())
+    }
+
+    /// Like [`Self::subscribe`], without charging the rate limit.
+    pub(super) fn subscribe_admitted(
+        self: &Arc<Self>,
+        connection: &Arc<Connection>,
+        user: &[(String, String)],
+        mut requests: Vec<SubscribeRequest>,
+    ) -> SubscribeProgress {
+        self.limits.record_demand(CapacityLimit::Subscriptions, requests.len());
+        for request in &mut requests {
+            request.refusal = request.refusal.or_else(|| self.check_condition(request.subscription.condition.as_ref()?));
         }
-        let (this, connection, user, filters) = (self.clone(), connection.clone(), user.to_vec(), filters.to_vec());
+        let joined = self.shares_to_join(connection, &requests);
+        if joined.is_empty() {
+            return self.add_subscriptions(connection, user, &requests);
+        }
+        let (this, connection, user) = (self.clone(), connection.clone(), user.to_vec());
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
             this.share_cleanup.wait_until_done(&connection, &joined).await;
-            match this.add_subscriptions(&connection, subscription_id, &user, &filters) {
-                SubscribeProgress::Now(answers) => answers,
-                SubscribeProgress::Later(answers) => answers.await,
-            }
+            this.add_subscriptions(&connection, &user, &requests).results().await
         })))
     }
 
+    /// Returns the result that rejects the condition, if any.
+    fn check_condition(&self, text: &str) -> Option<SubscribeResult> {
+        if !self.has_format_7() {
+            return Some(SubscribeResult::Refused(ReasonCode::ImplementationSpecificError));
+        }
+        let error = *self.subscriptions.compile(text).parsed.as_ref().err()?;
+        Some(SubscribeResult::InvalidCondition { position: error.position, problem: error.problem })
+    }
+
     /// Returns the shared subscriptions that the session is about to join, if the cluster supports parked messages.
-    fn shares_to_join(
-        &self,
-        connection: &Connection,
-        filters: &[(RequestedSubscription, Option<ReasonCode>)],
-    ) -> Vec<Arc<str>> {
-        let joins = |(requested, refused): &&(RequestedSubscription, Option<ReasonCode>)| {
-            refused.is_none()
-                && split_shared(&requested.filter).is_some()
-                && self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7())
-                && !self.subscriptions.contains(&connection.session, &requested.filter)
-                && self.refusal_code(connection, requested).is_none()
+    fn shares_to_join(&self, connection: &Connection, requests: &[SubscribeRequest]) -> Vec<Arc<str>> {
+        let joined = |SubscribeRequest { subscription, refusal, .. }: &SubscribeRequest| {
+            share_key_of(subscription).filter(|key| {
+                refusal.is_none()
+                    && self.has_format_7()
+                    && !self.subscriptions.is_member(&connection.session, key)
+                    && self.refusal_code(connection, subscription).is_none()
+            })
         };
-        filters.iter().filter(joins).map(|(requested, _)| requested.filter.as_str().into()).collect()
+        requests.iter().filter_map(joined).collect()
     }
 
     fn add_subscriptions(
         self: &Arc<Self>,
         connection: &Arc<Connection>,
-        subscription_id: Option<NonZeroU32>,
         user: &[(String, String)],
-        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+        requests: &[SubscribeRequest],
     ) -> SubscribeProgress {
         let access_version = self.admission.access_version();
         let max =
             SubscriptionLimits { per_client: self.config.client_filters, total: self.limits.local_subscriptions_max() };
         let mut paths = PathChange::default();
-        let answer = |(requested, refused): &(RequestedSubscription, Option<ReasonCode>)| {
-            let refused = refused.or_else(|| self.refusal_code(connection, requested));
-            if let Some(code) = refused {
-                return SubscribeResult::Refused(code);
+        let answer = |SubscribeRequest { subscription, refusal, .. }: &SubscribeRequest| {
+            let forbidden = || self.refusal_code(connection, subscription).map(SubscribeResult::Refused);
+            if let Some(refusal) = refusal.or_else(forbidden) {
+                return refusal;
             }
-            match self.subscriptions.add(connection, requested, subscription_id, max) {
+            match self.subscriptions.add(connection, subscription, max) {
                 Ok(AddedSubscription { is_new, path }) => {
                     paths.into_inbox |= path.into_inbox;
                     paths.out_of_inbox |= path.out_of_inbox;
-                    let granted = GrantedSubscription { qos: requested.qos, subscription_id };
-                    let filter = requested.filter.as_str();
+                    paths.new_condition |= path.new_condition;
+                    let Subscription { ref filter, qos, subscription_id, .. } = *subscription;
                     self.session_events.report_subscription_change(
                         connection,
                         SubscriptionChange::Subscribed,
                         filter,
-                        granted,
+                        GrantedSubscription { qos, subscription_id },
                         user,
                     );
-                    SubscribeResult::Granted { qos: requested.qos, is_new }
+                    SubscribeResult::Granted { qos, is_new }
                 }
                 Err(AddSubscriptionError::NotAttached) => SubscribeResult::Refused(ReasonCode::UnspecifiedError),
                 Err(AddSubscriptionError::LimitReached(limit)) => {
@@ -177,22 +207,22 @@ impl SubscribeHandler {
                 }
             }
         };
-        let answers: Vec<_> = filters.iter().map(answer).collect();
-        let written = self.write_subscriptions(connection, subscription_id, filters, &answers, paths);
+        let answers: Vec<_> = requests.iter().map(answer).collect();
+        let written = self.write_subscriptions(connection, requests, &answers, paths);
         // If users or policies changed during this SUBSCRIBE, the resulting permission check may have missed the new
         // subscriptions, so check again.
         if self.admission.access_version() != access_version {
             self.access.recheck(connection);
             // The inbox write above may have stored a subscription that was already revoked, so remove such
             // subscriptions again.
-            for (requested, _) in
-                filters.iter().filter(|(one, _)| written.is_some() && self.refusal_code(connection, one).is_some())
-            {
-                self.sessions.unsubscribe(connection, &requested.filter, &[]);
+            for SubscribeRequest { subscription, .. } in requests {
+                if written.is_some() && self.refusal_code(connection, subscription).is_some() {
+                    self.sessions.unsubscribe(connection, &subscription.filter, &[]);
+                }
             }
         }
         self.limits.update_subscription_gauge();
-        self.respond_after_announcement(connection, filters, answers, written)
+        self.respond_after_announcement(connection, requests, answers, written)
     }
 
     /// Removes the subscriptions and returns one result per filter. Fails without changing anything if the UNSUBSCRIBE
@@ -231,7 +261,7 @@ impl SubscribeHandler {
         answers
     }
 
-    fn refusal_code(&self, connection: &Connection, requested: &RequestedSubscription) -> Option<ReasonCode> {
+    fn refusal_code(&self, connection: &Connection, requested: &Subscription) -> Option<ReasonCode> {
         if self.config.refused_filter == Some(requested.filter.as_str()) {
             return Some(ReasonCode::UnspecifiedError);
         }

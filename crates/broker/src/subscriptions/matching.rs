@@ -7,8 +7,9 @@ use crate::{
         options::{InboxSwitch, SubscriptionOptions},
     },
 };
+use parking_lot::RwLockReadGuard;
 use rollcall_contracts::{EVENTS_ROOT, NodeDelivery, client_of_event};
-use rollcall_routing::Affinity;
+use rollcall_routing::{Affinity, ConditionCheck};
 use rollcall_types::{Message, QoS};
 use std::{cell::LazyCell, num::NonZeroU32, sync::Arc};
 
@@ -19,7 +20,7 @@ pub(crate) struct MatchedSession {
     pub(crate) qos: QoS,
     pub(crate) retain_as_published: bool,
     pub(crate) subscription_ids: Vec<NonZeroU32>,
-    /// The full `$share/group/filter` string, if the match is a shared subscription.
+    /// The share key, if the match is a shared subscription.
     pub(crate) group: Option<Arc<str>>,
 }
 
@@ -33,6 +34,13 @@ impl MatchedSession {
             group,
         }
     }
+
+    /// Merges another match of the same session into this one.
+    fn merge(&mut self, other: &mut MatchedSession) {
+        self.qos = self.qos.max(other.qos); // MQTT-3.3.4-2
+        self.retain_as_published |= other.retain_as_published;
+        self.subscription_ids.append(&mut other.subscription_ids);
+    }
 }
 
 impl Subscriptions {
@@ -40,51 +48,64 @@ impl Subscriptions {
     /// appears once, ordered by session number, followed by one member per shared subscription. For a client event, the
     /// member is chosen by that client's id. The returned flag is true if any subscription matched, even one that No
     /// Local excludes.
+    ///
+    /// Conditions are evaluated without the table's lock, because parsing a large payload takes long.
     pub(crate) fn matching_sessions(
         &self,
         message: &Message,
+        check: &dyn ConditionCheck,
         from: Option<&ClientSession>,
         part: &NodeDelivery,
     ) -> (Vec<MatchedSession>, bool) {
         let topic = message.topic.as_str();
-        let about = LazyCell::new(|| affinity_of(message));
-        let inner = self.inner.read();
-        let mut matched = false;
-        let mut matches: Vec<(&Arc<ClientSession>, &SubscriptionOptions)> = Vec::new();
+        let mut inner = self.inner.read();
+        let (mut wanted, mut conditional, mut matched) = (Vec::new(), Vec::new(), false);
         if part.plain {
             inner.table.for_each_match(topic, |subscriber, options| {
-                matched = true;
                 let own = options.no_local && from.is_some_and(|from| from.number == subscriber.0.number);
                 let is_pending = options.inbox_switch == InboxSwitch::Adding && message.qos > QoS::AtMostOnce;
-                if !own && !is_pending {
-                    matches.push((&subscriber.0, options));
+                if own || is_pending {
+                    matched = true;
+                    return;
+                }
+                let one = MatchedSession::new(&subscriber.0, options, None);
+                match &options.condition {
+                    None => wanted.push(one),
+                    Some(condition) => conditional.push((one, condition.clone())),
                 }
             });
         }
-        matches.sort_by_key(|(session, _)| session.number);
-        let mut wanted: Vec<MatchedSession> = Vec::with_capacity(matches.len());
-        for (session, options) in matches {
-            match wanted.last_mut() {
-                Some(last) if last.session.number == session.number => {
-                    last.qos = last.qos.max(options.matched_qos()); // MQTT-3.3.4-2
-                    last.retain_as_published |= options.retain_as_published;
-                    last.subscription_ids.extend(options.subscription_id);
+        // The groups that `part` names have passed their conditions on the publisher's node.
+        let (mut groups, mut conditional_groups) = (Vec::new(), Vec::new());
+        if !part.groups.is_empty() || part.except.is_some() {
+            inner.shared.for_each_match(topic, |group, ()| {
+                let Some(name) = inner.groups.name(*group).filter(|name| part.includes_group(name)) else { return };
+                match inner.groups.condition(*group).filter(|_| !part.groups.contains(name)) {
+                    None => groups.push(*group),
+                    Some(condition) => conditional_groups.push((*group, condition.clone())),
                 }
-                _ => wanted.push(MatchedSession::new(session, options, None)),
-            }
+            });
         }
-        if part.groups.is_empty() && part.except.is_none() {
-            return (wanted, matched);
+        if !conditional.is_empty() || !conditional_groups.is_empty() {
+            RwLockReadGuard::unlocked(&mut inner, || {
+                wanted.extend(conditional.into_iter().filter(|(_, one)| check.passes(one)).map(|(one, _)| one));
+                groups.extend(conditional_groups.iter().filter(|(_, one)| check.passes(one)).map(|(group, _)| *group));
+            });
         }
-        inner.shared.for_each_match(topic, |group, ()| {
-            if let Some(name) = inner.groups.name(*group).filter(|name| part.includes_group(name))
-                && let Some((session, options)) =
-                    inner.groups.choose_by_affinity(*group, message.qos, *about, part.client_hash)
-            {
-                matched = true;
-                wanted.push(MatchedSession::new(session, options, Some(name.clone())));
+        wanted.sort_by_key(|one| one.session.number);
+        wanted.dedup_by(|one, kept| {
+            let is_same = one.session.number == kept.session.number;
+            if is_same {
+                kept.merge(one);
             }
+            is_same
         });
+        let about = LazyCell::new(|| affinity_of(message));
+        wanted.extend(groups.into_iter().filter_map(|group| {
+            let (session, options) = inner.groups.choose_by_affinity(group, message.qos, *about, part.client_hash)?;
+            Some(MatchedSession::new(session, options, inner.groups.name(group).cloned()))
+        }));
+        matched |= !wanted.is_empty();
         (wanted, matched)
     }
 

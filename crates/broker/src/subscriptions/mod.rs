@@ -8,17 +8,15 @@ pub(crate) mod shared;
 use crate::{
     client_session::ClientSession,
     connection::Connection,
-    peers::wire::WireSubscription,
     subscriptions::{
         options::{InboxSwitch, SubscriptionOptions},
         shared::{JoinOutcome, SharedGroups},
     },
 };
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rollcall_contracts::{RouteAnnouncer, RoutePropagation};
-use rollcall_routing::{AddOutcome, Strategy, SubscriptionTable, split_shared};
-use rollcall_session::RequestedSubscription;
-use rollcall_types::QoS;
+use rollcall_routing::{ConditionCache, Strategy, SubscriptionCondition, SubscriptionTable, split_shared};
+use rollcall_types::{QoS, Subscription, join_condition, share_key, split_share_key};
 use std::{
     cmp::Ordering,
     fmt,
@@ -31,6 +29,7 @@ use std::{
 pub(crate) struct Subscriptions {
     inner: RwLock<Inner>,
     routes: Routes,
+    conditions: Mutex<ConditionCache>,
 }
 
 /// Announces routes to the other nodes. Called under the subscription lock, to keep changes in order.
@@ -69,6 +68,8 @@ pub(crate) struct PathChange {
     /// If true, the caller must call [`Subscriptions::finish_switch_to_inbox`] once the inbox has the subscription.
     pub(crate) into_inbox: bool,
     pub(crate) out_of_inbox: bool,
+    /// A subscription in the inbox has another condition.
+    pub(crate) new_condition: bool,
 }
 
 pub(crate) enum AddSubscriptionError {
@@ -88,7 +89,7 @@ pub(crate) struct GrantedSubscription {
 impl Subscriptions {
     pub(crate) fn new(strategy: Strategy, routes: Option<Arc<dyn RouteAnnouncer>>) -> Self {
         let groups = SharedGroups::new(strategy);
-        Subscriptions { inner: RwLock::new(Inner { groups, ..Inner::default() }), routes: Routes(routes) }
+        Subscriptions { inner: RwLock::new(Inner { groups, ..Inner::default() }), routes: Routes(routes), conditions: Mutex::default() }
     }
 
     /// Returns a future that resolves when the other nodes know all current routes, or `None` if there is nothing to
@@ -101,6 +102,17 @@ impl Subscriptions {
         self.routes.0.clone()
     }
 
+    pub(crate) fn compile(&self, condition: &str) -> Arc<SubscriptionCondition> {
+        self.conditions.lock().compile(condition)
+    }
+
+    fn options_for(&self, subscription: &Subscription) -> SubscriptionOptions {
+        let Subscription { qos, no_local, retain_as_published, subscription_id, .. } = *subscription;
+        let condition = subscription.condition.as_deref().map(|text| self.compile(text));
+        let inbox_switch = InboxSwitch::NotPending;
+        SubscriptionOptions { qos, no_local, retain_as_published, subscription_id, condition, inbox_switch }
+    }
+
     /// Adds or replaces a subscription and announces its route. Returns true if the subscription is new.
     fn add_locked(
         &self,
@@ -109,16 +121,30 @@ impl Subscriptions {
         filter: &str,
         options: SubscriptionOptions,
     ) -> bool {
+        if let Some((_, topics)) = split_shared(filter) {
+            let previous = inner.groups.find(session.number, filter).map(|(key, _)| key.clone());
+            let key = share_key(filter, options.condition.as_ref().map(|condition| condition.id));
+            let JoinOutcome { group, is_new_group } = inner.groups.join(session, &key, options);
+            if is_new_group {
+                inner.shared.add(group, topics, ());
+            }
+            self.routes.announce_members(&inner.groups, &key);
+            // Another condition makes it another shared subscription.
+            if let Some(previous) = previous.as_ref().filter(|previous| ***previous != *key) {
+                self.leave_group(inner, session, previous);
+            }
+            return previous.is_none();
+        }
         let before = inner.uses_inbox(session, filter);
         let qos_0_only = session.reads_from_inbox(options.matched_qos());
-        if let Some(link) = session.inbox.as_ref().filter(|_| !qos_0_only && split_shared(filter).is_none()) {
+        if let Some(link) = session.inbox.as_ref().filter(|_| !qos_0_only) {
             link.has_qos_0.store(true, atomic::Ordering::Relaxed);
         }
-        inner.add(session, filter, options);
+        inner.table.add(Subscriber(session.clone()), filter, options);
         if before != Some(qos_0_only) {
-            self.routes.announce_change(&inner.groups, filter, true, qos_0_only);
+            self.routes.announce_change(filter, true, qos_0_only);
             if let Some(before) = before {
-                self.routes.announce_change(&inner.groups, filter, false, before);
+                self.routes.announce_change(filter, false, before);
             }
         }
         before.is_none()
@@ -131,25 +157,32 @@ impl Subscriptions {
         session: &Arc<ClientSession>,
         filter: &str,
     ) -> Option<GrantedSubscription> {
-        let options = inner.options(session, filter)?;
-        inner.remove(session, filter);
-        self.routes.announce_change(&inner.groups, filter, false, session.reads_from_inbox(options.matched_qos()));
+        let options = inner.options(session, filter)?.clone();
+        match inner.groups.find(session.number, filter).map(|(key, _)| key.clone()) {
+            Some(key) => self.leave_group(inner, session, &key),
+            None => {
+                inner.table.remove(&Subscriber(session.clone()), filter);
+                self.routes.announce_change(filter, false, session.reads_from_inbox(options.matched_qos()));
+            }
+        }
         Some(GrantedSubscription { qos: options.qos, subscription_id: options.subscription_id })
+    }
+
+    fn leave_group(&self, inner: &mut Inner, session: &ClientSession, key: &str) {
+        if let (Some(Some(emptied)), Some((_, topics))) = (inner.groups.leave(session.number, key), split_shared(key)) {
+            inner.shared.remove(&emptied, topics);
+        }
+        self.routes.announce_members(&inner.groups, key);
     }
 
     /// Records that the inbox now receives the QoS 1 and 2 messages of these subscriptions.
     pub(crate) fn finish_switch_to_inbox(&self, session: &Arc<ClientSession>, filters: &[String]) {
         let mut inner = self.inner.write();
         for filter in filters {
-            if let Some(options) =
-                inner.options(session, filter).filter(|one| one.inbox_switch != InboxSwitch::NotPending)
-            {
-                self.add_locked(
-                    &mut inner,
-                    session,
-                    filter,
-                    SubscriptionOptions { inbox_switch: InboxSwitch::NotPending, ..options },
-                );
+            let pending = inner.options(session, filter).filter(|one| one.inbox_switch != InboxSwitch::NotPending);
+            if let Some(options) = pending.cloned() {
+                let options = SubscriptionOptions { inbox_switch: InboxSwitch::NotPending, ..options };
+                self.add_locked(&mut inner, session, filter, options);
             }
         }
     }
@@ -179,6 +212,19 @@ impl Subscriptions {
         self.inner.read().options(session, filter).is_some()
     }
 
+    pub(crate) fn get(&self, session: &Arc<ClientSession>, filter: &str) -> Option<Subscription> {
+        self.inner.read().options(session, filter).map(|options| options.to_subscription(filter.to_owned()))
+    }
+
+    pub(crate) fn condition_of(&self, session: &Arc<ClientSession>, filter: &str) -> Option<Arc<SubscriptionCondition>> {
+        self.inner.read().options(session, filter)?.condition.clone()
+    }
+
+    /// Returns true if the session is a member of the shared subscription with this key.
+    pub(crate) fn is_member(&self, session: &ClientSession, key: &Arc<str>) -> bool {
+        self.inner.read().groups.filters_of(session.number).contains(key)
+    }
+
     pub(crate) fn count(&self) -> usize {
         let inner = self.inner.read();
         inner.table.len() + inner.groups.len()
@@ -188,39 +234,40 @@ impl Subscriptions {
     pub(crate) fn add(
         &self,
         connection: &Connection,
-        requested: &RequestedSubscription,
-        subscription_id: Option<NonZeroU32>,
+        subscription: &Subscription,
         max: SubscriptionLimits,
     ) -> Result<AddedSubscription, AddSubscriptionError> {
         let session = &connection.session;
-        let filter = requested.filter.as_str();
+        let (filter, options) = (subscription.filter.as_str(), self.options_for(subscription));
         let subscriber = Subscriber(session.clone());
         let mut inner = self.inner.write();
         // Check under the table lock, so that a session that ends concurrently leaves no subscription behind.
         if !session.is_attached_to(connection.number) {
             return Err(AddSubscriptionError::NotAttached);
         }
-        let shared = inner.groups.filters_of(session.number);
-        let count = inner.table.count_of(&subscriber) + shared.len();
-        let has = inner.table.has(&subscriber, filter) || shared.iter().any(|present| **present == *filter);
+        let count = inner.table.count_of(&subscriber) + inner.groups.filters_of(session.number).len();
+        let previous = inner.options(session, filter);
+        let has = previous.is_some();
         if max.per_client > 0 && count >= max.per_client && !has {
             return Err(AddSubscriptionError::LimitReached("client_filters"));
         }
         if inner.table.len() + inner.groups.len() >= max.total && !has {
             return Err(AddSubscriptionError::LimitReached("subscriptions"));
         }
-        let RequestedSubscription { qos, no_local, retain_as_published, .. } = *requested;
-        let (used_inbox, uses_inbox) = (inner.uses_inbox(session, filter), session.reads_from_inbox(qos));
+        let used_inbox = previous.map(|previous| session.reads_from_inbox(previous.matched_qos()));
+        let uses_inbox = session.reads_from_inbox(options.qos);
+        let changes_condition = previous.is_some_and(|previous| previous.condition != options.condition);
         let inbox_switch = match used_inbox {
             Some(false) if uses_inbox => InboxSwitch::Upgrading,
-            None if uses_inbox && session.may_overlap_qos_0(filter) => InboxSwitch::Adding,
+            _ if uses_inbox && (!has || changes_condition) && session.may_overlap_qos_0(filter) => InboxSwitch::Adding,
             _ => InboxSwitch::NotPending,
         };
-        let options = SubscriptionOptions { qos, no_local, retain_as_published, subscription_id, inbox_switch };
         let path = PathChange {
             into_inbox: inbox_switch != InboxSwitch::NotPending,
             out_of_inbox: used_inbox == Some(true) && !uses_inbox,
+            new_condition: session.has_inbox() && changes_condition && split_shared(filter).is_none(),
         };
+        let options = SubscriptionOptions { inbox_switch, ..options };
         Ok(AddedSubscription { is_new: self.add_locked(&mut inner, session, filter, options), path })
     }
 
@@ -232,29 +279,20 @@ impl Subscriptions {
         held.then(|| self.remove_locked(&mut inner, &connection.session, filter))?
     }
 
-    /// Returns a session's subscriptions in the form sent to other nodes.
-    pub(crate) fn export(&self, session: &Arc<ClientSession>) -> Vec<WireSubscription> {
+    pub(crate) fn export(&self, session: &Arc<ClientSession>) -> Vec<Subscription> {
         let inner = self.inner.read();
         let subscriber = Subscriber(session.clone());
-        let own = inner.table.filters_of(&subscriber).filter_map(|filter| {
-            let options = *inner.table.options_of(&subscriber, &filter)?;
-            Some((filter, options))
-        });
-        let shared = inner.groups.options_of(session.number).map(|(filter, options)| (filter.to_owned(), *options));
-        own.chain(shared).map(|(filter, options)| options.into_wire(filter)).collect()
+        let own = inner.table.filters_of(&subscriber);
+        let own = own.filter_map(|filter| Some(inner.table.options_of(&subscriber, &filter)?.to_subscription(filter)));
+        let shared = inner.groups.options_of(session.number);
+        own.chain(shared.map(|(key, options)| options.to_subscription(split_share_key(key).0.into_owned()))).collect()
     }
 
-    /// Adds the subscriptions that a session had on another node.
-    pub(crate) fn import(&self, session: &Arc<ClientSession>, moved: Vec<WireSubscription>) {
+    /// Adds the subscriptions that a session had on another node or in its inbox.
+    pub(crate) fn import(&self, session: &Arc<ClientSession>, subscriptions: Vec<Subscription>) {
+        let options: Vec<_> = subscriptions.iter().map(|one| self.options_for(one)).collect();
         let mut inner = self.inner.write();
-        for one in moved {
-            let options = SubscriptionOptions {
-                qos: one.qos,
-                no_local: one.no_local,
-                retain_as_published: one.retain_as_published,
-                subscription_id: one.subscription_id,
-                inbox_switch: InboxSwitch::NotPending,
-            };
+        for (one, options) in subscriptions.into_iter().zip(options) {
             self.add_locked(&mut inner, session, &one.filter, options);
         }
     }
@@ -268,7 +306,7 @@ impl Subscriptions {
         // The write lock serializes this announcement with other changes to the same groups.
         let inner = self.inner.write();
         for group in inner.groups.filters_of(session.number) {
-            self.routes.announce_change(&inner.groups, group, true, false);
+            self.routes.announce_members(&inner.groups, group);
         }
     }
 
@@ -287,12 +325,12 @@ impl Subscriptions {
         let plain: Vec<String> = inner.table.filters_of(&subscriber).collect();
         for filter in &plain {
             let qos_0_only = session.has_inbox() && inner.uses_inbox(session, filter) == Some(true);
-            self.routes.announce_change(&inner.groups, filter, false, qos_0_only);
+            self.routes.announce_change(filter, false, qos_0_only);
         }
         inner.table.remove_all(&subscriber);
         let shared = inner.groups.filters_of(session.number).to_vec();
-        for filter in &shared {
-            self.remove_locked(&mut inner, session, filter);
+        for key in &shared {
+            self.leave_group(&mut inner, session, key);
         }
         plain.len() + shared.len()
     }
@@ -307,31 +345,27 @@ impl Subscriptions {
         self.inner.read().groups.sessions_of(whole).take(max).cloned().collect()
     }
 
-    /// Returns the members of all shared subscriptions, each with its full filter.
+    /// Returns the members of all shared subscriptions, each with its key.
     pub(crate) fn members(&self) -> Vec<(Arc<str>, Arc<ClientSession>)> {
         self.inner.read().groups.all_members().map(|(group, member)| (group.clone(), member.clone())).collect()
     }
 }
 
-impl SubscriptionOptions {
-    fn into_wire(self, filter: String) -> WireSubscription {
-        let SubscriptionOptions { qos, no_local, retain_as_published, subscription_id, .. } = self;
-        WireSubscription { filter, qos, no_local, retain_as_published, subscription_id }
-    }
-}
-
 impl Routes {
-    /// For a shared subscription, announce its current members to the other nodes instead of the single change.
-    fn announce_change(&self, groups: &SharedGroups, filter: &str, added: bool, qos_0_only: bool) {
-        let Some(routes) = self.0.as_ref() else { return };
-        if split_shared(filter).is_some() {
-            let (count, away, with_inbox) = groups.member_counts(filter);
-            routes.set_member_count(filter, count, away, with_inbox);
-        } else if added {
-            routes.route_added(filter, qos_0_only);
-        } else {
-            routes.route_removed(filter, qos_0_only);
+    fn announce_change(&self, filter: &str, added: bool, qos_0_only: bool) {
+        match &self.0 {
+            Some(routes) if added => routes.route_added(filter, qos_0_only),
+            Some(routes) => routes.route_removed(filter, qos_0_only),
+            None => {}
         }
+    }
+
+    /// Announces the current members of a shared subscription.
+    fn announce_members(&self, groups: &SharedGroups, key: &str) {
+        let Some(routes) = self.0.as_ref() else { return };
+        let (count, offline, with_inbox) = groups.member_counts(key);
+        let condition = groups.number(key).and_then(|group| groups.condition(group));
+        routes.set_member_count(&join_condition(key, condition.map(|one| &*one.text)), count, offline, with_inbox);
     }
 }
 
@@ -342,43 +376,17 @@ impl fmt::Debug for Routes {
 }
 
 impl Inner {
-    /// Returns true if the subscription is new.
-    fn add(&mut self, session: &Arc<ClientSession>, filter: &str, options: SubscriptionOptions) -> bool {
-        let Some((_, bare)) = split_shared(filter) else {
-            return self.table.add(Subscriber(session.clone()), filter, options) == AddOutcome::New;
-        };
-        let JoinOutcome { group, is_new_group, is_new_member } = self.groups.join(session, filter, options);
-        if is_new_group {
-            self.shared.add(group, bare, ());
-        }
-        is_new_member
-    }
-
     /// Returns whether the subscription's QoS 1 and 2 messages come from the inbox, or `None` if the subscription does
     /// not exist.
     fn uses_inbox(&self, session: &Arc<ClientSession>, filter: &str) -> Option<bool> {
         self.options(session, filter).map(|options| session.reads_from_inbox(options.matched_qos()))
     }
 
-    fn options(&self, session: &Arc<ClientSession>, filter: &str) -> Option<SubscriptionOptions> {
+    fn options(&self, session: &Arc<ClientSession>, filter: &str) -> Option<&SubscriptionOptions> {
         if split_shared(filter).is_some() {
-            self.groups.options_of(session.number).find(|(whole, _)| *whole == filter).map(|(_, options)| *options)
+            self.groups.find(session.number, filter).map(|(_, options)| options)
         } else {
-            self.table.options_of(&Subscriber(session.clone()), filter).copied()
-        }
-    }
-
-    fn remove(&mut self, session: &Arc<ClientSession>, filter: &str) -> bool {
-        let Some((_, bare)) = split_shared(filter) else {
-            return self.table.remove(&Subscriber(session.clone()), filter);
-        };
-        match self.groups.leave(session.number, filter) {
-            None => false,
-            Some(None) => true,
-            Some(Some(emptied)) => {
-                self.shared.remove(&emptied, bare);
-                true
-            }
+            self.table.options_of(&Subscriber(session.clone()), filter)
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Stores the local members of shared subscriptions and chooses the member that receives a message.
 
 use crate::{client_session::ClientSession, subscriptions::options::SubscriptionOptions};
-use rollcall_routing::{Affinity, Strategy};
-use rollcall_types::QoS;
+use rollcall_routing::{Affinity, Strategy, SubscriptionCondition};
+use rollcall_types::{QoS, split_share_key};
 use std::{
     collections::{HashMap, hash_map::RandomState},
     hash::BuildHasher as _,
@@ -16,9 +16,9 @@ use std::{
 #[derive(Debug, Default)]
 pub(crate) struct SharedGroups {
     by_number: HashMap<u64, SharedGroup>,
-    /// Maps the full `$share/group/filter` string to the group number.
+    /// Maps the [`rollcall_types::share_key`] to the group number.
     by_name: HashMap<Arc<str>, u64>,
-    /// Maps a session number to the full filters of the session's shared subscriptions.
+    /// Maps a session number to the keys of the session's shared subscriptions.
     by_session: HashMap<u64, Vec<Arc<str>>>,
     last_number: u64,
     /// Total number of members in all groups.
@@ -28,7 +28,7 @@ pub(crate) struct SharedGroups {
     random_state: RandomState,
 }
 
-/// One shared subscription, identified by its group name and filter.
+/// One shared subscription, identified by its group name, filter and condition.
 #[derive(Debug)]
 struct SharedGroup {
     name: Arc<str>,
@@ -41,7 +41,6 @@ pub(crate) struct JoinOutcome {
     pub(crate) group: u64,
     /// The group is new, so the caller must add its filter to the match table.
     pub(crate) is_new_group: bool,
-    pub(crate) is_new_member: bool,
 }
 
 impl SharedGroups {
@@ -68,19 +67,15 @@ impl SharedGroups {
             members: Vec::new(),
             round_robin_counter: AtomicUsize::new(0),
         });
-        let is_new_member = match group.members.iter_mut().find(|(member, _)| member.number == session.number) {
-            Some((_, present)) => {
-                *present = options;
-                false
-            }
+        match group.members.iter_mut().find(|(member, _)| member.number == session.number) {
+            Some((_, present)) => *present = options,
             None => {
                 group.members.push((session.clone(), options));
                 self.by_session.entry(session.number).or_default().push(group.name.clone());
                 self.count += 1;
-                true
             }
-        };
-        JoinOutcome { group: number, is_new_group, is_new_member }
+        }
+        JoinOutcome { group: number, is_new_group }
     }
 
     /// Removes a member. Returns `None` if the session was not a member, and the group's number if the group is now
@@ -109,7 +104,19 @@ impl SharedGroups {
         self.by_session.get(&session).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the full filters of a session's shared subscriptions, with their options.
+    /// Returns the key and options of the session's shared subscription with this filter.
+    pub(crate) fn find(&self, session: u64, filter: &str) -> Option<(&Arc<str>, &SubscriptionOptions)> {
+        let key = self.filters_of(session).iter().find(|key| split_share_key(key).0 == filter)?;
+        let group = self.by_number.get(self.by_name.get(key)?)?;
+        group.members.iter().find(|(member, _)| member.number == session).map(|(_, options)| (key, options))
+    }
+
+    /// Returns the group's condition, which all its members have.
+    pub(crate) fn condition(&self, group: u64) -> Option<&Arc<SubscriptionCondition>> {
+        self.by_number.get(&group)?.members.first()?.1.condition.as_ref()
+    }
+
+    /// Returns the keys of a session's shared subscriptions, with their options.
     pub(crate) fn options_of(&self, session: u64) -> impl Iterator<Item = (&str, &SubscriptionOptions)> {
         self.filters_of(session).iter().filter_map(move |whole| {
             let group = self.by_number.get(self.by_name.get(whole)?)?;
@@ -123,7 +130,7 @@ impl SharedGroups {
         group.into_iter().flat_map(|group| group.members.iter().map(|(member, _)| member))
     }
 
-    /// Returns the members of all groups, each with its group's full filter.
+    /// Returns the members of all groups, each with its group's key.
     pub(crate) fn all_members(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ClientSession>)> {
         self.by_number.values().flat_map(|group| group.members.iter().map(|(member, _)| (&group.name, member)))
     }
@@ -132,12 +139,12 @@ impl SharedGroups {
         self.count
     }
 
-    /// Returns the full filter of a group.
+    /// Returns the key of a group.
     pub(crate) fn name(&self, group: u64) -> Option<&Arc<str>> {
         self.by_number.get(&group).map(|group| &group.name)
     }
 
-    /// Returns the number of the group with this full filter.
+    /// Returns the number of the group with this key.
     pub(crate) fn number(&self, whole: &str) -> Option<u64> {
         self.by_name.get(whole).copied()
     }

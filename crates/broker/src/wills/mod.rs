@@ -22,7 +22,7 @@ use crate::{
     wills::pending::PendingWills,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Admission, LeaseGate, NodeDelivery, PeerPublisher, PresenceStore, UnservedGroup};
+use rollcall_contracts::{Admission, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, UnservedGroup};
 use rollcall_inbox::Publish;
 use rollcall_routing::hash_of_client;
 use rollcall_types::{ClientId, Message, QoS};
@@ -97,9 +97,11 @@ impl Wills {
         let client_hash = hash_of_client(client_id.as_str());
         // All nodes derive the same message id without coordination. A client has only one will at a time.
         let id = client_hash.max(1);
+        let fields = MessageFields::new(message, Some(client_id));
         if !for_all {
             self.delivery.deliver(
                 message,
+                &fields,
                 None,
                 &NodeDelivery { id, ..NodeDelivery::plain() },
                 &mut Backpressure::default(),
@@ -109,8 +111,8 @@ impl Wills {
         if message.retain {
             self.retained.store_in_background(message);
         }
-        let spread = self.peers.plan_fan_out(&message.topic, message.qos, client_hash).with_message_id(id);
-        let unserved = self.delivery.deliver(message, None, &spread.local, &mut Backpressure::default()).unserved;
+        let spread = self.peers.plan_fan_out(&message.topic, message.qos, client_hash, &fields).with_message_id(id);
+        let unserved = self.delivery.deliver(message, &fields, None, &spread.local, &mut Backpressure::default()).unserved;
         for group in unserved {
             self.shared.enqueue_orphan(message, unserved_locally(group, client_hash));
         }

@@ -11,6 +11,7 @@ use crate::{
 };
 use rollcall_contracts::ClaimGranted;
 use rollcall_presence::FeedEntry;
+use rollcall_routing::IgnoreConditions;
 use rollcall_types::{ClientId, Message, PartitionId, QoS};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
@@ -41,7 +42,7 @@ impl Wills {
         if will.qos == QoS::AtMostOnce || self.inboxes.bootstrapped_log().is_none() {
             return;
         }
-        let parts = self.peers.plan_event_fan_out(&will.topic, &entry.client_id).inboxes;
+        let parts = self.peers.plan_event_fan_out(&will.topic, &entry.client_id, &IgnoreConditions).inboxes;
         let groups: Vec<_> = parts.iter().filter(|(_, to)| to.plain).map(|(group, _)| *group).collect();
         if !groups.is_empty() {
             self.pending.record(

@@ -5,11 +5,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_broker::{Broker, ConnectionCommand, Extensions};
 use rollcall_contracts::{
-    CallError, ClientControl, ControlError, DeliveryTarget, OnlineStatus, SessionLinks, SessionSubscription,
+    CallError, ClientControl, ControlError, DeliveryTarget, OnlineStatus, SessionLinks,
     StatusError,
 };
 use rollcall_session::CloseReason;
-use rollcall_types::{DisconnectReason, Epoch, LogIndex, NodeId, PartitionId, QoS};
+use rollcall_types::{DisconnectReason, Epoch, LogIndex, NodeId, PartitionId, QoS, Subscription};
 use std::{num::NonZeroU32, sync::Arc, time::Duration};
 
 /// Straight to the brokers of the others; one that is not there says nothing.
@@ -47,13 +47,14 @@ fn on_record(world: &World, epoch: Epoch) {
     *world.store.status.lock().unwrap() = Some(Ok(answer));
 }
 
-fn wanted(filter: &str) -> SessionSubscription {
-    SessionSubscription {
+fn wanted(filter: &str) -> Subscription {
+    Subscription {
         filter: filter.into(),
         qos: QoS::AtLeastOnce,
         no_local: false,
         retain_as_published: true,
         subscription_id: NonZeroU32::new(9),
+        condition: None,
     }
 }
 
@@ -134,7 +135,7 @@ async fn the_session_of_the_latest_claim_counts_and_a_silent_node_might_have_it(
     late.subscribe(&second, "late");
     let world = asked(vec![Some(late.broker.clone()), Some(early.broker.clone()), None]);
     on_record(&world, second.connection().epoch());
-    let filter = |subscriptions: &[SessionSubscription]| subscriptions[0].filter.clone();
+    let filter = |subscriptions: &[Subscription]| subscriptions[0].filter.clone();
     assert_eq!(filter(&world.broker.clients.subscriptions_of(&id("c")).await.unwrap()), "late");
     let world = asked(vec![Some(early.broker.clone()), None]);
     on_record(&world, second.connection().epoch());

@@ -4,16 +4,18 @@ use crate::{CallError, KeepAliveError, RoutePropagation};
 use async_trait::async_trait;
 use futures_util::future::{Either, Ready, ready};
 use rollcall_inbox::Recipients;
+use rollcall_routing::ConditionCheck;
 use rollcall_types::{ClientId, Destination, Epoch, InboxGroup, Message, NodeId, NodeName, QoS};
 use std::{collections::BTreeSet, fmt, pin::Pin, sync::Arc, time::Duration};
 
-/// Selects the subscribers that one node delivers a message to. A shared group is identified by its full filter,
-/// `$share/group/filter`.
+/// Selects the subscribers that one node delivers a message to. A shared group is identified by its
+/// [`rollcall_types::share_key`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeDelivery {
     /// Whether the node delivers to its non-shared subscribers.
     pub plain: bool,
-    /// The shared subscriptions for which the receiving node must deliver the message, to one member each.
+    /// The shared subscriptions for which the receiving node must deliver the message, to one member each. The message
+    /// has already passed their conditions.
     pub groups: Vec<Arc<str>>,
     /// If set, the node also delivers to every other shared subscription that has members on it, except those in this
     /// list.
@@ -23,26 +25,28 @@ pub struct NodeDelivery {
     /// Identifies the message, so that a session that moves between nodes can deduplicate a QoS 2 message that it
     /// receives on both. 0 if no deduplication is needed.
     pub id: u64,
+    /// The publisher's client id, which `$where` conditions can read. `None` for messages from the broker itself.
+    pub publisher: Option<ClientId>,
 }
 
 impl NodeDelivery {
     /// Selects all non-shared subscribers and all shared groups.
     #[must_use]
     pub const fn all_subscribers() -> Self {
-        NodeDelivery { plain: true, groups: Vec::new(), except: Some(Vec::new()), client_hash: 0, id: 0 }
+        NodeDelivery { plain: true, groups: Vec::new(), except: Some(Vec::new()), client_hash: 0, id: 0, publisher: None }
     }
 
     /// Selects only the non-shared subscribers.
     #[must_use]
     pub const fn plain() -> Self {
-        NodeDelivery { plain: true, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
+        NodeDelivery { plain: true, groups: Vec::new(), except: None, client_hash: 0, id: 0, publisher: None }
     }
 
     /// Selects no subscribers. A message that is sent with this selection is only a placeholder for a will, and later
     /// QoS 0 messages must not be delivered before that will.
     #[must_use]
     pub const fn none() -> Self {
-        NodeDelivery { plain: false, groups: Vec::new(), except: None, client_hash: 0, id: 0 }
+        NodeDelivery { plain: false, groups: Vec::new(), except: None, client_hash: 0, id: 0, publisher: None }
     }
 
     /// Returns true if the node must deliver to this shared group.
@@ -83,6 +87,14 @@ impl FanOut {
         self.peers.iter_mut().for_each(|(_, part)| part.id = id);
         self
     }
+
+    /// Sets the publisher for the local node and all peers.
+    #[must_use]
+    pub fn with_publisher(mut self, publisher: &ClientId) -> Self {
+        self.local.publisher = Some(publisher.clone());
+        self.peers.iter_mut().for_each(|(_, part)| part.publisher = Some(publisher.clone()));
+        self
+    }
 }
 
 /// A shared group in which no member has accepted the message yet.
@@ -101,13 +113,13 @@ pub struct UnservedGroup {
 pub trait PeerPublisher: Send + Sync + 'static {
     /// Computes which nodes and inbox groups receive a message, using all routes announced before this call.
     /// `client_hash` is the hash of the publisher's client id (see [`NodeDelivery`]). QoS 0 messages are never routed
-    /// to inbox groups.
-    fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64) -> FanOut;
+    /// to inbox groups. `check` evaluates the conditions of shared subscriptions and of subscriptions in inboxes.
+    fn plan_fan_out(&self, topic: &str, qos: QoS, client_hash: u64, check: &dyn ConditionCheck) -> FanOut;
 
     /// Computes which nodes and inbox groups receive a QoS 1 or 2 event about one client. All nodes that know the same
     /// members of a shared subscription choose the same node for it, so the subscription receives that client's events
     /// in order.
-    fn plan_event_fan_out(&self, topic: &str, about: &ClientId) -> FanOut;
+    fn plan_event_fan_out(&self, topic: &str, about: &ClientId, check: &dyn ConditionCheck) -> FanOut;
 
     /// Chooses another node or inbox group for a QoS 1 or 2 message that no member of a shared subscription accepted;
     /// `None` if all have been tried.

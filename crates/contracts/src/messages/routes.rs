@@ -16,7 +16,7 @@ pub trait RouteAnnouncer: Send + Sync + 'static {
     /// Counts the removal of one subscription to this filter.
     fn route_removed(&self, filter: &str, qos_0_only: bool);
 
-    /// Sets the member count of a shared group, identified by its full filter `$share/group/filter`. `count` is the
+    /// Sets the member count of a shared group, given as its share key joined with its condition. `count` is the
     /// number of connected members; if none is connected, it is the total and `away` is true. Connected members that
     /// receive only QoS 0 messages on this node are counted separately.
     fn set_member_count(&self, group: &str, count: u32, away: bool, qos_0_only: u32);

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rollcall_filters::SubscriptionTable;
-use rollcall_types::{NodeId, QoS, split_shared};
+use rollcall_types::{ConditionId, NodeId, QoS, join_condition, split_shared};
 
+use super::conditions::{AcceptedConditions, ConditionIndex};
 use super::delivery::Labels;
 use super::inbox::Slot;
 use super::subscribed::StoredSubscription;
@@ -13,8 +14,10 @@ use crate::query::Route;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FilterIndex {
+    /// The non-shared subscriptions without a condition.
     pub(crate) plain: SubscriptionTable<Slot, Options>,
-    /// Maps a topic to the full filters of the matching shared subscriptions.
+    pub(crate) conditional: ConditionIndex,
+    /// Maps a topic to the keys of the matching shared subscriptions.
     pub(crate) shared: SubscriptionTable<Arc<str>, ()>,
     pub(crate) subscribers: BTreeMap<Arc<str>, Subscribers>,
     pub(crate) offline_subscriptions: u64,
@@ -37,6 +40,7 @@ pub(crate) struct Options {
 pub(crate) struct Subscribers {
     all: u32,
     /// `routed` counts the QoS 1 or 2 subscribers, and `routed_connected` counts those of them that are connected.
+    /// Non-shared subscriptions with a condition are not counted, because they have routes of their own.
     routed: u32,
     routed_connected: u32,
     /// The number of offline subscribers, grouped by the node of their last connection and sorted by node.
@@ -46,6 +50,7 @@ pub(crate) struct Subscribers {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Members {
+    condition: Option<Box<str>>,
     pub(crate) connected: BTreeMap<Slot, Options>,
     pub(crate) offline: BTreeMap<Slot, Options>,
 }
@@ -56,7 +61,7 @@ pub(crate) type IndexedSubscription<'a> = (&'a StoredSubscription, Option<NodeId
 impl FilterIndex {
     pub(crate) fn with_seed(seed: u64) -> FilterIndex {
         let (plain, shared) = (SubscriptionTable::with_seed(seed), SubscriptionTable::with_seed(seed));
-        FilterIndex { plain, shared, ..FilterIndex::default() }
+        FilterIndex { plain, shared, conditional: ConditionIndex::with_seed(seed), ..FilterIndex::default() }
     }
 
     /// Reuses the existing allocation of an equal filter string.
@@ -67,24 +72,34 @@ impl FilterIndex {
     }
 
     /// Adds, changes or removes a subscription. A change is atomic, so the filter's route never disappears temporarily.
+    /// `old` and `new` must have the same key.
     pub(crate) fn replace(
         &mut self,
         slot: Slot,
         old: Option<IndexedSubscription<'_>>,
         new: Option<IndexedSubscription<'_>>,
     ) {
-        let Some((StoredSubscription { filter, .. }, _)) = new.or(old) else { return };
+        let Some((either, _)) = new.or(old) else { return };
+        let mut key = either.key();
+        if either.condition().is_some() {
+            self.intern(&mut key);
+        }
+        let filter = &key;
+        // New routes come first, so that a node that has applied only a part of the changes still has a route.
+        self.changes.extend(new.and_then(|(new, _)| self.conditional.add_route(new)));
         let shared = split_shared(filter).map(|(_, topics)| topics);
         let users = self.subscribers.entry(filter.clone()).or_insert_with(|| {
             if let Some(topics) = shared {
                 self.shared.add(filter.clone(), topics, ());
             }
-            Subscribers { members: shared.map(|_| Box::default()), ..Subscribers::default() }
+            let members = || Box::new(Members { condition: either.condition().map(Box::from), ..Members::default() });
+            Subscribers { members: shared.map(|_| members()), ..Subscribers::default() }
         });
         let before = users.route_state();
         for (listed, step) in [(old, -1), (new, 1)] {
             let Some((subscribed, away_from)) = listed else { continue };
-            users.adjust_counts(subscribed.qos, away_from, step);
+            let is_routed = subscribed.qos != QoS::AtMostOnce && (shared.is_some() || subscribed.condition().is_none());
+            users.adjust_counts(is_routed, away_from, step);
             if away_from.is_some() {
                 self.offline_subscriptions = self.offline_subscriptions.saturating_add_signed(step.into());
             }
@@ -96,17 +111,40 @@ impl FilterIndex {
                 let among = if away_from.is_some() { &mut members.offline } else { &mut members.connected };
                 among.insert(slot, Options::of(subscribed, Some(filter)));
             }
-        } else if let Some((subscribed, _)) = new {
-            self.plain.add(slot, filter, Options::of(subscribed, None));
         } else {
-            self.plain.remove(&slot, filter);
+            let has_condition = |(subscribed, _): IndexedSubscription<'_>| subscribed.condition().is_some();
+            match old.map(has_condition).filter(|had| Some(*had) != new.map(has_condition)) {
+                Some(true) => self.conditional.table.remove(&slot, filter),
+                Some(false) => self.plain.remove(&slot, filter),
+                None => false,
+            };
+            if let Some((subscribed, _)) = new {
+                let options = Options::of(subscribed, None);
+                match AcceptedConditions::of(subscribed) {
+                    Some(accepted) => self.conditional.table.add(slot, filter, (options, accepted)),
+                    None => self.plain.add(slot, filter, options),
+                };
+            }
         }
         if users.route_state() != before {
             self.changes.push(users.route(filter));
         }
+        self.changes.extend(old.and_then(|(old, _)| self.conditional.remove_route(old)));
         if users.all == 0 {
             self.subscribers.remove(filter);
             self.shared.remove_all(filter);
+        }
+    }
+
+    /// Visits the non-shared subscriptions that receive a message with this topic that passed these conditions.
+    pub(crate) fn for_each_plain_match(&self, topic: &str, passed: &[ConditionId], mut visit: impl FnMut(Slot, &Options)) {
+        self.plain.for_each_match(topic, |slot, options| visit(*slot, options));
+        if !self.conditional.table.is_empty() {
+            self.conditional.table.for_each_match(topic, |slot, (options, accepted)| {
+                if accepted.accepts(passed) {
+                    visit(*slot, options);
+                }
+            });
         }
     }
 
@@ -130,7 +168,8 @@ impl Subscribers {
 
     pub(crate) fn route(&self, filter: &str) -> Route {
         let (count, offline) = self.route_state();
-        Route { filter: filter.to_owned(), count, offline }
+        let condition = self.members.as_ref().and_then(|members| members.condition.as_deref());
+        Route { filter: join_condition(filter, condition).into_owned(), count, offline }
     }
 
     fn route_state(&self) -> (u32, bool) {
@@ -141,10 +180,10 @@ impl Subscribers {
         }
     }
 
-    fn adjust_counts(&mut self, qos: QoS, away_from: Option<NodeId>, step: i32) {
+    fn adjust_counts(&mut self, is_routed: bool, away_from: Option<NodeId>, step: i32) {
         let add = |count: &mut u32| *count = count.saturating_add_signed(step);
         add(&mut self.all);
-        if qos != QoS::AtMostOnce {
+        if is_routed {
             add(&mut self.routed);
             if away_from.is_none() {
                 add(&mut self.routed_connected);

@@ -121,7 +121,7 @@ impl Inbox {
 
     /// Returns the subscription's index, or the index at which to insert it.
     pub(crate) fn position_of(&self, filter: &str) -> Result<usize, usize> {
-        self.subscriptions.binary_search_by(|one| (*one.filter).cmp(filter))
+        self.subscriptions.binary_search_by(|one| one.filter().cmp(filter))
     }
 
     pub(crate) fn insert_subscription(&mut self, at: usize, new: StoredSubscription) {

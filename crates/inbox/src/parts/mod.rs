@@ -4,6 +4,7 @@ pub(crate) mod accepted;
 pub(crate) mod backlog;
 pub(crate) mod bits;
 pub(crate) mod clients;
+pub(crate) mod conditions;
 pub(crate) mod delivery;
 pub(crate) mod dense;
 pub(crate) mod drops;

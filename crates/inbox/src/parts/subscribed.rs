@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use rollcall_types::QoS;
+use rollcall_types::{ConditionId, QoS, join_condition, share_key, split_condition, split_shared};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{RetainedOffset, Subscription};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct StoredSubscription {
-    pub(crate) filter: Arc<str>,
+    /// The filter, its condition and its replaced condition, as far as they exist, joined by [`join_condition`].
+    pub(crate) joined: Arc<str>,
     pub(crate) qos: QoS,
     pub(crate) no_local: bool,
     pub(crate) retain_as_published: bool,
@@ -36,7 +37,7 @@ impl StoredSubscription {
             .clone()
             .map(|offset| Box::new(RetainedCopyState { offset, superseded_topics: Some(BTreeSet::new()) }));
         StoredSubscription {
-            filter: filter.as_str().into(),
+            joined: filter.as_str().into(),
             qos,
             no_local,
             retain_as_published,
@@ -46,10 +47,43 @@ impl StoredSubscription {
     }
 
     pub(crate) fn subscription(&self) -> Subscription {
-        let StoredSubscription { ref filter, qos, no_local, retain_as_published, subscription_id, ref retained_copy } =
-            *self;
+        let StoredSubscription { qos, no_local, retain_as_published, subscription_id, ref retained_copy, .. } = *self;
+        let filter = join_condition(self.filter(), self.condition()).into_owned();
         let retained = retained_copy.as_ref().map(|retained_copy| retained_copy.offset.clone());
-        Subscription { filter: filter.to_string(), qos, no_local, retain_as_published, subscription_id, retained }
+        Subscription { filter, qos, no_local, retain_as_published, subscription_id, retained }
+    }
+
+    pub(crate) fn filter(&self) -> &str {
+        split_condition(&self.joined).0
+    }
+
+    pub(crate) fn is_shared(&self) -> bool {
+        split_shared(&self.joined).is_some()
+    }
+
+    pub(crate) fn condition(&self) -> Option<&str> {
+        Some(split_condition(split_condition(&self.joined).1?).0)
+    }
+
+    /// Returns the previous condition while it is still in effect. It is empty if the subscription had none.
+    pub(crate) fn replaced_condition(&self) -> Option<&str> {
+        split_condition(split_condition(&self.joined).1?).1
+    }
+
+    /// Keeps the condition of the subscription that this one replaces in effect, if it differs.
+    pub(crate) fn keep_replaced_condition(&mut self, old: &StoredSubscription) {
+        let is_changed = self.condition().is_some() && self.condition() != old.condition();
+        if is_changed && old.qos != QoS::AtMostOnce && !self.is_shared() {
+            self.joined = join_condition(&self.joined, Some(old.condition().unwrap_or_default())).into();
+        }
+    }
+
+    /// Returns the subscription's key in the filter index: its filter, or its share key.
+    pub(crate) fn key(&self) -> Arc<str> {
+        match self.condition() {
+            None => self.joined.clone(),
+            Some(text) => share_key(self.filter(), self.is_shared().then(|| ConditionId::of(text))).into(),
+        }
     }
 
     pub(crate) fn superseded_count(&self) -> usize {

@@ -5,7 +5,8 @@ use std::num::NonZeroU16;
 use rollcall_types::{ClientId, Epoch, InboxGroup};
 
 use super::deliver::IncomingMessage;
-use crate::command::{DirectMessage, MemberChoice, Publish, Recipients};
+use crate::command::{DirectMessage, Publish};
+use crate::recipients::{MemberChoice, Recipients};
 use crate::outcome::{EnqueueResult, Outcome};
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::filter_index::Options;
@@ -94,7 +95,7 @@ impl InboxState {
                 self.store_orphan(delivery);
                 continue;
             }
-            let to = Recipients { plain: false, shared: vec![filter], choice: MemberChoice::Overflow };
+            let to = Recipients { shared: vec![filter], choice: MemberChoice::Overflow, ..Recipients::default() };
             let overflow = Publish { to, ..publish.clone() };
             if self.stored.policy.is_none() || !self.fan_out(&overflow, place, is_from_feed).unserved.is_empty() {
                 self.stored.dropped_full += 1;
@@ -147,13 +148,13 @@ impl InboxState {
             let both = publish.publisher.as_ref().zip(self.stored.inboxes.get(slot));
             both.is_some_and(|((client_id, _), inbox)| *client_id == inbox.client_id)
         };
-        self.filters.plain.for_each_match(&publish.message.topic, |slot, options| {
-            if !(options.no_local && is_publisher(*slot)) {
-                matches.push((*slot, options.clone()));
+        self.filters.for_each_plain_match(&publish.message.topic, &publish.to.conditions, |slot, options| {
+            if !(options.no_local && is_publisher(slot)) {
+                matches.push((slot, options.clone()));
             } else if options.is_copying_retained {
                 // No Local suppresses this delivery, so use the default QoS 0, which queues nothing. The match is kept
                 // so that the older retained message on this topic is not copied.
-                matches.push((*slot, Options { is_copying_retained: true, ..Options::default() }));
+                matches.push((slot, Options { is_copying_retained: true, ..Options::default() }));
             }
         });
         matches.sort_unstable_by_key(|(slot, _)| *slot);

@@ -67,9 +67,10 @@ impl InboxState {
     pub(super) fn mark_superseded(&mut self, slot: Slot, topic: &str) {
         let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return };
         for subscribed in &mut inbox.subscriptions {
-            if let Some(copying) = &mut subscribed.retained_copy
+            if subscribed.retained_copy.is_some()
+                && filter_matches(subscribed.filter(), topic)
+                && let Some(copying) = &mut subscribed.retained_copy
                 && let Some(topics) = &mut copying.superseded_topics
-                && filter_matches(&subscribed.filter, topic)
             {
                 self.superseded_count += usize::from(topics.insert(xxh3_64(topic.as_bytes())));
                 if topics.len() > SUPERSEDED_MAX || self.superseded_count > GROUP_SUPERSEDED_MAX {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rollcall_types::QoS;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::command::MemberChoice;
+use crate::recipients::{MemberChoice};
 use crate::parts::delivery::Delivery;
 use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};

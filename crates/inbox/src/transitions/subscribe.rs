@@ -1,8 +1,8 @@
 //! Adds and removes subscriptions. Messages that a removed subscription has already queued stay in the inbox.
 
-use rollcall_types::{ClientId, Epoch};
+use rollcall_types::{ClientId, Epoch, split_condition};
 
-use crate::command::Subscription;
+use crate::command::{OfflineSubscribe, Subscription};
 use crate::outcome::Outcome;
 use crate::parts::inbox::Slot;
 use crate::parts::subscribed::StoredSubscription;
@@ -13,13 +13,20 @@ impl InboxState {
         let inbox = self.stored.inboxes.get_mut(slot)?;
         let away_from = inbox.last_node_if_offline();
         for mut new in subscriptions.iter().map(StoredSubscription::new) {
-            self.filters.intern(&mut new.filter);
-            match inbox.position_of(&new.filter) {
+            self.filters.intern(&mut new.joined);
+            match inbox.position_of(new.filter()) {
                 Ok(at) => {
                     let old = &mut inbox.subscriptions[at];
                     new.retained_copy = new.retained_copy.or_else(|| old.retained_copy.take());
                     self.superseded_count -= old.superseded_count();
-                    self.filters.replace(slot, Some((old, away_from)), Some((&new, away_from)));
+                    new.keep_replaced_condition(old);
+                    if new.key() == old.key() {
+                        self.filters.replace(slot, Some((old, away_from)), Some((&new, away_from)));
+                    } else {
+                        // Another condition makes it another shared subscription.
+                        self.filters.replace(slot, None, Some((&new, away_from)));
+                        self.filters.replace(slot, Some((old, away_from)), None);
+                    }
                     *old = new;
                 }
                 Err(at) => {
@@ -32,6 +39,19 @@ impl InboxState {
         // to reach other nodes.
         self.record_route_changes();
         Some(Outcome::Subscribed(self.stored.routes_changed_at))
+    }
+
+    pub(crate) fn subscribe_offline(&mut self, request: &OfflineSubscribe) -> Option<Outcome> {
+        let OfflineSubscribe { client_id, epoch, subscription, subscriptions_max } = request;
+        let (slot, inbox) = self.inbox_of(client_id)?;
+        if inbox.connection.is_some() || inbox.epoch != *epoch || inbox.has_expired(self.stored.time) {
+            return None;
+        }
+        let is_new = inbox.position_of(split_condition(&subscription.filter).0).is_err();
+        if is_new && *subscriptions_max > 0 && inbox.subscriptions.len() >= *subscriptions_max as usize {
+            return Some(Outcome::Full);
+        }
+        self.subscribe(slot, std::slice::from_ref(subscription))
     }
 
     pub(crate) fn unsubscribe(&mut self, slot: Slot, filters: &[impl AsRef<str>]) -> Option<Outcome> {

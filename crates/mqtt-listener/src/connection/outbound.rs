@@ -6,7 +6,7 @@ use crate::{
     transport::socket::Gate,
     wire::{self, WireCodec},
 };
-use ntex::{codec::Encoder, io::IoBoxed, util::BytePages};
+use ntex::{codec::Encoder, io::IoBoxed, util::{BytePages, ByteString}};
 use rollcall_broker::Connection;
 use rollcall_session::{ConnAck, DisconnectPacket, DisconnectPlan, Outgoing, ReasonCode};
 use rollcall_types::{DisconnectReason, Protocol};
@@ -168,7 +168,7 @@ impl Outbound {
 
     /// Returns the reason string for a rejection, if the client accepts reason strings and the packet still fits with
     /// it (MQTT-3.2.2-19 and similar rules).
-    fn reason_string(&self, outgoing: &Outgoing) -> Option<&'static str> {
+    fn reason_string(&self, outgoing: &Outgoing) -> Option<ByteString> {
         let why = reason::for_packet(outgoing).filter(|_| self.wire.sends_reason_strings())?;
         self.fits(why.len() + reason::overhead_bytes(outgoing)).then_some(why)
     }

@@ -1,23 +1,30 @@
 //! MQTT 5 reason strings, which explain a rejection in human-readable text.
 
+use ntex::util::ByteString;
 use rollcall_session::{Outgoing, ReasonCode, SubscribeResult};
 
 /// An upper bound for the fixed-size fields of a packet that has a reason string.
 const FIXED_BYTES: usize = 32;
 
 /// Returns the reason string for a rejection, or `None` if the packet is not a rejection.
-pub(crate) fn for_packet(outgoing: &Outgoing) -> Option<&'static str> {
-    match outgoing {
-        Outgoing::ConnAck(connack) => Some(connack.reason_string).filter(|reason_string| !reason_string.is_empty()),
-        Outgoing::Disconnect { reason_string, .. } => {
-            Some(*reason_string).filter(|reason_string| !reason_string.is_empty())
+pub(crate) fn for_packet(outgoing: &Outgoing) -> Option<ByteString> {
+    let text = match outgoing {
+        Outgoing::ConnAck(connack) => connack.reason_string,
+        Outgoing::Disconnect { reason_string, .. } => reason_string,
+        Outgoing::PubAck(_, code) | Outgoing::PubRec(_, code) => for_publish_code(*code)?,
+        Outgoing::SubAck(_, results) => return results.iter().find_map(for_subscribe_result),
+        _ => return None,
+    };
+    (!text.is_empty()).then(|| ByteString::from_static(text))
+}
+
+fn for_subscribe_result(result: &SubscribeResult) -> Option<ByteString> {
+    match result {
+        SubscribeResult::Granted { .. } => None,
+        SubscribeResult::Refused(code) => for_subscribe_code(*code).map(ByteString::from_static),
+        SubscribeResult::InvalidCondition { position, problem } => {
+            Some(format!("invalid $where at position {position}: {problem}").into())
         }
-        Outgoing::PubAck(_, code) | Outgoing::PubRec(_, code) => for_publish_code(*code),
-        Outgoing::SubAck(_, answers) => answers.iter().find_map(|answer| match answer {
-            SubscribeResult::Refused(code) => for_subscribe_code(*code),
-            SubscribeResult::Granted { .. } => None,
-        }),
-        _ => None,
     }
 }
 
@@ -47,6 +54,9 @@ fn for_subscribe_code(code: ReasonCode) -> Option<&'static str> {
         ReasonCode::QuotaExceeded => "the subscription limit or the subscribe rate limit was reached",
         ReasonCode::TopicFilterInvalid => "a filter is too long or has too many levels",
         ReasonCode::UnspecifiedError => "a filter was rejected",
+        ReasonCode::ImplementationSpecificError => {
+            "$where needs stored format 7: upgrade all nodes and turn off cluster.keep_way_back"
+        }
         _ => return None,
     })
 }

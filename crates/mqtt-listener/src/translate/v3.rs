@@ -131,6 +131,6 @@ fn return_code(answer: SubscribeResult, protocol: Protocol) -> SubscribeReturnCo
         SubscribeResult::Refused(_) if protocol == Protocol::V31 => {
             SubscribeReturnCode::Success(ntex_mqtt::QoS::AtMostOnce)
         }
-        SubscribeResult::Refused(_) => SubscribeReturnCode::Failure,
+        SubscribeResult::Refused(_) | SubscribeResult::InvalidCondition { .. } => SubscribeReturnCode::Failure,
     }
 }

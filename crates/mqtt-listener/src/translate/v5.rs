@@ -154,9 +154,8 @@ fn string_pairs(properties: Vec<(ByteString, ByteString)>) -> Vec<(String, Strin
     properties.into_iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
-/// Converts an outgoing packet other than PUBLISH for the codec. `why` is its optional reason string.
-pub(crate) fn encodable(outgoing: &Outgoing, why: Option<&'static str>) -> Option<Encoded> {
-    let reason_string = why.map(ByteString::from_static);
+/// Converts an outgoing packet other than PUBLISH for the codec. 
+pub(crate) fn encodable(outgoing: &Outgoing, reason_string: Option<ByteString>) -> Option<Encoded> {
     let packet = match outgoing {
         Outgoing::Publish(_) => return None, // written by `publish.rs`
         Outgoing::ConnAck(connack) => {
@@ -253,6 +252,7 @@ fn suback(answer: SubscribeResult) -> SubscribeAckReason {
             QoS::AtLeastOnce => SubscribeAckReason::GrantedQos1,
             QoS::ExactlyOnce => SubscribeAckReason::GrantedQos2,
         },
+        SubscribeResult::InvalidCondition { .. } => SubscribeAckReason::ImplementationSpecificError,
         SubscribeResult::Refused(code) => {
             SubscribeAckReason::try_from(code.byte()).unwrap_or(SubscribeAckReason::UnspecifiedError)
         }

@@ -357,7 +357,7 @@ fn streams_of_version_1_are_as_ever() {
     hold("stream-ack", &[("taken", ack(302, false)), ("not known", ack(0, true))]);
     let answers = vec![StreamAnswer { number: 300, answer: blob("not one") }];
     hold("stream-ack-answers", &[("one answer", StreamAck { answers, ..ack(302, false) })]);
-    let message = StreamItem { item: Some(stream_item::Item::Message(blob("one"))) };
+    let message = StreamItem { item: Some(stream_item::Item::Message(blob("one"))), ..StreamItem::default() };
     let slow = vec![SlowItem { number: 300, wait_ms: 1 }, SlowItem { number: 301, wait_ms: 500 }];
     hold("stream-ack-slow", &[("taken for slow consumers", StreamAck { slow, ..ack(302, false) })]);
     hold("stream-item", &[("a message", message)]);
@@ -372,7 +372,7 @@ fn streams_of_version_1_are_as_ever() {
     };
     let known = PartialMessage { id: u64::MAX - 2, ..partial.clone() };
     let hashed = PartialMessage { client_hash: u64::MAX - 1, ..partial.clone() };
-    let item = |partial| StreamItem { item: Some(stream_item::Item::Partial(partial)) };
+    let item = |partial| StreamItem { item: Some(stream_item::Item::Partial(partial)), ..StreamItem::default() };
     hold("stream-item-partial", &[("with everything", item(partial))]);
     hold("stream-item-partial-hashed", &[("with the publisher's hash", item(hashed))]);
     hold("stream-item-partial-known", &[("with the message's number", item(known))]);
@@ -387,7 +387,7 @@ fn a_route_for_qos_0_only_adds_one_field() {
 
 #[test]
 fn routes_of_version_1_are_as_ever() {
-    let item = |item| StreamItem { item: Some(item) };
+    let item = |item| StreamItem { item: Some(item), ..StreamItem::default() };
     let route = |filter: &str, count| Route { filter: filter.to_owned(), count, away: false, qos_0_only: 0 };
     let change = RouteChange { incarnation: 300, sequence: 70_000, route: Some(route("$share/g/a/+", 3)) };
     let part = RoutesPart {

@@ -3,7 +3,7 @@
 
 use crate::{
     config::RESTORE_PART_BYTES,
-    payload::{self, INBOX_FORMAT_VERSION, PayloadError},
+    payload::{self, INBOX_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION},
 };
 use rollcall_inbox::{
     InboxQueryResponse, InboxReadRequest, InboxState, Item, LogPosition, Query, Reader, Restore, RestoredDelivery,
@@ -159,7 +159,8 @@ impl SessionParts {
             self.queued.pop_front();
         }
         self.next_part_number += 1;
-        payload::encode_as(INBOX_FORMAT_VERSION, &(self.taken_at, part))
+        let version = if part.has_conditions() { SECTIONS_FORMAT_VERSION } else { INBOX_FORMAT_VERSION };
+        payload::encode_as(version, &(self.taken_at, part))
     }
 }
 
@@ -175,7 +176,7 @@ pub(crate) enum MessageLookup {
 /// `now`.
 pub fn decode_sessions_part(bytes: &[u8], now: ClusterTime) -> Result<Restore, String> {
     let (at, mut part): (ClusterTime, Restore) =
-        payload::decode_up_to(INBOX_FORMAT_VERSION, bytes).map_err(|error| error.to_string())?;
+        payload::decode_up_to(SECTIONS_FORMAT_VERSION, bytes).map_err(|error| error.to_string())?;
     let passed_ms = now.0.saturating_sub(at.0);
     for session in part.sessions.iter_mut().filter(|session| session.expiry_s != NEVER_EXPIRES_S) {
         session.expires_in_ms = session.expires_in_ms.saturating_sub(passed_ms);

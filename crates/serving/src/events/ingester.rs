@@ -7,10 +7,10 @@ use crate::events::{
     feeds::{FEED_GAPS, FeedWatch, StallBudget},
     ingest_batch::{BATCH_ENTRIES_MAX, IngestBatch},
 };
-use rollcall_broker::Broker;
-use rollcall_contracts::{ClientEvent, EventKind, EventsGap, InboxLog as _, MissingEvents};
+use rollcall_broker::{Broker, Events, Wills};
+use rollcall_contracts::{ClientEvent, EventKind, EventsGap, InboxLog as _, MessageFields, MissingEvents};
 use rollcall_inbox::{
-    InboxMaintenance, InboxQueryResponse, InboxState, Ingest, IngestSource, Outcome, Publish, Query, Recipients,
+    InboxMaintenance, InboxQueryResponse, InboxState, Ingest, IngestSource, Outcome, Publish, Query,
 };
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::{FeedRead, Replication, read_feed};
@@ -41,11 +41,25 @@ pub(crate) struct FeedIngester {
     in_flight: Semaphore,
 }
 
-/// Whether the group has non-shared (`plain`) and shared subscriptions for one kind of event.
+/// The kinds of subscriptions that the group has for one topic.
 #[derive(Clone, Copy)]
-struct EventInterest {
+struct TopicInterest {
+    /// There is a non-shared subscription without a condition.
     plain: bool,
-    shared: bool,
+    /// There is a subscription whose recipients follow from this node's routes.
+    needs_routes: bool,
+}
+
+impl TopicInterest {
+    /// Shared subscriptions are not included, because one node dispatches a will to them.
+    fn in_will(state: &InboxState, topic: &str) -> Self {
+        TopicInterest { plain: state.has_plain_match(topic), needs_routes: !state.conditions_for(topic).is_empty() }
+    }
+
+    fn in_event(state: &InboxState, topic: &str) -> Self {
+        let TopicInterest { plain, needs_routes } = TopicInterest::in_will(state, topic);
+        TopicInterest { plain, needs_routes: needs_routes || state.has_shared_match(topic) }
+    }
 }
 
 impl FeedIngester {
@@ -130,12 +144,14 @@ impl FeedIngester {
         };
         let IngestBatch { entries, through } = IngestBatch::from_read(&read, cursor);
         if read.gap {
-            if self.inspect(|state, _| state.has_plain_match(EventsGap::TOPIC))? {
-                take.messages.push(self.broker.events.gap_message_for_inboxes(MissingEvents {
-                    partition,
-                    from: Some(cursor),
-                    to: through,
-                }));
+            let topic = EventsGap::TOPIC;
+            let (plain, conditions) = self.inspect(|state, _| (state.has_plain_match(topic), state.conditions_for(topic)))?;
+            if plain || !conditions.is_empty() {
+                let missing = MissingEvents { partition, from: Some(cursor), to: through };
+                let mut gap = self.broker.events.gap_message_for_inboxes(missing);
+                // The missed events may have passed any condition.
+                gap.to.conditions = conditions;
+                take.messages.push(gap);
             }
             metrics::counter!(FEED_GAPS).increment(1);
             tracing::warn!(%partition, group = self.group.0, "wills and events expired before they were ingested into the inbox group");
@@ -145,54 +161,53 @@ impl FeedIngester {
         (through > cursor).then_some((read, through))
     }
 
-    async fn fill(&self, take: &mut Ingest, partition: PartitionId, mut entries: Vec<&FeedEntry>) -> Option<()> {
-        let [connected, disconnected] = self.inspect(|state, _| {
+    async fn fill(&self, take: &mut Ingest, partition: PartitionId, entries: Vec<&FeedEntry>) -> Option<()> {
+        let wanted: Vec<(&FeedEntry, TopicInterest)> = self.inspect(|state, _| {
             if InboxGroup::for_partition(partition) == self.group {
                 let begun = entries.iter().filter(|entry| ends_inbox(state, entry));
                 take.new_sessions.extend(begun.map(|entry| (entry.client_id.clone(), entry.epoch)));
             }
-            entries.retain(|entry| match &entry.transition {
-                Transition::WillDue(will) => state.has_plain_match(&will.message.topic),
-                Transition::Connected | Transition::Disconnected(_) => true,
-            });
-            event_topics().map(|topic| EventInterest {
-                plain: state.has_plain_match(topic),
-                shared: state.has_shared_match(topic),
-            })
+            let [connected, disconnected] = event_topics().map(|topic| TopicInterest::in_event(state, topic));
+            let interest_in = |entry: &FeedEntry| match &entry.transition {
+                Transition::Connected => connected,
+                Transition::Disconnected(_) => disconnected,
+                Transition::WillDue(will) => TopicInterest::in_will(state, &will.message.topic),
+            };
+            let all = entries.iter().map(|entry| (*entry, interest_in(entry)));
+            all.filter(|(_, interest)| interest.plain || interest.needs_routes).collect()
         })?;
-        if (connected.shared || disconnected.shared) && !self.broker.events.wait_for_inbox_routes().await {
+        if wanted.iter().any(|(_, interest)| interest.needs_routes) && !self.broker.events.wait_for_inbox_routes().await {
             return None;
         }
-        for entry in entries {
-            take.messages.extend(match &entry.transition {
-                Transition::Connected => self.event_publish(partition, entry, connected),
-                Transition::Disconnected(_) => self.event_publish(partition, entry, disconnected),
-                Transition::WillDue(will) => {
-                    take.closed_connections.push((entry.client_id.clone(), entry.epoch));
-                    let message = self.broker.wills.message_if_authorized(&entry.client_id, will);
-                    message.map(|message| rollcall_broker::Wills::message_for_inboxes(&entry.client_id, &message))
-                }
-            });
+        for (entry, interest) in wanted {
+            if matches!(entry.transition, Transition::WillDue(_)) {
+                take.closed_connections.push((entry.client_id.clone(), entry.epoch));
+            }
+            take.messages.extend(self.publish_for(partition, entry, interest));
         }
         Some(())
     }
 
-    fn event_publish(
-        &self,
-        partition: PartitionId,
-        entry: &FeedEntry,
-        EventInterest { plain, shared }: EventInterest,
-    ) -> Option<Publish> {
-        if !plain && !shared {
-            return None;
+    /// Builds the message for a will or an event, if it has recipients in this group.
+    fn publish_for(&self, partition: PartitionId, entry: &FeedEntry, interest: TopicInterest) -> Option<Publish> {
+        let (mut publish, will_owner) = if let Transition::WillDue(will) = &entry.transition {
+            let message = self.broker.wills.message_if_authorized(&entry.client_id, will)?;
+            (Wills::message_for_inboxes(&entry.client_id, &message), Some(&entry.client_id))
+        } else {
+            let node = self.replication.groups().name_of(entry.owner.node);
+            let event = ClientEvent::from_entry(partition, entry, node.as_ref())?;
+            (Events::message_for_inboxes(event.kind().topic(), event.to_json()), None)
+        };
+        if interest.needs_routes {
+            let fields = MessageFields::new(&publish.message, will_owner);
+            let mut to = self.broker.events.recipients_in_group(self.group, &fields, &entry.client_id);
+            to.plain |= interest.plain;
+            if will_owner.is_some() {
+                to.shared.clear();
+            }
+            publish.to = to;
         }
-        let node = self.replication.groups().name_of(entry.owner.node);
-        let event = ClientEvent::from_entry(partition, entry, node.as_ref())?;
-        let topic = event.kind().topic();
-        let chosen = shared.then(|| self.broker.events.recipients_in_group(self.group, topic, &entry.client_id));
-        let to = Recipients { plain, ..chosen.unwrap_or_default() };
-        (plain || !to.shared.is_empty())
-            .then(|| rollcall_broker::Events::message_for_inboxes(topic, event.to_json(), to))
+        (publish.to.plain || !publish.to.shared.is_empty()).then_some(publish)
     }
 
     /// Waits while the inboxes of slow connected subscribers are congested, but no longer than this feed may still

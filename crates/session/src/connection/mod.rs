@@ -388,16 +388,17 @@ fn check_filter(filter: &str) -> Result<(), Fault> {
     }
 }
 
-impl RequestedSubscription {
+impl RetainHandling {
     /// Returns true if retained messages must be sent for this result (MQTT 5.0, 3.3.1.3). Shared subscriptions never
-    /// get them; other subscriptions follow their Retain Handling option.
+    /// get them.
     #[must_use]
-    pub fn gets_retained(&self, answer: &SubscribeResult) -> bool {
-        match (self.retain_handling, answer) {
-            (_, SubscribeResult::Refused(_)) | (RetainHandling::Never, _) => false,
-            _ if rollcall_types::split_shared(&self.filter).is_some() => false,
-            (RetainHandling::AtSubscribe, _) => true,
-            (RetainHandling::AtNewSubscribe, SubscribeResult::Granted { is_new, .. }) => *is_new,
+    pub fn sends_retained(self, filter: &str, result: &SubscribeResult) -> bool {
+        let SubscribeResult::Granted { is_new, .. } = *result else { return false };
+        match self {
+            _ if rollcall_types::split_shared(filter).is_some() => false,
+            RetainHandling::AtSubscribe => true,
+            RetainHandling::AtNewSubscribe => is_new,
+            RetainHandling::Never => false,
         }
     }
 }
@@ -412,7 +413,7 @@ fn handle_subscribed(
     let filters: Vec<_> = filters
         .into_iter()
         .zip(&answers)
-        .filter(|(asked, answer)| asked.gets_retained(answer))
+        .filter(|(asked, answer)| asked.retain_handling.sends_retained(&asked.filter, answer))
         .map(|(asked, _)| asked)
         .collect();
     let mut effects = send(Outgoing::SubAck(packet_id, answers));

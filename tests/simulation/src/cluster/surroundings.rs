@@ -3,7 +3,7 @@
 
 use async_trait::async_trait;
 use rollcall_cluster::RejoinRejection;
-use rollcall_contracts::{
+use rollcall_contracts::{ConditionCheck, 
     Account, Admission, AuthError, CapacityUsage, ConnectPermission, EnqueueFuture, Explanation, FanOut,
     InboxRouteSink, NodeDelivery, PeerPublisher, PendingAcks, PerCapacity, PerRate, PermissionRequest,
     PresentedCredentials, QuotaGranted, QuotaRefusal, QuotaShare, RateLimitedPacket, RateUsage, RoutePropagation,
@@ -77,10 +77,10 @@ impl InboxRouteSink for Surroundings {
 }
 
 impl PeerPublisher for Surroundings {
-    fn plan_fan_out(&self, _: &str, _: QoS, _: u64) -> FanOut {
+    fn plan_fan_out(&self, _: &str, _: QoS, _: u64, _: &dyn ConditionCheck) -> FanOut {
         FanOut::local_only()
     }
-    fn plan_event_fan_out(&self, _: &str, _: &ClientId) -> FanOut {
+    fn plan_event_fan_out(&self, _: &str, _: &ClientId, _: &dyn ConditionCheck) -> FanOut {
         FanOut::local_only()
     }
     fn choose_next_destination(&self, _: &UnservedGroup) -> Option<Destination> {

@@ -12,22 +12,20 @@ use crate::{
     instance_limits::InstanceLimits,
     peers::{
         PeerClient,
-        wire::{PeerReply, PeerRequest, SessionChangeResult, WireSubscription},
+        wire::{PeerReply, PeerRequest, SessionChangeResult},
     },
     resources::Resources,
-    retained::Retained,
     sessions::Sessions,
-    subscribe::{SubscribeHandler, announce::SubscribeProgress},
+    subscribe::{SubscribeHandler, server_side::ServerSubscriber},
     subscriptions::Subscriptions,
 };
 use async_trait::async_trait;
 use rollcall_contracts::{
     ClientControl, ControlError, LeaseGate, OwnerLinks, PersistentSession, PresenceStore, SessionPage,
-    SessionSubscription,
 };
-use rollcall_inbox::{Operation, Outcome, SessionView, Subscription};
-use rollcall_session::{CloseReason, ReasonCode, RequestedSubscription, RetainHandling, SubscribeResult};
-use rollcall_types::{ClientId, Epoch, NodeId, split_shared};
+use rollcall_inbox::{Operation, Outcome, SessionView};
+use rollcall_session::{CloseReason, ReasonCode, SubscribeResult};
+use rollcall_types::{ClientId, Epoch, NodeId, Subscription};
 use std::{sync::Arc, time::Duration};
 
 /// Timeout for a subscription change. It includes announcing a new subscription to all nodes.
@@ -35,22 +33,22 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(6);
 /// Time to wait for a kicked client to go offline, in addition to one lease. A dead node is fenced by then.
 const KICK_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Maximum number of attempts to unsubscribe a session whose inbox group has not yet learned of the disconnect.
-const UNSUBSCRIBE_ATTEMPTS: usize = 3;
+/// Maximum number of attempts to change a session whose inbox group has not yet learned of the disconnect.
+const CHANGE_ATTEMPTS: usize = 3;
 
 /// A client's current session and its location.
 struct CurrentSession {
     location: Location,
     /// The epoch of the session's last connection.
     epoch: Epoch,
-    subscriptions: Vec<WireSubscription>,
+    subscriptions: Vec<Subscription>,
 }
 
 enum Location {
     Local,
     Remote(NodeId),
     /// The session exists only in its inbox, not on any node.
-    Inbox,
+    Inbox(Box<SessionView>),
 }
 
 /// The error for an unavailable service when nothing was changed.
@@ -67,8 +65,8 @@ pub struct ClientAdmin {
     inboxes: Arc<Inboxes>,
     limits: Arc<InstanceLimits>,
     sessions: Arc<Sessions>,
-    retained: Arc<Retained>,
     subscriber: Arc<SubscribeHandler>,
+    server_subscriber: Arc<ServerSubscriber>,
 }
 
 impl ClientAdmin {
@@ -77,8 +75,8 @@ impl ClientAdmin {
         inboxes: &Arc<Inboxes>,
         limits: &Arc<InstanceLimits>,
         sessions: &Arc<Sessions>,
-        retained: &Arc<Retained>,
         subscriber: &Arc<SubscribeHandler>,
+        server_subscriber: &Arc<ServerSubscriber>,
     ) -> Arc<Self> {
         Arc::new(ClientAdmin {
             store: resources.store.clone(),
@@ -90,8 +88,8 @@ impl ClientAdmin {
             inboxes: inboxes.clone(),
             limits: limits.clone(),
             sessions: sessions.clone(),
-            retained: retained.clone(),
             subscriber: subscriber.clone(),
+            server_subscriber: server_subscriber.clone(),
         })
     }
 
@@ -174,30 +172,18 @@ impl ClientAdmin {
         self: &Arc<Self>,
         client_id: &ClientId,
         epoch: Epoch,
-        wanted: WireSubscription,
+        wanted: Subscription,
     ) -> Result<bool, ControlError> {
         let connection = self.connection_with_epoch(client_id, epoch)?;
-        let WireSubscription { filter, qos, no_local, retain_as_published, subscription_id } = wanted;
-        let retain_handling = RetainHandling::AtSubscribe;
-        let requested = RequestedSubscription { filter, qos, no_local, retain_as_published, retain_handling };
-        // Live messages must follow the retained ones, as they do after a SUBSCRIBE from the client.
-        self.retained.hold_live_messages(&connection);
-        let asked = [(requested.clone(), None)];
-        let answers = match self.subscriber.subscribe(&connection, subscription_id, &[], &asked) {
-            SubscribeProgress::Now(answers) => answers,
-            SubscribeProgress::Later(answers) => answers.await,
-        };
-        let granted = match answers.first() {
+        if !self.subscriber.charge_subscribe() {
+            return Err(ControlError::LimitReached);
+        }
+        match self.server_subscriber.subscribe(&connection, vec![wanted]).await.first() {
             Some(SubscribeResult::Granted { is_new, .. }) => Ok(*is_new),
             Some(SubscribeResult::Refused(ReasonCode::NotAuthorized)) => Err(ControlError::NotAuthorized),
             Some(SubscribeResult::Refused(ReasonCode::QuotaExceeded)) => Err(ControlError::LimitReached),
             _ => Err(UNAVAILABLE),
-        };
-        if granted.is_ok() && split_shared(&requested.filter).is_none() {
-            self.retained.send_matching(&connection, subscription_id, vec![requested]);
         }
-        self.retained.release_live_messages(&connection);
-        granted
     }
 
     /// Removes a subscription from the local session with this epoch. Fails if the subscription does not exist.
@@ -297,40 +283,43 @@ impl ClientControl for ClientAdmin {
         if ended { Ok(()) } else { Err(ControlError::NotConnected) }
     }
 
-    async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<SessionSubscription>, ControlError> {
-        let found = self.find_session(client_id).await?;
-        Ok(found.subscriptions.into_iter().map(WireSubscription::into_session_subscription).collect())
+    async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<Subscription>, ControlError> {
+        Ok(self.find_session(client_id).await?.subscriptions)
     }
 
     async fn subscribe_client(
         self: Arc<Self>,
         client_id: &ClientId,
-        subscription: SessionSubscription,
+        subscription: Subscription,
     ) -> Result<bool, ControlError> {
-        let found = self.find_session(client_id).await?;
-        let subscription = WireSubscription::from_session_subscription(subscription);
-        match found.location {
-            Location::Inbox => Err(ControlError::NotConnected),
-            Location::Local => self.subscribe_locally(client_id, found.epoch, subscription).await,
-            Location::Remote(node) => {
-                let client_id = client_id.as_str().to_owned();
-                self.request_remote_change(
-                    node,
-                    &PeerRequest::Subscribe { client_id, epoch: found.epoch, subscription },
-                )
-                .await
+        if subscription.condition.is_some() && !self.subscriber.has_format_7() {
+            return Err(ControlError::ConditionsUnavailable);
+        }
+        for _ in 0..CHANGE_ATTEMPTS {
+            let CurrentSession { location, epoch, .. } = self.find_session(client_id).await?;
+            match location {
+                Location::Inbox(session) => match self.subscriber.subscribe_offline(&session, &subscription).await? {
+                    Some(is_new) => return Ok(is_new),
+                    None => tokio::time::sleep(RETRY_DELAY).await,
+                },
+                Location::Local => return self.subscribe_locally(client_id, epoch, subscription).await,
+                Location::Remote(node) => {
+                    let request = PeerRequest::Subscribe { client_id: client_id.as_str().to_owned(), epoch, subscription };
+                    return self.request_remote_change(node, &request).await;
+                }
             }
         }
+        Err(UNAVAILABLE)
     }
 
     async fn unsubscribe_client(&self, client_id: &ClientId, filter: &str) -> Result<(), ControlError> {
-        for _ in 0..UNSUBSCRIBE_ATTEMPTS {
+        for _ in 0..CHANGE_ATTEMPTS {
             let found = self.find_session(client_id).await?;
             let changed = match found.location {
-                Location::Inbox if found.subscriptions.iter().all(|one| one.filter != filter) => {
+                Location::Inbox(_) if found.subscriptions.iter().all(|one| one.filter != filter) => {
                     Err(ControlError::NotSubscribed)
                 }
-                Location::Inbox => self.inboxes.revoke_subscription(client_id, found.epoch, filter).await,
+                Location::Inbox(_) => self.inboxes.revoke_subscription(client_id, found.epoch, filter).await,
                 Location::Local => self.unsubscribe_locally(client_id, found.epoch, filter).await,
                 Location::Remote(node) => {
                     let (client_id, filter) = (client_id.as_str().to_owned(), filter.to_owned());
@@ -360,26 +349,11 @@ impl ClientControl for ClientAdmin {
 
 impl From<SessionView> for CurrentSession {
     fn from(session: SessionView) -> Self {
-        let moved = |Subscription { filter, qos, no_local, retain_as_published, subscription_id, .. }| {
-            WireSubscription { filter, qos, no_local, retain_as_published, subscription_id }
-        };
         CurrentSession {
-            location: Location::Inbox,
             epoch: session.epoch,
-            subscriptions: session.subscriptions.into_iter().map(moved).collect(),
+            subscriptions: session.subscriptions.iter().map(Subscription::from).collect(),
+            location: Location::Inbox(Box::new(session)),
         }
-    }
-}
-
-impl WireSubscription {
-    fn into_session_subscription(self) -> SessionSubscription {
-        let WireSubscription { filter, qos, no_local, retain_as_published, subscription_id } = self;
-        SessionSubscription { filter, qos, no_local, retain_as_published, subscription_id }
-    }
-
-    fn from_session_subscription(held: SessionSubscription) -> Self {
-        let SessionSubscription { filter, qos, no_local, retain_as_published, subscription_id } = held;
-        WireSubscription { filter, qos, no_local, retain_as_published, subscription_id }
     }
 }
 
@@ -392,7 +366,9 @@ impl From<Result<bool, ControlError>> for SessionChangeResult {
             Err(ControlError::NotSubscribed) => SessionChangeResult::NotSubscribed,
             Err(ControlError::NotAuthorized) => SessionChangeResult::NotAuthorized,
             Err(ControlError::LimitReached) => SessionChangeResult::LimitReached,
-            Err(ControlError::LookupFailed(_)) => SessionChangeResult::Unavailable { may_have_happened: false },
+            Err(ControlError::LookupFailed(_) | ControlError::ConditionsUnavailable) => {
+                SessionChangeResult::Unavailable { may_have_happened: false }
+            }
             Err(ControlError::Unavailable { may_have_happened }) => {
                 SessionChangeResult::Unavailable { may_have_happened }
             }

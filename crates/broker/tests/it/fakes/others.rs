@@ -1,7 +1,7 @@
 //! What the other nodes would get and are told.
 
 use async_trait::async_trait;
-use rollcall_contracts::{
+use rollcall_contracts::{ConditionCheck, 
     CallError, EnqueueFuture, FanOut, KeepAliveError, NodeDelivery, OwnerLinks, PeerAcks, PeerPublisher, PendingAcks,
     RouteAnnouncer, RoutePropagation, UnservedGroup,
 };
@@ -27,12 +27,12 @@ pub(crate) struct FakePeers {
 }
 
 impl PeerPublisher for FakePeers {
-    fn plan_fan_out(&self, _: &str, _: QoS, _: u64) -> FanOut {
+    fn plan_fan_out(&self, _: &str, _: QoS, _: u64, _: &dyn ConditionCheck) -> FanOut {
         self.spread.lock().unwrap().clone().unwrap_or(FanOut::local_only())
     }
 
-    fn plan_event_fan_out(&self, topic: &str, _: &ClientId) -> FanOut {
-        self.plan_fan_out(topic, QoS::AtLeastOnce, 0)
+    fn plan_event_fan_out(&self, topic: &str, _: &ClientId, check: &dyn ConditionCheck) -> FanOut {
+        self.plan_fan_out(topic, QoS::AtLeastOnce, 0, check)
     }
 
     fn choose_next_destination(&self, unserved: &UnservedGroup) -> Option<Destination> {

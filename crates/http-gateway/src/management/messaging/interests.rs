@@ -10,7 +10,7 @@ use crate::{
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_contracts::{Interest, InterestPage, InterestQuery, NodeInterest};
-use rollcall_types::{GroupId, InboxGroup, NodeId, SHARE_PREFIX, split_shared};
+use rollcall_types::{GroupId, InboxGroup, NodeId, SHARE_PREFIX, split_share_key, split_shared};
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,6 +36,9 @@ struct Topics {
 #[derive(Serialize, ToSchema)]
 struct Topic {
     filter: String,
+    /// Distinguishes shared subscriptions that differ only in their `$where` condition; omitted if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    condition_id: Option<String>,
     nodes: Vec<String>,
     /// The number of subscriptions across all nodes.
     subscriptions: u64,
@@ -56,6 +59,9 @@ struct Groups {
 struct Group {
     group: String,
     filter: String,
+    /// Distinguishes groups that differ only in their `$where` condition; omitted if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    condition_id: Option<String>,
     members: Vec<Member>,
     /// True if the group has more members than `members` lists.
     more_members: bool,
@@ -132,7 +138,8 @@ pub(in crate::management) async fn topics(call: &Call<'_>) -> Result<Response<By
         query_page(call, "", false).await?;
     let names = NodeNames::new(call);
     let topic = |interest: Interest| Topic {
-        filter: interest.filter,
+        filter: split_share_key(&interest.filter).0.into_owned(),
+        condition_id: split_share_key(&interest.filter).1.map(str::to_owned),
         nodes: names.unique_names(&interest.nodes),
         subscriptions: interest.nodes.iter().map(|at| u64::from(at.subscriptions)).sum(),
     };
@@ -158,8 +165,9 @@ pub(in crate::management) async fn shared_groups(call: &Call<'_>) -> Result<Resp
 }
 
 fn shared_group(interest: Interest, names: &NodeNames) -> Option<Group> {
-    let (group, filter) = split_shared(&interest.filter)?;
-    let (group, filter) = (group.to_owned(), filter.to_owned());
+    let (whole, condition_id) = split_share_key(&interest.filter);
+    let (group, filter) = split_shared(&whole)?;
+    let (group, filter, condition_id) = (group.to_owned(), filter.to_owned(), condition_id.map(str::to_owned));
     let more_members = interest.more_members;
     let mut members = Vec::new();
     for at in interest.nodes {
@@ -172,5 +180,5 @@ fn shared_group(interest: Interest, names: &NodeNames) -> Option<Group> {
         }));
     }
     let lag = members.iter().map(|member| member.lag).sum();
-    Some(Group { group, filter, members, more_members, lag })
+    Some(Group { group, filter, condition_id, members, more_members, lag })
 }

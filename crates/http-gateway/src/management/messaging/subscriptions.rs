@@ -5,13 +5,13 @@ use crate::{error_response::Problem, in_runtime::InRuntime, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::AuditAction;
-use rollcall_contracts::SessionSubscription;
+use rollcall_expression::Condition;
 use rollcall_types::{ClientId, QoS, check_topic_filter};
 use serde::{Deserialize, Serialize};
 use std::{num::NonZeroU32, pin::pin, sync::Arc};
 use utoipa::ToSchema;
 
-const BODY_ERROR: &str = "the body must be {\"filter\":\"…\",\"qos\":0|1|2,\"no_local\":false,\"retain_as_published\":false,\"subscription_id\":…}; filter is required unless it is in the path";
+const BODY_ERROR: &str = "the body must be {\"filter\":\"…\",\"qos\":0|1|2,\"no_local\":false,\"retain_as_published\":false,\"subscription_id\":…,\"where\":\"…\"}; filter is required unless it is in the path";
 /// Largest subscription identifier (MQTT 5.0, 3.8.2.1.2).
 const SUBSCRIPTION_ID_MAX: u32 = 268_435_455;
 const SUBSCRIPTION_ID_ERROR: &str = "subscription_id must be from 1 to 268435455";
@@ -29,6 +29,9 @@ struct Subscription {
     no_local: bool,
     retain_as_published: bool,
     subscription_id: Option<u32>,
+    /// The `$where` condition; omitted if there is none.
+    #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
+    condition: Option<String>,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -44,16 +47,20 @@ struct GivenSubscription {
     retain_as_published: bool,
     #[serde(default)]
     subscription_id: Option<u32>,
+    /// A `$where` condition.
+    #[serde(default, rename = "where")]
+    condition: Option<String>,
 }
 
 impl Subscription {
-    fn new(held: SessionSubscription) -> Self {
+    fn new(held: rollcall_types::Subscription) -> Self {
         Subscription {
             filter: held.filter,
             qos: qos_to_number(held.qos),
             no_local: held.no_local,
             retain_as_published: held.retain_as_published,
             subscription_id: held.subscription_id.map(NonZeroU32::get),
+            condition: held.condition.as_deref().map(str::to_owned),
         }
     }
 }
@@ -89,7 +96,7 @@ pub(in crate::management) async fn list(call: &Call<'_>, client: &str) -> Result
     Ok(json(StatusCode::OK, &Subscriptions { subscriptions: held.into_iter().map(Subscription::new).collect() }))
 }
 
-/// Adds a subscription to a client's live session, with the topic filter in the body.
+/// Adds a subscription to a client's session, with the topic filter in the body.
 #[utoipa::path(
     post,
     path = "/api/v1/clients/{client_id}/subscriptions",
@@ -108,7 +115,7 @@ pub(in crate::management) async fn add(
     subscribe(call, client_id, filter, given).await
 }
 
-/// Adds a subscription to a client's live session, with the topic filter in the path.
+/// Adds a subscription to a client's session, with the topic filter in the path.
 #[utoipa::path(
     put,
     path = "/api/v1/clients/{client_id}/subscriptions/{filter}",
@@ -146,12 +153,13 @@ async fn subscribe(
         Some(number) if number > SUBSCRIPTION_ID_MAX => return Err(invalid(SUBSCRIPTION_ID_ERROR)),
         Some(number) => Some(NonZeroU32::new(number).ok_or(invalid(SUBSCRIPTION_ID_ERROR))?),
     };
-    let wanted = SessionSubscription {
+    let wanted = rollcall_types::Subscription {
         filter,
         qos: qos_from_number(given.qos).ok_or(invalid("qos must be 0, 1 or 2"))?,
         no_local: given.no_local,
         retain_as_published: given.retain_as_published,
         subscription_id,
+        condition: given.condition.map(Arc::from),
     };
     if wanted.no_local && rollcall_types::split_shared(&wanted.filter).is_some() {
         return Err(invalid("no_local is not allowed on a shared subscription"));

@@ -5,9 +5,9 @@ use async_trait::async_trait;
 use rollcall_contracts::{
     ClientControl, ControlError, DataPlane, HttpPublisher, InterestPage, InterestQuery, Interests, KeepAliveError,
     PersistentSession, PublishAccepted, PublishError, Refusal, RefusalSearchResult, Refusals, RetainError,
-    RetainedPage, RetainedPosition, RetainedReadError, RetainedStore, SessionPage, SessionSubscription,
+    RetainedPage, RetainedPosition, RetainedReadError, RetainedStore, SessionPage,
 };
-use rollcall_types::{ClientId, Message, NodeId, PartitionId, QoS};
+use rollcall_types::{ClientId, Message, NodeId, PartitionId, QoS, Subscription};
 use std::{num::NonZeroU32, sync::Arc};
 
 #[async_trait]
@@ -34,14 +34,15 @@ impl ClientControl for Fake {
         *self.0.controlled.lock().unwrap()
     }
 
-    async fn subscriptions_of(&self, _: &ClientId) -> Result<Vec<SessionSubscription>, ControlError> {
+    async fn subscriptions_of(&self, _: &ClientId) -> Result<Vec<Subscription>, ControlError> {
         self.let_go().await;
-        let held = SessionSubscription {
+        let held = Subscription {
             filter: "$share/g/a/#".into(),
             qos: QoS::ExactlyOnce,
             no_local: false,
             retain_as_published: true,
             subscription_id: NonZeroU32::new(7),
+            condition: None,
         };
         self.0.controlled.lock().unwrap().map(|()| vec![held])
     }
@@ -49,7 +50,7 @@ impl ClientControl for Fake {
     async fn subscribe_client(
         self: Arc<Self>,
         client_id: &ClientId,
-        wanted: SessionSubscription,
+        wanted: Subscription,
     ) -> Result<bool, ControlError> {
         let is_new = wanted.filter != "there/already";
         self.0.note(Call::Subscribe(client_id.as_str().to_owned(), wanted));

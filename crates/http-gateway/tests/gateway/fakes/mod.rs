@@ -21,11 +21,11 @@ use rollcall_cluster::ClusterState;
 use rollcall_contracts::{
     Account, AuthError, ClientListQuery, ClientsPage, ConfiguredAuthenticator, ConnectPermission, ControlError,
     InterestPage, InterestQuery, KeepAliveError, KnownClient, OnlineStatus, PublishAccepted, PublishError,
-    QuotaRefusal, ReadinessReport, Role, SessionSubscription, StatusError,
+    QuotaRefusal, ReadinessReport, Role, StatusError,
 };
 use rollcall_http_gateway::{Dependencies, Gateway, GatewayConfig, GatewayError, Listen, Probes};
 use rollcall_presence::PendingWill;
-use rollcall_types::{Epoch, LogIndex, Message, NodeName, PartitionId};
+use rollcall_types::{Epoch, LogIndex, Message, NodeName, PartitionId, Subscription};
 use std::{
     collections::HashMap,
     net::SocketAddr,
@@ -108,7 +108,7 @@ pub(crate) enum Call {
     KeepAlive(String, u16),
     /// With its session, or without.
     Kick(String, bool),
-    Subscribe(String, SessionSubscription),
+    Subscribe(String, Subscription),
     Unsubscribe(String, String),
     Drain(String, bool),
     Interests(InterestQuery),

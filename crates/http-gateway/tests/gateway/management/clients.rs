@@ -6,9 +6,9 @@ use crate::{
     presence::{known, listed},
     raw_http::parsed,
 };
-use rollcall_contracts::{ClientListQuery, ClientsPage, ControlError, Role, SessionSubscription, StatusError};
+use rollcall_contracts::{ClientListQuery, ClientsPage, ControlError, Role, StatusError};
 use rollcall_presence::PendingWill;
-use rollcall_types::{ClientId, ClusterTime, Message, MessageProperties, NodeName, QoS, Will};
+use rollcall_types::{ClientId, ClusterTime, Message, MessageProperties, NodeName, QoS, Will, Subscription};
 use serde_json::{Value, json};
 use std::num::NonZeroU32;
 
@@ -117,12 +117,13 @@ fn subscriptions_are_listed_made_and_taken_with_their_options() {
     let again = connection.put("PUT", "/api/v1/clients/c/subscriptions/there%2Falready", GOOD, "{}");
     assert_eq!((again.status(), parsed(&again.body)["filter"].as_str()), (200, Some("there/already")));
     assert_eq!(connection.ask("DELETE", "/api/v1/clients/c/subscriptions/%24share%2Fg%2Fa", GOOD).status(), 204);
-    let wanted = |filter: &str, qos, no_local, id| SessionSubscription {
+    let wanted = |filter: &str, qos, no_local, id| Subscription {
         filter: filter.to_owned(),
         qos,
         no_local,
         retain_as_published: false,
         subscription_id: NonZeroU32::new(id),
+        condition: None,
     };
     let mut calls = running.world.calls();
     calls.retain(|call| matches!(call, Call::Subscribe(..) | Call::Unsubscribe(..)));

@@ -1,0 +1,76 @@
+//! Adds the subscriptions that the auto-subscription rules give a client, before its CONNACK.
+
+use crate::{
+    config::BrokerConfig, connection::Connection, metrics::Metrics, resources::Resources,
+    subscribe::server_side::ServerSubscriber, subscriptions::Subscriptions,
+};
+use rollcall_contracts::{AutoSubscriptionRuleKind, CompiledResource};
+use rollcall_rules::{AutoSubscriptions, ClientInfo};
+use rollcall_session::{ConnectRefusal, ReasonCode, SubscribeResult};
+use rollcall_types::{Subscription, topic_levels};
+use std::sync::Arc;
+
+pub(crate) struct AutoSubscriber {
+    rules: CompiledResource<AutoSubscriptionRuleKind>,
+    config: Arc<BrokerConfig>,
+    subscriptions: Arc<Subscriptions>,
+    subscriber: Arc<ServerSubscriber>,
+}
+
+impl AutoSubscriber {
+    pub(crate) fn new(
+        resources: &Resources,
+        rules: CompiledResource<AutoSubscriptionRuleKind>,
+        subscriber: &Arc<ServerSubscriber>,
+    ) -> Arc<Self> {
+        Arc::new(AutoSubscriber {
+            rules,
+            config: resources.config.clone(),
+            subscriptions: resources.subscriptions.clone(),
+            subscriber: subscriber.clone(),
+        })
+    }
+
+    /// Skips the subscriptions that the client's permissions or limits forbid. Fails if the cluster cannot store one,
+    /// so that the client retries instead of waiting for messages that never come.
+    pub(super) async fn subscribe(&self, connection: &Arc<Connection>) -> Result<(), ConnectRefusal> {
+        let missing = self.missing_subscriptions(connection);
+        if missing.is_empty() {
+            return Ok(());
+        }
+        // Boxed, so that a CONNECT without rules has a smaller future.
+        for result in Box::pin(self.subscriber.subscribe(connection, missing)).await {
+            let outcome = match result {
+                SubscribeResult::Granted { .. } => "granted",
+                SubscribeResult::Refused(ReasonCode::NotAuthorized) => "not_authorized",
+                SubscribeResult::Refused(ReasonCode::QuotaExceeded) => "limit_reached",
+                SubscribeResult::InvalidCondition { .. } => "invalid",
+                SubscribeResult::Refused(_) => return Err(ConnectRefusal::Unavailable),
+            };
+            Metrics::record_auto_subscriptions(outcome, 1);
+        }
+        Ok(())
+    }
+
+    /// A filter that a resumed session already has is left alone: the client may have chosen its options.
+    fn missing_subscriptions(&self, connection: &Connection) -> Vec<Subscription> {
+        let rules = self.rules.load();
+        if rules.is_empty() {
+            return Vec::new();
+        }
+        let AutoSubscriptions { mut subscriptions, skipped } = rules.subscriptions_for(ClientInfo {
+            client_id: connection.client_id.as_str(),
+            username: &connection.account.username,
+            certificate: connection.account.certificate.as_deref(),
+        });
+        let too_large = subscriptions.extract_if(.., |one| !self.fits_topic_limits(&one.filter)).count();
+        Metrics::record_auto_subscriptions("invalid", skipped + too_large);
+        subscriptions.retain(|one| !self.subscriptions.contains(&connection.session, &one.filter));
+        subscriptions
+    }
+
+    fn fits_topic_limits(&self, filter: &str) -> bool {
+        let fits = |size, max| max == 0 || size <= max;
+        fits(filter.len(), self.config.topic_bytes_max) && fits(topic_levels(filter), self.config.topic_levels_max)
+    }
+}

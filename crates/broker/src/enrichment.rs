@@ -1,0 +1,69 @@
+//! Applies the enhancement rules to messages and wills.
+
+use crate::metrics::Metrics;
+use rollcall_contracts::{Account, CompiledResource, EnhancementRuleKind};
+use rollcall_routing::hash_of_client;
+use rollcall_rules::ClientInfo;
+use rollcall_types::{ClientId, Envelope, Message, MessageId, MessageProperties, Will};
+use std::{
+    borrow::Cow,
+    hash::{BuildHasher as _, RandomState},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+pub(crate) struct Enricher {
+    rules: CompiledResource<EnhancementRuleKind>,
+    metrics: Arc<Metrics>,
+    node_hash: u16,
+    /// Starts at a random value, so that ids differ across restarts even if the clock is set back.
+    counter: AtomicU64,
+}
+
+impl Enricher {
+    pub(crate) fn new(rules: CompiledResource<EnhancementRuleKind>, metrics: Arc<Metrics>, node_name: &str) -> Self {
+        let counter = AtomicU64::new(RandomState::new().hash_one(()));
+        Enricher { rules, metrics, node_hash: hash_of_client(node_name) as u16, counter }
+    }
+
+    /// Returns an enhanced copy if a rule matches. The original stays unchanged, so a retry is not enhanced twice.
+    pub(crate) fn enrich<'m>(
+        &self,
+        client_id: &ClientId,
+        account: &Account,
+        message: &'m Arc<Message>,
+    ) -> Cow<'m, Arc<Message>> {
+        let Some(properties) = self.new_properties(client_id, account, message) else { return Cow::Borrowed(message) };
+        let Message { ref topic, ref payload, qos, retain, .. } = **message;
+        Cow::Owned(Arc::new(Message { topic: topic.clone(), payload: payload.clone(), qos, retain, properties }))
+    }
+
+    pub(crate) fn enrich_will(&self, client_id: &ClientId, account: &Account, mut will: Will) -> Will {
+        if let Some(properties) = self.new_properties(client_id, account, &will.message) {
+            will.message.properties = properties;
+        }
+        will
+    }
+
+    fn new_properties(&self, client_id: &ClientId, account: &Account, message: &Message) -> Option<MessageProperties> {
+        let rules = self.rules.load();
+        if rules.is_empty() {
+            return None;
+        }
+        let Envelope { id, client_id, username } = self.envelope(client_id, account);
+        let client = ClientInfo { client_id: client_id.as_str(), username, certificate: account.certificate.as_deref() };
+        let properties = rules.apply(client, &message.topic, &message.properties, &mut || id.to_string())?;
+        self.metrics.messages_enhanced.increment(1);
+        Some(properties)
+    }
+
+    fn envelope<'a>(&self, client_id: &'a ClientId, account: &'a Account) -> Envelope<'a> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        let id = MessageId::new(unix_ms, self.node_hash, self.counter.fetch_add(1, Ordering::Relaxed));
+        Envelope { id, client_id, username: &account.username }
+    }
+}

@@ -1,0 +1,48 @@
+//! One filter of a SUBSCRIBE, or a subscription that the broker adds for a client.
+
+use rollcall_session::{ReasonCode, RequestedSubscription, RetainHandling, SubscribeResult};
+use rollcall_types::{ConditionId, Subscription, share_key, split_shared};
+use std::{num::NonZeroU32, sync::Arc};
+
+/// The user property of a SUBSCRIBE that holds a condition.
+const WHERE_PROPERTY: &str = "$where";
+
+pub(crate) struct SubscribeRequest {
+    pub(crate) subscription: Subscription,
+    pub(crate) retain_handling: RetainHandling,
+    /// The result, if the request is already rejected.
+    pub(crate) refusal: Option<SubscribeResult>,
+}
+
+impl SubscribeRequest {
+    /// Converts the filters of a SUBSCRIBE. Its first `$where` property applies to all of them.
+    pub(super) fn from_packet(
+        subscription_id: Option<NonZeroU32>,
+        user: &[(String, String)],
+        filters: &[(RequestedSubscription, Option<ReasonCode>)],
+    ) -> Vec<Self> {
+        let condition: Option<Arc<str>> =
+            user.iter().find(|(name, _)| name == WHERE_PROPERTY).map(|(_, text)| text.as_str().into());
+        let convert = |(requested, refused): &(RequestedSubscription, Option<ReasonCode>)| {
+            let RequestedSubscription { filter, qos, no_local, retain_as_published, retain_handling } = requested.clone();
+            let condition = condition.clone();
+            SubscribeRequest {
+                subscription: Subscription { filter, qos, no_local, retain_as_published, subscription_id, condition },
+                retain_handling,
+                refusal: refused.map(SubscribeResult::Refused),
+            }
+        };
+        filters.iter().map(convert).collect()
+    }
+}
+
+impl From<Subscription> for SubscribeRequest {
+    fn from(subscription: Subscription) -> Self {
+        SubscribeRequest { subscription, retain_handling: RetainHandling::AtSubscribe, refusal: None }
+    }
+}
+
+/// Returns the key of a shared subscription, or `None` for a non-shared one.
+pub(super) fn share_key_of(Subscription { filter, condition, .. }: &Subscription) -> Option<Arc<str>> {
+    split_shared(filter).map(|_| share_key(filter, condition.as_deref().map(ConditionId::of)).into())
+}

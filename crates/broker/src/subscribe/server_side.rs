@@ -1,0 +1,40 @@
+//! Adds subscriptions to a connection that sent no SUBSCRIBE, for an operator or an auto-subscription rule.
+
+use crate::{
+    connection::Connection,
+    retained::Retained,
+    subscribe::{SubscribeHandler, request::SubscribeRequest},
+};
+use rollcall_session::{RetainHandling, SubscribeResult};
+use rollcall_types::Subscription;
+use std::sync::Arc;
+
+pub(crate) struct ServerSubscriber {
+    subscriber: Arc<SubscribeHandler>,
+    retained: Arc<Retained>,
+}
+
+impl ServerSubscriber {
+    pub(crate) fn new(subscriber: &Arc<SubscribeHandler>, retained: &Arc<Retained>) -> Arc<Self> {
+        Arc::new(ServerSubscriber { subscriber: subscriber.clone(), retained: retained.clone() })
+    }
+
+    /// Adds the subscriptions as a SUBSCRIBE would, with their retained messages, but without charging the rate limit.
+    pub(crate) async fn subscribe(
+        &self,
+        connection: &Arc<Connection>,
+        subscriptions: Vec<Subscription>,
+    ) -> Vec<SubscribeResult> {
+        // Live messages must follow the retained ones. If this future is dropped, the hold ends by its timeout.
+        self.retained.hold_live_messages(connection);
+        let requests = subscriptions.iter().cloned().map(SubscribeRequest::from).collect();
+        let results = self.subscriber.subscribe_admitted(connection, &[], requests).results().await;
+        for (Subscription { filter, qos, subscription_id, .. }, result) in subscriptions.into_iter().zip(&results) {
+            if RetainHandling::AtSubscribe.sends_retained(&filter, result) {
+                self.retained.send_for_filter(connection, filter, qos, subscription_id);
+            }
+        }
+        self.retained.release_live_messages(connection);
+        results
+    }
+}

@@ -1,0 +1,96 @@
+//! Indexes the non-shared subscriptions that have a `$where` condition. This crate never evaluates a condition: it
+//! announces the text as a route, and compares the ids that the proposer of a message lists.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+use rollcall_filters::SubscriptionTable;
+use rollcall_types::{ConditionId, QoS, join_condition};
+
+use super::filter_index::Options;
+use super::inbox::Slot;
+use super::subscribed::StoredSubscription;
+use crate::query::Route;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ConditionIndex {
+    pub(crate) table: SubscriptionTable<Slot, (Options, AcceptedConditions)>,
+    /// The number of QoS 1 and 2 subscriptions for each filter, joined with its condition.
+    routes: BTreeMap<Arc<str>, u32>,
+}
+
+/// The conditions under which one subscription receives a message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AcceptedConditions {
+    pub(crate) current: ConditionId,
+    replaced: Replaced,
+}
+
+/// What the subscription had before its condition changed; see [`StoredSubscription::replaced_condition`].
+#[derive(Clone, Copy, Debug)]
+enum Replaced {
+    Nothing,
+    Unconditional,
+    Condition(ConditionId),
+}
+
+impl AcceptedConditions {
+    /// Returns `None` for a subscription without a condition.
+    pub(crate) fn of(subscribed: &StoredSubscription) -> Option<Self> {
+        let current = ConditionId::of(subscribed.condition()?);
+        let replaced = match subscribed.replaced_condition() {
+            None => Replaced::Nothing,
+            Some("") => Replaced::Unconditional,
+            Some(text) => Replaced::Condition(ConditionId::of(text)),
+        };
+        Some(AcceptedConditions { current, replaced })
+    }
+
+    /// `passed` must be sorted.
+    pub(crate) fn accepts(&self, passed: &[ConditionId]) -> bool {
+        let has = |id| passed.binary_search(id).is_ok();
+        has(&self.current)
+            || match &self.replaced {
+                Replaced::Nothing => false,
+                Replaced::Unconditional => true,
+                Replaced::Condition(id) => has(id),
+            }
+    }
+}
+
+impl ConditionIndex {
+    pub(crate) fn with_seed(seed: u64) -> Self {
+        ConditionIndex { table: SubscriptionTable::with_seed(seed), routes: BTreeMap::new() }
+    }
+
+    /// Counts a subscription, and returns its route if the route is new.
+    pub(crate) fn add_route(&mut self, subscribed: &StoredSubscription) -> Option<Route> {
+        let filter = route_filter(subscribed)?;
+        let count = self.routes.entry(filter.as_str().into()).or_default();
+        *count += 1;
+        (*count == 1).then_some(Route { filter, count: 1, offline: false })
+    }
+
+    /// Stops counting a subscription, and returns the removal of its route if it was the last one.
+    pub(crate) fn remove_route(&mut self, subscribed: &StoredSubscription) -> Option<Route> {
+        let filter = route_filter(subscribed)?;
+        let count = self.routes.get_mut(filter.as_str())?;
+        *count -= 1;
+        (*count == 0).then(|| {
+            self.routes.remove(filter.as_str());
+            Route { filter, count: 0, offline: false }
+        })
+    }
+
+    /// Returns the routes after this one, in sorted order.
+    pub(crate) fn routes_after(&self, after: &str) -> impl Iterator<Item = Route> {
+        let filters = self.routes.range::<str, _>((Excluded(after), Unbounded));
+        filters.map(|(filter, _)| Route { filter: filter.to_string(), count: 1, offline: false })
+    }
+}
+
+fn route_filter(subscribed: &StoredSubscription) -> Option<String> {
+    let condition = subscribed.condition().filter(|_| subscribed.qos != QoS::AtMostOnce && !subscribed.is_shared())?;
+    Some(join_condition(subscribed.filter(), Some(condition)).into_owned())
+}
