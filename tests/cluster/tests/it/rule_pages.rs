@@ -1,0 +1,39 @@
+//! Runs the examples on the pages about `$where`, enhancement and auto-subscription against one node.
+
+use crate::guide::{self, Step};
+use rollcall_test_cluster::tools;
+
+const PAGES: [&str; 3] =
+    ["docs/concepts/filters.md", "docs/concepts/auto-subscription.md", "docs/concepts/enhancement.md"];
+const NEED: &str = "root, network namespaces, unshare, bash, curl, jq and mosquitto-clients";
+
+/// Provides what the pages assume.
+const START_NODE: &str = r#"
+export ROLLCALL_USER=admin ROLLCALL_PASSWORD=example-password
+cat > node.toml <<END
+[node]
+data_dir = "data"
+[[auth.bootstrap_users]]
+username = "$ROLLCALL_USER"
+password = "$ROLLCALL_PASSWORD"
+role = "admin"
+END
+rollcall server --config node.toml 2> node.log &
+curl --silent --retry 60 --retry-delay 1 --retry-all-errors --fail --output /dev/null http://127.0.0.1:8081/readyz
+"#;
+
+#[test]
+fn the_examples_of_filters_and_rules_print_what_their_pages_show() {
+    if !tools::available("the pages about rules", NEED, guide::can_run(&["curl", "jq", "mosquitto_pub", "mosquitto_sub"])) {
+        return;
+    }
+    let mut steps = vec![Step { commands: START_NODE.to_owned(), expected: String::new() }];
+    for page in PAGES {
+        let examples = guide::steps(page);
+        assert!(!examples.is_empty() && examples.iter().all(|step| !step.expected.is_empty()), "{page}");
+        steps.extend(examples);
+    }
+    for (step, output) in steps.iter().zip(guide::run(&steps, None)) {
+        step.assert_output(&output);
+    }
+}
