@@ -133,7 +133,7 @@ impl ClusterChange {
             ClusterChange::FoundInboxes { .. } | ClusterChange::ConfirmInboxes { .. } => 6,
             ClusterChange::RealTime { .. } => 5,
             ClusterChange::Liveness(_) => 4,
-            ClusterChange::Restore(_) => 3,
+            ClusterChange::Restore(step) => step.format_version(),
             ClusterChange::Manage(managed) => managed.change.format_version(),
             ClusterChange::RegisterCertificate { .. } => 2,
             _ => 1,

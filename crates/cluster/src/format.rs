@@ -1,7 +1,7 @@
 //! The storage format that all members have agreed to write, and the sections at the end of a snapshot in format 7 and
 //! later.
 
-use crate::{ClusterOutcome, ClusterState, DeletedUsers};
+use crate::{ClusterOutcome, ClusterRefusal, ClusterState, DeletedUsers, Resources};
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -14,6 +14,9 @@ pub const FIRST_ADOPTED_FORMAT: u8 = 7;
 pub enum SnapshotSection {
     Format(u8),
     DeletedUsers(DeletedUsers),
+    Resources(Resources),
+    /// The resources of a restore in progress.
+    StagedResources(Resources),
 }
 
 impl ClusterState {
@@ -26,12 +29,24 @@ impl ClusterState {
         ClusterOutcome::Done
     }
 
+    /// Rejects data that the cluster's snapshots could not store yet.
+    pub(crate) fn ensure_format_adopted(&self, version: u8) -> Result<(), ClusterRefusal> {
+        let is_adopted = version < FIRST_ADOPTED_FORMAT || version <= self.format_version_in_use();
+        if is_adopted { Ok(()) } else { Err(ClusterRefusal::OlderMembers) }
+    }
+
     /// Returns the sections that a snapshot stores after the format 6 data. It is empty until a format is adopted.
     #[must_use]
     pub fn sections(&self) -> Vec<SnapshotSection> {
         let mut sections: Vec<_> = self.adopted_format.map(SnapshotSection::Format).into_iter().collect();
         if !self.deleted_users.is_empty() {
             sections.push(SnapshotSection::DeletedUsers(self.deleted_users.clone()));
+        }
+        if !self.resources.is_unused() {
+            sections.push(SnapshotSection::Resources(self.resources.clone()));
+        }
+        if !self.staged_resources.is_unused() {
+            sections.push(SnapshotSection::StagedResources(self.staged_resources.clone()));
         }
         sections
     }
@@ -43,6 +58,8 @@ impl ClusterState {
             match section {
                 SnapshotSection::Format(version) => self.adopted_format = Some(version),
                 SnapshotSection::DeletedUsers(deleted) => self.deleted_users = deleted,
+                SnapshotSection::Resources(resources) => self.resources = resources,
+                SnapshotSection::StagedResources(staged) => self.staged_resources = staged,
             }
         }
         self

@@ -30,6 +30,7 @@ mod policy;
 pub mod rebalance;
 mod redundancy;
 mod rejoin;
+mod resources;
 mod restore;
 mod saved_clocks;
 mod state;
@@ -66,6 +67,13 @@ pub use policy::{
 };
 pub use redundancy::MissingRedundancy;
 pub use rejoin::{RejoinRejection, RejoinRequest};
+pub use resources::change::{
+    RESOURCE_BATCH_MAX, RESOURCE_BYTES_MAX, RESOURCE_USES_MAX, RESOURCES_PER_KIND_MAX, ResourceBatch, ResourceChange,
+    ResourcePut,
+};
+pub use resources::{
+    RESOURCES_FORMAT, ResourceBody, ResourceContent, ResourceKey, ResourceSet, Resources, StoredResource,
+};
 pub use restore::{RestoreProgress, RestoreStep, RestoredItem};
 pub use saved_clocks::{DOWNTIME_MS_MAX, Downtime, MachineTime, SavedClocks};
 pub use state::{ClusterSettings, ClusterState, MEMBERS_MAX, POLICIES_MAX, USERS_MAX};

@@ -1,6 +1,6 @@
 //! The results that the proposer of a cluster change receives.
 
-use crate::BootstrapError;
+use crate::{BootstrapError, RESOURCES_FORMAT, ResourceKey};
 use rollcall_types::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -113,6 +113,17 @@ pub enum ClusterRefusal {
          finish the upgrade first"
     )]
     OlderMembers,
+    /// This variant and those below were added in format version 7.
+    #[error("there is no such resource")]
+    UnknownResource,
+    #[error("the resource is used by {by}")]
+    ResourceInUse { by: ResourceKey },
+    #[error("the resource uses {key}, which does not exist")]
+    UsedResourceMissing { key: ResourceKey },
+    #[error("the bodies are too large for one change, or a resource uses too many others")]
+    ResourceTooLarge,
+    #[error("the batch changes {key} more than once")]
+    ResourceRepeated { key: ResourceKey },
 }
 
 impl ClusterOutcome {
@@ -138,6 +149,13 @@ impl ClusterOutcome {
                 | ClusterRefusal::OlderMembers,
             )
             | ClusterOutcome::Restoring { .. } => 3,
+            ClusterOutcome::Refused(
+                ClusterRefusal::UnknownResource
+                | ClusterRefusal::ResourceInUse { .. }
+                | ClusterRefusal::UsedResourceMissing { .. }
+                | ClusterRefusal::ResourceTooLarge
+                | ClusterRefusal::ResourceRepeated { .. },
+            ) => RESOURCES_FORMAT,
             _ => 1,
         }
     }

@@ -1,13 +1,13 @@
-//! Restores access control data (users, policies, tokens, certificates and so on) from another cluster's backup. During
-//! a restore, no node serves clients and management changes are rejected. The data takes effect only when all parts
-//! have arrived.
+//! Restores access control data (users, policies, tokens, certificates and so on) and resources from another cluster's
+//! backup. During a restore, no node serves clients and management changes are rejected. The data takes effect only
+//! when all parts have arrived.
 //!
 //! Parts are numbered, so a late or duplicate part has no effect. Partitions restore their own data; the proposer of
 //! `Complete` must first verify that they have finished.
 
 use crate::{
     AccessState, Actor, ApiToken, AuditRecord, Authority, BlockRule, ClusterOutcome, ClusterRefusal, ClusterState,
-    DeviceCertificate, Policy, Role, ScramKeys, User,
+    DeviceCertificate, Policy, ResourceKey, Resources, Role, ScramKeys, StoredResource, User,
 };
 use rollcall_types::{BackupId, ClusterTime};
 use serde::{Deserialize, Serialize};
@@ -45,6 +45,22 @@ pub enum RestoreStep {
     },
 }
 
+/// The format version that introduced restores.
+const RESTORE_FORMAT: u8 = 3;
+
+impl RestoreStep {
+    /// Returns the oldest format version that can encode this step.
+    #[must_use]
+    pub fn format_version(&self) -> u8 {
+        let RestoreStep::Accounts { items, .. } = self else { return RESTORE_FORMAT };
+        let versions = items.iter().map(|item| match item {
+            RestoredItem::Resource(_, resource) => resource.content.format_version(),
+            _ => RESTORE_FORMAT,
+        });
+        versions.max().unwrap_or(RESTORE_FORMAT)
+    }
+}
+
 /// One object from a backup. This type is stored: add variants only at the end.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum RestoredItem {
@@ -59,6 +75,8 @@ pub enum RestoredItem {
     /// A certificate authority with its id.
     Authority(String, Authority),
     Certificate(String, DeviceCertificate),
+    /// Added in format version 7.
+    Resource(ResourceKey, StoredResource),
 }
 
 /// Records how much of a backup has been restored. The record stays in the cluster state after the restore completes.
@@ -95,7 +113,7 @@ impl RestoreProgress {
 }
 
 impl StagedAccessData {
-    fn insert(&mut self, item: RestoredItem) {
+    fn insert(&mut self, item: RestoredItem, resources: &mut Resources) {
         let access = &mut self.access;
         match item {
             RestoredItem::User(user) => _ = self.users.insert(user.username.clone(), user),
@@ -109,6 +127,7 @@ impl StagedAccessData {
             RestoredItem::ScramKeys(username, keys) => _ = access.scram_keys.insert(username, keys),
             RestoredItem::Authority(id, authority) => _ = access.authorities.insert(id, authority),
             RestoredItem::Certificate(id, certificate) => _ = access.certificates.insert(id, certificate),
+            RestoredItem::Resource(key, resource) => resources.insert_restored(key, resource),
         }
     }
 }
@@ -131,9 +150,10 @@ impl ClusterState {
         ClusterState { restore, ..self }
     }
 
-    /// Converts the access control data into the items that another cluster restores.
+    /// Converts the access control data and the resources into the items that another cluster restores.
     pub fn into_restore_items(self) -> impl Iterator<Item = RestoredItem> {
-        let ClusterState { users, policies, access, .. } = self;
+        let ClusterState { users, policies, access, resources, .. } = self;
+        let resources: Vec<_> = resources.iter().map(|(key, one)| RestoredItem::Resource(key, one.clone())).collect();
         let users = users.into_values().map(RestoredItem::User);
         let rules = access.block_rules.into_values().map(RestoredItem::BlockRule);
         let tokens = access.tokens.into_values().map(RestoredItem::Token);
@@ -148,6 +168,7 @@ impl ClusterState {
             .chain(keys)
             .chain(authorities)
             .chain(certificates)
+            .chain(resources)
     }
 
     pub(crate) fn ensure_not_restoring(&self) -> Result<(), ClusterRefusal> {
@@ -155,6 +176,7 @@ impl ClusterState {
     }
 
     pub(crate) fn restore_step(&mut self, step: RestoreStep) -> Result<ClusterOutcome, ClusterRefusal> {
+        self.ensure_format_adopted(step.format_version())?;
         match step {
             RestoreStep::Begin { backup, partitions, by, attempt } => {
                 self.begin_restore(backup, partitions, by, attempt)
@@ -163,7 +185,7 @@ impl ClusterState {
                 let restore = self.restore.as_mut().filter(|restore| restore.backup == backup);
                 let restore = restore.ok_or(ClusterRefusal::OtherRestore)?;
                 if restore.completed_at.is_none() && restore.next == number {
-                    items.into_iter().for_each(|item| restore.waiting.insert(item));
+                    items.into_iter().for_each(|item| restore.waiting.insert(item, &mut self.staged_resources));
                     restore.next += 1;
                 }
                 Ok(ClusterOutcome::Restoring { next: restore.next })
@@ -174,7 +196,10 @@ impl ClusterState {
                     restore.backup == backup && restore.attempt == attempt && restore.completed_at.is_none()
                 };
                 match self.restore.take_if(is_this) {
-                    Some(_) => Ok(ClusterOutcome::Done),
+                    Some(_) => {
+                        self.staged_resources = Resources::default();
+                        Ok(ClusterOutcome::Done)
+                    }
                     None => Ok(ClusterOutcome::Unchanged),
                 }
             }
@@ -222,6 +247,7 @@ impl ClusterState {
             && tokens.is_empty()
             && authorities.is_empty()
             && certificates.is_empty()
+            && self.resources.is_unused()
             && audit.iter().all(|record| harmless.contains(&record.action.as_str()))
     }
 
@@ -246,6 +272,8 @@ impl ClusterState {
         let draining = std::mem::take(&mut self.access.draining);
         (self.users, self.policies) = (users, policies);
         self.access = AccessState { draining, ..access };
+        // No revision decreases, because a restore begins only in a cluster that never had a resource.
+        self.resources = std::mem::take(&mut self.staged_resources);
         self.access.append_audit_record(now, by, 0, ("restore", backup.to_string(), String::new()));
         Ok(self.bump_access_revision())
     }

@@ -4,7 +4,7 @@
 
 use crate::{
     AccessState, ClusterBootstrap, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, FormedCluster,
-    InboxGroups, KnownMember, Liveness, Member, Policy, RestoreProgress, User,
+    InboxGroups, KnownMember, Liveness, Member, Policy, Resources, RestoreProgress, User,
 };
 use rollcall_types::{ClusterTime, GroupId, Incarnation, LogIndex, NodeId, Owner, PartitionId, RealTime};
 use serde::{Deserialize, Serialize};
@@ -73,6 +73,12 @@ pub struct ClusterState {
     /// The data format version that the cluster has adopted. Snapshots store it as a [`crate::SnapshotSection`].
     #[serde(skip)]
     pub(crate) adopted_format: Option<u8>,
+    /// Snapshots store the resources as a section, unless there never were any.
+    #[serde(skip)]
+    pub(crate) resources: Resources,
+    /// The resources of a restore in progress. They have their own section, because the layout of `restore` is fixed.
+    #[serde(skip)]
+    pub(crate) staged_resources: Resources,
 }
 
 impl ClusterState {

@@ -26,7 +26,7 @@ pub struct AuditRecord {
     pub by: Actor,
     /// The name of the operation, such as `put_user`.
     pub action: String,
-    /// The name of the affected user, policy, block rule, token or node.
+    /// The name of the affected user, policy, block rule, token or node, or `kind/name` for a resource.
     pub object: String,
     /// A description of the change. It never contains secrets.
     pub detail: String,

@@ -1,11 +1,11 @@
 //! Changes requested through the management API. Each has an actor and a precondition, and is written to the audit log.
 
 use crate::{
-    Actor, ApiToken, Authority, BlockRule, CertificateState, DeviceCertificate, Policy, Role, ScramKeys, User,
+    Actor, ApiToken, Authority, BlockRule, CertificateState, DeviceCertificate, Policy, RESOURCES_FORMAT,
+    ResourceBatch, ResourceKey, ResourcePut, Role, ScramKeys, User,
 };
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3;
 
 pub const CONDITION_TAGS_MAX: usize = 16;
 
@@ -29,6 +29,19 @@ pub enum Condition {
     Present,
     /// The object must exist, and its version hash (like an ETag) must be one of these values.
     Tagged(Vec<u64>),
+}
+
+impl Condition {
+    /// Evaluates the condition for an object with this tag. `None` means that the object does not exist.
+    #[must_use]
+    pub fn is_met_by(&self, tag: Option<u64>) -> bool {
+        match self {
+            Condition::Always => true,
+            Condition::Absent => tag.is_none(),
+            Condition::Present => tag.is_some(),
+            Condition::Tagged(tags) => tag.is_some_and(|tag| tags.contains(&tag)),
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -114,6 +127,12 @@ pub enum ManagedChange {
     DeleteCertificate {
         id: String,
     },
+    /// This variant and those below were added in format version 7.
+    PutResource(Box<ResourcePut>),
+    /// Deletes a resource, unless another one uses it.
+    DeleteResource(ResourceKey),
+    /// Changes several resources atomically, with one audit record.
+    ChangeResources(ResourceBatch),
 }
 
 /// An operator action that is audited here but carried out elsewhere. This type is stored: add variants only at the
@@ -170,8 +189,16 @@ impl ManagedChange {
     pub fn format_version(&self) -> u8 {
         match self {
             ManagedChange::Note { deed: AuditAction::TakeBackup, .. } => 3,
+            ManagedChange::PutResource(put) => put.content.format_version(),
+            ManagedChange::DeleteResource(_) => RESOURCES_FORMAT,
+            ManagedChange::ChangeResources(batch) => batch.format_version(),
             _ => 2,
         }
+    }
+
+    #[must_use]
+    pub fn changes_resources(&self) -> bool {
+        matches!(self, Self::PutResource(_) | Self::DeleteResource(_) | Self::ChangeResources(_))
     }
 
     /// Returns the name of the operation for the audit log.
@@ -200,6 +227,9 @@ impl ManagedChange {
             ManagedChange::RegisterCertificate { .. } => "register_certificate",
             ManagedChange::SetCertificateState { .. } => "set_certificate_state",
             ManagedChange::DeleteCertificate { .. } => "delete_certificate",
+            ManagedChange::PutResource(_) => "put_resource",
+            ManagedChange::DeleteResource(_) => "delete_resource",
+            ManagedChange::ChangeResources(_) => "change_resources",
         }
     }
 
@@ -227,6 +257,9 @@ impl ManagedChange {
             | ManagedChange::DeleteCertificate { id } => id.clone(),
             ManagedChange::Leave { node } | ManagedChange::Drain { node, .. } => node.to_string(),
             ManagedChange::Note { object, .. } => truncate_note(object),
+            ManagedChange::PutResource(put) => put.key.to_string(),
+            ManagedChange::DeleteResource(key) => key.to_string(),
+            ManagedChange::ChangeResources(batch) => truncate_note(&batch.kinds()),
         }
     }
 
@@ -253,7 +286,10 @@ impl ManagedChange {
                 format!("{:?} {}", certificate.common_name, certificate.state.name())
             }
             ManagedChange::SetCertificateState { state, .. } => state.name().to_owned(),
-            ManagedChange::DeleteAuthority { .. }
+            ManagedChange::ChangeResources(batch) => batch.summary(),
+            ManagedChange::PutResource(_)
+            | ManagedChange::DeleteResource(_)
+            | ManagedChange::DeleteAuthority { .. }
             | ManagedChange::DeleteCertificate { .. }
             | ManagedChange::SetUserPassword { .. }
             | ManagedChange::DeleteUser { .. }
@@ -264,101 +300,5 @@ impl ManagedChange {
             | ManagedChange::Leave { .. }
             | ManagedChange::SetScramKeys { .. } => String::new(),
         }
-    }
-}
-
-/// Computes an object's tag: a 64-bit hash with which a precondition identifies one version of the object, like an
-/// ETag. Fields are hashed one by one, because the result must be equal on all members and in all releases.
-struct TagHasher(Xxh3);
-
-impl TagHasher {
-    fn new(kind: &str) -> Self {
-        TagHasher(Xxh3::new()).text(kind)
-    }
-
-    fn bytes(mut self, bytes: &[u8]) -> Self {
-        self.0.update(&(bytes.len() as u64).to_le_bytes());
-        self.0.update(bytes);
-        self
-    }
-
-    fn text(self, text: &str) -> Self {
-        self.bytes(text.as_bytes())
-    }
-
-    fn texts<'t>(self, texts: impl IntoIterator<Item = &'t str>) -> Self {
-        texts.into_iter().fold(self.text("["), TagHasher::text).text("]")
-    }
-
-    fn optional(self, text: Option<&str>) -> Self {
-        self.texts(text)
-    }
-
-    fn finish(self) -> u64 {
-        self.0.digest()
-    }
-}
-
-impl User {
-    #[must_use]
-    pub fn tag(&self) -> u64 {
-        TagHasher::new("user").text(&self.username).text(&self.password_hash).text(self.role.name()).finish()
-    }
-}
-
-impl Policy {
-    /// Returns the policy's version hash. It does not cover the policy's position in the list.
-    #[must_use]
-    pub fn tag(&self) -> u64 {
-        let actions: Vec<u8> = self.actions.iter().map(|action| *action as u8).collect();
-        TagHasher::new("policy")
-            .text(&self.name)
-            .bytes(&[self.effect as u8, u8::from(self.retain)])
-            .bytes(&actions)
-            .texts(self.resources.iter().map(String::as_str))
-            .optional(self.client_id.as_deref())
-            .optional(self.username.as_deref())
-            .optional(self.ip.as_deref())
-            .bytes(&self.qos)
-            .finish()
-    }
-}
-
-impl BlockRule {
-    #[must_use]
-    pub fn tag(&self) -> u64 {
-        TagHasher::new("block_rule")
-            .text(&self.name)
-            .text(self.kind.name())
-            .text(&self.include)
-            .texts(self.excludes.iter().map(String::as_str))
-            .bytes(&self.expires_at.map_or([0; 8], |at| at.0.to_le_bytes()))
-            .text(&self.remark)
-            .finish()
-    }
-}
-
-impl ApiToken {
-    #[must_use]
-    pub fn tag(&self) -> u64 {
-        TagHasher::new("token").text(&self.id).finish()
-    }
-}
-
-impl Authority {
-    #[must_use]
-    pub fn tag(&self) -> u64 {
-        TagHasher::new("authority").bytes(&self.der).bytes(&[u8::from(self.active)]).finish()
-    }
-}
-
-impl DeviceCertificate {
-    /// Returns the certificate's version hash. It does not cover the certificate's contents, because the id is already
-    /// a hash of them.
-    #[must_use]
-    pub fn tag(&self) -> u64 {
-        let certificate =
-            TagHasher::new("certificate").text(&self.serial).text(&self.authority).text(self.state.name());
-        certificate.optional(self.client_id.as_deref()).finish()
     }
 }

@@ -7,11 +7,12 @@ pub(crate) mod certificates;
 pub(crate) mod deleted_users;
 pub(crate) mod managed;
 pub(crate) mod scram_keys;
+mod tags;
 pub(crate) mod user;
 
 use crate::{
     AUDIT_RECORDS_MAX, Actor, ApiToken, AuditRecord, Authority, BlockRule, ClusterOutcome, ClusterRefusal,
-    ClusterState, Condition, DeviceCertificate, ManagedChange, ManagedRequest, Policy, Role, ScramKeys, User,
+    ClusterState, DeviceCertificate, ManagedChange, ManagedRequest, Policy, ResourceChange, Role, ScramKeys, User,
     state::limit_reached,
 };
 use rollcall_types::{ClusterTime, NodeId};
@@ -119,7 +120,7 @@ impl ClusterState {
         if self.access.audit.iter().rev().any(|record| record.request == request && record.by == by) {
             return Ok(ClusterOutcome::Done);
         }
-        if !self.is_condition_met(&only_if, &change) {
+        if !only_if.is_met_by(self.tag_of(&change)) {
             return Err(ClusterRefusal::ConditionFailed);
         }
         let described = (change.action(), change.object(), change.detail());
@@ -128,16 +129,6 @@ impl ClusterState {
             self.access.append_audit_record(self.real_now(), by, request, described);
         }
         Ok(outcome)
-    }
-
-    fn is_condition_met(&self, condition: &Condition, change: &ManagedChange) -> bool {
-        let tag = self.tag_of(change);
-        match condition {
-            Condition::Always => true,
-            Condition::Absent => tag.is_none(),
-            Condition::Present => tag.is_some(),
-            Condition::Tagged(tags) => tag.is_some_and(|tag| tags.contains(&tag)),
-        }
     }
 
     /// Returns the version hash (like an ETag) of the object that the change affects, if the object exists.
@@ -157,7 +148,9 @@ impl ClusterState {
             ManagedChange::AddToken(token) => self.access.tokens.get(&token.id).map(ApiToken::tag),
             ManagedChange::DeleteToken { id } => self.access.tokens.get(id).map(ApiToken::tag),
             ManagedChange::Leave { node } | ManagedChange::Drain { node, .. } => self.members.get(node).map(|_| node.0),
-            ManagedChange::Note { .. } => None,
+            ManagedChange::Note { .. } | ManagedChange::ChangeResources(_) => None,
+            ManagedChange::PutResource(put) => self.resources.get(&put.key).map(|stored| stored.tag),
+            ManagedChange::DeleteResource(key) => self.resources.get(key).map(|stored| stored.tag),
             ManagedChange::RegisterAuthority { id, .. }
             | ManagedChange::SetAuthorityActive { id, .. }
             | ManagedChange::DeleteAuthority { id } => self.access.authorities.get(id).map(Authority::tag),
@@ -215,6 +208,9 @@ impl ClusterState {
             ManagedChange::RegisterCertificate { id, certificate } => self.register_certificate(id, *certificate),
             ManagedChange::SetCertificateState { id, state } => self.set_certificate_state(&id, state),
             ManagedChange::DeleteCertificate { id } => self.delete_certificate(&id),
+            ManagedChange::PutResource(put) => self.change_resources(ResourceChange::Put(*put).into()),
+            ManagedChange::DeleteResource(key) => self.change_resources(ResourceChange::Delete(key).into()),
+            ManagedChange::ChangeResources(batch) => self.change_resources(batch),
         }
     }
 

@@ -14,6 +14,7 @@ mod notation;
 mod planner;
 mod rebalance;
 mod redundancy;
+mod resources;
 mod restoring;
 mod stored;
 mod stored_v2;

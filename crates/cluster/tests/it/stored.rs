@@ -242,7 +242,12 @@ fn every_outcome_of_format_1_is_read_and_written_as_ever() {
         | ClusterRefusal::OtherRestore
         | ClusterRefusal::NotEmpty
         | ClusterRefusal::OtherPartitions { .. }
-        | ClusterRefusal::OlderMembers => "refusal: of a later format",
+        | ClusterRefusal::OlderMembers
+        | ClusterRefusal::UnknownResource
+        | ClusterRefusal::ResourceInUse { .. }
+        | ClusterRefusal::UsedResourceMissing { .. }
+        | ClusterRefusal::ResourceTooLarge
+        | ClusterRefusal::ResourceRepeated { .. } => "refusal: of a later format",
     });
 }
 
