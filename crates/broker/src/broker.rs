@@ -79,6 +79,7 @@ impl Broker {
             session_links,
             event_progress,
             authenticators,
+            resources: _,
         } = extensions;
         let metrics = Arc::new(Metrics::new());
         let resources = Resources {

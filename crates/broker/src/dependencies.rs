@@ -6,7 +6,7 @@ use crate::{
 };
 use rollcall_contracts::{
     Admission, ClaimEndListener, ClaimEndReason, EnhancedAuthenticator, EventProgress, InboxLog, LeaseGate, OwnerLinks,
-    PeerPublisher, PresenceStore, RetainedStore, RouteAnnouncer, SessionLinks,
+    PeerPublisher, PresenceStore, ResourceCatalog, RetainedStore, RouteAnnouncer, SessionLinks,
 };
 use rollcall_session::CloseReason;
 use rollcall_types::{ClientId, Epoch};
@@ -44,6 +44,8 @@ pub struct Extensions {
     pub event_progress: Option<Arc<dyn EventProgress>>,
     /// The supported MQTT 5 enhanced authentication methods.
     pub authenticators: Vec<Arc<dyn EnhancedAuthenticator>>,
+    /// Provides the compiled resources, such as enhancement rules.
+    pub resources: Arc<ResourceCatalog>,
 }
 
 /// A shared handle to the node's connection registry. It is created before the broker, because the presence store also

@@ -34,7 +34,7 @@ pub struct RestoreSummary {
     pub backup: String,
     /// Name of the cluster that was backed up.
     pub cluster: String,
-    /// Number of users, policies, rules, tokens, keys, certificates and audit records.
+    /// Number of users, policies, rules, tokens, keys, certificates, resources and audit records.
     pub accounts: u64,
     /// Number of restored clients, all of which are offline.
     pub clients: u64,
@@ -83,6 +83,9 @@ pub enum RestoreError {
     /// The backup contains sessions, but the cluster has no inbox groups. No state was changed.
     #[error("the backup contains sessions, but the cluster has no inbox groups")]
     NoInboxGroups,
+    /// The backup contains resources in a format that the cluster has not adopted. No state was changed.
+    #[error("the backup contains resources, but the cluster has not adopted their stored format")]
+    FormatNotAdopted,
     /// The cluster already contains data. No state was changed.
     #[error("the cluster is not empty")]
     NotEmpty,

@@ -1,7 +1,8 @@
 //! Traits that decouple the protocol front ends (MQTT, HTTP) from the cluster services behind them. The `node` crate
 //! connects the two sides at startup.
 //!
-//! Keep implementations, business logic and third-party types out of this crate.
+//! Keep implementations, business logic and third-party types out of this crate. The exception is `resources`, whose
+//! kinds both sides need.
 
 #![forbid(unsafe_code)]
 
@@ -19,6 +20,7 @@ mod messages;
 pub mod mutants;
 mod presence;
 mod quota;
+mod resources;
 pub mod trace;
 
 pub use access::account::{Account, AccountOrigin, Role};
@@ -72,3 +74,5 @@ pub use quota::{
     CapacityLimit, CapacityUsage, InstanceRate, LimitView, NodeQuotaShare, PerCapacity, PerRate, QuotaGranted,
     QuotaInspector, QuotaShare, QuotaView, RateUsage,
 };
+// A glob, so that a new kind needs no line here.
+pub use resources::*;

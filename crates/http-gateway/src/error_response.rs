@@ -1,7 +1,7 @@
 //! HTTP error responses, in the format `application/problem+json` (RFC 9457) with a stable `code`.
 //!
-//! `type` is `about:blank`, so `title` is the status phrase (RFC 9457, 4.2.1); programs should match on `code`. All
-//! texts are static, so a response never echoes request data.
+//! `type` is `about:blank`, so `title` is the status phrase (RFC 9457, 4.2.1); programs should match on `code`. The
+//! texts are static and echo no request data, except for the details in `management/resources/problems.rs`.
 
 use crate::{
     data_plane::route::Route,
@@ -45,11 +45,11 @@ pub(crate) struct Problem {
 }
 
 #[derive(Serialize)]
-struct ProblemBody {
+struct ProblemBody<'a> {
     r#type: &'static str,
     title: &'static str,
     status: u16,
-    detail: &'static str,
+    detail: &'a str,
     code: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<usize>,
@@ -236,11 +236,16 @@ impl Problem {
 
     /// Builds the HTTP response. Actix omits the body for HEAD requests.
     pub(crate) fn response(&self) -> Response<Bytes> {
+        self.response_with_detail(self.detail)
+    }
+
+    /// The caller must limit the length of `detail`.
+    pub(crate) fn response_with_detail(&self, detail: &str) -> Response<Bytes> {
         let body = ProblemBody {
             r#type: "about:blank",
             title: self.status.canonical_reason().unwrap_or("Error"),
             status: self.status.as_u16(),
-            detail: self.detail,
+            detail,
             code: self.code,
             position: self.position,
             may_have_happened: self.may_have_happened,

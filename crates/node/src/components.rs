@@ -13,6 +13,7 @@ use crate::{
     errors::StartError,
     membership::{join_readiness::JoinReadiness, management::ReplicatedMembership},
     quota::{capacity_share::CapacityShare, rate_share::NodeQuota},
+    resources::ResourceCompiler,
     settings,
 };
 use rollcall_admission::Admission;
@@ -50,6 +51,7 @@ pub(crate) struct Components {
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) streams: IncomingStreams,
     pub(crate) accounts: Arc<ReplicatedAccounts>,
+    pub(crate) resources: Arc<ResourceCompiler>,
     pub(crate) quota: Arc<NodeQuota>,
     admission: Arc<Admission>,
     authenticators: Arc<[ConfiguredAuthenticator]>,
@@ -85,6 +87,7 @@ impl Components {
         let admission = Admission::new(settings::admission(config), accounts.clone());
         let admission = Arc::new(admission.with_chain(chain).with_cluster_secret(secret).with_lease(gate.clone()));
 
+        let resources = Arc::new(ResourceCompiler::new(replication.clone()).await);
         let inbox_routes = replication.inbox_routes().clone();
         let forwarder = Arc::new(Forwarder::new(me, mesh.clone(), settings::shared_strategy(config), inbox_routes));
         replication.follow_inbox_routes(forwarder.routes());
@@ -109,6 +112,7 @@ impl Components {
                 authenticators: authenticators::enhanced_methods(&config.auth, &admission)
                     .chain(extra_auth_methods)
                     .collect(),
+                resources: resources.catalog(),
             },
         );
         maintenance.spawn(publish_events(device_events, broker.session_events.clone()));
@@ -133,6 +137,7 @@ impl Components {
             forwarder,
             streams,
             accounts,
+            resources,
             quota,
             admission,
             authenticators: shown.into(),
@@ -159,6 +164,7 @@ impl Components {
             refusals: broker.refusals.clone(),
             access: Arc::new(ReplicatedAccess::new(
                 replication.clone(),
+                self.resources.clone(),
                 name.clone(),
                 settings::is_scram_enabled(config),
             )),

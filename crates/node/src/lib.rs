@@ -21,6 +21,7 @@ mod node;
 mod peers;
 mod quota;
 mod readiness;
+mod resources;
 mod settings;
 
 pub use check::check;

@@ -304,7 +304,11 @@ impl Startup {
         founded.ok_or(StartError::Stopped)??;
         let listeners = settings::listeners(&self.config, self.certificates.clone());
         let mut listeners = NodeListeners::new(listeners, Arc::clone(&member.broker));
-        let others = MeshMembers { rejoin_client, forwarder: Arc::clone(&parts.forwarder) };
+        let others = MeshMembers {
+            rejoin_client,
+            forwarder: Arc::clone(&parts.forwarder),
+            resources: Arc::clone(&parts.resources),
+        };
         Ok(ServingLoop { member, others: &others, leaving: &self.leaving }.run(&mut listeners, stop).await?)
     }
 
@@ -313,6 +317,7 @@ impl Startup {
         let Member { replication, broker, .. } = &*parts.member;
         parts.member.spawn_background_tasks(tasks, stop);
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.join_readiness.clone().run()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(parts.resources.clone().run()));
         tasks.spawn(ignored_settings::report(
             self.config.clone(),
             self.mesh.clone(),

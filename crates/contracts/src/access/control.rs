@@ -1,4 +1,5 @@
-//! The interface through which the management API reads and changes users, policies, block rules and tokens.
+//! The interface through which the management API reads and changes users, policies, block rules, tokens and
+//! resources.
 
 use async_trait::async_trait;
 use rollcall_cluster::{ClusterOutcome, ClusterState, Condition, ManagedChange, ScramKeys, TOKEN_HASH_BYTES};
@@ -60,7 +61,8 @@ pub trait AccessControl: Send + Sync + 'static {
 
     fn now(&self) -> ClusterTime;
 
-    /// Submits the change to the cluster group's leader and waits until this node has applied it.
+    /// Submits the change to the cluster group's leader and waits until this node has applied it. A change of
+    /// resources is also compiled before this returns.
     async fn change(&self, asked: AccessChangeRequest) -> Result<ClusterOutcome, ChangeUnavailable>;
 
     /// Computes the stored form of a password. Fails if the hash cannot be computed at the moment.

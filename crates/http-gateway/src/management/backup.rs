@@ -47,7 +47,7 @@ struct Restored {
     backup: String,
     /// Name of the cluster in which the backup was created.
     cluster: String,
-    /// Number of restored users, policies, block rules, tokens, keys, certificates and audit records.
+    /// Number of restored users, policies, block rules, tokens, keys, certificates, resources and audit records.
     accounts: u64,
     /// Number of restored clients. All of them are offline.
     clients: u64,

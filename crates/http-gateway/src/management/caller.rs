@@ -1,6 +1,6 @@
 //! Authenticates the caller of a management endpoint and submits changes on the caller's behalf.
 
-use super::{Call, path::Resource};
+use super::{Call, path::Endpoint};
 use crate::{
     config::Dependencies,
     error_response::Problem,
@@ -25,12 +25,12 @@ impl Caller {
     pub(super) async fn authorize(
         parts: &Dependencies,
         request: &Request,
-        resource: &Resource,
+        endpoint: &Endpoint,
         wanted: Role,
     ) -> Result<Self, Problem> {
         let account = authentication::authenticate_management(parts, request).await?;
         let own_password = account.origin == AccountOrigin::StoredUser
-            && matches!(resource, Resource::UserPassword(name) if *name == account.username);
+            && matches!(endpoint, Endpoint::UserPassword(name) if *name == account.username);
         if account.role < wanted && !own_password {
             return Err(Problem::ROLE_TOO_LOW);
         }
@@ -83,7 +83,7 @@ impl Call<'_> {
     }
 }
 
-fn refusal_problem(refusal: &ClusterRefusal) -> Problem {
+pub(super) fn refusal_problem(refusal: &ClusterRefusal) -> Problem {
     match refusal {
         ClusterRefusal::ConditionFailed => Problem::PRECONDITION_FAILED,
         ClusterRefusal::UnknownUser => Problem::NO_SUCH_USER,

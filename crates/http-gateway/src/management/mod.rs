@@ -1,8 +1,9 @@
-//! The management API on the admin listener: routes each request, authorizes the caller and calls the resource's
+//! The management API on the admin listener: routes each request, authorizes the caller and calls the endpoint's
 //! handler.
 //!
 //! Reads require role `viewer`. Changing nodes, clients and block rules requires `operator`. Changing users, policies,
-//! tokens and certificates requires `admin`, as do backups. Users may change their own password.
+//! tokens and certificates requires `admin`, as do backups. Users may change their own password. Each kind of
+//! resource defines its own roles.
 
 pub(crate) mod access;
 mod backup;
@@ -18,6 +19,7 @@ mod path;
 mod problems;
 mod quota;
 mod refusals;
+mod resources;
 mod schemas;
 
 use crate::{
@@ -30,13 +32,13 @@ use crate::{
 use actix_http::{Method, Request, Response};
 use bytes::Bytes;
 use caller::Caller;
-use path::{Resource, Route};
+use path::{Endpoint, Route};
 use serde::de::DeserializeOwned;
 
 /// The path prefix of all management endpoints.
 pub(crate) const PREFIX: &str = "/api/v1/";
 
-/// Maximum size of a JSON request body.
+/// Maximum size of a JSON request body. Resources have their own limits.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// Handles one request under [`PREFIX`].
@@ -56,26 +58,26 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
         body::ignore(request).await?;
         return Ok(into_buffered(description));
     }
-    let (route, resource) = Route::from_path(request.path())?;
+    let (route, endpoint) = Route::from_path(request.path())?;
     let method = match request.method() {
         &Method::HEAD => Method::GET,
         method => method.clone(),
     };
     let wanted = route.required_role(&method)?;
     let worker = thread.worker()?;
-    let caller = Caller::authorize(&worker.deps, request, &resource, wanted).await?;
-    if method != Method::GET && !resource.supports_preconditions() {
+    let caller = Caller::authorize(&worker.deps, request, &endpoint, wanted).await?;
+    if method != Method::GET && !endpoint.supports_preconditions() {
         condition::reject_preconditions(request)?;
     }
-    if resource == Resource::PresenceEvents {
+    if endpoint == Endpoint::PresenceEvents {
         body::ignore(request).await?;
         return clients::events(worker, request).await;
     }
-    if resource == Resource::Backup {
+    if endpoint == Endpoint::Backup {
         return backup::respond(worker, caller, request, &method).await;
     }
     let call = Call { worker, deps: &worker.deps, caller, query: request.uri().query().map(str::to_owned) };
-    call.dispatch(request, method, resource).await.map(into_buffered)
+    call.dispatch(request, method, endpoint).await.map(into_buffered)
 }
 
 impl Call<'_> {
@@ -83,102 +85,105 @@ impl Call<'_> {
         &self,
         request: &mut Request,
         method: Method,
-        resource: Resource,
+        endpoint: Endpoint,
     ) -> Result<Response<Bytes>, Problem> {
         let call = self;
-        match resource {
-            Resource::Cluster => cluster::get(call),
-            Resource::Clients => clients::list(call).await,
-            Resource::Client(id) => match method {
+        match endpoint {
+            Endpoint::Cluster => cluster::get(call),
+            Endpoint::Clients => clients::list(call).await,
+            Endpoint::Client(id) => match method {
                 Method::DELETE => clients::kick(call, &id).await,
                 _ => clients::get(call, &id).await,
             },
-            Resource::Subscriptions(id) => match method {
+            Endpoint::Subscriptions(id) => match method {
                 Method::POST => messaging::subscriptions::add(call, request, &id).await,
                 _ => messaging::subscriptions::list(call, &id).await,
             },
-            Resource::Subscription(id, filter) => match method {
+            Endpoint::Subscription(id, filter) => match method {
                 Method::PUT => messaging::subscriptions::put(call, request, &id, filter).await,
                 _ => messaging::subscriptions::delete(call, &id, filter).await,
             },
-            Resource::Will(id) => messaging::will::get(call, &id).await,
-            Resource::Sessions => messaging::sessions::list(call).await,
-            Resource::Session(id) => match method {
+            Endpoint::Will(id) => messaging::will::get(call, &id).await,
+            Endpoint::Sessions => messaging::sessions::list(call).await,
+            Endpoint::Session(id) => match method {
                 Method::DELETE => messaging::sessions::delete(call, &id).await,
                 _ => messaging::sessions::get(call, &id).await,
             },
-            Resource::Topics => messaging::interests::topics(call).await,
-            Resource::SharedGroups => messaging::interests::shared_groups(call).await,
-            Resource::RetainedMessages => messaging::retained::list(call).await,
-            Resource::RetainedMessage(topic) => match method {
+            Endpoint::Topics => messaging::interests::topics(call).await,
+            Endpoint::SharedGroups => messaging::interests::shared_groups(call).await,
+            Endpoint::RetainedMessages => messaging::retained::list(call).await,
+            Endpoint::RetainedMessage(topic) => match method {
                 Method::DELETE => messaging::retained::delete(call, &topic).await,
                 _ => messaging::retained::get(call, &topic).await,
             },
-            Resource::Messages => messaging::messages::publish(call, request).await,
-            // These resources stream their responses and are handled before this point.
-            Resource::PresenceEvents | Resource::Backup => Err(Problem::NO_SUCH_RESOURCE),
-            Resource::Nodes => Ok(members::nodes(call)),
-            Resource::Partitions => Ok(members::partitions(call)),
-            Resource::Quota => Ok(quota::quota(call)),
-            Resource::LogLevel => match method {
+            Endpoint::Messages => messaging::messages::publish(call, request).await,
+            // These endpoints stream their responses and are handled before this point.
+            Endpoint::PresenceEvents | Endpoint::Backup => Err(Problem::NO_SUCH_PATH),
+            Endpoint::Nodes => Ok(members::nodes(call)),
+            Endpoint::Partitions => Ok(members::partitions(call)),
+            Endpoint::Quota => Ok(quota::quota(call)),
+            Endpoint::LogLevel => match method {
                 Method::PUT => log_level::put(call, request).await,
                 _ => Ok(log_level::get(call)),
             },
-            Resource::Drain(name) => match method {
+            Endpoint::Drain(name) => match method {
                 Method::DELETE => members::undrain(call, &name).await,
                 _ => members::drain(call, &name).await,
             },
-            Resource::Node(name) => members::leave(call, &name).await,
-            Resource::Users => access::users::list(call),
-            Resource::User(name) => match method {
+            Endpoint::Node(name) => members::leave(call, &name).await,
+            Endpoint::Users => access::users::list(call),
+            Endpoint::User(name) => match method {
                 Method::PUT => access::users::put(call, request, name).await,
                 Method::DELETE => access::users::delete(call, request, name).await,
                 _ => access::users::get(call, request, &name),
             },
-            Resource::UserPassword(name) => access::users::set_password(call, request, name).await,
-            Resource::Policies => access::policies::list(call),
-            Resource::Policy(name) => match method {
+            Endpoint::UserPassword(name) => access::users::set_password(call, request, name).await,
+            Endpoint::Policies => access::policies::list(call),
+            Endpoint::Policy(name) => match method {
                 Method::PUT => access::policies::put(call, request, name).await,
                 Method::DELETE => access::policies::delete(call, request, name).await,
                 _ => access::policies::get(call, request, &name),
             },
-            Resource::PolicyPosition(name) => access::policies::move_to(call, request, name).await,
-            Resource::Explain => access::explain::explain(call, request).await,
-            Resource::BlockRules => access::block_rules::list(call),
-            Resource::BlockRule(name) => match method {
+            Endpoint::PolicyPosition(name) => access::policies::move_to(call, request, name).await,
+            Endpoint::Explain => access::explain::explain(call, request).await,
+            Endpoint::BlockRules => access::block_rules::list(call),
+            Endpoint::BlockRule(name) => match method {
                 Method::PUT => access::block_rules::put(call, request, name).await,
                 Method::DELETE => access::block_rules::delete(call, request, name).await,
                 _ => access::block_rules::get(call, request, &name),
             },
-            Resource::Tokens => match method {
+            Endpoint::Tokens => match method {
                 Method::POST => access::tokens::issue(call, request).await,
                 _ => access::tokens::list(call),
             },
-            Resource::Token(id) => match method {
+            Endpoint::Token(id) => match method {
                 Method::DELETE => access::tokens::delete(call, request, id).await,
                 _ => access::tokens::get(call, request, &id),
             },
-            Resource::Authorities => match method {
+            Endpoint::Authorities => match method {
                 Method::POST => access::certificate_authorities::register(call, request).await,
                 _ => access::certificate_authorities::list(call),
             },
-            Resource::Authority(id) => match method {
+            Endpoint::Authority(id) => match method {
                 Method::PUT => access::certificate_authorities::set_state(call, request, id).await,
                 Method::DELETE => access::certificate_authorities::delete(call, request, id).await,
                 _ => access::certificate_authorities::get(call, request, &id),
             },
-            Resource::Certificates => match method {
+            Endpoint::Certificates => match method {
                 Method::POST => access::certificates::register(call, request).await,
                 _ => access::certificates::list(call),
             },
-            Resource::Certificate(id) => match method {
+            Endpoint::Certificate(id) => match method {
                 Method::PUT => access::certificates::set_state(call, request, id).await,
                 Method::DELETE => access::certificates::delete(call, request, id).await,
                 _ => access::certificates::get(call, request, &id),
             },
-            Resource::Audit => access::audit::list(call),
-            Resource::Refusals => refusals::list(call).await,
-            Resource::Authenticators => Ok(access::authenticators::list(call)),
+            Endpoint::Audit => access::audit::list(call),
+            Endpoint::Refusals => refusals::list(call).await,
+            Endpoint::Authenticators => Ok(access::authenticators::list(call)),
+            Endpoint::ResourceKinds => resources::kinds(call),
+            Endpoint::Resources(kind) => resources::respond(call, request, &method, &kind, None).await,
+            Endpoint::Resource(kind, name) => resources::respond(call, request, &method, &kind, Some(&name)).await,
         }
     }
 }
@@ -186,7 +191,7 @@ impl Call<'_> {
 /// Returns the method, path and minimum role of every endpoint, for the test that checks the reference page.
 #[cfg(test)]
 pub(crate) fn routes() -> Vec<(&'static str, &'static str, String)> {
-    let calls = path::ROUTES.iter().flat_map(|route| {
+    let calls = path::ROUTES.iter().chain(&path::KIND_ROUTES).flat_map(|route| {
         let methods = route.methods.split(", ").filter(|method| *method != "HEAD");
         methods.filter_map(|method| {
             let role = route.required_role(&method.parse().ok()?).ok()?;

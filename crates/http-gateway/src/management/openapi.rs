@@ -6,8 +6,8 @@ use super::{
     },
     backup, clients, cluster, log_level, members,
     messaging::{interests, messages, retained, sessions, subscriptions, will},
-    path::ROUTES,
-    quota, refusals,
+    path::all_routes,
+    quota, refusals, resources,
     schemas::ProblemShape,
 };
 use crate::{
@@ -16,6 +16,7 @@ use crate::{
 };
 use actix_http::{Method, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_contracts::RESOURCE_KINDS;
 use std::sync::LazyLock;
 use utoipa::{
     Modify, OpenApi,
@@ -100,11 +101,21 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         backup::restore,
         members::drain,
         members::undrain,
+        resources::kinds,
     ),
     components(schemas(ProblemShape)),
-    modifiers(&CommonFields),
+    modifiers(&ResourcePaths, &CommonFields),
 )]
 struct Description;
+
+/// Adds the operations of every kind of resource.
+struct ResourcePaths;
+
+impl Modify for ResourcePaths {
+    fn modify(&self, document: &mut utoipa::openapi::OpenApi) {
+        RESOURCE_KINDS.iter().for_each(|kind| resources::openapi::describe(document, kind));
+    }
+}
 
 /// Adds the parts common to all operations: security schemes, operation ids, tags, required roles and error responses.
 struct CommonFields;
@@ -120,7 +131,7 @@ impl Modify for CommonFields {
             Some(vec![SecurityRequirement::new("basic", none), SecurityRequirement::new("token", none)]);
         for (path, item) in &mut document.paths.paths {
             let below = path.strip_prefix(super::PREFIX).unwrap_or_default().to_owned();
-            let route = ROUTES.iter().find(|route| route.path == below);
+            let route = all_routes().find_map(|(path, route)| (path == below).then_some(route));
             for (method, operation) in operations(item) {
                 let name = below.replace(['/', '-'], "_").replace(['{', '}'], "");
                 operation.operation_id = Some(format!("{}_{name}", method.as_str().to_ascii_lowercase()));
@@ -214,9 +225,9 @@ mod tests {
             }
         }
         let mut served = BTreeSet::new();
-        for route in ROUTES {
+        for (path, route) in all_routes() {
             for method in route.methods.split(", ").filter(|method| *method != "HEAD") {
-                served.insert((route.path.to_owned(), method.to_owned()));
+                served.insert((path.clone(), method.to_owned()));
             }
         }
         assert_eq!(described, served);

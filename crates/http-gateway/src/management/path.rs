@@ -1,4 +1,4 @@
-//! The management API's route table: the resource, allowed methods and required roles of each path.
+//! The management API's route table: the endpoint, allowed methods and required roles of each path.
 
 use super::PREFIX;
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     request::client_id_path::percent_decoded,
 };
 use actix_http::Method;
-use rollcall_contracts::Role;
+use rollcall_contracts::{DynResourceKind, RESOURCE_KINDS, Role};
 
 const GET_PUT_DELETE_METHODS: &str = "GET, HEAD, PUT, DELETE";
 const GET_POST_METHODS: &str = "GET, HEAD, POST";
@@ -17,9 +17,9 @@ const PUT_METHODS: &str = "PUT";
 const PUT_DELETE_METHODS: &str = "PUT, DELETE";
 const POST_METHODS: &str = "POST";
 
-/// The resource that a path identifies.
+/// The endpoint that a path identifies.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Resource {
+pub(super) enum Endpoint {
     Cluster,
     Nodes,
     Quota,
@@ -59,13 +59,18 @@ pub(super) enum Resource {
     Refusals,
     Authenticators,
     Backup,
+    ResourceKinds,
+    /// All resources of a kind.
+    Resources(String),
+    /// The kind and name of one resource.
+    Resource(String, String),
 }
 
-impl Resource {
-    /// Returns true if writes to this resource accept `If-Match` and `If-None-Match`. They do if the resource has an
+impl Endpoint {
+    /// Returns true if writes to this endpoint accept `If-Match` and `If-None-Match`. They do if the endpoint has an
     /// `ETag`, or creates objects that are identified by their content.
     pub(super) fn supports_preconditions(&self) -> bool {
-        use Resource as R;
+        use Endpoint as R;
         matches!(
             self,
             R::User(_)
@@ -78,11 +83,13 @@ impl Resource {
                 | R::Authority(_)
                 | R::Certificates
                 | R::Certificate(_)
+                | R::Resource(..)
         )
     }
 }
 
 /// A path pattern with its allowed methods and required roles.
+#[derive(Clone, Copy)]
 pub(super) struct Route {
     /// The pattern, relative to [`PREFIX`]. A segment in braces is a URL-encoded parameter.
     pub(super) path: &'static str,
@@ -90,8 +97,8 @@ pub(super) struct Route {
     read_role: Role,
     /// The minimum role for methods other than GET and HEAD.
     write_role: Role,
-    /// Builds the resource from up to two path parameters.
-    to_resource: fn(String, String) -> Resource,
+    /// Builds the endpoint from up to two path parameters.
+    to_endpoint: fn(String, String) -> Endpoint,
 }
 
 /// Creates a route that requires role `viewer` for reads and role `write_role` for writes.
@@ -99,68 +106,88 @@ const fn route(
     path: &'static str,
     methods: &'static str,
     write_role: Role,
-    to_resource: fn(String, String) -> Resource,
+    to_endpoint: fn(String, String) -> Endpoint,
 ) -> Route {
-    Route { path, methods, read_role: Role::Viewer, write_role, to_resource }
+    Route { path, methods, read_role: Role::Viewer, write_role, to_endpoint }
 }
 
-/// All routes. The first match wins.
+/// The routes with fixed paths. The first match wins.
 pub(super) const ROUTES: &[Route] = &[
-    route("cluster", READ_METHODS, Role::Admin, |_, _| Resource::Cluster),
-    route("nodes", READ_METHODS, Role::Admin, |_, _| Resource::Nodes),
-    route("nodes/{name}", MEMBER_METHODS, Role::Operator, |name, _| Resource::Node(name)),
-    route("nodes/{name}/drain", DRAIN_METHODS, Role::Operator, |name, _| Resource::Drain(name)),
-    route("partitions", READ_METHODS, Role::Admin, |_, _| Resource::Partitions),
-    route("quota", READ_METHODS, Role::Admin, |_, _| Resource::Quota),
-    route("log-level", GET_PUT_METHODS, Role::Operator, |_, _| Resource::LogLevel),
-    route("clients", READ_METHODS, Role::Admin, |_, _| Resource::Clients),
-    route("clients/{client_id}", GET_DELETE_METHODS, Role::Operator, |id, _| Resource::Client(id)),
-    route("clients/{client_id}/subscriptions", GET_POST_METHODS, Role::Operator, |id, _| Resource::Subscriptions(id)),
-    route("clients/{client_id}/subscriptions/{filter}", PUT_DELETE_METHODS, Role::Operator, Resource::Subscription),
-    route("clients/{client_id}/will", READ_METHODS, Role::Admin, |id, _| Resource::Will(id)),
-    route("presence/events", READ_METHODS, Role::Admin, |_, _| Resource::PresenceEvents),
-    route("sessions", READ_METHODS, Role::Admin, |_, _| Resource::Sessions),
-    route("sessions/{client_id}", GET_DELETE_METHODS, Role::Operator, |id, _| Resource::Session(id)),
-    route("topics", READ_METHODS, Role::Admin, |_, _| Resource::Topics),
-    route("shared-groups", READ_METHODS, Role::Admin, |_, _| Resource::SharedGroups),
-    route("retained", READ_METHODS, Role::Admin, |_, _| Resource::RetainedMessages),
-    route("retained/{topic}", GET_DELETE_METHODS, Role::Operator, |topic, _| Resource::RetainedMessage(topic)),
-    route("messages", POST_METHODS, Role::Operator, |_, _| Resource::Messages),
-    route("users", READ_METHODS, Role::Admin, |_, _| Resource::Users),
-    route("users/{username}", GET_PUT_DELETE_METHODS, Role::Admin, |name, _| Resource::User(name)),
-    route("users/{username}/password", PUT_METHODS, Role::Admin, |name, _| Resource::UserPassword(name)),
-    route("policies", READ_METHODS, Role::Admin, |_, _| Resource::Policies),
+    route("cluster", READ_METHODS, Role::Admin, |_, _| Endpoint::Cluster),
+    route("nodes", READ_METHODS, Role::Admin, |_, _| Endpoint::Nodes),
+    route("nodes/{name}", MEMBER_METHODS, Role::Operator, |name, _| Endpoint::Node(name)),
+    route("nodes/{name}/drain", DRAIN_METHODS, Role::Operator, |name, _| Endpoint::Drain(name)),
+    route("partitions", READ_METHODS, Role::Admin, |_, _| Endpoint::Partitions),
+    route("quota", READ_METHODS, Role::Admin, |_, _| Endpoint::Quota),
+    route("log-level", GET_PUT_METHODS, Role::Operator, |_, _| Endpoint::LogLevel),
+    route("clients", READ_METHODS, Role::Admin, |_, _| Endpoint::Clients),
+    route("clients/{client_id}", GET_DELETE_METHODS, Role::Operator, |id, _| Endpoint::Client(id)),
+    route("clients/{client_id}/subscriptions", GET_POST_METHODS, Role::Operator, |id, _| Endpoint::Subscriptions(id)),
+    route("clients/{client_id}/subscriptions/{filter}", PUT_DELETE_METHODS, Role::Operator, Endpoint::Subscription),
+    route("clients/{client_id}/will", READ_METHODS, Role::Admin, |id, _| Endpoint::Will(id)),
+    route("presence/events", READ_METHODS, Role::Admin, |_, _| Endpoint::PresenceEvents),
+    route("sessions", READ_METHODS, Role::Admin, |_, _| Endpoint::Sessions),
+    route("sessions/{client_id}", GET_DELETE_METHODS, Role::Operator, |id, _| Endpoint::Session(id)),
+    route("topics", READ_METHODS, Role::Admin, |_, _| Endpoint::Topics),
+    route("shared-groups", READ_METHODS, Role::Admin, |_, _| Endpoint::SharedGroups),
+    route("retained", READ_METHODS, Role::Admin, |_, _| Endpoint::RetainedMessages),
+    route("retained/{topic}", GET_DELETE_METHODS, Role::Operator, |topic, _| Endpoint::RetainedMessage(topic)),
+    route("messages", POST_METHODS, Role::Operator, |_, _| Endpoint::Messages),
+    route("users", READ_METHODS, Role::Admin, |_, _| Endpoint::Users),
+    route("users/{username}", GET_PUT_DELETE_METHODS, Role::Admin, |name, _| Endpoint::User(name)),
+    route("users/{username}/password", PUT_METHODS, Role::Admin, |name, _| Endpoint::UserPassword(name)),
+    route("policies", READ_METHODS, Role::Admin, |_, _| Endpoint::Policies),
     // This POST is read-only, so role `viewer` is enough.
-    route("policies/explain", POST_METHODS, Role::Viewer, |_, _| Resource::Explain),
-    route("policies/{name}", GET_PUT_DELETE_METHODS, Role::Admin, |name, _| Resource::Policy(name)),
-    route("policies/{name}/place", PUT_METHODS, Role::Admin, |name, _| Resource::PolicyPosition(name)),
-    route("block-rules", READ_METHODS, Role::Admin, |_, _| Resource::BlockRules),
-    route("block-rules/{name}", GET_PUT_DELETE_METHODS, Role::Operator, |name, _| Resource::BlockRule(name)),
-    route("tokens", GET_POST_METHODS, Role::Admin, |_, _| Resource::Tokens),
-    route("tokens/{id}", GET_DELETE_METHODS, Role::Admin, |id, _| Resource::Token(id)),
-    route("certificate-authorities", GET_POST_METHODS, Role::Admin, |_, _| Resource::Authorities),
-    route("certificate-authorities/{id}", GET_PUT_DELETE_METHODS, Role::Admin, |id, _| Resource::Authority(id)),
-    route("certificates", GET_POST_METHODS, Role::Admin, |_, _| Resource::Certificates),
-    route("certificates/{id}", GET_PUT_DELETE_METHODS, Role::Admin, |id, _| Resource::Certificate(id)),
-    route("audit", READ_METHODS, Role::Admin, |_, _| Resource::Audit),
-    route("refusals", READ_METHODS, Role::Admin, |_, _| Resource::Refusals),
-    route("authenticators", READ_METHODS, Role::Admin, |_, _| Resource::Authenticators),
+    route("policies/explain", POST_METHODS, Role::Viewer, |_, _| Endpoint::Explain),
+    route("policies/{name}", GET_PUT_DELETE_METHODS, Role::Admin, |name, _| Endpoint::Policy(name)),
+    route("policies/{name}/place", PUT_METHODS, Role::Admin, |name, _| Endpoint::PolicyPosition(name)),
+    route("block-rules", READ_METHODS, Role::Admin, |_, _| Endpoint::BlockRules),
+    route("block-rules/{name}", GET_PUT_DELETE_METHODS, Role::Operator, |name, _| Endpoint::BlockRule(name)),
+    route("tokens", GET_POST_METHODS, Role::Admin, |_, _| Endpoint::Tokens),
+    route("tokens/{id}", GET_DELETE_METHODS, Role::Admin, |id, _| Endpoint::Token(id)),
+    route("certificate-authorities", GET_POST_METHODS, Role::Admin, |_, _| Endpoint::Authorities),
+    route("certificate-authorities/{id}", GET_PUT_DELETE_METHODS, Role::Admin, |id, _| Endpoint::Authority(id)),
+    route("certificates", GET_POST_METHODS, Role::Admin, |_, _| Endpoint::Certificates),
+    route("certificates/{id}", GET_PUT_DELETE_METHODS, Role::Admin, |id, _| Endpoint::Certificate(id)),
+    route("audit", READ_METHODS, Role::Admin, |_, _| Endpoint::Audit),
+    route("refusals", READ_METHODS, Role::Admin, |_, _| Endpoint::Refusals),
+    route("authenticators", READ_METHODS, Role::Admin, |_, _| Endpoint::Authenticators),
+    route("resource-kinds", READ_METHODS, Role::Admin, |_, _| Endpoint::ResourceKinds),
     // A backup contains password hashes, so reading it requires role `admin`.
-    Route { read_role: Role::Admin, ..route("backup", GET_POST_METHODS, Role::Admin, |_, _| Resource::Backup) },
+    Route { read_role: Role::Admin, ..route("backup", GET_POST_METHODS, Role::Admin, |_, _| Endpoint::Backup) },
 ];
 
+/// The routes that every kind of resource has. The kind's roles replace the default ones given here.
+pub(super) const KIND_ROUTES: [Route; 2] = [
+    route("{kind}", READ_METHODS, Role::Admin, |kind, _| Endpoint::Resources(kind)),
+    route("{kind}/{name}", GET_PUT_DELETE_METHODS, Role::Admin, Endpoint::Resource),
+];
+
+/// Returns every route with its path pattern, in which the kind is filled in.
+pub(super) fn all_routes() -> impl Iterator<Item = (String, Route)> {
+    let of_kinds = RESOURCE_KINDS
+        .iter()
+        .flat_map(|kind| Route::of_kind(kind).map(|route| (route.path.replace("{kind}", kind.path), route)));
+    ROUTES.iter().map(|route| (route.path.to_owned(), *route)).chain(of_kinds)
+}
+
 impl Route {
-    /// Returns the route and resource for a path, or a 404 error.
-    pub(super) fn from_path(path: &str) -> Result<(&'static Route, Resource), Problem> {
+    fn of_kind(kind: &DynResourceKind) -> [Route; 2] {
+        KIND_ROUTES.map(|route| Route { read_role: kind.read_role, write_role: kind.write_role, ..route })
+    }
+
+    /// Returns the route and endpoint for a path, or a 404 error.
+    pub(super) fn from_path(path: &str) -> Result<(Route, Endpoint), Problem> {
         let rest = path.strip_prefix(PREFIX).unwrap_or_default();
-        for route in ROUTES {
+        let kind = rest.split('/').next().and_then(DynResourceKind::find);
+        for route in ROUTES.iter().copied().chain(kind.into_iter().flat_map(Route::of_kind)) {
             if let Some(names) = route.match_path(rest) {
                 let decoded = names.map(|raw| percent_decoded(raw, false).map(String::from));
-                let [Ok(first), Ok(second)] = decoded else { return Err(Problem::NO_SUCH_RESOURCE) };
-                return Ok((route, (route.to_resource)(first, second)));
+                let [Ok(first), Ok(second)] = decoded else { return Err(Problem::NO_SUCH_PATH) };
+                return Ok((route, (route.to_endpoint)(first, second)));
             }
         }
-        Err(Problem::NO_SUCH_RESOURCE)
+        Err(Problem::NO_SUCH_PATH)
     }
 
     /// Returns the undecoded path parameters, or `None` if the path does not match. A parameter must not be empty.
@@ -230,6 +257,7 @@ mod tests {
             "certificates",
             "certificates/c",
             "log-level",
+            "resource-kinds",
         ];
         for path in get {
             let (route, _) = Route::from_path(&format!("{PREFIX}{path}")).unwrap();
@@ -275,17 +303,29 @@ mod tests {
 
     #[test]
     fn names_are_decoded_once_and_what_is_no_path_is_refused() {
-        let of = |path: &str| Route::from_path(&format!("{PREFIX}{path}")).map(|(_, resource)| resource);
-        assert_eq!(of("users/a%2Fb%20+"), Ok(Resource::User("a/b +".to_owned())));
-        assert_eq!(of("policies/a%2525"), Ok(Resource::Policy("a%25".to_owned())));
-        assert_eq!(of("clients/..%2F"), Ok(Resource::Client("../".to_owned())));
-        let subscription = Resource::Subscription("a/b".to_owned(), "$share/g/+".to_owned());
+        let of = |path: &str| Route::from_path(&format!("{PREFIX}{path}")).map(|(_, endpoint)| endpoint);
+        assert_eq!(of("users/a%2Fb%20+"), Ok(Endpoint::User("a/b +".to_owned())));
+        assert_eq!(of("policies/a%2525"), Ok(Endpoint::Policy("a%25".to_owned())));
+        assert_eq!(of("clients/..%2F"), Ok(Endpoint::Client("../".to_owned())));
+        let subscription = Endpoint::Subscription("a/b".to_owned(), "$share/g/+".to_owned());
         assert_eq!(of("clients/a%2Fb/subscriptions/%24share%2Fg%2F+"), Ok(subscription));
-        assert_eq!(of("policies/explain"), Ok(Resource::Explain));
+        assert_eq!(of("policies/explain"), Ok(Endpoint::Explain));
         for path in
             ["", "users/", "users/a/", "users/a/b", "users/a/password/x", "users/%ff", "user", "nodes/a/b", "audit/1"]
         {
-            assert_eq!(of(path), Err(Problem::NO_SUCH_RESOURCE), "{path}");
+            assert_eq!(of(path), Err(Problem::NO_SUCH_PATH), "{path}");
+        }
+    }
+
+    #[test]
+    fn every_kind_of_resource_has_its_own_paths_and_roles() {
+        for kind in RESOURCE_KINDS {
+            let is_taken = ROUTES.iter().any(|route| route.path.split('/').next() == Some(kind.path));
+            assert!(!is_taken && RESOURCE_KINDS.iter().filter(|other| other.path == kind.path).count() == 1);
+            let (route, endpoint) = Route::from_path(&format!("{PREFIX}{}/a%2Eb", kind.path)).unwrap();
+            assert_eq!(endpoint, Endpoint::Resource(kind.path.to_owned(), "a.b".to_owned()));
+            assert_eq!(route.required_role(&Method::GET), Ok(kind.read_role));
+            assert_eq!(route.required_role(&Method::PUT), Ok(kind.write_role));
         }
     }
 

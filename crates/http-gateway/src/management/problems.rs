@@ -5,13 +5,13 @@ use actix_http::StatusCode;
 use rollcall_contracts::{BackupError, RestoreError, StatusError};
 
 impl Problem {
-    pub(crate) const NO_SUCH_RESOURCE: Problem = Problem::new(
+    pub(crate) const NO_SUCH_PATH: Problem = Problem::new(
         StatusCode::NOT_FOUND,
         "not_found",
         "no such path; /api/v1/ serves cluster, nodes, partitions, quota, log-level, clients, sessions, \
          presence/events, topics, shared-groups, retained, messages, users, policies, authenticators, \
-         block-rules, tokens, certificate-authorities, certificates, refusals, audit and backup. URL-encode a \
-         name as one path segment",
+         block-rules, tokens, certificate-authorities, certificates, refusals, audit, backup, resource-kinds \
+         and each kind that it lists. URL-encode a name as one path segment",
     );
     pub(crate) const NO_SUCH_NODE: Problem =
         Problem::new(StatusCode::NOT_FOUND, "unknown_node", "the cluster has no node with this name");
@@ -51,7 +51,8 @@ impl Problem {
         StatusCode::FORBIDDEN,
         "role_too_low",
         "the caller's role is too low: reads require viewer; changes to nodes, clients and block rules \
-         require operator; backups and changes to users, policies, tokens and certificates require admin",
+         require operator; backups and changes to users, policies, tokens and certificates require admin; \
+         resource-kinds lists the roles for each kind of resource",
     );
     pub(crate) const NO_SUCH_USER: Problem =
         Problem::new(StatusCode::NOT_FOUND, "unknown_user", "there is no user with this name");
@@ -190,6 +191,10 @@ impl From<RestoreError> for Problem {
                 "no_inboxes",
                 "the backup contains sessions, but this cluster has no inbox groups; run this release on all \
                  nodes, without `keep_way_back` in [cluster]",
+            ),
+            RestoreError::FormatNotAdopted => Problem::OLDER_MEMBERS.with_detail(
+                "the backup contains resources in a stored format that this cluster does not use yet, so nothing \
+                 was restored; run this release on all nodes, without cluster.keep_way_back, and send the backup again",
             ),
             RestoreError::NotEmpty => conflict(
                 "not_empty",

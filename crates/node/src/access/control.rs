@@ -1,5 +1,6 @@
-//! Lets the management API read and change users, policies, block rules and tokens in the cluster group.
+//! Lets the management API read and change users, policies, block rules, tokens and resources in the cluster group.
 
+use crate::resources::ResourceCompiler;
 use async_trait::async_trait;
 use rand::Rng as _;
 use rollcall_admission::{HashError, derive_scram_keys, hash_password, issue_token};
@@ -21,11 +22,17 @@ pub(crate) struct ReplicatedAccess {
     /// Whether SCRAM-SHA-256 keys are derived from new passwords.
     with_scram: bool,
     replication: Arc<Replication>,
+    resources: Arc<ResourceCompiler>,
 }
 
 impl ReplicatedAccess {
-    pub(crate) fn new(replication: Arc<Replication>, node_name: String, with_scram: bool) -> Self {
-        ReplicatedAccess { node_name, with_scram, replication }
+    pub(crate) fn new(
+        replication: Arc<Replication>,
+        resources: Arc<ResourceCompiler>,
+        node_name: String,
+        with_scram: bool,
+    ) -> Self {
+        ReplicatedAccess { node_name, with_scram, replication, resources }
     }
 }
 
@@ -97,7 +104,13 @@ impl AccessControl for ReplicatedAccess {
         if let ManagedChange::DeletePolicy { .. } = asked.change {
             ensure_policy_end_marker(replication).await?;
         }
-        commit_managed_change(replication, &self.node_name, asked, COMMIT_TIMEOUT).await
+        let changes_resources = asked.change.changes_resources();
+        let outcome = commit_managed_change(replication, &self.node_name, asked, COMMIT_TIMEOUT).await?;
+        // Also after `Unchanged`: another node may have made the same change, and this replica may not have it yet.
+        if changes_resources && !matches!(outcome, ClusterOutcome::Refused(_)) {
+            self.resources.catch_up().await?;
+        }
+        Ok(outcome)
     }
 
     async fn hash_password(&self, password: String) -> Result<HashedPassword, ChangeUnavailable> {

@@ -2,7 +2,7 @@
 //!
 //! The order of the steps makes it safe to abort at any point:
 //!
-//! 1. This node checks that the cluster is empty.
+//! 1. This node checks that the cluster is empty and can store the backup's resources.
 //! 2. The cluster group records the restore. All nodes then stop serving, and none may start.
 //! 3. Each partition fences all earlier incarnations and confirms that it is empty.
 //! 4. The partitions and the cluster group apply the numbered parts.
@@ -14,7 +14,8 @@ use bytes::Bytes;
 use rand::Rng as _;
 use rollcall_backup::{BackupFileError, BackupHeader, BackupPart, BackupReader};
 use rollcall_cluster::{
-    Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, LivenessChange, RestoreStep,
+    Actor, ClusterChange, ClusterOutcome, ClusterRefusal, ClusterState, FIRST_ADOPTED_FORMAT, LivenessChange,
+    RestoreStep,
 };
 use rollcall_contracts::{
     ChunkStream, ClientListQuery, InboxLog as _, RestoreError, RestoreSummary, RetainedPosition, RetainedStore as _,
@@ -36,6 +37,8 @@ const STOP_SERVING_TIMEOUT: Duration = Duration::from_secs(60);
 const RESUME_SERVING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a new cluster to bootstrap its inbox groups.
 const INBOX_BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for a new cluster to adopt the stored format that the backup's resources need.
+const FORMAT_ADOPTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay before a failed proposal of session data is retried.
 const PART_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -66,6 +69,11 @@ impl RestoreJob {
     pub(crate) async fn restore(self, file: Box<dyn ChunkStream>) -> Result<RestoreSummary, RestoreError> {
         let mut parts = PartStream { file, reader: BackupReader::default() };
         let Some(BackupPart::Header(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
+        // The cluster group's state comes first. Decode it before any node stops serving, to learn which format it needs.
+        let Some(BackupPart::Group { state, .. }) = parts.next().await? else { return Err(RestoreError::Damaged) };
+        let backup = head.id;
+        let steps: Vec<_> = decode_blocking(move || Ok(account_steps(backup, &state)?.1.collect())).await?;
+        self.wait_for_format(steps.iter().map(RestoreStep::format_version).max().unwrap_or_default()).await?;
         let mut begun = self.begin(&head).await?;
         tracing::info!(backup = %head.id, cluster = head.cluster_name, "restoring a backup");
         let mut restored = RestoreSummary {
@@ -73,18 +81,32 @@ impl RestoreJob {
             cluster: head.cluster_name.clone(),
             ..RestoreSummary::default()
         };
+        self.restore_access_data(&mut begun, steps, &mut restored).await?;
         while let Some(part) = parts.next().await? {
             match part {
                 BackupPart::Header(_) | BackupPart::End => {}
                 BackupPart::Sessions { group, part } => self.restore_sessions(group, part, &mut restored).await?,
-                BackupPart::Group { group, state, .. } => match group.as_partition() {
-                    None => self.restore_access_data(&mut begun, state, &mut restored).await?,
-                    Some(partition) => self.restore_partition(&begun, partition, state, &mut restored).await?,
-                },
+                BackupPart::Group { group, state, .. } => {
+                    let partition = group.as_partition().ok_or(RestoreError::Damaged)?;
+                    self.restore_partition(&begun, partition, state, &mut restored).await?;
+                }
             }
         }
         self.complete(&begun).await?;
         Ok(restored)
+    }
+
+    /// Waits until the cluster has adopted this format version, if it is one that needs adoption.
+    async fn wait_for_format(&self, version: u8) -> Result<(), RestoreError> {
+        let groups = self.replication.groups();
+        if version < FIRST_ADOPTED_FORMAT {
+            return Ok(());
+        }
+        if version > groups.format_version_max() {
+            return Err(RestoreError::FormatNotAdopted);
+        }
+        let adopted = groups.until_format_adopted(version);
+        tokio::time::timeout(FORMAT_ADOPTION_TIMEOUT, adopted).await.map_err(|_| RestoreError::FormatNotAdopted)
     }
 
     async fn begin(&self, head: &BackupHeader) -> Result<ActiveRestore, RestoreError> {
@@ -157,11 +179,9 @@ impl RestoreJob {
     async fn restore_access_data(
         &self,
         begun: &mut ActiveRestore,
-        state: Vec<u8>,
+        steps: Vec<RestoreStep>,
         totals: &mut RestoreSummary,
     ) -> Result<(), RestoreError> {
-        let backup = begun.backup;
-        let (_, steps) = decode_blocking(move || account_steps(backup, &state)).await?;
         let mut count = 0;
         for step in steps {
             let RestoreStep::Accounts { number, items, .. } = &step else { continue };

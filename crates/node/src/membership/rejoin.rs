@@ -4,6 +4,7 @@
 //! The check runs at start-up and whenever the node's registration is delayed. `cluster::RejoinRequest` decides whether
 //! to reject the node.
 
+use crate::resources::ResourceCompiler;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rollcall_cluster::{RejoinRejection, RejoinRequest};
@@ -111,6 +112,7 @@ async fn query_ignoring_changed_logs<F: Future<Output = Option<RejoinRejection>>
 pub(crate) struct MeshMembers {
     pub(crate) rejoin_client: RejoinClient,
     pub(crate) forwarder: Arc<Forwarder>,
+    pub(crate) resources: Arc<ResourceCompiler>,
 }
 
 #[async_trait::async_trait]
@@ -125,6 +127,8 @@ impl OtherMembers for MeshMembers {
 
     async fn wait_for_routes(&self, incarnation: Incarnation) {
         self.forwarder.wait_until_ready(incarnation).await;
+        // The listeners open after this call, and their first client must not bypass a rule.
+        self.resources.catch_up_with_registration(incarnation).await;
     }
 }
 

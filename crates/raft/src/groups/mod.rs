@@ -165,7 +165,8 @@ impl Groups {
 
     /// Returns the newest format version that this node agrees to write. Once inbox groups exist, a rollback is
     /// impossible, so the result is at least the version in use.
-    pub(crate) fn format_version_max(&self) -> u8 {
+    #[must_use]
+    pub fn format_version_max(&self) -> u8 {
         let configured = self.config.format_version_max.min(CLUSTER_FORMAT_VERSION);
         let in_use = self.adopted_format.load(Ordering::SeqCst).max(INBOX_FORMAT_VERSION);
         if self.inboxes_bootstrapped() { configured.max(in_use) } else { configured }

@@ -1,0 +1,91 @@
+//! A type-erased view of a [`ResourceKind`], for code that handles all kinds alike.
+
+use super::{InvalidResource, ResourceKind, decode::decode, secrets};
+use crate::Role;
+use rollcall_cluster::{RESOURCE_BYTES_MAX, ResourceBody, ResourceContent};
+use serde_json::{Map, Value};
+
+/// The constants and functions of one [`ResourceKind`].
+#[derive(Clone, Copy, Debug)]
+pub struct DynResourceKind {
+    pub path: &'static str,
+    pub singular: &'static str,
+    pub description: &'static str,
+    pub read_role: Role,
+    pub write_role: Role,
+    pub count_max: u32,
+    pub body_bytes_max: usize,
+    pub secret_fields: &'static [&'static str],
+    pub schema: fn() -> Value,
+    pub example: fn() -> Value,
+    normalize: fn(&Value) -> Result<ResourceContent, InvalidResource>,
+}
+
+impl DynResourceKind {
+    #[must_use]
+    pub const fn of<K: ResourceKind>() -> Self {
+        const { assert!(K::BODY_BYTES_MAX <= RESOURCE_BYTES_MAX, "the cluster group would reject such a body") };
+        DynResourceKind {
+            path: K::PATH,
+            singular: K::SINGULAR,
+            description: K::DESCRIPTION,
+            read_role: K::READ_ROLE,
+            write_role: K::WRITE_ROLE,
+            count_max: K::COUNT_MAX,
+            body_bytes_max: K::BODY_BYTES_MAX,
+            secret_fields: K::SECRET_FIELDS,
+            schema: K::schema,
+            example: K::example,
+            normalize: normalize::<K>,
+        }
+    }
+
+    /// Returns the registered kind with this path.
+    #[must_use]
+    pub fn find(path: &str) -> Option<&'static DynResourceKind> {
+        super::RESOURCE_KINDS.iter().find(|kind| kind.path == path)
+    }
+
+    /// Validates a body and returns what to store, with all defaults filled in.
+    pub fn validate(&self, body: &Value) -> Result<ResourceContent, InvalidResource> {
+        (self.normalize)(body)
+    }
+
+    /// Returns the fields of a stored body that a response may show.
+    #[must_use]
+    pub fn public_fields(&self, stored: &ResourceBody) -> Map<String, Value> {
+        let mut fields = parse(stored);
+        for path in self.secret_fields {
+            secrets::take(&mut fields, path);
+        }
+        fields
+    }
+
+    /// Fills in the secrets that `body` omits from the stored version. Returns true if it omits any, in which case the
+    /// result is valid only as long as that version is current.
+    pub fn keep_omitted_secrets(&self, body: &mut Map<String, Value>, stored: Option<&ResourceBody>) -> bool {
+        let mut stored = stored.filter(|_| !self.secret_fields.is_empty()).map(parse).unwrap_or_default();
+        let mut omits_any = false;
+        for path in self.secret_fields {
+            omits_any |= secrets::keep_if_omitted(body, &mut stored, path);
+        }
+        omits_any
+    }
+}
+
+/// Only a forged backup can hold a body that is not an object. It reads as empty, so that it can be listed and deleted.
+fn parse(stored: &ResourceBody) -> Map<String, Value> {
+    serde_json::from_str(&stored.0).unwrap_or_default()
+}
+
+fn normalize<K: ResourceKind>(body: &Value) -> Result<ResourceContent, InvalidResource> {
+    let body: K::Body = decode(body)?;
+    K::validate(&body)?;
+    let text = serde_json::to_string(&body).map_err(|error| InvalidResource::new("", error))?;
+    if text.len() > K::BODY_BYTES_MAX {
+        let problem = format!("has {} bytes as compact JSON, but the limit is {}", text.len(), K::BODY_BYTES_MAX);
+        return Err(InvalidResource::new("", problem));
+    }
+    let uses = K::uses(&body).into_iter().collect();
+    Ok(ResourceContent { body: ResourceBody(text.into()), uses, format: K::format_version(&body) })
+}

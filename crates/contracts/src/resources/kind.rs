@@ -1,0 +1,77 @@
+//! The trait that defines a kind of resource.
+
+use crate::Role;
+use rollcall_cluster::{RESOURCES_FORMAT, ResourceKey};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+use std::fmt;
+
+/// Defines a kind of replicated resource.
+pub trait ResourceKind: 'static {
+    /// The segment after `/api/v1/`, such as `enhancement-rules`. It is stored with each resource and must never change.
+    const PATH: &'static str;
+    /// The name of one resource in messages, such as `enhancement rule`.
+    const SINGULAR: &'static str;
+    /// One sentence on what a resource of this kind does.
+    const DESCRIPTION: &'static str;
+    const READ_ROLE: Role = Role::Viewer;
+    const WRITE_ROLE: Role = Role::Admin;
+    const COUNT_MAX: u32;
+    /// The maximum size of the stored body, which is compact JSON.
+    const BODY_BYTES_MAX: usize;
+    /// Write-only fields, as paths through objects such as `auth.password`. Responses omit them. A write that omits one
+    /// keeps its stored value.
+    const SECRET_FIELDS: &'static [&'static str] = &[];
+
+    /// A JSON object without the fields `name` and `revision`. Its serialized form is stored, so defaults are filled in,
+    /// and later releases must still be able to read it. It should reject unknown fields.
+    type Body: Serialize + DeserializeOwned;
+    /// All resources of this kind, in the form that the node uses.
+    type Compiled: Default + Send + Sync + 'static;
+
+    /// Returns the JSON Schema of the body.
+    fn schema() -> Value;
+
+    /// Returns a valid body.
+    fn example() -> Value;
+
+    /// Checks what the type of the body does not. An error must not quote a secret.
+    fn validate(body: &Self::Body) -> Result<(), InvalidResource>;
+
+    /// Returns the resources that must exist for as long as this one refers to them.
+    fn uses(_body: &Self::Body) -> Vec<ResourceKey> {
+        Vec::new()
+    }
+
+    /// Returns the oldest format version whose releases all understand this body. Override it when a release adds a
+    /// field or a kind, so that the cluster refuses the body until every member is upgraded.
+    fn format_version(_body: &Self::Body) -> u8 {
+        RESOURCES_FORMAT
+    }
+
+    /// Compiles the named bodies, which are ordered by their last change, oldest first.
+    fn compile(entries: Vec<(String, Self::Body)>) -> Self::Compiled;
+}
+
+/// Why a resource is rejected.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct InvalidResource {
+    /// The path of the field, such as `actions.user_property[0].key`. It is empty for the whole body.
+    pub field: String,
+    pub problem: String,
+}
+
+impl InvalidResource {
+    pub fn new(field: impl Into<String>, problem: impl fmt::Display) -> Self {
+        InvalidResource { field: field.into(), problem: problem.to_string() }
+    }
+}
+
+impl fmt::Display for InvalidResource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let field = if self.field.is_empty() { "body" } else { &self.field };
+        write!(f, "{field}: {}", self.problem)
+    }
+}
+
+impl std::error::Error for InvalidResource {}

@@ -1,0 +1,18 @@
+//! Registers the kinds of resources.
+
+use super::DynResourceKind;
+
+/// Declares each kind's module, exports its type from the crate, and lists it in [`RESOURCE_KINDS`].
+macro_rules! register {
+    ($($module:ident::$kind:ident,)*) => {
+        $(
+            mod $module;
+            pub use $module::$kind;
+        )*
+
+        /// All kinds that the management API serves.
+        pub static RESOURCE_KINDS: &[DynResourceKind] = &[$(DynResourceKind::of::<$kind>()),*];
+    };
+}
+
+register! {}

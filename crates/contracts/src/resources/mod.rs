@@ -1,0 +1,18 @@
+//! Replicated resources: named JSON documents that an operator manages and every node compiles.
+//!
+//! A [`ResourceKind`] describes one kind. The management API, its OpenAPI document and the CLI are derived from the list
+//! in `kinds/mod.rs`. Components read the compiled form through the [`ResourceCatalog`].
+
+mod catalog;
+mod decode;
+mod dynamic;
+mod kind;
+mod kinds;
+mod name;
+mod secrets;
+
+pub use catalog::{CompiledResource, ResourceCatalog};
+pub use dynamic::DynResourceKind;
+pub use kind::{InvalidResource, ResourceKind};
+pub use kinds::*;
+pub use name::{RESOURCE_NAME_CHARS_MAX, validate_resource_name};

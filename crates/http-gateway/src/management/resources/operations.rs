@@ -1,0 +1,142 @@
+//! Lists, reads, writes and deletes resources of any kind, independently of HTTP. All checks are made here, so that
+//! every API on top of these operations enforces the same rules.
+
+use rollcall_cluster::{
+    ClusterOutcome, ClusterRefusal, ClusterState, Condition, ManagedChange, ResourceKey, ResourcePut, StoredResource,
+};
+use rollcall_contracts::{
+    AccessChangeRequest, AccessControl, Account, DynResourceKind, InvalidResource, Role, validate_resource_name,
+};
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+/// A resource without its secrets. [`ResourceOperations::put`] accepts its JSON unchanged.
+#[derive(Serialize, Debug)]
+pub(super) struct ResourceView {
+    name: String,
+    /// Orders the resources of a kind by their last change.
+    revision: u64,
+    #[serde(flatten)]
+    fields: Map<String, Value>,
+    #[serde(skip)]
+    pub(super) tag: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Written {
+    pub(super) is_new: bool,
+    pub(super) resource: ResourceView,
+}
+
+/// Why an operation failed. Nothing was changed, except possibly after `NoQuorum`.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum ResourceError {
+    RoleTooLow,
+    Invalid(InvalidResource),
+    /// The cluster has not adopted the format version that the change needs.
+    FormatNotAdopted(u8),
+    Refused(ClusterRefusal),
+    NoQuorum,
+}
+
+/// The operations of one caller on one kind.
+pub(super) struct ResourceOperations<'a> {
+    pub(super) kind: &'a DynResourceKind,
+    pub(super) access: &'a dyn AccessControl,
+    pub(super) caller: &'a Account,
+    /// The caller's network address, for the audit log.
+    pub(super) source: &'a str,
+}
+
+impl ResourceOperations<'_> {
+    /// Returns all resources, sorted by name.
+    pub(super) fn list(&self) -> Result<Vec<ResourceView>, ResourceError> {
+        self.require(self.kind.read_role)?;
+        let set = self.read(|state| state.resources().of_kind(self.kind.path).cloned())?.unwrap_or_default();
+        Ok(set.by_name().iter().map(|(name, stored)| self.view(name, stored)).collect())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Result<ResourceView, ResourceError> {
+        self.require(self.kind.read_role)?;
+        self.current_view(name)
+    }
+
+    /// Creates or replaces a resource. On success it is in effect on this node.
+    pub(super) async fn put(&self, name: &str, body: Value, mut only_if: Condition) -> Result<Written, ResourceError> {
+        self.require(self.kind.write_role)?;
+        validate_resource_name(name).map_err(ResourceError::Invalid)?;
+        let mut fields = body_fields(name, body).map_err(ResourceError::Invalid)?;
+        let stored = self.stored(name)?;
+        if self.kind.keep_omitted_secrets(&mut fields, stored.as_ref().map(|stored| &stored.content.body)) {
+            // Require the version that was just read. Otherwise this write could undo a concurrent change of a secret.
+            let tag = stored.as_ref().map(|stored| stored.tag);
+            if !only_if.is_met_by(tag) {
+                return Err(ResourceError::Refused(ClusterRefusal::ConditionFailed));
+            }
+            only_if = tag.map_or(Condition::Absent, |tag| Condition::Tagged(vec![tag]));
+        }
+        let content = self.kind.validate(&Value::Object(fields)).map_err(ResourceError::Invalid)?;
+        let put = ResourcePut { key: self.key(name), content, count_max: self.kind.count_max };
+        self.submit(only_if, ManagedChange::PutResource(Box::new(put))).await?;
+        Ok(Written { is_new: stored.is_none(), resource: self.current_view(name)? })
+    }
+
+    pub(super) async fn delete(&self, name: &str, only_if: Condition) -> Result<(), ResourceError> {
+        self.require(self.kind.write_role)?;
+        // No resource has an invalid name, so keep it out of the log.
+        validate_resource_name(name).map_err(|_| ResourceError::Refused(ClusterRefusal::UnknownResource))?;
+        self.submit(only_if, ManagedChange::DeleteResource(self.key(name))).await
+    }
+
+    async fn submit(&self, only_if: Condition, change: ManagedChange) -> Result<(), ResourceError> {
+        // A leader of an earlier release cannot decode the change, so the request would time out instead of failing.
+        let format = change.format_version();
+        if self.read(ClusterState::format_version_in_use)? < format {
+            return Err(ResourceError::FormatNotAdopted(format));
+        }
+        let (requested_by, source) = (self.caller.username.clone(), self.source.to_owned());
+        match self.access.change(AccessChangeRequest { requested_by, source, only_if, change }).await {
+            Ok(ClusterOutcome::Refused(refusal)) => Err(ResourceError::Refused(refusal)),
+            Ok(_) => Ok(()),
+            Err(_) => Err(ResourceError::NoQuorum),
+        }
+    }
+
+    fn require(&self, role: Role) -> Result<(), ResourceError> {
+        if self.caller.role >= role { Ok(()) } else { Err(ResourceError::RoleTooLow) }
+    }
+
+    fn key(&self, name: &str) -> ResourceKey {
+        ResourceKey::new(self.kind.path, name)
+    }
+
+    fn read<R>(&self, look: impl Fn(&ClusterState) -> R) -> Result<R, ResourceError> {
+        let mut seen = None;
+        self.access.inspect_state(&mut |state| seen = Some(look(state)));
+        seen.ok_or(ResourceError::Refused(ClusterRefusal::NotFormed))
+    }
+
+    fn stored(&self, name: &str) -> Result<Option<StoredResource>, ResourceError> {
+        self.read(|state| state.resources().get(&self.key(name)).cloned())
+    }
+
+    fn current_view(&self, name: &str) -> Result<ResourceView, ResourceError> {
+        let stored = self.stored(name)?.ok_or(ResourceError::Refused(ClusterRefusal::UnknownResource))?;
+        Ok(self.view(name, &stored))
+    }
+
+    fn view(&self, name: &str, stored: &StoredResource) -> ResourceView {
+        let fields = self.kind.public_fields(&stored.content.body);
+        ResourceView { name: name.to_owned(), revision: stored.revision, fields, tag: stored.tag }
+    }
+}
+
+/// Removes the fields that a [`ResourceView`] adds to a body.
+fn body_fields(name: &str, body: Value) -> Result<Map<String, Value>, InvalidResource> {
+    let Value::Object(mut fields) = body else { return Err(InvalidResource::new("", "expected a JSON object")) };
+    if fields.remove("name").is_some_and(|other| other != name) {
+        return Err(InvalidResource::new("name", format_args!("must be {name:?}, as in the path, or be omitted")));
+    }
+    fields.remove("revision");
+    Ok(fields)
+}
