@@ -5,6 +5,7 @@ use crate::management::arguments::{
     ManagementArguments, PoliciesCommand, RefusalsArguments, RestoreArguments, SessionsCommand, UsersCommand,
     WaitArguments, node_name,
 };
+use crate::management::resources::ResourcesCommand;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use rollcall_bench::BenchArguments;
@@ -73,6 +74,9 @@ pub(crate) enum Command {
     /// List, change, remove and test access policies.
     #[command(subcommand)]
     Policies(PoliciesCommand),
+    /// List, show, create and delete resources, such as enhancement and auto-subscription rules.
+    #[command(subcommand)]
+    Resources(ResourcesCommand),
     /// Wait until a node is a member, serves clients and has its share of the partitions.
     ///
     /// A node joins automatically when it starts with the cluster's seeds and an empty data directory. Exits with 0
@@ -85,10 +89,10 @@ pub(crate) enum Command {
     Leave(LeaveArguments),
     /// Back up the whole cluster while it serves, through any node.
     ///
-    /// Includes users, policies, block rules, tokens, certificates, clients, retained messages, and persistent sessions
-    /// with their queues. Each Raft group is read at its own point in time after the call. The file contains password
-    /// and token hashes, so only its owner can read it. It gets its final name once it is complete and synced. Requires
-    /// the role admin.
+    /// Includes users, policies, block rules, tokens, certificates, resources, clients, retained messages, and
+    /// persistent sessions with their queues. Each Raft group is read at its own point in time after the call. The file
+    /// contains password and token hashes, so only its owner can read it. It gets its final name once it is complete
+    /// and synced. Requires the role admin.
     Backup(BackupArguments),
     /// Restore a backup into an empty cluster.
     ///

@@ -61,6 +61,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::LogLevel(arguments) => management::log_level::log_level(&arguments),
         Command::Users(command) => management::users::run(&command),
         Command::Policies(command) => management::policies::run(&command),
+        Command::Resources(command) => management::resources::run(&command),
         Command::Inspect(arguments) => inspect::run(&arguments),
         Command::Bench(arguments) => rollcall_bench::run(&arguments),
         Command::Config(ConfigCommand::Check(arguments)) => configuration::check(&arguments),

@@ -17,7 +17,7 @@ pub(crate) struct ManagementArguments {
     /// Print JSON, one object per line.
     #[arg(long, default_value_if("json_lines", "true", "true"))]
     pub(crate) json: bool,
-    /// Print JSON, with a separate line for each node, user or policy in a list.
+    /// Print JSON, with a separate line for each item of a list.
     #[arg(long)]
     pub(crate) json_lines: bool,
 }

@@ -4,10 +4,12 @@
 pub(crate) mod arguments;
 pub(crate) mod backup;
 pub(crate) mod clients;
+mod json_file;
 pub(crate) mod log_level;
 pub(crate) mod membership;
 pub(crate) mod policies;
 pub(crate) mod refusals;
+pub(crate) mod resources;
 pub(crate) mod sessions;
 pub(crate) mod users;
 
@@ -22,7 +24,8 @@ use ureq::{Agent, http::Response};
 /// The timeout for a management request. It is longer than the node's own wait for a quorum, so that the node can
 /// report a missing quorum first.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-const RESPONSE_BYTES_MAX: u64 = 16 << 20;
+/// Large enough for the list of a kind of resource that is at its limits.
+const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Deserialize)]
 struct Nodes {

@@ -6,6 +6,7 @@ use super::{
         ExplainAction, ListArguments, NamedArguments, PoliciesCommand, PolicyExplainArguments, PolicyPlaceArguments,
         PolicySetArguments,
     },
+    json_file,
 };
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
@@ -14,11 +15,7 @@ use rollcall_terminal::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{
-    fs,
-    io::{self, Read as _},
-    path::Path,
-};
+use std::path::Path;
 
 const HEADER: [&str; 7] = ["policy", "effect", "actions", "resources", "client", "account", "address"];
 const EFFECTS: &[&str] = &["allow", "deny"];
@@ -131,7 +128,7 @@ fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Names an unknown effect or action. The node rejects it too, but its errors never repeat request data.
+/// Names an unknown effect or action. The node rejects it too, but its errors about policies never repeat request data.
 fn check_keywords(name: &str, policy: &Value) -> Result<(), Failure> {
     let effect = policy.get("effect").map(|effect| ("effect", effect, EFFECTS));
     let actions = policy["actions"].as_array().into_iter().flatten().map(|action| ("action", action, ACTIONS));
@@ -145,16 +142,7 @@ fn check_keywords(name: &str, policy: &Value) -> Result<(), Failure> {
 
 fn read_policies(file: &Path) -> Result<Vec<Value>, Failure> {
     let name = file.display();
-    let mut bytes = Vec::new();
-    let read = match file.as_os_str() == "-" {
-        true => io::stdin().read_to_end(&mut bytes).map(drop),
-        false => fs::read(file).map(|read| bytes = read),
-    };
-    read.map_err(|error| Failure::io(format_args!("cannot read {name}"), &error))?;
-    let text = rollcall_text_files::decode_text(&bytes).map_err(|error| Failure::new(format!("{name}: {error}")))?;
-    let value: Value =
-        serde_json::from_str(&text).map_err(|error| Failure::new(format!("{name} is not valid JSON: {error}")))?;
-    match value {
+    match json_file::read(file)? {
         Value::Array(policies) => Ok(policies),
         Value::Object(mut fields) => match fields.remove("policies") {
             Some(Value::Array(policies)) => Ok(policies),
