@@ -1,6 +1,7 @@
 //! String templates whose `${…}` placeholders are replaced with values from the connecting client.
 
 use rollcall_contracts::PresentedCredentials;
+use rollcall_expression as expression;
 use std::borrow::Cow;
 
 /// A syntax error in a template.
@@ -27,17 +28,9 @@ enum Field {
     SerialNumber,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Part {
-    Text(String),
-    Field(Field),
-}
-
 /// A string with `${…}` placeholders.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Template {
-    parts: Vec<Part>,
-}
+pub struct Template(expression::Template<Field>);
 
 impl Template {
     /// Parses a template. Everything outside `${…}` is literal text.
@@ -45,38 +38,25 @@ impl Template {
     /// # Errors
     /// Fails if a placeholder is unclosed or unknown.
     pub fn parse(text: &str) -> Result<Self, TemplateError> {
-        let mut parts = Vec::new();
-        let mut rest = text;
-        while let Some((before, after)) = rest.split_once("${") {
-            let (name, behind) = after.split_once('}').ok_or(TemplateError::Unclosed)?;
-            if !before.is_empty() {
-                parts.push(Part::Text(before.to_owned()));
-            }
-            parts.push(Part::Field(field(name).ok_or_else(|| TemplateError::Unknown(name.to_owned()))?));
-            rest = behind;
-        }
-        if !rest.is_empty() {
-            parts.push(Part::Text(rest.to_owned()));
-        }
-        Ok(Template { parts })
+        expression::Template::parse(text, field).map(Template).map_err(|error| match error {
+            expression::TemplateError::Unclosed { .. } => TemplateError::Unclosed,
+            expression::TemplateError::Unknown { name, .. } => TemplateError::Unknown(name),
+        })
     }
 
     /// Returns true if the template contains `${Username}`.
     pub(crate) fn uses_username(&self) -> bool {
-        self.parts.contains(&Part::Field(Field::Username))
+        self.0.variables().any(|field| *field == Field::Username)
     }
 
     /// Returns the text before the first placeholder.
     pub(crate) fn literal_prefix(&self) -> &str {
-        match self.parts.first() {
-            Some(Part::Text(text)) => text,
-            _ => "",
-        }
+        self.0.literal_prefix()
     }
 
     /// Returns true if the template has no placeholders.
     pub(crate) fn is_literal(&self) -> bool {
-        self.parts.iter().all(|part| matches!(part, Part::Text(_)))
+        self.0.variables().next().is_none()
     }
 
     /// Renders the template for a client. Returns `None` if a needed value is missing or is a password that is not
@@ -91,14 +71,7 @@ impl Template {
         presented: &PresentedCredentials<'_>,
         written: impl Fn(&str) -> String,
     ) -> Option<String> {
-        let mut filled = String::new();
-        for part in &self.parts {
-            match part {
-                Part::Text(text) => filled.push_str(text),
-                Part::Field(field) => filled.push_str(&written(&value(*field, presented)?)),
-            }
-        }
-        Some(filled)
+        self.0.render(|field| value(*field, presented).map(|value| written(&value)))
     }
 }
 

@@ -96,7 +96,9 @@ fn the_brokers_modules_depend_one_way_and_its_types_stay_in_few_files() {
 fn rule_crates_forbid_what_could_make_replicas_differ() {
     let root_bans = workspace::read(&root().join("clippy.toml")).unwrap();
     let mut breaches = Breaches::new();
-    for name in ["types", "filters", "presence", "session", "routing", "inbox", "cluster", "quota"] {
+    for name in
+        ["types", "filters", "expression", "presence", "session", "routing", "inbox", "cluster", "quota", "rules"]
+    {
         let place = format!("crates/{name}/clippy.toml");
         match workspace::read(&root().join(&place)) {
             Ok(own) => {

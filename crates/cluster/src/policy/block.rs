@@ -1,9 +1,8 @@
 //! Block rules, which reject matching clients regardless of policies until the rule expires.
 
 use super::network::Network;
-use super::pattern::TextPattern;
-use super::variable::VariableValues;
 use super::{PATTERN_BYTES_MAX, PolicyError};
+use rollcall_expression::{ClientInfo, TextPattern};
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -132,7 +131,7 @@ impl CompiledBlockRule {
             return Err(PolicyError::TooManyExcludes);
         }
         let matcher = |text: &String| match rule.kind {
-            BlockKind::ClientId | BlockKind::Username => TextPattern::glob(text).map(Matcher::Pattern),
+            BlockKind::ClientId | BlockKind::Username => Ok(Matcher::Pattern(TextPattern::glob(text)?)),
             BlockKind::Address => Network::parse(text).map(Matcher::Network),
         };
         Ok(CompiledBlockRule {
@@ -150,7 +149,7 @@ impl CompiledBlockRule {
     fn blocks_text(&self, text: &str, now: ClusterTime) -> bool {
         let matches = |matcher: &Matcher| match matcher {
             Matcher::Pattern(pattern) => {
-                pattern.matches(text, VariableValues { client_id: "", username: "", certificate: None })
+                pattern.matches(text, ClientInfo { client_id: "", username: "", certificate: None })
             }
             Matcher::Network(_) => false,
             Matcher::MatchAll => true,

@@ -1,10 +1,10 @@
 //! Policies compiled for fast authorization decisions.
 
 use super::rule::Rule;
-use super::variable::VariableValues;
 use super::{Action, Effect, Policy, PolicyError};
 use super::{index::RuleIndex, request::AccessRequest};
 use crate::Role;
+use rollcall_expression::ClientInfo;
 
 /// The name of [`Policy::default_policy`]. Older clusters that store no policies apply that policy implicitly, under
 /// the same name.
@@ -106,7 +106,7 @@ impl CompiledPolicies {
             return Decision { allowed: true, by: DecidedBy::Superuser, rule: None };
         }
         let client_id = request.client_id.unwrap_or("");
-        let values = VariableValues { client_id, username: request.username, certificate: request.certificate };
+        let values = ClientInfo { client_id, username: request.username, certificate: request.certificate };
         let as_anyone = request.action == Action::Connect && request.client_id.is_none();
         let decides = |rule: &&Rule| match as_anyone {
             true => rule.matches_without_client_id(request.username, request.ip, values),

@@ -1,8 +1,8 @@
-//! Authorization data that credentials can carry: ACL rules and certificate subject fields.
+//! The ACL rules that credentials can carry.
 
 use super::rule::Rule;
 use super::{Action, Effect, Policy, PolicyError, RetainCondition};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 /// The compiled rules that came with a user's credentials. They are evaluated before the cluster's policies.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -113,21 +113,4 @@ impl AclClaim {
             },
         }
     }
-}
-
-/// The subject fields of a client's verified certificate, used for the `${Certificate.Subject.…}` variables.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
-pub struct CertificateFields {
-    /// The subject's common name (`CN`).
-    pub common_name: Option<Box<str>>,
-    /// The subject's country (`C`).
-    pub country: Option<Box<str>>,
-    /// The subject's organization (`O`).
-    pub organization: Option<Box<str>>,
-    /// The subject's organizational unit (`OU`).
-    pub organizational_unit: Option<Box<str>>,
-    /// The subject's state or province (`ST`).
-    pub state: Option<Box<str>>,
-    /// The subject's `serialNumber` attribute, which is not the certificate's serial number.
-    pub serial_number: Option<Box<str>>,
 }

@@ -6,10 +6,9 @@
 
 use super::Action;
 use super::network::{Netmask, Network};
-use super::pattern::TextPattern;
 use super::request::AccessRequest;
 use super::rule::Rule;
-use super::topic::TopicPrefix;
+use rollcall_expression::{TextPattern, TopicPrefix};
 use std::collections::BTreeMap;
 
 /// The number of distinct name or network prefix lengths that are indexed. Rules with rarer lengths are scanned

@@ -10,21 +10,19 @@ mod compiled;
 mod credentials;
 mod index;
 mod network;
-mod pattern;
 mod request;
 mod rule;
-mod topic;
-mod variable;
 
 pub use block::{BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CompiledBlockRules};
 pub use compiled::{CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, RESERVED_TOPICS};
-pub use credentials::{AclClaim, CertificateFields, CredentialRules};
+pub use credentials::{AclClaim, CredentialRules};
 pub use network::Network;
 pub use request::AccessRequest;
+pub use rollcall_expression::CertificateFields;
 
+use rollcall_expression::{PATTERN_BYTES_MAX, PatternError};
 use serde::{Deserialize, Serialize};
 
-const PATTERN_BYTES_MAX: usize = 1_024;
 const RESOURCES_MAX: usize = 100;
 
 /// An authorization rule, as written in `[[auth.bootstrap_policies]]` and in the management API.
@@ -155,6 +153,16 @@ pub enum PolicyError {
     TooManyExcludes,
     #[error("retain must be 1 (retained only), 2 (not retained only) or 3 (both), not {0}")]
     InvalidRetain(u8),
+}
+
+impl From<PatternError> for PolicyError {
+    fn from(error: PatternError) -> Self {
+        match error {
+            PatternError::Length => PolicyError::PatternLength,
+            PatternError::UnknownVariable { pattern, .. } => PolicyError::UnknownVariable(pattern),
+            PatternError::MisplacedWildcard { pattern, .. } => PolicyError::MisplacedWildcard(pattern),
+        }
+    }
 }
 
 impl Policy {

@@ -1,11 +1,9 @@
 //! A single compiled policy and its matching logic.
 
 use super::network::Network;
-use super::pattern::TextPattern;
 use super::request::AccessRequest;
-use super::topic::TopicPattern;
-use super::variable::VariableValues;
 use super::{Action, Effect, PATTERN_BYTES_MAX, Policy, PolicyError, RESOURCES_MAX, RetainCondition};
+use rollcall_expression::{ClientInfo, TextPattern, TopicPattern};
 use std::net::IpAddr;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -71,7 +69,7 @@ impl Rule {
         }
     }
 
-    pub(super) fn matches(&self, request: &AccessRequest<'_>, topic: &str, values: VariableValues<'_>) -> bool {
+    pub(super) fn matches(&self, request: &AccessRequest<'_>, topic: &str, values: ClientInfo<'_>) -> bool {
         self.actions[request.action as usize]
             && self.username.as_ref().is_none_or(|pattern| pattern.matches(request.username, values))
             && self.client_id.as_ref().is_none_or(|pattern| pattern.matches(values.client_id, values))
@@ -79,7 +77,7 @@ impl Rule {
             && (request.action == Action::Connect || self.matches_message(request, topic, values))
     }
 
-    fn matches_message(&self, request: &AccessRequest<'_>, topic: &str, values: VariableValues<'_>) -> bool {
+    fn matches_message(&self, request: &AccessRequest<'_>, topic: &str, values: ClientInfo<'_>) -> bool {
         let for_topic = |pattern: &TopicPattern| match self.effect {
             Effect::Allow => pattern.covers(topic, values),
             Effect::Deny => pattern.overlaps(topic, values),
@@ -95,7 +93,7 @@ impl Rule {
     /// Returns true if the rule matches a connect request without a client id. An allow rule must allow at least one
     /// client id, and a deny rule must deny all of them. A user name pattern that refers to the client id cannot be
     /// evaluated and never matches.
-    pub(super) fn matches_without_client_id(&self, username: &str, ip: IpAddr, values: VariableValues<'_>) -> bool {
+    pub(super) fn matches_without_client_id(&self, username: &str, ip: IpAddr, values: ClientInfo<'_>) -> bool {
         let for_account = |pattern: &TextPattern| !pattern.needs_client_id() && pattern.matches(username, values);
         self.actions[Action::Connect as usize]
             && self.username.as_ref().is_none_or(for_account)

@@ -1,12 +1,14 @@
 //! Client id and user name patterns, and the parser and matcher that topic patterns also use.
 
-use super::variable::{Variable, VariableValues};
-use super::{PATTERN_BYTES_MAX, PolicyError};
+use super::{PATTERN_BYTES_MAX, PatternError};
+use crate::position_of;
+use crate::template::{Piece, pieces};
+use crate::variable::{ClientInfo, Variable};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum PatternToken {
     Literal(Box<str>),
-    /// Matches a value from the request literally, even if the value contains wildcards.
+    /// Matches a value from the client literally, even if the value contains wildcards.
     Variable(Variable),
     /// Matches any sequence of characters.
     Star,
@@ -17,7 +19,7 @@ pub(super) enum PatternToken {
 /// The syntax that a pattern supports in addition to literals and `*`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Syntax {
-    /// The syntax of client id and user name patterns in policies, which supports variables.
+    /// The syntax of client id and user name patterns, which supports variables.
     Text,
     /// Supports variables, and treats `+` as a wildcard in both the pattern and the matched text.
     Topic,
@@ -26,45 +28,64 @@ pub(super) enum Syntax {
 }
 
 /// Splits a pattern into tokens. For a topic pattern, the caller must first strip a trailing `#`.
-pub(super) fn parse(pattern: &str, syntax: Syntax) -> Result<Vec<PatternToken>, PolicyError> {
+pub(super) fn parse(pattern: &str, syntax: Syntax) -> Result<Vec<PatternToken>, PatternError> {
     if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(PolicyError::PatternLength);
+        return Err(PatternError::Length);
     }
     let mut parts = Vec::new();
+    if syntax == Syntax::Glob {
+        push_text(&mut parts, pattern, 0, pattern, syntax)?;
+        return Ok(parts);
+    }
+    for (offset, piece) in pieces(pattern) {
+        let unknown =
+            || PatternError::UnknownVariable { pattern: pattern.to_owned(), position: position_of(pattern, offset) };
+        match piece {
+            Piece::Text(text) => push_text(&mut parts, pattern, offset, text, syntax)?,
+            Piece::Placeholder(name) => parts.push(PatternToken::Variable(Variable::parse(name).ok_or_else(unknown)?)),
+            Piece::Unclosed => return Err(unknown()),
+        }
+    }
+    Ok(parts)
+}
+
+/// Appends the literals and wildcards of `text`, which is the part of `pattern` that starts at byte `offset`.
+fn push_text(
+    parts: &mut Vec<PatternToken>,
+    pattern: &str,
+    offset: usize,
+    text: &str,
+    syntax: Syntax,
+) -> Result<(), PatternError> {
     let mut literal = String::new();
-    let mut rest = pattern;
-    while let Some(first) = rest.chars().next() {
-        let variable = rest.strip_prefix("${").filter(|_| syntax != Syntax::Glob);
-        let (part, taken) = if let Some(inside) = variable {
-            let unknown = || PolicyError::UnknownVariable(pattern.to_owned());
-            let (name, _) = inside.split_once('}').ok_or_else(unknown)?;
-            (PatternToken::Variable(Variable::parse(name).ok_or_else(unknown)?), name.len() + "${}".len())
-        } else if first == '*' {
-            (PatternToken::Star, 1)
-        } else if first == '?' && syntax == Syntax::Glob {
-            (PatternToken::AnyChar, 1)
-        } else if first == '+' && syntax == Syntax::Topic {
-            let before = &pattern[..pattern.len() - rest.len()];
-            let whole = (before.is_empty() || before.ends_with('/')) && (rest.len() == 1 || rest[1..].starts_with('/'));
-            if !whole {
-                return Err(PolicyError::MisplacedWildcard(pattern.to_owned()));
+    for (at, character) in text.char_indices() {
+        let at = offset + at;
+        let part = match (character, syntax) {
+            ('*', _) => PatternToken::Star,
+            ('?', Syntax::Glob) => PatternToken::AnyChar,
+            ('+', Syntax::Topic) if is_whole_level(pattern, at) => PatternToken::AnyLevel,
+            ('+' | '#', Syntax::Topic) => {
+                let position = position_of(pattern, at);
+                return Err(PatternError::MisplacedWildcard { pattern: pattern.to_owned(), position });
             }
-            (PatternToken::AnyLevel, 1)
-        } else if first == '#' && syntax == Syntax::Topic {
-            return Err(PolicyError::MisplacedWildcard(pattern.to_owned()));
-        } else {
-            literal.push(first);
-            rest = &rest[first.len_utf8()..];
-            continue;
+            _ => {
+                literal.push(character);
+                continue;
+            }
         };
-        push_literal(&mut parts, &mut literal);
+        push_literal(parts, &mut literal);
         if part != PatternToken::Star || parts.last() != Some(&PatternToken::Star) {
             parts.push(part);
         }
-        rest = &rest[taken..];
     }
-    push_literal(&mut parts, &mut literal);
-    Ok(parts)
+    push_literal(parts, &mut literal);
+    Ok(())
+}
+
+/// Returns true if the byte at `at` is a topic level of its own.
+fn is_whole_level(pattern: &str, at: usize) -> bool {
+    let neighbors = [at.checked_sub(1), Some(at + 1)];
+    neighbors.into_iter().flatten().all(|at| matches!(pattern.as_bytes().get(at), None | Some(b'/')))
 }
 
 fn push_literal(parts: &mut Vec<PatternToken>, literal: &mut String) {
@@ -78,13 +99,7 @@ fn push_literal(parts: &mut Vec<PatternToken>, literal: &mut String) {
 ///
 /// If the text is a topic filter, its `+` and `#` never equal a literal. Only a token that is at least as general
 /// matches them.
-pub(super) fn matches(
-    parts: &[PatternToken],
-    below: bool,
-    text: &str,
-    values: VariableValues<'_>,
-    syntax: Syntax,
-) -> bool {
+pub(super) fn matches(parts: &[PatternToken], below: bool, text: &str, values: ClientInfo<'_>, syntax: Syntax) -> bool {
     let text = text.as_bytes();
     let (mut part, mut at) = (0, 0);
     // The position to backtrack to after a mismatch: the token after the last `*`, and the text offset up to which that
@@ -144,49 +159,49 @@ fn char_len(rest: &[u8]) -> Option<usize> {
 
 /// A client id or user name pattern, made of literals, variables and `*`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct TextPattern {
+pub struct TextPattern {
     parts: Vec<PatternToken>,
 }
 
 impl TextPattern {
-    pub(super) fn parse(pattern: &str) -> Result<Self, PolicyError> {
+    pub fn parse(pattern: &str) -> Result<Self, PatternError> {
         if pattern.is_empty() {
-            return Err(PolicyError::PatternLength);
+            return Err(PatternError::Length);
         }
         Ok(TextPattern { parts: parse(pattern, Syntax::Text)? })
     }
 
-    pub(super) fn matches(&self, text: &str, values: VariableValues<'_>) -> bool {
+    pub fn matches(&self, text: &str, values: ClientInfo<'_>) -> bool {
         matches(&self.parts, false, text, values, Syntax::Text)
     }
 
     /// Parses a pattern without variables, in which `?` matches one character.
-    pub(super) fn glob(pattern: &str) -> Result<Self, PolicyError> {
+    pub fn glob(pattern: &str) -> Result<Self, PatternError> {
         if pattern.is_empty() {
-            return Err(PolicyError::PatternLength);
+            return Err(PatternError::Length);
         }
         Ok(TextPattern { parts: parse(pattern, Syntax::Glob)? })
     }
 
-    pub(super) fn matches_everything(&self) -> bool {
+    pub fn matches_everything(&self) -> bool {
         self.parts == [PatternToken::Star]
     }
 
-    pub(super) fn as_literal(&self) -> Option<&str> {
+    pub fn as_literal(&self) -> Option<&str> {
         match self.parts.as_slice() {
             [PatternToken::Literal(text)] => Some(text),
             _ => None,
         }
     }
 
-    pub(super) fn literal_prefix(&self) -> Option<&str> {
+    pub fn literal_prefix(&self) -> Option<&str> {
         match self.parts.first() {
             Some(PatternToken::Literal(text)) => Some(text),
             _ => None,
         }
     }
 
-    pub(super) fn needs_client_id(&self) -> bool {
+    pub fn needs_client_id(&self) -> bool {
         self.parts.iter().any(|part| matches!(part, PatternToken::Variable(variable) if variable.uses_client_id()))
     }
 }
@@ -197,7 +212,7 @@ mod tests {
     use super::*;
 
     fn matched(pattern: &str, text: &str) -> bool {
-        let values = VariableValues { client_id: "c*1", username: "u1", certificate: None };
+        let values = ClientInfo { client_id: "c*1", username: "u1", certificate: None };
         TextPattern::parse(pattern).unwrap().matches(text, values)
     }
 
@@ -229,7 +244,8 @@ mod tests {
     #[test]
     fn unknown_variables_are_refused() {
         for pattern in ["${Nobody}", "${ClientId", "${clientId.substring(x)}"] {
-            assert_eq!(TextPattern::parse(pattern), Err(PolicyError::UnknownVariable(pattern.to_owned())));
+            let expected = PatternError::UnknownVariable { pattern: pattern.to_owned(), position: 1 };
+            assert_eq!(TextPattern::parse(pattern), Err(expected));
         }
         assert!(TextPattern::parse("$x{}").is_ok());
     }

@@ -1,34 +1,34 @@
 //! Topic patterns, and the checks whether a pattern fully covers or only overlaps a topic or filter.
 
-use super::PolicyError;
-use super::pattern::{self, PatternToken, Syntax};
-use super::variable::VariableValues;
+use super::PatternError;
+use super::text::{self, PatternToken, Syntax};
+use crate::variable::ClientInfo;
 
 /// The prefix that all topics matching a pattern share.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum TopicPrefix<'a> {
+pub enum TopicPrefix<'a> {
     /// Matching topics have this literal text as their first level.
     Level(&'a str),
-    /// Matching topics start with the request's client id, which may span several levels or be only a part of the first
+    /// Matching topics start with the client id, which may span several levels or be only a part of the first
     /// level.
     ClientId,
-    /// Matching topics start with the request's user name, which may span several levels or be only a part of the first
+    /// Matching topics start with the user name, which may span several levels or be only a part of the first
     /// level.
     Username,
 }
 
-/// A parsed entry of a policy's `resources`.
+/// A topic pattern, made of literals, variables, `*`, `+` and a final `#`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct TopicPattern {
+pub struct TopicPattern {
     parts: Vec<PatternToken>,
     /// True if the pattern ends in `/#` or `/*`, so that it matches the parent level and everything below it.
     includes_subtree: bool,
 }
 
 impl TopicPattern {
-    pub(super) fn parse(resource: &str) -> Result<Self, PolicyError> {
+    pub fn parse(resource: &str) -> Result<Self, PatternError> {
         if resource.is_empty() {
-            return Err(PolicyError::PatternLength);
+            return Err(PatternError::Length);
         }
         if resource == "#" {
             return Ok(TopicPattern { parts: vec![PatternToken::Star], includes_subtree: false });
@@ -37,10 +37,10 @@ impl TopicPattern {
             Some(above) => (above, true),
             None => (resource, false),
         };
-        Ok(TopicPattern { parts: pattern::parse(above, Syntax::Topic)?, includes_subtree: below })
+        Ok(TopicPattern { parts: text::parse(above, Syntax::Topic)?, includes_subtree: below })
     }
 
-    pub(super) fn prefix(&self) -> Option<TopicPrefix<'_>> {
+    pub fn prefix(&self) -> Option<TopicPrefix<'_>> {
         match self.parts.as_slice() {
             [PatternToken::Literal(text), rest @ ..] => match text.split_once('/') {
                 Some((first, _)) => Some(TopicPrefix::Level(first)),
@@ -57,7 +57,7 @@ impl TopicPattern {
     ///
     /// A topic that starts with `$` is covered only by a pattern that starts with a literal, not with a wildcard or a
     /// value chosen by the client. A pattern with a `+` after a `*` can give a false negative.
-    pub(super) fn covers(&self, filter: &str, values: VariableValues<'_>) -> bool {
+    pub fn covers(&self, filter: &str, values: ClientInfo<'_>) -> bool {
         if filter.starts_with('$')
             && matches!(
                 self.parts.first(),
@@ -66,7 +66,7 @@ impl TopicPattern {
         {
             return false;
         }
-        let matches = |text: &str| pattern::matches(&self.parts, self.includes_subtree, text, values, Syntax::Topic);
+        let matches = |text: &str| text::matches(&self.parts, self.includes_subtree, text, values, Syntax::Topic);
         match filter {
             // Every topic has a first level, which may be empty.
             "#" => matches("+") && matches("+/#"),
@@ -77,11 +77,11 @@ impl TopicPattern {
     }
 
     /// Returns true if some topic matches both this pattern and the topic or filter.
-    pub(super) fn overlaps(&self, filter: &str, values: VariableValues<'_>) -> bool {
+    pub fn overlaps(&self, filter: &str, values: ClientInfo<'_>) -> bool {
         if filter.bytes().any(|b| matches!(b, b'+' | b'#')) {
             OverlapAutomaton::build(self, values).is_some_and(|reading| reading.overlaps(filter))
         } else {
-            pattern::matches(&self.parts, self.includes_subtree, filter, values, Syntax::Topic)
+            text::matches(&self.parts, self.includes_subtree, filter, values, Syntax::Topic)
         }
     }
 }
@@ -105,7 +105,7 @@ struct OverlapAutomaton {
 
 impl OverlapAutomaton {
     /// Builds the automaton. Returns `None` if a variable has no value, because such a pattern matches nothing.
-    fn build(pattern: &TopicPattern, values: VariableValues<'_>) -> Option<Self> {
+    fn build(pattern: &TopicPattern, values: ClientInfo<'_>) -> Option<Self> {
         let mut steps = Vec::new();
         for part in &pattern.parts {
             match part {
@@ -215,7 +215,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    const VALUES: VariableValues<'static> = VariableValues { client_id: "VIN1", username: "u1", certificate: None };
+    const VALUES: ClientInfo<'static> = ClientInfo { client_id: "VIN1", username: "u1", certificate: None };
 
     fn covers(resource: &str, filter: &str) -> bool {
         TopicPattern::parse(resource).unwrap().covers(filter, VALUES)
@@ -247,13 +247,13 @@ mod tests {
         assert!(!covers("+/x", "$SYS/x"));
         assert!(covers("$events/#", "$events/client_connected"));
         assert!(covers("$events/*", "$events/#"));
-        let any = VariableValues { client_id: "$SYS", username: "", certificate: None };
+        let any = ClientInfo { client_id: "$SYS", username: "", certificate: None };
         assert!(!TopicPattern::parse("${ClientId}/#").unwrap().covers("$SYS/#", any));
     }
 
     #[test]
     fn a_client_id_with_a_wildcard_opens_nothing() {
-        let plus = VariableValues { client_id: "+", username: "#", certificate: None };
+        let plus = ClientInfo { client_id: "+", username: "#", certificate: None };
         assert!(!TopicPattern::parse("home/${ClientId}").unwrap().covers("home/+", plus));
         assert!(!TopicPattern::parse("home/${Username}").unwrap().covers("home/#", plus));
     }
@@ -276,12 +276,11 @@ mod tests {
 
     #[test]
     fn misplaced_wildcards_are_refused() {
-        for resource in ["a+", "a/+b", "a/#/b", "a#", "#a", "*+"] {
-            assert_eq!(
-                TopicPattern::parse(resource),
-                Err(PolicyError::MisplacedWildcard(resource.to_owned())),
-                "{resource}"
-            );
+        for (resource, position) in
+            [("a+", 2), ("a/+b", 3), ("a/#/b", 3), ("é#", 2), ("#a", 1), ("*+", 2), ("+${x}", 1), ("${clientid}+", 12)]
+        {
+            let expected = PatternError::MisplacedWildcard { pattern: resource.to_owned(), position };
+            assert_eq!(TopicPattern::parse(resource), Err(expected));
         }
     }
 }

@@ -1,13 +1,13 @@
-//! Pattern variables (`${…}`), which take their values from the request.
+//! The variables (`${…}`) of patterns and templates that take their values from a client.
 
-use super::CertificateFields;
+use serde::{Deserialize, Serialize};
 
 /// The largest substring offset. MQTT strings are never longer, so a larger offset could not match.
 const OFFSET_MAX: u32 = 65_535;
 
-/// A field of the request, or a substring of that field.
+/// A field of the client, or a substring of that field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Variable {
+pub struct Variable {
     field: Field,
     /// The start offset in characters.
     from: u32,
@@ -27,17 +27,36 @@ enum Field {
     SerialNumber,
 }
 
-#[derive(Clone, Copy)]
-pub(super) struct VariableValues<'a> {
-    pub(super) client_id: &'a str,
-    pub(super) username: &'a str,
-    pub(super) certificate: Option<&'a CertificateFields>,
+/// The subject fields of a client's verified certificate, used for the `${Certificate.Subject.…}` variables.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+pub struct CertificateFields {
+    /// The subject's common name (`CN`).
+    pub common_name: Option<Box<str>>,
+    /// The subject's country (`C`).
+    pub country: Option<Box<str>>,
+    /// The subject's organization (`O`).
+    pub organization: Option<Box<str>>,
+    /// The subject's organizational unit (`OU`).
+    pub organizational_unit: Option<Box<str>>,
+    /// The subject's state or province (`ST`).
+    pub state: Option<Box<str>>,
+    /// The subject's `serialNumber` attribute, which is not the certificate's serial number.
+    pub serial_number: Option<Box<str>>,
+}
+
+/// The values of the variables for one client.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientInfo<'a> {
+    pub client_id: &'a str,
+    /// Empty for an anonymous client.
+    pub username: &'a str,
+    pub certificate: Option<&'a CertificateFields>,
 }
 
 impl Variable {
     /// Parses the text between the braces, such as `ClientId`, `Username.substring(4)` or
     /// `Certificate.Subject.CommonName`.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (name, from, to) = match text.split_once(".substring(") {
             None => (text, 0, None),
             Some((name, arguments)) => {
@@ -68,15 +87,15 @@ impl Variable {
         Some(Variable { field, from, to })
     }
 
-    pub(super) fn uses_client_id(self) -> bool {
+    pub(crate) fn uses_client_id(self) -> bool {
         self.field == Field::ClientId
     }
 
-    pub(super) fn is_whole_client_id(self) -> bool {
+    pub(crate) fn is_whole_client_id(self) -> bool {
         self == Variable { field: Field::ClientId, from: 0, to: None }
     }
 
-    pub(super) fn is_whole_username(self) -> bool {
+    pub(crate) fn is_whole_username(self) -> bool {
         self == Variable { field: Field::Username, from: 0, to: None }
     }
 }
@@ -86,10 +105,9 @@ fn parse_offset(digits: &str) -> Option<u32> {
     digits.parse().ok().filter(|number| is_number && *number <= OFFSET_MAX)
 }
 
-impl<'a> VariableValues<'a> {
-    /// Returns the variable's value. Returns `None` if the request lacks the field or the substring is out of range;
-    /// the pattern then matches nothing.
-    pub(super) fn resolve(&self, variable: Variable) -> Option<&'a str> {
+impl<'a> ClientInfo<'a> {
+    /// Returns the variable's value. Returns `None` if the client lacks the field or the substring is out of range.
+    pub fn resolve(&self, variable: Variable) -> Option<&'a str> {
         let of_certificate = |field: fn(&CertificateFields) -> Option<&str>| self.certificate.and_then(field);
         let value = match variable.field {
             Field::ClientId => Some(self.client_id),
@@ -121,14 +139,14 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn value<'a>(text: &str, values: &VariableValues<'a>) -> Option<&'a str> {
+    fn value<'a>(text: &str, values: &ClientInfo<'a>) -> Option<&'a str> {
         values.resolve(Variable::parse(text).unwrap())
     }
 
     #[test]
     fn a_variable_is_a_field_or_a_part_of_it() {
         let certificate = CertificateFields { common_name: Some("VIN7".into()), ..CertificateFields::default() };
-        let values = VariableValues { client_id: "büs-42", username: "", certificate: Some(&certificate) };
+        let values = ClientInfo { client_id: "büs-42", username: "", certificate: Some(&certificate) };
         for (text, expected) in [
             ("ClientId", Some("büs-42")),
             ("clientid", Some("büs-42")),
@@ -145,7 +163,7 @@ mod tests {
         ] {
             assert_eq!(value(text, &values), expected, "{text}");
         }
-        let without = VariableValues { certificate: None, ..values };
+        let without = ClientInfo { certificate: None, ..values };
         assert_eq!(value("Certificate.Subject.CommonName", &without), None);
     }
 

@@ -1,0 +1,141 @@
+//! The fields of a message that a condition can read.
+
+use rollcall_expression::{Condition, Fields, Segment, Value};
+use rollcall_types::{ClientId, ConditionId, Message};
+use serde_json::Value as Json;
+use std::cell::{Cell, OnceCell};
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+/// Larger payloads are not parsed, so their JSON fields are NULL.
+const JSON_BYTES_MAX: usize = 1_024 * 1_024;
+/// More user properties than this are sorted once instead of being scanned for each name.
+const SCANNED_PROPERTIES_MAX: usize = 64;
+const BYTE_ORDER_MARK: &[u8] = "\u{FEFF}".as_bytes();
+
+/// One message as conditions see it. Create it once per message and share it between subscribers: it parses the payload
+/// only when a condition reads it, and only once.
+pub struct MessageFields<'a> {
+    message: &'a Arc<Message>,
+    publisher: Option<&'a ClientId>,
+    json: OnceCell<Json>,
+    /// True once the payload is known not to be UTF-8.
+    is_binary: Cell<bool>,
+    /// The positions of the user properties, ordered by name and then by position.
+    sorted_properties: OnceCell<Vec<usize>>,
+    last_result: Cell<Option<(ConditionId, bool)>>,
+}
+
+impl<'a> MessageFields<'a> {
+    #[must_use]
+    pub fn new(message: &'a Arc<Message>, publisher: Option<&'a ClientId>) -> Self {
+        MessageFields {
+            message,
+            publisher,
+            json: OnceCell::new(),
+            is_binary: Cell::new(false),
+            sorted_properties: OnceCell::new(),
+            last_result: Cell::new(None),
+        }
+    }
+
+    #[must_use]
+    pub fn message(&self) -> &'a Arc<Message> {
+        self.message
+    }
+
+    #[must_use]
+    pub fn publisher(&self) -> Option<&'a ClientId> {
+        self.publisher
+    }
+
+    /// Evaluates the condition with this id. The last result is cached, because many subscribers share one condition.
+    #[must_use]
+    pub fn satisfies(&self, id: ConditionId, condition: &Condition) -> bool {
+        let cached = self.last_result.get().filter(|(last, _)| *last == id);
+        let result = cached.map_or_else(|| condition.is_true(self), |(_, result)| result);
+        self.last_result.set(Some((id, result)));
+        result
+    }
+
+    fn payload_text(&self) -> Option<&str> {
+        if self.is_binary.get() {
+            return None;
+        }
+        let text = std::str::from_utf8(&self.message.payload).ok();
+        self.is_binary.set(text.is_none());
+        text
+    }
+
+    fn payload_field(&self, path: &[Segment]) -> Option<&Json> {
+        let root = self.json.get_or_init(|| {
+            let payload = self.message.payload.as_slice();
+            if payload.len() > JSON_BYTES_MAX {
+                return Json::Null;
+            }
+            // serde_json limits the nesting depth.
+            serde_json::from_slice(payload.strip_prefix(BYTE_ORDER_MARK).unwrap_or(payload)).unwrap_or_default()
+        });
+        path.iter().try_fold(root, |json, segment| match segment {
+            Segment::Key(key) => json.get(&**key),
+            Segment::Index(index) => json.get(*index),
+        })
+    }
+
+    /// Returns the value of the last user property with this name.
+    fn user_property(&self, path: &[Segment]) -> Option<&str> {
+        let properties = &self.message.properties.user;
+        if path.iter().any(|segment| matches!(segment, Segment::Index(_))) {
+            return None;
+        }
+        if properties.len() <= SCANNED_PROPERTIES_MAX {
+            let found = properties.iter().rfind(|(name, _)| compare_name(name, path).is_eq());
+            return found.map(|(_, value)| value.as_str());
+        }
+        let name_at = |position: &usize| properties.get(*position).map_or("", |(name, _)| name.as_str());
+        let sorted = self.sorted_properties.get_or_init(|| {
+            let mut positions: Vec<usize> = (0..properties.len()).collect();
+            positions.sort_by_key(name_at);
+            positions
+        });
+        let end = sorted.partition_point(|position| compare_name(name_at(position), path).is_le());
+        let (name, value) = properties.get(*sorted.get(end.checked_sub(1)?)?)?;
+        compare_name(name, path).is_eq().then_some(value.as_str())
+    }
+}
+
+impl Fields for MessageFields<'_> {
+    fn get(&self, path: &[Segment]) -> Value<'_> {
+        let [Segment::Key(first), rest @ ..] = path else { return Value::Null };
+        let text = match (&**first, rest) {
+            ("topic", []) => Some(self.message.topic.as_str()),
+            ("qos", []) => return Value::Integer(self.message.qos as i128),
+            ("clientid", []) => self.publisher.map(ClientId::as_str),
+            ("payload", []) => self.payload_text(),
+            ("payload", _) => return self.payload_field(rest).map_or(Value::Null, value_of),
+            _ => self.user_property(path),
+        };
+        text.map_or(Value::Null, |text| Value::Text(text.into()))
+    }
+}
+
+/// Compares a name with the keys of a path joined by dots, without allocating.
+fn compare_name(name: &str, path: &[Segment]) -> Ordering {
+    let dotted = path.iter().flat_map(|segment| match segment {
+        Segment::Key(key) => [".", &**key],
+        Segment::Index(_) => ["", ""],
+    });
+    name.bytes().cmp(dotted.skip(1).flat_map(str::bytes))
+}
+
+fn value_of(json: &Json) -> Value<'_> {
+    match json {
+        Json::Null => Value::Null,
+        Json::Bool(truth) => Value::Bool(*truth),
+        Json::Number(number) => {
+            number.as_i128().map(Value::Integer).or_else(|| number.as_f64().map(Value::Float)).unwrap_or(Value::Null)
+        }
+        Json::String(text) => Value::Text(text.as_str().into()),
+        Json::Array(_) | Json::Object(_) => Value::Composite,
+    }
+}

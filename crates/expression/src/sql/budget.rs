@@ -1,0 +1,23 @@
+//! The limit on the work of one evaluation.
+
+/// The number of bytes that one evaluation may read, compare or copy. Only text is counted: all other work is limited
+/// by the length of the expression.
+pub const WORK_BYTES_MAX: usize = 6 * 1_024 * 1_024;
+
+pub(super) struct Budget {
+    remaining: usize,
+}
+
+/// Aborts the whole evaluation. It is not NULL, which `IS NULL` or `COALESCE` could turn into TRUE.
+pub(super) struct OverBudget;
+
+impl Budget {
+    pub(super) fn new() -> Self {
+        Budget { remaining: WORK_BYTES_MAX }
+    }
+
+    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), OverBudget> {
+        self.remaining = self.remaining.checked_sub(bytes).ok_or(OverBudget)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,31 @@
+//! Conditions and `SELECT` lists in a subset of SQL.
+
+pub(crate) mod budget;
+pub(crate) mod condition;
+mod evaluate;
+mod lexer;
+mod like;
+mod number;
+mod parser;
+pub(crate) mod select;
+mod tree;
+pub(crate) mod value;
+
+/// The maximum length of a condition or a `SELECT` list.
+pub const TEXT_BYTES_MAX: usize = 4_096;
+/// The maximum nesting of parentheses, `NOT` and `CASE`. It limits the recursion of parsing, evaluation and drop.
+pub const DEPTH_MAX: usize = 32;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("at position {position}: {problem}")]
+pub struct SyntaxError {
+    /// The position in characters, starting at 1.
+    pub position: u32,
+    pub problem: &'static str,
+}
+
+impl SyntaxError {
+    fn at(text: &str, offset: usize, problem: &'static str) -> Self {
+        SyntaxError { position: crate::position_of(text, offset), problem }
+    }
+}
