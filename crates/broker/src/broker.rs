@@ -80,7 +80,7 @@ impl Broker {
             session_links,
             event_progress,
             authenticators,
-            resources: _,
+            resources: catalog,
         } = extensions;
         let metrics = Arc::new(Metrics::new());
         let resources = Resources {

@@ -54,7 +54,8 @@ impl Enricher {
             return None;
         }
         let Envelope { id, client_id, username } = self.envelope(client_id, account);
-        let client = ClientInfo { client_id: client_id.as_str(), username, certificate: account.certificate.as_deref() };
+        let client =
+            ClientInfo { client_id: client_id.as_str(), username, certificate: account.certificate.as_deref() };
         let properties = rules.apply(client, &message.topic, &message.properties, &mut || id.to_string())?;
         self.metrics.messages_enhanced.increment(1);
         Some(properties)

@@ -7,7 +7,7 @@ use crate::{
     client_session::backpressure::Backpressure, connection::Connection, delivery::LocalDelivery,
     instance_limits::InstanceLimits, metrics::Metrics, resources::Resources, sessions::Sessions,
 };
-use rollcall_contracts::{MessageFields, LeaseGate, NodeDelivery};
+use rollcall_contracts::{LeaseGate, MessageFields, NodeDelivery};
 use rollcall_routing::{ConditionCheck as _, SubscriptionCondition, filter_matches};
 use rollcall_session::Delivery;
 use rollcall_types::{Message, MessageProperties, QoS};

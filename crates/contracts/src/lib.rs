@@ -77,3 +77,4 @@ pub use quota::{
 };
 // A glob, so that a new kind needs no line here.
 pub use resources::*;
+pub use rollcall_routing::ConditionCheck;

@@ -305,8 +305,9 @@ impl PeerPublisher for Forwarder {
     }
 
     fn plan_event_fan_out(&self, topic: &str, about: &ClientId, check: &dyn ConditionCheck) -> FanOut {
-        self.routes
-            .plan(topic, QoS::AtLeastOnce, check, |remote, matches| remote.event_fan_out(matches, topic, about, self.me))
+        self.routes.plan(topic, QoS::AtLeastOnce, check, |remote, matches| {
+            remote.event_fan_out(matches, topic, about, self.me)
+        })
     }
 
     fn choose_next_destination(&self, unserved: &UnservedGroup) -> Option<Destination> {
@@ -336,7 +337,9 @@ impl PeerPublisher for Forwarder {
             return PendingAcks::none().into_ready();
         }
         let FanOut { local, peers, routes_version, .. } = spread;
-        let Some(items) = EncodedMessage::encode(&message, local.publisher.as_ref()) else { return PendingAcks::none().into_ready() };
+        let Some(items) = EncodedMessage::encode(&message, local.publisher.as_ref()) else {
+            return PendingAcks::none().into_ready();
+        };
         let mut sent = Vec::with_capacity(peers.len());
         let mut without_room = Vec::new();
         for (place, (peer, part)) in peers.iter().enumerate() {

@@ -125,7 +125,12 @@ impl Node {
     }
 
     fn receivers(&self, topic: &str) -> Vec<NodeId> {
-        self.forwarder.plan_fan_out(topic, QoS::AtLeastOnce, 0, &IgnoreConditions).peers.into_iter().map(|(node, _)| node).collect()
+        self.forwarder
+            .plan_fan_out(topic, QoS::AtLeastOnce, 0, &IgnoreConditions)
+            .peers
+            .into_iter()
+            .map(|(node, _)| node)
+            .collect()
     }
 
     /// Subscribes, and waits until the others know.
@@ -334,7 +339,10 @@ async fn a_dead_node_that_wants_only_qos_0_holds_no_acknowledgement_up() {
     assert_eq!(nodes[1].forwarder.announced_routes("", "", 9), [(GROUP.to_owned(), 2), ("s".to_owned(), 1)]);
     nodes[1].mesh.shutdown().await;
     let both = NodeDelivery { groups: vec![GROUP.into()], ..NodeDelivery::plain() };
-    assert_eq!(nodes[0].forwarder.plan_fan_out("s", QoS::AtMostOnce, 0, &IgnoreConditions).peers, [(nodes[1].id, both)]);
+    assert_eq!(
+        nodes[0].forwarder.plan_fan_out("s", QoS::AtMostOnce, 0, &IgnoreConditions).peers,
+        [(nodes[1].id, both)]
+    );
     assert_eq!(nodes[0].publishes("s").await, []);
     assert_eq!(nodes[0].forwarder.clone().publish(message("s"), decided).await.nodes, 0, "nor as a latecomer");
 }

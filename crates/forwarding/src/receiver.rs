@@ -46,7 +46,13 @@ impl StreamReceiver {
         }
     }
 
-    fn deliver_partial(&self, from: NodeId, partial: PartialMessage, publisher: Option<ClientId>, waited: Duration) -> ItemOutcome {
+    fn deliver_partial(
+        &self,
+        from: NodeId,
+        partial: PartialMessage,
+        publisher: Option<ClientId>,
+        waited: Duration,
+    ) -> ItemOutcome {
         let texts = |texts: Vec<String>| texts.into_iter().map(Arc::from).collect();
         let part = NodeDelivery {
             plain: partial.plain,

@@ -9,7 +9,8 @@ use rollcall_inbox::{MemberChoice, Recipients};
 use rollcall_mesh::ItemOutcome;
 use rollcall_proto::{Route, RouteChange, RoutesDigest, RoutesPart};
 use rollcall_routing::{
-    Affinity, Group, PeerRoutes, RouteDigest, RouteMatches, RouteSnapshot, SelectionInput, Strategy, UpdateOutcome, hash_of_client,
+    Affinity, Group, PeerRoutes, RouteDigest, RouteMatches, RouteSnapshot, SelectionInput, Strategy, UpdateOutcome,
+    hash_of_client,
 };
 use rollcall_types::{ClientId, Destination, InboxGroup, Incarnation, NodeId, QoS};
 use std::collections::{BTreeMap, BTreeSet};

@@ -40,7 +40,9 @@ impl EncodedMessage {
 
     /// Returns the bytes to forward to one peer: the message, and which of the peer's subscribers receive it.
     pub(crate) fn item_for(&self, part: &NodeDelivery) -> Bytes {
-        if matches!(part, NodeDelivery { plain: true, except: None, client_hash: 0, id: 0, .. }) && part.groups.is_empty() {
+        if matches!(part, NodeDelivery { plain: true, except: None, client_hash: 0, id: 0, .. })
+            && part.groups.is_empty()
+        {
             return self.plain_item.clone();
         }
         let texts = |texts: &[Arc<str>]| texts.iter().map(|text| text.as_ref().to_owned()).collect();
@@ -53,7 +55,9 @@ impl EncodedMessage {
             client_hash: part.client_hash,
             id: part.id,
         };
-        Bytes::from(StreamItem { item: Some(Item::Partial(partial)), publisher: self.publisher.clone() }.encode_to_vec())
+        Bytes::from(
+            StreamItem { item: Some(Item::Partial(partial)), publisher: self.publisher.clone() }.encode_to_vec(),
+        )
     }
 }
 

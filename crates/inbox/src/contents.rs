@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use rollcall_types::Message;
 
-use crate::command::{Command, DirectMessage, InboxMaintenance, Operation, Progress, Publish, Restore, Step, Subscription};
-use crate::recipients::{Recipients};
+use crate::command::{
+    Command, DirectMessage, InboxMaintenance, Operation, Progress, Publish, Restore, Step, Subscription,
+};
 use crate::query::LogPosition;
+use crate::recipients::Recipients;
 
 /// Per-message overhead that counts against the limits, in addition to topic, payload and properties. In-memory session
 /// queues use the same value.
@@ -39,7 +41,9 @@ impl Step {
     pub fn needs_format_7(&self) -> bool {
         match self {
             Step::Batch(batch) => batch.operations.iter().any(Operation::needs_format_7),
-            Step::Maintenance(InboxMaintenance::Ingest(take)) => take.messages.iter().any(|one| one.to.needs_format_7()),
+            Step::Maintenance(InboxMaintenance::Ingest(take)) => {
+                take.messages.iter().any(|one| one.to.needs_format_7())
+            }
             Step::Maintenance(InboxMaintenance::Restore(part)) => part.has_conditions(),
             Step::Maintenance(
                 InboxMaintenance::SetPolicy(_)
@@ -159,7 +163,9 @@ fn publish_bytes(publish: &Publish) -> usize {
 }
 
 pub(crate) fn recipients_bytes(to: &Recipients) -> usize {
-    3 * NUMBER_BYTES + size_of_val(to.conditions.as_slice()) + to.shared.iter().map(|filter| NUMBER_BYTES + filter.len()).sum::<usize>()
+    3 * NUMBER_BYTES
+        + size_of_val(to.conditions.as_slice())
+        + to.shared.iter().map(|filter| NUMBER_BYTES + filter.len()).sum::<usize>()
 }
 
 fn direct_bytes(direct: &DirectMessage) -> usize {

@@ -8,7 +8,7 @@ use rollcall_types::{ClientId, ConditionId, Epoch, FeedPosition, InboxGroup, Log
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, Capacity, Subscription};
-use crate::recipients::{Recipients};
+use crate::recipients::Recipients;
 
 /// The position of a message in the group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

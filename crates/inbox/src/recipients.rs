@@ -68,7 +68,9 @@ impl From<StoredRecipients> for Recipients {
             StoredChoice::ByHash(hash) => (MemberChoice::ByHash(hash), Vec::new()),
             StoredChoice::Transferred => (MemberChoice::Transferred, Vec::new()),
             StoredChoice::Overflow => (MemberChoice::Overflow, Vec::new()),
-            StoredChoice::WithConditions(hash, ids) => (hash.map_or(MemberChoice::RoundRobin, MemberChoice::ByHash), ids),
+            StoredChoice::WithConditions(hash, ids) => {
+                (hash.map_or(MemberChoice::RoundRobin, MemberChoice::ByHash), ids)
+            }
         };
         Recipients { plain, shared, choice, conditions }
     }

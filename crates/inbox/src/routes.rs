@@ -17,7 +17,8 @@ impl InboxState {
     pub fn routes(&self, after: &str, max: usize) -> Vec<Route> {
         let behind = self.filters.subscribers.range::<str, _>((Excluded(after), Unbounded));
         let routed = behind.filter(|(_, users)| users.is_routed()).map(|(filter, users)| users.route(filter));
-        let mut routes: Vec<_> = routed.take(max).chain(self.filters.conditional.routes_after(after).take(max)).collect();
+        let mut routes: Vec<_> =
+            routed.take(max).chain(self.filters.conditional.routes_after(after).take(max)).collect();
         routes.sort_by(|one, other| one.filter.cmp(&other.filter));
         routes.truncate(max);
         routes

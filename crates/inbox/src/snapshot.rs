@@ -10,12 +10,12 @@ use rollcall_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, InboxLimits};
-use crate::recipients::{Recipients};
 use crate::outcome::Outcome;
 use crate::parts::backlog::Backlog;
 use crate::parts::drops::Drops;
 use crate::parts::inbox::{Slot, Slots};
 use crate::parts::recent::RecentMap;
+use crate::recipients::Recipients;
 
 /// A group's state at one log entry, without its in-memory indexes. It serializes to the same bytes as the full state.
 /// Its [`Sections`] are stored after those bytes.

@@ -6,7 +6,8 @@
 //! drops them.
 
 use crate::{
-    Affinity, ConditionCache, ConditionCheck, Group, SubscriptionCondition, Route, RouteChange, RouteDigest, RouteSnapshot, SelectionInput, Strategy, SubscriptionTable,
+    Affinity, ConditionCache, ConditionCheck, Group, Route, RouteChange, RouteDigest, RouteSnapshot, SelectionInput,
+    Strategy, SubscriptionCondition, SubscriptionTable,
     destinations::GroupDestinations,
     filter_matches,
     routes::{Members, route_hash},
@@ -234,7 +235,8 @@ impl PeerRoutes {
         if !self.table.is_empty() {
             self.add_peer_matches(topic, qos, &mut interested);
         }
-        let with_condition = |group: &Arc<str>| Some((Arc::clone(group), Arc::clone(self.group_conditions.get(group)?)));
+        let with_condition =
+            |group: &Arc<str>| Some((Arc::clone(group), Arc::clone(self.group_conditions.get(group)?)));
         if !self.group_conditions.is_empty() {
             interested.group_conditions = interested.groups.iter().filter_map(with_condition).collect();
         }
@@ -267,7 +269,12 @@ impl PeerRoutes {
         let (filter, condition) = split_condition(filter);
         let (group, filter) = split_shared(filter).map_or((None, filter), |(_, bare)| (Some(Arc::from(filter)), bare));
         if let Some(group) = &group {
-            self.set_members(group, condition, Destination::Inboxes(inboxes), Members { count, offline, qos_0_only: 0 });
+            self.set_members(
+                group,
+                condition,
+                Destination::Inboxes(inboxes),
+                Members { count, offline, qos_0_only: 0 },
+            );
         } else if let Some(text) = condition {
             let key = (inboxes, ConditionId::of(text));
             if count == 0 {

@@ -13,7 +13,9 @@ use crate::{
     subscriptions::{Subscriptions, matching::MatchedSession},
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Admission, DeliveryTarget, EVENTS_ROOT, LeaseGate, LocalDeliveryOutcome, MessageFields, NodeDelivery};
+use rollcall_contracts::{
+    Admission, DeliveryTarget, EVENTS_ROOT, LeaseGate, LocalDeliveryOutcome, MessageFields, NodeDelivery,
+};
 use rollcall_inbox::{DirectMessage, Operation, Overflow};
 use rollcall_routing::{ConditionCheck, IgnoreConditions};
 use rollcall_session::{Delivery, OfferResult, QueueMemory};
@@ -77,7 +79,8 @@ impl LocalDelivery {
     /// inbox. `marker` has the will's topic and QoS.
     pub(crate) fn place_barriers(&self, marker: &Message) {
         if self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7()) {
-            let (wanted, _) = self.subscriptions.matching_sessions(marker, &IgnoreConditions, None, &NodeDelivery::plain());
+            let (wanted, _) =
+                self.subscriptions.matching_sessions(marker, &IgnoreConditions, None, &NodeDelivery::plain());
             for one in wanted.iter().filter(|one| one.session.reads_from_inbox(one.qos.min(marker.qos))) {
                 one.session.place_barrier();
             }

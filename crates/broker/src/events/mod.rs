@@ -12,7 +12,10 @@ pub(crate) mod ingest;
 use crate::{
     client_session::backpressure::Backpressure,
     config::BrokerConfig,
-    delivery::{LocalDelivery, shared::{SharedDispatcher, unserved_locally}},
+    delivery::{
+        LocalDelivery,
+        shared::{SharedDispatcher, unserved_locally},
+    },
     publish::{inbox_writer::InboxWriter, origin::ConnectionlessOrigin},
     resources::Resources,
     session_events::{QueuedEvent, SessionEvents, event_message},
@@ -78,7 +81,12 @@ impl Events {
         self.deliver_locally(about, &fields, &self.peers.plan_event_fan_out(topic, about, &fields).local)
     }
 
-    fn deliver_locally(&self, about: &ClientId, event: &MessageFields<'_>, here: &NodeDelivery) -> Option<EventBackpressure> {
+    fn deliver_locally(
+        &self,
+        about: &ClientId,
+        event: &MessageFields<'_>,
+        here: &NodeDelivery,
+    ) -> Option<EventBackpressure> {
         let mut slow = Backpressure::for_events();
         for group in self.delivery.deliver(event.message(), event, None, here, &mut slow).unserved {
             self.shared.enqueue_orphan(event.message(), unserved_locally(group, hash_of_client(about.as_str())));

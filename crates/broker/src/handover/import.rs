@@ -68,7 +68,8 @@ impl Handover {
         session: &Arc<ClientSession>,
         to: Epoch,
     ) -> Option<ExportedSession> {
-        let subscriptions = self.subscriptions.export(session).iter().map(|one| rollcall_inbox::Subscription::new(one, None)).collect();
+        let subscriptions =
+            self.subscriptions.export(session).iter().map(|one| rollcall_inbox::Subscription::new(one, None)).collect();
         timeout(ANNOUNCE_TIMEOUT, self.inboxes.subscribe(link, subscriptions)).await.ok().filter(|known| *known)?;
         if let Some(links) = &self.peer_client.links {
             flush_all(&**links, links.local_node_id()).await.ok()?;

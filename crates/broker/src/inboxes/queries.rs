@@ -61,7 +61,11 @@ impl Inboxes {
         Ok(epoch)
     }
 
-    pub(crate) async fn propose_maintenance(&self, client_id: &ClientId, step: InboxMaintenance) -> Result<Outcome, ControlError> {
+    pub(crate) async fn propose_maintenance(
+        &self,
+        client_id: &ClientId,
+        step: InboxMaintenance,
+    ) -> Result<Outcome, ControlError> {
         let Some(log) = self.bootstrapped_log() else { return Ok(Outcome::Stale) };
         let outcome = log.propose_maintenance(log.group_of(client_id), step).await;
         outcome.map_err(|_| ControlError::Unavailable { may_have_happened: true })

@@ -351,7 +351,8 @@ impl Publisher {
         let message = fields.message();
         let (client_hash, session) = (from.client_hash(), from.connection().map(|connection| &*connection.session));
         let mut slow = Backpressure::default();
-        let DeliverySummary { matched, unserved } = self.delivery.deliver(message, fields, session, &spread.local, &mut slow);
+        let DeliverySummary { matched, unserved } =
+            self.delivery.deliver(message, fields, session, &spread.local, &mut slow);
         let matched = matched || !spread.peers.is_empty();
         if message.qos == QoS::AtMostOnce {
             self.peers.publish_to_peers(message.clone(), spread.peers);

@@ -1,7 +1,10 @@
 //! Delays the SUBACK until every other live node knows the subscription, so that a message accepted on any node after
 //! the SUBACK reaches the subscriber.
 
-use crate::{connection::Connection, subscribe::{SubscribeHandler, request::SubscribeRequest}};
+use crate::{
+    connection::Connection,
+    subscribe::{SubscribeHandler, request::SubscribeRequest},
+};
 use rollcall_contracts::RoutePropagation;
 use rollcall_session::{ReasonCode, SubscribeResult};
 use std::{

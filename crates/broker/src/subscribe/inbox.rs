@@ -1,6 +1,10 @@
 //! Writes the subscriptions of a persistent session to its inbox group before the SUBACK is sent.
 
-use crate::{connection::Connection, subscribe::{SubscribeHandler, request::SubscribeRequest}, subscriptions::PathChange};
+use crate::{
+    connection::Connection,
+    subscribe::{SubscribeHandler, request::SubscribeRequest},
+    subscriptions::PathChange,
+};
 use rollcall_contracts::RoutePropagation;
 use rollcall_inbox::{RetainedOffset, Subscription};
 use rollcall_session::SubscribeResult;

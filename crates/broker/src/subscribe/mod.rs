@@ -135,7 +135,8 @@ impl SubscribeHandler {
     ) -> SubscribeProgress {
         self.limits.record_demand(CapacityLimit::Subscriptions, requests.len());
         for request in &mut requests {
-            request.refusal = request.refusal.or_else(|| self.check_condition(request.subscription.condition.as_ref()?));
+            request.refusal =
+                request.refusal.or_else(|| self.check_condition(request.subscription.condition.as_ref()?));
         }
         let joined = self.shares_to_join(connection, &requests);
         if joined.is_empty() {

@@ -8,8 +8,11 @@
 //! evaluated only against the old one have arrived.
 
 use crate::{
-    client_session::{ClientSession, inbox_link::InboxLink}, inboxes::write::FLUSH_TIMEOUT, peers::wire::PeerRequest,
-    subscribe::SubscribeHandler, subscriptions::PathChange,
+    client_session::{ClientSession, inbox_link::InboxLink},
+    inboxes::write::FLUSH_TIMEOUT,
+    peers::wire::PeerRequest,
+    subscribe::SubscribeHandler,
+    subscriptions::PathChange,
 };
 use futures_util::future::{OptionFuture, join_all};
 use rollcall_contracts::{InboxLog, RoutePropagation};

@@ -24,7 +24,8 @@ impl SubscribeRequest {
         let condition: Option<Arc<str>> =
             user.iter().find(|(name, _)| name == WHERE_PROPERTY).map(|(_, text)| text.as_str().into());
         let convert = |(requested, refused): &(RequestedSubscription, Option<ReasonCode>)| {
-            let RequestedSubscription { filter, qos, no_local, retain_as_published, retain_handling } = requested.clone();
+            let RequestedSubscription { filter, qos, no_local, retain_as_published, retain_handling } =
+                requested.clone();
             let condition = condition.clone();
             SubscribeRequest {
                 subscription: Subscription { filter, qos, no_local, retain_as_published, subscription_id, condition },

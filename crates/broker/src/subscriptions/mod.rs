@@ -89,7 +89,11 @@ pub(crate) struct GrantedSubscription {
 impl Subscriptions {
     pub(crate) fn new(strategy: Strategy, routes: Option<Arc<dyn RouteAnnouncer>>) -> Self {
         let groups = SharedGroups::new(strategy);
-        Subscriptions { inner: RwLock::new(Inner { groups, ..Inner::default() }), routes: Routes(routes), conditions: Mutex::default() }
+        Subscriptions {
+            inner: RwLock::new(Inner { groups, ..Inner::default() }),
+            routes: Routes(routes),
+            conditions: Mutex::default(),
+        }
     }
 
     /// Returns a future that resolves when the other nodes know all current routes, or `None` if there is nothing to
@@ -216,7 +220,11 @@ impl Subscriptions {
         self.inner.read().options(session, filter).map(|options| options.to_subscription(filter.to_owned()))
     }
 
-    pub(crate) fn condition_of(&self, session: &Arc<ClientSession>, filter: &str) -> Option<Arc<SubscriptionCondition>> {
+    pub(crate) fn condition_of(
+        &self,
+        session: &Arc<ClientSession>,
+        filter: &str,
+    ) -> Option<Arc<SubscriptionCondition>> {
         self.inner.read().options(session, filter)?.condition.clone()
     }
 

@@ -15,7 +15,8 @@ impl Wills {
     /// will. The will must already be in its inboxes or, at QoS 0, queued for the other nodes.
     pub(super) async fn send_ordering_marker(&self, client_id: &ClientId, topic: &str, qos: QoS) {
         if self.inboxes.bootstrapped_log().is_none()
-            || (qos > QoS::AtMostOnce && self.peers.plan_event_fan_out(topic, client_id, &IgnoreConditions).inboxes.is_empty())
+            || (qos > QoS::AtMostOnce
+                && self.peers.plan_event_fan_out(topic, client_id, &IgnoreConditions).inboxes.is_empty())
         {
             return;
         }

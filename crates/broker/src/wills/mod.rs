@@ -22,7 +22,9 @@ use crate::{
     wills::pending::PendingWills,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Admission, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, UnservedGroup};
+use rollcall_contracts::{
+    Admission, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, UnservedGroup,
+};
 use rollcall_inbox::Publish;
 use rollcall_routing::hash_of_client;
 use rollcall_types::{ClientId, Message, QoS};
@@ -112,7 +114,8 @@ impl Wills {
             self.retained.store_in_background(message);
         }
         let spread = self.peers.plan_fan_out(&message.topic, message.qos, client_hash, &fields).with_message_id(id);
-        let unserved = self.delivery.deliver(message, &fields, None, &spread.local, &mut Backpressure::default()).unserved;
+        let unserved =
+            self.delivery.deliver(message, &fields, None, &spread.local, &mut Backpressure::default()).unserved;
         for group in unserved {
             self.shared.enqueue_orphan(message, unserved_locally(group, client_hash));
         }

@@ -5,8 +5,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use rollcall_broker::{Broker, ConnectionCommand, Extensions};
 use rollcall_contracts::{
-    CallError, ClientControl, ControlError, DeliveryTarget, OnlineStatus, SessionLinks,
-    StatusError,
+    CallError, ClientControl, ControlError, DeliveryTarget, OnlineStatus, SessionLinks, StatusError,
 };
 use rollcall_session::CloseReason;
 use rollcall_types::{DisconnectReason, Epoch, LogIndex, NodeId, PartitionId, QoS, Subscription};

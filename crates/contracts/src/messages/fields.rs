@@ -1,6 +1,7 @@
 //! The fields of a message that a condition can read.
 
 use rollcall_expression::{Condition, Fields, Segment, Value};
+use rollcall_routing::{ConditionCheck, SubscriptionCondition};
 use rollcall_types::{ClientId, ConditionId, Message};
 use serde_json::Value as Json;
 use std::cell::{Cell, OnceCell};
@@ -101,6 +102,12 @@ impl<'a> MessageFields<'a> {
         let end = sorted.partition_point(|position| compare_name(name_at(position), path).is_le());
         let (name, value) = properties.get(*sorted.get(end.checked_sub(1)?)?)?;
         compare_name(name, path).is_eq().then_some(value.as_str())
+    }
+}
+
+impl ConditionCheck for MessageFields<'_> {
+    fn passes(&self, condition: &SubscriptionCondition) -> bool {
+        condition.parsed.as_ref().is_ok_and(|parsed| self.satisfies(condition.id, parsed))
     }
 }
 

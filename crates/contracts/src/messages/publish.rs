@@ -33,7 +33,14 @@ impl NodeDelivery {
     /// Selects all non-shared subscribers and all shared groups.
     #[must_use]
     pub const fn all_subscribers() -> Self {
-        NodeDelivery { plain: true, groups: Vec::new(), except: Some(Vec::new()), client_hash: 0, id: 0, publisher: None }
+        NodeDelivery {
+            plain: true,
+            groups: Vec::new(),
+            except: Some(Vec::new()),
+            client_hash: 0,
+            id: 0,
+            publisher: None,
+        }
     }
 
     /// Selects only the non-shared subscribers.

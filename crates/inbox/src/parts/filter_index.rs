@@ -137,7 +137,12 @@ impl FilterIndex {
     }
 
     /// Visits the non-shared subscriptions that receive a message with this topic that passed these conditions.
-    pub(crate) fn for_each_plain_match(&self, topic: &str, passed: &[ConditionId], mut visit: impl FnMut(Slot, &Options)) {
+    pub(crate) fn for_each_plain_match(
+        &self,
+        topic: &str,
+        passed: &[ConditionId],
+        mut visit: impl FnMut(Slot, &Options),
+    ) {
         self.plain.for_each_match(topic, |slot, options| visit(*slot, options));
         if !self.conditional.table.is_empty() {
             self.conditional.table.for_each_match(topic, |slot, (options, accepted)| {

@@ -6,12 +6,12 @@ use rollcall_types::{ClientId, Epoch, InboxGroup};
 
 use super::deliver::IncomingMessage;
 use crate::command::{DirectMessage, Publish};
-use crate::recipients::{MemberChoice, Recipients};
 use crate::outcome::{EnqueueResult, Outcome};
 use crate::parts::delivery::{Delivery, Labels};
 use crate::parts::filter_index::Options;
 use crate::parts::inbox::Slot;
 use crate::query::LogPosition;
+use crate::recipients::{MemberChoice, Recipients};
 use crate::state::InboxState;
 
 /// The match buffer shrinks to this capacity after each message.

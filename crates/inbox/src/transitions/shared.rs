@@ -7,10 +7,10 @@ use std::sync::Arc;
 use rollcall_types::QoS;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::recipients::{MemberChoice};
 use crate::parts::delivery::Delivery;
 use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
+use crate::recipients::MemberChoice;
 use crate::state::InboxState;
 
 /// Maximum number of shared-subscription messages that wait for another member. Further ones are dropped.

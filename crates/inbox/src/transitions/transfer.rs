@@ -7,10 +7,10 @@
 use std::sync::Arc;
 
 use crate::command::{Capacity, Transfer};
-use crate::recipients::{MemberChoice, Recipients};
 use crate::parts::delivery::Delivery;
 use crate::parts::inbox::Slot;
 use crate::query::{MemberCapacity, SharedBacklog};
+use crate::recipients::{MemberChoice, Recipients};
 use crate::state::InboxState;
 
 /// A newly published message is parked only while its shared subscription has fewer parked messages than this. The
@@ -67,7 +67,8 @@ impl InboxState {
 
     pub(crate) fn transfer(&mut self, transfer: &Transfer) {
         let Transfer { filter, to, mut capacity, from_offline } = transfer.clone();
-        let recipients = Recipients { shared: vec![filter.clone()], choice: MemberChoice::Transferred, ..Recipients::default() };
+        let recipients =
+            Recipients { shared: vec![filter.clone()], choice: MemberChoice::Transferred, ..Recipients::default() };
         let relayed = self.stored.relays.get(&to).into_iter().flat_map(|relay| relay.iter_from(0));
         if relayed.map(|(_, (to, _))| to).any(|to| *to == recipients) {
             return;

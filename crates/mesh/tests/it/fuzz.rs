@@ -67,7 +67,10 @@ fn message_examples() -> Vec<Vec<u8>> {
     let asked = Frame { call: 7, body: Some(frame::Body::Request(request)) };
     let refused = Reply { result: Some(reply::Result::Refused("a sentence".to_owned())) };
     let refused = Frame { call: 8, body: Some(frame::Body::Reply(refused)) };
-    let item = StreamItem { item: Some(stream_item::Item::Message(Bytes::from_static(b"\x01message"))), ..StreamItem::default() };
+    let item = StreamItem {
+        item: Some(stream_item::Item::Message(Bytes::from_static(b"\x01message"))),
+        ..StreamItem::default()
+    };
     let items = vec![item.encode_to_vec().into()];
     let batch = StreamBatch { stream: 9, first: 1, items, settled: 1, after: Some(8), waited_ms: vec![70, 0] };
     let claim = Claim { cluster_name: "c".into(), node: 1, target: 2, nonce: vec![7; 32].into(), ..Claim::default() };

@@ -6,7 +6,11 @@ use crate::{
     transport::socket::Gate,
     wire::{self, WireCodec},
 };
-use ntex::{codec::Encoder, io::IoBoxed, util::{BytePages, ByteString}};
+use ntex::{
+    codec::Encoder,
+    io::IoBoxed,
+    util::{BytePages, ByteString},
+};
 use rollcall_broker::Connection;
 use rollcall_session::{ConnAck, DisconnectPacket, DisconnectPlan, Outgoing, ReasonCode};
 use rollcall_types::{DisconnectReason, Protocol};

@@ -154,7 +154,7 @@ fn string_pairs(properties: Vec<(ByteString, ByteString)>) -> Vec<(String, Strin
     properties.into_iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
-/// Converts an outgoing packet other than PUBLISH for the codec. 
+/// Converts an outgoing packet other than PUBLISH for the codec.
 pub(crate) fn encodable(outgoing: &Outgoing, reason_string: Option<ByteString>) -> Option<Encoded> {
     let packet = match outgoing {
         Outgoing::Publish(_) => return None, // written by `publish.rs`

@@ -9,9 +9,7 @@ use crate::events::{
 };
 use rollcall_broker::{Broker, Events, Wills};
 use rollcall_contracts::{ClientEvent, EventKind, EventsGap, InboxLog as _, MessageFields, MissingEvents};
-use rollcall_inbox::{
-    InboxMaintenance, InboxQueryResponse, InboxState, Ingest, IngestSource, Outcome, Publish, Query,
-};
+use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, InboxState, Ingest, IngestSource, Outcome, Publish, Query};
 use rollcall_presence::{FeedEntry, Transition};
 use rollcall_raft::{FeedRead, Replication, read_feed};
 use rollcall_types::{ClusterTime, FeedPosition, GroupId, InboxGroup, PartitionId};
@@ -145,7 +143,8 @@ impl FeedIngester {
         let IngestBatch { entries, through } = IngestBatch::from_read(&read, cursor);
         if read.gap {
             let topic = EventsGap::TOPIC;
-            let (plain, conditions) = self.inspect(|state, _| (state.has_plain_match(topic), state.conditions_for(topic)))?;
+            let (plain, conditions) =
+                self.inspect(|state, _| (state.has_plain_match(topic), state.conditions_for(topic)))?;
             if plain || !conditions.is_empty() {
                 let missing = MissingEvents { partition, from: Some(cursor), to: through };
                 let mut gap = self.broker.events.gap_message_for_inboxes(missing);
@@ -176,7 +175,8 @@ impl FeedIngester {
             let all = entries.iter().map(|entry| (*entry, interest_in(entry)));
             all.filter(|(_, interest)| interest.plain || interest.needs_routes).collect()
         })?;
-        if wanted.iter().any(|(_, interest)| interest.needs_routes) && !self.broker.events.wait_for_inbox_routes().await {
+        if wanted.iter().any(|(_, interest)| interest.needs_routes) && !self.broker.events.wait_for_inbox_routes().await
+        {
             return None;
         }
         for (entry, interest) in wanted {

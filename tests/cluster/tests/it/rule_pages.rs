@@ -24,7 +24,11 @@ curl --silent --retry 60 --retry-delay 1 --retry-all-errors --fail --output /dev
 
 #[test]
 fn the_examples_of_filters_and_rules_print_what_their_pages_show() {
-    if !tools::available("the pages about rules", NEED, guide::can_run(&["curl", "jq", "mosquitto_pub", "mosquitto_sub"])) {
+    if !tools::available(
+        "the pages about rules",
+        NEED,
+        guide::can_run(&["curl", "jq", "mosquitto_pub", "mosquitto_sub"]),
+    ) {
         return;
     }
     let mut steps = vec![Step { commands: START_NODE.to_owned(), expected: String::new() }];

@@ -3,9 +3,9 @@
 
 use async_trait::async_trait;
 use rollcall_cluster::RejoinRejection;
-use rollcall_contracts::{ConditionCheck, 
-    Account, Admission, AuthError, CapacityUsage, ConnectPermission, EnqueueFuture, Explanation, FanOut,
-    InboxRouteSink, NodeDelivery, PeerPublisher, PendingAcks, PerCapacity, PerRate, PermissionRequest,
+use rollcall_contracts::{
+    Account, Admission, AuthError, CapacityUsage, ConditionCheck, ConnectPermission, EnqueueFuture, Explanation,
+    FanOut, InboxRouteSink, NodeDelivery, PeerPublisher, PendingAcks, PerCapacity, PerRate, PermissionRequest,
     PresentedCredentials, QuotaGranted, QuotaRefusal, QuotaShare, RateLimitedPacket, RateUsage, RoutePropagation,
     SourceAddress, UnservedGroup,
 };

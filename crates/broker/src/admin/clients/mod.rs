@@ -304,7 +304,8 @@ impl ClientControl for ClientAdmin {
                 },
                 Location::Local => return self.subscribe_locally(client_id, epoch, subscription).await,
                 Location::Remote(node) => {
-                    let request = PeerRequest::Subscribe { client_id: client_id.as_str().to_owned(), epoch, subscription };
+                    let request =
+                        PeerRequest::Subscribe { client_id: client_id.as_str().to_owned(), epoch, subscription };
                     return self.request_remote_change(node, &request).await;
                 }
             }

@@ -1,9 +1,9 @@
 //! What the other nodes would get and are told.
 
 use async_trait::async_trait;
-use rollcall_contracts::{ConditionCheck, 
-    CallError, EnqueueFuture, FanOut, KeepAliveError, NodeDelivery, OwnerLinks, PeerAcks, PeerPublisher, PendingAcks,
-    RouteAnnouncer, RoutePropagation, UnservedGroup,
+use rollcall_contracts::{
+    CallError, ConditionCheck, EnqueueFuture, FanOut, KeepAliveError, NodeDelivery, OwnerLinks, PeerAcks,
+    PeerPublisher, PendingAcks, RouteAnnouncer, RoutePropagation, UnservedGroup,
 };
 use rollcall_types::{ClientId, Destination, Epoch, InboxGroup, LogIndex, Message, NodeId, NodeName, QoS};
 use std::{

@@ -8,7 +8,7 @@ use crate::{
 };
 use rollcall_contracts::{ClientListQuery, ClientsPage, ControlError, Role, StatusError};
 use rollcall_presence::PendingWill;
-use rollcall_types::{ClientId, ClusterTime, Message, MessageProperties, NodeName, QoS, Will, Subscription};
+use rollcall_types::{ClientId, ClusterTime, Message, MessageProperties, NodeName, QoS, Subscription, Will};
 use serde_json::{Value, json};
 use std::num::NonZeroU32;
 
