@@ -1,8 +1,8 @@
-//! A lightweight MQTT connection that connects, sends keep-alive pings and disconnects.
+//! A lightweight MQTT connection that connects, subscribes, sends keep-alive pings and disconnects.
 
 use super::{
     connect::Connect,
-    packet::{DISCONNECT, PINGREQ, Version},
+    packet::{DISCONNECT, PINGREQ, Packet, Version, kind, read_variable},
 };
 use std::{
     future::Future,
@@ -38,6 +38,11 @@ pub enum ConnectError {
     /// The client id, user name or password exceeds MQTT's length limit.
     #[error("a field is longer than 65535 bytes")]
     TooLong,
+    /// The SUBACK has this code instead of the requested QoS.
+    #[error("the broker did not grant the subscription: SUBACK code {0}")]
+    NotGranted(u8),
+    #[error("the connection was closed or timed out before a SUBACK arrived")]
+    NoSuback,
 }
 
 impl ConnectError {
@@ -46,9 +51,9 @@ impl ConnectError {
     /// exceeded in MQTT 5.
     pub fn is_retryable(&self) -> bool {
         match self {
-            ConnectError::Tcp(_) | ConnectError::Closed | ConnectError::Timeout => true,
+            ConnectError::Tcp(_) | ConnectError::Closed | ConnectError::Timeout | ConnectError::NoSuback => true,
             ConnectError::Refused(code) => matches!(code, 3 | 0x88 | 0x89 | 0x97 | 0x9f),
-            ConnectError::Malformed | ConnectError::TooLong => false,
+            ConnectError::Malformed | ConnectError::TooLong | ConnectError::NotGranted(_) => false,
         }
     }
 
@@ -63,6 +68,8 @@ impl ConnectError {
             ConnectError::Timeout => "timeout".to_owned(),
             ConnectError::Malformed => "malformed".to_owned(),
             ConnectError::TooLong => "too_long".to_owned(),
+            ConnectError::NotGranted(code) => format!("suback_{code}"),
+            ConnectError::NoSuback => "no_suback".to_owned(),
         }
     }
 
@@ -121,7 +128,27 @@ impl MqttConnection {
         Ok(MqttConnection { stream, keep_alive: Duration::from_secs(connect.keep_alive_s.into()) })
     }
 
-    /// Returns the open TCP stream, for callers that exchange further packets. Nothing after the CONNACK has been read.
+    /// Sends an encoded SUBSCRIBE for one filter and waits until the broker grants `qos`, or fails at the deadline.
+    /// Discards the packets that precede the SUBACK.
+    pub async fn subscribe(&mut self, packet: &[u8], qos: u8, deadline: Instant) -> Result<(), ConnectError> {
+        let exchange = async {
+            self.stream.write_all(packet).await.ok()?;
+            loop {
+                let packet = read_packet(&mut self.stream).await?;
+                if packet.kind() == kind::SUBACK {
+                    return packet.body.last().copied();
+                }
+            }
+        };
+        match timeout_at(deadline, exchange).await {
+            Ok(Some(code)) if code == qos => Ok(()),
+            Ok(Some(code)) => Err(ConnectError::NotGranted(code)),
+            Ok(None) | Err(_) => Err(ConnectError::NoSuback),
+        }
+    }
+
+    /// Returns the open TCP stream, for callers that exchange further packets. Nothing after the CONNACK or the last
+    /// SUBACK has been read.
     pub fn into_stream(self) -> TcpStream {
         self.stream
     }
@@ -209,6 +236,21 @@ async fn handshake(
         Some(code) => Err(ConnectError::Refused(code)),
         None => Err(ConnectError::Malformed),
     }
+}
+
+/// Reads exactly one packet. Returns `None` if the connection closes or the packet's length is malformed.
+async fn read_packet(stream: &mut TcpStream) -> Option<Packet> {
+    // The first byte, and a Remaining Length of one to four bytes.
+    let (mut header, mut filled) = ([0; 5], 2);
+    stream.read_exact(&mut header[..filled]).await.ok()?;
+    while header[filled - 1] >= 0x80 && filled < header.len() {
+        header[filled] = stream.read_u8().await.ok()?;
+        filled += 1;
+    }
+    let (length, _) = read_variable(&header[1..filled])?;
+    let mut body = Vec::new();
+    let read = stream.take(length as u64).read_to_end(&mut body).await.ok()?;
+    (read == length).then_some(Packet { first: header[0], body })
 }
 
 /// Reads exactly one MQTT 5 CONNACK and returns its reason code, or `None` if the packet is not a valid CONNACK.

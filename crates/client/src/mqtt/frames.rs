@@ -1,5 +1,5 @@
-//! MQTT 3.1.1 packets for load generators. They are appended to one buffer and parsed in place, without an allocation
-//! per packet.
+//! MQTT packets for load generators. They are appended to one buffer and parsed in place, without an allocation per
+//! packet. The layout is that of MQTT 3.1.1 unless a function states otherwise.
 
 use super::packet::{
     kind::{PUBLISH, PUBREL},
@@ -57,6 +57,13 @@ impl<'a> Frame<'a> {
             0 => Some((0, 0, rest)),
             qos => rest.split_first_chunk().map(|(id, payload)| (qos, u16::from_be_bytes(*id), payload)),
         }
+    }
+
+    /// Like [`Self::message`], for MQTT 5. Skips the properties.
+    pub fn message_v5(&self) -> Option<(u8, u16, &'a [u8])> {
+        let (qos, id, rest) = self.message()?;
+        let (length, used) = read_variable(rest)?;
+        Some((qos, id, rest.get(used + length..)?))
     }
 }
 

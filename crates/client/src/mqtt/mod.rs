@@ -13,7 +13,7 @@ pub use connect::{Connect, Will};
 pub use connection::{ConnectError, MqttConnection};
 pub use delivery::Delivered;
 pub use packet::{
-    DISCONNECT, PINGREQ, Packet, Version, acknowledge, kind, packet, property_list, read_variable, subscribe, text,
-    unsubscribe, variable,
+    DISCONNECT, PINGREQ, Packet, Version, acknowledge, kind, packet, property_list, read_variable, subscribe,
+    subscribe_with, text, unsubscribe, variable,
 };
 pub use publish::Publish;

@@ -116,8 +116,14 @@ pub fn property_list(version: Version, properties: &[u8]) -> Vec<u8> {
 /// Encodes a SUBSCRIBE packet. Each filter is paired with its subscription options byte.
 #[must_use]
 pub fn subscribe(version: Version, id: u16, filters: &[(&str, u8)]) -> Vec<u8> {
+    subscribe_with(version, id, &[], filters)
+}
+
+/// Like [`subscribe`], with encoded properties. Only MQTT 5 sends them.
+#[must_use]
+pub fn subscribe_with(version: Version, id: u16, properties: &[u8], filters: &[(&str, u8)]) -> Vec<u8> {
     let mut body = id.to_be_bytes().to_vec();
-    body.extend(property_list(version, &[]));
+    body.extend(property_list(version, properties));
     for (filter, options) in filters {
         body.extend(text(filter.as_bytes()));
         body.push(*options);

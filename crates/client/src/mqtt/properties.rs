@@ -1,6 +1,6 @@
 //! Looks up MQTT 5 properties in an encoded list, and replaces a packet's properties.
 
-use super::packet::{Packet, kind, read_variable, variable};
+use super::packet::{Packet, kind, read_variable, text, variable};
 
 /// Payload Format Indicator.
 pub const PAYLOAD_FORMAT: u8 = 0x01;
@@ -10,6 +10,8 @@ pub const MESSAGE_EXPIRY: u8 = 0x02;
 pub const CONTENT_TYPE: u8 = 0x03;
 /// Response Topic.
 pub const RESPONSE_TOPIC: u8 = 0x08;
+/// Correlation Data.
+pub const CORRELATION_DATA: u8 = 0x09;
 /// Subscription Identifier.
 pub const SUBSCRIPTION: u8 = 0x0B;
 /// Session Expiry Interval.
@@ -69,6 +71,31 @@ pub fn interval(identifier: u8, seconds: u32) -> Vec<u8> {
     [&[identifier][..], &seconds.to_be_bytes()].concat()
 }
 
+/// Encodes a User Property.
+#[must_use]
+pub fn user(name: &str, value: &str) -> Vec<u8> {
+    [vec![USER], text(name.as_bytes()), text(value.as_bytes())].concat()
+}
+
+/// Returns the first string or binary property with this identifier, if it is valid UTF-8.
+#[must_use]
+pub fn string(list: &[u8], wanted: u8) -> Option<&str> {
+    split_string(values(list, wanted).first()?).map(|(string, _)| string)
+}
+
+/// Returns the name and value of each User Property, in order.
+#[must_use]
+pub fn user_pairs(list: &[u8]) -> Vec<(&str, &str)> {
+    let names = values(list, USER).into_iter().filter_map(split_string);
+    names.filter_map(|(name, rest)| Some((name, split_string(rest)?.0))).collect()
+}
+
+fn split_string(bytes: &[u8]) -> Option<(&str, &[u8])> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    let (string, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
+    Some((std::str::from_utf8(string).ok()?, rest))
+}
+
 fn size(identifier: u8, rest: &[u8]) -> Option<usize> {
     let text = |at: usize| Some(2 + usize::from(u16::from_be_bytes([*rest.get(at)?, *rest.get(at + 1)?])));
     match identifier {
@@ -121,8 +148,15 @@ fn list_offset(packet: &Packet) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::{ALIAS, USER, number, of, put, values};
+    use super::{ALIAS, REASON, RESPONSE_TOPIC, USER, number, of, put, string, user, user_pairs, values};
     use crate::mqtt::{Packet, Publish, Version};
+
+    #[test]
+    fn strings_and_user_properties_are_decoded_in_order() {
+        let list = [user("b", "1"), vec![REASON, 0, 2, b'n', b'o'], user("a", "")].concat();
+        assert_eq!(user_pairs(&list), [("b", "1"), ("a", "")]);
+        assert_eq!((string(&list, REASON), string(&list, RESPONSE_TOPIC)), (Some("no"), None));
+    }
 
     #[test]
     fn properties_are_found_behind_others_and_put_in_place_of_others() {
