@@ -154,6 +154,13 @@ pub(crate) struct BenchConnectArguments {
     /// How long to hold the connections after the last CONNACK, in seconds.
     #[arg(long, value_name = "S", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=86_400))]
     pub(crate) hold_s: u32,
+    /// Subscribe to this filter after CONNACK; `{id}` is the client id. A client counts as connected after its SUBACK.
+    #[arg(long, value_name = "FILTER")]
+    pub(crate) subscribe: Option<String>,
+    /// QoS of that subscription.
+    #[arg(long, value_name = "QOS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
+    #[arg(requires = "subscribe")]
+    pub(crate) subscribe_qos: u8,
     #[command(flatten)]
     pub(crate) ids: IdArguments,
     #[command(flatten)]
@@ -185,6 +192,15 @@ pub(crate) struct BenchPublishArguments {
     /// Bytes of each payload, at least 12.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     pub(crate) payload_bytes: u32,
+    /// Send JSON payloads of the same size, at least 47 bytes, in which the field `temp` is 35.
+    #[arg(long)]
+    pub(crate) json_payload: bool,
+    /// MQTT protocol level of the subscribers; 4 is 3.1.1, which publishers always use.
+    #[arg(long, value_name = "VERSION", default_value_t = 4, value_parser = clap::value_parser!(u8).range(4..=5))]
+    pub(crate) subscriber_mqtt_version: u8,
+    /// Subscribe with MQTT 5 and this `$where` condition. A message that does not pass it counts as missing.
+    #[arg(long = "where", value_name = "CONDITION", conflicts_with = "subscriber_mqtt_version")]
+    pub(crate) condition: Option<String>,
     /// Maximum messages in flight per publisher, unless `--rate` is set.
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=60_000))]
     pub(crate) window: u32,

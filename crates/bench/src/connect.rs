@@ -13,6 +13,7 @@ use super::{
 };
 use crate::process_usage::Usage;
 use indicatif::ProgressBar;
+use rollcall_client::mqtt::{ConnectError, MqttConnection};
 use rollcall_terminal::failure::Failure;
 use serde::Serialize;
 use std::{
@@ -37,14 +38,18 @@ pub(crate) struct Report {
     count: u64,
     persistent: bool,
     keep_alive_s: u16,
+    subscribe: Option<String>,
+    subscribe_qos: Option<u8>,
     pub(crate) connected: u64,
     pub(crate) failed: u64,
-    /// Failed connects, counted by CONNACK code or by the error that occurred instead of a CONNACK.
+    /// Failed connects, counted by CONNACK or SUBACK code, or by the error that occurred instead.
     pub(crate) failures: BTreeMap<String, u64>,
     ramp_s: f64,
     pub(crate) connects_per_s: f64,
     /// Latency from the start of the TCP connect to the CONNACK. At a fixed rate it counts from the scheduled time.
     pub(crate) connack: LatencySummary,
+    /// Latency from the same start to the SUBACK, if the clients subscribe.
+    pub(crate) suback: Option<LatencySummary>,
     hold_s: u32,
     /// Number of connections that the broker closed unexpectedly.
     pub(crate) lost_while_held: u64,
@@ -69,11 +74,14 @@ pub(crate) fn run(arguments: &BenchConnectArguments) -> Result<(), Failure> {
 
 struct Shared {
     devices: Devices,
+    /// The filter and QoS that each client subscribes to.
+    subscription: Option<(String, u8)>,
     tally: Mutex<Tally>,
 }
 
 struct Tally {
     connack: Latencies,
+    suback: Latencies,
     connected: u64,
     failures: BTreeMap<String, u64>,
     lost: u64,
@@ -84,6 +92,16 @@ impl Shared {
     fn tally(&self) -> MutexGuard<'_, Tally> {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Connects one client and subscribes it, if requested. Also returns the time of its CONNACK.
+    async fn open(&self, number: u64) -> Result<(MqttConnection, Instant), ConnectError> {
+        let mut connection = self.devices.connect(number).await?;
+        let accepted_at = Instant::now();
+        if let Some((filter, qos)) = &self.subscription {
+            self.devices.subscribe(&mut connection, number, (filter.as_str(), *qos)).await?;
+        }
+        Ok((connection, accepted_at))
+    }
 }
 
 pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report, Failure> {
@@ -93,8 +111,10 @@ pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report,
     let begin = Instant::now();
     let shared = Arc::new(Shared {
         devices,
+        subscription: arguments.subscribe.clone().map(|filter| (filter, arguments.subscribe_qos)),
         tally: Mutex::new(Tally {
             connack: Latencies::new()?,
+            suback: Latencies::new()?,
             connected: 0,
             failures: BTreeMap::new(),
             lost: 0,
@@ -135,12 +155,15 @@ pub(crate) async fn measure(arguments: &BenchConnectArguments) -> Result<Report,
         count,
         persistent: arguments.device.persistent,
         keep_alive_s: arguments.device.keep_alive,
+        subscribe: arguments.subscribe.clone(),
+        subscribe_qos: arguments.subscribe.is_some().then_some(arguments.subscribe_qos),
         connected: tally.connected,
         failed: tally.failures.values().sum(),
         failures: tally.failures.clone(),
         ramp_s: round(ramp_s),
         connects_per_s: round(tally.connected as f64 / ramp_s.max(1e-6)),
         connack: tally.connack.summary(),
+        suback: arguments.subscribe.is_some().then(|| tally.suback.summary()),
         hold_s: arguments.hold_s,
         lost_while_held,
         client_cpu_us_per_connect: each(own as f64),
@@ -196,14 +219,15 @@ async fn run_device(
     permit: OwnedSemaphorePermit,
     mut left: watch::Receiver<bool>,
 ) {
-    let opened = shared.devices.connect(number).await;
+    let opened = shared.open(number).await;
     let now = Instant::now();
     let connection = {
         let mut tally = shared.tally();
         tally.last_completed_at = tally.last_completed_at.max(now);
         match opened {
-            Ok(connection) => {
-                tally.connack.record(now - due);
+            Ok((connection, accepted_at)) => {
+                tally.connack.record(accepted_at - due);
+                tally.suback.record(now - due);
                 tally.connected += 1;
                 connection
             }
@@ -254,6 +278,9 @@ impl Report {
             self.mode.replace('_', " "),
             self.connack.to_line()
         );
+        if let Some(suback) = &self.suback {
+            text.push_str(&format!("SUBACK   {}\n", suback.to_line()));
+        }
         if self.failed > 0 {
             text.push_str(&format!("failed   {}\n", format_connect_errors(&self.failures)));
         }

@@ -1,7 +1,7 @@
 //! Simulated devices that connect and stay idle: their client ids, brokers and credentials.
 
 use super::{arguments::DeviceArguments, ids::IdSpace, source_address::loopback_source, target::resolve};
-use rollcall_client::mqtt::{Connect, ConnectError, MqttConnection, Version};
+use rollcall_client::mqtt::{Connect, ConnectError, MqttConnection, Version, subscribe};
 use rollcall_terminal::{failure::Failure, open_files};
 use std::{
     net::SocketAddr,
@@ -69,5 +69,17 @@ impl Devices {
         let connect = if self.persistent { connect.persistent(false) } else { connect };
         let deadline = Instant::now() + self.timeout;
         MqttConnection::open(target, loopback_source(number, target.ip()), &connect, deadline.into()).await
+    }
+
+    /// Subscribes the device with this number to a filter, in which `{id}` stands for its client id.
+    pub(crate) async fn subscribe(
+        &self,
+        connection: &mut MqttConnection,
+        number: u64,
+        (filter, qos): (&str, u8),
+    ) -> Result<(), ConnectError> {
+        let filter = filter.replace("{id}", &self.ids.id(number));
+        let packet = subscribe(self.version, 1, &[(filter.as_str(), qos)]);
+        connection.subscribe(&packet, qos, (Instant::now() + self.timeout).into()).await
     }
 }

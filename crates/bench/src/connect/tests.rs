@@ -2,7 +2,10 @@
 
 use super::measure;
 use crate::arguments::{BenchCommand, BenchConnectArguments, parse};
-use rollcall_client::test_server::{LoopbackServer, serve};
+use rollcall_client::{
+    mqtt::{Publish, Version, frames::Frames, kind},
+    test_server::{LoopbackServer, serve},
+};
 use std::{
     collections::BTreeSet,
     sync::{Arc, Mutex, atomic::AtomicU64, atomic::Ordering},
@@ -97,4 +100,30 @@ async fn a_fixed_rate_takes_its_time() {
     let report = measure(&arguments(&server, "--count 51 --rate 100")).await.unwrap();
     assert_eq!(report.connected, 51);
     assert!((60.0..=103.0).contains(&report.connects_per_s), "{report:?}");
+}
+
+#[tokio::test]
+async fn a_client_that_subscribes_counts_as_connected_only_after_its_suback() {
+    let server = serve(|mut stream| async move {
+        let mut frames = Frames::default();
+        while frames.fill(&mut stream).await.is_ok() {
+            while let Some(packet) = frames.next_frame().unwrap() {
+                let retained = Publish::new("to", [0; 200]).bytes(Version::V311);
+                let reply = match packet.kind {
+                    kind::CONNECT => vec![0x20, 2, 0, 0],
+                    kind::SUBSCRIBE if packet.body.ends_with(b"to/d1\x01") => {
+                        [retained, vec![0x90, 3, 0, 1, 1]].concat()
+                    }
+                    kind::SUBSCRIBE if packet.body.ends_with(b"to/d2\x01") => vec![0x90, 3, 0, 1, 0x80],
+                    _ => return,
+                };
+                stream.write_all(&reply).await.unwrap();
+            }
+        }
+    })
+    .await;
+    let more = "--count 3 --id-prefix d --id-digits 0 --subscribe to/{id} --subscribe-qos 1";
+    let report = measure(&arguments(&server, more)).await.unwrap();
+    assert_eq!((report.connected, report.failures["suback_128"], report.failures["no_suback"]), (1, 1, 1));
+    assert_eq!(report.suback.map(|latency| latency.count), Some(1));
 }

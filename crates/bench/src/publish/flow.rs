@@ -1,6 +1,7 @@
 //! State shared by publishers and subscribers: counts of sent, delivered and acknowledged messages, used for flow
 //! control.
 
+use super::payload::{HEADER_BYTES, PayloadFormat};
 use crate::latency::Latencies;
 use std::{
     sync::{
@@ -10,9 +11,6 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::sync::Notify;
-
-/// Size of the header in each payload: the message's scheduled time and its publisher's number.
-pub(super) const PAYLOAD_HEADER_BYTES: usize = 12;
 
 /// Message counters of one publisher. They guard no other data, so relaxed memory ordering is enough.
 #[derive(Debug, Default)]
@@ -38,6 +36,7 @@ pub(super) struct Shared {
     pub(super) window: u64,
     pub(super) qos: u8,
     pub(super) payload_bytes: usize,
+    pub(super) payload_format: PayloadFormat,
     delivery_stats: Mutex<DeliveryStats>,
 }
 
@@ -52,7 +51,7 @@ impl Shared {
         (begin, warm_up_end, end): (Instant, Instant, Instant),
         publishers: usize,
         (deliveries_per_message, window): (u64, u64),
-        (qos, payload_bytes): (u8, usize),
+        (qos, payload_bytes, payload_format): (u8, usize, PayloadFormat),
         latencies: Latencies,
     ) -> Shared {
         let publisher_counters = (0..publishers).map(|_| PublisherCounters::default()).collect();
@@ -66,6 +65,7 @@ impl Shared {
             window,
             qos,
             payload_bytes,
+            payload_format,
             delivery_stats,
         }
     }
@@ -95,16 +95,19 @@ impl Shared {
         self.publisher_counters.iter().map(of).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
     }
 
-    /// Writes the scheduled time and the publisher's number to the start of the payload.
+    /// Writes the scheduled time and the publisher's number to the payload.
     pub(super) fn write_header(&self, payload: &mut [u8], due: Instant, publisher: u32) {
         let nanoseconds = u64::try_from((due - self.begin).as_nanos()).unwrap_or(u64::MAX);
-        payload[..8].copy_from_slice(&nanoseconds.to_be_bytes());
-        payload[8..PAYLOAD_HEADER_BYTES].copy_from_slice(&publisher.to_be_bytes());
+        let mut header = [0; HEADER_BYTES];
+        header[..8].copy_from_slice(&nanoseconds.to_be_bytes());
+        header[8..].copy_from_slice(&publisher.to_be_bytes());
+        self.payload_format.write_header(payload, header);
     }
 
     /// Returns a message's scheduled time and its publisher's counters, or `None` if the payload has no valid header.
     pub(super) fn parse_header(&self, payload: &[u8]) -> Option<(Instant, &PublisherCounters)> {
-        let (due, rest) = payload.split_first_chunk()?;
+        let header = self.payload_format.read_header(payload)?;
+        let (due, rest) = header.split_first_chunk()?;
         let publisher = u32::from_be_bytes(*rest.first_chunk()?);
         let due = self.begin.checked_add(Duration::from_nanos(u64::from_be_bytes(*due)))?;
         Some((due, self.publisher_counters.get(publisher as usize)?))
@@ -113,7 +116,7 @@ impl Shared {
 
 #[cfg(test)]
 mod tests {
-    use super::Shared;
+    use super::{PayloadFormat, Shared};
     use crate::latency::Latencies;
     use std::{
         sync::atomic::Ordering::Relaxed,
@@ -123,7 +126,8 @@ mod tests {
     #[test]
     fn a_publisher_waits_for_every_copy_and_for_its_acknowledgement() {
         let now = Instant::now();
-        let shared = Shared::new((now, now, now), 2, (3, 16), (1, 64), Latencies::new().unwrap());
+        let shared =
+            Shared::new((now, now, now), 2, (3, 16), (1, 64, PayloadFormat::Binary), Latencies::new().unwrap());
         let flow = &shared.publisher_counters[1];
         assert_eq!(shared.available_window(flow), 16);
         flow.sent.store(16, Relaxed);

@@ -5,8 +5,8 @@
 //! therefore never overloaded, and the measured rate is its maximum throughput.
 
 mod flow;
+mod payload;
 mod results;
-
 mod tasks;
 
 use super::{
@@ -18,9 +18,10 @@ use super::{
     target::resolve,
 };
 use crate::process_usage::Usage;
-use flow::{PAYLOAD_HEADER_BYTES, Shared};
+use flow::Shared;
+use payload::PayloadFormat;
 use results::Report;
-use rollcall_client::mqtt::{Connect, MqttConnection, Version};
+use rollcall_client::mqtt::{Connect, MqttConnection, Version, properties, subscribe_with};
 use rollcall_terminal::{failure::Failure, open_files};
 use std::{
     net::SocketAddr,
@@ -36,7 +37,7 @@ use tokio::{
 
 /// File descriptors that the process needs in addition to its connections.
 const RESERVED_FILES: u64 = 64;
-/// Timeout for one client's TCP connect and CONNACK together.
+/// Timeout for one client's TCP connect and CONNACK together, and for its SUBACK.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for messages that are still in flight when the measurement ends.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -90,9 +91,11 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
         )));
     }
     let payload_bytes = arguments.payload_bytes as usize;
-    if payload_bytes < PAYLOAD_HEADER_BYTES {
+    let payload_format = if arguments.json_payload { PayloadFormat::Json } else { PayloadFormat::Binary };
+    let bytes_min = payload_format.bytes_min();
+    if payload_bytes < bytes_min {
         return Err(Failure::new(format!(
-            "--payload-bytes must be at least {PAYLOAD_HEADER_BYTES}: each payload carries a timestamp and a publisher number"
+            "--payload-bytes must be at least {bytes_min}: each payload carries a timestamp and a publisher number"
         )));
     }
     let to = resolve(&arguments.target).await?;
@@ -103,17 +106,20 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
     // Messages queued by an aborted earlier run would otherwise be counted in this run.
     delete_sessions(arguments, &plan, (to, from)).await?;
     let clean = !arguments.persistent;
+    let is_v5 = arguments.subscriber_mqtt_version == 5 || arguments.condition.is_some();
+    let version = if is_v5 { Version::V5 } else { Version::V311 };
     let mut subscribers = Vec::with_capacity(plan.filters.len());
     for (number, filter) in plan.filters.iter().enumerate() {
-        let mut stream =
-            connect_client(arguments, from, &format!("s{number}"), number as u64, clean).await?.into_stream();
-        tasks::subscribe(&mut stream, filter, arguments.qos).await?;
-        subscribers.push(stream);
+        let mut connection =
+            connect_client(arguments, from, &format!("s{number}"), number as u64, version, clean).await?;
+        subscribe(arguments, &mut connection, version, filter).await?;
+        subscribers.push(connection.into_stream());
     }
     let mut publishers = Vec::with_capacity(plan.publishers as usize);
     for number in 0..plan.publishers {
-        publishers
-            .push(connect_client(arguments, to, &format!("p{number}"), u64::from(number), clean).await?.into_stream());
+        let connection =
+            connect_client(arguments, to, &format!("p{number}"), number.into(), Version::V311, clean).await?;
+        publishers.push(connection.into_stream());
     }
 
     let begin = Instant::now();
@@ -123,13 +129,13 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
         (begin, measured_from, end),
         publishers.len(),
         (plan.deliveries_per_message, arguments.window.into()),
-        (arguments.qos, payload_bytes),
+        (arguments.qos, payload_bytes, payload_format),
         Latencies::new()?,
     ));
     let (stop, stopped) = watch::channel(false);
     let mut running = JoinSet::new();
     for stream in subscribers {
-        running.spawn(tasks::run_subscriber(Arc::clone(&shared), stream, stopped.clone()));
+        running.spawn(tasks::run_subscriber(Arc::clone(&shared), version, stream, stopped.clone()));
     }
     for (number, stream) in (0..).zip(publishers) {
         let topic = format!("{}/{number}", arguments.topic_prefix);
@@ -162,6 +168,9 @@ async fn measure(arguments: &BenchPublishArguments) -> Result<Report, Failure> {
         qos: arguments.qos,
         persistent: arguments.persistent,
         payload_bytes: arguments.payload_bytes,
+        json_payload: arguments.json_payload,
+        subscriber_mqtt_version: if is_v5 { 5 } else { 4 },
+        condition: arguments.condition.clone(),
         window: arguments.window,
         duration_s: arguments.duration_s,
         deliveries: measured.deliveries,
@@ -190,7 +199,8 @@ async fn delete_sessions(
     if arguments.persistent {
         for (role, count, target) in [('p', plan.publishers.into(), to), ('s', plan.filters.len() as u64, from)] {
             for number in 0..count {
-                connect_client(arguments, target, &format!("{role}{number}"), number, true).await?.disconnect().await;
+                let name = format!("{role}{number}");
+                connect_client(arguments, target, &name, number, Version::V311, true).await?.disconnect().await;
             }
         }
     }
@@ -202,16 +212,32 @@ async fn connect_client(
     target: SocketAddr,
     name: &str,
     number: u64,
+    version: Version,
     clean: bool,
 ) -> Result<MqttConnection, Failure> {
     let client_id = format!("{}-{name}", arguments.topic_prefix.replace('/', "-"));
     // Keep-alive is disabled, so clients need not send pings and idle clients use no CPU time.
-    let connect = Connect { clean, ..Connect::new(Version::V311, &client_id) }
+    let connect = Connect::new(version, &client_id)
         .keep_alive(0)
         .account(arguments.username.as_deref(), arguments.password.as_deref());
+    let connect = if clean { connect } else { connect.persistent(false) };
     let deadline = Instant::now() + CONNECT_TIMEOUT;
     let opened = MqttConnection::open(target, loopback_source(number, target.ip()), &connect, deadline.into()).await;
     opened.map_err(|error| Failure::new(format!("{client_id} cannot connect to {target}: {error}")))
+}
+
+/// Subscribes and waits for the SUBACK. Fails unless the broker grants the requested QoS.
+async fn subscribe(
+    arguments: &BenchPublishArguments,
+    connection: &mut MqttConnection,
+    version: Version,
+    filter: &str,
+) -> Result<(), Failure> {
+    let qos = arguments.qos;
+    let condition = arguments.condition.as_deref().map(|text| properties::user("$where", text)).unwrap_or_default();
+    let packet = subscribe_with(version, 1, &condition, &[(filter, qos)]);
+    let subscribed = connection.subscribe(&packet, qos, (Instant::now() + CONNECT_TIMEOUT).into()).await;
+    subscribed.map_err(|error| Failure::new(format!("cannot subscribe to {filter} at QoS {qos}: {error}")))
 }
 
 /// Shows progress until the measurement ends. Returns early with the error if a task fails.

@@ -16,6 +16,10 @@ pub(super) struct Report {
     pub(super) qos: u8,
     pub(super) persistent: bool,
     pub(super) payload_bytes: u32,
+    pub(super) json_payload: bool,
+    pub(super) subscriber_mqtt_version: u8,
+    #[serde(rename = "where")]
+    pub(super) condition: Option<String>,
     pub(super) window: u32,
     pub(super) duration_s: u32,
     /// Deliveries during the measurement period, excluding the warm-up.

@@ -4,9 +4,9 @@ use super::flow::Shared;
 use crate::latency::Latencies;
 use crate::pace::{PreciseTimer, Schedule};
 use rollcall_client::mqtt::{
-    self, Version,
+    Version,
     frames::{self, Frames},
-    kind::{PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK},
+    kind::{PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL},
 };
 use rollcall_terminal::failure::Failure;
 use std::{
@@ -15,7 +15,7 @@ use std::{
     time::Instant,
 };
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::AsyncWriteExt,
     net::{
         TcpStream,
         tcp::{ReadHalf, WriteHalf},
@@ -27,26 +27,10 @@ use tokio::{
 /// Maximum number of messages per socket write.
 const WRITE_BATCH: u64 = 64;
 
-/// Subscribes and waits for the SUBACK. Fails unless the broker grants the requested QoS.
-pub(super) async fn subscribe(stream: &mut TcpStream, filter: &str, qos: u8) -> Result<(), Failure> {
-    let failed = |error: io::Error| Failure::io(format_args!("cannot subscribe to {filter}"), &error);
-    let packet = mqtt::subscribe(Version::V311, 1, &[(filter, qos)]);
-    stream.write_all(&packet).await.map_err(failed)?;
-    // Read exactly the length of a SUBACK for one filter, so that no message after it is consumed.
-    let mut suback = [0; 5];
-    stream.read_exact(&mut suback).await.map_err(failed)?;
-    match suback {
-        [kind, 3, 0, 1, granted] if kind == SUBACK << 4 && granted == qos => Ok(()),
-        [kind, 3, 0, 1, code] if kind == SUBACK << 4 => Err(Failure::new(format!(
-            "the broker did not grant the subscription to {filter} at QoS {qos}: SUBACK code {code}"
-        ))),
-        other => Err(Failure::new(format!("expected a SUBACK in response to SUBSCRIBE, but received {other:?}"))),
-    }
-}
-
 /// Receives and acknowledges messages until `stopped` is set or the connection fails.
 pub(super) async fn run_subscriber(
     shared: Arc<Shared>,
+    version: Version,
     mut stream: TcpStream,
     mut stopped: watch::Receiver<bool>,
 ) -> Result<(), Failure> {
@@ -66,7 +50,8 @@ pub(super) async fn run_subscriber(
         while let Some(packet) = frames.next_frame().map_err(failed)? {
             match packet.kind {
                 PUBLISH => {
-                    let Some((qos, id, payload)) = packet.message() else { continue };
+                    let message = if version == Version::V5 { packet.message_v5() } else { packet.message() };
+                    let Some((qos, id, payload)) = message else { continue };
                     match qos {
                         0 => {}
                         1 => frames::acknowledge(&mut answers, PUBACK, id),
@@ -154,7 +139,7 @@ async fn send_messages(
     let failed = |error: io::Error| Failure::io("a publisher's connection failed", &error);
     let flow = &shared.publisher_counters[publisher as usize];
     let timer = PreciseTimer::new()?;
-    let mut payload = vec![0; shared.payload_bytes];
+    let mut payload = shared.payload_format.blank(shared.payload_bytes);
     let mut bytes = Vec::new();
     let mut due_next = schedule.as_ref().map(Schedule::take_slot);
     loop {

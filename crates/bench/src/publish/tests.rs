@@ -4,15 +4,17 @@ use super::measure;
 use crate::arguments::{BenchCommand, BenchPublishArguments, parse};
 use rollcall_client::{
     mqtt::{
+        Packet, Publish, Version,
         frames::{self, Frames},
-        kind::{PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL},
+        kind::{CONNECT, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBSCRIBE},
+        properties,
     },
     test_server::{LoopbackServer, serve},
 };
 use std::sync::{Arc, Mutex};
 use tokio::{
     io::AsyncWriteExt,
-    net::TcpStream,
+    net::{TcpStream, tcp::OwnedWriteHalf},
     sync::mpsc::{Sender, channel},
 };
 
@@ -151,4 +153,56 @@ async fn a_broker_that_grants_less_ends_the_measurement() {
     .await;
     let failure = measure(&arguments(&server, "--clients 1 --qos 1")).await.unwrap_err();
     assert!(format!("{failure:?}").contains("SUBACK code 128"), "{failure:?}");
+}
+
+/// A broker for one MQTT 5 subscriber and one publisher at QoS 0. It requires these user properties in the SUBSCRIBE,
+/// and forwards only JSON payloads with a temperature, adding a property to each.
+async fn mqtt_5_broker(expected: &'static [(&'static str, &'static str)]) -> LoopbackServer {
+    let subscriber = Arc::new(tokio::sync::Mutex::new(None::<OwnedWriteHalf>));
+    serve(move |stream| {
+        let subscriber = Arc::clone(&subscriber);
+        async move {
+            let (mut read, write) = stream.into_split();
+            let (mut write, mut frames) = (Some(write), Frames::default());
+            while frames.fill(&mut read).await.is_ok() {
+                while let Some(packet) = frames.next_frame().unwrap() {
+                    let mut subscriber = subscriber.lock().await;
+                    match packet.kind {
+                        CONNECT => {
+                            let connack: &[u8] =
+                                if packet.body[6] == 5 { &[0x20, 3, 0, 0, 0] } else { &[0x20, 2, 0, 0] };
+                            write.as_mut().unwrap().write_all(connack).await.unwrap();
+                        }
+                        SUBSCRIBE => {
+                            let packet = Packet { first: 0x82, body: packet.body.to_vec() };
+                            assert_eq!(properties::user_pairs(properties::of(&packet)), expected);
+                            subscriber.insert(write.take().unwrap()).write_all(&[0x90, 4, 0, 1, 0, 0]).await.unwrap();
+                        }
+                        _ => {
+                            let (_, _, payload) = packet.message().unwrap();
+                            assert_eq!(serde_json::from_slice::<serde_json::Value>(payload).unwrap()["temp"], 35);
+                            let delivery = Publish::new("t", payload).with(&properties::user("a", "b"));
+                            subscriber.as_mut().unwrap().write_all(&delivery.bytes(Version::V5)).await.unwrap();
+                        }
+                    }
+                }
+            }
+        }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn mqtt_5_subscribers_measure_json_payloads_with_and_without_a_condition() {
+    let check = async |option: &str, expected: &'static [(&'static str, &'static str)]| {
+        let server = mqtt_5_broker(expected).await;
+        let more = format!("--clients 1 --rate 100 --json-payload {option}");
+        let report = measure(&arguments(&server, &more)).await.unwrap();
+        assert!(report.deliveries > 0 && report.latency.count == report.deliveries, "{report:?}");
+        assert_eq!((report.missing, report.subscriber_mqtt_version), (0, 5));
+    };
+    tokio::join!(
+        check("--where payload.temp>30", &[("$where", "payload.temp>30")]),
+        check("--subscriber-mqtt-version 5", &[])
+    );
 }
