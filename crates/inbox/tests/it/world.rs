@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 pub(crate) use std::num::{NonZeroU16, NonZeroU32};
 pub(crate) use std::sync::Arc;
 
-pub(crate) use rollcall_inbox::*;
+// Both crates export a `Subscription`.
+pub(crate) use rollcall_inbox::{Subscription, *};
 use rollcall_test_stored_bytes::{decode, encode};
 pub(crate) use rollcall_types::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
 pub(crate) use rollcall_types::*;

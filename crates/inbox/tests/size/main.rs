@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rollcall_inbox::*;
+// Both crates export a `Subscription`.
+use rollcall_inbox::{Subscription, *};
 use rollcall_test_stored_bytes::{decode, encode};
 use rollcall_types::*;
 use xxhash_rust::xxh3::xxh3_64;

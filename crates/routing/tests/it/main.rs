@@ -1,6 +1,7 @@
 //! The subscription table against a naive matcher, for any sequence of changes.
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
+mod conditions;
 mod inboxes;
 mod routes;
 mod shared;
