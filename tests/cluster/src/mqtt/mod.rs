@@ -7,7 +7,7 @@ mod websocket;
 
 pub use connection::{Arrival, Connack, Connection, Refused};
 pub use rollcall_client::mqtt::{
-    Connect, Delivered, Packet, Publish, Version, kind, packet, properties, subscribe, unsubscribe,
+    Connect, Delivered, Packet, Publish, Version, kind, packet, properties, subscribe, subscribe_with, unsubscribe,
 };
 pub use tls::Identity;
 pub use websocket::WebSocket;

@@ -19,6 +19,7 @@ mod messages;
 mod model;
 mod operating;
 mod presence;
+mod rules;
 mod soak;
 mod start_page;
 mod storm;

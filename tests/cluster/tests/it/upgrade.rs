@@ -8,6 +8,7 @@
 mod load;
 
 use crate::common::next_message;
+use crate::rules::format_gate;
 use load::{Load, attempt};
 use rollcall_test_cluster::http::{self, basic};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Delivered, Version};
@@ -161,6 +162,10 @@ fn one_node_after_the_other_gets_another_program_and_nothing_acknowledged_is_los
                 }
                 replace(&mut cluster, place, *program, &mut kept);
                 running.still_goes_on();
+                let is_mixed = before.is_some() && place + 1 < cluster.nodes.len();
+                if program.is_none() && (is_mixed || *keep_way_back) {
+                    format_gate::assert_refused(&cluster, place);
+                }
                 // Asked of the newest, while the last one still runs the earlier program.
                 if program.is_none() && place + 2 == cluster.nodes.len() {
                     attempt("a backup is taken or refused", || take_backup(&cluster, place));
@@ -171,6 +176,7 @@ fn one_node_after_the_other_gets_another_program_and_nothing_acknowledged_is_los
             true => Ok(()),
             false => Err("a member is said to run an earlier release".to_owned()),
         });
+        format_gate::assert_available(&cluster);
         if let Some(before) = &before {
             going_back_is_refused(&mut cluster, 2, before);
         }

@@ -2,6 +2,7 @@
 
 use super::devices::{WITHIN, assert_gets, next_packet, persistent, publish, resume, stop, subscribed};
 use crate::common::{ALL, total};
+use crate::rules::format_gate;
 use rollcall_test_cluster::config::KEEP_WAY_BACK;
 use rollcall_test_cluster::mqtt::{Version, kind};
 use rollcall_test_cluster::{Cluster, Options, deadline};
@@ -28,6 +29,7 @@ fn a_session_from_before_the_founding_takes_its_queue_into_its_inbox() {
     }
     publish(&cluster, 1, "t", 2, 0..10);
     assert!(!ALL.iter().any(|place| has_inboxes(&cluster, *place)), "one member keeps the way back for all");
+    format_gate::assert_refused(&cluster, 0);
 
     give_up_the_way_back(&mut cluster, 2);
     for place in ALL {
@@ -48,4 +50,5 @@ fn a_session_from_before_the_founding_takes_its_queue_into_its_inbox() {
     for device in &devices {
         assert_gets(&mut resume(&cluster, 2, device), 0..31);
     }
+    format_gate::assert_available(&cluster);
 }

@@ -2,6 +2,8 @@
 
 use crate::common::{ALL, account_connect, assert_hears, call, cli, outcome};
 use crate::inboxes::devices::{assert_gets, persistent, publish, resume, subscribed};
+use crate::rules::client::{Client, reading};
+use crate::rules::{HOT, await_format_7};
 use rollcall_test_cluster::ending::StopsThreads;
 use rollcall_test_cluster::http::{self, basic};
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Version};
@@ -65,6 +67,14 @@ fn says(cluster: &Cluster, place: usize, what: &str) {
     });
 }
 
+/// Publishes a message that fails the condition [`HOT`], and one with this number that passes it.
+fn publish_cold_and_hot(cluster: &Cluster, number: u64) {
+    let mut publisher = Client::clean(cluster, 1, "boiler");
+    publisher.publish(reading("boiler", 0, 10));
+    publisher.publish(reading("boiler", number, 40));
+    publisher.disconnect();
+}
+
 /// A cluster with accounts, clients and messages, and a backup of it that was taken under load. Gives the epochs of the
 /// clients.
 fn backed_up(file: &Path) -> BTreeMap<String, u64> {
@@ -80,6 +90,9 @@ fn backed_up(file: &Path) -> BTreeMap<String, u64> {
     cluster.connect(0, "left").disconnect().unwrap();
     subscribed(&cluster, 0, &persistent(Version::V5, "away"), "queued", 2).disconnect().unwrap();
     publish(&cluster, 1, "queued", 2, 0..10);
+    await_format_7(&cluster);
+    Client::persistent(&cluster, 0, "conditional").subscribed("boiler", 1, &[HOT]).disconnect();
+    publish_cold_and_hot(&cluster, 1);
     for number in 0..5 {
         let code = clients[0].publish_acknowledged(&format!("kept/{number}"), b"before", true).unwrap();
         assert!(ACCEPTED.contains(&code), "{code:#x}");
@@ -180,6 +193,8 @@ fn a_new_cluster_goes_on_from_a_backup_that_was_taken_under_load() {
     // A session has its subscription and its queue.
     publish(&cluster, 0, "queued", 2, 10..11);
     assert_gets(&mut resume(&cluster, 2, &persistent(Version::V5, "away")), 0..11);
+    publish_cold_and_hot(&cluster, 2);
+    Client::persistent(&cluster, 2, "conditional").assert_receives(&[1, 2]);
     // Accounts, policies and rules are those of the backup.
     let mqtt = cluster.nodes[1].addresses.mqtt;
     let (mut later, _) = Connection::connect(mqtt, &account_connect(MADE_LATER, Version::V5, "later")).unwrap();
