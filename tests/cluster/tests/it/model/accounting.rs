@@ -6,16 +6,22 @@
 use super::history::{Counters, MessageId};
 use super::plan::{CLIENTS, CONNECTED_EXTRA, QueueFull, name};
 use super::reference::{Model, Published};
-use super::session::{NEVER, Session, Subscription, Time, covers};
+use super::session::{Group, NEVER, Session, Subscription, Time, covers, group_name};
 use super::violation::{Rule, Violations};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Gets one copy of each message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Recipient {
+pub(super) enum Recipient {
     Session(usize),
-    Group(&'static str),
+    Group(Group),
+}
+
+impl Recipient {
+    pub(super) fn new(session: usize, group: Option<Group>) -> Self {
+        group.map_or(Recipient::Session(session), Recipient::Group)
+    }
 }
 
 /// A message that a recipient must get, unless it expires or a queue is full.
@@ -32,8 +38,8 @@ struct Debt {
 /// Upper bounds of what entered the queues in this round.
 struct Loads {
     sessions: Vec<usize>,
-    /// The part that came through a shared subscription, by filter and session.
-    shared: BTreeMap<(&'static str, usize), usize>,
+    /// The part that came through a shared subscription, by group and session.
+    shared: BTreeMap<(Group, usize), usize>,
 }
 
 impl Model {
@@ -86,7 +92,7 @@ impl Model {
     pub(super) fn stragglers(&self) -> Vec<usize> {
         let of_session = |session: &Session| {
             let is_pending = |(id, published): &(MessageId, &Published)| {
-                session.possible(&published.message.topic, published.sent).next().is_some_and(|subscription| {
+                session.possible(&published.message, published.sent).any(|subscription| {
                     let takers = if subscription.is_shared() { &self.sessions } else { std::slice::from_ref(session) };
                     !takers.iter().any(|taker| taker.received.contains(id))
                 })
@@ -103,7 +109,7 @@ impl Model {
     fn name(&self, recipient: Recipient) -> String {
         match recipient {
             Recipient::Session(index) => name(self.sessions[index].client),
-            Recipient::Group(filter) => filter.to_owned(),
+            Recipient::Group(group) => group_name(group),
         }
     }
 
@@ -117,10 +123,8 @@ impl Model {
             }
             let mut recipients: BTreeMap<_, Vec<_>> = BTreeMap::new();
             for (index, session) in self.sessions.iter().enumerate() {
-                for one in session.possible(&message.topic, *sent) {
-                    let recipient =
-                        if one.is_shared() { Recipient::Group(one.filter) } else { Recipient::Session(index) };
-                    recipients.entry(recipient).or_default().push((index, one));
+                for one in session.possible(message, *sent) {
+                    recipients.entry(Recipient::new(index, one.group)).or_default().push((index, one));
                 }
             }
             for (recipient, candidates) in recipients {
@@ -139,7 +143,10 @@ impl Model {
     fn debt(&self, message: MessageId, recipient: Recipient, candidates: &[(usize, &Subscription)]) -> Option<Debt> {
         let published = &self.messages[message];
         let (routing, until_now) = (routing(published), published.sent..NEVER);
-        let certain: Vec<_> = candidates.iter().filter(|(_, one)| covers(&one.must, &routing)).collect();
+        let is_certain = |one: &Subscription| {
+            covers(&one.must, &routing) && one.verdicts(&published.message, routing.clone()).all(|accepts| accepts)
+        };
+        let certain: Vec<_> = candidates.iter().filter(|(_, one)| is_certain(one)).collect();
         let is_durable = |(index, one): &(usize, &Subscription), during: &Range<Time>| {
             self.sessions[*index].is_persistent() && !one.may_have_qos_0(during)
         };
@@ -177,10 +184,11 @@ impl Model {
             // A retained message can arrive both live and as a copy.
             let copies = attempts + usize::from(message.retain);
             for (index, session) in self.sessions.iter().enumerate() {
-                let Some(subscription) = session.possible(&message.topic, *sent).next() else { continue };
-                loads.sessions[index] += copies;
-                if subscription.is_shared() {
-                    *loads.shared.entry((subscription.filter, index)).or_default() += copies;
+                for source in session.sources(message, *sent) {
+                    loads.sessions[index] += copies;
+                    if let Some(group) = source {
+                        *loads.shared.entry((group, index)).or_default() += copies;
+                    }
                 }
             }
         }
@@ -196,7 +204,7 @@ impl Model {
         for (index, capacity) in &debt.capacities {
             let own = match recipient {
                 Recipient::Session(_) => loads.sessions[*index],
-                Recipient::Group(filter) => loads.shared[&(filter, *index)],
+                Recipient::Group(group) => loads.shared[&(group, *index)],
             };
             offered = offered.max(own);
             free += capacity.saturating_sub(loads.sessions[*index] - own);

@@ -1,6 +1,7 @@
 //! An MQTT client on a thread of its own. It keeps the session state that the standard asks for, reconnects by itself, and
 //! records what it sends and receives.
 
+use super::condition::{Condition, color_of, temp_of};
 use super::history::{Event, Message, MessageId};
 use super::plan::{Acks, Action, CLIENTS, ClientId, Profile, Style, name};
 use super::shared::{Shared, TENANT, pause, tenant_password};
@@ -8,7 +9,10 @@ use rollcall_client::mqtt::{DISCONNECT, acknowledge, unsubscribe};
 use rollcall_test_cluster::config::USER;
 use rollcall_test_cluster::deadline;
 use rollcall_test_cluster::mqtt::properties::{self, MESSAGE_EXPIRY, RECEIVE_MAXIMUM, SESSION_EXPIRY, interval};
-use rollcall_test_cluster::mqtt::{Arrival, Connect, Connection, Packet, Publish, Refused, Version, kind, subscribe};
+use rollcall_test_cluster::mqtt::{
+    Arrival, Connect, Connection, Packet, Publish, Refused, Version, kind, subscribe_with,
+};
+use serde_json::{Value, json};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{Receiver, SyncSender};
@@ -62,6 +66,8 @@ pub(super) struct Client<'a> {
     window: usize,
     last_packet_id: u16,
     last_answer: Instant,
+    /// The number of messages with [`Style::Readings`] so far.
+    readings: u32,
 
     acks: Acks,
     /// Acknowledgements that are late or stalled, in order.
@@ -89,6 +95,7 @@ impl<'a> Client<'a> {
             window: WINDOW_MAX,
             last_packet_id: 0,
             last_answer: Instant::now(),
+            readings: 0,
             acks: Acks::Prompt,
             delayed: VecDeque::new(),
             withheld: None,
@@ -145,12 +152,8 @@ impl<'a> Client<'a> {
                     drop(connection.to_the_end(CLOSE_TIMEOUT));
                 }
             }
-            Action::Subscribe { filter, qos } => {
-                let packet = subscribe(version, REQUEST_ID, &[(filter, qos)]);
-                if self.request(&Event::Subscribing { client, filter, qos }, &packet)?.body.last() == Some(&qos) {
-                    self.record(Event::Subscribed { client, filter, qos });
-                }
-            }
+            Action::Subscribe { filter, qos } => self.subscribe(filter, qos, None)?,
+            Action::SubscribeWhere { filter, qos, condition } => self.subscribe(filter, qos, condition)?,
             Action::Unsubscribe { filter } => {
                 let packet = unsubscribe(version, REQUEST_ID, &[filter]);
                 let reply = self.request(&Event::Unsubscribing { client, filter }, &packet)?;
@@ -162,8 +165,13 @@ impl<'a> Client<'a> {
                 let (retain, expires) = (style == Style::Retained, style == Style::Expiring && version == Version::V5);
                 for number in 0..count {
                     let topic = if retain { format!("{topic}/{client}/{number}") } else { topic.to_owned() };
-                    self.outbox
-                        .push_back((Message { publisher: client, topic, qos, retain, expires, will: false }, style));
+                    let mut message = Message { publisher: client, topic, qos, retain, expires, ..Message::default() };
+                    if matches!(style, Style::Readings { .. }) {
+                        self.readings += 1;
+                        message.temp = Some(temp_of(self.readings));
+                        message.color = (version == Version::V5).then_some(color_of(self.readings));
+                    }
+                    self.outbox.push_back((message, style));
                 }
                 self.wants_connection = true;
             }
@@ -171,6 +179,16 @@ impl<'a> Client<'a> {
                 self.acks = acks;
                 self.output.extend(self.withheld.take().into_iter().flat_map(|(_, ack)| ack));
             }
+        }
+        Some(())
+    }
+
+    fn subscribe(&mut self, filter: &'static str, qos: u8, condition: Option<Condition>) -> Option<()> {
+        let client = self.id;
+        let properties = condition.map(|one| properties::user("$where", one.text())).unwrap_or_default();
+        let packet = subscribe_with(self.profile.version, REQUEST_ID, &properties, &[(filter, qos)]);
+        if self.request(&Event::Subscribing { client, filter, qos, condition }, &packet)?.body.last() == Some(&qos) {
+            self.record(Event::Subscribed { client, filter, qos, condition });
         }
         Some(())
     }
@@ -274,7 +292,7 @@ impl<'a> Client<'a> {
             && let Some((message, style)) = self.outbox.pop_front()
         {
             self.publish(message);
-            if style == Style::Paced {
+            if matches!(style, Style::Paced | Style::Readings { paced: true }) {
                 break;
             }
         }
@@ -309,8 +327,10 @@ impl<'a> Client<'a> {
     fn publish(&mut self, message: Message) -> MessageId {
         let id = self.shared.history.record_publishing(message.clone());
         self.last_packet_id = self.last_packet_id % (REQUEST_ID - 1) + 1;
-        let publish = Publish::new(&message.topic, id.to_string()).at(message.qos, self.last_packet_id);
-        let properties = if message.expires { interval(MESSAGE_EXPIRY, 1) } else { Vec::new() };
+        let payload = message.temp.map_or_else(|| json!(id), |temp| json!({"id": id, "temp": temp}));
+        let publish = Publish::new(&message.topic, payload.to_string()).at(message.qos, self.last_packet_id);
+        let mut properties = if message.expires { interval(MESSAGE_EXPIRY, 1) } else { Vec::new() };
+        properties.extend(message.color.into_iter().flat_map(|color| properties::user("color", color)));
         let publish = Publish { retain: message.retain, properties, ..publish };
         self.output.extend(publish.bytes(self.profile.version));
         if self.in_flight.is_empty() {
@@ -337,7 +357,8 @@ impl<'a> Client<'a> {
 
     fn receive(&mut self, packet: &Packet) {
         let delivered = packet.delivered(self.profile.version).expect("a well-formed PUBLISH");
-        let message = String::from_utf8_lossy(&delivered.payload).parse().expect("a message number as payload");
+        let payload: Value = serde_json::from_slice(&delivered.payload).expect("a JSON payload");
+        let message = payload.get("id").unwrap_or(&payload).as_u64().expect("a message number") as MessageId;
         if delivered.qos < 2 || self.unreleased.insert(delivered.packet_id.unwrap()) {
             self.record(Event::Received { client: self.id, message, qos: delivered.qos, retain: delivered.retain });
         }

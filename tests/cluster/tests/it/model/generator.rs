@@ -3,13 +3,17 @@
 //! Uniformly random operations would almost never build a deep backlog or hit a race. So each round stresses one area, with
 //! random participants, parameters and disturbances. Sessions and most subscriptions carry over from round to round.
 
+use super::condition::Condition;
 use super::plan::{Acks, Action, CLIENTS, CONNECTED_EXTRA, ClientId, Operation, Plan, QUEUE_LIMIT, QueueFull, Style};
+use rollcall_test_cluster::mqtt::Version;
 
 /// Topics under `jobs/` have one shared subscription each and no other, so that a delivery names its subscription.
 const TOPICS: [&str; 5] = ["data/a", "data/b", "data/c", "jobs/a", "jobs/b"];
 const FILTERS: [&str; 7] = ["data/a", "data/b", "data/c", "data/+", "data/#", "$share/g/jobs/a", "$share/g/jobs/b"];
 /// A multiple of every cluster size, so that all members are equally likely.
 const NODE_CHOICES: usize = 12;
+/// One seed in this many ends with the rounds of `$where` conditions.
+const CONDITION_SEEDS: u64 = 5;
 
 #[derive(Clone, Copy)]
 enum Round {
@@ -21,7 +25,6 @@ enum Round {
 }
 
 pub(super) fn generate(seed: u64) -> Plan {
-    use QueueFull::{DropNewest, DropOldest, Reject};
     let mut generator = Generator { state: seed, operations: Vec::new() };
     let rounds = generator.shuffled(vec![
         Round::Mixed,
@@ -47,8 +50,24 @@ pub(super) fn generate(seed: u64) -> Plan {
             }
         }
     }
-    let queue_full = [DropNewest, DropNewest, DropOldest, Reject][(seed % 4) as usize];
-    Plan { queue_full, operations: generator.operations }
+    if seed % CONDITION_SEEDS == 1 {
+        generator.operations.extend(generate_conditions(seed).operations);
+    }
+    Plan { queue_full: queue_full(seed), operations: generator.operations }
+}
+
+/// Only the rounds with `$where` conditions.
+pub(super) fn generate_conditions(seed: u64) -> Plan {
+    let mut generator = Generator { state: !seed, operations: Vec::new() };
+    generator.condition_changes();
+    generator.group_changes();
+    generator.filtered_backlog();
+    Plan { queue_full: queue_full(seed), operations: generator.operations }
+}
+
+fn queue_full(seed: u64) -> QueueFull {
+    use QueueFull::{DropNewest, DropOldest, Reject};
+    [DropNewest, DropNewest, DropOldest, Reject][(seed % 4) as usize]
 }
 
 struct Generator {
@@ -210,6 +229,87 @@ impl Generator {
         self.operations.extend(interventions);
         self.operations.push(Operation::Idle);
         self.finish(&consumers, filter);
+    }
+
+    /// Each subscriber adds, replaces and removes a condition while messages flow. Then all do it again, with QoS changes and
+    /// an overlapping subscription at QoS 0.
+    fn condition_changes(&mut self) {
+        let (filter, overlapping) = ("sensor/a", "sensor/+");
+        let subscribers = self.mqtt_5_subscribers();
+        for client in &subscribers {
+            let qos = self.qos(1);
+            self.act(*client, Action::SubscribeWhere { filter, qos, condition: None });
+        }
+        for overlaps in [false, true] {
+            for client in &subscribers {
+                let conditions = self.shuffled(Condition::ALL.to_vec());
+                if overlaps {
+                    self.act(
+                        *client,
+                        Action::SubscribeWhere { filter: overlapping, qos: 0, condition: Some(conditions[2]) },
+                    );
+                }
+                for condition in [Some(conditions[0]), Some(conditions[1]), None] {
+                    self.publish_readings(filter, &subscribers);
+                    let qos = self.qos(u8::from(!overlaps));
+                    self.act(*client, Action::SubscribeWhere { filter, qos, condition });
+                }
+            }
+            self.operations.push(Operation::Checkpoint);
+        }
+        for client in subscribers {
+            self.act(client, Action::Unsubscribe { filter });
+            self.act(client, Action::Unsubscribe { filter: overlapping });
+        }
+    }
+
+    /// Two members stay in groups that differ only in their condition, and a third moves between the groups.
+    fn group_changes(&mut self) {
+        let (topic, filter) = ("tasks", "$share/g/tasks");
+        let members = self.mqtt_5_subscribers();
+        let members = self.shuffled(members);
+        let conditions = self.shuffled(Condition::ALL.to_vec());
+        let (first, second) = (Some(conditions[0]), Some(conditions[1]));
+        for (client, condition) in members.iter().zip([first, second, None]) {
+            let qos = self.qos(1);
+            self.act(*client, Action::SubscribeWhere { filter, qos, condition });
+        }
+        for condition in [first, second, None, second, first] {
+            self.publish_readings(topic, &members);
+            let qos = self.qos(1);
+            self.act(members[2], Action::SubscribeWhere { filter, qos, condition });
+        }
+        self.publish_readings(topic, &members);
+        self.finish(&members, filter);
+    }
+
+    /// A burst that fits into an offline client's inbox only without the messages that fail its condition.
+    fn filtered_backlog(&mut self) {
+        let (filter, client, qos) = ("archive", self.mqtt_5_subscribers()[0], self.qos(1));
+        self.act(client, Action::SubscribeWhere { filter, qos, condition: Some(Condition::Hot) });
+        self.act(client, Action::Disconnect { graceful: true });
+        let (publisher, qos, style) = (self.other_than(&[client]), self.qos(1), Style::Readings { paced: false });
+        self.act(publisher, Action::Publish { topic: filter, qos, count: QUEUE_LIMIT * 2, style });
+        self.operations.push(Operation::AwaitPublishers);
+        let node = self.node();
+        self.act(client, Action::Connect { node, clean_start: false });
+        self.finish(&[client], filter);
+    }
+
+    /// Two publishers, so that a change usually meets messages from another node.
+    fn publish_readings(&mut self, topic: &'static str, subscribers: &[ClientId]) {
+        for publisher in self.clients(|client| !subscribers.contains(&client)).into_iter().take(2) {
+            let qos = self.pick(&[0, 1, 1, 1, 2, 2]);
+            self.act(publisher, Action::Publish { topic, qos, count: 12, style: Style::Readings { paced: true } });
+        }
+    }
+
+    /// Two persistent clients and a clean one.
+    fn mqtt_5_subscribers(&mut self) -> Vec<ClientId> {
+        let [persistent, clean] = [true, false].map(|persistent| {
+            self.clients(|client| CLIENTS[client].version == Version::V5 && CLIENTS[client].persistent == persistent)
+        });
+        vec![persistent[0], persistent[1], clean[0]]
     }
 
     fn finish(&mut self, subscribers: &[ClientId], filter: &'static str) {

@@ -1,5 +1,6 @@
 //! Tests of the reference model: it accepts what the manual allows, and reports each kind of fault.
 
+use super::condition::Condition::{self, Hot, Mild};
 use super::history::{Counters, Event, Message, MessageId};
 use super::plan::{CONNECTED_EXTRA, ClientId, QUEUE_LIMIT, QueueFull};
 use super::reference::Model;
@@ -35,8 +36,19 @@ impl Script {
     }
 
     fn subscribe(&mut self, client: ClientId, filter: &'static str, qos: u8) {
-        self.0.apply(Event::Subscribing { client, filter, qos });
-        self.0.apply(Event::Subscribed { client, filter, qos });
+        self.subscribe_where(client, filter, qos, None);
+    }
+
+    fn subscribe_where(&mut self, client: ClientId, filter: &'static str, qos: u8, condition: Option<Condition>) {
+        self.0.apply(Event::Subscribing { client, filter, qos, condition });
+        self.0.apply(Event::Subscribed { client, filter, qos, condition });
+    }
+
+    fn publish_temps(&mut self, qos: u8, temps: &[u32]) {
+        for temp in temps {
+            let id = self.send(Message { qos, temp: Some(*temp), ..Message::default() });
+            self.0.apply(Event::Acknowledged(id));
+        }
     }
 
     fn send(&mut self, message: Message) -> MessageId {
@@ -72,9 +84,9 @@ fn full(count: usize) -> Counters {
 #[test]
 fn a_message_is_owed_only_if_it_was_sent_after_suback_and_acknowledged_before_unsubscribe() {
     let mut script = Script::with(&[]);
-    script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1 });
+    script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1, condition: None });
     let early = script.send(Message { qos: 1, ..Message::default() });
-    script.0.apply(Event::Subscribed { client: READER, filter: "t", qos: 1 });
+    script.0.apply(Event::Subscribed { client: READER, filter: "t", qos: 1, condition: None });
     script.0.apply(Event::Acknowledged(early));
     script.publish(1, 1);
     let late = script.send(Message { qos: 1, ..Message::default() });
@@ -98,9 +110,9 @@ fn a_message_may_follow_unsuback_only_if_it_was_sent_before() {
 fn a_change_of_qos_excuses_no_loss_while_the_connection_lasts() {
     for (reconnects, verdict) in [(false, vec![(Rule::Lost, 1)]), (true, vec![])] {
         let mut script = Script::with(&[(READER, "t", 0)]);
-        script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1 });
+        script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1, condition: None });
         script.publish(1, 1);
-        script.0.apply(Event::Subscribed { client: READER, filter: "t", qos: 1 });
+        script.0.apply(Event::Subscribed { client: READER, filter: "t", qos: 1, condition: None });
         if reconnects {
             script.0.apply(Event::Lost(READER));
             script.connect(READER, true);
@@ -193,5 +205,70 @@ fn the_will_of_a_takeover_comes_first() {
         script.0.apply(Event::TookOver { will, message });
         order.into_iter().for_each(|id| script.receive(READER, u8::from(id == will), id..id + 1));
         assert_eq!(script.verdict(), verdict);
+    }
+}
+
+#[test]
+fn a_message_must_arrive_if_it_passes_the_condition_and_must_not_otherwise() {
+    for (received, verdict) in [(0..1, vec![]), (0..0, vec![(Rule::Lost, 1)]), (0..2, vec![(Rule::Unwanted, 1)])] {
+        let mut script = Script::with(&[]);
+        script.subscribe_where(READER, "t", 1, Some(Hot));
+        script.publish_temps(1, &[31, 30]);
+        script.receive(READER, 1, received);
+        assert_eq!(script.verdict(), verdict);
+    }
+}
+
+#[test]
+fn while_a_condition_changes_only_messages_that_pass_exactly_one_are_optional() {
+    let (both, old_only, new_only, neither) = (40, 49, 20, 0);
+    for (temp, is_after_suback, arrives, verdict) in [
+        (both, false, false, vec![(Rule::Lost, 1)]),
+        (neither, false, true, vec![(Rule::Unwanted, 1)]),
+        (old_only, false, false, vec![]),
+        (old_only, false, true, vec![]),
+        (new_only, false, false, vec![]),
+        (new_only, false, true, vec![]),
+        (old_only, true, true, vec![(Rule::Unwanted, 1)]),
+        (new_only, true, false, vec![(Rule::Lost, 1)]),
+    ] {
+        let mut script = Script::with(&[]);
+        script.subscribe_where(READER, "t", 1, Some(Hot));
+        script.0.apply(Event::Subscribing { client: READER, filter: "t", qos: 1, condition: Some(Mild) });
+        if is_after_suback {
+            script.0.apply(Event::Subscribed { client: READER, filter: "t", qos: 1, condition: Some(Mild) });
+        }
+        script.publish_temps(1, &[temp]);
+        script.receive(READER, 1, 0..usize::from(arrives));
+        assert_eq!(script.verdict(), verdict, "{temp}, after SUBACK: {is_after_suback}");
+    }
+}
+
+#[test]
+fn unwanted_messages_do_not_excuse_a_drop_from_a_full_queue() {
+    let mut script = Script::with(&[]);
+    script.subscribe_where(READER, "t", 1, Some(Hot));
+    script.0.apply(Event::Leaving(READER));
+    script.publish_temps(1, &[0; LIMIT]);
+    script.publish_temps(1, &[40]);
+    script.connect(READER, true);
+    assert_eq!(script.verdict_with(full(1)), [(Rule::Lost, 1)]);
+}
+
+#[test]
+fn members_with_different_conditions_each_get_a_copy() {
+    for (condition, both_receive, verdict) in [
+        (Mild, true, vec![]),
+        (Mild, false, vec![(Rule::Lost, 1)]),
+        (Hot, true, vec![(Rule::Duplicated, 1)]),
+        (Hot, false, vec![]),
+    ] {
+        let mut script = Script::with(&[]);
+        script.subscribe_where(READER, GROUP, 2, Some(Hot));
+        script.subscribe_where(OTHER, GROUP, 2, Some(condition));
+        script.publish_temps(2, &[40]);
+        script.receive(READER, 2, 0..1);
+        script.receive(OTHER, 2, 0..usize::from(both_receive));
+        assert_eq!(script.verdict(), verdict, "{condition:?}");
     }
 }

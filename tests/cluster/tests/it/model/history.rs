@@ -3,11 +3,12 @@
 //! A request is recorded before it is sent, and an answer after it has arrived. So if an answer precedes a request in the history,
 //! it did so in the cluster. The model concludes nothing else about time.
 
+use super::condition::Condition;
 use super::plan::ClientId;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-/// Messages are numbered in the order of their [`Event::Publishing`]. The payload is the number.
+/// Messages are numbered in the order of their [`Event::Publishing`]. The payload is the number, or JSON that contains it.
 pub(super) type MessageId = usize;
 
 #[derive(Clone, Debug, Default)]
@@ -18,6 +19,10 @@ pub(super) struct Message {
     pub(super) retain: bool,
     pub(super) expires: bool,
     pub(super) will: bool,
+    /// A field of the JSON payload.
+    pub(super) temp: Option<u32>,
+    /// A user property.
+    pub(super) color: Option<&'static str>,
 }
 
 /// The drop counters at a checkpoint.
@@ -51,12 +56,14 @@ pub(super) enum Event {
         client: ClientId,
         filter: &'static str,
         qos: u8,
+        condition: Option<Condition>,
     },
     /// A SUBACK that grants the subscription.
     Subscribed {
         client: ClientId,
         filter: &'static str,
         qos: u8,
+        condition: Option<Condition>,
     },
     Unsubscribing {
         client: ClientId,

@@ -6,6 +6,7 @@
 
 mod accounting;
 mod client;
+mod condition;
 mod driver;
 mod generator;
 mod histories;
@@ -17,6 +18,9 @@ mod session;
 mod shared;
 mod violation;
 
+use history::Event;
+use plan::{Action, CLIENTS, Operation, Plan, Style};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::panic::catch_unwind;
 use std::path::Path;
@@ -32,21 +36,28 @@ const SEEDS_VARIABLE: &str = "ROLLCALL_MODEL_SEEDS";
 const DROP_NEWEST_SEED: u64 = 164;
 const DROP_OLDEST_SEED: u64 = 18;
 const REJECT_SEED: u64 = 215;
+/// Its test runs only the rounds with conditions. `cargo xtask model` runs the same rounds after the others.
+const CONDITIONS_SEED: u64 = 1;
 
 fn run_seed(seed: u64) {
-    let plan = generator::generate(seed);
+    run_plan(seed, &generator::generate(seed));
+}
+
+/// Returns the history, or panics if it breaks a rule.
+fn run_plan(seed: u64, plan: &Plan) -> Vec<Event> {
     let mut cluster = operator::start_cluster(plan.queue_full);
-    let driver::Outcome { violations, history, started } = driver::run(&mut cluster, &plan);
+    if plan.operations.iter().any(|one| matches!(one, Operation::Client(_, Action::SubscribeWhere { .. }))) {
+        crate::rules::await_format_7(&cluster);
+    }
+    let driver::Outcome { violations, history, started } = driver::run(&mut cluster, plan);
     let mut operations = String::new();
     for (index, (operation, at)) in plan.operations.iter().zip(&started).enumerate() {
         writeln!(operations, "{index:4} {:6.2} s  {operation:?}", at.as_secs_f64()).unwrap();
     }
     if violations.is_empty() {
         let (operations, seconds) = (started.len(), started.last().map_or(0, Duration::as_secs));
-        return println!(
-            "seed {seed}: {operations} operations and {} events in {seconds} s, no violation",
-            history.len()
-        );
+        println!("seed {seed}: {operations} operations and {} events in {seconds} s, no violation", history.len());
+        return history;
     }
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("model-{seed}.history"));
     let events: String = history.iter().map(|event| format!("{event:?}\n")).collect();
@@ -74,4 +85,46 @@ fn drop_oldest_drops_only_from_full_queues_and_counts_it() {
 #[test]
 fn reject_drops_nothing_acknowledged_for_a_persistent_session() {
     run_seed(REJECT_SEED);
+}
+
+/// The kinds of subscription and of change that directly follow a paced publish, such as `("shared", "replace")`.
+fn condition_changes(plan: &Plan) -> BTreeSet<(&'static str, &'static str)> {
+    let (mut current, mut changes, mut is_publishing) = (BTreeMap::new(), BTreeSet::new(), false);
+    for operation in &plan.operations {
+        if let Operation::Client(client, Action::SubscribeWhere { filter, condition, .. }) = *operation {
+            let kind = match (filter.starts_with("$share/"), CLIENTS[client].persistent) {
+                (true, _) => "shared",
+                (false, _) if current.contains_key(&(client, "sensor/+")) => "overlapping",
+                (false, true) => "persistent",
+                (false, false) => "clean",
+            };
+            let change = match (current.insert((client, filter), condition), condition) {
+                (Some(None), Some(_)) => Some("add"),
+                (Some(Some(old)), Some(new)) if old != new => Some("replace"),
+                (Some(Some(_)), None) => Some("remove"),
+                _ => None,
+            };
+            changes.extend(change.filter(|_| is_publishing).map(|change| (kind, change)));
+        }
+        is_publishing =
+            matches!(operation, Operation::Client(_, Action::Publish { style: Style::Readings { paced: true }, .. }));
+    }
+    changes
+}
+
+#[test]
+fn changing_conditions_lose_no_wanted_message_and_deliver_no_unwanted_one() {
+    let plan = generator::generate_conditions(CONDITIONS_SEED);
+    assert!(generator::generate(CONDITIONS_SEED).operations.ends_with(&plan.operations));
+    let changes = condition_changes(&plan);
+    for kind in ["clean", "persistent", "overlapping", "shared"] {
+        for change in ["add", "replace", "remove"] {
+            assert!(changes.contains(&(kind, change)), "the plan has no {change} on a {kind} subscription");
+        }
+    }
+    let granted = run_plan(CONDITIONS_SEED, &plan).into_iter().filter_map(|event| match event {
+        Event::Subscribed { condition, .. } => condition,
+        _ => None,
+    });
+    assert_eq!(granted.collect::<BTreeSet<_>>(), BTreeSet::from(condition::Condition::ALL));
 }

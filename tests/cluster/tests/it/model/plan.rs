@@ -1,5 +1,6 @@
 //! The clients and operations of a run.
 
+use super::condition::Condition;
 use rollcall_test_cluster::mqtt::Version;
 
 /// `limits.client_queue_messages` at the start. It is low, so that small bursts reach it.
@@ -63,6 +64,8 @@ pub(super) enum Style {
     Retained,
     /// With an expiry of one second, if the publisher speaks MQTT 5.
     Expiring,
+    /// With the fields that conditions read. Like `Paced` or like `Burst`.
+    Readings { paced: bool },
 }
 
 /// A node is an index into the current members, modulo their number. An offline client connects when it has to.
@@ -86,6 +89,12 @@ pub(super) enum Action {
     Subscribe {
         filter: &'static str,
         qos: u8,
+    },
+    /// Only for MQTT 5. Without a condition, it is the same as `Subscribe`.
+    SubscribeWhere {
+        filter: &'static str,
+        qos: u8,
+        condition: Option<Condition>,
     },
     Unsubscribe {
         filter: &'static str,

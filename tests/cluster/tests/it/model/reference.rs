@@ -2,9 +2,10 @@
 //!
 //! Its specification is `docs/concepts/sessions.md` and `docs/concepts/messages.md`. It knows no nodes and no clock.
 
+use super::accounting::Recipient;
 use super::history::{Counters, Event, Message, MessageId};
 use super::plan::{CLIENTS, ClientId, QUEUE_LIMIT, QueueFull, name};
-use super::session::{NEVER, Session, Time, matches};
+use super::session::{NEVER, Session, Time, group_name, matches};
 use super::violation::{Rule, Violations};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,8 +48,8 @@ pub(super) struct Model {
     /// The index of each client's latest session.
     current: BTreeMap<ClientId, usize>,
     users_deleted: u32,
-    /// QoS 2 deliveries: the message and the session, or `None` for a shared subscription.
-    exactly_once: BTreeSet<(MessageId, Option<usize>)>,
+    /// QoS 2 deliveries.
+    exactly_once: BTreeSet<(MessageId, Recipient)>,
 }
 
 impl Model {
@@ -81,18 +82,20 @@ impl Model {
                 self.session(client).connections.pop();
                 self.round.disturbed = true;
             }
-            Event::Subscribing { client, filter, qos } => {
+            Event::Subscribing { client, filter, qos, condition } => {
                 let is_copied = |one: &&Published| one.message.retain && matches(filter, &one.message.topic);
                 self.session(client).extra_load += self.messages.iter().filter(is_copied).count();
-                self.session(client).subscribing(filter, qos, now);
+                self.session(client).subscribing(filter, qos, condition, now);
                 self.doubt_denied();
             }
-            Event::Subscribed { client, filter, qos } => self.session(client).subscribed(filter, qos, now),
+            Event::Subscribed { client, filter, qos, condition } => {
+                self.session(client).subscribed(filter, qos, condition, now);
+            }
             Event::Unsubscribing { client, filter } => {
-                self.session(client).open(filter).into_iter().for_each(|one| one.must.end = one.must.end.min(now));
+                self.session(client).open(filter).for_each(|one| one.must.end = one.must.end.min(now));
             }
             Event::Unsubscribed { client, filter } => {
-                self.session(client).open(filter).into_iter().for_each(|one| one.may.end = now);
+                self.session(client).open(filter).for_each(|one| one.may.end = now);
             }
             Event::Publishing(message) => {
                 let operation = self.operation;
@@ -155,16 +158,19 @@ impl Model {
         let (index, described) = (self.current[&client], self.describe(id));
         let (session, Published { message, sent, .. }) = (&mut self.sessions[index], &self.messages[id]);
         let is_first = session.received.insert(id);
-        let Some(subscription) = session.possible(&message.topic, *sent).next() else {
-            return self.violations.add(Rule::NotSubscribed, name(client), || described);
+        let sources = session.sources(message, *sent);
+        let Some(&group) = sources.first() else {
+            let is_subscribed = session.matching(&message.topic, *sent).next().is_some();
+            let rule = if is_subscribed { Rule::Unwanted } else { Rule::NotSubscribed };
+            return self.violations.add(rule, name(client), || described);
         };
-        let is_shared = subscription.is_shared();
         let is_exactly_once = qos == 2 && !retain && session.is_persistent() && CLIENTS[message.publisher].persistent;
         // Each attempt to connect may leave the same will.
         let is_repeated_will = message.will && self.messages[id].attempts > 1;
-        if is_exactly_once && !is_repeated_will && !self.exactly_once.insert((id, (!is_shared).then_some(index))) {
-            let recipient = if is_shared { subscription.filter.to_owned() } else { name(client) };
-            self.violations.add(Rule::Duplicated, recipient, || described.clone());
+        // A member that has changed its group may get a copy from each, and a delivery does not name its group.
+        let is_checked = is_exactly_once && !is_repeated_will && sources.len() == 1;
+        if is_checked && !self.exactly_once.insert((id, Recipient::new(index, group))) {
+            self.violations.add(Rule::Duplicated, group.map_or_else(|| name(client), group_name), || described.clone());
         }
         if let Some(will) = self.round.wills.get(&id).filter(|will| !session.received.contains(will)) {
             self.round.overtaken.insert((*will, index));
