@@ -20,6 +20,7 @@ mod model;
 mod operating;
 mod presence;
 mod rule_pages;
+mod rules;
 mod soak;
 mod start_page;
 mod storm;
