@@ -110,6 +110,10 @@ impl InboxRouteSink for Routes {
             self.remote.write().set_inbox_routes(group, routes);
         }
     }
+
+    fn set_inbox_index(&self, group: InboxGroup, index: LogIndex) {
+        self.remote.write().set_inbox_index(group, index);
+    }
 }
 
 impl StreamInitializer for Routes {

@@ -12,7 +12,7 @@ use rollcall_routing::{
     Affinity, Group, PeerRoutes, RouteDigest, RouteMatches, RouteSnapshot, SelectionInput, Strategy, UpdateOutcome,
     hash_of_client,
 };
-use rollcall_types::{ClientId, Destination, InboxGroup, Incarnation, NodeId, QoS};
+use rollcall_types::{ClientId, Destination, InboxGroup, Incarnation, LogIndex, NodeId, QoS};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of routes accepted from one peer. A peer with more routes receives every message.
@@ -96,6 +96,10 @@ impl RemoteRoutes {
         }
     }
 
+    pub(crate) fn set_inbox_index(&mut self, group: InboxGroup, index: LogIndex) {
+        self.routes.set_inbox_index(group, index);
+    }
+
     pub(crate) fn member_destinations(&self, shared: &str) -> Vec<(Destination, bool)> {
         self.routes.group(shared, QoS::AtLeastOnce).into_iter().flat_map(Group::members).collect()
     }
@@ -174,6 +178,9 @@ impl RemoteRoutes {
                 }
                 None => {}
             }
+        }
+        for (group, recipients) in &mut inboxes {
+            recipients.routes_index = interested.inbox_indexes.get(group).copied().unwrap_or_default();
         }
         for node in interested.unannounced {
             let own = self.routes.matching_local_groups(topic, qos).filter(|own| !interested.groups.contains(*own));

@@ -61,8 +61,7 @@ pub enum Operation {
         expiry_s: u32,
     },
     /// Adds subscriptions or replaces their options. If a subscription specifies no position from which to copy
-    /// retained messages, it keeps its previous position. If its condition changes, the replaced one also stays in
-    /// effect until the subscription is written again, because messages in flight were evaluated only against it.
+    /// retained messages, it keeps its previous position.
     Subscribe(Attachment, Vec<Subscription>),
     Unsubscribe(Attachment, Vec<String>),
     /// Reports which messages the connections have finished delivering. Reports from outdated attachments are ignored

@@ -163,7 +163,7 @@ fn publish_bytes(publish: &Publish) -> usize {
 }
 
 pub(crate) fn recipients_bytes(to: &Recipients) -> usize {
-    3 * NUMBER_BYTES
+    4 * NUMBER_BYTES
         + size_of_val(to.conditions.as_slice())
         + to.shared.iter().map(|filter| NUMBER_BYTES + filter.len()).sum::<usize>()
 }

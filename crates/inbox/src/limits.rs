@@ -151,7 +151,7 @@ impl InboxState {
         };
         let fullest = |topic: &str, passed: &[ConditionId]| {
             let mut fullest = FillLevel::Low;
-            self.filters.for_each_plain_match(topic, passed, |slot, options| {
+            self.filters.for_each_plain_match(topic, passed, self.stored.index, |slot, options| {
                 fullest = fullest.max(self.eligible_inbox(slot, options).map_or(FillLevel::Low, fill_of));
             });
             fullest

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rollcall_types::ConditionId;
+use rollcall_types::{ConditionId, LogIndex};
 use serde::{Deserialize, Serialize};
 
 /// Selects the subscriptions of one group that receive a message.
@@ -19,6 +19,9 @@ pub struct Recipients {
     /// The sorted ids of the `$where` conditions that the message passed. The proposer evaluates them, because replicas
     /// with different evaluators would diverge. Added in storage format 7.
     pub conditions: Vec<ConditionId>,
+    /// The log index up to which the proposer knew this group's routes, or 0 if it knew no condition for the topic. A
+    /// subscription whose condition has changed since then uses its previous one, which the proposer did evaluate.
+    pub routes_index: LogIndex,
 }
 
 /// How a member of a shared subscription is chosen.
@@ -50,41 +53,54 @@ enum StoredChoice {
     ByHash(u64),
     Transferred,
     Overflow,
-    /// The conditions are a variant because a new field would change the layout of existing data. The number is the
-    /// hash of [`MemberChoice::ByHash`]; the choices for redirected messages never occur with conditions.
-    WithConditions(Option<u64>, Vec<ConditionId>),
+    /// The conditions are a variant because a new field would change the layout of existing data. The choices for
+    /// redirected messages never occur with conditions.
+    WithConditions {
+        /// The hash of [`MemberChoice::ByHash`], or `None` for round robin.
+        hash: Option<u64>,
+        conditions: Vec<ConditionId>,
+        routes_index: LogIndex,
+    },
 }
 
 impl Recipients {
+    fn has_conditions(&self) -> bool {
+        !self.conditions.is_empty() || self.routes_index != LogIndex(0)
+    }
+
     pub(crate) fn needs_format_7(&self) -> bool {
-        matches!(self.choice, MemberChoice::Transferred | MemberChoice::Overflow) || !self.conditions.is_empty()
+        matches!(self.choice, MemberChoice::Transferred | MemberChoice::Overflow) || self.has_conditions()
     }
 }
 
 impl From<StoredRecipients> for Recipients {
     fn from(StoredRecipients { plain, shared, choice }: StoredRecipients) -> Self {
-        let (choice, conditions) = match choice {
-            StoredChoice::RoundRobin => (MemberChoice::RoundRobin, Vec::new()),
-            StoredChoice::ByHash(hash) => (MemberChoice::ByHash(hash), Vec::new()),
-            StoredChoice::Transferred => (MemberChoice::Transferred, Vec::new()),
-            StoredChoice::Overflow => (MemberChoice::Overflow, Vec::new()),
-            StoredChoice::WithConditions(hash, ids) => {
-                (hash.map_or(MemberChoice::RoundRobin, MemberChoice::ByHash), ids)
+        let choice = match choice {
+            StoredChoice::RoundRobin => MemberChoice::RoundRobin,
+            StoredChoice::ByHash(hash) => MemberChoice::ByHash(hash),
+            StoredChoice::Transferred => MemberChoice::Transferred,
+            StoredChoice::Overflow => MemberChoice::Overflow,
+            StoredChoice::WithConditions { hash, conditions, routes_index } => {
+                let choice = hash.map_or(MemberChoice::RoundRobin, MemberChoice::ByHash);
+                return Recipients { plain, shared, choice, conditions, routes_index };
             }
         };
-        Recipients { plain, shared, choice, conditions }
+        Recipients { plain, shared, choice, ..Recipients::default() }
     }
 }
 
 impl From<Recipients> for StoredRecipients {
-    fn from(Recipients { plain, shared, choice, conditions }: Recipients) -> Self {
-        let choice = match (choice, conditions.is_empty()) {
-            (MemberChoice::RoundRobin, true) => StoredChoice::RoundRobin,
-            (MemberChoice::RoundRobin, false) => StoredChoice::WithConditions(None, conditions),
-            (MemberChoice::ByHash(hash), true) => StoredChoice::ByHash(hash),
-            (MemberChoice::ByHash(hash), false) => StoredChoice::WithConditions(Some(hash), conditions),
-            (MemberChoice::Transferred, _) => StoredChoice::Transferred,
-            (MemberChoice::Overflow, _) => StoredChoice::Overflow,
+    fn from(recipients: Recipients) -> Self {
+        let has_conditions = recipients.has_conditions();
+        let Recipients { plain, shared, choice, conditions, routes_index } = recipients;
+        let with_conditions = |hash| StoredChoice::WithConditions { hash, conditions, routes_index };
+        let choice = match choice {
+            MemberChoice::RoundRobin if has_conditions => with_conditions(None),
+            MemberChoice::ByHash(hash) if has_conditions => with_conditions(Some(hash)),
+            MemberChoice::RoundRobin => StoredChoice::RoundRobin,
+            MemberChoice::ByHash(hash) => StoredChoice::ByHash(hash),
+            MemberChoice::Transferred => StoredChoice::Transferred,
+            MemberChoice::Overflow => StoredChoice::Overflow,
         };
         StoredRecipients { plain, shared, choice }
     }

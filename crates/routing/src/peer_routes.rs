@@ -13,7 +13,7 @@ use crate::{
     routes::{Members, route_hash},
     split_shared,
 };
-use rollcall_types::{ConditionId, Destination, InboxGroup, Incarnation, NodeId, QoS, split_condition};
+use rollcall_types::{ConditionId, Destination, InboxGroup, Incarnation, LogIndex, NodeId, QoS, split_condition};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -43,6 +43,8 @@ pub struct PeerRoutes {
     groups: BTreeMap<Arc<str>, GroupDestinations>,
     /// The inbox groups' routes for non-shared subscriptions that have a condition.
     conditional_inboxes: SubscriptionTable<(InboxGroup, ConditionId), Arc<SubscriptionCondition>>,
+    /// The log index up to which each inbox group's routes are known.
+    inbox_indexes: BTreeMap<InboxGroup, LogIndex>,
     /// The conditions of the entries in `groups` that have one.
     group_conditions: BTreeMap<Arc<str>, Arc<SubscriptionCondition>>,
     cache: ConditionCache,
@@ -82,6 +84,8 @@ pub struct RouteMatches {
     pub groups: BTreeSet<Arc<str>>,
     /// The conditions of the matching non-shared subscriptions in inbox groups. `inboxes` does not cover them.
     pub inbox_conditions: BTreeMap<(InboxGroup, ConditionId), Arc<SubscriptionCondition>>,
+    /// For each group with a matching condition, passed or not, the log index up to which its routes are known.
+    pub inbox_indexes: BTreeMap<InboxGroup, LogIndex>,
     /// The entries of `groups` that have a condition.
     group_conditions: Vec<(Arc<str>, Arc<SubscriptionCondition>)>,
 }
@@ -230,6 +234,10 @@ impl PeerRoutes {
         if qos != QoS::AtMostOnce && !self.conditional_inboxes.is_empty() {
             self.conditional_inboxes.for_each_match(topic, |key, condition| {
                 interested.inbox_conditions.insert(*key, Arc::clone(condition));
+                interested
+                    .inbox_indexes
+                    .entry(key.0)
+                    .or_insert_with(|| self.inbox_indexes.get(&key.0).copied().unwrap_or_default());
             });
         }
         if !self.table.is_empty() {
@@ -289,6 +297,11 @@ impl PeerRoutes {
         } else {
             self.inboxes.add((inboxes, group), filter, ());
         }
+    }
+
+    /// Records that all route changes of the inbox group up to this log entry are set.
+    pub fn set_inbox_index(&mut self, group: InboxGroup, index: LogIndex) {
+        self.inbox_indexes.insert(group, index);
     }
 
     /// Returns the shared subscriptions that match the topic and have members on this node. Scans all shared

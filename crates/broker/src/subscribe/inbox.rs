@@ -35,7 +35,7 @@ impl SubscribeHandler {
             return None;
         }
         connection.session.pause_reading();
-        if paths.into_inbox || paths.out_of_inbox || paths.new_condition {
+        if paths.into_inbox || paths.out_of_inbox {
             return Some(self.subscribe_with_path_change(connection.session.clone(), granted, paths));
         }
         Some(self.inboxes.subscribe(link, granted))

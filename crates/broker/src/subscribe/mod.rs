@@ -190,7 +190,6 @@ impl SubscribeHandler {
                 Ok(AddedSubscription { is_new, path }) => {
                     paths.into_inbox |= path.into_inbox;
                     paths.out_of_inbox |= path.out_of_inbox;
-                    paths.new_condition |= path.new_condition;
                     let Subscription { ref filter, qos, subscription_id, .. } = *subscription;
                     self.session_events.report_subscription_change(
                         connection,

@@ -7,9 +7,7 @@ use crate::{
 };
 use rollcall_contracts::{CapacityLimit, ControlError};
 use rollcall_inbox::{InboxMaintenance, OfflineSubscribe, Outcome, RetainedOffset, SessionView};
-use rollcall_types::{InboxGroup, QoS, Subscription, split_shared};
-
-const UNCONFIRMED: ControlError = ControlError::Unavailable { may_have_happened: true };
+use rollcall_types::{QoS, Subscription, split_shared};
 
 impl SubscribeHandler {
     /// Returns whether the subscription is new, or `None` if the session has changed since it was read. The permissions
@@ -34,34 +32,11 @@ impl SubscribeHandler {
             self.metrics.record_limit_hit("subscriptions");
             return Err(ControlError::LimitReached);
         }
-        let keeps_condition = previous.as_ref().map(|previous| previous.condition == *condition);
-        if let Some(key) = share_key_of(subscription).filter(|_| keeps_condition != Some(true)) {
+        let joins = previous.as_ref().is_none_or(|previous| previous.condition != *condition);
+        if let Some(key) = share_key_of(subscription).filter(|_| joins) {
             self.share_cleanup.wait_for_offline_member(&session.username, key).await;
         }
-        let group = log.group_of(&session.client_id);
-        let is_shared = split_shared(filter).is_some();
-        let retained = (*qos > QoS::AtMostOnce && !is_shared).then(RetainedOffset::default);
-        if !self.write_offline(group, session, subscription, retained).await? {
-            return Ok(None);
-        }
-        if keeps_condition == Some(false) && condition.is_some() && !is_shared {
-            // The second write ends the replaced condition, as in `path_change.rs`.
-            self.flush_path_to_inbox(group).await;
-            if !self.write_offline(group, session, subscription, None).await? {
-                return Ok(None);
-            }
-        }
-        Ok(Some(previous.is_none()))
-    }
-
-    /// Commits the subscription and waits until every node knows its route. Returns false if the client has connected.
-    async fn write_offline(
-        &self,
-        group: InboxGroup,
-        session: &SessionView,
-        subscription: &Subscription,
-        retained: Option<RetainedOffset>,
-    ) -> Result<bool, ControlError> {
+        let retained = (*qos > QoS::AtMostOnce && split_shared(filter).is_none()).then(RetainedOffset::default);
         let step = InboxMaintenance::Subscribe(Box::new(OfflineSubscribe {
             client_id: session.client_id.clone(),
             epoch: session.epoch,
@@ -69,15 +44,19 @@ impl SubscribeHandler {
             subscriptions_max: u32::try_from(self.config.client_filters).unwrap_or(u32::MAX),
         }));
         match self.inboxes.propose_maintenance(&session.client_id, step).await? {
-            Outcome::Subscribed(index) => match self.subscriptions.route_announcer() {
-                Some(routes) => routes.wait_for_inbox_routes(group, index).await.then_some(true).ok_or(UNCONFIRMED),
-                None => Ok(true),
-            },
+            Outcome::Subscribed(index) => {
+                if let Some(routes) = self.subscriptions.route_announcer()
+                    && !routes.wait_for_inbox_routes(log.group_of(&session.client_id), index).await
+                {
+                    return Err(ControlError::Unavailable { may_have_happened: true });
+                }
+                Ok(Some(previous.is_none()))
+            }
             Outcome::Full => {
                 self.metrics.record_limit_hit("client_filters");
                 Err(ControlError::LimitReached)
             }
-            _ => Ok(false),
+            _ => Ok(None),
         }
     }
 }

@@ -3,16 +3,10 @@
 //! A QoS 1 or 2 message goes through the inbox, unless only QoS 0 subscriptions match it. In that case the session's
 //! node delivers it directly. A change opens the new path, waits for the messages in flight on the old path, and then
 //! closes the old path. No message is lost, but one that is published during the change may arrive on both paths.
-//!
-//! A new condition in an inbox works the same way: the inbox accepts both conditions until the messages that were
-//! evaluated only against the old one have arrived.
 
 use crate::{
-    client_session::{ClientSession, inbox_link::InboxLink},
-    inboxes::write::FLUSH_TIMEOUT,
-    peers::wire::PeerRequest,
-    subscribe::SubscribeHandler,
-    subscriptions::PathChange,
+    client_session::ClientSession, inboxes::write::FLUSH_TIMEOUT, peers::wire::PeerRequest,
+    subscribe::SubscribeHandler, subscriptions::PathChange,
 };
 use futures_util::future::{OptionFuture, join_all};
 use rollcall_contracts::{InboxLog, RoutePropagation};
@@ -31,7 +25,7 @@ impl SubscribeHandler {
     pub(super) fn subscribe_with_path_change(
         self: &Arc<Self>,
         session: Arc<ClientSession>,
-        subscriptions: Vec<Subscription>,
+        mut subscriptions: Vec<Subscription>,
         paths: PathChange,
     ) -> RoutePropagation {
         let this = self.clone();
@@ -40,14 +34,16 @@ impl SubscribeHandler {
             if paths.out_of_inbox {
                 this.flush_path_to_inbox(link.group.id).await;
             }
+            // A policy change or an operator may have removed a subscription in the meantime.
+            subscriptions.retain(|one| this.subscriptions.contains(&session, split_condition(&one.filter).0));
             let filters: Vec<String> = subscriptions.iter().map(|one| split_condition(&one.filter).0.into()).collect();
-            let mut is_known = this.write_unless_removed(&session, link, subscriptions).await;
-            if paths.new_condition {
-                this.flush_path_to_inbox(link.group.id).await;
-                let current = filters.iter().filter_map(|filter| this.subscriptions.get(&session, filter));
-                let current = current.map(|one| Subscription::new(&one, None)).collect();
-                is_known &= this.write_unless_removed(&session, link, current).await;
+            let written = this.inboxes.subscribe(link, subscriptions);
+            let removed: Vec<String> =
+                filters.iter().filter(|filter| !this.subscriptions.contains(&session, filter)).cloned().collect();
+            if !removed.is_empty() {
+                drop(link.propose(Operation::Unsubscribe(link.attachment, removed)));
             }
+            let is_known = written.await;
             if paths.into_inbox {
                 this.peer_client.broadcast(|me| PeerRequest::Flush { to: me }, FLUSH_TIMEOUT).await;
                 this.subscriptions.finish_switch_to_inbox(&session, &filters);
@@ -55,23 +51,6 @@ impl SubscribeHandler {
             Some(is_known)
         });
         Box::pin(async move { matches!(task.await, Ok(Some(true))) })
-    }
-
-    /// Writes the subscriptions, except those that a policy change or an operator has removed in the meantime.
-    fn write_unless_removed(
-        &self,
-        session: &Arc<ClientSession>,
-        link: &InboxLink,
-        mut subscriptions: Vec<Subscription>,
-    ) -> RoutePropagation {
-        subscriptions.retain(|one| self.subscriptions.contains(session, split_condition(&one.filter).0));
-        let mut removed: Vec<String> = subscriptions.iter().map(|one| split_condition(&one.filter).0.into()).collect();
-        let written = self.inboxes.subscribe(link, subscriptions);
-        removed.retain(|filter| !self.subscriptions.contains(session, filter));
-        if !removed.is_empty() {
-            drop(link.propose(Operation::Unsubscribe(link.attachment, removed)));
-        }
-        written
     }
 
     /// Removes subscriptions from the inbox. `out_of_inbox` is true if a QoS 0 subscription may receive their messages
@@ -99,7 +78,7 @@ impl SubscribeHandler {
 
     /// Waits until all nodes know this node's current routes, and the messages that they accepted earlier are committed
     /// in the inbox group `group`.
-    pub(super) async fn flush_path_to_inbox(&self, group: InboxGroup) {
+    async fn flush_path_to_inbox(&self, group: InboxGroup) {
         let flushed = async {
             OptionFuture::from(self.subscriptions.announce()).await;
             tokio::join!(

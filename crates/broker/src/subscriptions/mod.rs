@@ -68,8 +68,6 @@ pub(crate) struct PathChange {
     /// If true, the caller must call [`Subscriptions::finish_switch_to_inbox`] once the inbox has the subscription.
     pub(crate) into_inbox: bool,
     pub(crate) out_of_inbox: bool,
-    /// A subscription in the inbox has another condition.
-    pub(crate) new_condition: bool,
 }
 
 pub(crate) enum AddSubscriptionError {
@@ -216,10 +214,6 @@ impl Subscriptions {
         self.inner.read().options(session, filter).is_some()
     }
 
-    pub(crate) fn get(&self, session: &Arc<ClientSession>, filter: &str) -> Option<Subscription> {
-        self.inner.read().options(session, filter).map(|options| options.to_subscription(filter.to_owned()))
-    }
-
     pub(crate) fn condition_of(
         &self,
         session: &Arc<ClientSession>,
@@ -273,7 +267,6 @@ impl Subscriptions {
         let path = PathChange {
             into_inbox: inbox_switch != InboxSwitch::NotPending,
             out_of_inbox: used_inbox == Some(true) && !uses_inbox,
-            new_condition: session.has_inbox() && changes_condition && split_shared(filter).is_none(),
         };
         let options = SubscriptionOptions { inbox_switch, ..options };
         Ok(AddedSubscription { is_new: self.add_locked(&mut inner, session, filter, options), path })

@@ -39,6 +39,9 @@ pub trait RouteAnnouncer: Send + Sync + 'static {
 pub trait InboxRouteSink: Send + Sync + 'static {
     /// Applies the route changes in order. Every later fan-out uses them.
     fn set_inbox_routes(&self, group: InboxGroup, routes: &[Route]);
+
+    /// Records that all of the group's route changes up to this log entry have been applied.
+    fn set_inbox_index(&self, group: InboxGroup, index: LogIndex);
 }
 
 /// Reports how far the nodes have applied the routes of the inbox groups.

@@ -98,6 +98,7 @@ impl From<ControlError> for Problem {
             ControlError::NotSubscribed => Problem::NOT_SUBSCRIBED,
             ControlError::NotAuthorized => Problem::FILTER_FORBIDDEN,
             ControlError::LimitReached => Problem::SUBSCRIPTIONS_LIMIT,
+            ControlError::ConditionsUnavailable => Problem::OLDER_MEMBERS,
             ControlError::LookupFailed(error) => Problem::from(error),
             ControlError::Unavailable { may_have_happened } => Problem::not_applied(may_have_happened),
         }

@@ -6,7 +6,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use rollcall_filters::SubscriptionTable;
-use rollcall_types::{ConditionId, QoS, join_condition};
+use rollcall_types::{ConditionId, LogIndex, QoS, join_condition};
 
 use super::filter_index::Options;
 use super::inbox::Slot;
@@ -24,44 +24,33 @@ pub(crate) struct ConditionIndex {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AcceptedConditions {
     pub(crate) current: ConditionId,
-    replaced: Replaced,
-}
-
-/// What the subscription had before its condition changed; see [`StoredSubscription::replaced_condition`].
-#[derive(Clone, Copy, Debug)]
-enum Replaced {
-    Nothing,
-    Unconditional,
-    Condition(ConditionId),
+    /// See [`StoredSubscription::replaced_condition`].
+    replaced: Option<(LogIndex, Option<ConditionId>)>,
 }
 
 impl AcceptedConditions {
     /// Returns `None` for a subscription without a condition.
     pub(crate) fn of(subscribed: &StoredSubscription) -> Option<Self> {
         let current = ConditionId::of(subscribed.condition()?);
-        let replaced = match subscribed.replaced_condition() {
-            None => Replaced::Nothing,
-            Some("") => Replaced::Unconditional,
-            Some(text) => Replaced::Condition(ConditionId::of(text)),
-        };
+        let replaced = subscribed.replaced_condition().map(|(index, previous)| (index, previous.map(ConditionId::of)));
         Some(AcceptedConditions { current, replaced })
     }
 
-    /// `passed` must be sorted.
-    pub(crate) fn accepts(&self, passed: &[ConditionId]) -> bool {
-        let has = |id| passed.binary_search(id).is_ok();
-        has(&self.current)
-            || match &self.replaced {
-                Replaced::Nothing => false,
-                Replaced::Unconditional => true,
-                Replaced::Condition(id) => has(id),
-            }
+    /// The arguments are those of the message's [`crate::Recipients`].
+    pub(crate) fn accepts(&self, passed: &[ConditionId], routes_index: LogIndex) -> bool {
+        let has = |id: ConditionId| passed.binary_search(&id).is_ok();
+        has(self.current)
+            || self.replaced.is_some_and(|(since, previous)| routes_index < since && previous.is_none_or(has))
     }
 }
 
 impl ConditionIndex {
     pub(crate) fn with_seed(seed: u64) -> Self {
         ConditionIndex { table: SubscriptionTable::with_seed(seed), routes: BTreeMap::new() }
+    }
+
+    pub(crate) fn has_route(&self, subscribed: &StoredSubscription) -> bool {
+        route_filter(subscribed).is_some_and(|filter| self.routes.contains_key(filter.as_str()))
     }
 
     /// Counts a subscription, and returns its route if the route is new.

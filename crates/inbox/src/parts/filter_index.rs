@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rollcall_filters::SubscriptionTable;
-use rollcall_types::{ConditionId, NodeId, QoS, join_condition, split_shared};
+use rollcall_types::{ConditionId, LogIndex, NodeId, QoS, join_condition, split_shared};
 
 use super::conditions::{AcceptedConditions, ConditionIndex};
 use super::delivery::Labels;
@@ -141,12 +141,13 @@ impl FilterIndex {
         &self,
         topic: &str,
         passed: &[ConditionId],
+        routes_index: LogIndex,
         mut visit: impl FnMut(Slot, &Options),
     ) {
         self.plain.for_each_match(topic, |slot, options| visit(*slot, options));
         if !self.conditional.table.is_empty() {
             self.conditional.table.for_each_match(topic, |slot, (options, accepted)| {
-                if accepted.accepts(passed) {
+                if accepted.accepts(passed, routes_index) {
                     visit(*slot, options);
                 }
             });

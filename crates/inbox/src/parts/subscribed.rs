@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use rollcall_types::{ConditionId, QoS, join_condition, share_key, split_condition, split_shared};
+use rollcall_types::{ConditionId, LogIndex, QoS, join_condition, share_key, split_condition, split_shared};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{RetainedOffset, Subscription};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct StoredSubscription {
-    /// The filter, its condition and its replaced condition, as far as they exist, joined by [`join_condition`].
+    /// The filter, its condition, and the two parts of [`Self::replaced_condition`], as far as they exist, joined by
+    /// [`join_condition`].
     pub(crate) joined: Arc<str>,
     pub(crate) qos: QoS,
     pub(crate) no_local: bool,
@@ -65,17 +66,24 @@ impl StoredSubscription {
         Some(split_condition(split_condition(&self.joined).1?).0)
     }
 
-    /// Returns the previous condition while it is still in effect. It is empty if the subscription had none.
-    pub(crate) fn replaced_condition(&self) -> Option<&str> {
-        split_condition(split_condition(&self.joined).1?).1
+    /// Returns the log index from which on the routes have the current condition, and the previous condition, if the
+    /// subscription had one. Returns `None` if the condition has never changed.
+    pub(crate) fn replaced_condition(&self) -> Option<(LogIndex, Option<&str>)> {
+        let (index, previous) = split_condition(split_condition(split_condition(&self.joined).1?).1?);
+        Some((LogIndex(index.parse().ok()?), previous))
     }
 
-    /// Keeps the condition of the subscription that this one replaces in effect, if it differs.
-    pub(crate) fn keep_replaced_condition(&mut self, old: &StoredSubscription) {
-        let is_changed = self.condition().is_some() && self.condition() != old.condition();
-        if is_changed && old.qos != QoS::AtMostOnce && !self.is_shared() {
-            self.joined = join_condition(&self.joined, Some(old.condition().unwrap_or_default())).into();
+    /// Records the condition of the subscription that this one replaces, for messages that are still in flight.
+    pub(crate) fn remember_replaced(&mut self, old: &StoredSubscription, routed_since: LogIndex) {
+        if self.condition().is_none() || self.qos.min(old.qos) == QoS::AtMostOnce || self.is_shared() {
+            return;
         }
+        self.joined = if self.condition() == old.condition() {
+            old.joined.clone()
+        } else {
+            let index = routed_since.0.to_string();
+            join_condition(&self.joined, Some(&join_condition(&index, old.condition()))).into()
+        };
     }
 
     /// Returns the subscription's key in the filter index: its filter, or its share key.

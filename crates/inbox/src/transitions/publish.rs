@@ -148,7 +148,8 @@ impl InboxState {
             let both = publish.publisher.as_ref().zip(self.stored.inboxes.get(slot));
             both.is_some_and(|((client_id, _), inbox)| *client_id == inbox.client_id)
         };
-        self.filters.for_each_plain_match(&publish.message.topic, &publish.to.conditions, |slot, options| {
+        let Recipients { conditions, routes_index, .. } = &publish.to;
+        self.filters.for_each_plain_match(&publish.message.topic, conditions, *routes_index, |slot, options| {
             if !(options.no_local && is_publisher(slot)) {
                 matches.push((slot, options.clone()));
             } else if options.is_copying_retained {

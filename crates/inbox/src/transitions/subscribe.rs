@@ -19,7 +19,11 @@ impl InboxState {
                     let old = &mut inbox.subscriptions[at];
                     new.retained_copy = new.retained_copy.or_else(|| old.retained_copy.take());
                     self.superseded_count -= old.superseded_count();
-                    new.keep_replaced_condition(old);
+                    let is_routed = self.filters.conditional.has_route(&new) && self.filters.changes.is_empty();
+                    new.remember_replaced(
+                        old,
+                        if is_routed { self.stored.routes_changed_at } else { self.stored.index },
+                    );
                     if new.key() == old.key() {
                         self.filters.replace(slot, Some((old, away_from)), Some((&new, away_from)));
                     } else {

@@ -147,17 +147,25 @@ fn a_route_with_a_condition_lasts_until_its_last_subscription_ends() {
 }
 
 #[test]
-fn a_replaced_condition_stays_in_effect_across_a_snapshot_until_the_second_write() {
-    for (old, expected) in [(Some(HOT), "0:old 1:new 2:new"), (None, "0:neither 1:old 2:new 3:new")] {
+fn a_replaced_condition_applies_only_to_messages_that_were_routed_before_the_change() {
+    for (old, expected) in [(Some(HOT), "0:old 1:new"), (None, "0:neither 1:old 2:new")] {
         let mut world = World::default();
         let car = subscriber(&mut world, "car", "t", old);
-        for _write in 0..2 {
-            world.subscribe(car, conditional("t", Some(RED)));
-            world.state = world.reloaded();
-            assert_eq!(subscriptions_of(&world, "car"), [conditional("t", Some(RED))]);
-            for publish in [passing("neither", &[]), passing("old", &[HOT]), passing("new", &[RED])] {
-                world.publish(publish);
-            }
+        let stale = world.index();
+        let Outcome::Subscribed(current) = world.operate(Operation::Subscribe(car, vec![conditional("t", Some(RED))]))
+        else {
+            panic!()
+        };
+        // Neither a repeated SUBSCRIBE nor a snapshot changes which messages are stale.
+        world.subscribe(car, conditional("t", Some(RED)));
+        world.state = world.reloaded();
+        assert_eq!(subscriptions_of(&world, "car"), [conditional("t", Some(RED))]);
+        let messages = [("neither", None, stale), ("old", Some(HOT), stale)].into_iter();
+        let later = [("late", None, current), ("late", Some(HOT), current), ("new", Some(RED), current)];
+        for (payload, passed, routes_index) in messages.chain(later) {
+            let mut publish = passing(payload, passed.as_slice());
+            publish.to.routes_index = routes_index;
+            world.publish(publish);
         }
         assert_eq!(world.inbox("car"), expected);
     }
@@ -265,6 +273,7 @@ fn conditions_and_offline_subscribes_keep_their_stored_bytes() {
     world.publish(passing("round robin", &[HOT, RED]));
     let mut by_hash = passing("by hash", &[RED]);
     by_hash.to.choice = MemberChoice::ByHash(300);
+    by_hash.to.routes_index = world.index();
     world.operate(accept(car, by_hash));
     world.detach(van, 0, 10);
     world.housekeep(offline_subscribe("van", 1, conditional("u", Some(HOT)), 2));

@@ -73,6 +73,8 @@ impl QuotaShare for Surroundings {
 }
 
 impl InboxRouteSink for Surroundings {
+    fn set_inbox_index(&self, _: InboxGroup, _: rollcall_types::LogIndex) {}
+
     fn set_inbox_routes(&self, _: InboxGroup, _: &[rollcall_inbox::Route]) {}
 }
 

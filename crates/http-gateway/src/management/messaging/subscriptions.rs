@@ -5,6 +5,7 @@ use crate::{error_response::Problem, in_runtime::InRuntime, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::AuditAction;
+use rollcall_contracts::ControlError;
 use rollcall_expression::Condition;
 use rollcall_types::{ClientId, QoS, check_topic_filter};
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,8 @@ use std::{num::NonZeroU32, pin::pin, sync::Arc};
 use utoipa::ToSchema;
 
 const BODY_ERROR: &str = "the body must be {\"filter\":\"…\",\"qos\":0|1|2,\"no_local\":false,\"retain_as_published\":false,\"subscription_id\":…,\"where\":\"…\"}; filter is required unless it is in the path";
+const OFFLINE_ERROR: &str = "the client is not connected; to subscribe an offline session, upgrade all nodes and turn \
+                             off cluster.keep_way_back";
 /// Largest subscription identifier (MQTT 5.0, 3.8.2.1.2).
 const SUBSCRIPTION_ID_MAX: u32 = 268_435_455;
 const SUBSCRIPTION_ID_ERROR: &str = "subscription_id must be from 1 to 268435455";
@@ -164,9 +167,15 @@ async fn subscribe(
     if wanted.no_local && rollcall_types::split_shared(&wanted.filter).is_some() {
         return Err(invalid("no_local is not allowed on a shared subscription"));
     }
+    if let Some(Err(error)) = wanted.condition.as_deref().map(Condition::parse) {
+        return Ok(invalid("invalid condition").response_with_detail(&format!("invalid where {error}")));
+    }
     call.record_audit(AuditAction::Subscribe, client_id.as_str(), &wanted.filter).await?;
     let future = pin!(Arc::clone(&call.deps.clients).subscribe_client(&client_id, wanted.clone()));
-    let is_new = InRuntime { runtime: &call.deps.runtime, future }.await?;
+    let is_new = InRuntime { runtime: &call.deps.runtime, future }.await.map_err(|error| match error {
+        ControlError::NotConnected => Problem::NOT_CONNECTED.with_detail(OFFLINE_ERROR),
+        other => other.into(),
+    })?;
     Ok(json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &Subscription::new(wanted)))
 }
 

@@ -16,6 +16,7 @@ pub(super) async fn follow(groups: &Groups, group: InboxGroup, progress: &Progre
         let update = next_update(groups, group, progress, &mut followed.cursor).await;
         sink.set_inbox_routes(group, &followed.apply(update));
         if followed.cursor.reload_after.is_none() {
+            sink.set_inbox_index(group, followed.cursor.index);
             progress.advance(followed.cursor.index);
         }
         // A local replica returns the next page immediately, so yield to other tasks.

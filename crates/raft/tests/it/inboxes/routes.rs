@@ -25,6 +25,8 @@ const A_WHILE: Duration = Duration::from_millis(500);
 struct Table(Mutex<BTreeSet<String>>);
 
 impl InboxRouteSink for Table {
+    fn set_inbox_index(&self, _: InboxGroup, _: rollcall_types::LogIndex) {}
+
     fn set_inbox_routes(&self, _: InboxGroup, routes: &[Route]) {
         let mut filters = self.0.lock();
         for route in routes {

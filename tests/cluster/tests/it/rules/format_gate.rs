@@ -33,7 +33,7 @@ pub(crate) fn assert_refused(cluster: &Cluster, place: usize) {
     assert_error(&add_subscription(cluster, place, "gate-refused", &conditional), 409, HINT);
     client.disconnect();
     let plain = json!({"filter": "gate/data", "qos": 1});
-    assert_error(&add_subscription(cluster, place, "gate-refused", &plain), 409, HINT);
+    assert_error(&add_subscription(cluster, place, "gate-refused", &plain), 404, HINT);
 }
 
 /// Waits until the cluster has adopted the format, and asserts that each feature works.
