@@ -71,8 +71,7 @@ impl RestoreJob {
         let Some(BackupPart::Header(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
         // The cluster group's state comes first. Decode it before any node stops serving, to learn which format it needs.
         let Some(BackupPart::Group { state, .. }) = parts.next().await? else { return Err(RestoreError::Damaged) };
-        let backup = head.id;
-        let steps: Vec<_> = decode_blocking(move || Ok(account_steps(backup, &state)?.1.collect())).await?;
+        let steps: Vec<_> = decode_blocking(move || Ok(account_steps(head.id, &state)?.1.collect())).await?;
         self.wait_for_format(steps.iter().map(RestoreStep::format_version).max().unwrap_or_default()).await?;
         let mut begun = self.begin(&head).await?;
         tracing::info!(backup = %head.id, cluster = head.cluster_name, "restoring a backup");

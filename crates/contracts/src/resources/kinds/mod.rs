@@ -15,4 +15,7 @@ macro_rules! register {
     };
 }
 
-register! {}
+register! {
+    auto_subscription_rules::AutoSubscriptionRuleKind,
+    enhancement_rules::EnhancementRuleKind,
+}

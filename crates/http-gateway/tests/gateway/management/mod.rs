@@ -7,6 +7,7 @@ pub(crate) mod certificates;
 pub(crate) mod clients;
 pub(crate) mod console;
 pub(crate) mod messages;
+pub(crate) mod resources;
 
 use crate::{
     fakes::{Call, GOOD, Running, basic, start},

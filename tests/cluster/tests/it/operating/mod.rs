@@ -7,6 +7,7 @@ pub(crate) mod inspect;
 pub(crate) mod membership;
 pub(crate) mod metrics_show;
 pub(crate) mod outage_messages;
+pub(crate) mod resources;
 pub(crate) mod rolling;
 pub(crate) mod sessions;
 pub(crate) mod traces;
