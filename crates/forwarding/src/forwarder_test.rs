@@ -11,6 +11,7 @@ use rollcall_contracts::{
     PeerPublisher as _, PendingAcks, RouteAnnouncer as _, RoutePropagation, UnservedGroup,
 };
 use rollcall_mesh::{HelloSource, IncomingStreams, Mesh, MeshConfig};
+use rollcall_routing::IgnoreConditions;
 use rollcall_types::{
     Destination, InboxGroup, Incarnation, LogIndex, Message, MessageProperties, NodeId, NodeName, QoS,
 };
