@@ -240,6 +240,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_invalid_pattern_is_reported_with_its_text() {
+        let validate =
+            |resource: &str| Policy { resources: vec![resource.into()], ..Policy::default_policy() }.validate();
+        assert_eq!(validate(""), Err(PolicyError::PatternLength));
+        assert_eq!(validate("a/${x}"), Err(PolicyError::UnknownVariable("a/${x}".into())));
+        assert_eq!(validate("a+"), Err(PolicyError::MisplacedWildcard("a+".into())));
+    }
+
+    #[test]
     fn mosquitto_variables_are_found_but_percent_encoding_is_not() {
         for pattern in ["%u", "sensors/%u/#", "a/%c", "dev-%c-*", "%u%c"] {
             assert!(has_mosquitto_variable(pattern), "{pattern}");

@@ -3,7 +3,9 @@
 
 mod backups;
 mod examples;
+mod expressions;
 mod policies;
 mod records;
 mod session;
+mod sqlite;
 mod topics;
