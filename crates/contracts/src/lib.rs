@@ -48,7 +48,7 @@ pub use events::session::{
     EVENTS_ROOT, QueueOverflowed, SessionEnded, SessionEvent, SubscriptionChange, client_of_event,
 };
 pub use health::{LeaseGate, LogLevel, Readiness, ReadinessReport};
-pub use membership::{LeaveError, MemberView, Membership, PartitionView};
+pub use membership::{ClusterHealth, LeaveError, MemberView, Membership, PartitionView};
 pub use mesh::{CallError, PeerCall, PeerHandler, PeerLinks};
 pub use messages::fields::MessageFields;
 pub use messages::inboxes::{CapacityWait, FetchedPage, InboxError, InboxLog, PendingOutcome};

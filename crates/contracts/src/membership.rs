@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use rollcall_types::{Incarnation, NodeId, NodeName, PartitionId};
+use std::collections::BTreeMap;
 
 /// A cluster member according to this node's state, which may be stale.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,11 +40,22 @@ pub struct PartitionView {
     pub lags: Vec<Option<u64>>,
 }
 
+/// What currently keeps the cluster from working normally, as this node sees it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ClusterHealth {
+    /// Set if this node cannot reach a quorum. Its view of the members may then be out of date.
+    pub missing_quorum: Option<String>,
+    /// For each member, what must still happen before the cluster can lose another node.
+    pub missing_redundancy: BTreeMap<NodeId, String>,
+}
+
 /// Why a request to remove or drain a member failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LeaveError {
     #[error("no node with that name exists")]
     UnknownNode,
+    #[error("no other node serves clients")]
+    LastServing,
     /// The cluster rejected the request; do not retry.
     #[error("{0}")]
     Refused(String),
@@ -62,6 +74,8 @@ pub trait Membership: Send + Sync + 'static {
 
     /// Returns all members ordered by id; empty before the cluster is formed.
     fn members(&self) -> Vec<MemberView>;
+
+    fn health(&self) -> ClusterHealth;
 
     /// Returns all partitions; empty before the cluster is formed.
     fn partitions(&self) -> Vec<PartitionView>;

@@ -369,14 +369,20 @@ impl LeaseManager {
 
     /// Proposes a change only in the term that decided on it, because a later leader may have extended the lease.
     async fn propose(&self, change: ClusterChange, term: u64) {
-        let retires = matches!(change, ClusterChange::Retire { .. });
+        let expired = if let ClusterChange::Retire { node, .. } = change { Some(node) } else { None };
+        let is_routine =
+            matches!(change, ClusterChange::RealTime { .. } | ClusterChange::Liveness(LivenessChange::Identify { .. }));
         match self.replication.cluster().propose_in_term(change.clone(), term, RETIRE_TIMEOUT).await {
-            Ok(_) if retires => {
-                tracing::warn!(%change, "a node's lease expired; its clients are now offline");
+            Ok(_) if expired.is_some() => {
+                let name = expired.and_then(|node| self.replication.groups().name_of(node)).map(|name| name.0);
+                tracing::warn!(
+                    node = name,
+                    id = expired.map(|node| node.0),
+                    "a node's lease expired; its clients are now offline"
+                );
                 metrics::counter!(INCARNATIONS_RETIRED).increment(1);
             }
-            // Routine, and repeated while a new cluster settles.
-            Ok(_) if matches!(change, ClusterChange::RealTime { .. }) => tracing::debug!(%change, "committed"),
+            Ok(_) if is_routine => tracing::debug!(%change, "committed"),
             Ok(_) => tracing::info!(%change, "committed a cluster change"),
             Err(error) if self.warnings.is_due(boot_time()) => {
                 tracing::warn!(%change, %error, "cannot commit cluster changes; check that a majority of the nodes is reachable");

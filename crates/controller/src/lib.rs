@@ -21,3 +21,4 @@ mod placement_reconciler;
 pub use gate::{LeaseInstant, NodeLeaseGate};
 pub use lease_manager::LeaseManager;
 pub use lease_renewal::{LeaseEnd, LeaseRenewal, poll_liveness, renew_lease};
+pub use log_throttle::LogThrottle;

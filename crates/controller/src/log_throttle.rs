@@ -1,4 +1,4 @@
-//! Limits how often a warning is logged. Without a quorum, every tick fails to commit its changes.
+//! Limits how often a warning is logged. Without a quorum, every retry fails in the same way.
 
 use parking_lot::Mutex;
 use rollcall_types::BootTime;
@@ -6,13 +6,13 @@ use rollcall_types::BootTime;
 const INTERVAL_MS: u64 = 10_000;
 
 #[derive(Default)]
-pub(crate) struct LogThrottle {
+pub struct LogThrottle {
     last_logged: Mutex<Option<BootTime>>,
 }
 
 impl LogThrottle {
     /// Returns true at most once per interval.
-    pub(crate) fn is_due(&self, now: BootTime) -> bool {
+    pub fn is_due(&self, now: BootTime) -> bool {
         let mut last = self.last_logged.lock();
         let is_due = last.is_none_or(|last| now.since(last) >= INTERVAL_MS);
         if is_due {

@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr};
 /// An error from [`crate::Gateway::start`]. No server is running after it.
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
-    #[error("cannot listen on {address}: {source}")]
+    #[error("cannot listen on {address}: {source}; check this address in [listeners]")]
     Listen { address: SocketAddr, source: io::Error },
     #[error("cannot use the listening socket: {0}")]
     Listener(io::Error),

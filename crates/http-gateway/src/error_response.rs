@@ -1,7 +1,8 @@
 //! HTTP error responses, in the format `application/problem+json` (RFC 9457) with a stable `code`.
 //!
 //! `type` is `about:blank`, so `title` is the status phrase (RFC 9457, 4.2.1); programs should match on `code`. The
-//! texts are static and echo no request data, except for the details in `management/resources/problems.rs`.
+//! texts are static and echo no request data, except that an error about a management request's body
+//! names the field or value.
 
 use crate::{
     data_plane::route::Route,
@@ -87,7 +88,7 @@ impl Problem {
         StatusCode::FORBIDDEN,
         "not_authorized",
         "listing all clients or streaming their events requires role viewer, or a policy that allows sub on \
-         $events/#; to stream the events of one client, pass client_id",
+         $events/#; to stream the events of one client, pass client_id (`rollcall watch --client`)",
     );
     pub(crate) const FORBIDDEN_KEEP_ALIVE: Problem = Problem::new(
         StatusCode::FORBIDDEN,
@@ -230,6 +231,10 @@ impl Problem {
         Problem { position: Some(position), ..self }
     }
 
+    pub(crate) fn detail(&self) -> &'static str {
+        self.detail
+    }
+
     pub(crate) fn with_detail(self, detail: &'static str) -> Problem {
         Problem { detail, ..self }
     }
@@ -327,7 +332,10 @@ impl From<StatusError> for Problem {
                 Problem::unavailable("no_quorum", "timed out waiting for a quorum to confirm the read")
             }
             StatusError::Busy => Problem::unavailable("busy", "too many queries are pending on this node; retry later"),
-            StatusError::NotReady => Problem::unavailable("not_ready", "this node is starting or stopping"),
+            StatusError::NotReady => Problem::unavailable(
+                "not_ready",
+                "this node is starting, stopping or waiting for a restore; /readyz has the reason",
+            ),
         }
     }
 }

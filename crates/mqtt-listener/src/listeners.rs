@@ -36,7 +36,7 @@ pub struct Addresses {
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Binding or listening failed. Retry when the address is free, or use another one.
-    #[error("cannot listen on {address}: {source}")]
+    #[error("cannot listen on {address}: {source}; check this address in [listeners]")]
     Listen { address: SocketAddr, source: io::Error },
     /// A TLS listener is configured without a certificate.
     #[error("mqtts and wss need certificates")]

@@ -2,7 +2,7 @@
 //! check.
 
 use crate::{
-    desired_state::PauseReason,
+    desired_state::{PauseReason, is_leaving},
     events::{
         feed_reader::FeedReader, feeds::EventFeeds, inbox_leaders::ingest_feeds, progress::EventDeliveryProgress,
     },
@@ -154,12 +154,21 @@ impl Member {
             not_ready.push(why);
         } else if self.gate.serving().is_none() {
             not_ready.push("no valid lease".to_owned());
+            not_ready.extend(self.reason_for_no_lease());
         } else if !self.is_serving.load(Ordering::SeqCst) {
             not_ready.push("the mqtt listeners are closed".to_owned());
         } else if self.quota.is_starved() {
             not_ready.push("this node has no share of the cluster-wide quota yet".to_owned());
         }
         not_ready
+    }
+
+    fn reason_for_no_lease(&self) -> Option<String> {
+        if is_leaving(&self.replication) {
+            return Some("the node is leaving the cluster".to_owned());
+        }
+        let stopping = || self.broker.sockets.is_draining().then(|| "the node is stopping".to_owned());
+        self.replication.groups().missing_quorum().or_else(stopping)
     }
 }
 

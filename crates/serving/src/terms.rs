@@ -14,7 +14,8 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, LivenessChange, Registration, RejoinRejection};
 use rollcall_contracts::{InboxRouteProgress as _, mutants::Mutant};
-use rollcall_controller::{LeaseEnd, LeaseRenewal, renew_lease};
+use rollcall_controller::{LeaseEnd, LeaseRenewal, LogThrottle, renew_lease};
+use rollcall_raft::boot_time;
 use rollcall_session::CloseReason;
 use rollcall_types::{DisconnectReason, Incarnation, NodeId, Owner};
 use std::{
@@ -207,6 +208,7 @@ impl<'a> ServingLoop<'a> {
     async fn register(&self, stop: &CancellationToken) -> Result<Option<Incarnation>, ServeError> {
         let node = self.member.replication.groups().me();
         let mut after = self.member.replication.groups().cluster().replica().read().state.last_incarnation(node);
+        let warnings = LogThrottle::default();
         loop {
             let change = self.registration(node, after);
             let outcome = tokio::select! {
@@ -241,7 +243,11 @@ impl<'a> ServingLoop<'a> {
                     tracing::info!(%reason, "registration rejected by the cluster; retrying");
                 }
                 Ok(other) => tracing::debug!(?other, "unexpected response to a registration; retrying"),
-                Err(error) => tracing::info!(%error, "registration not committed yet"),
+                Err(error) if warnings.is_due(boot_time()) => {
+                    let reason = self.member.replication.groups().missing_quorum().unwrap_or_else(|| error.to_string());
+                    tracing::warn!(%reason, "cannot get a lease, so this node serves no clients; retrying");
+                }
+                Err(error) => tracing::debug!(%error, "registration not committed yet"),
             }
             tokio::select! {
                 biased;

@@ -9,7 +9,7 @@ use serde::de::{
 use serde_json::{Map, Value, map};
 use std::{fmt, iter::Enumerate, slice};
 
-pub(super) fn decode<T: DeserializeOwned>(value: &Value) -> Result<T, InvalidResource> {
+pub fn decode<T: DeserializeOwned>(value: &Value) -> Result<T, InvalidResource> {
     T::deserialize(Json(value))
 }
 

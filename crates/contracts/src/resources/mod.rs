@@ -12,6 +12,7 @@ mod name;
 mod secrets;
 
 pub use catalog::{CompiledResource, ResourceCatalog};
+pub use decode::decode as decode_json;
 pub use dynamic::DynResourceKind;
 pub use kind::{InvalidResource, ResourceKind};
 pub use kinds::*;

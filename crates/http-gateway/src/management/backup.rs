@@ -95,7 +95,12 @@ fn download_response(status: StatusCode) -> Response<Bytes> {
     )),
 )]
 pub(super) async fn take(call: &Call<'_>) -> Result<Response<Body>, Problem> {
-    call.record_audit(AuditAction::TakeBackup, "", "").await?;
+    call.record_audit(AuditAction::TakeBackup, "", "").await.map_err(|problem| match problem {
+        Problem::NO_QUORUM => {
+            problem.with_detail("a backup needs a quorum; check that a majority of the nodes is running")
+        }
+        other => other,
+    })?;
     let future = pin!(call.deps.backups.create_backup());
     let mut pieces = InRuntime { runtime: &call.deps.runtime, future }.await?;
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);

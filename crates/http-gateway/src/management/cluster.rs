@@ -4,7 +4,9 @@ use super::{Call, members::Node};
 use crate::{error_response::Problem, response::json};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_contracts::ClusterHealth;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 #[derive(Serialize, ToSchema)]
@@ -23,6 +25,12 @@ struct Cluster {
     /// When the cluster was bootstrapped, as Unix time in milliseconds.
     formed_at: u64,
     members: Vec<Node>,
+    /// Present if the responding node cannot reach a quorum. `members` may then be out of date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing_quorum: Option<String>,
+    /// By node id, what must still happen before the cluster can lose another node; omitted if there is nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing_redundancy: Option<BTreeMap<String, String>>,
 }
 
 /// Returns the cluster's identity, settings, leader and members.
@@ -38,7 +46,11 @@ pub(super) fn get(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let members = membership.members();
     let leader = membership.leader();
     let leader = members.iter().find(|member| Some(member.id) == leader).map(|member| member.name.0.clone());
+    let ClusterHealth { missing_quorum, missing_redundancy } = membership.health();
+    let missing: BTreeMap<_, _> = missing_redundancy.into_iter().map(|(node, why)| (node.0.to_string(), why)).collect();
     let cluster = Cluster {
+        missing_quorum,
+        missing_redundancy: (!missing.is_empty()).then_some(missing),
         name: facts.name,
         id: facts.cluster_id,
         version: env!("CARGO_PKG_VERSION"),

@@ -150,6 +150,9 @@ impl From<LeaveError> for Problem {
     fn from(error: LeaveError) -> Self {
         match error {
             LeaveError::UnknownNode => Problem::NO_SUCH_NODE,
+            LeaveError::LastServing => Problem::CANNOT_LEAVE.with_detail(
+                "cannot remove the last node that serves clients; start another node or undo a drain first",
+            ),
             LeaveError::Refused(_) => Problem::CANNOT_LEAVE,
             LeaveError::Unavailable => Problem::NO_QUORUM,
         }

@@ -29,10 +29,11 @@ use crate::{
     error_response::Problem,
     request::body,
 };
-use actix_http::{Method, Request, Response};
+use actix_http::{HttpMessage as _, Method, Request, Response};
 use bytes::Bytes;
 use caller::Caller;
 use path::{Endpoint, Route};
+use rollcall_contracts::decode_json;
 use serde::de::DeserializeOwned;
 
 /// The path prefix of all management endpoints.
@@ -41,6 +42,9 @@ pub(crate) const PREFIX: &str = "/api/v1/";
 /// Maximum size of a JSON request body. Resources have their own limits.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
+/// Maximum length of the part of an error that quotes the request.
+const CAUSE_BYTES_MAX: usize = 256;
+
 /// Handles one request under [`PREFIX`].
 pub(crate) async fn respond(thread: &WorkerThread, request: &mut Request) -> Response<Body> {
     match handle_request(thread, request).await {
@@ -48,7 +52,10 @@ pub(crate) async fn respond(thread: &WorkerThread, request: &mut Request) -> Res
         Err(problem) => {
             // Drain a small body, so that the client can read the error before the connection closes.
             let _unread = body::ignore(request).await;
-            into_buffered(problem.response())
+            into_buffered(match request.extensions().get::<BodyError>() {
+                Some(BodyError(cause)) => problem.response_with_detail(&format!("{cause}; {}", problem.detail())),
+                None => problem.response(),
+            })
         }
     }
 }
@@ -221,5 +228,22 @@ impl Call<'_> {
 /// Reads the request body as JSON. `sentence` is the error detail that describes the expected body.
 async fn body<T: DeserializeOwned>(request: &mut Request, sentence: &'static str) -> Result<T, Problem> {
     let bytes = body::read(request, BODY_BYTES_MAX, Problem::JSON_BODY_TOO_LARGE).await?;
-    serde_json::from_slice(body::strip_bom(&bytes)).map_err(|_| Problem::bad_json(sentence))
+    let json = body::strip_bom(&bytes);
+    serde_json::from_slice(json).map_err(|_| {
+        // Unlike serde's own message, this one never quotes a value, which may be a password.
+        let cause = match serde_json::from_slice(json) {
+            Ok(value) => decode_json::<T>(&value).err().map(|error| error.to_string()),
+            Err(error) => Some(format!("invalid JSON at line {}, column {}", error.line(), error.column())),
+        };
+        cause.map_or(Problem::bad_json(sentence), |cause| with_cause(request, Problem::bad_json(sentence), &cause))
+    })
+}
+
+/// What exactly is wrong with a request's body. It is kept with the request, because a [`Problem`] has a static text.
+struct BodyError(String);
+
+/// Makes the response to `problem` start with `cause`.
+fn with_cause(request: &Request, problem: Problem, cause: &str) -> Problem {
+    request.extensions_mut().insert(BodyError(cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned()));
+    problem
 }

@@ -92,7 +92,9 @@ async fn maintain_link(peer: Arc<Peer>, links: Arc<Links>) {
             Err(error) => {
                 let why = error.to_string();
                 match failures.record_failure(Instant::now()) {
-                    Some(tries) => tracing::warn!(peer = %peer.id, tries, %why, "cannot connect to peer"),
+                    Some(tries) => {
+                        tracing::warn!(peer = %peer.id, address = %peer.address(), tries, %why, "cannot connect to peer")
+                    }
                     None => tracing::debug!(peer = %peer.id, %why, "cannot connect to peer"),
                 }
                 *peer.state.write() = State::Down(why);

@@ -200,7 +200,7 @@ impl Endpoint {
             }
             None if !claim.proof.is_empty() => {
                 return Err(Status::unauthenticated(
-                    "the caller has a cluster secret and this node has none: set `secret` in [cluster] to the \
+                    "the caller has a cluster secret and the called node has none: set `secret` in [cluster] to the \
                      same value on all nodes",
                 ));
             }
@@ -214,7 +214,7 @@ impl Endpoint {
         }
         if claim.cluster_name != local.cluster_name {
             return Err(Status::failed_precondition(format!(
-                "this node belongs to the cluster named `{}`, the caller to `{}`",
+                "the called node belongs to the cluster named `{}`, the caller to `{}`",
                 local.cluster_name, claim.cluster_name
             )));
         }
@@ -226,7 +226,7 @@ impl Endpoint {
         }
         if !known.is_empty() && !claim.cluster_id.is_empty() && known != claim.cluster_id {
             return Err(Status::failed_precondition(format!(
-                "this node belongs to the cluster with id {known}, the caller to {}",
+                "the called node belongs to the cluster with id {known}, the caller to {}",
                 claim.cluster_id
             )));
         }
@@ -237,7 +237,7 @@ impl Endpoint {
         };
         if hello.len() > HELLO_BYTES_MAX {
             tracing::error!(bytes = hello.len(), "this node's hello is too large to send");
-            return Err(Status::internal("this node's hello is too large"));
+            return Err(Status::internal("the called node's hello is too large"));
         }
         let mut welcome = Welcome {
             node: identity.as_ref().map_or(0, |i| i.node_id.0),
@@ -256,7 +256,7 @@ impl Endpoint {
 /// target.
 fn validate_peer(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, Status> {
     let Some(identity) = identity else {
-        return Err(Status::unavailable("this node has no id yet: it is starting or joining"));
+        return Err(Status::unavailable("the called node has no id yet: it is starting or joining"));
     };
     if claim.target != identity.node_id.0 {
         return Err(Status::failed_precondition(format!(
@@ -266,13 +266,13 @@ fn validate_peer(claim: &Claim, identity: Option<&Identity>) -> Result<Caller, S
     }
     if claim.cluster_id != identity.cluster_id {
         return Err(Status::failed_precondition(format!(
-            "this node belongs to the cluster with id {}, but the caller sent no cluster id",
+            "the called node belongs to the cluster with id {}, but the caller sent no cluster id",
             identity.cluster_id
         )));
     }
     if claim.node == 0 || claim.node == identity.node_id.0 {
         return Err(Status::failed_precondition(format!(
-            "the caller's node id {} is invalid: it is 0 or this node's own id",
+            "the caller's node id {} is invalid: it is 0 or the called node's id",
             claim.node
         )));
     }

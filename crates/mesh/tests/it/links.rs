@@ -109,7 +109,7 @@ async fn links_wait_until_both_sides_have_ids() {
     assert_eq!(first.mesh.hello(&second.address(), WITHIN).await, Ok(b"the hello of a node".to_vec()));
     first.mesh.identify(NodeId(1), "c1".to_owned());
     let mut why = String::new();
-    until_call_says(&first, 2, "this node has no id yet", &mut why).await;
+    until_call_says(&first, 2, "the called node has no id yet", &mut why).await;
     second.mesh.identify(NodeId(2), "c1".to_owned());
     first.linked(2).await;
     assert!(first.echo(2, "x").await.is_ok());

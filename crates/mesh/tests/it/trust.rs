@@ -49,7 +49,7 @@ async fn a_wrong_or_missing_secret_is_refused_both_ways() {
     refused(&first, &second, "the cluster secret differs").await;
     refused(&second, &first, "the cluster secret differs").await;
     refused(&bare, &first, "this cluster has a secret and the caller has none").await;
-    refused(&first, &bare, "the caller has a cluster secret and this node has none").await;
+    refused(&first, &bare, "the caller has a cluster secret and the called node has none").await;
     for (from, to, peer) in [(&first, &second, 2), (&second, &first, 1), (&bare, &first, 1), (&first, &bare, 3)] {
         from.mesh.set_peers(BTreeMap::from([(NodeId(peer), to.address())]));
         until_call_says(from, peer, "to the same value on all nodes", &mut String::new()).await;
@@ -64,10 +64,10 @@ async fn peers_of_another_cluster_are_refused_with_a_sentence() {
         c.secret = Some("one".to_owned());
         c.cluster_name = "field".to_owned();
     });
-    refused(&named, &lab, "this node belongs to the cluster named `lab`, the caller to `field`").await;
+    refused(&named, &lab, "the called node belongs to the cluster named `lab`, the caller to `field`").await;
     let other = Node::start(secret("one"));
     other.mesh.identify(NodeId(2), "c2".to_owned());
-    refused(&other, &lab, "this node belongs to the cluster with id c1, the caller to c2").await;
+    refused(&other, &lab, "the called node belongs to the cluster with id c1, the caller to c2").await;
     lab.mesh.set_peers(BTreeMap::from([(NodeId(2), other.address())]));
     until_call_says(&lab, 2, "with id c2", &mut String::new()).await;
     // A node that is in no cluster yet may ask.

@@ -3,7 +3,7 @@
 use crate::access::control::commit_managed_change;
 use async_trait::async_trait;
 use rollcall_cluster::{ClusterOutcome, Condition, ManagedChange};
-use rollcall_contracts::{AccessChangeRequest, LeaveError, MemberView, Membership, PartitionView};
+use rollcall_contracts::{AccessChangeRequest, ClusterHealth, LeaveError, MemberView, Membership, PartitionView};
 use rollcall_raft::Replication;
 use rollcall_types::{GroupId, NodeId, NodeName};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -53,6 +53,14 @@ impl Membership for ReplicatedMembership {
         members.collect()
     }
 
+    fn health(&self) -> ClusterHealth {
+        let groups = self.replication.groups();
+        let (missing_quorum, voters) = (groups.missing_quorum(), groups.cluster().handle().voter_sets());
+        let state = &groups.cluster().replica().read().state;
+        let missing = |node: &NodeId| Some((*node, state.missing_redundancy(*node, &voters)?.to_string()));
+        ClusterHealth { missing_quorum, missing_redundancy: state.members().keys().filter_map(missing).collect() }
+    }
+
     fn partitions(&self) -> Vec<PartitionView> {
         let groups = self.replication.groups();
         let applied = groups.cluster().replica().read();
@@ -74,7 +82,24 @@ impl Membership for ReplicatedMembership {
     }
 
     async fn leave(&self, name: &str, by: &str, source: &str) -> Result<(), LeaveError> {
-        self.change_member(name, by, source, |node| ManagedChange::Leave { node }).await
+        // Checked here and not in the state machine, because replicas of earlier releases must decide alike.
+        let members = self.members();
+        let mut serving = members.iter().filter(|member| member.alive.is_some() && !member.leaving && !member.draining);
+        let staying = members.iter().filter(|member| !member.leaving && member.name.0 != name).count();
+        if staying > 0 && serving.clone().next().is_some() && serving.all(|member| member.name.0 == name) {
+            return Err(LeaveError::LastServing);
+        }
+        self.change_member(name, by, source, |node| ManagedChange::Leave { node }).await?;
+        let replicas = self.replication.groups().cluster().replica().read().state.settings().map(|all| all.replicas);
+        if replicas.is_some_and(|replicas| staying < usize::from(replicas)) {
+            tracing::warn!(
+                node = name,
+                staying,
+                replicas,
+                "after this node leaves, too few nodes remain for all replicas"
+            );
+        }
+        Ok(())
     }
 
     async fn drain(&self, name: &str, drain: bool, by: &str, source: &str) -> Result<(), LeaveError> {

@@ -313,6 +313,19 @@ impl Groups {
         self.topology.load().names.get(&node).cloned()
     }
 
+    /// Describes the problem if this node has no connection to a majority of the cluster group's voters.
+    #[must_use]
+    pub fn missing_quorum(&self) -> Option<String> {
+        let voters = self.cluster.handle.voter_sets();
+        let (reachable, unreachable): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+            voters.iter().flatten().partition(|node| **node == self.me() || self.mesh().is_reachable(**node));
+        if unreachable.is_empty() || quorum::is_quorum(&voters, &reachable) {
+            return None;
+        }
+        let name = |node: NodeId| self.name_of(node).map_or_else(|| format!("node {node}"), |name| name.0);
+        Some(format!("no quorum: cannot reach {}", unreachable.into_iter().map(name).collect::<Vec<_>>().join(", ")))
+    }
+
     /// Returns true if, according to the local cluster state, the member has an incarnation that is not retired.
     #[must_use]
     pub fn is_serving(&self, node: NodeId) -> bool {

@@ -265,7 +265,10 @@ pub(crate) enum PoliciesCommand {
     List(ListArguments),
     /// Print one policy as JSON.
     Show(NamedArguments),
-    /// Load policies from a file; each replaces the policy of the same name in place, or is appended.
+    /// Load policies from a file.
+    ///
+    /// Each replaces the policy of the same name in place. A new one is added at the end, but before `default_policy`.
+    /// They are set one by one, so an error leaves the earlier ones set.
     Set(PolicySetArguments),
     /// Change a policy's position; the first matching policy decides.
     Place(PolicyPlaceArguments),

@@ -10,6 +10,7 @@ use rollcall_terminal::{failure::Failure, output};
 use serde::Deserialize;
 use serde_json::json;
 use std::{
+    collections::BTreeMap,
     thread,
     time::{Duration, Instant},
 };
@@ -21,6 +22,20 @@ struct Cluster {
     partitions: u16,
     replicas: u16,
     members: Vec<Node>,
+    #[serde(default)]
+    missing_quorum: Option<String>,
+    #[serde(default)]
+    missing_redundancy: BTreeMap<u64, String>,
+}
+
+impl Cluster {
+    /// Describes why replicas may be unable to move, if a member that stays in the cluster is down.
+    fn waiting_for_down_members(&self) -> Option<String> {
+        let down = self.members.iter().filter(|member| !member.alive && !member.leaving && !member.draining);
+        let names: Vec<&str> = down.map(|member| member.name.as_str()).collect();
+        (!names.is_empty())
+            .then(|| format!("moves wait for the members that are down ({}); start or remove them", names.join(", ")))
+    }
 }
 
 #[derive(Deserialize)]
@@ -54,6 +69,11 @@ pub(crate) fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let name = &arguments.name;
     api.delete(&format!("nodes/{name}"))?;
+    if let Ok(cluster) = api.read("cluster") {
+        leave_warnings(name, &cluster)
+            .iter()
+            .for_each(|warning| output::print_stderr(format_args!("warning: {warning}")));
+    }
     if !arguments.until_gone {
         return output::print_result(
             arguments.api.json,
@@ -64,6 +84,19 @@ pub(crate) fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
     poll_until_done(&arguments.wait, || Ok(pending_leave_step(name, &api.read("cluster")?)))?;
     let gone = json!({ "name": name, "state": "left" });
     output::print_result(arguments.api.json, &gone, format_args!("{name} has left the cluster"))
+}
+
+fn leave_warnings(name: &str, cluster: &Cluster) -> Vec<String> {
+    let staying = cluster.members.iter().filter(|member| !member.leaving && member.name != name).count();
+    let too_few = (staying < usize::from(cluster.replicas)).then(|| {
+        format!(
+            "cluster.replicas is {}, but only {staying} of the nodes will remain; with fewer than three, the cluster \
+             does not survive the loss of a node",
+            cluster.replicas
+        )
+    });
+    let blocked = cluster.members.iter().any(|member| member.leaving).then(|| cluster.waiting_for_down_members());
+    too_few.into_iter().chain(blocked.flatten()).collect()
 }
 
 /// Calls `look` repeatedly until it returns `None`. Until then it returns a description of what is still pending, which
@@ -94,6 +127,9 @@ fn poll_until_done(
 
 /// Describes what the join is still waiting for. Returns `None` once the node has joined.
 fn pending_join_step(name: &str, cluster: &Cluster, partitions: &[Partition]) -> Option<String> {
+    if let Some(problem) = &cluster.missing_quorum {
+        return Some(problem.clone());
+    }
     // A replaced member with the same name may still be leaving.
     let named = cluster.members.iter().filter(|member| member.name == name);
     let Some(member) = named.min_by_key(|member| member.leaving) else {
@@ -110,17 +146,25 @@ fn pending_join_step(name: &str, cluster: &Cluster, partitions: &[Partition]) ->
     if !member.alive {
         return Some(format!("{name} is a member but does not serve clients yet"));
     }
+    let with_cause = |step: String| match cluster.waiting_for_down_members() {
+        Some(cause) => format!("{step}; {cause}"),
+        None => step,
+    };
     let coming = partitions.iter().filter(|partition| partition.moving && partition.replicas.contains(&member.id));
     let coming = coming.count();
     if coming > 0 {
-        return Some(format!("{name} is serving; {coming} partitions are being moved to it"));
+        return Some(with_cause(format!("{name} is serving; {coming} partitions are being moved to it")));
     }
-    let all_serve = cluster.members.iter().all(|member| member.alive && !member.leaving && !member.draining);
+    if let Some(missing) = cluster.missing_redundancy.get(&member.id) {
+        return Some(with_cause(format!("{name} is serving; {missing}")));
+    }
     let members = u16::try_from(cluster.members.len()).unwrap_or(u16::MAX).max(1);
     let share = u32::from(cluster.partitions) * u32::from(cluster.replicas.min(members)) / u32::from(members);
-    // The number of partitions that a node should hold can be computed only while all members are serving.
-    (all_serve && u32::from(member.partitions) < share)
-        .then(|| format!("{name} is serving; it holds {} partitions and should hold about {share}", member.partitions))
+    // Partitions are not rebalanced evenly while a member is drained or leaving, so there is no share to wait for.
+    let is_balanced = cluster.members.iter().all(|member| !member.leaving && !member.draining);
+    let held = member.partitions;
+    (is_balanced && u32::from(held) < share)
+        .then(|| with_cause(format!("{name} is serving; it holds {held} partitions and should hold about {share}")))
 }
 
 /// Describes what the removal is still waiting for. Returns `None` once the node has left.
@@ -128,8 +172,10 @@ fn pending_leave_step(name: &str, cluster: &Cluster) -> Option<String> {
     let member = cluster.members.iter().find(|member| member.name == name && member.leaving);
     let there = cluster.members.iter().any(|member| member.name == name && !member.leaving);
     match member {
-        Some(member) if member.partitions > 0 => {
-            Some(format!("{name} is leaving: {} partitions must still move to other nodes", member.partitions))
+        Some(_) if cluster.missing_quorum.is_some() => cluster.missing_quorum.clone(),
+        Some(Node { partitions: held @ 1.., .. }) => {
+            let cause = cluster.waiting_for_down_members().map(|cause| format!("; {cause}")).unwrap_or_default();
+            Some(format!("{name} is leaving: {held} partitions must still move to other nodes{cause}"))
         }
         Some(_) => Some(format!("{name} is leaving: it hands over its remaining roles and then exits")),
         None => there.then(|| format!("{name} is not marked as leaving yet")),
@@ -148,7 +194,7 @@ mod tests {
     }
 
     fn cluster(members: Vec<Node>) -> Cluster {
-        Cluster { partitions: 6, replicas: 3, members }
+        Cluster { partitions: 6, replicas: 3, members, missing_quorum: None, missing_redundancy: BTreeMap::new() }
     }
 
     #[test]
@@ -171,6 +217,21 @@ mod tests {
         let mut replaced = with(Node { leaving: true, ..node(4, 0) });
         replaced.members.push(Node { id: 5, ..node(4, 0) });
         assert_eq!(waits(&replaced, false), "");
+        replaced.missing_redundancy.insert(5, "n4 is being replaced".to_owned());
+        assert!(waits(&replaced, false).contains("being replaced"));
+        let mut blocked = with(node(4, 0));
+        blocked.members[1].alive = false;
+        assert!(waits(&blocked, false).contains("down (n2)"));
+    }
+
+    #[test]
+    fn a_leave_warns_of_too_few_nodes_and_of_members_that_are_down() {
+        let leaving = || Node { leaving: true, ..node(4, 2) };
+        assert_eq!(leave_warnings("n4", &cluster(vec![node(1, 6), node(2, 6), node(3, 6), leaving()])), [""; 0]);
+        let small = cluster(vec![node(1, 6), Node { alive: false, ..node(2, 6) }, leaving()]);
+        let warnings = leave_warnings("n4", &small);
+        assert!(warnings[0].contains("only 2 of the nodes") && warnings[1].contains("down (n2)"), "{warnings:?}");
+        assert!(pending_leave_step("n4", &small).unwrap().contains("down (n2)"));
     }
 
     #[test]

@@ -46,6 +46,12 @@ struct Node {
 }
 
 #[derive(Deserialize)]
+struct Readiness {
+    ready: bool,
+    reasons: Vec<String>,
+}
+
+#[derive(Deserialize)]
 struct Problem {
     detail: String,
 }
@@ -65,8 +71,12 @@ pub(crate) fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
     let Nodes { nodes } =
         serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;
     let readiness = api.agent.get(format!("{}/readyz", arguments.api.url.trim_end_matches('/'))).call();
-    if readiness.is_ok_and(|response| response.status() == 503) {
-        output::print_stderr("this node is not ready and may have no quorum, so the list may be out of date");
+    let body = readiness.and_then(|mut response| response.body_mut().read_to_vec()).unwrap_or_default();
+    if let Ok(Readiness { ready: false, reasons }) = serde_json::from_slice(&body) {
+        output::print_stderr(format_args!("this node is not ready: {}", reasons.join("; ")));
+        if reasons.iter().any(|reason| reason.starts_with("no quorum")) {
+            output::print_stderr("without a quorum, the list may be out of date");
+        }
     }
     let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
     let header = ["name", "id", "state", "zone", "partitions", "votes", "mesh"];

@@ -40,7 +40,7 @@ pub(super) struct ClientStatus {
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum QueryError {
     /// The node responded with a status other than 200.
-    #[error("{status} {code}")]
+    #[error("{status} {code}{}", if *status == 404 { "; is --url a node's HTTP address?" } else { "" })]
     Refused { status: u16, code: String, retry_after: Option<Duration> },
     /// The request failed or timed out without a complete response.
     #[error("{0}")]

@@ -3,6 +3,7 @@
 use crate::management::{
     Call, body, condition,
     schemas::{ActionName, EffectName, PolicyShape},
+    with_cause,
 };
 use crate::{error_response::Problem, response::json};
 use actix_http::{Request, Response, StatusCode};
@@ -11,7 +12,7 @@ use rollcall_cluster::{Action, Effect, MOSQUITTO_VARIABLE_HINT, ManagedChange, P
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-const BODY_ERROR: &str = "the body must be {\"effect\":\"allow|deny\",\"actions\":[\"connect|pub|sub\"],\"resources\":[…],\"client_id\":…,\"username\":…,\"ip\":…,\"qos\":[0,1,2],\"retain\":1|2|3}; effect and actions are required, and the only actions are connect, pub and sub";
+const BODY_ERROR: &str = "the body must be {\"effect\":\"allow|deny\",\"actions\":[\"connect|pub|sub\"],\"resources\":[…],\"client_id\":…,\"username\":…,\"ip\":…,\"qos\":[0,1,2],\"retain\":1|2|3}, of which only effect and actions are required";
 const POSITION_BODY_ERROR: &str =
     "the body must be {\"place\":0} with a zero-based position; a position beyond the end moves the policy to the end";
 
@@ -85,7 +86,7 @@ fn object_response(
     Ok(condition::json_with_etag(request, status, policy.tag(), &policy))
 }
 
-/// Replaces a policy in its current position, or appends a new one.
+/// Replaces a policy in its current position, or adds a new one at the end, before `default_policy`.
 #[utoipa::path(
     put,
     path = "/api/v1/policies/{name}",
@@ -114,7 +115,7 @@ pub(in crate::management) async fn put(
         qos: given.qos.unwrap_or_else(|| vec![0, 1, 2]),
         retain: given.retain,
     };
-    policy.validate().map_err(|error| Problem::invalid("invalid_policy", policy_error_detail(&error)))?;
+    policy.validate().map_err(|error| policy_problem(request, "invalid_policy", &error))?;
     // Reject patterns with Mosquitto variables, unless the identical policy is already stored, so that an exported
     // policy list can still be applied.
     if policy.pattern_with_mosquitto_variable().is_some()
@@ -163,8 +164,18 @@ pub(in crate::management) async fn move_to(
     Ok(condition::no_content())
 }
 
-/// Returns the static error detail for an invalid policy or block rule.
-pub(in crate::management) fn policy_error_detail(error: &PolicyError) -> &'static str {
+/// Returns the error for an invalid policy or block rule, which names the invalid value.
+pub(in crate::management) fn policy_problem(request: &Request, code: &'static str, error: &PolicyError) -> Problem {
+    let problem = Problem::invalid(code, policy_error_detail(error));
+    match error {
+        PolicyError::UnknownVariable(value)
+        | PolicyError::MisplacedWildcard(value)
+        | PolicyError::InvalidAddress(value) => with_cause(request, problem, &format!("{value:?} is invalid")),
+        _ => problem,
+    }
+}
+
+fn policy_error_detail(error: &PolicyError) -> &'static str {
     match error {
         PolicyError::InvalidName => "a name must be 1 to 1024 bytes long, and a remark at most 1024 bytes",
         PolicyError::NoAction => "a policy needs at least one action: connect, pub or sub",

@@ -42,6 +42,10 @@ impl QuotaInspector for Fake {
 
 #[async_trait]
 impl Membership for Fake {
+    fn health(&self) -> rollcall_contracts::ClusterHealth {
+        rollcall_contracts::ClusterHealth::default()
+    }
+
     fn local_node_name(&self) -> NodeName {
         NodeName("n4".into())
     }

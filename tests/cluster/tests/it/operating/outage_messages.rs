@@ -20,9 +20,11 @@ fn a_stop_logs_no_error_and_commands_report_a_missing_quorum() {
     cluster.nodes[killed].kill();
     let run = |arguments: &[&str]| outcome(cli(&cluster, (survivor, ADMIN), arguments).output());
     deadline::until("`nodes` warns", SOON, || match run(&["nodes"]) {
-        (Some(0), text) if text.contains("the list may be out of date") => Ok(()),
+        (Some(0), text) if text.contains("no quorum: cannot reach n") && text.contains("may be out of date") => Ok(()),
         (_, text) => Err(text),
     });
+    let (code, text) = run(&["join", &cluster.nodes[survivor].name, "--timeout-s", "1"]);
+    assert!(code == Some(1) && text.contains("no quorum"), "{text}");
     let file = cluster.data_dir(survivor).with_file_name("backup");
     let (code, text) = run(&["backup", "--output", file.to_str().unwrap()]);
     assert!(code == Some(1) && text.contains("no backup was made") && !file.exists(), "{text}");

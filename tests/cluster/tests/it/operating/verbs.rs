@@ -150,8 +150,15 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
     let last = admin.says(&["policies", "list"]).lines().count() - 2;
     assert!(admin.says(&["policies", "place", "no-home", "99"]).contains(&format!("is now at position {last} ")));
     admin.says(&["policies", "place", "no-home", "0"]);
-    std::fs::write(&file, r#"{"name":"typo","effect":"deny","actions":["publish"]}"#).unwrap();
-    assert!(admin.refuses(&["policies", "set", file.to_str().unwrap()]).contains("unknown action \"publish\""));
+    for (fields, named) in [
+        (r#""actions":["publish"]"#, "unknown action \"publish\""),
+        (r#""actions":["pub"],"resource":["a"]"#, "resource: unknown field"),
+        (r#""actions":["pub"],"resources":["${Usernme}"]"#, "${Usernme}"),
+    ] {
+        std::fs::write(&file, format!(r#"{{"name":"typo","effect":"deny",{fields}}}"#)).unwrap();
+        let error = admin.refuses(&["policies", "set", file.to_str().unwrap()]);
+        assert!(error.contains(named), "{error}");
+    }
     assert_eq!(first_column(&admin.says(&["policies", "list"])).first(), Some(&"no-home"));
     assert_eq!(admin.says(&explain), "denied by policy no-home\n");
     assert_eq!(admin.json(&["policies", "show", "no-home"])["effect"], "deny");
@@ -182,6 +189,9 @@ fn nodes_are_drained_and_taken_back_and_tell_what_they_are_told_to() {
     };
     // "draining" comes before it, for as long as the node has clients to ask: it has none.
     is("drained");
+    operator.says(&["drain", "n2"]);
+    assert!(operator.refuses(&["leave", "n1"]).contains("last node that serves clients"));
+    operator.says(&["drain", "n2", "--undo"]);
     assert_eq!(operator.json(&["drain", "n3", "--undo"]), json!({"name": "n3", "draining": false}));
     is("alive");
     assert_eq!(operator.json(&["join", "n3"]), json!({"name": "n3", "state": "joined"}));
