@@ -370,8 +370,10 @@ impl LeaseManager {
     /// Proposes a change only in the term that decided on it, because a later leader may have extended the lease.
     async fn propose(&self, change: ClusterChange, term: u64) {
         let expired = if let ClusterChange::Retire { node, .. } = change { Some(node) } else { None };
-        let is_routine =
-            matches!(change, ClusterChange::RealTime { .. } | ClusterChange::Liveness(LivenessChange::Identify { .. }));
+        let is_routine = match &change {
+            ClusterChange::Liveness(change) => matches!(**change, LivenessChange::Identify { .. }),
+            other => matches!(other, ClusterChange::RealTime { .. }),
+        };
         match self.replication.cluster().propose_in_term(change.clone(), term, RETIRE_TIMEOUT).await {
             Ok(_) if expired.is_some() => {
                 let name = expired.and_then(|node| self.replication.groups().name_of(node)).map(|name| name.0);
