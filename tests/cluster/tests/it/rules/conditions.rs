@@ -52,7 +52,7 @@ fn an_invalid_condition_is_rejected_with_its_position_and_the_listed_one_remains
     for id in ["listed-clean", "listed-persistent"] {
         for invalid in ["qos == 1", "1=1 \0"] {
             let subscription = json!({"filter": "listed", "qos": 1, "where": invalid});
-            assert_error(&add_subscription(cluster, 0, id, &subscription), 400, "position 5");
+            assert_error(&add_subscription(cluster, 0, id, &subscription), 422, "position 5");
         }
         for place in ALL {
             assert_eq!(subscriptions(cluster, place, id)["listed"]["where"], HOT, "{id}");
