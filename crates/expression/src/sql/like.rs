@@ -2,6 +2,9 @@
 
 use super::budget::{Budget, OverBudget};
 
+/// What one matching step costs, in bytes. A step is much slower than searching one byte.
+const STEP_COST: usize = 8;
+
 enum Step {
     AnyText,
     AnyCharacter,
@@ -20,11 +23,23 @@ pub(super) fn matches(
     // The pattern after the last `%`, and the text at which it is being tried. Earlier `%` need no backtracking.
     let mut retry: Option<(&str, &str)> = None;
     loop {
-        budget.spend(1)?;
+        budget.spend(STEP_COST)?;
         let mut characters = text.chars();
         let rest_of_pattern = match (next_step(pattern, escape), characters.next()) {
-            (None, None) | (Some((Step::AnyText, "")), _) => return Ok(true),
-            (Some((Step::AnyText, rest)), _) => {
+            (None, None) => return Ok(true),
+            (Some((Step::AnyText, mut rest)), _) => {
+                // `%_` equals `_%`, and only the latter can be followed by a search.
+                while let Some((Step::AnyCharacter, after)) = next_step(rest, escape) {
+                    budget.spend(STEP_COST)?;
+                    let mut characters = text.chars();
+                    if characters.next().is_none() {
+                        return Ok(false);
+                    }
+                    (rest, text) = (after, characters.as_str());
+                }
+                if rest.is_empty() {
+                    return Ok(true);
+                }
                 (pattern, retry) = (rest, Some((rest, text)));
                 continue;
             }
@@ -43,7 +58,10 @@ pub(super) fn matches(
         }
         (pattern, text) = (after_wildcard, characters.as_str());
         if let Some((Step::Character(first), _)) = next_step(pattern, escape) {
-            let found = text.find(first);
+            let literal = pattern.split(|next| matches!(next, '%' | '_') || Some(next) == escape).next();
+            let literal = literal.filter(|literal| !literal.is_empty());
+            let found = literal.map_or_else(|| text.find(first), |literal| text.find(literal));
+            budget.spend(literal.map_or(0, str::len))?;
             budget.spend(found.unwrap_or(text.len()))?;
             let Some(candidate) = found.and_then(|offset| text.get(offset..)) else { return Ok(false) };
             text = candidate;

@@ -39,13 +39,15 @@ fn a_plain_search_of_a_large_text_is_within_the_budget() {
     for condition in ["a LIKE '%needle%'", "a NOT LIKE '%x%'", "UPPER(a) LIKE '%NEEDLE'", "a LIKE '%_dle'"] {
         assert!(passes(condition, &AllText(&large)), "{condition}");
     }
+    assert!(passes(&format!("a NOT LIKE '%{}2'", "1".repeat(2_000)), &AllText(&"1".repeat(MEBIBYTE))));
 }
 
 #[test]
 fn a_condition_over_the_budget_does_not_pass_even_if_negated() {
     let large = "1".repeat(MEBIBYTE);
     for costly in [
-        format!("a LIKE '%{}2'", "1".repeat(2_000)),
+        format!("a LIKE '%1_{}2'", "1".repeat(2_000)),
+        "a LIKE '%1_2%'".to_owned(),
         format!("{}a{} = ''", "UPPER(".repeat(20), ")".repeat(20)),
         format!("a IN ({}0)", "0,".repeat(1_000)),
         format!("{}FALSE", "a IS NULL OR ".repeat(200)),
