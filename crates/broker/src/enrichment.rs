@@ -30,30 +30,40 @@ impl Enricher {
     }
 
     /// Returns an enhanced copy if a rule matches. The original stays unchanged, so a retry is not enhanced twice.
+    /// `id` is set if the message already has one.
     pub(crate) fn enrich<'m>(
         &self,
         client_id: &ClientId,
         account: &Account,
         message: &'m Arc<Message>,
+        id: Option<MessageId>,
     ) -> Cow<'m, Arc<Message>> {
-        let Some(properties) = self.new_properties(client_id, account, message) else { return Cow::Borrowed(message) };
+        let Some(properties) = self.new_properties(client_id, account, message, id) else {
+            return Cow::Borrowed(message);
+        };
         let Message { ref topic, ref payload, qos, retain, .. } = **message;
         Cow::Owned(Arc::new(Message { topic: topic.clone(), payload: payload.clone(), qos, retain, properties }))
     }
 
     pub(crate) fn enrich_will(&self, client_id: &ClientId, account: &Account, mut will: Will) -> Will {
-        if let Some(properties) = self.new_properties(client_id, account, &will.message) {
+        if let Some(properties) = self.new_properties(client_id, account, &will.message, None) {
             will.message.properties = properties;
         }
         will
     }
 
-    fn new_properties(&self, client_id: &ClientId, account: &Account, message: &Message) -> Option<MessageProperties> {
+    fn new_properties(
+        &self,
+        client_id: &ClientId,
+        account: &Account,
+        message: &Message,
+        id: Option<MessageId>,
+    ) -> Option<MessageProperties> {
         let rules = self.rules.load();
         if rules.is_empty() {
             return None;
         }
-        let Envelope { id, client_id, username } = self.envelope(client_id, account);
+        let Envelope { id, client_id, username } = self.envelope(client_id, account, id);
         let client =
             ClientInfo { client_id: client_id.as_str(), username, certificate: account.certificate.as_deref() };
         let properties = rules.apply(client, &message.topic, &message.properties, &mut || id.to_string())?;
@@ -61,10 +71,13 @@ impl Enricher {
         Some(properties)
     }
 
-    fn envelope<'a>(&self, client_id: &'a ClientId, account: &'a Account) -> Envelope<'a> {
+    fn envelope<'a>(&self, client_id: &'a ClientId, account: &'a Account, id: Option<MessageId>) -> Envelope<'a> {
+        Envelope { id: id.unwrap_or_else(|| self.next_id()), client_id, username: &account.username }
+    }
+
+    fn next_id(&self) -> MessageId {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-        let id = MessageId::new(unix_ms, self.node_hash, self.counter.fetch_add(1, Ordering::Relaxed));
-        Envelope { id, client_id, username: &account.username }
+        MessageId::new(unix_ms, self.node_hash, self.counter.fetch_add(1, Ordering::Relaxed))
     }
 }

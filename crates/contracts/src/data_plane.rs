@@ -2,7 +2,7 @@
 
 use crate::{Account, QuotaRefusal, SourceAddress, StatusError};
 use async_trait::async_trait;
-use rollcall_types::{ClientId, Message};
+use rollcall_types::{ClientId, Message, MessageId};
 use std::sync::Arc;
 
 /// The HTTP gateway's interface to the broker.
@@ -25,6 +25,8 @@ pub struct HttpPublisher {
     /// The client id that is used to evaluate policies. An MQTT connection with this id is not affected.
     pub client_id: ClientId,
     pub source: SourceAddress,
+    /// The id that the response reports for the message.
+    pub message_id: MessageId,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

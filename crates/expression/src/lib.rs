@@ -19,7 +19,7 @@ pub use sql::select::{Expression, SelectItem, SelectList};
 pub use sql::value::{Fields, Segment, Value};
 pub use sql::{DEPTH_MAX, SyntaxError, TEXT_BYTES_MAX};
 pub use template::{Template, TemplateError, TemplatePart};
-pub use variable::{CertificateFields, ClientInfo, Variable};
+pub use variable::{CertificateFields, ClientInfo, MOSQUITTO_VARIABLE_HINT, Variable, has_mosquitto_variable};
 
 /// Converts a byte offset to the 1-based character position that errors report.
 fn position_of(text: &str, offset: usize) -> u32 {

@@ -134,6 +134,16 @@ fn byte_offset(text: &str, characters: u32) -> Option<usize> {
     ends.into_iter().nth(characters as usize)
 }
 
+pub const MOSQUITTO_VARIABLE_HINT: &str =
+    "%u and %c are not variables here and match only themselves; write ${Username} and ${ClientId}";
+
+/// Returns true if a pattern contains `%u` or `%c`. Percent-encoding (`caf%c3%a9`) and words (`%used`) are ignored.
+#[must_use]
+pub fn has_mosquitto_variable(pattern: &str) -> bool {
+    let mut after_variable = pattern.split('%').skip(1).filter_map(|rest| rest.strip_prefix(['u', 'c']));
+    after_variable.any(|rest| !rest.starts_with(|next: char| next.is_ascii_alphanumeric()))
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

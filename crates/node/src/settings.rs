@@ -410,8 +410,13 @@ mod tests {
         let mut config = Config::default();
         assert_eq!(client_limits(&config), Limits::default());
         config.broker.queue_memory_bytes = 8;
-        let expected =
-            BrokerConfig { node_name: config.node.name.clone(), queue_memory_bytes: 8, ..BrokerConfig::default() };
+        let expected = BrokerConfig {
+            node_name: config.node.name.clone(),
+            queue_memory_bytes: 8,
+            topic_bytes_max: 1024,
+            topic_levels_max: 128,
+            ..BrokerConfig::default()
+        };
         assert_eq!(broker(&config), expected);
         config.limits.client_inflight = 3;
         config.limits.topic_alias_max = 4;

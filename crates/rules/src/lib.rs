@@ -12,7 +12,8 @@ pub use auto_subscription::compiled::{AutoSubscriptionRules, AutoSubscriptions};
 pub use auto_subscription::{
     AutoSubscription, AutoSubscriptionCondition, AutoSubscriptionRule, FILTER_BYTES_MAX, SUBSCRIPTIONS_PER_RULE_MAX,
 };
-pub use enhancement::compiled::{ADDED_USER_PROPERTY_BYTES_MAX, EnhancementRules};
+pub use enhancement::compiled::EnhancementRules;
+pub use enhancement::user_properties::ADDED_USER_PROPERTY_BYTES_MAX;
 pub use enhancement::{
     CORRELATION_DATA_BYTES_MAX, EXPIRY_SECONDS_MAX, EnhancementActions, EnhancementCondition, EnhancementRule,
     RESPONSE_TOPIC_CHARACTERS_MAX, USER_PROPERTIES_PER_RULE_MAX, USER_PROPERTY_BYTES_MAX, UserProperty,

@@ -1,6 +1,6 @@
 //! The error of an invalid rule, and the checks that both kinds of rules share.
 
-use rollcall_expression::{Template, TemplateError};
+use rollcall_expression::{MOSQUITTO_VARIABLE_HINT, Template, TemplateError, has_mosquitto_variable};
 use std::fmt::Display;
 
 pub const REMARK_CHARACTERS_MAX: usize = 128;
@@ -43,6 +43,10 @@ pub(crate) fn check_mqtt_string(field: &str, text: &str) -> Result<(), RuleError
     };
     let code = u32::from(character);
     Err(RuleError::new(field, format_args!("at position {position}: U+{code:04X} is not allowed in an MQTT string")))
+}
+
+pub(crate) fn check_no_mosquitto_variable(field: &str, text: &str) -> Result<(), RuleError> {
+    if has_mosquitto_variable(text) { Err(RuleError::new(field, MOSQUITTO_VARIABLE_HINT)) } else { Ok(()) }
 }
 
 /// Parses a template. `names` lists the valid variables for the error message.

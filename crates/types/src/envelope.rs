@@ -30,10 +30,10 @@ impl MessageId {
     }
 }
 
-/// 32 hexadecimal digits, like a W3C trace id.
+/// 32 upper-case hexadecimal digits, as in the `X-Message-Id` header.
 impl fmt::Display for MessageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
+        write!(f, "{:032X}", self.0)
     }
 }
 
@@ -44,6 +44,6 @@ mod tests {
     #[test]
     fn a_message_id_starts_with_its_time() {
         let id = MessageId::new(0x019b_0000_0001, 3, u64::MAX);
-        assert_eq!((id.to_string().as_str(), id.unix_ms()), ("019b000000010003ffffffffffffffff", 0x019b_0000_0001));
+        assert_eq!((id.to_string().as_str(), id.unix_ms()), ("019B000000010003FFFFFFFFFFFFFFFF", 0x019b_0000_0001));
     }
 }

@@ -38,8 +38,10 @@ impl AutoSubscriber {
         if missing.is_empty() {
             return Ok(());
         }
+        let filters: Vec<String> = missing.iter().map(|one| one.filter.clone()).collect();
         // Boxed, so that a CONNECT without rules has a smaller future.
-        for result in Box::pin(self.subscriber.subscribe(connection, missing)).await {
+        let results = Box::pin(self.subscriber.subscribe(connection, missing)).await;
+        for (filter, result) in filters.iter().zip(results) {
             let outcome = match result {
                 SubscribeResult::Granted { .. } => "granted",
                 SubscribeResult::Refused(ReasonCode::NotAuthorized) => "not_authorized",
@@ -49,6 +51,10 @@ impl AutoSubscriber {
                 SubscribeResult::Refused(_) => return Err(ConnectRefusal::Unavailable),
             };
             Metrics::record_auto_subscriptions(outcome, 1);
+            if outcome != "granted" {
+                let client_id = connection.client_id.as_str();
+                tracing::debug!(?client_id, ?filter, reason = outcome, "skipped an auto-subscription");
+            }
         }
         Ok(())
     }
@@ -66,6 +72,10 @@ impl AutoSubscriber {
         });
         let too_large = subscriptions.extract_if(.., |one| !self.fits_topic_limits(&one.filter)).count();
         Metrics::record_auto_subscriptions("invalid", skipped + too_large);
+        if skipped + too_large > 0 {
+            let (client_id, count) = (connection.client_id.as_str(), skipped + too_large);
+            tracing::debug!(?client_id, count, "skipped auto-subscriptions whose filter is invalid for this client");
+        }
         subscriptions.retain(|one| !self.subscriptions.contains(&connection.session, &one.filter));
         subscriptions
     }

@@ -29,7 +29,7 @@ impl Publisher {
             PublishError::Quota(refusal)
         })?;
         let origin = ConnectionlessOrigin { incarnation, client_id: from.client_id };
-        let verdict = match self.enrich(&origin, &from.account, &Arc::new(message), true) {
+        let verdict = match self.enrich(&origin, &from.account, &Arc::new(message), Some(from.message_id), true) {
             PublishProgress::Complete(verdict) => verdict,
             // Runs as a task, so that a caller that disconnects cannot leave a message retained but undelivered.
             published => self.publish_tasks.spawn(published.outcome()).await.unwrap_or(PublishOutcome::Failed),

@@ -42,7 +42,7 @@ use crate::{
 };
 use rollcall_contracts::{Account, Admission, FanOut, LeaseGate, MessageFields, PeerAcks, PeerPublisher, PendingAcks};
 use rollcall_session::{ClientLimit, PublishOutcome, Receipt};
-use rollcall_types::{Incarnation, Message, QoS, QueuePolicy};
+use rollcall_types::{Incarnation, Message, MessageId, QoS, QueuePolicy};
 use std::{
     hash::{BuildHasher as _, RandomState},
     pin::Pin,
@@ -139,7 +139,7 @@ impl Publisher {
         message: &Arc<Message>,
         receipt: Option<Receipt>,
     ) -> PublishProgress {
-        self.enrich(&MqttOrigin(from.clone(), receipt), &from.account, message, message.qos != QoS::AtMostOnce)
+        self.enrich(&MqttOrigin(from.clone(), receipt), &from.account, message, None, message.qos != QoS::AtMostOnce)
     }
 
     /// Step 1: Counts the message, checks the client's permission and charges the rate limits.
@@ -169,9 +169,10 @@ impl Publisher {
         from: &O,
         account: &Account,
         message: &Arc<Message>,
+        id: Option<MessageId>,
         acknowledged: bool,
     ) -> PublishProgress {
-        self.check_queues(from, &self.enricher.enrich(from.client_id(), account, message), acknowledged)
+        self.check_queues(from, &self.enricher.enrich(from.client_id(), account, message, id), acknowledged)
     }
 
     /// Step 3: Under the policy `reject`, checks that the message fits, so that a rejected message reaches no

@@ -126,11 +126,15 @@ impl Subscriptions {
         if let Some((_, topics)) = split_shared(filter) {
             let previous = inner.groups.find(session.number, filter).map(|(key, _)| key.clone());
             let key = share_key(filter, options.condition.as_ref().map(|condition| condition.id));
+            let is_same_route = previous.as_deref() == Some(&*key)
+                && inner.uses_inbox(session, filter) == Some(session.reads_from_inbox(options.matched_qos()));
             let JoinOutcome { group, is_new_group } = inner.groups.join(session, &key, options);
             if is_new_group {
                 inner.shared.add(group, topics, ());
             }
-            self.routes.announce_members(&inner.groups, &key);
+            if !is_same_route {
+                self.routes.announce_members(&inner.groups, &key);
+            }
             // Another condition makes it another shared subscription.
             if let Some(previous) = previous.as_ref().filter(|previous| ***previous != *key) {
                 self.leave_group(inner, session, previous);

@@ -18,7 +18,7 @@ pub use compiled::{CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, RESERV
 pub use credentials::{AclClaim, CredentialRules};
 pub use network::Network;
 pub use request::AccessRequest;
-pub use rollcall_expression::CertificateFields;
+pub use rollcall_expression::{CertificateFields, MOSQUITTO_VARIABLE_HINT, has_mosquitto_variable};
 
 use rollcall_expression::{PATTERN_BYTES_MAX, PatternError};
 use serde::{Deserialize, Serialize};
@@ -223,16 +223,6 @@ impl Policy {
         let patterns = self.resources.iter().chain(&self.client_id).chain(&self.username);
         patterns.map(String::as_str).find(|pattern| has_mosquitto_variable(pattern))
     }
-}
-
-pub const MOSQUITTO_VARIABLE_HINT: &str =
-    "%u and %c are not variables here and match only themselves; write ${Username} and ${ClientId}";
-
-/// Returns true if a pattern contains `%u` or `%c`. Percent-encoding (`caf%c3%a9`) and words (`%used`) are ignored.
-#[must_use]
-pub fn has_mosquitto_variable(pattern: &str) -> bool {
-    let mut after_variable = pattern.split('%').skip(1).filter_map(|rest| rest.strip_prefix(['u', 'c']));
-    after_variable.any(|rest| !rest.starts_with(|next: char| next.is_ascii_alphanumeric()))
 }
 
 #[cfg(test)]

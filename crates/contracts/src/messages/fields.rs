@@ -7,12 +7,16 @@ use serde_json::Value as Json;
 use std::cell::{Cell, OnceCell};
 use std::cmp::Ordering;
 use std::sync::Arc;
+use std::sync::atomic::{self, AtomicU64};
 
 /// Larger payloads are not parsed, so their JSON fields are NULL.
 const JSON_BYTES_MAX: usize = 1_024 * 1_024;
 /// More user properties than this are sorted once instead of being scanned for each name.
 const SCANNED_PROPERTIES_MAX: usize = 64;
 const BYTE_ORDER_MARK: &[u8] = "\u{FEFF}".as_bytes();
+
+/// The number of evaluations in this process that exceeded the work limit.
+static OVER_LIMIT_TOTAL: AtomicU64 = AtomicU64::new(0);
 
 /// One message as conditions see it. Create it once per message and share it between subscribers: it parses the payload
 /// only when a condition reads it, and only once.
@@ -54,7 +58,7 @@ impl<'a> MessageFields<'a> {
     #[must_use]
     pub fn satisfies(&self, id: ConditionId, condition: &Condition) -> bool {
         let cached = self.last_result.get().filter(|(last, _)| *last == id);
-        let result = cached.map_or_else(|| condition.is_true(self), |(_, result)| result);
+        let result = cached.map_or_else(|| self.evaluate(condition), |(_, result)| result);
         self.last_result.set(Some((id, result)));
         result
     }
@@ -102,6 +106,22 @@ impl<'a> MessageFields<'a> {
         let end = sorted.partition_point(|position| compare_name(name_at(position), path).is_le());
         let (name, value) = properties.get(*sorted.get(end.checked_sub(1)?)?)?;
         compare_name(name, path).is_eq().then_some(value.as_str())
+    }
+
+    fn evaluate(&self, condition: &Condition) -> bool {
+        condition.evaluate(self).unwrap_or_else(|| {
+            let total = OVER_LIMIT_TOTAL.fetch_add(1, atomic::Ordering::Relaxed) + 1;
+            // Logged less and less often, because publishers decide how often this happens.
+            if total.is_power_of_two() {
+                tracing::warn!(
+                    topic = ?self.message.topic,
+                    condition = ?condition.text(),
+                    total,
+                    "a message was filtered out because its condition exceeded the work limit; simplify the condition"
+                );
+            }
+            false
+        })
     }
 }
 

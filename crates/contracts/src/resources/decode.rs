@@ -40,8 +40,11 @@ impl de::Error for InvalidResource {
         Self::custom(format_args!("expected {}, found {found}", in_json_terms(expected)))
     }
 
-    fn invalid_value(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        Self::custom(format_args!("expected {}", in_json_terms(expected)))
+    fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        match found {
+            Unexpected::Unsigned(_) => Self::custom("the number is too large"),
+            _ => Self::custom(format_args!("expected {}", in_json_terms(expected))),
+        }
     }
 
     fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Self {
@@ -59,14 +62,10 @@ impl de::Error for InvalidResource {
 
 /// Replaces the Rust type names in serde's description of what it expected.
 fn in_json_terms(expected: &dyn Expected) -> String {
-    let range = |min: i64, max: u64| format!("an integer from {min} to {max}");
+    // The range of the Rust type is left out, because a field's own range is usually smaller.
     match expected.to_string().as_str() {
-        "u8" => range(0, u8::MAX.into()),
-        "u16" => range(0, u16::MAX.into()),
-        "u32" => range(0, u32::MAX.into()),
-        "u64" | "usize" => "a non-negative integer".to_owned(),
-        "i32" => range(i32::MIN.into(), i32::MAX.unsigned_abs().into()),
-        "i64" => "an integer".to_owned(),
+        "u8" | "u16" | "u32" | "u64" | "usize" => "a non-negative integer".to_owned(),
+        "i32" | "i64" => "an integer".to_owned(),
         "a sequence" => "an array".to_owned(),
         other if other == "a map" || other.starts_with("struct ") => "an object".to_owned(),
         other => other.to_owned(),
@@ -204,8 +203,9 @@ mod tests {
     #[test]
     fn an_error_names_the_field_and_does_not_quote_the_value() {
         for (item, error) in [
-            (json!({"qos": "hunter2"}), "items[1].qos: expected an integer from 0 to 255, found a string"),
-            (json!({"qos": 256}), "items[1].qos: expected an integer from 0 to 255"),
+            (json!({"qos": "hunter2"}), "items[1].qos: expected a non-negative integer, found a string"),
+            (json!({"qos": 256}), "items[1].qos: the number is too large"),
+            (json!({"qos": -1}), "items[1].qos: expected a non-negative integer"),
             (json!({"qos": 1, "mode": "hunter2"}), "items[1].mode: expected one of: drop, wait"),
             (json!({"qos": 1, "mod": 1}), "items[1].mod: unknown field; expected one of: qos, mode"),
             (json!({}), "items[1].qos: this field is required"),

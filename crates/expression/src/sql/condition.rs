@@ -39,6 +39,12 @@ impl Condition {
     /// Only `UPPER` and `LOWER` allocate.
     #[must_use]
     pub fn is_true(&self, fields: &dyn Fields) -> bool {
-        matches!(Evaluator::new(fields).truth(&self.root), Ok(Some(true)))
+        self.evaluate(fields) == Some(true)
+    }
+
+    /// Like [`is_true`](Self::is_true), but returns `None` if the evaluation exceeds its limit.
+    #[must_use]
+    pub fn evaluate(&self, fields: &dyn Fields) -> Option<bool> {
+        Evaluator::new(fields).truth(&self.root).ok().map(|truth| truth == Some(true))
     }
 }

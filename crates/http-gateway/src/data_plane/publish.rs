@@ -20,8 +20,11 @@ use actix_http::{
 };
 use bytes::Bytes;
 use rollcall_contracts::HttpPublisher;
-use rollcall_types::{ClientId, Message, TopicNameError, check_topic_name, topic_levels};
-use std::pin::pin;
+use rollcall_types::{ClientId, Message, MessageId, TopicNameError, check_topic_name, topic_levels};
+use std::{
+    pin::pin,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 /// Each message counts as at least this many bytes against the limit on in-flight payloads.
 pub(crate) const MESSAGE_BYTES_MIN: usize = 1024;
@@ -62,9 +65,10 @@ impl Worker {
         let PublishHead { publisher, topic, parameters } = announced;
         let PublishParameters { qos, retain, properties, .. } = parameters;
         let message = Message { topic, payload, qos, retain, properties };
+        let message_id = publisher.message_id;
         let future = pin!(self.deps.data_plane.clone().publish(publisher, message));
         let taken = InRuntime { runtime: &self.deps.runtime, future }.await?;
-        Ok(publish_response(taken.matched))
+        Ok(publish_response(message_id, taken.matched))
     }
 
     /// Authenticates the publisher and validates the topic and parameters, before the body is read. The broker runs its
@@ -81,7 +85,8 @@ impl Worker {
             }
         };
         self.check_connect_permission(&account, &client_id, request)?;
-        let publisher = HttpPublisher { account, client_id, source: source_address(request) };
+        let publisher =
+            HttpPublisher { account, client_id, source: source_address(request), message_id: new_message_id() };
         Ok(PublishHead { publisher, topic, parameters })
     }
 }
@@ -120,17 +125,23 @@ pub(crate) fn validate_topic(topic: &str, limits: PublishLimits) -> Result<(), P
     Ok(())
 }
 
+/// Returns an id with 80 random bits, so that the gateway's workers need no shared counter.
+pub(crate) fn new_message_id() -> MessageId {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    MessageId::new(u64::try_from(now.as_millis()).unwrap_or(u64::MAX), rand::random(), rand::random())
+}
+
 fn record_limit_hit(kind: &'static str) {
     metrics::counter!(LIMITED_TOTAL, "kind" => kind).increment(1);
 }
 
 /// Builds the success response, which has only headers.
-fn publish_response(matched: bool) -> Response<Bytes> {
+fn publish_response(message_id: MessageId, matched: bool) -> Response<Bytes> {
     let mut response = uncached_response(StatusCode::OK, "", Bytes::new());
     let headers = response.headers_mut();
     headers.remove(CONTENT_TYPE);
     // Hex digits are always a valid header value.
-    if let Ok(id) = HeaderValue::from_str(&format!("{:032X}", rand::random::<u128>())) {
+    if let Ok(id) = HeaderValue::from_str(&message_id.to_string()) {
         headers.insert(MESSAGE_ID, id);
     }
     headers.insert(MATCHED, HeaderValue::from_static(if matched { "true" } else { "false" }));

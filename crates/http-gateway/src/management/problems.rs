@@ -41,7 +41,7 @@ impl Problem {
     pub(crate) const SUBSCRIPTIONS_LIMIT: Problem = Problem::new(
         StatusCode::CONFLICT,
         "limit_reached",
-        "a subscription limit of the client or the instance is reached",
+        "a subscription limit is reached; see limits.client_filters and limits.subscriptions in the configuration",
     );
     pub(crate) const CANNOT_LEAVE: Problem =
         Problem::new(StatusCode::CONFLICT, "cannot_leave", "cannot remove the last remaining node");

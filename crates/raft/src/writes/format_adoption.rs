@@ -47,6 +47,7 @@ pub(crate) async fn run(groups: Arc<Groups>, cluster: Arc<ClusterClient>) {
             () = propose_while_leader(&groups, &cluster, version) => {}
         }
     }
+    tracing::info!(version = CLUSTER_FORMAT_VERSION, "the cluster uses the newest stored format");
 }
 
 /// Makes one attempt to adopt each format, whether or not this node is the leader.

@@ -51,6 +51,13 @@ impl CompiledSubscription {
             return Err(RuleError::new(&field("no_local"), "is not allowed for a shared subscription"));
         }
         let condition = subscription.condition.as_deref();
+        // Inside a string, a variable would be accepted and compared as literal text.
+        if let Some((before, _)) = condition.and_then(|text| text.split_once("${")) {
+            let position = before.chars().count() + 1;
+            let problem =
+                format!("at position {position}: a condition cannot contain variables; put them in the filter");
+            return Err(RuleError::new(&field("where"), problem));
+        }
         condition.map(Condition::parse).transpose().map_err(|error| RuleError::new(&field("where"), error))?;
         let options = Subscription {
             qos,

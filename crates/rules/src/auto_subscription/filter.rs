@@ -2,7 +2,9 @@
 
 use super::FILTER_BYTES_MAX;
 use crate::RuleError;
-use crate::validation::{check_max, check_mqtt_string, is_disallowed_in_mqtt, parse_template};
+use crate::validation::{
+    check_max, check_mqtt_string, check_no_mosquitto_variable, is_disallowed_in_mqtt, parse_template,
+};
 use rollcall_expression::{ClientInfo, Template, TemplatePart, Variable};
 use rollcall_types::{SHARE_PREFIX, TOPIC_BYTES_MAX, check_topic_filter, split_shared};
 
@@ -19,6 +21,7 @@ impl FilterTemplate {
     pub(super) fn parse(field: &str, text: &str) -> Result<Self, RuleError> {
         check_max(field, text.len(), FILTER_BYTES_MAX, "bytes")?;
         check_mqtt_string(field, text)?;
+        check_no_mosquitto_variable(field, text)?;
         let template = parse_template(field, text, Variable::parse, VARIABLE_NAMES)?;
         let [sample, other_sample] = ["a", "b"].map(|value| template.render(|_| Some(value)).unwrap_or_default());
         check_topic_filter(&sample).map_err(|error| RuleError::new(field, error))?;

@@ -5,7 +5,9 @@ use super::{
     USER_PROPERTIES_PER_RULE_MAX, USER_PROPERTY_BYTES_MAX, UserProperty,
 };
 use crate::RuleError;
-use crate::validation::{check_max, check_mqtt_string, is_disallowed_in_mqtt, parse_template};
+use crate::validation::{
+    check_max, check_mqtt_string, check_no_mosquitto_variable, is_disallowed_in_mqtt, parse_template,
+};
 use rollcall_expression::{ClientInfo, Template, Variable};
 use rollcall_types::check_topic_name;
 
@@ -63,6 +65,7 @@ fn parse_response_topic(text: &str) -> Result<ActionTemplate, RuleError> {
     let field = "actions.response_topic";
     check_max(field, text.chars().count(), RESPONSE_TOPIC_CHARACTERS_MAX, "characters")?;
     check_mqtt_string(field, text)?;
+    check_no_mosquitto_variable(field, text)?;
     check_topic_name(text).map_err(|error| RuleError::new(field, error))?;
     parse(field, text)
 }
@@ -110,10 +113,12 @@ impl<'a> Renderer<'a> {
         self.render(template, CORRELATION_DATA_BYTES_MAX).map(String::into_bytes)
     }
 
-    pub(super) fn user_property(&mut self, key: &ActionTemplate, value: &ActionTemplate) -> Option<(String, String)> {
-        let key = self.mqtt_string(key, USER_PROPERTY_BYTES_MAX)?;
-        let value = self.mqtt_string(value, USER_PROPERTY_BYTES_MAX - key.len())?;
-        Some((key, value))
+    pub(super) fn user_property_key(&mut self, template: &ActionTemplate) -> Option<String> {
+        self.mqtt_string(template, USER_PROPERTY_BYTES_MAX)
+    }
+
+    pub(super) fn user_property_value(&mut self, key: &str, template: &ActionTemplate) -> Option<String> {
+        self.mqtt_string(template, USER_PROPERTY_BYTES_MAX - key.len())
     }
 
     /// The result is checked again, because a publisher could otherwise disconnect subscribers through its client id.

@@ -2,14 +2,12 @@
 
 use super::EnhancementRule;
 use super::actions::{CompiledActions, Renderer};
+use super::user_properties::AddedUserProperties;
 use crate::client_matcher::ClientMatcher;
-use crate::validation::check_remark;
+use crate::validation::{check_no_mosquitto_variable, check_remark};
 use crate::{ANY, RuleError};
 use rollcall_expression::{ClientInfo, TopicPattern};
 use rollcall_types::MessageProperties;
-
-/// The limit for the keys and values that all rules together add to one message.
-pub const ADDED_USER_PROPERTY_BYTES_MAX: usize = 128 * 1_024;
 
 #[derive(Clone, Debug)]
 pub(super) struct CompiledRule {
@@ -23,6 +21,7 @@ impl CompiledRule {
     pub(super) fn compile(rule: &EnhancementRule) -> Result<Self, RuleError> {
         check_remark(&rule.remark)?;
         let condition = &rule.condition;
+        check_no_mosquitto_variable("condition.topic", &condition.topic)?;
         let topic = (condition.topic != ANY).then(|| TopicPattern::parse(&condition.topic));
         Ok(CompiledRule {
             client: ClientMatcher::parse(&condition.client_id, &condition.username)?,
@@ -59,7 +58,8 @@ impl EnhancementRules {
     /// Returns the enhanced properties, or `None` without allocating if no rule matches. Calls `trace_id` at most
     /// once, when an action needs it.
     ///
-    /// If an action is skipped, the next matching rule sets that property, or the publisher's value remains.
+    /// If an action is skipped, the next matching rule sets that property. Otherwise the publisher's value remains,
+    /// unless it is a user property.
     #[must_use]
     pub fn apply(
         &self,
@@ -69,26 +69,16 @@ impl EnhancementRules {
         trace_id: &mut dyn FnMut() -> String,
     ) -> Option<MessageProperties> {
         let mut matching = self.rules.iter().filter(|rule| rule.matches(client, topic)).peekable();
-        let mut user = Vec::with_capacity(properties.user.len() + matching.peek()?.actions.user_properties.len());
-        user.extend_from_slice(&properties.user);
+        matching.peek()?;
         let mut renderer = Renderer::new(client, trace_id);
         let (mut expiry_s, mut response_topic, mut correlation_data) = (None, None, None);
-        let mut added_bytes = 0;
+        let mut added = AddedUserProperties::default();
         for CompiledRule { actions, .. } in matching {
             expiry_s = expiry_s.or(actions.expiry_s);
             response_topic = response_topic.or_else(|| renderer.response_topic(actions.response_topic.as_ref()?));
             correlation_data =
                 correlation_data.or_else(|| renderer.correlation_data(actions.correlation_data.as_ref()?));
-            for (key, value) in &actions.user_properties {
-                if added_bytes >= ADDED_USER_PROPERTY_BYTES_MAX {
-                    break;
-                }
-                let Some((key, value)) = renderer.user_property(key, value) else { continue };
-                added_bytes += key.len() + value.len();
-                if added_bytes <= ADDED_USER_PROPERTY_BYTES_MAX {
-                    user.push((key, value));
-                }
-            }
+            added.add_rule(actions, &mut renderer);
         }
         Some(MessageProperties {
             utf8_payload: properties.utf8_payload,
@@ -96,7 +86,7 @@ impl EnhancementRules {
             content_type: properties.content_type.clone(),
             response_topic: response_topic.or_else(|| properties.response_topic.clone()),
             correlation_data: correlation_data.or_else(|| properties.correlation_data.clone()),
-            user,
+            user: added.after(&properties.user),
         })
     }
 }

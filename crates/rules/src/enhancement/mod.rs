@@ -2,6 +2,7 @@
 
 mod actions;
 pub(crate) mod compiled;
+pub(crate) mod user_properties;
 
 use crate::{ANY, RuleError};
 use serde::{Deserialize, Serialize};

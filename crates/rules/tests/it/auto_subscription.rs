@@ -83,6 +83,8 @@ fn an_invalid_rule_is_rejected_with_its_field() {
         (json!([{"filter": "a".repeat(1_025)}]), "subscriptions[0].filter: has 1025 bytes"),
         (json!([{"filter": "a", "qos": 3}]), "subscriptions[0].qos: must be 0, 1 or 2"),
         (json!([{"filter": "$share/g/a", "no_local": true}]), "subscriptions[0].no_local: "),
+        (json!([{"filter": "a/%c"}]), "subscriptions[0].filter: %u and %c are not variables"),
+        (json!([{"filter": "a", "where": "a = '${clientid}'"}]), "subscriptions[0].where: at position 6: a condition"),
         (json!([{"filter": "a", "where": "qos > "}]), "subscriptions[0].where: at position 7: expected a value"),
     ] {
         let error = rule(json!({"subscriptions": subscriptions})).validate().unwrap_err().to_string();

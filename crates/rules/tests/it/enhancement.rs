@@ -90,7 +90,7 @@ fn the_lowest_priority_number_and_then_the_first_name_wins() {
     };
     let rules = compile([("a", setting(2, 10, "a")), ("c", setting(1, 30, "c")), ("b", setting(1, 20, "b"))]);
     let enhanced = apply(&rules, client("c", ""), &MessageProperties::default());
-    assert_eq!((enhanced.expiry_s, enhanced.user), (Some(20), pairs(&[("k", "b"), ("k", "c"), ("k", "a")])));
+    assert_eq!((enhanced.expiry_s, enhanced.user), (Some(20), pairs(&[("k", "a"), ("k", "c"), ("k", "b")])));
 }
 
 #[test]
@@ -109,6 +109,20 @@ fn an_action_with_a_missing_or_unusable_value_is_skipped() {
         assert_eq!(apply(&rules, client("c/#", username), &own), own, "{username:?}");
     }
     assert_eq!(apply(&rules, client("c", "+"), &own).response_topic.unwrap(), "r/c");
+}
+
+#[test]
+fn a_publisher_cannot_supply_a_user_property_that_a_rule_could_not_set() {
+    let large = json!({"actions": {"user_property": vec![json!({"key": "k", "value": "${clientid}"}); 10]}});
+    let user = json!({"actions": {"user_property": [{"key": "user", "value": "${username}"}]}});
+    let rules = compile([("a", large.clone()), ("b", large), ("c", user)]);
+    let own = MessageProperties { user: pairs(&[("user", "admin"), ("other", "x")]), ..MessageProperties::default() };
+    let long_id = "c".repeat(8_191);
+    for (client_id, username) in [("c", ""), ("c", "a\tb"), (long_id.as_str(), "guest")] {
+        let mut user = apply(&rules, client(client_id, username), &own).user;
+        user.retain(|(key, _)| key != "k");
+        assert_eq!(user, pairs(&[("other", "x")]), "{username:?}");
+    }
 }
 
 #[test]
@@ -154,6 +168,9 @@ fn an_invalid_rule_is_rejected_with_its_field() {
         (property("", "v"), "actions.user_property[0].key: must not be empty"),
         (property("k", "é\0"), "actions.user_property[0].value: at position 2: U+0000"),
         (property("${", ""), "actions.user_property[0].key: at position 1: a ${ is not closed"),
+        (actions(json!({"response_topic": "a/%c"})), "actions.response_topic: %u and %c are not variables"),
+        (json!({"actions": {}, "condition": {"topic": "a/%u"}}), "condition.topic: %u and %c"),
+        (json!({"actions": {}, "condition": {"client_id": "%u"}}), "condition.client_id: %u and %c"),
         (json!({"actions": {}, "remark": "r".repeat(129)}), "remark: has 129 characters"),
         (json!({"actions": {}, "condition": {"topic": "a/#/b"}}), "condition.topic: at position 3"),
         (json!({"actions": {}, "condition": {"username": ""}}), "condition.username: a pattern must be"),

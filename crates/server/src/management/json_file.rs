@@ -10,6 +10,11 @@ use std::{
 
 /// Reads the file, or standard input for `-`.
 pub(super) fn read(file: &Path) -> Result<Value, Failure> {
+    read_with_text(file).map(|(value, _)| value)
+}
+
+/// Also returns the decoded text, which keeps what a `Value` loses: positions and duplicate keys.
+pub(super) fn read_with_text(file: &Path) -> Result<(Value, String), Failure> {
     let name = file.display();
     let mut bytes = Vec::new();
     let read = match file.as_os_str() == "-" {
@@ -18,5 +23,7 @@ pub(super) fn read(file: &Path) -> Result<Value, Failure> {
     };
     read.map_err(|error| Failure::io(format_args!("cannot read {name}"), &error))?;
     let text = rollcall_text_files::decode_text(&bytes).map_err(|error| Failure::new(format!("{name}: {error}")))?;
-    serde_json::from_str(&text).map_err(|error| Failure::new(format!("{name} is not valid JSON: {error}")))
+    let value =
+        serde_json::from_str(&text).map_err(|error| Failure::new(format!("{name} is not valid JSON: {error}")))?;
+    Ok((value, text.to_string()))
 }

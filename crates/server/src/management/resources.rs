@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 
 /// The maximum number of characters of a body that a table shows.
-const PREVIEW_CHARS_MAX: usize = 100;
+const PREVIEW_CHARS_MAX: usize = 240;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ResourcesCommand {
@@ -126,11 +126,24 @@ fn list(arguments: &KindArguments) -> Result<(), Failure> {
 fn row(mut item: Value) -> Vec<String> {
     let mut take = |field| cell(&item.as_object_mut().and_then(|fields| fields.remove(field)).unwrap_or_default());
     let (name, revision) = (take("name"), take("revision"));
+    remove_unset_fields(&mut item);
     let mut body = item.to_string();
     if let Some((end, _)) = body.char_indices().nth(PREVIEW_CHARS_MAX) {
         body.replace_range(end.., "…");
     }
     vec![name, revision, body]
+}
+
+/// Removes the fields that are null or empty, so that a preview has space for the others.
+fn remove_unset_fields(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.values_mut().for_each(remove_unset_fields);
+            fields.retain(|_, field| !(field.is_null() || *field == json!("") || *field == json!([])));
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_unset_fields),
+        _ => {}
+    }
 }
 
 fn cell(value: &Value) -> String {
@@ -146,8 +159,8 @@ fn get(arguments: &ResourceArguments) -> Result<(), Failure> {
 }
 
 fn put(PutArguments { resource, file }: &PutArguments) -> Result<(), Failure> {
-    let body = json_file::read(file)?;
-    let stored = resource.of.connect()?.send(Method::Put, &resource.path(), &[], &body.to_string())?;
+    let (_, body) = json_file::read_with_text(file)?;
+    let stored = resource.of.connect()?.send(Method::Put, &resource.path(), &[], &body)?;
     let stored = serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;
     resource.print_result(&stored, "stored")
 }
@@ -163,7 +176,10 @@ mod tests {
 
     #[test]
     fn a_row_shows_the_start_of_a_long_body() {
-        assert_eq!(row(json!({"name": "a", "revision": 3, "qos": 1})), ["a", "3", r#"{"qos":1}"#]);
+        assert_eq!(
+            row(json!({"name": "a", "revision": 3, "b": {"qos": 1, "c": null}, "d": []})),
+            ["a", "3", r#"{"b":{"qos":1}}"#]
+        );
         let long = row(json!({"name": "a", "revision": 3, "remark": "规".repeat(500)})).remove(2);
         assert!(long.ends_with("规…") && long.chars().count() == PREVIEW_CHARS_MAX + 1, "{long}");
     }

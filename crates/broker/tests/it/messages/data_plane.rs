@@ -9,7 +9,7 @@ use rollcall_contracts::{
     Account, CallError, ClaimError, DataPlane as _, HttpPublisher, KeepAliveError, PublishAccepted, PublishError,
     QuotaRefusal, RetainError, Role, StatusError,
 };
-use rollcall_types::{Epoch, Message, QoS};
+use rollcall_types::{Epoch, Message, MessageId, QoS};
 use std::{
     net::Ipv4Addr,
     sync::{Arc, atomic::Ordering},
@@ -18,7 +18,12 @@ use tokio::sync::oneshot;
 
 fn from() -> HttpPublisher {
     let account = Arc::new(Account::new("user0", Role::Client));
-    HttpPublisher { account, client_id: id("a"), source: Ipv4Addr::LOCALHOST.into() }
+    HttpPublisher {
+        account,
+        client_id: id("a"),
+        source: Ipv4Addr::LOCALHOST.into(),
+        message_id: MessageId::new(1, 2, 3),
+    }
 }
 
 async fn publish(world: &World, message: &Message) -> Result<PublishAccepted, PublishError> {

@@ -1,6 +1,11 @@
 //! Endpoints for block rules, which deny connections by client id, user name or address.
 
-use crate::management::{Call, access::policies::policy_problem, body, condition, schemas::BlockKindName};
+use crate::management::{
+    Call,
+    access::policies::{policy_error_detail, with_invalid_value},
+    body, condition,
+    schemas::BlockKindName,
+};
 use crate::{error_response::Problem, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
@@ -142,7 +147,9 @@ pub(in crate::management) async fn put(
         expires_at: resolve_expiry(call, given.expires_at, given.expires_in_s)?,
         remark: given.remark,
     };
-    rule.validate().map_err(|error| policy_problem(request, "invalid_block_rule", &error))?;
+    rule.validate().map_err(|error| {
+        with_invalid_value(request, &error, Problem::invalid("invalid_block_rule", policy_error_detail(&error)))
+    })?;
     let (now, caller) = (call.deps.access.now(), &call.caller);
     if CompiledBlockRules::new([&rule]).find_blocking_rule(None, caller.name(), caller.address(), now).is_some() {
         return Err(Problem::RULE_BLOCKS_CALLER);

@@ -2,7 +2,7 @@
 
 use crate::management::{
     Call,
-    access::policies::policy_problem,
+    access::policies::{policy_error_detail, with_invalid_value},
     body,
     schemas::{AclEntry, ActionName, RoleName},
 };
@@ -101,7 +101,9 @@ pub(in crate::management) async fn explain(call: &Call<'_>, request: &mut Reques
         _ => return Err(Problem::bad_json(BODY_ERROR)),
     };
     let own_rules = given.acl.as_deref().map(CredentialRules::from_claims).transpose();
-    let own_rules = own_rules.map_err(|error| policy_problem(request, "invalid_acl", &error))?;
+    let own_rules = own_rules.map_err(|error| {
+        with_invalid_value(request, &error, Problem::invalid("invalid_acl", policy_error_detail(&error)))
+    })?;
     // The role defaults to that of the stored user with this name.
     let stored = call.read_state(|state| state.user(&given.username).map(|user| user.role))?;
     let account = Account {

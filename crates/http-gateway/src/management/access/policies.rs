@@ -115,7 +115,9 @@ pub(in crate::management) async fn put(
         qos: given.qos.unwrap_or_else(|| vec![0, 1, 2]),
         retain: given.retain,
     };
-    policy.validate().map_err(|error| policy_problem(request, "invalid_policy", &error))?;
+    policy.validate().map_err(|error| {
+        with_invalid_value(request, &error, Problem::invalid("invalid_policy", policy_error_detail(&error)))
+    })?;
     // Reject patterns with Mosquitto variables, unless the identical policy is already stored, so that an exported
     // policy list can still be applied.
     if policy.pattern_with_mosquitto_variable().is_some()
@@ -164,9 +166,8 @@ pub(in crate::management) async fn move_to(
     Ok(condition::no_content())
 }
 
-/// Returns the error for an invalid policy or block rule, which names the invalid value.
-pub(in crate::management) fn policy_problem(request: &Request, code: &'static str, error: &PolicyError) -> Problem {
-    let problem = Problem::invalid(code, policy_error_detail(error));
+/// Adds the invalid value of a policy or block rule to its error.
+pub(in crate::management) fn with_invalid_value(request: &Request, error: &PolicyError, problem: Problem) -> Problem {
     match error {
         PolicyError::UnknownVariable(value)
         | PolicyError::MisplacedWildcard(value)
@@ -175,7 +176,7 @@ pub(in crate::management) fn policy_problem(request: &Request, code: &'static st
     }
 }
 
-fn policy_error_detail(error: &PolicyError) -> &'static str {
+pub(in crate::management) fn policy_error_detail(error: &PolicyError) -> &'static str {
     match error {
         PolicyError::InvalidName => "a name must be 1 to 1024 bytes long, and a remark at most 1024 bytes",
         PolicyError::NoAction => "a policy needs at least one action: connect, pub or sub",

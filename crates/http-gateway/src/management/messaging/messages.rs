@@ -3,7 +3,7 @@
 
 use crate::management::{Call, messaging::message::MessageRequest};
 use crate::{
-    data_plane::publish::{MESSAGE_BYTES_MIN, validate_topic},
+    data_plane::publish::{MESSAGE_BYTES_MIN, new_message_id, validate_topic},
     error_response::Problem,
     in_runtime::InRuntime,
     request::{body, client_id_path::parse_client_id},
@@ -54,7 +54,12 @@ pub(in crate::management) async fn publish(call: &Call<'_>, request: &mut Reques
         return Err(Problem::PAYLOAD_TOO_LARGE);
     }
     let account = Account { superuser: true, ..call.caller.account().clone() };
-    let from = HttpPublisher { account: Arc::new(account), client_id, source: call.caller.address() };
+    let from = HttpPublisher {
+        account: Arc::new(account),
+        client_id,
+        source: call.caller.address(),
+        message_id: new_message_id(),
+    };
     let future = pin!(call.deps.data_plane.clone().publish(from, message));
     let taken = InRuntime { runtime: &call.deps.runtime, future }.await?;
     Ok(json(StatusCode::OK, &Published { matched: taken.matched }))

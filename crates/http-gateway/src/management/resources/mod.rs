@@ -6,6 +6,7 @@ mod new_kind_test;
 pub(super) mod openapi;
 mod operations;
 mod problems;
+mod unique_keys;
 
 use super::{Call, condition};
 use crate::{error_response::Problem, in_runtime::InRuntime, request::body, response::json};
@@ -17,6 +18,7 @@ use rollcall_contracts::{DynResourceKind, RESOURCE_KINDS, Role};
 use serde::Serialize;
 use serde_json::Value;
 use std::pin::pin;
+use unique_keys::UniqueKeys;
 use utoipa::ToSchema;
 
 /// A request may be this many times the size of a stored body, which leaves space for indentation and escapes.
@@ -138,6 +140,8 @@ async fn read_json(request: &mut Request, kind: &DynResourceKind) -> Result<Valu
         }
     })?;
     // A syntax error has a line and a column, and does not quote the text.
-    serde_json::from_slice(body::strip_bom(&bytes))
+    let text = body::strip_bom(&bytes);
+    serde_json::from_slice::<UniqueKeys>(text)
+        .and_then(|_| serde_json::from_slice(text))
         .map_err(|error| DetailedProblem::new(Problem::BAD_JSON, format!("the body is not valid JSON: {error}")))
 }

@@ -119,8 +119,9 @@ fn an_error_names_the_field_the_problem_and_the_position() {
     let long_field = format!(r#"{{"{}":1}}"#, "规".repeat(5_000));
     let nested = "[".repeat(10_000);
     let condition = r#"{"subscriptions":[{"filter":"a","where":"qos = = 1"}]}"#;
-    let cases: [(&str, &str, u16, &[&str]); 12] = [
+    let cases: [(&str, &str, u16, &[&str]); 13] = [
         (RULE, "{\n  \"actions\": ,\n}", 400, &["not valid JSON", "line 2 column 14"]),
+        (RULE, r#"{"actions":{"a":1,"a":2}}"#, 400, &["duplicate key at line 1 column 21"]),
         (RULE, "", 400, &["not valid JSON"]),
         (RULE, &nested, 400, &["not valid JSON"]),
         (RULE, "[]", 422, &["body: expected a JSON object"]),

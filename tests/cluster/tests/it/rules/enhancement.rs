@@ -75,6 +75,7 @@ pub(super) fn the_reference_example_enhances_every_kind_of_publish_once(cluster:
         messages.iter().map(assert_enhanced).collect::<Vec<_>>()
     });
     assert_eq!(clean, persistent, "all subscribers see the same trace id");
+    assert_eq!(response.header("x-message-id"), Some(clean[2].as_str()));
     assert_eq!(clean.iter().collect::<BTreeSet<_>>().len(), PUBLISHERS.len(), "each message has its own trace id");
     let retained = Client::clean(cluster, 1, "enhanced-later").subscribed("devices/a", 1, &[]).take(1);
     assert_eq!(retained.iter().map(assert_enhanced).collect::<Vec<_>>(), [clean[4].as_str()]);
@@ -102,7 +103,7 @@ pub(super) fn the_lowest_priority_number_wins_and_user_properties_accumulate(clu
         client.publish(reading(topic, 0, 0));
         let list = client.take(1).remove(0).properties;
         assert_eq!(properties::string(&list, RESPONSE_TOPIC), rules.first().copied());
-        assert_eq!(properties::user_pairs(&list), rules.iter().map(|name| ("rule", *name)).collect::<Vec<_>>());
+        assert_eq!(properties::user_pairs(&list), rules.iter().rev().map(|name| ("rule", *name)).collect::<Vec<_>>());
     };
     assert_applied("ranked", &["c-high", "b-middle", "a-low"]);
     assert_applied("ranked/unmatched", &[]);
