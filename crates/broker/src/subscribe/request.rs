@@ -5,6 +5,7 @@ use rollcall_types::{ConditionId, Subscription, share_key, split_shared};
 use std::{num::NonZeroU32, sync::Arc};
 
 /// The user property of a SUBSCRIBE that holds a condition.
+/// Matched regardless of case and surrounding spaces, because a mistyped name would silently disable the filter.
 const WHERE_PROPERTY: &str = "$where";
 
 pub(crate) struct SubscribeRequest {
@@ -21,8 +22,10 @@ impl SubscribeRequest {
         user: &[(String, String)],
         filters: &[(RequestedSubscription, Option<ReasonCode>)],
     ) -> Vec<Self> {
-        let condition: Option<Arc<str>> =
-            user.iter().find(|(name, _)| name == WHERE_PROPERTY).map(|(_, text)| text.as_str().into());
+        let condition: Option<Arc<str>> = user
+            .iter()
+            .find(|(name, _)| name.trim().eq_ignore_ascii_case(WHERE_PROPERTY))
+            .map(|(_, text)| text.as_str().into());
         let convert = |(requested, refused): &(RequestedSubscription, Option<ReasonCode>)| {
             let RequestedSubscription { filter, qos, no_local, retain_as_published, retain_handling } =
                 requested.clone();
