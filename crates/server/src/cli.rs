@@ -1,5 +1,6 @@
 //! Defines the subcommands and their options. Most management options are in `management/arguments.rs`.
 
+use crate::context::{ContextCommand, HttpLoginArguments};
 use crate::management::arguments::{
     BackupArguments, ClientsArguments, DrainArguments, JoinArguments, KickArguments, ListArguments, LogLevelArguments,
     ManagementArguments, PoliciesCommand, RefusalsArguments, RestoreArguments, SessionsCommand, UsersCommand,
@@ -9,10 +10,18 @@ use crate::management::devices::DevicesCommand;
 use crate::management::history::HistoryCommand;
 use crate::management::integration::{RulesCommand, SinksCommand, SourcesCommand};
 use crate::management::resources::ResourcesCommand;
+use crate::management::{
+    audit::AuditArguments,
+    block_rules::BlockRulesCommand,
+    retained::RetainedCommand,
+    subscriptions::{PrefixArguments, SubscriptionsCommand},
+    tokens::TokensCommand,
+    trace::TraceArguments,
+};
+use crate::mqtt::arguments::{PubArguments, SubArguments};
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use rollcall_bench::BenchArguments;
-use rollcall_terminal::account::AccountArguments;
 use std::path::PathBuf;
 
 /// An MQTT broker cluster in which any node reports whether a client is online.
@@ -46,8 +55,32 @@ pub(crate) enum Command {
     /// the given nodes without losing events. If events have expired, prints a gap notice and continues. Runs until it
     /// is interrupted or a node rejects the request.
     Watch(WatchArguments),
-    /// List clients with their state, node and user.
+    /// Publish a message over MQTT.
+    ///
+    /// At QoS 1 and 2, exit code 0 means that the broker acknowledged the message. A rejection or a timeout exits
+    /// with 1. QoS 0 has no acknowledgement, so 0 only means that the message was sent. MQTT 3.1.1 has no reason codes,
+    /// so the broker may acknowledge a message that it denied and discarded.
+    Pub(PubArguments),
+    /// Subscribe over MQTT and print the messages.
+    ///
+    /// Prints one line per message: topic and payload. Control characters are escaped, and a payload that is not UTF-8
+    /// is printed as `base64:…`. Uses a clean session. Exits with 1 if a filter is rejected or the connection is lost.
+    Sub(SubArguments),
+    /// List clients with their state, node and user, or diagnose one client.
     Clients(ClientsArguments),
+    /// Print the packets of a client or topic from all nodes, for a limited time.
+    ///
+    /// Prints one line per packet: time, node, client, address, direction, type, summary and the start of the payload.
+    /// Notices go to standard error. Exits with 1 if the trace is interrupted. Requires the role operator.
+    Trace(TraceArguments),
+    /// List the topic filters that have subscribers.
+    Topics(PrefixArguments),
+    /// List, add and remove subscriptions, and list shared groups.
+    #[command(subcommand)]
+    Subscriptions(SubscriptionsCommand),
+    /// List, show and remove retained messages.
+    #[command(subcommand)]
+    Retained(RetainedCommand),
     /// Disconnect a client, on any node.
     ///
     /// An MQTT 5 client receives DISCONNECT 0x98. It can reconnect; use a block rule to prevent that.
@@ -55,10 +88,10 @@ pub(crate) enum Command {
     /// List, show and delete persistent sessions.
     #[command(subcommand)]
     Sessions(SessionsCommand),
-    /// List recently rejected connections and the reasons.
+    /// List recently rejected connections and requests, and the reasons.
     ///
-    /// Shows connections that any node rejected or closed before accepting them: wrong passwords, expired tokens,
-    /// untrusted certificates, malformed packets. Repeated rejections of one device share a line.
+    /// Shows what any node rejected: wrong passwords, expired tokens, untrusted certificates, malformed or oversized
+    /// packets, and denied publishes, subscriptions and wills. Repeated rejections of one device share a line.
     Refusals(RefusalsArguments),
     /// List the active alarms of all nodes.
     Alarms(ListArguments),
@@ -82,6 +115,14 @@ pub(crate) enum Command {
     /// List, change, remove and test access policies.
     #[command(subcommand)]
     Policies(PoliciesCommand),
+    /// List, add and remove block rules.
+    #[command(subcommand)]
+    BlockRules(BlockRulesCommand),
+    /// List, create and revoke API tokens.
+    #[command(subcommand)]
+    Tokens(TokensCommand),
+    /// List the audit log: who changed what.
+    Audit(AuditArguments),
     /// List, show, create and delete resources, such as rules, sinks and sources.
     #[command(subcommand)]
     Resources(ResourcesCommand),
@@ -130,6 +171,13 @@ pub(crate) enum Command {
     /// Validate or show a configuration.
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// Save the addresses of a cluster and credentials, so that other commands need no flags.
+    ///
+    /// Flags and environment variables take precedence. Saved credentials are sent only to the context's own addresses.
+    /// They are stored unencrypted, with mode 0600, in `rollcall/contexts.toml` under `$XDG_CONFIG_HOME` or
+    /// `~/.config`.
+    #[command(subcommand)]
+    Context(ContextCommand),
     /// Print the completion script for a shell.
     Completions(CompletionsArguments),
 }
@@ -157,11 +205,11 @@ pub(crate) struct StatusArguments {
     /// Client ids; `-` reads more from standard input, one per line. Long lists are queried in batches.
     #[arg(value_name = "ID", required = true)]
     pub(crate) ids: Vec<String>,
-    /// Any node's HTTP address.
-    #[arg(long, value_name = "URL", env = "ROLLCALL_URL", default_value = "http://127.0.0.1:8080")]
-    pub(crate) url: String,
+    /// Any node's HTTP address. By default the context's, or http://127.0.0.1:8080.
+    #[arg(long, value_name = "URL", env = "ROLLCALL_URL")]
+    pub(crate) url: Option<String>,
     #[command(flatten)]
-    pub(crate) account: AccountArguments,
+    pub(crate) login: HttpLoginArguments,
     /// Print one JSON object per line instead of a table.
     #[arg(long)]
     pub(crate) json: bool,
@@ -187,12 +235,11 @@ pub(crate) struct WatchArguments {
     /// Resume after this event id, as printed by `--json`. By default only new events are shown.
     #[arg(long, value_name = "TOKEN")]
     pub(crate) from: Option<String>,
-    /// HTTP addresses of nodes; if one fails, the next is used.
+    /// HTTP addresses of nodes; if one fails, the next is used. By default the context's, or http://127.0.0.1:8080.
     #[arg(long, value_name = "URL", env = "ROLLCALL_URL", value_delimiter = ',')]
-    #[arg(default_value = "http://127.0.0.1:8080")]
     pub(crate) url: Vec<String>,
     #[command(flatten)]
-    pub(crate) account: AccountArguments,
+    pub(crate) login: HttpLoginArguments,
     /// Print one JSON object per event, with its id. Includes events that only report the stream's position.
     #[arg(long)]
     pub(crate) json: bool,
@@ -239,8 +286,11 @@ pub(crate) enum ConfigCommand {
 #[derive(Args, Debug)]
 pub(crate) struct CheckArguments {
     /// Configuration file.
-    #[arg(value_name = "FILE")]
-    pub(crate) file: PathBuf,
+    #[arg(value_name = "FILE", required_unless_present = "config")]
+    pub(crate) file: Option<PathBuf>,
+    /// The same as FILE.
+    #[arg(long, value_name = "FILE", conflicts_with = "file")]
+    pub(crate) config: Option<PathBuf>,
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,
@@ -249,6 +299,9 @@ pub(crate) struct CheckArguments {
 #[derive(Args, Debug)]
 pub(crate) struct ShowArguments {
     /// Configuration file; without one, defaults and environment only.
+    #[arg(value_name = "FILE")]
+    pub(crate) file: Option<PathBuf>,
+    /// The same as FILE, which takes precedence.
     #[arg(long, value_name = "FILE", env = "ROLLCALL_CONFIG")]
     pub(crate) config: Option<PathBuf>,
     /// Print JSON.

@@ -27,8 +27,10 @@ pub(crate) fn load(path: Option<&Path>) -> Result<LoadedConfig, Failure> {
 
 /// Validates the file as a node started on this machine would, including environment variables.
 pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {
+    let path = arguments.file.as_deref().or(arguments.config.as_deref());
+    let path = path.ok_or_else(|| Failure::new("no configuration file is given"))?;
     let mut warnings = Vec::new();
-    let checked = load(Some(&arguments.file)).and_then(|loaded| {
+    let checked = load(Some(path)).and_then(|loaded| {
         warnings = loaded.warnings;
         warnings.iter().for_each(|warning| output::print_stderr(format_args!("warning: {warning}")));
         telemetry::check(&loaded.config.telemetry)?;
@@ -39,7 +41,7 @@ pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {
             Err(Failure::from_messages(problems.iter().map(ToString::to_string).collect()))
         }
     });
-    let (file, errors) = (arguments.file.display(), checked.as_ref().err().map_or(&[][..], Failure::messages));
+    let (file, errors) = (path.display(), checked.as_ref().err().map_or(&[][..], Failure::messages));
     if arguments.json {
         let file = file.to_string();
         output::json(json!({ "file": file, "valid": errors.is_empty(), "errors": errors, "warnings": warnings }))?;
@@ -51,7 +53,7 @@ pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {
 
 /// Prints every configuration key with its value and the source of that value.
 pub(crate) fn show(arguments: &ShowArguments) -> Result<(), Failure> {
-    let loaded = load(arguments.config.as_deref())?;
+    let loaded = load(arguments.file.as_deref().or(arguments.config.as_deref()))?;
     let entries = loaded.entries();
     if arguments.json {
         let listed: Vec<_> = entries

@@ -6,10 +6,15 @@
 mod cli;
 mod completions;
 mod configuration;
+mod context;
 mod demo;
 mod inspect;
 mod log_directives;
 mod management;
+mod mqtt;
+mod partial_file;
+mod payload;
+mod port;
 mod serve;
 mod signals;
 mod status;
@@ -49,7 +54,17 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Status(arguments) => status::run(&arguments),
         Command::Watch(arguments) => watch::run(&arguments),
         Command::Nodes(arguments) => management::nodes(&arguments),
-        Command::Clients(arguments) => management::clients::list(&arguments),
+        Command::Clients(arguments) => management::clients::run(&arguments),
+        Command::Pub(arguments) => mqtt::publish::run(&arguments),
+        Command::Sub(arguments) => mqtt::subscribe::run(&arguments),
+        Command::Trace(arguments) => management::trace::run(&arguments),
+        Command::Topics(arguments) => management::subscriptions::topics(&arguments),
+        Command::Subscriptions(command) => management::subscriptions::run(&command),
+        Command::Retained(command) => management::retained::run(&command),
+        Command::BlockRules(command) => management::block_rules::run(&command),
+        Command::Tokens(command) => management::tokens::run(&command),
+        Command::Audit(arguments) => management::audit::list(&arguments),
+        Command::Context(command) => context::run(&command),
         Command::Kick(arguments) => management::clients::kick(&arguments),
         Command::Sessions(command) => management::sessions::run(&command),
         Command::Join(arguments) => management::membership::join(&arguments),

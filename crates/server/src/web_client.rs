@@ -1,6 +1,7 @@
 //! The full HTTP client, with TLS, for subcommands that call a node. Benchmarks use the minimal client in
 //! `rollcall_client::http`.
 
+use crate::port::Port;
 use rollcall_terminal::failure::Failure;
 use std::{io::ErrorKind, time::Duration};
 use ureq::{Agent, config::ConfigBuilder, typestate::AgentScope};
@@ -27,22 +28,31 @@ fn build_agent(
     Ok(timeouts(config).build().into())
 }
 
-/// Describes a failed request in the user's terms.
-pub(crate) fn describe_error(error: &ureq::Error) -> String {
-    let advice = match error {
-        ureq::Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => {
-            "check that the node is running and that --url is correct"
-        }
-        ureq::Error::Timeout(_) => "the node did not respond in time",
-        _ if error.to_string().contains("UnknownIssuer") => {
-            "this command trusts only public certificate authorities; use a plain HTTP listener on loopback, or curl --cacert"
-        }
-        _ => "check the scheme and port of --url",
+/// Describes a failed request to `port` in the user's terms.
+pub(crate) fn describe_error(error: &ureq::Error, port: Port) -> String {
+    let text = match error {
+        ureq::Error::Io(error) => error.to_string(),
+        error => error.to_string(),
     };
-    match error {
-        ureq::Error::Io(error) => format!("{error}; {advice}"),
-        error => format!("{error}; {advice}"),
-    }
+    let cause = match error {
+        ureq::Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => {
+            return format!("{text}; check that the node is running and that --url is correct");
+        }
+        ureq::Error::Timeout(_) => return format!("{text}; the node did not respond in time"),
+        _ if text.contains("UnknownIssuer") => {
+            return format!(
+                "{text}; this command trusts only public certificate authorities; use a plain HTTP listener on loopback, or curl --cacert"
+            );
+        }
+        _ if text.contains("corrupt message") => "this port does not use TLS, so use http://; ",
+        // A TLS listener responds to plain HTTP with an alert.
+        ureq::Error::Protocol(_) => "the response is not HTTP, so use https:// if this port uses TLS; ",
+        ureq::Error::Io(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
+            "this may be an MQTT port, or a TLS port that needs https://; "
+        }
+        _ => "",
+    };
+    format!("{text}; {cause}check the scheme and port of --url: {}", port.advice())
 }
 
 #[cfg(test)]
@@ -51,8 +61,9 @@ mod tests {
 
     #[test]
     fn a_failed_request_says_what_to_check() {
-        let advice = |kind: ErrorKind| describe_error(&ureq::Error::Io(kind.into()));
+        let advice = |kind: ErrorKind| describe_error(&ureq::Error::Io(kind.into()), Port::Admin);
         assert!(advice(ErrorKind::ConnectionRefused).contains("check that the node is running"));
         assert!(advice(ErrorKind::UnexpectedEof).contains("check the scheme and port of --url"));
+        assert!(advice(ErrorKind::UnexpectedEof).contains("the admin port"));
     }
 }

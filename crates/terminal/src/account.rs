@@ -23,11 +23,14 @@ impl AccountArguments {
     /// Returns the value of the `Authorization` header, or `None` if no user is given.
     pub fn authorization(&self) -> Result<Option<String>, Failure> {
         let Some(user) = &self.user else { return Ok(None) };
-        if let (None, Some(file)) = (&self.password, &self.password_file) {
-            let password = read_secret_file(file)
-                .map_err(|reason| format!("cannot read --password-file {}: {reason}", file.display()))?;
-            return Ok(Some(basic(user, &password)));
-        }
-        Ok(Some(basic(user, self.password.as_deref().unwrap_or_default())))
+        Ok(Some(basic(user, &self.read_password()?.unwrap_or_default())))
+    }
+
+    /// Returns the given password, or else the one in the password file.
+    pub fn read_password(&self) -> Result<Option<String>, Failure> {
+        let (None, Some(file)) = (&self.password, &self.password_file) else { return Ok(self.password.clone()) };
+        let password = read_secret_file(file)
+            .map_err(|reason| format!("cannot read --password-file {}: {reason}", file.display()))?;
+        Ok(Some(password))
     }
 }

@@ -1,16 +1,16 @@
 //! The options of the management subcommands.
 
+use crate::context::HttpLoginArguments;
 use clap::{Args, Subcommand, ValueEnum};
-use rollcall_terminal::account::AccountArguments;
 use std::{net::IpAddr, path::PathBuf};
 
 #[derive(Args, Debug)]
 pub(crate) struct ManagementArguments {
-    /// Any node's admin address.
-    #[arg(long, value_name = "URL", env = "ROLLCALL_ADMIN_URL", default_value = "http://127.0.0.1:8081")]
-    pub(crate) url: String,
+    /// Any node's admin address. By default the context's, or http://127.0.0.1:8081.
+    #[arg(long, value_name = "URL", env = "ROLLCALL_ADMIN_URL")]
+    pub(crate) url: Option<String>,
     #[command(flatten)]
-    pub(crate) account: AccountArguments,
+    pub(crate) login: HttpLoginArguments,
     /// Authenticate with the cluster secret from this node configuration file instead of a user. Loopback only.
     #[arg(long, value_name = "FILE", env = "ROLLCALL_AS_NODE")]
     pub(crate) as_node: Option<PathBuf>,
@@ -22,8 +22,19 @@ pub(crate) struct ManagementArguments {
     pub(crate) json_lines: bool,
 }
 
+#[derive(Subcommand, Debug)]
+pub(crate) enum ClientsCommand {
+    /// Show what is wrong with a client, followed by its status, session, subscriptions, queue and rejections.
+    ///
+    /// Exits with 1 if the client's status is unknown. A client with problems is not a failure.
+    Show(Box<SessionArguments>),
+}
+
 #[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct ClientsArguments {
+    #[command(subcommand)]
+    pub(crate) command: Option<ClientsCommand>,
     /// Only clients whose id has this prefix.
     #[arg(long, value_name = "PREFIX")]
     pub(crate) prefix: Option<String>,
@@ -61,8 +72,8 @@ pub(crate) enum SessionsCommand {
     ///
     /// The state `away` means that the client is offline. The column `account` is the session's user name.
     List(SessionListArguments),
-    /// Show the persistent session of a client.
-    Show(SessionArguments),
+    /// Show the persistent session of a client, and its oldest queued messages.
+    Show(SessionShowArguments),
     /// Delete the session of a client, with its subscriptions, its queue and its connection.
     Delete(SessionArguments),
 }
@@ -86,6 +97,15 @@ pub(crate) struct SessionArguments {
 }
 
 #[derive(Args, Debug)]
+pub(crate) struct SessionShowArguments {
+    /// Maximum number of queued messages to show.
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u8).range(0..=100))]
+    pub(crate) messages: u8,
+    #[command(flatten)]
+    pub(crate) session: SessionArguments,
+}
+
+#[derive(Args, Debug)]
 pub(crate) struct DrainArguments {
     /// The node's name.
     #[arg(value_name = "NODE", value_parser = node_name)]
@@ -99,9 +119,12 @@ pub(crate) struct DrainArguments {
 
 #[derive(Args, Debug)]
 pub(crate) struct RefusalsArguments {
-    /// Only entries whose client id, user or address contains this text.
+    /// Only entries whose client id, user, address or topic contains this text.
     #[arg(value_name = "TEXT")]
     pub(crate) text: Option<String>,
+    /// Only entries of exactly this client id.
+    #[arg(long, value_name = "ID")]
+    pub(crate) client_id: Option<String>,
     /// Maximum number of entries, newest first.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) limit: u32,

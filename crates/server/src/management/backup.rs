@@ -3,9 +3,8 @@
 use super::{
     Api,
     arguments::{BackupArguments, RestoreArguments},
-    partial_file::PartialFile,
 };
-use crate::web_client;
+use crate::partial_file::PartialFile;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rollcall_node::backup_file::{BackupHeader, BackupPart, BackupReader};
 use rollcall_terminal::{failure::Failure, output};
@@ -28,7 +27,7 @@ const STDOUT: &str = "-";
 
 /// Downloads a backup to a file or to standard output.
 pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
-    let api = Api::with_agent(&arguments.api, web_client::streaming(&arguments.api.url, IDLE_TIMEOUT)?)?;
+    let api = Api::streaming(&arguments.api, IDLE_TIMEOUT)?;
     let failed =
         |failure: Failure| Failure::from_messages([failure.messages(), &["no backup was made".to_owned()]].concat());
     let source =
@@ -137,7 +136,7 @@ pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
         let sentence = format!("{}: {}, verified", path.display(), checked.summary());
         return output::print_result(arguments.api.json, &checked.to_json(Some(path)), sentence);
     }
-    let api = Api::with_agent(&arguments.api, web_client::streaming(&arguments.api.url, IDLE_TIMEOUT)?)?;
+    let api = Api::streaming(&arguments.api, IDLE_TIMEOUT)?;
     let progress = progress_bar(checked.bytes, "{bar:40} {bytes}/{total_bytes}  restoring");
     let body = progress.wrap_read(open()?);
     let answer = api.post_file("backup", checked.bytes, SendBody::from_owned_reader(body));

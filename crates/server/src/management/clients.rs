@@ -2,7 +2,8 @@
 
 use super::{
     Api,
-    arguments::{ClientsArguments, KickArguments},
+    arguments::{ClientsArguments, ClientsCommand, KickArguments},
+    client_details,
 };
 use crate::utc::utc;
 use rollcall_client::http::encode_segment;
@@ -23,8 +24,15 @@ struct Page {
     cursor: Option<String>,
 }
 
+pub(crate) fn run(arguments: &ClientsArguments) -> Result<(), Failure> {
+    match &arguments.command {
+        Some(ClientsCommand::Show(client)) => client_details::show(client),
+        None => list(arguments),
+    }
+}
+
 /// Prints each page of clients as it arrives.
-pub(crate) fn list(arguments: &ClientsArguments) -> Result<(), Failure> {
+fn list(arguments: &ClientsArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let mut filters = String::new();
     let texts = [("prefix", &arguments.prefix), ("node", &arguments.node), ("username", &arguments.username)];
@@ -64,15 +72,20 @@ fn row(client: &Value) -> Vec<String> {
         Value::Null => "-".to_owned(),
         other => other.to_string(),
     };
-    let protocol = match client["protocol_version"].as_u64() {
+    let protocol = protocol(&client["protocol_version"]);
+    let state = if client["online"] == true { "online" } else { "offline" };
+    let since = client["since"].as_u64().map_or_else(|| "-".to_owned(), utc);
+    vec![text("client_id"), state.to_owned(), text("node"), text("username"), protocol, since]
+}
+
+/// Returns the MQTT version for the protocol level of a CONNECT.
+pub(super) fn protocol(level: &Value) -> String {
+    match level.as_u64() {
         Some(3) => "3.1".to_owned(),
         Some(4) => "3.1.1".to_owned(),
         Some(level) => level.to_string(),
         None => "-".to_owned(),
-    };
-    let state = if client["online"] == true { "online" } else { "offline" };
-    let since = client["since"].as_u64().map_or_else(|| "-".to_owned(), utc);
-    vec![text("client_id"), state.to_owned(), text("node"), text("username"), protocol, since]
+    }
 }
 
 /// Disconnects a client and optionally deletes its session.

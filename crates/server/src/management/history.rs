@@ -78,7 +78,7 @@ pub(crate) struct ConnectionsArguments {
     range: RangeArguments,
 }
 
-fn parse_duration_ms(text: &str) -> Result<u64, &'static str> {
+pub(super) fn parse_duration_ms(text: &str) -> Result<u64, &'static str> {
     let in_unit =
         |(unit, seconds): (char, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds * 1_000);
     [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)]

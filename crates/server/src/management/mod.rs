@@ -3,22 +3,29 @@
 
 pub(crate) mod alarms;
 pub(crate) mod arguments;
+pub(crate) mod audit;
 pub(crate) mod backup;
+pub(crate) mod block_rules;
+mod client_details;
 pub(crate) mod clients;
 pub(crate) mod devices;
 pub(crate) mod history;
 pub(crate) mod integration;
 mod json_file;
+mod listing;
 pub(crate) mod log_level;
 pub(crate) mod membership;
-mod partial_file;
 pub(crate) mod policies;
 pub(crate) mod refusals;
 pub(crate) mod resources;
+pub(crate) mod retained;
 pub(crate) mod sessions;
+pub(crate) mod subscriptions;
+pub(crate) mod tokens;
+pub(crate) mod trace;
 pub(crate) mod users;
 
-use crate::{cli::NodesArguments, configuration, management::arguments::ManagementArguments, web_client};
+use crate::{cli::NodesArguments, configuration, management::arguments::ManagementArguments, port::Port, web_client};
 use arguments::DrainArguments;
 use rollcall_terminal::{failure::Failure, output};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -75,7 +82,7 @@ pub(crate) fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
     }
     let Nodes { nodes } =
         serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;
-    let readiness = api.agent.get(format!("{}/readyz", arguments.api.url.trim_end_matches('/'))).call();
+    let readiness = api.agent.get(format!("{}/readyz", api.url)).call();
     let body = readiness.and_then(|mut response| response.body_mut().read_to_vec()).unwrap_or_default();
     if let Ok(Readiness { ready: false, reasons }) = serde_json::from_slice(&body) {
         output::print_stderr(format_args!("this node is not ready: {}", reasons.join("; ")));
@@ -154,23 +161,37 @@ enum Method {
 /// A client for one node's management API.
 struct Api {
     agent: Agent,
+    /// The admin address, without a trailing slash.
+    url: String,
     base: String,
     authorization: Option<String>,
 }
 
 impl Api {
     fn new(arguments: &ManagementArguments) -> Result<Api, Failure> {
-        Api::with_agent(arguments, web_client::agent(&arguments.url, REQUEST_TIMEOUT)?)
+        Api::with_agent(arguments, |url| web_client::agent(url, REQUEST_TIMEOUT))
     }
 
-    /// Uses the given HTTP agent, for transfers that take longer than the normal request timeout.
-    fn with_agent(arguments: &ManagementArguments, agent: Agent) -> Result<Api, Failure> {
-        let authorization = match &arguments.as_node {
-            Some(file) => Some(node_authorization(file)?),
-            None => arguments.account.authorization()?,
+    /// Returns a client for transfers that take longer than the normal request timeout.
+    fn streaming(arguments: &ManagementArguments, idle_timeout: Duration) -> Result<Api, Failure> {
+        Api::with_agent(arguments, |url| web_client::streaming(url, idle_timeout))
+    }
+
+    fn with_agent(
+        arguments: &ManagementArguments,
+        agent: impl FnOnce(&str) -> Result<Agent, Failure>,
+    ) -> Result<Api, Failure> {
+        let given = arguments.url.as_deref();
+        let (url, authorization) = match &arguments.as_node {
+            // The context is ignored: it may point to another machine, which must not receive this proof.
+            Some(file) => (given.unwrap_or(Port::Admin.default_url()).to_owned(), Some(node_authorization(file)?)),
+            None => {
+                let target = arguments.login.target(Port::Admin, given)?;
+                (target.url.clone(), target.authorization())
+            }
         };
-        let base = format!("{}/api/v1", arguments.url.trim_end_matches('/'));
-        Ok(Api { agent, base, authorization })
+        let (agent, url) = (agent(&url)?, url.trim_end_matches('/').to_owned());
+        Ok(Api { agent, base: format!("{url}/api/v1"), url, authorization })
     }
 
     /// Sends a GET request and returns the response body as a stream, without a size limit.
@@ -234,8 +255,13 @@ impl Api {
     }
 
     fn read_response(&self, answer: Result<Response<ureq::Body>, ureq::Error>) -> Result<Vec<u8>, Failure> {
-        let failed =
-            |error| Failure::new(format!("request to {} failed: {}", self.base, web_client::describe_error(&error)));
+        let failed = |error| {
+            Failure::new(format!(
+                "request to {} failed: {}",
+                self.base,
+                web_client::describe_error(&error, Port::Admin)
+            ))
+        };
         let mut response = answer.map_err(failed)?;
         let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec().map_err(failed)?;
         if response.status().is_success() {
@@ -245,7 +271,7 @@ impl Api {
         let status = response.status().as_u16();
         Err(Failure::new(match detail {
             Ok(detail) => format!("{status}: {detail}"),
-            Err(_) => format!("{status} from {}: is this a node's admin address?", self.base),
+            Err(_) => format!("{status} from {}: check --url; {}", self.base, Port::Admin.advice()),
         }))
     }
 }

@@ -1,6 +1,6 @@
 //! Implements `rollcall refusals`, which lists recently rejected connections.
 
-use super::{Api, arguments::RefusalsArguments};
+use super::{Api, arguments::RefusalsArguments, listing::parameters};
 use crate::utc::utc;
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
@@ -21,8 +21,9 @@ struct Refusals {
 /// Prints the rejected connections, newest first.
 pub(crate) fn list(arguments: &RefusalsArguments) -> Result<(), Failure> {
     let text = encode_segment(arguments.text.as_deref().unwrap_or_default());
+    let client = parameters(&[("client_id", &arguments.client_id)]);
     let api = Api::new(&arguments.api)?;
-    let found: Refusals = api.read(&format!("refusals?limit={}&text={text}", arguments.limit))?;
+    let found: Refusals = api.read(&format!("refusals?limit={}&text={text}{client}", arguments.limit))?;
     for node in &found.unanswered {
         output::print_stderr(format_args!(
             "{} did not respond: connections that it rejected are not listed",

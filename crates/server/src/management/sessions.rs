@@ -2,8 +2,10 @@
 
 use super::{
     Api,
-    arguments::{SessionArguments, SessionListArguments, SessionsCommand},
+    arguments::{SessionArguments, SessionListArguments, SessionShowArguments, SessionsCommand},
+    listing::{cells, items, table},
 };
+use crate::payload;
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
     failure::Failure,
@@ -23,17 +25,50 @@ struct Page {
 }
 
 pub(crate) fn run(command: &SessionsCommand) -> Result<(), Failure> {
-    let path = |id: &str| format!("sessions/{}", encode_segment(id));
     match command {
         SessionsCommand::List(arguments) => list(arguments),
-        SessionsCommand::Show(SessionArguments { id, api }) => {
-            print(&[Api::new(api)?.read(&path(id))?], api.json, &mut Vec::new())
-        }
+        SessionsCommand::Show(arguments) => show(arguments),
         SessionsCommand::Delete(SessionArguments { id, api }) => {
             Api::new(api)?.delete(&path(id))?;
             let done = json!({ "client_id": id, "session_deleted": true });
             output::print_result(api.json, &done, format_args!("{}: its session is deleted", printable(id)))
         }
+    }
+}
+
+fn path(id: &str) -> String {
+    format!("sessions/{}", encode_segment(id))
+}
+
+fn show(
+    SessionShowArguments { messages, session: SessionArguments { id, api } }: &SessionShowArguments,
+) -> Result<(), Failure> {
+    let node = Api::new(api)?;
+    let mut session = Value::Object(node.read(&path(id))?);
+    if *messages > 0 {
+        // A node of an older release lacks this call, and must still show the session.
+        match node.read(&format!("{}/messages?limit={messages}", path(id))) {
+            Ok(queue) => session["queue"] = queue,
+            Err(failure) => {
+                output::print_stderr(format_args!("cannot show the queue: {}", failure.messages().join("; ")))
+            }
+        }
+    }
+    print(std::slice::from_ref(&session), api.json, &mut Vec::new())?;
+    if api.json || items(&session["queue"]["messages"]).is_empty() {
+        return Ok(());
+    }
+    output::print(format_args!("\n{}", queue_table(&session["queue"])))
+}
+
+/// Formats the oldest messages of a queue, and how many more it holds.
+pub(super) fn queue_table(queue: &Value) -> String {
+    let messages = items(&queue["messages"]);
+    let row = |message: &Value| [cells(message, &["topic", "qos", "bytes"]), vec![payload::preview(message)]].concat();
+    let text = table(&["topic", "qos", "bytes", "payload"], messages, row);
+    match queue["total"].as_u64().unwrap_or_default().saturating_sub(messages.len() as u64) {
+        0 => text,
+        more => format!("{text}and {more} more\n"),
     }
 }
 

@@ -4,7 +4,7 @@
 mod id_list;
 mod query;
 
-use crate::cli::StatusArguments;
+use crate::{cli::StatusArguments, port::Port};
 use id_list::ParsedLine;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use query::{BatchOutcome, ClientStatus, QueryError, StatusClient};
@@ -41,8 +41,8 @@ type InputId = (Option<usize>, String);
 
 /// Queries all ids and prints the results in input order.
 pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
-    let authorization = arguments.account.authorization()?;
-    let questioner = StatusClient::new(&arguments.url, authorization, arguments.retries, arguments.timeout_ms)?;
+    let target = arguments.login.target(Port::Data, arguments.url.as_deref())?;
+    let questioner = StatusClient::new(&target.url, target.authorization(), arguments.retries, arguments.timeout_ms)?;
     let progress = progress(arguments);
     let mut printer = Printer { json: arguments.json, widths: Vec::new(), header_printed: false };
     let mut failed = 0_u64;
@@ -76,8 +76,8 @@ pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     progress.finish_and_clear();
     match failed {
         0 => Ok(()),
-        1 => Err(Failure::new(format!("the status of one client is unknown at {}", arguments.url))),
-        many => Err(Failure::new(format!("the status of {many} clients is unknown at {}", arguments.url))),
+        1 => Err(Failure::new(format!("the status of one client is unknown at {}", target.url))),
+        many => Err(Failure::new(format!("the status of {many} clients is unknown at {}", target.url))),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Sends status queries over HTTP or HTTPS and retries them according to `Retry-After`. Batch queries are used only if
 //! the server supports them, which a server other than Rollcall may not.
 
-use crate::web_client;
+use crate::{port::Port, web_client};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::failure::Failure;
 use serde::Deserialize;
@@ -40,8 +40,8 @@ pub(super) struct ClientStatus {
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum QueryError {
     /// The node responded with a status other than 200.
-    #[error("{status} {code}{}", if *status == 404 { "; is --url a node's HTTP address?" } else { "" })]
-    Refused { status: u16, code: String, retry_after: Option<Duration> },
+    #[error("{status} {code}{hint}")]
+    Refused { status: u16, code: String, hint: String, retry_after: Option<Duration> },
     /// The request failed or timed out without a complete response.
     #[error("{0}")]
     Unreachable(String),
@@ -120,6 +120,7 @@ struct BatchEntry {
 #[derive(Deserialize)]
 struct Problem {
     code: String,
+    detail: Option<String>,
 }
 
 impl StatusClient {
@@ -237,17 +238,23 @@ fn read_response(
     answer: Result<Response<ureq::Body>, ureq::Error>,
     bytes_max: u64,
 ) -> Result<(Response<ureq::Body>, Vec<u8>), QueryError> {
-    let unreachable = |error: ureq::Error| QueryError::Unreachable(crate::web_client::describe_error(&error));
+    let unreachable = |error: ureq::Error| QueryError::Unreachable(web_client::describe_error(&error, Port::Data));
     let mut response = answer.map_err(unreachable)?;
     let body = response.body_mut().with_config().limit(bytes_max).read_to_vec().map_err(unreachable)?;
     let status = response.status().as_u16();
     if status != 200 {
-        let code = serde_json::from_slice::<Problem>(&body).map_or_else(
-            |_| response.status().canonical_reason().unwrap_or("refused").to_lowercase().replace(' ', "_"),
+        let problem = serde_json::from_slice::<Problem>(&body).ok();
+        let hint = match (status, problem.as_ref().and_then(|problem| problem.detail.as_ref())) {
+            (404, Some(detail)) => format!("; {detail}"),
+            (404, None) => format!("; {}", Port::Data.advice()),
+            _ => String::new(),
+        };
+        let code = problem.map_or_else(
+            || response.status().canonical_reason().unwrap_or("refused").to_lowercase().replace(' ', "_"),
             |problem| problem.code,
         );
         let retry_after = numeric_header(response.headers(), "retry-after").map(Duration::from_secs);
-        return Err(QueryError::Refused { status, code, retry_after });
+        return Err(QueryError::Refused { status, code, hint, retry_after });
     }
     Ok((response, body))
 }

@@ -4,7 +4,7 @@
 mod event_source;
 mod line;
 
-use crate::{cli::WatchArguments, web_client};
+use crate::{cli::WatchArguments, context::Target, port::Port, web_client};
 use event_source::{Event, next_event};
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{failure::Failure, output};
@@ -34,8 +34,8 @@ type Sink<'a> = dyn FnMut(String) -> Result<(), Failure> + 'a;
 
 struct Watch<'a> {
     arguments: &'a WatchArguments,
-    nodes: Vec<Agent>,
-    authorization: Option<String>,
+    /// Each address has its own credentials, because those of a context are valid for one address only.
+    nodes: Vec<(Agent, Target)>,
     /// The token to resume from. `None` requests only new events.
     from: Option<String>,
 }
@@ -65,16 +65,12 @@ struct EndEventData {
 
 impl<'a> Watch<'a> {
     fn new(arguments: &'a WatchArguments) -> Result<Watch<'a>, Failure> {
-        Ok(Watch {
-            arguments,
-            nodes: arguments
-                .url
-                .iter()
-                .map(|url| web_client::streaming(url, IDLE_TIMEOUT))
-                .collect::<Result<_, _>>()?,
-            authorization: arguments.account.authorization()?,
-            from: arguments.from.clone(),
-        })
+        let node = |url: Option<&str>| -> Result<(Agent, Target), Failure> {
+            let target = arguments.login.target(Port::Data, url)?;
+            Ok((web_client::streaming(&target.url, IDLE_TIMEOUT)?, target))
+        };
+        let urls = arguments.url.iter().map(|url| Some(url.as_str())).chain(arguments.url.is_empty().then_some(None));
+        Ok(Watch { arguments, nodes: urls.map(node).collect::<Result<_, _>>()?, from: arguments.from.clone() })
     }
 
     fn run(mut self, sink: &mut Sink<'_>) -> Result<(), Failure> {
@@ -87,7 +83,7 @@ impl<'a> Watch<'a> {
             if received {
                 (failed, reached) = (0, true);
             }
-            let url = &self.arguments.url[place];
+            let url = &self.nodes[place].1.url;
             match over {
                 StreamEnd::Refused(failure) => return Err(failure),
                 StreamEnd::Gap(why) => {
@@ -118,14 +114,14 @@ impl<'a> Watch<'a> {
 
     /// Reads one node's stream until it ends.
     fn follow(&mut self, place: usize, received: &mut bool, sink: &mut Sink<'_>) -> Result<StreamEnd, Failure> {
-        let (agent, target) = (&self.nodes[place], self.stream_url(&self.arguments.url[place]));
-        let mut request = agent.get(target).header("Accept", "text/event-stream");
-        if let Some(authorization) = &self.authorization {
+        let (agent, target) = &self.nodes[place];
+        let mut request = agent.get(self.stream_url(&target.url)).header("Accept", "text/event-stream");
+        if let Some(authorization) = target.authorization() {
             request = request.header("Authorization", authorization);
         }
         let mut response = match request.call() {
             Ok(response) => response,
-            Err(error) => return Ok(StreamEnd::Unreachable(error.to_string())),
+            Err(error) => return Ok(StreamEnd::Unreachable(web_client::describe_error(&error, Port::Data))),
         };
         let status = response.status().as_u16();
         if status != 200 {
@@ -190,7 +186,7 @@ impl<'a> Watch<'a> {
 /// Classifies a response whose status is not 200.
 fn classify_error(status: u16, body: &[u8]) -> StreamEnd {
     let said = serde_json::from_slice::<ErrorBody>(body);
-    let detail = said.as_ref().map_or_else(|_| "is this a node's HTTP address?".to_owned(), |said| said.detail.clone());
+    let detail = said.as_ref().map_or_else(|_| Port::Data.advice().to_owned(), |said| said.detail.clone());
     match (status, said.map(|said| said.code).as_deref()) {
         (410, Ok("other_history")) => {
             StreamEnd::Gap("the token belongs to a different history of the cluster".to_owned())

@@ -144,3 +144,17 @@ fn a_server_whose_port_is_taken_exits_before_it_becomes_a_member() {
         assert!(!data.join("db").exists(), "{listener}");
     }
 }
+
+#[test]
+fn check_and_show_take_the_file_in_either_form() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("node.toml");
+    std::fs::write(&file, "[node]\nname = \"either-form\"\n").unwrap();
+    let file = file.to_str().unwrap();
+    for (command, expected) in [("check", "is valid"), ("show", "either-form")] {
+        for form in [&[file][..], &["--config", file]] {
+            let output = super::run(&[&["config", command], form].concat());
+            assert!(super::out(&output).contains(expected), "{command} {form:?}: {output:?}");
+        }
+    }
+}

@@ -19,6 +19,15 @@ fn wrong_usage_ends_with_2() {
         &["bench", "connect", "--serial", "--inflight", "5"],
         &["watch", "--client", "a", "--prefix", "a"],
         &["clients", "--online=perhaps"],
+        &["clients", "show"],
+        &["pub", "a"],
+        &["pub", "a/#", "b"],
+        &["pub", "a", "b", "--file", "c"],
+        &["sub", "a/#/b"],
+        &["trace"],
+        &["block-rules", "add", "a"],
+        &["block-rules", "add", "a", "--client-id", "b", "--username", "c"],
+        &["config", "check", "a", "--config", "b"],
         &["kick"],
         &["drain", "a/b"],
         &["users"],
@@ -49,7 +58,30 @@ const IN_VAIN: &[&str] = &[
     "demo --once",
     "status a --url http://NOBODY",
     "watch --url http://NOBODY",
-    "clients --url http://NOBODY",
+    "pub a b --url mqtt://NOBODY",
+    "sub a --url mqtt://NOBODY",
+    "clients show a --url http://NOBODY",
+    "trace --client-id a --url http://NOBODY",
+    "topics --url http://NOBODY",
+    "subscriptions list a --url http://NOBODY",
+    "subscriptions groups --url http://NOBODY",
+    "subscriptions add a b --url http://NOBODY",
+    "subscriptions remove a b --url http://NOBODY",
+    "retained list --url http://NOBODY",
+    "retained show a --url http://NOBODY",
+    "retained remove a --url http://NOBODY",
+    "block-rules list --url http://NOBODY",
+    "block-rules add a --client-id b --url http://NOBODY",
+    "block-rules remove a --url http://NOBODY",
+    "tokens list --url http://NOBODY",
+    "tokens create --url http://NOBODY",
+    "tokens revoke a --url http://NOBODY",
+    "audit --url http://NOBODY",
+    "context set a",
+    "context use a",
+    "context list",
+    "context show",
+    "context remove a",
     "kick a --url http://NOBODY",
     "sessions list --url http://NOBODY",
     "sessions show a --url http://NOBODY",
@@ -127,7 +159,7 @@ fn every_verb_that_fails_ends_with_1_and_says_why() {
                 let arguments: Vec<&str> = line.split(' ').collect();
                 let mut command = rollcall(&arguments);
                 command.env("TMPDIR", "/nowhere");
-                if line.starts_with("completions") {
+                if line.starts_with("completions") || line == "context list" {
                     // Only being read can fail there.
                     command.stdout(File::options().write(true).open("/dev/full").unwrap());
                 }

@@ -2,8 +2,8 @@
 
 use super::file::Upload;
 use crate::{
-    management::{Api, arguments::ManagementArguments, partial_file::PartialFile},
-    web_client,
+    management::{Api, arguments::ManagementArguments},
+    partial_file::PartialFile,
 };
 use clap::Args;
 use indicatif::ProgressBar;
@@ -50,7 +50,7 @@ pub(crate) struct ExportArguments {
 }
 
 fn streaming_api(arguments: &ManagementArguments) -> Result<Api, Failure> {
-    Api::with_agent(arguments, web_client::streaming(&arguments.url, IDLE_TIMEOUT)?)
+    Api::streaming(arguments, IDLE_TIMEOUT)
 }
 
 fn read_and_check(path: &Path) -> Result<Upload, Failure> {

@@ -11,14 +11,14 @@ use std::{
 const FILE_MODE: u32 = 0o600;
 
 /// An output file that has a temporary name until it is complete and synced.
-pub(super) struct PartialFile<'p> {
+pub(crate) struct PartialFile<'p> {
     path: &'p Path,
     temp_path: PathBuf,
     file: File,
 }
 
 impl<'p> PartialFile<'p> {
-    pub(super) fn create_beside(path: &'p Path) -> Result<Self, Failure> {
+    pub(crate) fn create_beside(path: &'p Path) -> Result<Self, Failure> {
         let name = path.file_name().ok_or_else(|| Failure::new(format!("{} is not a file name", path.display())))?;
         let temp_path = path.with_file_name(format!(".{}.{}.part", name.to_string_lossy(), std::process::id()));
         let file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&temp_path);
@@ -27,7 +27,7 @@ impl<'p> PartialFile<'p> {
     }
 
     /// Writes the file with `fill` and gives it its final name. Removes the temporary file on failure.
-    pub(super) fn write_and_commit<T>(
+    pub(crate) fn write_and_commit<T>(
         mut self,
         fill: impl FnOnce(&mut File) -> Result<T, Failure>,
     ) -> Result<T, Failure> {

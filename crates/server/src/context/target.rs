@@ -1,0 +1,163 @@
+//! Decides which address a command connects to, and with which credentials. Flags and environment variables take
+//! precedence over the context, and saved credentials go only to the context's own address.
+
+use super::store::{Context, Store};
+use crate::port::Port;
+use clap::Args;
+use rollcall_client::http::basic;
+use rollcall_terminal::{account::AccountArguments, failure::Failure};
+use std::env;
+
+#[derive(Args, Debug)]
+pub(crate) struct LoginArguments {
+    #[command(flatten)]
+    account: AccountArguments,
+    /// Use this saved context instead of the current one.
+    #[arg(long, value_name = "NAME", env = "ROLLCALL_CONTEXT")]
+    context: Option<String>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct HttpLoginArguments {
+    #[command(flatten)]
+    login: LoginArguments,
+    /// API token, used instead of a user. Prefer the environment variable: other users can read a command line.
+    #[arg(long, value_name = "TOKEN", env = "ROLLCALL_TOKEN", hide_env_values = true)]
+    token: Option<String>,
+}
+
+/// An address with the credentials that may be sent to it. It has no `Debug`, because it holds secrets.
+pub(crate) struct Target {
+    pub(crate) url: String,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+    token: Option<String>,
+}
+
+/// The values of flags and environment variables.
+#[derive(Default)]
+struct Given {
+    url: Option<String>,
+    user: Option<String>,
+    password: Option<String>,
+    token: Option<String>,
+}
+
+impl LoginArguments {
+    pub(crate) fn target(&self, port: Port, url: Option<&str>) -> Result<Target, Failure> {
+        self.resolve(port, url, None)
+    }
+
+    fn resolve(&self, port: Port, url: Option<&str>, token: Option<&str>) -> Result<Target, Failure> {
+        let mut given = Given { url: url.map(str::to_owned), token: token.map(str::to_owned), ..Given::default() };
+        if token.is_none() && self.account.user.is_some() {
+            (given.user, given.password) = (self.account.user.clone(), self.account.read_password()?);
+        }
+        // A command that names everything does not depend on the file, so a damaged file cannot stop it.
+        if url.is_some() && self.context.is_none() && (given.token.is_some() || given.password.is_some()) {
+            return combine(port, given, None);
+        }
+        let store = Store::load()?;
+        let name = self.context.as_deref().filter(|name| !name.is_empty()).or(store.current.as_deref());
+        let Some(name) = name else { return combine(port, given, None) };
+        if given.token.is_none() && given.user.is_none() {
+            given.password = self.account.read_password()?;
+        }
+        combine(port, given, Some((name, store.get(name)?)))
+    }
+}
+
+impl HttpLoginArguments {
+    pub(crate) fn target(&self, port: Port, url: Option<&str>) -> Result<Target, Failure> {
+        let is_flag = |value: &Option<String>, variable| value.is_some() && *value != env::var(variable).ok();
+        // `--user` takes precedence over a token in the environment, as any flag does over a variable.
+        let prefers_user =
+            is_flag(&self.login.account.user, "ROLLCALL_USER") && !is_flag(&self.token, "ROLLCALL_TOKEN");
+        let token = self.token.as_deref().map(str::trim).filter(|token| !token.is_empty() && !prefers_user);
+        self.login.resolve(port, url, token)
+    }
+}
+
+impl Target {
+    /// Returns the value of the `Authorization` header, or `None` without credentials.
+    pub(crate) fn authorization(&self) -> Option<String> {
+        match &self.token {
+            Some(token) => Some(format!("Bearer {token}")),
+            None => Some(basic(self.user.as_deref()?, self.password.as_deref().unwrap_or_default())),
+        }
+    }
+}
+
+fn combine(port: Port, given: Given, context: Option<(&str, &Context)>) -> Result<Target, Failure> {
+    let Given { url, user, password, token } = given;
+    let url = match (url, context) {
+        (Some(url), _) => url,
+        (None, None) => port.default_url().to_owned(),
+        // The default address may belong to a different cluster than the one that the user selected.
+        (None, Some((name, context))) => context.url(port).map(str::to_owned).ok_or_else(|| {
+            let option = port.context_option();
+            format!("context {name:?} has no address for this command; use --url, or `rollcall context set {name} {option} URL`")
+        })?,
+    };
+    let mut target = Target { url, user, password, token };
+    let is_own = |own: &str| own.trim_end_matches('/') == target.url.trim_end_matches('/');
+    let Some((_, saved)) = context.filter(|(_, context)| context.url(port).is_some_and(is_own)) else {
+        return Ok(target);
+    };
+    if target.token.is_none() && target.user.is_none() && target.password.is_none() && port != Port::Mqtt {
+        target.token.clone_from(&saved.token);
+    }
+    if target.user.is_none() || target.user == saved.user {
+        target.user.clone_from(&saved.user);
+        target.password = target.password.or_else(|| saved.password.clone());
+    }
+    Ok(target)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn some(text: &str) -> Option<String> {
+        Some(text.to_owned())
+    }
+
+    fn saved() -> Context {
+        let (admin_url, mqtt_url) = (some("https://a:1"), some("mqtt://a:2"));
+        Context { admin_url, mqtt_url, user: some("u"), password: some("p"), ..Context::default() }
+    }
+
+    fn authorization(given: Given, context: &Context) -> Option<String> {
+        combine(Port::Admin, given, Some(("c", context))).unwrap().authorization()
+    }
+
+    #[test]
+    fn saved_credentials_go_only_to_the_saved_address() {
+        for context in [saved(), Context { token: some("t"), ..saved() }] {
+            assert!(authorization(Given::default(), &context).is_some());
+            assert!(authorization(Given { url: some("https://a:1/"), ..Given::default() }, &context).is_some());
+            for other in ["http://a:1", "https://a:11", "https://b:1", "https://a:1@b", "https://a:1/x"] {
+                assert_eq!(authorization(Given { url: some(other), ..Given::default() }, &context), None, "{other}");
+            }
+        }
+    }
+
+    #[test]
+    fn given_credentials_take_precedence() {
+        let context = Context { token: some("t"), ..saved() };
+        let with = |given| authorization(given, &context).unwrap();
+        assert_eq!(with(Given::default()), "Bearer t");
+        assert_eq!(with(Given { token: some("x"), ..Given::default() }), "Bearer x");
+        assert_eq!(with(Given { user: some("u"), ..Given::default() }), basic("u", "p"));
+        assert_eq!(with(Given { user: some("other"), ..Given::default() }), basic("other", ""));
+        assert_eq!(with(Given { password: some("x"), ..Given::default() }), basic("u", "x"));
+    }
+
+    #[test]
+    fn the_default_address_applies_only_without_a_context() {
+        let target = combine(Port::Data, Given::default(), None).unwrap();
+        assert_eq!((target.url.as_str(), target.authorization()), ("http://127.0.0.1:8080", None));
+        let failure = combine(Port::Data, Given::default(), Some(("c", &saved()))).err().unwrap();
+        assert!(failure.messages()[0].contains("--data-url"));
+    }
+}
