@@ -1,155 +1,106 @@
-// What the management API answers, as far as the console reads it. It is no part of the page: `tests/lint/run` holds the
-// console's scripts against it.
+// The types that the console's scripts share. Only `tests/lint/run` reads this file.
 
+/** Anything that can be rendered. */
+type Html = object | string | number | boolean | null | undefined;
+type Tone = "good" | "warn" | "bad" | "plain";
+type Params = Record<string, string | number | boolean | null | undefined>;
+/** The values of a form, or a JSON object that is only displayed. */
+type Values = Record<string, any>;
+
+interface Route { view: string; name: string; params: Record<string, string>; visit: number }
+/** A token has no name. */
+interface SignedIn { header: string; name: string | null; role?: string | null }
+interface Loaded<T> { data?: T; error?: unknown }
+interface Slice<T> { items: T[]; next: string | null; unanswered?: string[] }
+interface Pages<T> extends Loaded<Slice<T>> { number: number; previous?: () => void; next?: () => void }
+
+interface Log<T> {
+  entries: (T & { serial: number })[];
+  total: number;
+  paused: boolean;
+  setPaused(paused: boolean): void;
+  add(entry: T): void;
+  clear(): void;
+}
+
+interface Field {
+  name: string;
+  label: string;
+  type?: "text" | "password" | "number" | "select" | "checkbox" | "checks" | "textarea" | "pem";
+  options?: (string | [value: string, label: string])[];
+  hint?: string;
+  placeholder?: string;
+  autocomplete?: string;
+  required?: boolean;
+  disabled?: boolean;
+  narrow?: boolean;
+  /** Shown under "More settings". */
+  advanced?: boolean;
+  rows?: number;
+  min?: number;
+  max?: number;
+}
+
+/** Responses of the management API, as far as the console reads them. */
 declare namespace Api {
-  /** What a call of this path answers; the path begins below `/api/v1/`. */
-  type Answer<Path extends string> =
-    Path extends "cluster" ? Cluster
-    : Path extends "nodes" ? { nodes: Member[] }
-    : Path extends "partitions" ? { partitions: Partition[] }
-    : Path extends "quota" ? Quota
-    : Path extends "authenticators" ? { authenticators: Authenticator[] }
-    : Path extends "block-rules" ? { block_rules: BlockRule[] }
-    : Path extends "policies" ? { policies: Policy[] }
-    : Path extends "policies/explain" ? Explained
-    : Path extends `users${string}` ? { users: User[]; next: string | null }
-    : Path extends `clients/${string}` ? Presence
-    : Path extends `clients${string}` ? { clients: Client[]; cursor: string | null }
-    : never;
-
   interface Cluster {
-    /** Who answers. */
-    node: string;
-    /** Name of the node that leads the cluster group. */
-    leader: string | null;
-    lease_ms: number;
+    name: string; id: string; version: string; node: string; leader: string | null; replicas: number; lease_ms: number;
+    members: Member[]; missing_quorum?: string; missing_redundancy?: Record<string, string>;
   }
-
   interface Member {
-    id: number;
-    name: string;
-    zone: string | null;
-    mesh: string;
-    alive: boolean;
-    leaving: boolean;
+    id: number; name: string; zone: string | null; mesh: string; partitions: number;
+    alive: boolean; leaving: boolean; draining: boolean; votes: boolean;
+  }
+  interface Partition { partition: number; leader: number | null; moving: boolean; replicas: number[]; lags?: (number | null)[] }
+  interface Figures {
+    online: number; sessions: number; subscriptions: number;
+    received_per_second: number; sent_per_second: number; dropped_per_second: number;
+  }
+  interface Stats {
+    interval_ms: number; totals: Figures; nodes: (Figures & { node: string })[]; history: (Figures & { at: number })[]; unanswered: string[];
+  }
+  interface Alarm { name: string; node: string | null; severity: string; message: string; since: number }
+
+  interface Client {
+    client_id: string; online: boolean; epoch: number | null; node: string | null; since: number | null; username: string | null;
+    last_disconnect: { at: number; reason: string } | null; protocol_version: number | null; keep_alive: number | null;
+  }
+  interface Session {
+    client_id: string; username: string; connected: boolean; subscriptions: number;
+    queued_messages: number; queued_bytes: number; dropped_messages: number; expiry_s: number; expires_in_ms: number | null;
+  }
+  interface Connection { node: string | null; address: string; connected_at: number; disconnected_at: number | null; reason: string | null }
+  interface Refusal { at: number; times: number; address: string; client_id: string | null; username: string | null; why: string; action?: string }
+  interface Details {
+    client_id: string;
+    presence: Client | null;
+    connection: { node: string; address: string; username: string | null; protocol_version: number; keep_alive: number; in_flight: number } | null;
+    session: Session | null;
+    subscriptions: { filter: string; qos: number; no_local: boolean; retain_as_published: boolean; where?: string }[];
+    will: (Message & { due_at?: number | null }) | null;
+    queue: { messages: Message[]; total: number } | null;
+    refusals: Refusal[];
+    connections: Connection[];
+    findings: { cause: string; message: string; at: number | null }[];
+    unavailable: string[];
   }
 
-  interface Partition {
-    partition: number;
-    leader: number | null;
-    moving: boolean;
-    /** Ids of nodes. */
-    replicas: number[];
-    /** Beside `replicas`; null where another node leads. */
-    lags?: (number | null)[];
+  /** `bytes` is the real size of a payload that the node has cut. */
+  interface Payload { payload?: string; payload_base64?: string; bytes?: number }
+  interface Properties {
+    content_type?: string; response_topic?: string; correlation_data_base64?: string; message_expiry_interval?: number;
+    payload_format_indicator?: number; user_properties?: { name: string; value: string }[];
   }
-
-  interface Quota {
-    limits?: Limit[];
-  }
-
-  interface Limit {
-    name: string;
-    /** 0: there is none. */
-    limit: number;
-    demand?: number;
-    nodes?: Share[];
-  }
-
-  /** What one node may use of a limit, and what it is asked for. */
-  interface Share {
-    node: string | null;
-    id: number;
-    granted: number;
-    demand: number;
-  }
-
-  interface Authenticator {
-    name: string;
-    kind: string;
-    state: string;
-    last_error: { detail: string } | null;
-  }
-
-  interface BlockRule {
-    name: string;
-    kind: string;
-    include: string;
-    excludes: string[];
-    expires_at: number | null;
-    remark: string;
-  }
+  interface Message extends Payload { topic: string; qos: number; retain: boolean; properties?: Properties }
+  interface Recorded extends Message { id: string; at: number; client_id: string; username: string; address: string }
+  interface Packet extends Payload { at: number; node: string; client_id: string; direction: "in" | "out"; packet: string; summary: string }
 
   interface Policy {
-    name: string;
-    effect: "allow" | "deny";
-    actions: string[];
-    /** None means every topic. */
-    resources: string[];
-    client_id: string | null;
-    username: string | null;
-    ip: string | null;
-    qos: number[];
-    /** 1: retained ones only, 2: others only, 3: both. */
-    retain: number;
+    name: string; effect: "allow" | "deny"; actions: string[]; resources: string[];
+    client_id: string | null; username: string | null; ip: string | null; qos: number[]; retain: number;
   }
-
-  interface Explained {
-    allowed: boolean;
-    decided_by: string;
-    rule: string | null;
-    stored_user: boolean;
-  }
-
-  interface User {
-    username: string;
-    role: string;
-  }
-
-  /** One on record has all of it. */
-  interface Client {
-    client_id: string;
-    online: boolean;
-    epoch: number | null;
-    node: string | null;
-    /** In its present state since then. */
-    since: number | null;
-    last_disconnect?: { at: number; reason: string } | null;
-    username?: string | null;
-    protocol_version?: number | null;
-    keep_alive?: number | null;
-  }
-
-  /** All that is known of one client. */
-  interface Presence extends Client {
-    partition?: number;
-    /** The read position in the log of the partition. */
-    index?: number;
-    half_open_bound_ms?: number | null;
-  }
-
-  /** An event of the stream that tells of a client. */
-  type Transition = Connected | Disconnected;
-
-  interface Connected extends Told {
-    event: "client.connected";
-  }
-
-  interface Disconnected extends Told {
-    event: "client.disconnected";
-    disconnected_at: number;
-    reason: string;
-  }
-
-  interface Told {
-    node: string | null;
-    timestamp: number;
-    epoch: number;
-    peername: string | null;
-    connected_at: number | null;
-    index: number;
-    ordinal: number;
-    /** Survivors speak for a dead node. */
-    synthetic: boolean;
+  interface Kind {
+    kind: string; singular: string; description: string; read_role: string; write_role: string;
+    count: number; count_max: number; secret_fields: string[]; example: Values;
   }
 }

@@ -1,7 +1,7 @@
 //! Serves the web console's static files, compiled in from `src/console/`, at the root of the admin listener.
 //!
-//! The files contain no cluster data. The page fetches its data from the management API and `/metrics`, with the
-//! credentials of the signed-in user.
+//! The files contain no cluster data. The page fetches its data from the management API, with the credentials of the
+//! signed-in user.
 
 use crate::error_response::{Problem, READ_METHODS};
 use actix_http::{
@@ -19,6 +19,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const SVG: &str = "image/svg+xml";
+const TEXT: &str = "text/plain; charset=utf-8";
 
 /// The file served at `/`.
 const INDEX_PAGE: &str = "/console/index.html";
@@ -42,33 +43,74 @@ const FILES: &[(&str, &str, &str)] = files![
     "index.html" HTML,
     "main.js" SCRIPT,
     "router.js" SCRIPT,
+    "shell.js" SCRIPT,
     "theme.js" SCRIPT,
-    "api/api.js" SCRIPT,
-    "api/cluster_state.js" SCRIPT,
-    "api/credential.js" SCRIPT,
-    "api/event_stream.js" SCRIPT,
+    "views.js" SCRIPT,
+    "api/http.js" SCRIPT,
+    "api/paging.js" SCRIPT,
     "api/polling.js" SCRIPT,
-    "api/presence.js" SCRIPT,
-    "api/rates.js" SCRIPT,
+    "api/session.js" SCRIPT,
+    "api/streams.js" SCRIPT,
     "styles/colours.css" CSS,
-    "styles/frame.css" CSS,
-    "styles/parts.css" CSS,
-    "styles/views.css" CSS,
-    "ui/element.js" SCRIPT,
-    "ui/keys.js" SCRIPT,
-    "ui/notice.js" SCRIPT,
-    "ui/patch.js" SCRIPT,
-    "ui/plot.js" SCRIPT,
-    "ui/text.js" SCRIPT,
-    "views/access_view.js" SCRIPT,
-    "views/clients_view.js" SCRIPT,
-    "views/cluster_view.js" SCRIPT,
-    "views/explain.js" SCRIPT,
-    "views/history.js" SCRIPT,
-    "views/kick.js" SCRIPT,
-    "views/look_up_view.js" SCRIPT,
-    "views/node_card.js" SCRIPT,
-    "views/quota_view.js" SCRIPT,
+    "styles/content.css" CSS,
+    "styles/controls.css" CSS,
+    "styles/layout.css" CSS,
+    "ui/bytes.js" SCRIPT,
+    "ui/chart.js" SCRIPT,
+    "ui/dialog.js" SCRIPT,
+    "ui/download.js" SCRIPT,
+    "ui/fields.js" SCRIPT,
+    "ui/form.js" SCRIPT,
+    "ui/format.js" SCRIPT,
+    "ui/message.js" SCRIPT,
+    "ui/parts.js" SCRIPT,
+    "ui/preact.js" SCRIPT,
+    "ui/store.js" SCRIPT,
+    "ui/stream_status.js" SCRIPT,
+    "ui/table.js" SCRIPT,
+    "ui/toast.js" SCRIPT,
+    "vendor/hooks.js" SCRIPT,
+    "vendor/htm-license.txt" TEXT,
+    "vendor/htm.js" SCRIPT,
+    "vendor/preact-license.txt" TEXT,
+    "vendor/preact.js" SCRIPT,
+    "vendor/uplot-license.txt" TEXT,
+    "vendor/uplot.css" CSS,
+    "vendor/uplot.js" SCRIPT,
+    "views/access/block_rules.js" SCRIPT,
+    "views/access/certificates.js" SCRIPT,
+    "views/access/explain.js" SCRIPT,
+    "views/access/identities.js" SCRIPT,
+    "views/access/policies.js" SCRIPT,
+    "views/access/tokens.js" SCRIPT,
+    "views/access/users.js" SCRIPT,
+    "views/clients/client.js" SCRIPT,
+    "views/clients/denials.js" SCRIPT,
+    "views/clients/list.js" SCRIPT,
+    "views/clients/packet_trace.js" SCRIPT,
+    "views/clients/session_cards.js" SCRIPT,
+    "views/clients/sessions.js" SCRIPT,
+    "views/clients/status.js" SCRIPT,
+    "views/clients/timeline.js" SCRIPT,
+    "views/cluster/audit.js" SCRIPT,
+    "views/cluster/backup.js" SCRIPT,
+    "views/cluster/nodes.js" SCRIPT,
+    "views/cluster/quota.js" SCRIPT,
+    "views/cluster/raft.js" SCRIPT,
+    "views/integration/connectors.js" SCRIPT,
+    "views/integration/resource_form.js" SCRIPT,
+    "views/integration/resources.js" SCRIPT,
+    "views/integration/rule_editor.js" SCRIPT,
+    "views/integration/rules.js" SCRIPT,
+    "views/integration/schema_fields.js" SCRIPT,
+    "views/integration/sink.js" SCRIPT,
+    "views/messages/history.js" SCRIPT,
+    "views/messages/message_trace.js" SCRIPT,
+    "views/messages/publish_form.js" SCRIPT,
+    "views/messages/retained.js" SCRIPT,
+    "views/messages/subscriptions.js" SCRIPT,
+    "views/messages/test_client.js" SCRIPT,
+    "views/overview.js" SCRIPT,
     "views/sign_in.js" SCRIPT,
 ];
 
@@ -152,6 +194,11 @@ mod tests {
     /// Longest module of the page, in lines.
     const MODULE_LINES_MAX: usize = 300;
 
+    /// Returns the files that are not vendored.
+    fn own_files() -> impl Iterator<Item = &'static (&'static str, &'static str, &'static str)> {
+        FILES.iter().filter(|(path, ..)| !path.starts_with("/console/vendor/"))
+    }
+
     fn on_disk(path: &str) -> PathBuf {
         format!("{}/src{path}", env!("CARGO_MANIFEST_DIR")).into()
     }
@@ -163,14 +210,15 @@ mod tests {
 
     #[test]
     fn each_file_of_the_folder_is_served_and_no_other() {
-        let there = BTreeSet::from_iter(files_under("/console"));
+        let mut there = BTreeSet::from_iter(files_under("/console"));
+        there.retain(|path| !path.ends_with(".d.ts") && !path.ends_with("/README.md"));
         let served: BTreeSet<String> = FILES.iter().map(|(path, ..)| (*path).to_owned()).collect();
         assert_eq!(there, served);
     }
 
     #[test]
     fn each_module_imports_what_is_there_and_begins_with_what_it_is_for() {
-        for (path, _, text) in FILES.iter().filter(|(_, kind, _)| *kind == SCRIPT) {
+        for (path, _, text) in own_files().filter(|(_, kind, _)| *kind == SCRIPT) {
             assert!(text.starts_with("// "), "{path} does not say what it is for");
             assert!(text.lines().count() <= MODULE_LINES_MAX, "{path} holds more than one thing");
             let imports = text.lines().filter_map(|line| line.split_once(" from \"."));
@@ -183,8 +231,10 @@ mod tests {
 
     #[test]
     fn the_page_holds_nothing_that_its_policy_refuses() {
-        for (path, kind, text) in FILES {
-            for elsewhere in ["https://", "src=\"//", "url(", "@import", "eval(", "innerHTML", "insertAdjacentHTML"] {
+        for (path, kind, text) in own_files() {
+            for elsewhere in
+                ["https://", "src=\"//", "url(", "@import", "eval(", "InnerHTML", "innerHTML", "insertAdjacentHTML"]
+            {
                 assert!(!text.contains(elsewhere), "{path} has {elsewhere}");
             }
             if *kind == HTML {

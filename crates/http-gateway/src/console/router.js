@@ -1,68 +1,54 @@
-// Which view is shown: `#/clients?prefix=VIN` is the view `clients` with its parameters, `#/look-up/VIN` one of a client.
+// Maps the URL fragment to a route: `#/clients/VIN1?a=b` is the view `clients`, the name `VIN1` and one parameter.
 
-import { byId, h } from "./ui/element.js";
+import { query } from "./api/http.js";
+import { Store } from "./ui/store.js";
 
-/** @typedef {ReturnType<typeof place>} Place */
-/** @typedef {{ title: string, show: (root: HTMLElement, place: Place, signal: AbortSignal) => void }} View */
+/**
+ * Views of earlier releases, whose URLs may be bookmarked.
+ * @type {Map<string, string>}
+ */
+const RENAMED = new Map([["look-up", "clients"], ["access", "policies"]]);
 
-/** @type {AbortController | null} */
-let running = null;
-
-/** The view, the rest of the path and the parameters that an address names. */
-export function place() {
-  const [path, search = ""] = location.hash.replace(/^#\/?/, "").split("?");
+/**
+ * @param {number} visit counts navigations, so that each one starts its view afresh
+ * @returns {Route}
+ */
+function parse(visit) {
+  const [path, ...search] = location.hash.replace(/^#\/?/, "").split("?");
   const [view, ...rest] = path.split("/");
-  let name = "";
+  let name = rest.join("/");
   try {
-    name = decodeURIComponent(rest.join("/"));
+    name = decodeURIComponent(name);
   } catch {
-    // Half an escape, typed by hand: no name.
+    // A lone % was typed by hand, and stands for itself.
   }
-  return { view, name, parameters: new URLSearchParams(search) };
+  const params = Object.fromEntries(new URLSearchParams(search.join("?")));
+  return { view: RENAMED.get(view) ?? (view || "overview"), name, params, visit };
+}
+
+export const route = new Store(parse(0));
+addEventListener("hashchange", () => route.set(parse(route.value.visit + 1)));
+
+/**
+ * @param {string} view
+ * @param {string} [name]
+ * @param {Params} [params]
+ */
+export function href(view, name = "", params = {}) {
+  return `#/${view}${name && `/${encodeURIComponent(name)}`}${query(params)}`;
+}
+
+/** @param {string} target from `href` */
+export function navigate(target) {
+  location.hash = target;
 }
 
 /**
- * Shows the view of the address, now and at every change.
- * @param {Record<string, View>} views
- * @param {AbortSignal} signal
+ * Stores a view's filters in the URL, without a new entry in the browser's history.
+ * @param {Params} params
  */
-export function route(views, signal) {
-  const show = () => {
-    running?.abort();
-    const now = place();
-    const known = Object.hasOwn(views, now.view) ? now.view : "cluster";
-    const view = views[known];
-    running = new AbortController();
-    for (const link of document.querySelectorAll("#views a")) {
-      if (link.getAttribute("href") === `#/${known}`) link.setAttribute("aria-current", "page");
-      else link.removeAttribute("aria-current");
-    }
-    document.title = `${view.title} · Rollcall`;
-    const root = h("div", { class: `view ${known}` });
-    const main = byId("main");
-    const first = main.childElementCount === 0;
-    main.replaceChildren(root);
-    view.show(root, now, running.signal);
-    // A page that was asked for begins to be read at its heading.
-    if (!first && !root.contains(document.activeElement)) root.querySelector("h1")?.focus();
-  };
-  addEventListener("hashchange", show, { signal });
-  signal.addEventListener("abort", () => running?.abort());
-  show();
-}
-
-/**
- * Changes the address without showing the view anew.
- * @param {string} hash
- */
-export function note(hash) {
-  history.replaceState(null, "", hash);
-}
-
-/**
- * The heading of a view, which takes the focus when the view is opened.
- * @param {string} text
- */
-export function heading(text) {
-  return h("h1", { tabindex: "-1" }, text);
+export function setParams(params) {
+  const { view, name, visit } = route.value;
+  history.replaceState(null, "", href(view, name, params));
+  route.set(parse(visit));
 }

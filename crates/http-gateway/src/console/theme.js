@@ -1,31 +1,19 @@
-// The colours: those the system prefers, or the ones that were chosen here, which are kept for the next visit.
+// The colour scheme: the system's, or one that the user chose and the browser remembers.
+
+import { Store } from "./ui/store.js";
 
 const KEY = "rollcall.theme";
-const ORDER = ["system", "light", "dark"];
-/** @type {Record<string, string>} */
-const WORDS = { system: "Colours: system", light: "Colours: light", dark: "Colours: dark" };
+const THEMES = ["system", "light", "dark"];
 
-const button = /** @type {HTMLButtonElement} */ (document.getElementById("theme"));
+export const theme = new Store(THEMES.find((name) => name === localStorage.getItem(KEY)) ?? "system");
+document.documentElement.dataset.theme = theme.value;
+// Charts are drawn on a canvas, so they must be notified when the system's scheme changes.
+export const systemScheme = new Store(0);
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => systemScheme.set(systemScheme.value + 1));
 
-function kept() {
-  const value = localStorage.getItem(KEY) ?? "system";
-  return ORDER.includes(value) ? value : "system";
+export function nextTheme() {
+  const next = THEMES[(THEMES.indexOf(theme.value) + 1) % THEMES.length];
+  localStorage.setItem(KEY, next);
+  document.documentElement.dataset.theme = next;
+  theme.set(next);
 }
-
-/** @param {string} theme */
-function show(theme) {
-  const root = document.documentElement;
-  if (theme === "system") delete root.dataset.theme;
-  else root.dataset.theme = theme;
-  button.dataset.shows = theme;
-  button.textContent = WORDS[theme];
-  button.title = "Follow the system, light, or dark";
-}
-
-show(kept());
-button.addEventListener("click", () => {
-  const theme = ORDER[(ORDER.indexOf(kept()) + 1) % ORDER.length];
-  if (theme === "system") localStorage.removeItem(KEY);
-  else localStorage.setItem(KEY, theme);
-  show(theme);
-});

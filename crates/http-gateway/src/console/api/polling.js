@@ -1,18 +1,65 @@
-// Asks again and again, one question at a time, and not while nobody looks.
+// Hooks that load data and keep it current while the tab is visible.
+
+import { useEffect, useState } from "../ui/preact.js";
+import { useStore } from "../ui/store.js";
+import { changes, request } from "./http.js";
+
+export const FAST_MS = 2000;
+const NORMAL_MS = 5000;
+/** Loads only when the view opens, and after a change. */
+export const ONCE = Infinity;
+/** The pause is at least this many times the duration of the last load, so that open tabs cannot keep a node busy. */
+const IDLE_FACTOR = 4;
+const PAUSE_MAX_MS = 30_000;
+
+export const tabVisible = () => document.visibilityState === "visible";
 
 /**
- * Calls `question` at once and then `every` milliseconds after each answer, until the signal ends it.
- * @param {() => Promise<void>} question
- * @param {number} every
- * @param {AbortSignal} signal
+ * After a failure, `data` keeps the last result and `error` is set.
+ * @template T
+ * @param {string | null} key identifies what is loaded; null loads nothing
+ * @param {(signal: AbortSignal) => Promise<T>} load
+ * @param {number} [intervalMs]
+ * @returns {Loaded<T>}
  */
-export function poll(question, every, signal) {
-  /** @type {number | undefined} */
-  let timer;
-  const again = async () => {
-    if (!document.hidden) await question().catch((error) => { if (error.name !== "AbortError") throw error; });
-    if (!signal.aborted) timer = setTimeout(again, every);
-  };
-  signal.addEventListener("abort", () => clearTimeout(timer));
-  again();
+export function useLoad(key, load, intervalMs = NORMAL_MS) {
+  const [state, setState] = useState(/** @type {Loaded<T> & { key: string | null }} */ ({ key }));
+  const change = useStore(changes);
+  useEffect(() => {
+    if (key === null) return;
+    const controller = new AbortController();
+    const { signal } = controller;
+    let timer = 0;
+    const runIfVisible = () => {
+      if (tabVisible()) run();
+      else document.addEventListener("visibilitychange", runIfVisible, { once: true, signal });
+    };
+    const run = async () => {
+      const started = performance.now();
+      try {
+        const data = await load(signal);
+        if (!signal.aborted) setState({ key, data });
+      } catch (error) {
+        if (!signal.aborted) setState((last) => ({ key, data: last.key === key ? last.data : undefined, error }));
+      }
+      if (signal.aborted || intervalMs === ONCE) return;
+      timer = setTimeout(runIfVisible, Math.max(intervalMs, Math.min((performance.now() - started) * IDLE_FACTOR, PAUSE_MAX_MS)));
+    };
+    run();
+    return () => {
+      controller.abort();
+      clearTimeout(timer);
+    };
+  }, [key, change]);
+  return state.key === key ? state : {};
+}
+
+/**
+ * Polls one GET call.
+ * @param {string | null} path
+ * @param {number} [intervalMs]
+ * @returns {Loaded<any>}
+ */
+export function useQuery(path, intervalMs) {
+  return useLoad(path, (signal) => request(path ?? "", { signal }), intervalMs);
 }

@@ -1,65 +1,50 @@
-// The form before everything else: a user of role viewer or above, or an API token.
+// The sign-in form, for a user of role viewer or above, or an API token.
 
-import { Refusal, ask } from "../api/api.js";
-import { keep, ofPassword, ofToken } from "../api/credential.js";
-import { field, h } from "../ui/element.js";
-import { sentence } from "../ui/notice.js";
+import { ApiError } from "../api/http.js";
+import { passwordCredential, signIn, tokenCredential } from "../api/session.js";
+import { Fields } from "../ui/fields.js";
+import { SubmitRow, useSubmit } from "../ui/form.js";
+import { Segmented } from "../ui/parts.js";
+import { html, useLayoutEffect, useState } from "../ui/preact.js";
 
-/**
- * Shows the form; calls `done` once somebody is signed in.
- * @param {HTMLElement} main
- * @param {string} reason why it is shown again
- * @param {() => void} done
- */
-export function signIn(main, reason, done) {
-  const username = h("input", { name: "username", autocomplete: "username", autocapitalize: "none", spellcheck: "false", required: true });
-  const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: true });
-  const token = h("input", { name: "token", type: "password", autocomplete: "off", spellcheck: "false" });
-  const problem = h("p", { class: "problem", role: "alert" }, reason);
-  const button = h("button", { class: "primary", type: "submit" }, "Sign in");
-  const byUser = h("div", { class: "stack" }, field("User", username), field("Password", password));
-  const byToken = h("div", { class: "stack", hidden: true }, field("API token", token, "Begins with rct_. An admin issues them."));
-  const choose = (/** @type {boolean} */ isToken) => {
-    byUser.hidden = isToken;
-    byToken.hidden = !isToken;
-    username.required = password.required = !isToken;
-    token.required = isToken;
-    (isToken ? token : username).focus();
-  };
-  /** @type {(value: string, word: string, checked: boolean) => HTMLElement} */
-  const choice = (value, word, checked) =>
-    h("label", {}, h("input", { type: "radio", name: "by", value, checked, onchange: () => choose(value === "token") }), h("span", {}, word));
-  const submit = async (/** @type {Event} */ event) => {
-    event.preventDefault();
-    const given = byUser.hidden ? ofToken(token.value.trim()) : ofPassword(username.value, password.value);
-    button.disabled = true;
-    problem.textContent = "";
+/** @type {Record<string, Field[]>} */
+const FIELDS = {
+  user: [
+    { name: "username", label: "User", required: true, autocomplete: "username" },
+    { name: "password", label: "Password", type: "password", required: true, autocomplete: "current-password" },
+  ],
+  token: [{ name: "token", label: "API token", type: "password", required: true, autocomplete: "off", hint: "Starts with rct_." }],
+};
+
+/** @type {Record<number, string>} */
+const FAILURES = {
+  401: "Wrong user name, password or token.",
+  403: "This user may not use the console. It needs the role viewer, operator or admin, and must not be blocked.",
+  429: "Too many failed attempts from this address. Try again in a minute.",
+};
+
+/** @param {{ reason: string }} props */
+export function SignIn({ reason }) {
+  const [method, setMethod] = useState("user");
+  const [values, setValues] = useState(/** @type {Values} */ ({}));
+  useLayoutEffect(() => {
+    document.title = "Sign in · Rollcall";
+    document.querySelector("input")?.focus();
+  }, [method]);
+  const form = useSubmit(async () => {
     try {
-      await ask("nodes", { as: given });
-      keep(given);
-      done();
+      await signIn(method === "user" ? passwordCredential(values.username, values.password) : tokenCredential(values.token.trim()));
     } catch (error) {
-      problem.textContent = why(error);
-      button.disabled = false;
-      (byUser.hidden ? token : password).select();
+      throw (error instanceof ApiError && FAILURES[error.status]) || error;
     }
-  };
-  const form = h("form", { class: "card sign-in", onsubmit: submit },
-    h("h1", {}, "Sign in"),
-    h("p", { class: "soft" }, "With an account of this cluster: role viewer to look, operator to kick clients, admin for the rest."),
-    h("fieldset", { class: "segmented" }, h("legend", { class: "unseen" }, "Sign in with"), choice("user", "User and password", true), choice("token", "API token", false)),
-    byUser, byToken, problem, button,
-    h("p", { class: "soft small" }, "Kept in this tab until it is closed, and sent to this node alone."));
-  main.replaceChildren(form);
-  document.title = "Sign in · Rollcall";
-  username.focus();
-}
-
-/** @param {unknown} error */
-function why(error) {
-  if (!(error instanceof Refusal)) return sentence(error);
-  if (error.status === 401) return "That name and password, or that token, are not known here.";
-  if (error.status === 403) return "This account may not look at the cluster: it needs the role viewer, operator or admin.";
-  if (error.status === 429) return "Too many failed attempts from this address. Wait a minute.";
-  return sentence(error);
+  });
+  return html`
+    <main class="sign-in">
+      <form class="card stack" onSubmit=${form.submit}>
+        <h1 class="row"><img src="console/icon.svg" alt="" width="28" height="28" />Sign in to Rollcall</h1>
+        <${Segmented} label="Sign in with" options=${[["user", "Password"], ["token", "API token"]]} value=${method} onChange=${setMethod} />
+        <${Fields} fields=${FIELDS[method]} values=${values} onChange=${setValues} />
+        <${SubmitRow} ...${form} error=${form.error ?? reason} label="Sign in" />
+      </form>
+    </main>`;
 }

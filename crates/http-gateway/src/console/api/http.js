@@ -1,0 +1,121 @@
+// Calls to the management API, and their errors.
+
+import { Store } from "../ui/store.js";
+import { session, signOut } from "./session.js";
+
+const REQUEST_TIMEOUT_MS = 15_000;
+
+/**
+ * @typedef {object} Call
+ * @property {string} [method]
+ * @property {object} [body] sent as JSON, except for a Blob
+ * @property {AbortSignal} [signal]
+ * @property {Record<string, string>} [headers]
+ */
+
+export class ApiError extends Error {
+  /**
+   * @param {number} status 0 if there was no response
+   * @param {string} code
+   * @param {string} detail
+   */
+  constructor(status, code, detail) {
+    super(detail);
+    this.status = status;
+    this.code = code;
+  }
+}
+
+/** Counts the changes made through this tab. Views reload when it increases. */
+export const changes = new Store(0);
+
+export const reload = () => changes.set(changes.value + 1);
+
+export const segment = encodeURIComponent;
+
+/** The header that makes a PUT fail instead of replacing an object. */
+export const CREATE_ONLY = { "If-None-Match": "*" };
+
+/**
+ * Builds a query string from the parameters that are not empty.
+ * @param {Params} params
+ */
+export function query(params) {
+  const given = Object.entries(params).filter(([, value]) => (value ?? "") !== "");
+  return given.length ? `?${new URLSearchParams(given.map(([name, value]) => [name, String(value)]))}` : "";
+}
+
+/**
+ * Returns a successful response, or throws an `ApiError`. The caller bounds the wait with `signal`.
+ * @param {string} path below `/api/v1/`
+ * @param {Call} [call]
+ */
+export async function open(path, { method = "GET", body, signal, headers = {} } = {}) {
+  // Browsers resolve these segments even when they are escaped, so the call would reach another object.
+  if (path.split("?")[0].split("/").some((part) => part === "." || part === "..")) {
+    throw new ApiError(0, "dot_segment", "A browser cannot request a name that is only one or two dots. Use the command line.");
+  }
+  const { credential } = session.value;
+  const response = await fetch(`api/v1/${path}`, {
+    method,
+    signal,
+    body: body === undefined || body instanceof Blob ? body : JSON.stringify(body),
+    headers: { ...(credential && { Authorization: credential.header }), ...headers },
+    // Keeps the browser from opening its own password prompt on a 401.
+    credentials: "omit",
+    cache: "no-store",
+  }).catch((error) => {
+    if (error.name === "AbortError") throw error;
+    const outcome = method === "GET" ? "" : " The change may still have been made.";
+    throw new ApiError(0, "unreachable", `The node ${error.name === "TimeoutError" ? "did not respond in time" : "cannot be reached"}.${outcome}`);
+  });
+  if (response.ok) return response;
+  if (response.status === 401 && credential && credential === session.value.credential) {
+    signOut("Your credentials are no longer valid. Sign in again.");
+  }
+  const problem = await response.json().catch(() => ({}));
+  throw new ApiError(response.status, problem.code ?? "", problem.detail ?? `The node responded with status ${response.status}.`);
+}
+
+/**
+ * Like `open`, with a timeout.
+ * @param {string} path
+ * @param {Call} [call]
+ */
+export function send(path, call = {}) {
+  const timeout = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
+  return open(path, { ...call, signal: call.signal ? AbortSignal.any([call.signal, timeout]) : timeout });
+}
+
+/**
+ * Returns the JSON of a response, or null if it has no body.
+ * @param {string} path
+ * @param {Call} [call]
+ * @returns {Promise<any>}
+ */
+export async function request(path, call) {
+  const text = await (await send(path, call)).text();
+  return text ? JSON.parse(text) : null;
+}
+
+/**
+ * Reads an object to edit it. With `headers`, the later PUT fails if another user has changed the object.
+ * @param {string} path
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<{ value: any, headers: Record<string, string> }>}
+ */
+export async function readForUpdate(path, signal) {
+  const response = await send(path, { signal });
+  const tag = response.headers.get("ETag");
+  return { value: await response.json(), headers: tag ? { "If-Match": tag } : {} };
+}
+
+/** @param {unknown} error */
+export function describe(error) {
+  if (error instanceof ApiError && error.code === "not_found") return "This node does not support this call. It may run an older release.";
+  if (error instanceof ApiError && error.code === "precondition_failed") {
+    return "The name is already in use, or the object was changed after you opened it. Nothing was saved.";
+  }
+  const text = error instanceof Error ? error.message : String(error);
+  return /[.!?]$/.test(text) ? text : `${text}.`;
+}

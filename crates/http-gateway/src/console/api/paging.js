@@ -1,0 +1,69 @@
+// Lists that the server pages. The browser holds one page at a time.
+
+import { useState } from "../ui/preact.js";
+import { query, request } from "./http.js";
+import { useLoad } from "./polling.js";
+
+const PAGE_SIZE = 50;
+/** A page may be short or empty before the end of a list. At most this many requests try to fill it. */
+const REQUESTS_PER_PAGE_MAX = 5;
+
+/**
+ * @template T
+ * @typedef {(cursor: string | null, limit: number, signal: AbortSignal) => Promise<Slice<T>>} Fetcher
+ */
+
+/**
+ * @template T
+ * @param {string | null} key identifies the list and its filters; a new key returns to the first page
+ * @param {Fetcher<T>} fetchSlice
+ * @param {number} [intervalMs]
+ * @returns {Pages<T>}
+ */
+export function usePages(key, fetchSlice, intervalMs) {
+  const [trail, setTrail] = useState({ key, cursors: /** @type {string[]} */ ([]) });
+  if (trail.key !== key) setTrail({ key, cursors: [] });
+  const cursors = trail.key === key ? trail.cursors : [];
+  const cursor = cursors.at(-1) ?? null;
+  const loaded = useLoad(key === null ? null : JSON.stringify([key, cursor]), (signal) => fill(fetchSlice, cursor, signal), intervalMs);
+  const next = loaded.data?.next ?? null;
+  return {
+    ...loaded,
+    number: cursors.length + 1,
+    previous: cursors.length ? () => setTrail({ key, cursors: cursors.slice(0, -1) }) : undefined,
+    next: next === null ? undefined : () => setTrail({ key, cursors: [...cursors, next] }),
+  };
+}
+
+/**
+ * @template T
+ * @param {Fetcher<T>} fetchSlice
+ * @param {string | null} cursor
+ * @param {AbortSignal} signal
+ */
+async function fill(fetchSlice, cursor, signal) {
+  /** @type {Required<Slice<T>>} */
+  const page = { items: [], next: cursor, unanswered: [] };
+  for (let sent = 0; sent < REQUESTS_PER_PAGE_MAX && page.items.length < PAGE_SIZE; sent++) {
+    const slice = await fetchSlice(page.next, PAGE_SIZE - page.items.length, signal);
+    page.items.push(...slice.items);
+    page.unanswered = [...new Set([...page.unanswered, ...(slice.unanswered ?? [])])];
+    page.next = slice.next;
+    if (page.next === null) break;
+  }
+  return page;
+}
+
+/**
+ * Pages through one list call.
+ * @param {string | null} path
+ * @param {{ field: string, cursor?: string, params?: Params, intervalMs?: number }} list
+ *   `field` holds the items in the response, and `cursor` is the parameter that selects the page
+ * @returns {Pages<any>}
+ */
+export function useList(path, { field, cursor: parameter = "after", params = {}, intervalMs }) {
+  return usePages(path && path + query(params), async (cursor, limit, signal) => {
+    const page = await request(path + query({ ...params, limit, [parameter]: cursor ?? params[parameter] }), { signal });
+    return { items: page[field], next: page.next ?? page.cursor ?? null, unanswered: page.unanswered };
+  }, intervalMs);
+}

@@ -1,0 +1,75 @@
+// The signed-in user and their role. The credential is kept for this tab only.
+
+import { toBase64, utf8 } from "../ui/bytes.js";
+import { Store } from "../ui/store.js";
+import { ApiError, request, segment } from "./http.js";
+
+const KEY = "rollcall.credential";
+export const ROLES = ["client", "viewer", "operator", "admin"];
+
+/** @returns {SignedIn | null} */
+function stored() {
+  try {
+    return JSON.parse(sessionStorage.getItem(KEY) ?? "null");
+  } catch {
+    return null;
+  }
+}
+
+/** `reason` explains on the sign-in form why the last session ended. */
+export const session = new Store({ credential: stored(), reason: "" });
+
+/** @type {(name: string, password: string) => SignedIn} */
+export const passwordCredential = (name, password) => ({ header: `Basic ${toBase64(utf8(`${name}:${password}`))}`, name });
+
+/** @type {(token: string) => SignedIn} */
+export const tokenCredential = (token) => ({ header: `Bearer ${token}`, name: null });
+
+/**
+ * Returns null for a user of an external authenticator, whose role the API does not report.
+ * @param {SignedIn} credential
+ * @returns {Promise<string | null>}
+ */
+async function fetchRole({ header, name }) {
+  // A token is `rct_<id>_<secret>`.
+  const path = name === null ? `tokens/${segment(header.split("_")[1] ?? "")}` : `users/${segment(name)}`;
+  try {
+    return (await request(path, { headers: { Authorization: header } })).role;
+  } catch (error) {
+    if (error instanceof ApiError && error.status === 404) return null;
+    throw error;
+  }
+}
+
+/** @param {SignedIn} credential */
+export function keep(credential) {
+  sessionStorage.setItem(KEY, JSON.stringify(credential));
+  session.set({ credential, reason: "" });
+}
+
+/** @param {SignedIn} credential */
+export async function signIn(credential) {
+  keep({ ...credential, role: await fetchRole(credential) });
+}
+
+export async function loadRole() {
+  const { credential } = session.value;
+  if (!credential) return;
+  // The views report a node that does not respond.
+  const role = await fetchRole(credential).catch(() => credential.role);
+  if (role !== credential.role && credential === session.value.credential) keep({ ...credential, role });
+}
+
+/** @param {string} reason */
+export function signOut(reason) {
+  sessionStorage.clear();
+  session.set({ credential: null, reason });
+}
+
+/**
+ * Only decides what the console offers: the node checks every call. An unknown role is offered everything.
+ * @param {string} needed
+ */
+export function can(needed) {
+  return ROLES.indexOf(session.value.credential?.role ?? "admin") >= ROLES.indexOf(needed);
+}

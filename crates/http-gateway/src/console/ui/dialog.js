@@ -1,0 +1,103 @@
+// Modal dialogs: forms, confirmations and read-only details. One is open at a time.
+
+import { reload, request } from "../api/http.js";
+import { route } from "../router.js";
+import { Fields } from "./fields.js";
+import { SubmitRow, useSubmit } from "./form.js";
+import { Button } from "./parts.js";
+import { html, useLayoutEffect, useRef, useState } from "./preact.js";
+import { Store, useStore } from "./store.js";
+import { toast } from "./toast.js";
+
+/** @typedef {{ title: string, content: Html, serial: number }} Dialog */
+
+const current = new Store(/** @type {Dialog | null} */ (null));
+let opened = 0;
+
+const close = () => current.set(null);
+
+/** @type {(title: string, content: Html) => void} */
+const show = (title, content) => current.set({ title, content, serial: ++opened });
+
+export function DialogHost() {
+  const dialog = useStore(current);
+  // A dialog belongs to its view and its user, and may show a secret.
+  useLayoutEffect(() => close, [useStore(route).visit]);
+  return dialog && html`<${Modal} key=${dialog.serial} ...${dialog} />`;
+}
+
+/** @param {Dialog} props */
+function Modal({ title, content, serial }) {
+  const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
+  useLayoutEffect(() => {
+    const dialog = element.current;
+    dialog?.showModal();
+    // Closing the element, rather than only removing it, returns the focus to the button that opened it.
+    return () => dialog?.close();
+  }, []);
+  return html`
+    <dialog ref=${element} aria-labelledby="dialog-title" onClose=${() => current.value?.serial === serial && close()}>
+      <h2 id="dialog-title">${title}</h2>
+      ${content}
+    </dialog>`;
+}
+
+/**
+ * @param {string} title
+ * @param {Html} content
+ */
+export function showDetails(title, content) {
+  show(title, html`<div class="stack">${content}<div class="row submit"><button onClick=${close}>Close</button></div></div>`);
+}
+
+/**
+ * @typedef {object} FormOptions
+ * @property {string} title
+ * @property {Html} [intro] says what submitting will do
+ * @property {Field[] | ((values: Values) => Field[])} [fields]
+ * @property {Values} [initial]
+ * @property {string} [label] of the submit button
+ * @property {boolean} [danger]
+ * @property {(values: Values) => Promise<string | void>} submit returns the text of the toast
+ */
+
+/** @param {FormOptions} options */
+export function showForm(options) {
+  show(options.title, html`<${DialogForm} ...${options} />`);
+}
+
+/** @param {FormOptions} props */
+function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, submit }) {
+  const [values, setValues] = useState(initial);
+  const form = useSubmit(async () => {
+    const dialog = current.value;
+    const confirmation = await submit(values);
+    // `submit` may have opened a dialog with its result.
+    if (current.value === dialog) close();
+    if (confirmation) toast(confirmation);
+    reload();
+  });
+  const all = typeof fields === "function" ? fields(values) : fields;
+  const group = (/** @type {boolean} */ advanced) => html`
+    <${Fields} fields=${all.filter((field) => Boolean(field.advanced) === advanced)} values=${values} onChange=${setValues} />`;
+  return html`
+    <form class="stack" onSubmit=${form.submit}>
+      ${intro && html`<div class="prose">${intro}</div>`}
+      ${group(false)}
+      ${all.some((field) => field.advanced) && html`<details><summary>More settings</summary><div class="stack">${group(true)}</div></details>`}
+      <${SubmitRow} ...${form} label=${label} kind=${danger ? "danger" : "primary"}><button type="button" onClick=${close}>Cancel</button><//>
+    </form>`;
+}
+
+/**
+ * A button that deletes an object after a confirmation.
+ * @param {{ path: string, what: string, effect: Html, needs?: string, label?: string, done?: string }} props
+ */
+export function DeleteButton({ path, what, effect, needs = "admin", label = "Delete", done = "Deleted" }) {
+  const submit = async () => {
+    await request(path, { method: "DELETE" });
+    return `${done} ${what}.`;
+  };
+  const confirm = () => showForm({ title: `${label} ${what}?`, intro: effect, label, danger: true, submit });
+  return html`<${Button} needs=${needs} kind="risky" aria-label="${label} ${what}" onClick=${confirm}>${label}<//>`;
+}

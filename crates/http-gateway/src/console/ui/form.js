@@ -1,0 +1,63 @@
+// Forms: one that submits to the API and shows its error, and one that filters a list.
+
+import { reload } from "../api/http.js";
+import { setParams } from "../router.js";
+import { Fields } from "./fields.js";
+import { Button, ErrorNotice } from "./parts.js";
+import { html, useEffect, useRef, useState } from "./preact.js";
+
+/** A filter applies once typing has paused for this long. */
+const TYPING_PAUSE_MS = 300;
+
+/**
+ * Returns a submit handler that runs `action`, at most once at a time, and the state of the last run.
+ * @param {() => Promise<unknown>} action
+ */
+export function useSubmit(action) {
+  const [state, setState] = useState(/** @type {{ busy?: boolean, error?: unknown }} */ ({}));
+  const submit = async (/** @type {Event} */ event) => {
+    event.preventDefault();
+    if (state.busy) return;
+    setState({ busy: true });
+    try {
+      await action();
+      setState({});
+    } catch (error) {
+      setState({ error });
+    }
+  };
+  return { ...state, submit };
+}
+
+/** @param {{ error: unknown, busy?: boolean, label: string, kind?: string, needs?: string, children?: Html }} props */
+export function SubmitRow({ error, busy, label, kind = "primary", needs, children }) {
+  return html`
+    <${ErrorNotice} error=${error} />
+    <div class="row submit">${children}<${Button} type="submit" kind=${kind} needs=${needs} aria-busy=${busy}>${label}<//></div>`;
+}
+
+/**
+ * Edits the route's parameters. With `button`, it waits for a submit; use that where partial input is invalid or a search is costly.
+ * @param {{ fields: Field[], params: Values, button?: string }} props
+ */
+export function Filters({ fields, params, button }) {
+  const [values, setValues] = useState(params);
+  const timer = useRef(0);
+  useEffect(() => () => clearTimeout(timer.current), []);
+  const change = (/** @type {Values} */ next) => {
+    setValues(next);
+    clearTimeout(timer.current);
+    if (!button) timer.current = setTimeout(setParams, TYPING_PAUSE_MS, next);
+  };
+  const submit = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    setParams(values);
+    // The same search may have new results.
+    reload();
+  };
+  return html`
+    <form class="inline filters" onSubmit=${submit}>
+      <${Fields} fields=${fields} values=${values} onChange=${change} />
+      ${button && html`<button type="submit">${button}</button>`}
+    </form>`;
+}

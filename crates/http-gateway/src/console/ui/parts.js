@@ -1,0 +1,117 @@
+// The small building blocks of all views.
+
+import { describe } from "../api/http.js";
+import { can } from "../api/session.js";
+import { href } from "../router.js";
+import { NONE } from "./format.js";
+import { html, useEffect } from "./preact.js";
+import { toast } from "./toast.js";
+
+/** @param {{ title: string, intro?: Html, parent?: [string, string], badge?: Html, actions?: Html, children?: Html }} props */
+export function Page({ title, intro, parent, badge, actions, children }) {
+  useEffect(() => void (document.title = `${title} · Rollcall`), [title]);
+  return html`
+    <div class="page-head">
+      <div>
+        ${parent && html`<a class="parent" href=${href(parent[0])}>${parent[1]}</a>`}
+        <div class="row"><h1 tabindex="-1">${title}</h1>${badge}</div>
+        ${intro && html`<p class="soft">${intro}</p>`}
+      </div>
+      <div class="row">${actions}</div>
+    </div>
+    ${children}`;
+}
+
+/** @param {{ title?: string, id?: string, actions?: Html, children?: Html }} props */
+export function Card({ title, id, actions, children }) {
+  return html`
+    <section class="card" id=${id}>
+      ${title && html`<div class="card-head"><h2>${title}</h2><div class="row">${actions}</div></div>`}
+      ${children}
+    </section>`;
+}
+
+/**
+ * A button that is disabled unless the user has the role `needs`. A failure of `onClick` is shown as a toast.
+ * @param {{ needs?: string, kind?: string, type?: string, disabled?: boolean, onClick?: () => unknown, children?: Html }} props
+ */
+export function Button({ needs = "viewer", kind, type = "button", disabled, onClick, ...rest }) {
+  const allowed = can(needs);
+  const click = async () => {
+    try {
+      await onClick?.();
+    } catch (error) {
+      toast(describe(error), "bad");
+    }
+  };
+  return html`<button type=${type} class=${kind} disabled=${disabled || !allowed} title=${allowed ? undefined : `Requires the role ${needs}`}
+    onClick=${click} ...${rest} />`;
+}
+
+/** @type {(tone: Tone, text: string) => Html} */
+export const badge = (tone, text) => html`<span class="badge ${tone}">${text}</span>`;
+
+/** @type {(text: string | null | undefined) => Html} */
+export const code = (text) => (text ? html`<code>${text}</code>` : NONE);
+
+/** @type {(id: string | null | undefined) => Html} */
+export const clientLink = (id) => (id ? html`<a class="id" href=${href("clients", id)}>${id}</a>` : NONE);
+
+/** @param {{ tone?: Tone, children: Html }} props */
+export const Notice = ({ tone = "plain", children }) => html`<div class="notice ${tone}">${children}</div>`;
+
+/** @param {{ children: Html }} props */
+export const Empty = ({ children }) => html`<p class="empty">${children}</p>`;
+
+/** @param {{ error: unknown, stale?: boolean }} props */
+export function ErrorNotice({ error, stale }) {
+  return error ? html`<p class="notice bad" role="alert">${describe(error)}${stale && " The data below may be out of date."}</p>` : null;
+}
+
+/** @param {string[] | undefined} names */
+export function unansweredNotice(names) {
+  return names?.length ? html`<${Notice} tone="warn">Incomplete: no response from ${names.join(", ")}.<//>` : null;
+}
+
+/**
+ * Renders loaded data, with the states before the first result and after a failure.
+ * @template T
+ * @param {Loaded<T>} loaded
+ * @param {(data: T) => Html} content
+ */
+export function whenLoaded({ data, error }, content) {
+  return html`
+    <${ErrorNotice} error=${error} stale=${data !== undefined} />
+    ${data === undefined ? !error && html`<p class="empty loading">Loading…</p>` : content(data)}`;
+}
+
+/**
+ * A list of names and values. Entries whose value is null or undefined are left out.
+ * @param {[string, Html][]} entries
+ */
+export function facts(entries) {
+  const given = entries.filter(([, value]) => value !== null && value !== undefined);
+  return html`<dl class="facts">${given.map(([name, value]) => html`<div key=${name}><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+}
+
+/** @param {{ label: string, value: string, link?: string, tone?: Tone | false }[]} entries */
+export function figures(entries) {
+  return html`
+    <dl class="figures">
+      ${entries.map(({ label, value, link, tone }) => html`
+        <div class=${tone || undefined}><dt>${link ? html`<a href=${link}>${label}</a>` : label}</dt><dd>${value}</dd></div>`)}
+    </dl>`;
+}
+
+/** @param {{ label: string, options: [string, string][], value: string, onChange: (value: string) => void }} props */
+export function Segmented({ label, options, value, onChange }) {
+  return html`
+    <div class="segmented" role="group" aria-label=${label}>
+      ${options.map(([option, text]) => html`<button type="button" aria-pressed=${option === value} onClick=${() => onChange(option)}>${text}</button>`)}
+    </div>`;
+}
+
+/** @param {{ label: string, value: number, max: number, warn?: boolean }} props */
+export function Meter({ label, value, max, warn }) {
+  return html`<progress class=${warn ? "warn" : undefined} aria-label=${label} value=${Math.min(value, max)} max=${max} />`;
+}

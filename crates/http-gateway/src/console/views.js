@@ -1,0 +1,76 @@
+// The table of views, in the order of the navigation.
+
+import { BlockRules } from "./views/access/block_rules.js";
+import { Certificates } from "./views/access/certificates.js";
+import { Identities } from "./views/access/identities.js";
+import { Policies } from "./views/access/policies.js";
+import { Tokens } from "./views/access/tokens.js";
+import { Users } from "./views/access/users.js";
+import { Client } from "./views/clients/client.js";
+import { Denials } from "./views/clients/denials.js";
+import { Clients } from "./views/clients/list.js";
+import { PacketTracePage } from "./views/clients/packet_trace.js";
+import { Sessions } from "./views/clients/sessions.js";
+import { Audit } from "./views/cluster/audit.js";
+import { Backup } from "./views/cluster/backup.js";
+import { Nodes } from "./views/cluster/nodes.js";
+import { Quota } from "./views/cluster/quota.js";
+import { Raft } from "./views/cluster/raft.js";
+import { Resources } from "./views/integration/resources.js";
+import { RuleEditor } from "./views/integration/rule_editor.js";
+import { Rules } from "./views/integration/rules.js";
+import { Sink } from "./views/integration/sink.js";
+import { Sinks, Sources } from "./views/integration/connectors.js";
+import { History } from "./views/messages/history.js";
+import { MessageTrace } from "./views/messages/message_trace.js";
+import { Retained } from "./views/messages/retained.js";
+import { SharedGroups, Topics } from "./views/messages/subscriptions.js";
+import { TestClient } from "./views/messages/test_client.js";
+import { Overview } from "./views/overview.js";
+
+/**
+ * @typedef {object} View
+ * @property {string} path
+ * @property {string} label
+ * @property {(route: Route) => Html} page
+ * @property {(route: Route) => Html} [detail] shown instead if the route has a name
+ */
+
+/** @type {{ title: string, views: View[] }[]} */
+export const SECTIONS = [
+  { title: "Monitor", views: [
+    { path: "overview", label: "Overview", page: Overview },
+    { path: "clients", label: "Clients", page: Clients, detail: Client },
+    { path: "sessions", label: "Sessions", page: Sessions },
+    { path: "denials", label: "Denials", page: Denials },
+    { path: "trace", label: "Packet trace", page: PacketTracePage },
+  ] },
+  { title: "Messages", views: [
+    { path: "test-client", label: "Test client", page: TestClient },
+    { path: "topics", label: "Topics", page: Topics },
+    { path: "shared-groups", label: "Shared groups", page: SharedGroups },
+    { path: "retained", label: "Retained", page: Retained },
+    { path: "history", label: "History", page: History, detail: MessageTrace },
+  ] },
+  { title: "Integration", views: [
+    { path: "rules", label: "Rules", page: (route) => ("new" in route.params ? RuleEditor : Rules)(route), detail: RuleEditor },
+    { path: "sinks", label: "Sinks", page: Sinks, detail: Sink },
+    { path: "sources", label: "Sources", page: Sources },
+    { path: "resources", label: "Other resources", page: Resources },
+  ] },
+  { title: "Access", views: [
+    { path: "users", label: "Users", page: Users },
+    { path: "policies", label: "Policies", page: Policies },
+    { path: "block-rules", label: "Block rules", page: BlockRules },
+    { path: "tokens", label: "API tokens", page: Tokens },
+    { path: "certificates", label: "Certificates", page: Certificates },
+    { path: "identities", label: "Device identities", page: Identities },
+  ] },
+  { title: "Cluster", views: [
+    { path: "cluster", label: "Nodes", page: Nodes },
+    { path: "raft", label: "Raft", page: Raft },
+    { path: "quota", label: "Quota", page: Quota },
+    { path: "backup", label: "Backup", page: Backup },
+    { path: "audit", label: "Audit log", page: Audit },
+  ] },
+];

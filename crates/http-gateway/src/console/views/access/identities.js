@@ -1,0 +1,86 @@
+// Device identities: a pair of keys for each client id.
+
+import { ApiError, request, segment } from "../../api/http.js";
+import { useList } from "../../api/paging.js";
+import { DeleteButton, showDetails, showForm } from "../../ui/dialog.js";
+import { Filters } from "../../ui/form.js";
+import { time } from "../../ui/format.js";
+import { Button, Card, Page, badge, clientLink, code } from "../../ui/parts.js";
+import { html } from "../../ui/preact.js";
+import { pagedTable } from "../../ui/table.js";
+import { parseProperties } from "../messages/publish_form.js";
+
+/** @type {(identity: Values) => string} */
+const propertyLines = ({ properties }) => properties.map((/** @type {Values} */ { name, value }) => `${name}=${value}`).join("\n");
+
+/** @param {Values} identity */
+function showKeys({ client_id, primary_key, secondary_key }) {
+  showDetails(`Keys of ${client_id}`, html`<p>Primary key</p><pre class="secret">${primary_key}</pre><p>Secondary key</p><pre class="secret">${secondary_key}</pre>`);
+}
+
+/**
+ * Identities have no ETag, so a PUT would silently change an existing one.
+ * @param {string} path
+ */
+async function requireAbsent(path) {
+  const existing = await request(path).catch((error) => {
+    if (!(error instanceof ApiError && error.code === "unknown_identity")) throw error;
+  });
+  if (existing) throw new Error("This client id already has an identity.");
+}
+
+/** @param {Values} [identity] */
+function edit(identity) {
+  const initial = identity ? { ...identity, properties: propertyLines(identity) } : { enabled: true, properties: "" };
+  const hint = `In Base64. Leave empty to ${identity ? "keep the key" : "generate one"}.`;
+  /** @type {Field[]} */
+  const rotation = identity ? [{ name: "regenerate", label: "Generate a new", type: "checks", options: [["primary_key", "Primary key"], ["secondary_key", "Secondary key"]] }] : [];
+  showForm({
+    title: identity ? `Edit identity ${identity.client_id}` : "Create device identity",
+    fields: [
+      { name: "client_id", label: "Client id", required: true, disabled: Boolean(identity) },
+      { name: "enabled", label: "Enabled", type: "checkbox", hint: "Disabling an identity disconnects its device." },
+      { name: "properties", label: "Properties", type: "textarea", hint: "One name=value per line. They are added to the device's messages." },
+      ...rotation,
+      { name: "primary_key", label: "Primary key", hint, advanced: true },
+      { name: "secondary_key", label: "Secondary key", hint, advanced: true },
+    ],
+    initial,
+    async submit({ client_id, enabled, properties, regenerate, primary_key, secondary_key }) {
+      const path = `device-identities/${segment(client_id)}`;
+      if (!identity) await requireAbsent(path);
+      const keys = { regenerate, primary_key: primary_key || undefined, secondary_key: secondary_key || undefined };
+      const body = { enabled, properties: properties === initial.properties ? undefined : parseProperties(properties), ...keys };
+      const saved = await request(path, { method: "PUT", body });
+      if (!identity || regenerate?.length) showKeys(saved);
+      return `Saved identity ${client_id}.`;
+    },
+  });
+}
+
+/** @param {Route} route */
+export function Identities({ params }) {
+  const pages = useList("device-identities", { field: "device_identities", params: { prefix: params.prefix } });
+  return html`
+    <${Page} title="Device identities" intro="A device signs its tokens with its own key. This needs the authenticator device_secret."
+      actions=${html`<${Button} needs="admin" kind="primary" onClick=${() => edit()}>Create identity<//>`}>
+      <${Card}>
+        <${Filters} fields=${[{ name: "prefix", label: "Client id starts with" }]} params=${params} />
+        ${pagedTable(pages, {
+          label: "Device identities",
+          empty: "No identities match.",
+          key: ({ client_id }) => client_id,
+          columns: [
+            ["Client id", ({ client_id }) => clientLink(client_id)],
+            ["State", ({ enabled }) => (enabled ? badge("good", "Enabled") : badge("plain", "Disabled"))],
+            ["Properties", (one) => code(propertyLines(one))],
+            ["Created", ({ created_at }) => time(created_at), "nowrap"],
+            ["Actions", (one) => html`
+              <${Button} needs="admin" aria-label="Keys of ${one.client_id}" onClick=${() => request(`device-keys/${segment(one.client_id)}`).then(showKeys)}>Keys<//>
+              <${Button} needs="admin" aria-label="Edit identity ${one.client_id}" onClick=${() => edit(one)}>Edit<//>
+              <${DeleteButton} path="device-identities/${segment(one.client_id)}" what="identity ${one.client_id}" effect="The device is disconnected, and its keys are deleted permanently." />`, "actions"],
+          ],
+        })}
+      <//>
+    <//>`;
+}

@@ -1,0 +1,77 @@
+// Everything about one client, starting with what is wrong with it.
+
+import { segment } from "../../api/http.js";
+import { FAST_MS, useQuery } from "../../api/polling.js";
+import { useReloadOnTransition } from "../../api/streams.js";
+import { href } from "../../router.js";
+import { ago, disconnectReason, duration, protocol, time, words } from "../../ui/format.js";
+import { ViewMessageButton } from "../../ui/message.js";
+import { Card, Empty, Notice, Page, code, facts, unansweredNotice, whenLoaded } from "../../ui/parts.js";
+import { html } from "../../ui/preact.js";
+import { denialTable } from "./denials.js";
+import { PacketTrace } from "./packet_trace.js";
+import { sessionCard, subscriptionsCard } from "./session_cards.js";
+import { KickButton, statusBadge } from "./status.js";
+import { Timeline } from "./timeline.js";
+
+/** @param {Route} route */
+export function Client({ name: id }) {
+  /** @type {Loaded<Api.Details>} */
+  const loaded = useQuery(`clients/${segment(id)}/details`, FAST_MS);
+  useReloadOnTransition(id);
+  const { data, error } = loaded;
+  // Neither an old response nor a missing part may be shown as offline.
+  const online = !data || error || data.unavailable.includes("presence") ? null : (data.presence?.online ?? false);
+  const actions = html`<a class="button" href=${href("history", "", { client_id: id })}>Message history</a>${online && html`<${KickButton} id=${id} />`}`;
+  return html`
+    <${Page} title=${id} parent=${["clients", "Clients"]} actions=${actions}
+      badge=${html`<span id="status" role="status">${Boolean(data || error) && statusBadge(online)}</span>`}>
+      ${whenLoaded(loaded, (details) => html`
+        ${unansweredNotice(details.unavailable)}
+        <div id="findings" class="stack">${findings(details, online)}</div>
+        <div class="columns">${connectionCard(details)}${sessionCard(details)}</div>
+        <${Timeline} id=${id} recent=${details.connections} online=${online} />
+        ${subscriptionsCard(details)}
+        <${Card} title="Denials" id="denials">${denialTable(details.refusals, false)}<//>`)}
+      <${PacketTrace} clientId=${id} />
+    <//>`;
+}
+
+/**
+ * @param {Api.Details} details
+ * @param {boolean | null} online
+ */
+function findings({ findings: found, presence, unavailable }, online) {
+  if (found.length === 0 && online !== null && unavailable.length === 0) {
+    return presence
+      ? html`<${Notice} tone="good">No problems found.<//>`
+      : html`<${Notice}>There is no record of this client id. Client ids are case-sensitive.<//>`;
+  }
+  return found.map(({ cause, message, at }) => html`
+    <div class="notice warn" data-cause=${cause}>
+      <div class="row spread"><b>${words(cause)}</b>${at && html`<span>${ago(at)}</span>`}</div>
+      <p>${message}</p>
+    </div>`);
+}
+
+/** @param {Api.Details} details */
+function connectionCard({ presence, connection, connections, will, unavailable }) {
+  const keepAlive = connection?.keep_alive ?? presence?.keep_alive;
+  const last = presence?.last_disconnect;
+  const address = connection?.address ?? connections[0]?.address;
+  return html`
+    <${Card} title="Connection" id="connection">
+      ${presence || connection ? facts([
+        [presence?.online ? "Online since" : "Offline since", presence?.since && `${time(presence.since)} (${ago(presence.since)})`],
+        ["Node", connection?.node ?? presence?.node],
+        [connection ? "Address" : "Last address", address && code(address)],
+        ["User", connection?.username || presence?.username || "Anonymous"],
+        ["Protocol", protocol(connection?.protocol_version ?? presence?.protocol_version)],
+        ["Keep-alive", keepAlive === 0 ? "Off" : keepAlive && duration(keepAlive * 1000)],
+        ["Messages in flight", connection?.in_flight],
+        ["Last disconnect", last && `${disconnectReason(last.reason)}, ${time(last.at)}`],
+        ["Will", will && html`<div class="row">${code(will.topic)}${will.due_at && `due at ${time(will.due_at)}`}<${ViewMessageButton} message=${will} /></div>`],
+        ["Epoch", presence?.epoch],
+      ]) : html`<${Empty}>${unavailable.includes("presence") ? "Unknown." : "No accepted connection is recorded."}<//>`}
+    <//>`;
+}

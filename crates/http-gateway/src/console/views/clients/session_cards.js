@@ -1,0 +1,70 @@
+// The session of a client: its queue and its subscriptions.
+
+import { request, segment } from "../../api/http.js";
+import { DeleteButton, showForm } from "../../ui/dialog.js";
+import { QOS_FIELD } from "../../ui/fields.js";
+import { NONE, bytes, duration, number } from "../../ui/format.js";
+import { ViewMessageButton, payloadPreview } from "../../ui/message.js";
+import { Button, Card, Empty, code, facts } from "../../ui/parts.js";
+import { html } from "../../ui/preact.js";
+import { table } from "../../ui/table.js";
+import { DeleteSessionButton, expiry } from "./sessions.js";
+
+/** @param {Api.Details} details */
+export function sessionCard({ client_id, session, queue, unavailable }) {
+  if (!session) {
+    return html`<${Card} title="Session and queue" id="queue"><${Empty}>${unavailable.includes("session") ? "Unknown." : "No persistent session."}<//><//>`;
+  }
+  return html`
+    <${Card} title="Session and queue" id="queue" actions=${html`<${DeleteSessionButton} id=${client_id} />`}>
+      ${facts([
+        ["Queued", `${number(session.queued_messages)} (${bytes(session.queued_bytes)})`],
+        ["Dropped", number(session.dropped_messages)],
+        ["Expires", session.connected && session.expiry_s < 2 ** 32 - 1 ? `${duration(session.expiry_s * 1000)} after a disconnect` : expiry(session)],
+      ])}
+      ${queue && queue.messages.length > 0 && html`
+        <div class="scroll">
+          ${table(queue.messages, {
+            label: "Queued messages",
+            empty: "",
+            columns: [
+              ["Topic", (message) => code(message.topic)],
+              ["Payload", (message) => payloadPreview(message)],
+              ["Actions", (message) => html`<${ViewMessageButton} message=${message} />`, "actions"],
+            ],
+          })}
+        </div>
+        ${queue.total > queue.messages.length && html`<p class="soft">The oldest ${queue.messages.length} of ${number(queue.total)} messages.</p>`}`}
+    <//>`;
+}
+
+/** @param {Api.Details} details */
+export function subscriptionsCard({ client_id, subscriptions, session, connection, unavailable }) {
+  const path = `clients/${segment(client_id)}/subscriptions`;
+  const add = () => showForm({
+    title: "Add a subscription",
+    intro: "The client's own permissions and limits apply. It receives the matching retained messages.",
+    fields: [{ name: "filter", label: "Topic filter", required: true }, QOS_FIELD, { name: "where", label: "Condition", placeholder: "payload.temp > 30" }],
+    initial: { qos: "1" },
+    async submit({ filter, qos, where }) {
+      await request(path, { method: "POST", body: { filter, qos: Number(qos), where: where || undefined } });
+      return `Subscribed to ${filter}.`;
+    },
+  });
+  return html`
+    <${Card} title="Subscriptions" id="subscriptions" actions=${(session || connection) && html`<${Button} needs="operator" onClick=${add}>Add subscription<//>`}>
+      ${table(subscriptions, {
+        label: "Subscriptions",
+        empty: unavailable.includes("subscriptions") ? "Unknown." : "No subscriptions.",
+        key: ({ filter }) => filter,
+        columns: [
+          ["Topic filter", ({ filter }) => code(filter)],
+          ["QoS", ({ qos }) => qos],
+          ["Condition", ({ where }) => code(where)],
+          ["Options", (one) => [one.no_local && "No local", one.retain_as_published && "Retain as published"].filter(Boolean).join(", ") || NONE],
+          ["Actions", ({ filter }) => html`
+            <${DeleteButton} needs="operator" path="${path}/${segment(filter)}" what="subscription ${filter}" effect="The client is not notified." />`, "actions"],
+        ],
+      })}
+    <//>`;
+}

@@ -1,0 +1,71 @@
+// When a client was online: its recent connections, and older ones if the connection history is on.
+
+import { query, request, segment } from "../../api/http.js";
+import { useLoad } from "../../api/polling.js";
+import { NONE, disconnectReason, duration, time } from "../../ui/format.js";
+import { Card, ErrorNotice, Segmented, code } from "../../ui/parts.js";
+import { html, useState } from "../../ui/preact.js";
+import { table } from "../../ui/table.js";
+
+const EVENTS_MAX = 1000;
+const ROWS_MAX = 20;
+const HISTORY_INTERVAL_MS = 30_000;
+const RANGES = [["600000", "10 min"], ["3600000", "1 hour"], ["86400000", "24 hours"], ["259200000", "3 days"]];
+/** A brief connection is drawn this wide, so that it stays visible. */
+const BAR_PERCENT_MIN = 0.3;
+/** The node and the history time the same connect by different clocks. */
+const CLOCK_TOLERANCE_MS = 1000;
+
+/**
+ * @param {string} id
+ * @param {number} spanMs
+ * @param {AbortSignal} signal
+ * @returns {Promise<{ events: Values[], next: string | null, online_share: number | null } | null>}
+ */
+async function loadHistory(id, spanMs, signal) {
+  if (!(await request("history", { signal })).items[0]?.connections) return null;
+  return request(`clients/${segment(id)}/connections${query({ from: Date.now() - spanMs, limit: EVENTS_MAX })}`, { signal });
+}
+
+/** @param {{ id: string, recent: Api.Connection[], online: boolean | null }} props */
+export function Timeline({ id, recent, online }) {
+  const [range, setRange] = useState("3600000");
+  const spanMs = Number(range);
+  const { data: history, error } = useLoad(range, (signal) => loadHistory(id, spanMs, signal), HISTORY_INTERVAL_MS);
+  const isRecent = (/** @type {Values} */ event) => recent.some((one) => Math.abs(one.connected_at - event.connected_at) < CLOCK_TOLERANCE_MS);
+  const older = (history?.events ?? []).filter((event) => event.disconnected_at && event.connected_at && !isRecent(event))
+    .map((event) => /** @type {Api.Connection} */ ({ ...event, address: event.peername }));
+  const all = [...recent, ...older].sort((a, b) => b.connected_at - a.connected_at);
+  const now = Date.now();
+  const percent = (/** @type {number} */ at) => Math.max(0, Math.min(100, 100 - ((now - at) / spanMs) * 100));
+  const bars = all.flatMap(({ connected_at, disconnected_at }) => {
+    // An open connection extends to now only while the cluster confirms it.
+    const end = percent(disconnected_at ?? (online ? now : connected_at));
+    const width = Math.max(BAR_PERCENT_MIN, end - percent(connected_at));
+    return end > 0 ? [html`<span style=${{ left: `${Math.max(0, end - width)}%`, width: `${width}%` }} />`] : [];
+  });
+  const share = history?.online_share;
+  return html`
+    <${Card} title="Timeline" id="timeline" actions=${html`<${Segmented} label="Time range" options=${RANGES} value=${range} onChange=${setRange} />`}>
+      <${ErrorNotice} error=${error} />
+      <div class="timeline" role="img" aria-label="Times online. The table below lists the connections.">${bars}</div>
+      <div class="row spread soft"><span>${time(now - spanMs)}</span><span>Now</span></div>
+      <p class="soft">
+        ${"Green is online; grey is offline or not recorded. "}
+        ${typeof share === "number" && `Online for ${(share * 100).toFixed(1)} % of the recorded time. `}
+        ${history?.next && "Some connections in this range are not shown. "}
+        ${history === null && "Turn on the connection history to keep more than the recent connections."}
+      </p>
+      ${all.length > 0 && table(all.slice(0, ROWS_MAX), {
+        label: "Connections",
+        empty: "",
+        columns: [
+          ["Connected", (one) => time(one.connected_at), "nowrap"],
+          ["Duration", (one) => (one.disconnected_at || online ? duration((one.disconnected_at ?? now) - one.connected_at) : NONE), "nowrap"],
+          ["Node", (one) => one.node ?? NONE],
+          ["Address", (one) => code(one.address)],
+          ["End", (one) => (one.reason ? disconnectReason(one.reason) : online ? "Still connected" : "Unknown")],
+        ],
+      })}
+    <//>`;
+}

@@ -1,0 +1,34 @@
+// Downloads a backup of the whole cluster.
+
+import { download } from "../../ui/download.js";
+import { SubmitRow, useSubmit } from "../../ui/form.js";
+import { bytes } from "../../ui/format.js";
+import { Card, Notice, Page } from "../../ui/parts.js";
+import { html, useState } from "../../ui/preact.js";
+
+export function Backup() {
+  const [result, setResult] = useState("");
+  const form = useSubmit(async () => {
+    setResult("");
+    const name = `rollcall-${new Date().toISOString().slice(0, 10)}.backup`;
+    setResult(`Saved ${name} (${bytes(await download("backup", name))}).`);
+  });
+  return html`
+    <${Page} title="Backup">
+      <${Card} title="Download a backup">
+        <div class="prose">
+          <ul>
+            <li>The cluster keeps serving. The audit log records the backup.</li>
+            <li>The file contains users, policies, tokens, certificates, identities, resources, client records, retained messages and sessions.</li>
+            <li>It does not contain the nodes' configuration, the spools of sinks or the history.</li>
+            <li>The browser holds the file until it is complete. For a large cluster, use <code>rollcall backup</code>.</li>
+            <li>Verify the file with <code>rollcall restore FILE --check</code>. A restore needs a new, empty cluster.</li>
+          </ul>
+        </div>
+        <${Notice} tone="warn">Keep the file secret. It is not encrypted, and holds password hashes, keys and messages.<//>
+        <form class="stack" onSubmit=${form.submit}>
+          <${SubmitRow} ...${form} label="Download backup" needs="admin"><span role="status">${form.busy ? "Creating the backup…" : result}</span><//>
+        </form>
+      <//>
+    <//>`;
+}

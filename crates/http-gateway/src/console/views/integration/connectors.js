@@ -1,0 +1,64 @@
+// The lists of sinks and sources, with their state.
+
+import { request, segment } from "../../api/http.js";
+import { useLoad } from "../../api/polling.js";
+import { href } from "../../router.js";
+import { DeleteButton } from "../../ui/dialog.js";
+import { duration, number, words } from "../../ui/format.js";
+import { Button, Card, Page, badge, code, whenLoaded } from "../../ui/parts.js";
+import { html } from "../../ui/preact.js";
+import { table } from "../../ui/table.js";
+import { editResource, typeName } from "./resource_form.js";
+
+/** @type {Record<string, Tone>} */
+const TONES = { connected: "good", failing: "bad", disabled: "plain" };
+
+export const stateBadge = (state = "unknown") => badge(TONES[state] ?? "warn", words(state));
+
+/** @type {(kind: "sink" | "source", name: string) => Html} */
+export const connectorActions = (kind, name) => html`
+  <${Button} needs="admin" aria-label="Edit ${kind} ${name}" onClick=${() => editResource(`${kind}s`, name)}>Edit<//>
+  <${DeleteButton} path="${kind}s/${segment(name)}" what="${kind} ${name}"
+    effect=${kind === "sink" ? "Its pending records and dead letters are deleted permanently." : "It stops publishing messages."} />`;
+
+/** @param {{ kind: "sink" | "source", intro: string, counters: import("../../ui/table.js").Table<Values>["columns"] }} props */
+function Connectors({ kind, intro, counters }) {
+  /** @type {Loaded<Values[]>} */
+  const loaded = useLoad(kind, async (signal) => {
+    const { items } = await request(`${kind}s`, { signal });
+    // A status that fails leaves only its own row unknown.
+    const status = (/** @type {Values} */ { name }) => request(`${kind}s/${segment(name)}/status`, { signal }).catch((error) => ({ error: error.message }));
+    return Promise.all(items.map(async (/** @type {Values} */ item) => ({ ...item, ...(await status(item)) })));
+  });
+  return html`
+    <${Page} title="${words(kind)}s" intro=${intro} actions=${html`<${Button} needs="admin" kind="primary" onClick=${() => editResource(`${kind}s`)}>Create ${kind}<//>`}>
+      <${Card}>
+        ${whenLoaded(loaded, (items) => table(items, {
+          label: `${kind}s`,
+          empty: `No ${kind}s.`,
+          key: ({ name }) => name,
+          columns: [
+            ["Name", ({ name }) => (kind === "sink" ? html`<a href=${href("sinks", name)}>${name}</a>` : name)],
+            ["Endpoint", ({ type, endpoint }) => html`${typeName(type)} ${code(endpoint)}`],
+            ["State", ({ state, error }) => html`${stateBadge(state)}${error && html`<div class="soft">${error}</div>`}`],
+            ...counters,
+            ["Actions", ({ name }) => connectorActions(kind, name), "actions"],
+          ],
+        }))}
+      <//>
+    <//>`;
+}
+
+export const Sinks = () => html`
+  <${Connectors} kind="sink" intro="Sinks deliver what rules select. Lag is the age of the oldest pending record." counters=${[
+    ["Pending", (/** @type {Values} */ sink) => number(sink.pending), "number"],
+    ["Lag", (/** @type {Values} */ sink) => duration(sink.oldest_pending_age_ms), "number"],
+    ["Delivered", (/** @type {Values} */ sink) => number(sink.delivered), "number"],
+    ["Dead letters", (/** @type {Values} */ sink) => number(sink.dead), "number"],
+  ]} />`;
+
+export const Sources = () => html`
+  <${Connectors} kind="source" intro="Sources publish messages from Kafka, RocketMQ or another MQTT broker." counters=${[
+    ["Published", (/** @type {Values} */ source) => number(source.published), "number"],
+    ["Dropped", (/** @type {Values} */ source) => number(source.dropped), "number"],
+  ]} />`;

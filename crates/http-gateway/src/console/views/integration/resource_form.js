@@ -1,0 +1,59 @@
+// The form that creates or edits a resource of any kind.
+
+import { CREATE_ONLY, readForUpdate, request, segment } from "../../api/http.js";
+import { showForm } from "../../ui/dialog.js";
+import { activeFields, schemaFields, toResource, toValues } from "./schema_fields.js";
+
+/** The settings of sinks and sources that are shown first, in this order. */
+const MAIN = ["url", "bootstrap_servers", "endpoint", "filters", "topics", "consumer_group", "topic", "username", "password", "access_key", "secret_key", "enabled"];
+/** @type {Record<string, string>} */
+const TYPES = { kafka: "Kafka", rocketmq: "RocketMQ", http: "HTTP", mqtt: "MQTT" };
+
+export const typeName = (/** @type {string} */ type) => TYPES[type] ?? type;
+
+/**
+ * @param {string} kindName
+ * @param {string} [existing]
+ */
+export async function editResource(kindName, existing) {
+  const [{ kinds }, openapi] = await Promise.all([request("resource-kinds"), request("openapi.json")]);
+  /** @type {Api.Kind} */
+  const kind = kinds.find((/** @type {Api.Kind} */ one) => one.kind === kindName);
+  const reference = openapi.paths[`/api/v1/${kindName}/{name}`].put.requestBody.content["application/json"].schema;
+  const schema = openapi.components.schemas[reference.$ref?.split("/").pop()] ?? reference;
+  /** @type {Values[]} */
+  const variants = schema.oneOf ?? [];
+  const types = variants.map((variant) => variant.properties.type.enum[0]);
+  const fieldsOf = (/** @type {string} */ type) => schemaFields(variants[types.indexOf(type)] ?? schema, kind.secret_fields);
+  // An example shows the shape of JSON fields, but an example secret must never become a real one.
+  const example = types.length || kind.secret_fields.length ? {} : kind.example;
+  const { value, headers } = existing ? await readForUpdate(`${kindName}/${segment(existing)}`) : { value: example, headers: CREATE_ONLY };
+  const defaults = Object.assign({}, ...types.map((type) => toValues(fieldsOf(type), {})));
+  const type = value.type ?? types[0];
+
+  /** @type {(values: Values) => Field[]} */
+  const fields = (values) => {
+    const rank = (/** @type {Field} */ { name }) => (MAIN.includes(name) ? MAIN.indexOf(name) : MAIN.length);
+    const own = activeFields(fieldsOf(values.type), values).sort((a, b) => (types.length ? rank(a) - rank(b) : 0));
+    const secrets = existing ? own.filter(({ secret }) => secret) : [];
+    /** @type {(Field | false)[]} */
+    const all = [
+      { name: "name", label: "Name", required: true, disabled: Boolean(existing) },
+      types.length > 0 && { name: "type", label: "Type", type: "select", options: types.map((one) => [one, typeName(one)]), disabled: Boolean(existing) },
+      ...own.map((field) => ({ ...field, advanced: types.length > 0 && !MAIN.includes(field.name), placeholder: secrets.includes(field) ? "Unchanged" : field.placeholder })),
+      secrets.length > 0 && { name: "remove", label: "Remove stored secrets", type: "checks", options: secrets.map(({ name, label }) => [name, label]), advanced: true },
+    ];
+    return all.filter((field) => field !== false);
+  };
+  showForm({
+    title: existing ? `Edit ${kind.singular} ${existing}` : `Create ${kind.singular}`,
+    intro: kind.description,
+    fields,
+    initial: { ...defaults, ...toValues(fieldsOf(type), value), type, name: existing ?? (kind.count_max === 1 ? "default" : "") },
+    async submit(values) {
+      const body = { type: values.type, ...toResource(fieldsOf(values.type), values) };
+      await request(`${kindName}/${segment(values.name)}`, { method: "PUT", headers, body });
+      return `Saved ${kind.singular} ${values.name}.`;
+    },
+  });
+}

@@ -1,0 +1,52 @@
+// The kinds of resources that have no page of their own.
+
+import { segment } from "../../api/http.js";
+import { ONCE, useQuery } from "../../api/polling.js";
+import { can } from "../../api/session.js";
+import { DeleteButton } from "../../ui/dialog.js";
+import { capitalize } from "../../ui/format.js";
+import { Button, Card, Page, code, whenLoaded } from "../../ui/parts.js";
+import { html } from "../../ui/preact.js";
+import { table } from "../../ui/table.js";
+import { editResource } from "./resource_form.js";
+
+const WITH_OWN_PAGE = ["rules", "sinks", "sources"];
+const SUMMARY_CHARS_MAX = 300;
+
+/** @param {Values} resource */
+function summary(resource) {
+  const text = JSON.stringify({ ...resource, name: undefined, revision: undefined });
+  return code(text.length > SUMMARY_CHARS_MAX ? `${text.slice(0, SUMMARY_CHARS_MAX)}…` : text);
+}
+
+/** @param {Api.Kind} props */
+function Kind({ kind, singular, description, write_role, count, count_max }) {
+  /** @type {Loaded<{ items: Values[] }>} */
+  const loaded = useQuery(kind, ONCE);
+  const create = html`<${Button} needs=${write_role} disabled=${count >= count_max} onClick=${() => editResource(kind)}>Create ${singular}<//>`;
+  const effect = kind === "history" ? "All recorded messages and connections are deleted too." : "It stops applying on all nodes. This cannot be undone.";
+  return html`
+    <${Card} title=${capitalize(singular) + (count_max > 1 ? "s" : "")} id=${kind} actions=${create}>
+      <p class="soft">${description}</p>
+      ${whenLoaded(loaded, ({ items }) => table(items, {
+        label: singular,
+        empty: "None yet.",
+        key: ({ name }) => name,
+        columns: [
+          ["Name", ({ name }) => name],
+          ["Settings", summary, "wide"],
+          ["Actions", ({ name }) => html`
+            <${Button} needs=${write_role} aria-label="Edit ${singular} ${name}" onClick=${() => editResource(kind, name)}>Edit<//>
+            <${DeleteButton} needs=${write_role} path="${kind}/${segment(name)}" what="${singular} ${name}" effect=${effect} />`, "actions"],
+        ],
+      }))}
+    <//>`;
+}
+
+export function Resources() {
+  /** @type {Loaded<{ kinds: Api.Kind[] }>} */
+  const loaded = useQuery("resource-kinds", ONCE);
+  const shown = (/** @type {Api.Kind} */ { kind, read_role }) => !WITH_OWN_PAGE.includes(kind) && can(read_role);
+  return html`
+    <${Page} title="Other resources">${whenLoaded(loaded, ({ kinds }) => kinds.filter(shown).map((kind) => html`<${Kind} key=${kind.kind} ...${kind} />`))}<//>`;
+}

@@ -1,0 +1,92 @@
+// Derives form fields from a resource's JSON Schema, so that a new kind or setting needs no change in the console.
+
+import { splitLines } from "../../ui/fields.js";
+import { words } from "../../ui/format.js";
+
+/** @typedef {Field & { json: "string" | "integer" | "boolean" | "lines" | "any" | "section", secret: boolean, fallback: unknown }} SchemaField */
+
+/** @type {Record<string, string>} */
+const LABELS = { url: "URL", tls: "Use TLS", "tls.ca": "TLS CA", "tls.certificate": "TLS certificate", "tls.key": "TLS key", qos: "QoS", sasl_mechanism: "SASL mechanism", username: "User" };
+
+/**
+ * Nested objects become fields with dotted names. An optional object also gets a checkbox, because `{}` differs from no object.
+ * @param {Values} schema
+ * @param {string[]} secrets
+ * @param {string} [prefix]
+ * @returns {SchemaField[]}
+ */
+export function schemaFields(schema, secrets, prefix = "") {
+  return Object.entries(/** @type {Values} */ (schema.properties ?? {})).flatMap(([key, property]) => {
+    const name = prefix + key;
+    if (["name", "revision", "type"].includes(name)) return [];
+    const types = [property.type].flat();
+    const hint = (property.description ?? "").replaceAll("`", "");
+    const base = { name, label: LABELS[name] ?? words(name), hint, secret: secrets.includes(name), fallback: property.default };
+    /** @type {(field: Partial<Field> & Pick<SchemaField, "json">) => SchemaField[]} */
+    const one = (field) => [{ ...base, ...field }];
+    const placeholder = String(property.default ?? "");
+    if (property.properties) {
+      return [...(types.includes("null") ? one({ json: "section", type: "checkbox" }) : []), ...schemaFields(property, secrets, `${name}.`)];
+    }
+    if (property.enum) return one({ json: "string", type: "select", options: [["", `Default${placeholder && ` (${placeholder})`}`], ...property.enum] });
+    if (types.includes("boolean")) {
+      return one(types.includes("null") ? { json: "any", type: "select", options: [["", "Default"], ["true", "Yes"], ["false", "No"]] } : { json: "boolean", type: "checkbox" });
+    }
+    if (types.includes("integer")) return one({ json: "integer", type: "number", min: property.minimum, max: property.maximum, placeholder });
+    if (types.includes("string")) return one({ json: "string", type: prefix === "tls." ? "pem" : base.secret ? "password" : "text", placeholder });
+    if (property.items?.type === "string") return one({ json: "lines", type: "textarea", rows: 2, hint: `${hint} One per line.` });
+    return one({ json: "any", type: "textarea", rows: 5, hint: `${hint} As JSON.` });
+  });
+}
+
+/**
+ * @param {SchemaField[]} fields
+ * @param {Values} resource
+ * @returns {Values}
+ */
+export function toValues(fields, resource) {
+  return Object.fromEntries(fields.map(({ name, json, fallback }) => {
+    /** @type {any} */
+    const value = name.split(".").reduce((parent, key) => parent?.[key], resource);
+    if (json === "boolean" || json === "section") return [name, Boolean(value ?? fallback)];
+    if (value === undefined || value === null) return [name, ""];
+    return [name, json === "lines" ? value.join("\n") : json === "any" ? JSON.stringify(value, null, 2) : String(value)];
+  }));
+}
+
+/**
+ * Leaves out the fields of an optional object that is switched off.
+ * @type {(fields: SchemaField[], values: Values) => SchemaField[]}
+ */
+export const activeFields = (fields, values) =>
+  fields.filter(({ name }) => !fields.some((other) => other.json === "section" && !values[other.name] && name.startsWith(`${other.name}.`)));
+
+/**
+ * Empty fields are omitted, which selects the default or keeps a stored secret. `values.remove` lists the secrets to delete.
+ * @param {SchemaField[]} fields
+ * @param {Values} values
+ */
+export function toResource(fields, values) {
+  /** @type {Values} */
+  const resource = {};
+  for (const field of activeFields(fields, values)) {
+    const value = values.remove?.includes(field.name) ? null : parse(field, values[field.name]);
+    if (value === undefined) continue;
+    const path = field.name.split(".");
+    path.slice(0, -1).reduce((parent, key) => (parent[key] ??= {}), resource)[path[path.length - 1]] = value;
+  }
+  return resource;
+}
+
+/** @type {(field: SchemaField, value: any) => unknown} */
+function parse({ json, label }, value) {
+  if (json === "section") return value ? {} : null;
+  if (value === "" || value === undefined) return undefined;
+  if (json === "integer") return Number(value);
+  if (json === "lines") return splitLines(value);
+  try {
+    return json === "any" ? JSON.parse(value) : value;
+  } catch {
+    throw new Error(`${label} is not valid JSON.`);
+  }
+}

@@ -1,0 +1,54 @@
+// The cluster's subscriptions, by topic filter and by shared group.
+
+import { useList } from "../../api/paging.js";
+import { Filters } from "../../ui/form.js";
+import { number } from "../../ui/format.js";
+import { Card, Page, badge, clientLink, code } from "../../ui/parts.js";
+import { html } from "../../ui/preact.js";
+import { pagedTable } from "../../ui/table.js";
+
+const MEMBERS_SHOWN_MAX = 20;
+
+/** @param {Route} route */
+export function Topics({ params }) {
+  const pages = useList("topics", { field: "topics", params: { prefix: params.prefix } });
+  return html`
+    <${Page} title="Topics" intro="Topic filters with at least one subscription. A client's page lists its own subscriptions.">
+      <${Card}>
+        <${Filters} fields=${[{ name: "prefix", label: "Topic filter starts with" }]} params=${params} />
+        ${pagedTable(pages, {
+          label: "Topics",
+          empty: "No subscriptions match.",
+          columns: [
+            ["Topic filter", (topic) => html`${code(topic.filter)} ${topic.condition_id && badge("plain", "With condition")}`, "wide"],
+            ["Nodes", (topic) => topic.nodes.join(", ")],
+            ["Subscriptions", (topic) => number(topic.subscriptions), "number"],
+          ],
+        })}
+      <//>
+    <//>`;
+}
+
+/** @param {{ members: Values[], more_members: boolean }} group */
+function members({ members: all, more_members }) {
+  return html`
+    ${all.slice(0, MEMBERS_SHOWN_MAX).map(({ client_id, node, connected, lag }) => html`
+      <div>${clientLink(client_id)} <span class="soft">${connected ? `on ${node}` : "offline"}, lag ${number(lag)}</span></div>`)}
+    ${(more_members || all.length > MEMBERS_SHOWN_MAX) && html`<div class="soft">and more</div>`}`;
+}
+
+/** @param {Route} route */
+export function SharedGroups({ params }) {
+  const pages = useList("shared-groups", { field: "shared_groups", params: { prefix: params.prefix } });
+  return html`
+    <${Page} title="Shared groups" intro="Each message goes to one member of a group. Lag counts the messages that wait.">
+      <${Card}>
+        <${Filters} fields=${[{ name: "prefix", label: "Group starts with" }]} params=${params} />
+        ${pagedTable(pages, {
+          label: "Shared groups",
+          empty: "No shared subscriptions match.",
+          columns: [["Group", (one) => one.group], ["Topic filter", (one) => code(one.filter)], ["Members", members], ["Lag", (one) => number(one.lag), "number"]],
+        })}
+      <//>
+    <//>`;
+}

@@ -1,0 +1,69 @@
+// The first page: totals, alarms and charts of the whole cluster.
+
+import { query } from "../api/http.js";
+import { useQuery } from "../api/polling.js";
+import { href, setParams } from "../router.js";
+import { Chart } from "../ui/chart.js";
+import { ago, number, plural, rate, words } from "../ui/format.js";
+import { Card, Notice, Page, Segmented, badge, figures, unansweredNotice, whenLoaded } from "../ui/parts.js";
+import { html } from "../ui/preact.js";
+import { table } from "../ui/table.js";
+
+/** @type {[string, string[][]][]} */
+const CHARTS = [
+  ["Clients", [["online", "Online"], ["sessions", "Sessions"]]],
+  ["Messages per second", [["received_per_second", "Received"], ["sent_per_second", "Sent"]]],
+  ["Connects and denials per second", [["connects_per_second", "Connects"], ["refused_per_second", "Denials"]]],
+  ["Queued messages", [["queued_messages", "Queued"]]],
+  ["Drops per second", [["dropped_per_second", "Dropped"]]],
+  ["Status queries per second", [["queries_per_second", "Queries"]]],
+];
+
+/** @param {Route} route */
+export function Overview({ params }) {
+  /** @type {Loaded<Api.Stats>} */
+  const stats = useQuery(`stats${query({ node: params.node })}`);
+  /** @type {Loaded<{ alarms: Api.Alarm[], unanswered: string[] }>} */
+  const alarms = useQuery("alarms");
+  /** @type {Loaded<Api.Cluster>} */
+  const { data: cluster } = useQuery("cluster");
+  const minutes = params.minutes === "60" ? "60" : "15";
+  const spanMs = Number(minutes) * 60_000;
+  const intro = cluster && `Cluster ${cluster.name}, ${plural(cluster.members.length, "node")}, version ${cluster.version}`;
+  return html`
+    <${Page} title="Overview" intro=${intro}>
+      ${cluster?.missing_quorum && html`<${Notice} tone="bad">No quorum: ${cluster.missing_quorum}<//>`}
+      ${whenLoaded(stats, ({ totals, unanswered }) => [unansweredNotice(unanswered), figures([
+        { label: "Clients online", value: number(totals.online), link: href("clients", "", { online: "true" }) },
+        { label: "Sessions", value: number(totals.sessions), link: href("sessions") },
+        { label: "Subscriptions", value: number(totals.subscriptions), link: href("topics") },
+        { label: "Received / s", value: rate(totals.received_per_second) },
+        { label: "Sent / s", value: rate(totals.sent_per_second) },
+        { label: "Dropped / s", value: rate(totals.dropped_per_second), tone: totals.dropped_per_second > 0 && "warn" },
+      ])])}
+      <${Card} title="Alarms" id="alarms">
+        ${whenLoaded(alarms, (data) => [unansweredNotice(data.unanswered), table(data.alarms, {
+          label: "Alarms",
+          empty: "No active alarms.",
+          columns: [
+            ["Severity", ({ severity }) => badge(severity === "critical" ? "bad" : severity === "warning" ? "warn" : "plain", words(severity))],
+            ["Alarm", (alarm) => words(alarm.name), "nowrap"],
+            ["Message", (alarm) => alarm.message, "wide"],
+            ["Node", (alarm) => alarm.node ?? "Cluster"],
+            ["Since", (alarm) => ago(alarm.since), "nowrap"],
+          ],
+        })])}
+      <//>
+      <div class="row spread">
+        <select aria-label="Charts of" value=${params.node ?? ""} onChange=${(event) => setParams({ ...params, node: event.target.value })}>
+          <option value="">All nodes</option>
+          ${cluster?.members.map(({ name }) => html`<option value=${name}>${name}</option>`)}
+        </select>
+        <${Segmented} label="Time range" options=${[["15", "15 min"], ["60", "1 hour"]]} value=${minutes} onChange=${(value) => setParams({ ...params, minutes: value })} />
+      </div>
+      <div class="columns">
+        ${stats.data && CHARTS.map(([title, series]) => html`
+          <${Chart} title=${title} series=${series} points=${stats.data?.history} intervalMs=${stats.data?.interval_ms} spanMs=${spanMs} />`)}
+      </div>
+    <//>`;
+}
