@@ -9,6 +9,7 @@ import json
 import tempfile
 
 from selenium import webdriver
+from selenium.common.exceptions import StaleElementReferenceException
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
@@ -35,6 +36,7 @@ class Browser:
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         self.driver = webdriver.Chrome(options, webdriver.ChromeService("/usr/bin/chromedriver"))
         self.driver.set_script_timeout(60)
+        self.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "deny"})
         self._width = 1280
 
     def __enter__(self):
@@ -46,11 +48,6 @@ class Browser:
 
     def open(self, url):
         self.driver.get(url)
-
-    def before_loading(self, script):
-        """Runs the script in each page that is loaded from now on, before its own. Gives what ends that."""
-        added = self.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": script})
-        return lambda: self.driver.execute_cdp_cmd("Page.removeScriptToEvaluateOnNewDocument", added)
 
     def width(self, width):
         self._width = width
@@ -69,6 +66,8 @@ class Browser:
     def picture(self, name):
         """The whole page, as PNG."""
         self._window(min(PICTURE_HEIGHT_MAX, self.run("return document.documentElement.scrollHeight")))
+        # Charts redraw in the frame after a resize.
+        self.driver.execute_async_script("requestAnimationFrame(() => requestAnimationFrame(arguments[0]))")
         shot = self.driver.execute_cdp_cmd("Page.captureScreenshot", {"format": "png"})
         (self.pictures / f"{name}.png").write_bytes(base64.b64decode(shot["data"]))
         self._window(HEIGHT)
@@ -95,6 +94,65 @@ class Browser:
         except AssertionError as late:
             raise AssertionError(f"{late}; it says {self.text(selector)!r}") from None
 
+    def go(self, route):
+        """Opens a view and waits until it has loaded."""
+        self.driver.execute_async_script(
+            """const [hash, done] = arguments;
+            if (location.hash === hash) return done();
+            addEventListener('hashchange', () => setTimeout(done), { once: true });
+            location.hash = hash""",
+            f"#/{route}",
+        )
+        awaited(f"{route} has loaded", lambda: self.all("h1") and not self.all(".loading"))
+
+    def find_button(self, label, inside):
+        return self.run(
+            """return [...document.querySelectorAll(`${arguments[1]} :is(button, a, summary)`)]
+              .find((one) => (one.getAttribute('aria-label') ?? one.textContent) === arguments[0])""",
+            label,
+            inside,
+        )
+
+    def click(self, label, inside="main"):
+        """Clicks the button or link with this accessible name, once it is enabled."""
+
+        def clicked():
+            try:
+                button = self.find_button(label, inside)
+                if not (button and button.is_enabled()):
+                    return False
+                self.run("arguments[0].scrollIntoView({ block: 'center' })", button)
+                button.click()
+            except StaleElementReferenceException:
+                return False
+            return True
+
+        awaited(f"{label!r} in {inside} can be clicked", clicked)
+
+    def fill(self, inside, **values):
+        """Types into fields and selects options. A list ticks the checkboxes with those values, and True ticks one."""
+        for name, value in values.items():
+            selector = f"{inside} [name='{name}']"
+            field = self.one(selector)
+            if value is True:
+                field.click()
+            elif isinstance(value, list):
+                for option in value:
+                    self.one(f"{selector}[value='{option}']").click()
+            elif field.tag_name == "select":
+                self.one(f"{selector} option[value='{value}']").click()
+            else:
+                field.send_keys(Keys.CONTROL, "a", Keys.NULL, value)
+
+    def submit(self, label, **values):
+        """Fills in the open dialog, submits it and waits until it closes."""
+        self.fill("dialog", **values)
+        self.click(label, "dialog")
+        try:
+            awaited("the dialog closes", lambda: not self.all("dialog"))
+        except AssertionError as late:
+            raise AssertionError(f"{late}; it says {self.text('dialog')!r}") from None
+
     def keys(self, *keys):
         """Presses keys wherever the focus is."""
         for key in keys:
@@ -106,8 +164,7 @@ class Browser:
         return self.run(
             """const at = document.activeElement; const style = getComputedStyle(at);
             const name = at.getAttribute('aria-label') || at.labels?.[0]?.innerText || at.innerText || at.title || '';
-            const inside = at.matches('.segmented input') ? getComputedStyle(at.nextElementSibling) : style;
-            return [at.tagName, name.trim(), inside.outlineStyle !== 'none' && parseFloat(inside.outlineWidth) >= 2]"""
+            return [at.tagName, name.trim(), style.outlineStyle !== 'none' && parseFloat(style.outlineWidth) >= 2]"""
         )
 
     def errors(self):
@@ -116,7 +173,8 @@ class Browser:
 
     def accessibility(self, axe):
         """What axe finds wrong with the page as it stands: rule, how bad, and where."""
-        self.run(axe)
+        if not self.run("return Boolean(window.axe)"):
+            self.run(axe)
         found = self.driver.execute_async_script(
             """const done = arguments[0];
             axe.run(document, { resultTypes: ['violations'] }).then(({ violations }) => done(JSON.stringify(

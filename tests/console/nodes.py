@@ -3,6 +3,7 @@
 What does not belong here: what is asked of them.
 """
 
+import base64
 import json
 import os
 import socket
@@ -18,6 +19,9 @@ ROLES = ("admin", "operator", "viewer", "client")
 # Three nodes on a busy machine have formed a cluster within this.
 READY_S = 90
 STOP_S = 20
+REQUEST_S = 20
+QUEUE_MESSAGES = 20
+PAYLOAD_BYTES = 4096
 
 
 def free_ports(number):
@@ -45,7 +49,9 @@ class Node:
             f'[cluster]\nname = "console"\nseeds = {json.dumps(seeds)}\nexpect_nodes = 3\nsecret = "of-the-test"\n'
             f'[listeners]\nmqtt = "127.0.0.1:{self.mqtt}"\nhttp = "127.0.0.1:{self.http}"\n'
             f'admin = "127.0.0.1:{self.admin}"\nmesh = "127.0.0.1:{self.mesh}"\n'
-            f"[limits]\nmessages_per_second = 10000\nconnections = 1000\n{users}"
+            f"[limits]\nmessages_per_second = 10000\nconnections = 1000\n"
+            f"client_queue_messages = {QUEUE_MESSAGES}\npayload_bytes_max = {PAYLOAD_BYTES}\n"
+            f"packet_bytes_max = {PAYLOAD_BYTES}\n{users}"
         )
 
     def start(self):
@@ -59,6 +65,14 @@ class Node:
                 return answer.status == 200
         except urllib.error.HTTPError:
             return False
+
+    def call(self, method, path, body=None):
+        """Calls the management API as the admin."""
+        headers = {"Authorization": "Basic " + base64.b64encode(f"admin:{PASSWORD}".encode()).decode()}
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(f"{self.url}api/v1/{path}", data, headers, method=method)
+        with urllib.request.urlopen(request, timeout=REQUEST_S) as response:
+            return json.loads(response.read() or "null")
 
     def kill(self):
         """Without a word, as a machine that loses its power."""

@@ -10,7 +10,7 @@ type Values = Record<string, any>;
 interface Route { view: string; name: string; params: Record<string, string>; visit: number }
 /** A token has no name. */
 interface SignedIn { header: string; name: string | null; role?: string | null }
-interface Loaded<T> { data?: T; error?: unknown }
+interface Loaded<T> { data?: T; error?: any }
 interface Slice<T> { items: T[]; next: string | null; unanswered?: string[] }
 interface Pages<T> extends Loaded<Slice<T>> { number: number; previous?: () => void; next?: () => void }
 

@@ -39,6 +39,7 @@ function members({ members: all, more_members }) {
 
 /** @param {Route} route */
 export function SharedGroups({ params }) {
+  /** @type {Pages<{ group: string, filter: string, lag: number, members: Values[], more_members: boolean }>} */
   const pages = useList("shared-groups", { field: "shared_groups", params: { prefix: params.prefix } });
   return html`
     <${Page} title="Shared groups" intro="Each message goes to one member of a group. Lag counts the messages that wait.">

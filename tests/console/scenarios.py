@@ -1,0 +1,343 @@
+"""What an operator does in the console. The scenarios run in this order on one cluster, and build on each other."""
+
+import json
+import os
+import subprocess
+import sys
+import urllib.parse
+import urllib.request
+
+from selenium.webdriver.common.keys import Keys
+
+import kafka
+from devices import Device
+from nodes import PASSWORD, PAYLOAD_BYTES, QUEUE_MESSAGES
+from waiting import WITHIN_S, awaited
+
+FLEET = 12
+MARKUP = "<img src=x onerror=alert(1)><b>bold</b>&amp;"
+ODD_ID = f"a/{MARKUP} %2F #?é"
+KAFKA_S = 90
+BACKLOG = 25
+
+
+def signs_in(t):
+    t.browser.open(t.nodes[0].url)
+    t.browser.one("input[name=username]")
+    t.checks.view("sign-in")
+    t.browser.keys("admin", Keys.TAB, "wrong", Keys.ENTER)
+    t.browser.shows("[role=alert]", "Wrong user name")
+    t.sign_in("admin")
+    t.fleet = [Device(f"VIN{n:07}", t.nodes[n % 3]) for n in range(FLEET)]
+    for device in t.fleet:
+        device.subscribe(f"commands/{device.client_id}")
+    t.fleet[0].subscribe("$share/billing/meters/#")
+    t.browser.shows(".figures", f"Clients online\n{FLEET}\n")
+    t.browser.go("history")
+    t.browser.click("Turn on")
+    t.browser.submit("Save", filters="fleet/#")
+
+
+def publishes_and_receives(t):
+    browser, device = t.browser, t.fleet[1]
+    device.subscribe("demo/#")
+    browser.go("test-client")
+    browser.fill("#subscribe", filter="demo/#")
+    browser.click("Subscribe")
+    browser.shows("#subscribe", "Live")
+    browser.click("Hex", "#publish")
+    browser.click("MQTT 5 properties")
+    browser.fill("#publish", topic="demo/binary", payload="00 ff 0d 0a", user_properties="plant=north")
+    browser.click("Publish")
+    message = device.received.get(timeout=WITHIN_S)
+    assert (message.payload, message.properties.UserProperty) == (b"\0\xff\r\n", [("plant", "north")])
+    browser.shows("#received", "00 ff 0d 0a")
+    browser.click("MQTT 5 properties")
+    device.publish("demo/markup", MARKUP)
+    browser.shows("#received", MARKUP)
+    assert not browser.all("#received img, #received b")
+    device.publish("demo/json", '{"id":12345678901234567890,"t":1.0}')
+    browser.click("View the message on demo/json")
+    browser.shows(".payload", '"id": 12345678901234567890,\n  "t": 1.0')
+    t.checks.view("message")
+    browser.keys(Keys.ESCAPE)
+    t.checks.view("test-client")
+
+
+def clears_a_retained_message(t):
+    for topic in ("config/a", "config/b", "other/c"):
+        t.fleet[0].publish(topic, '{"interval":30}', retain=True)
+    t.browser.go("retained")
+    t.browser.fill("main", filter="config/+" + Keys.ENTER)
+    awaited("two messages match", lambda: len(t.browser.all("tbody tr")) == 2)
+    t.browser.click("Clear the retained message on config/a")
+    t.browser.submit("Clear")
+    awaited("one message is left", lambda: len(t.browser.all("tbody tr")) == 1)
+    assert sorted(one["topic"] for one in t.call("GET", "retained")["retained"]) == ["config/b", "other/c"]
+
+
+def creates_a_user_and_a_policy(t):
+    browser = t.browser
+    browser.go("users")
+    browser.click("Create user")
+    browser.submit("Save", username="meter", password=PASSWORD)
+    browser.go("policies")
+    browser.click("Create policy")
+    browser.fill("dialog", name="no-typos", effect="deny", actions=["pub"], resources="metres/#", username="meter")
+    t.checks.view("policy-form")
+    browser.submit("Save")
+    for direction, first in (("down", "default_policy"), ("up", "no-typos")):
+        browser.click(f"Move no-typos {direction}")
+        browser.shows("tbody tr", first)
+    browser.fill("#explain", username="meter", client_id="typo", topic="metres/1" + Keys.ENTER)
+    browser.shows("#explain [role=status]", "Denied Decided by: policy no-typos")
+
+
+def names_the_cause_for_five_broken_devices(t):
+    browser, node = t.browser, t.nodes[0]
+    assert not Device("wrong-password", t.nodes[1], password="wrong").accepted
+    Device("forbidden-will", node, username="meter", will="metres/will")
+    Device("oversized", t.nodes[2]).publish("fleet/big", bytes(2 * PAYLOAD_BYTES), wait=False)
+    sleeper = Device("full-queue", t.nodes[1], persistent=True)
+    sleeper.subscribe("fleet/updates")
+    sleeper.disconnect()
+    for n in range(2 * QUEUE_MESSAGES):
+        t.fleet[0].publish("fleet/updates", json.dumps({"update": n}))
+    t.typo = Device("typo", node, username="meter")
+    t.typo.publish("metres/1", "12")
+    causes = {
+        "wrong-password": "bad_credentials",
+        "forbidden-will": "will_denied",
+        "oversized": "packet_too_large",
+        "full-queue": "queue_full",
+        "typo": "publish_denied",
+    }
+    for client_id, cause in causes.items():
+        browser.go(f"clients/{client_id}")
+        browser.one(f"#findings [data-cause={cause}]")
+        if client_id == "full-queue":
+            browser.shows("#queue", '{"update": 0}')
+            t.checks.view("client-full-queue")
+    browser.shows("#findings", "no-typos")
+    browser.shows("#denials", "metres/1")
+
+
+def traces_packets(t):
+    t.browser.go("clients/typo")
+    t.browser.click("Start trace")
+    t.browser.shows("#trace .stream", "Live")
+    t.typo.publish("meters/1", "13 kWh")
+    t.browser.shows("#trace", "PUBACK")
+    t.browser.shows("#trace", "13 kWh")
+    t.checks.view("client")
+
+
+def finds_and_kicks_a_client(t):
+    browser = t.browser
+    device = Device(ODD_ID, t.nodes[1])
+    Device("AAA-offline", t.nodes[0]).disconnect()
+    browser.go("clients")
+    browser.shows("table", "AAA-offline")
+    states = browser.run("return [...document.querySelectorAll('td .badge')].map((one) => one.textContent)")
+    assert states == sorted(states, reverse=True), f"online clients come first: {states}"
+    browser.click(ODD_ID)
+    browser.shows("#status", "Online")
+    assert browser.text("h1") == ODD_ID and not browser.all("main img")
+    browser.click(f"Kick {ODD_ID}")
+    browser.submit("Kick")
+    assert device.gone.wait(WITHIN_S)
+    browser.shows("#status", "Offline")
+    # The URLs of earlier releases.
+    for route, title in ((f"look-up/{urllib.parse.quote(ODD_ID, safe='')}", ODD_ID), ("access", "Policies")):
+        browser.go(route)
+        browser.shows("h1", title)
+    browser.keys("/", "VIN0000001", Keys.ENTER)
+    browser.shows("h1", "VIN0000001")
+
+
+def follows_a_recorded_message(t):
+    t.fleet[2].subscribe("fleet/alert")
+    t.fleet[0].publish("fleet/alert", "low battery")
+    t.browser.go("history?topic=fleet/alert")
+    awaited("the message is recorded", lambda: t.browser.click("Search") or "low battery" in t.browser.text("main"))
+    t.browser.click("Trace")
+    t.browser.shows("table", t.fleet[2].client_id)
+    t.checks.view("message-trace")
+
+
+def manages_access_and_resources(t):
+    browser = t.browser
+    browser.go("block-rules")
+    browser.click("Create block rule")
+    browser.submit("Save", name="stolen", include="VIN666*", expires_in_s="3600")
+    browser.click("Edit block rule stolen")
+    browser.submit("Save", remark="Reported stolen")
+    browser.shows("table", "Reported stolen")
+    browser.go("tokens")
+    browser.click("Create token")
+    browser.click("Create", "dialog")
+    t.token = browser.one(".secret").text
+    browser.click("Close", "dialog")
+    browser.go("sources")
+    browser.click("Create source")
+    # The source reads from the test's own cluster.
+    url = f"mqtt://127.0.0.1:{t.nodes[0].mqtt}"
+    browser.submit("Save", name="in", type="mqtt", url=url, filters="plant/#", username="client", password=PASSWORD)
+    browser.click("Edit source in")
+    browser.submit("Save", topic="copy/${topic}")
+    browser.shows("table .badge", "Connected")
+    browser.go("resources")
+    for kind in ("enhancement rule", "auto-subscription rule"):
+        browser.click(f"Create {kind}")
+        browser.submit("Save", name="example")
+    browser.click("Delete enhancement rule example")
+    browser.submit("Delete")
+    assert t.call("GET", "enhancement-rules")["items"] == []
+    key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", t.folder / "ca.key"]
+    pem = subprocess.run(["openssl", "req", "-x509", *key, "-subj", "/CN=Fleet CA"], capture_output=True, check=True)
+    browser.go("certificates")
+    browser.click("Register CA")
+    browser.submit("Register", certificate=pem.stdout.decode())
+    browser.click("Edit CA Fleet CA")
+    browser.submit("Save", state="INACTIVE")
+    browser.shows("table", "Inactive")
+    browser.go("backup")
+    browser.click("Download backup")
+    browser.shows("main [role=status]", "Saved rollcall-")
+
+
+def manages_device_identities(t):
+    t.browser.go("identities")
+    t.browser.click("Create identity")
+    t.browser.fill("dialog", client_id="pump-1", properties="plant=north")
+    t.browser.click("Save", "dialog")
+    assert t.browser.one(".secret").text == t.call("GET", "device-keys/pump-1")["primary_key"]
+    t.browser.click("Close", "dialog")
+    t.browser.click("Edit identity pump-1")
+    t.browser.submit("Save", enabled=True)
+    t.browser.shows("table", "Disabled")
+
+
+def watches_the_lag_of_a_kafka_sink(t):
+    if not kafka.installed():
+        assert not os.environ.get("ROLLCALL_SCENARIOS_ALL"), "Kafka is missing, and ROLLCALL_SCENARIOS_ALL is set"
+        print("LEFT OUT: tests/console: the Kafka rule needs a JDK and tests/servers/install", file=sys.stderr)
+        return
+    browser = t.browser
+    with kafka.Kafka(t.folder) as server:
+        browser.go("rules")
+        browser.click("Create rule")
+        browser.click("Create sink")
+        browser.fill("dialog", name="kafka", type="kafka", bootstrap_servers=server.address, topic="telemetry")
+        t.checks.view("sink-form")
+        browser.submit("Save")
+        sql = 'SELECT payload.temp AS t FROM "sensors/#" WHERE payload.temp > 30'
+        browser.fill("#rule", name="hot", sql=sql, sinks=["kafka"])
+        browser.click("Run test")
+        browser.shows("#test pre", '"t": 35')
+        t.checks.view("rule-editor")
+        browser.click("Save")
+        browser.click("kafka")
+        t.fleet[0].publish("sensors/1", '{"temp":35}')
+        browser.shows(".figures", "Delivered\n1\n", KAFKA_S)
+        server.stop()
+        for _ in range(BACKLOG):
+            t.fleet[0].publish("sensors/1", '{"temp":36}')
+        browser.shows(".figures", f"Pending\n{BACKLOG}\n")
+        awaited("the lag rises", lambda: "Lag\n0 s" not in browser.text(".figures"))
+        server.start()
+        browser.shows(".figures", f"Pending\n0\nLag\n0 s\nDelivered\n{BACKLOG + 1}\n", KAFKA_S)
+        t.checks.view("sink")
+
+
+def shows_every_view(t):
+    routes = t.browser.run("return [...document.querySelectorAll('nav a')].map((link) => link.hash.slice(2))")
+    # The test client was checked with messages in it.
+    for route in [route for route in routes if route != "test-client"]:
+        t.browser.go(route)
+        assert not t.browser.all("[role=alert]"), f"{route}: {t.browser.text('[role=alert]')}"
+        t.checks.view(route)
+    t.browser.go("policies")
+    assert {"Sign out", "Audit log", "Create policy", "Explain"} <= set(t.checks.keyboard())
+
+
+def drains_a_node(t):
+    browser, node = t.browser, t.nodes[1]
+    clients = lambda name: browser.run(  # noqa: E731
+        """return [...document.querySelectorAll('tbody tr')].find((row) => row.cells[0].textContent === arguments[0])
+          ?.querySelector('[data-label=Clients]').textContent""",
+        name,
+    )
+    online = lambda name: len(t.call("GET", f"clients?node={name}")["clients"])  # noqa: E731
+    before = online("n3")
+    browser.go("cluster")
+    browser.click("Drain n2")
+    browser.shows("dialog", "will be disconnected")
+    t.checks.view("drain")
+    browser.submit("Drain")
+    moving = t.fleet[1::3]
+    for device in moving:
+        assert device.gone.wait(WITHIN_S), f"{device.client_id} stays on {node.name}"
+    t.fleet[1::3] = [Device(device.client_id, t.nodes[2]) for device in moving]
+    awaited("the clients have moved", lambda: clients("n2") == "0" and clients("n3") == str(before + len(moving)))
+    browser.click("Resume n2")
+    browser.submit("Resume")
+
+
+def respects_roles(t):
+    browser = t.browser
+    browser.go("clients")
+    browser.click("Sign out", "header")
+    assert browser.run("return sessionStorage.length") == 0
+    browser.fill("main", username="client", password=PASSWORD + Keys.ENTER)
+    browser.shows("[role=alert]", "may not use the console")
+    browser.click("API token")
+    browser.fill("main", token=t.token + Keys.ENTER)
+    browser.shows("table", "VIN0000000")
+    assert not browser.find_button("Kick VIN0000000", "main").is_enabled()
+    browser.click("Sign out", "header")
+    t.sign_in("operator")
+    browser.shows("table", "VIN0000000")
+    assert browser.find_button("Kick VIN0000000", "main").is_enabled()
+    browser.go("users")
+    assert not browser.find_button("Create user", "main").is_enabled()
+
+
+def shows_the_api_page(t):
+    with urllib.request.urlopen(f"{t.nodes[0].url}api/v1/openapi.json", timeout=WITHIN_S) as response:
+        calls = sum(len(item) for item in json.load(response)["paths"].values())
+    t.browser.open(f"{t.nodes[0].url}api/v1/")
+    awaited("every call is shown", lambda: len(t.browser.all("details")) == calls)
+    t.checks.view("api")
+    t.browser.open(t.nodes[0].url)
+
+
+def never_shows_unknown_as_offline(t):
+    t.browser.go("clients/VIN0000000")
+    t.browser.shows("#status", "Online")
+    for node in t.nodes[1:]:
+        node.kill()
+    t.browser.shows("#status", "Unknown")
+    t.nodes[0].kill()
+    t.browser.shows("[role=alert]", "cannot be reached")
+    t.browser.shows("#status", "Unknown")
+
+
+ALL = (
+    signs_in,
+    publishes_and_receives,
+    clears_a_retained_message,
+    creates_a_user_and_a_policy,
+    names_the_cause_for_five_broken_devices,
+    traces_packets,
+    finds_and_kicks_a_client,
+    follows_a_recorded_message,
+    manages_access_and_resources,
+    manages_device_identities,
+    watches_the_lag_of_a_kafka_sink,
+    shows_every_view,
+    drains_a_node,
+    respects_roles,
+    shows_the_api_page,
+    never_shows_unknown_as_offline,
+)
