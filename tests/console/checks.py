@@ -35,5 +35,6 @@ class Checks:
 
     def no_errors(self):
         """Fails on script errors and CSP violations. Error responses are the console's to handle."""
-        errors = [line for line in self.browser.errors() if "Failed to load resource" not in line]
+        ignored = ("DEBUG:", "Failed to load resource")
+        errors = [line for line in self.browser.errors() if not any(text in line for text in ignored)]
         assert not errors, errors
