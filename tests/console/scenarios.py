@@ -61,6 +61,8 @@ def publishes_and_receives(t):
     browser.shows(".payload", '"id": 12345678901234567890,\n  "t": 1.0')
     t.checks.view("message")
     browser.keys(Keys.ESCAPE)
+    # The README shows this screenshot.
+    awaited("the toast is gone", lambda: not browser.all(".toasts p"))
     t.checks.view("test-client")
 
 

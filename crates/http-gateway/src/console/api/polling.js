@@ -10,7 +10,7 @@ const NORMAL_MS = 5000;
 export const ONCE = Infinity;
 /** The pause is at least this many times the duration of the last load, so that open tabs cannot keep a node busy. */
 const IDLE_FACTOR = 4;
-const PAUSE_MAX_MS = 30_000;
+const PAUSE_MAX_MS = 10_000;
 
 export const tabVisible = () => document.visibilityState === "visible";
 
