@@ -13,6 +13,7 @@ mod client_control;
 #[cfg(feature = "mutants")]
 pub mod crash_points;
 mod data_plane;
+mod diagnostics;
 mod events;
 mod health;
 pub mod integration;
@@ -35,7 +36,10 @@ pub use access::control::{AccessChangeRequest, AccessControl, ChangeUnavailable,
 pub use access::device_registry::{CertificateOutcome, DeviceRegistry, certificate_id};
 pub use access::enhanced::{AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator};
 pub use access::identities::{DEVICE_TOKEN_PREFIX, DeviceIdentities, IdentitiesUnavailable};
-pub use access::refusals::{REFUSAL_HISTORY_MAX, Refusal, RefusalSearchResult, Refusals};
+pub use access::refusals::{
+    REFUSAL_HISTORY_MAX, Refusal, RefusalDetail, RefusalQuery, RefusalRecord, RefusalSearchResult, Refusals,
+    RefusedAction,
+};
 pub use access::{
     Admission, AuthError, ConnectPermission, Explanation, PermissionRequest, QuotaRefusal, RateLimitedPacket,
     SourceAddress, attempted_name,
@@ -44,6 +48,9 @@ pub use alarms::{ActiveAlarm, Alarm, AlarmKind, Alarms, ClusterAlarms};
 pub use backups::{BackupError, Backups, ChunkStream, RestoreError, RestoreSummary, StreamTruncated};
 pub use client_control::{ClientControl, ControlError, PersistentSession, SessionPage};
 pub use data_plane::{DataPlane, HttpPublisher, KeepAliveError, PublishAccepted, PublishError};
+pub use diagnostics::Diagnostics;
+pub use diagnostics::activity::{ClientActivity, ConnectionEnd, ConnectionRecord, QueuedMessages, UndeliveredMessages};
+pub use diagnostics::live::{LiveEvent, LiveStreamError, PacketFilter, TRACED_PAYLOAD_BYTES_MAX, TracedPacket};
 pub use events::alarm::AlarmEvent;
 pub use events::certificate::CertificateEvent;
 pub use events::client::{ClientEvent, EventKind};

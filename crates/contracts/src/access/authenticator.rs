@@ -3,7 +3,7 @@
 //! The `admission` crate orders the chain, throttles failed attempts and checks stored users. The `authenticators`
 //! crate implements this interface.
 
-use crate::{Account, ClientCertificate, SourceAddress};
+use crate::{Account, ClientCertificate, RefusalDetail, SourceAddress};
 use async_trait::async_trait;
 use std::{
     fmt,
@@ -29,19 +29,29 @@ pub struct PresentedCredentials<'a> {
     pub rejection: Option<&'a RejectionReason>,
 }
 
-/// The exact cause of a failed login. Operators see it, and the client does not.
+/// The exact cause of a rejected CONNECT. Operators see it, and the client does not.
 #[derive(Debug, Default)]
-pub struct RejectionReason(Mutex<Option<String>>);
+pub struct RejectionReason(Mutex<Option<(String, Option<Box<RefusalDetail>>)>>);
 
 impl RejectionReason {
     /// Replaces an earlier cause. The text must not contain a secret.
     pub fn set(&self, why: impl Into<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.into());
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((why.into(), None));
+    }
+
+    /// Like [`Self::set`], for a CONNECT that a policy or block rule denies.
+    pub fn set_denied(&self, why: String, detail: RefusalDetail) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((why, Some(Box::new(detail))));
+    }
+
+    #[must_use]
+    pub fn into_parts(self) -> Option<(String, Option<Box<RefusalDetail>>)> {
+        self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[must_use]
     pub fn into_text(self) -> Option<String> {
-        self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
+        self.into_parts().map(|(why, _)| why)
     }
 }
 

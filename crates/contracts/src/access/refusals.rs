@@ -1,18 +1,18 @@
-//! Recently rejected connections and the reasons, for operators who investigate why a device cannot connect.
+//! Recently denied connects, wills, publishes, subscriptions and packets, with the reasons.
 
 use async_trait::async_trait;
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of records of rejected connections that a node retains.
+/// Maximum number of records that one search returns.
 pub const REFUSAL_HISTORY_MAX: usize = 1000;
 
-/// A record of a connection that closed before CONNACK, or of several consecutive similar connections.
+/// One denial, or several similar ones. Nodes of earlier releases exchange exactly these fields.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Refusal {
-    /// When the last connection in this record closed, in milliseconds since the Unix epoch.
+    /// When the last denial happened, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Number of connections that this record covers.
+    /// Number of denials that this record covers.
     pub times: u32,
     /// Source address of the last connection.
     pub address: String,
@@ -20,25 +20,83 @@ pub struct Refusal {
     pub client_id: Option<String>,
     /// The username from CONNECT.
     pub username: Option<String>,
-    /// The category, as labelled in the metric that counts connections closed before CONNACK.
+    /// The category. Before CONNACK, it is the label in the metric that counts connections closed before CONNACK.
     pub cause: String,
     /// A human-readable explanation.
     pub why: String,
 }
 
-/// The records of rejected connections from all nodes, newest first.
+/// What the client tried to do.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+pub enum RefusedAction {
+    #[default]
+    Connect,
+    Will,
+    Publish,
+    Subscribe,
+    /// The client sent a packet that is too large or violates the protocol.
+    Packet,
+}
+
+impl RefusedAction {
+    /// Returns the stable name used in the API.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            RefusedAction::Connect => "connect",
+            RefusedAction::Will => "will",
+            RefusedAction::Publish => "publish",
+            RefusedAction::Subscribe => "subscribe",
+            RefusedAction::Packet => "packet",
+        }
+    }
+}
+
+/// The machine-readable part of a denial.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct RefusalDetail {
+    pub action: RefusedAction,
+    /// The exact cause, such as `bad_credentials`, `publish_denied` or `packet_too_large`.
+    pub code: String,
+    /// The topic or filter of the last denial.
+    pub topic: Option<String>,
+    /// The policy or block rule that decided.
+    pub rule: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RefusalRecord {
+    pub refusal: Refusal,
+    pub detail: RefusalDetail,
+}
+
+impl From<Refusal> for RefusalRecord {
+    /// Converts the record of a node that only records rejected connections.
+    fn from(refusal: Refusal) -> Self {
+        RefusalRecord { detail: RefusalDetail { code: refusal.cause.clone(), ..RefusalDetail::default() }, refusal }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct RefusalQuery {
+    /// Matches records whose client id, username, address or topic contains it.
+    pub text: String,
+    /// Matches records with exactly this client id.
+    pub client_id: Option<String>,
+    pub limit: usize,
+}
+
+/// The matching records of all nodes, newest first.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RefusalSearchResult {
-    /// Each rejected connection with the node that recorded it; `None` means the local node.
-    pub refusals: Vec<(Option<NodeId>, Refusal)>,
-    /// The nodes that did not respond, so that the connections they rejected are missing from the result.
+    /// Each record with the node that holds it; `None` means the local node.
+    pub refusals: Vec<(Option<NodeId>, RefusalRecord)>,
+    /// The nodes that did not respond, so that their records are missing from the result.
     pub unresponsive_nodes: Vec<NodeId>,
 }
 
-/// Searches all nodes for records of rejected connections.
+/// Searches all nodes for denials.
 #[async_trait]
 pub trait Refusals: Send + Sync + 'static {
-    /// Returns the newest records of rejected connections whose client id, username or address contains `text`, up to
-    /// the given limit.
-    async fn refusals(&self, text: &str, most: usize) -> RefusalSearchResult;
+    async fn refusals(&self, query: &RefusalQuery) -> RefusalSearchResult;
 }

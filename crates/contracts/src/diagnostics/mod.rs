@@ -1,0 +1,35 @@
+//! The management API's view of what clients do: their recent activity, their queues, and live packets and messages.
+
+pub(crate) mod activity;
+pub(crate) mod live;
+
+use crate::{ClientActivity, ControlError, LiveEvent, LiveStreamError, PacketFilter, QueuedMessages, TracedPacket};
+use async_trait::async_trait;
+use futures_util::stream::BoxStream;
+use rollcall_types::{ClientId, Message, NodeId, QoS};
+use std::sync::Arc;
+
+/// Call the methods and poll the streams inside the node's Tokio runtime. Dropping a stream stops it.
+#[async_trait]
+pub trait Diagnostics: Send + Sync + 'static {
+    /// Asks all nodes what they have recorded about the client.
+    async fn client_activity(&self, client_id: &ClientId) -> ClientActivity;
+
+    /// Returns up to `limit` of the oldest messages that the client's persistent session holds.
+    async fn queued_messages(&self, client_id: &ClientId, limit: usize) -> Result<QueuedMessages, ControlError>;
+
+    /// Starts a packet trace on all nodes, and returns once each has started or timed out. Each packet comes with its
+    /// node; `None` means the local node.
+    async fn trace_packets(
+        self: Arc<Self>,
+        filter: PacketFilter,
+    ) -> Result<BoxStream<'static, LiveEvent<(Option<NodeId>, TracedPacket)>>, LiveStreamError>;
+
+    /// Subscribes to a filter, and returns once later messages from any node will be in the stream. Retained messages
+    /// come first. A message shows the lower of its own QoS and `qos`. The stream never slows a publisher down.
+    async fn subscribe(
+        self: Arc<Self>,
+        filter: String,
+        qos: QoS,
+    ) -> Result<BoxStream<'static, LiveEvent<Message>>, LiveStreamError>;
+}
