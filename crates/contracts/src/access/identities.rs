@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
-use rollcall_types::{ClientId, PartitionId};
+use rollcall_types::{ClientId, Epoch, PartitionId};
 
 /// What every device token starts with.
 pub const DEVICE_TOKEN_PREFIX: &str = "SharedAccessSignature ";
@@ -12,12 +12,22 @@ pub const DEVICE_TOKEN_PREFIX: &str = "SharedAccessSignature ";
 #[error("a partition did not respond in time")]
 pub struct IdentitiesUnavailable;
 
-/// Reads and changes device identities from any node. All reads are linearizable.
+/// Reads and changes device identities from any node. `get` and `page` are linearizable.
 #[async_trait]
 pub trait DeviceIdentities: Send + Sync + 'static {
     fn partitions(&self) -> u16;
 
     async fn get(&self, client_id: &ClientId) -> Result<Option<Identity>, IdentitiesUnavailable>;
+
+    /// Returns the identity as of the client's claim with this epoch, or as of a later time. This can be cheaper than
+    /// [`Self::get`].
+    async fn get_after_claim(
+        &self,
+        client_id: &ClientId,
+        _claim: Epoch,
+    ) -> Result<Option<Identity>, IdentitiesUnavailable> {
+        self.get(client_id).await
+    }
 
     async fn page(
         &self,

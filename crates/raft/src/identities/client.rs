@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rollcall_contracts::{DeviceIdentities, IdentitiesUnavailable};
 use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
 use rollcall_proto::Kind;
-use rollcall_types::{ClientId, GroupId, PartitionId};
+use rollcall_types::{ClientId, Epoch, GroupId, PartitionId};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The maximum number of changes in one log entry. Each may end a claim, and all of them delay the next entry.
@@ -81,6 +81,17 @@ impl DeviceIdentities for IdentityClient {
         match self.reader.read(self.groups.partition_of(client_id), &IdentityQuery::One(client_id.clone())).await {
             Some(IdentityReply::One(identity)) => Ok(identity),
             _ => Err(IdentitiesUnavailable),
+        }
+    }
+
+    async fn get_after_claim(
+        &self,
+        client_id: &ClientId,
+        claim: Epoch,
+    ) -> Result<Option<Identity>, IdentitiesUnavailable> {
+        match self.reader.read_after_claim(client_id, claim).await {
+            Some(IdentityReply::One(identity)) => Ok(identity),
+            _ => self.get(client_id).await,
         }
     }
 

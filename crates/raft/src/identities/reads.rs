@@ -4,10 +4,13 @@ use crate::{config::RETRY_DELAY, groups::Groups, payload, reads::reader::Reader}
 use bytes::Bytes;
 use rollcall_identities::{Identity, IdentityPage, IdentityPageQuery};
 use rollcall_proto::Kind;
-use rollcall_types::{ClientId, GroupId, PartitionId};
+use rollcall_types::{ClientId, Epoch, GroupId, PartitionId};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
+
+/// How long a read waits for the local replica to apply a committed claim.
+const CLAIM_APPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// This type is sent between nodes: add variants only at the end.
 #[derive(Serialize, Deserialize)]
@@ -55,6 +58,25 @@ impl IdentityReader {
             IdentityQuery::One(client_id) => IdentityReply::One(applied.state.identities.get(client_id).cloned()),
             IdentityQuery::Page(query) => IdentityReply::Page(applied.state.identities.page(query)),
         })
+    }
+
+    /// Reads the local replica once it has applied the claim, which needs no message to the leader. Returns `None` if
+    /// this node has no replica, or if the replica lags.
+    pub(super) async fn read_after_claim(&self, client_id: &ClientId, claim: Epoch) -> Option<IdentityReply> {
+        let hosted = self.groups.readable_replica_of(self.groups.partition_of(client_id))?;
+        let read = || {
+            let applied = hosted.replica().read();
+            applied.state.presence.record(client_id.as_str()).filter(|record| record.epoch() >= claim)?;
+            Some(IdentityReply::One(applied.state.identities.get(client_id).cloned()))
+        };
+        let (mut applied, deadline) = (hosted.replica().watch(), Instant::now() + CLAIM_APPLY_TIMEOUT);
+        loop {
+            applied.mark_unchanged();
+            if let Some(reply) = read() {
+                return Some(reply);
+            }
+            timeout_at(deadline, applied.changed()).await.ok()?.ok()?;
+        }
     }
 
     async fn read_remote(&self, group: GroupId, query: &IdentityQuery) -> Option<IdentityReply> {

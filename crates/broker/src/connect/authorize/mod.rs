@@ -17,7 +17,7 @@ use rollcall_contracts::{
     LeaseGate, PresentedCredentials, RateLimitedPacket, RejectionReason, attempted_name,
 };
 use rollcall_session::{ConnectRefusal, ConnectRequest};
-use rollcall_types::{ClientId, Will};
+use rollcall_types::{ClientId, Epoch, Will};
 use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering},
@@ -109,14 +109,14 @@ impl ConnectAuthorizer {
     /// ends the claim in the log, but a change between the login and the claim has found none.
     pub(super) async fn confirm_identity(
         &self,
-        client_id: &ClientId,
+        (client_id, claim): (&ClientId, Epoch),
         account: &Account,
         rejection: &RejectionReason,
     ) -> Result<(), ConnectRefusal> {
         let Some(identities) = self.identities.as_ref().filter(|_| account.device_properties.is_some()) else {
             return Ok(());
         };
-        let identity = identities.get(client_id).await.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
+        let identity = identities.get_after_claim(client_id, claim).await.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
         if !identity.is_some_and(|identity| identity.enabled) {
             rejection.set("the device identity was disabled or deleted during the login");
             return Err(ConnectRefusal::BadCredentials);
