@@ -3,8 +3,8 @@
 use crate::{
     access::AccessEnforcer,
     admin::{
-        clients::ClientAdmin, data_plane::HttpDataPlane, interests::InterestQueries, peer_server::PeerServer,
-        refusals::RefusalLog,
+        clients::ClientAdmin, data_plane::HttpDataPlane, diagnostics::ClientDiagnostics, interests::InterestQueries,
+        peer_server::PeerServer,
     },
     conditions::ConditionEvaluator,
     config::BrokerConfig,
@@ -12,6 +12,7 @@ use crate::{
     connection::sockets::Sockets,
     delivery::{LocalDelivery, shared::SharedDispatcher},
     dependencies::{Connections, Dependencies, Extensions},
+    diagnostics::{closed_connections::ClosedConnections, packet_traces::PacketTraces, refusals::RefusalLog},
     drain::Drainer,
     enrichment::Enricher,
     events::Events,
@@ -63,6 +64,8 @@ pub struct Broker {
     pub clients: Arc<ClientAdmin>,
     pub interests: Arc<InterestQueries>,
     pub refusals: Arc<RefusalLog>,
+    pub packet_traces: Arc<PacketTraces>,
+    pub diagnostics: Arc<ClientDiagnostics>,
     pub data_plane: Arc<HttpDataPlane>,
     pub peer_server: Arc<PeerServer>,
     pub exporter: Arc<Exporter>,
@@ -93,6 +96,9 @@ impl Broker {
         let peer_client = PeerClient { links: session_links };
         let resources = Resources {
             traces: Arc::new(TraceLog::new(peer_client.clone(), config.trace_steps)),
+            refusals: Arc::new(RefusalLog::new(peer_client.clone())),
+            closed_connections: Arc::new(ClosedConnections::new()),
+            packet_traces: Arc::default(),
             sockets: Arc::new(Sockets::new(lease.clone(), metrics.clone())),
             subscriptions: Arc::new(Subscriptions::new(config.shared_strategy, routes)),
             evaluator: Arc::new(ConditionEvaluator::new()),
@@ -170,12 +176,12 @@ impl Broker {
         );
         let clients = ClientAdmin::new(&resources, &inboxes, &limits, &sessions, &subscriber, &server_subscriber);
         let interests = InterestQueries::new(&resources, &inboxes);
-        let refusals = RefusalLog::new(&resources);
+        let diagnostics = ClientDiagnostics::new(&resources, &inboxes, &retained);
         let data_plane = HttpDataPlane::new(&publisher, &clients);
-        let peer_server = PeerServer::new(&resources, &inboxes, &handover, &clients, &interests, &refusals);
+        let peer_server = PeerServer::new(&resources, &inboxes, &handover, &clients, &interests, &diagnostics);
         let drainer = Drainer::new(&resources, &handover);
         let reconciler = Reconciler::new(&resources, &sessions, &events);
-        let Resources { lease, sockets, exporter, traces, .. } = resources;
+        let Resources { lease, sockets, exporter, traces, refusals, packet_traces, .. } = resources;
         Arc::new(Broker {
             lease,
             sockets,
@@ -202,6 +208,8 @@ impl Broker {
             clients,
             interests,
             refusals,
+            packet_traces,
+            diagnostics,
             data_plane,
             peer_server,
             drainer,

@@ -11,7 +11,7 @@
 //! | modules | responsibility |
 //! |---|---|
 //! | `client_session`, `connection`, `subscriptions`, `conditions`, `peers` | session, connection and subscription state; expensive conditions; peer requests |
-//! | `session_events`, `inboxes`, `instance_limits`, `enrichment`, `export`, `traces` | the session event queue, access to the inbox groups, limits, rules, message traces |
+//! | `session_events`, `inboxes`, `instance_limits`, `enrichment`, `export`, `traces`, `diagnostics` | the session event queue, access to the inbox groups, limits, rules, message traces, denials and packet traces |
 //! | `delivery`, `sessions`, `retained` | delivery to queues, the session life cycle, retained messages |
 //! | `publish`, `wills`, `events`, `access`, `subscribe` | PUBLISH, wills, client events, access changes, SUBSCRIBE |
 //! | `inbox_tasks`, `handover`, `connect` | inbox readers and maintenance, session handover, CONNECT |
@@ -31,6 +31,7 @@ mod connect;
 mod connection;
 mod delivery;
 mod dependencies;
+mod diagnostics;
 mod drain;
 mod enrichment;
 mod events;
@@ -44,6 +45,7 @@ mod peers;
 mod permissions;
 mod publish;
 mod reconcile;
+mod record_fields;
 mod resources;
 mod retained;
 mod session_events;
@@ -56,11 +58,8 @@ mod wills;
 
 pub use access::AccessEnforcer;
 pub use admin::{
-    clients::ClientAdmin,
-    data_plane::HttpDataPlane,
-    interests::InterestQueries,
+    clients::ClientAdmin, data_plane::HttpDataPlane, diagnostics::ClientDiagnostics, interests::InterestQueries,
     peer_server::PeerServer,
-    refusals::{RefusalLog, RefusedConnection},
 };
 pub use broker::Broker;
 pub use config::BrokerConfig;
@@ -83,6 +82,11 @@ pub use delivery::{
     shared::SharedDispatcher,
 };
 pub use dependencies::{Connections, Dependencies, Extensions};
+pub use diagnostics::{
+    denials::Denial,
+    packet_traces::PacketTraces,
+    refusals::{DeniedClient, RefusalLog},
+};
 pub use drain::{DrainReport, Drainer};
 pub use events::{EventBackpressure, Events};
 pub use export::{Exporter, IfFull, PlannedExports};

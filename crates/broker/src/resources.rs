@@ -4,6 +4,7 @@ use crate::{
     conditions::ConditionEvaluator,
     config::BrokerConfig,
     connection::{expiry::CredentialExpiries, registry::Registry, sockets::Sockets},
+    diagnostics::{closed_connections::ClosedConnections, packet_traces::PacketTraces, refusals::RefusalLog},
     enrichment::Enricher,
     export::Exporter,
     metrics::Metrics,
@@ -32,6 +33,9 @@ pub(crate) struct Resources {
     pub(crate) enricher: Arc<Enricher>,
     pub(crate) exporter: Arc<Exporter>,
     pub(crate) traces: Arc<TraceLog>,
+    pub(crate) refusals: Arc<RefusalLog>,
+    pub(crate) closed_connections: Arc<ClosedConnections>,
+    pub(crate) packet_traces: Arc<PacketTraces>,
     /// Session work that must finish even if its CONNECT or SUBSCRIBE is cancelled.
     pub(crate) session_tasks: TaskTracker,
     /// Publishes that must finish even if their publisher disconnects.

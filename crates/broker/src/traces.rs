@@ -2,19 +2,18 @@
 //!
 //! There are several steps per message and recipient, so they are not replicated. A query asks every node.
 
-use crate::peers::{
-    PeerClient,
-    wire::{PeerReply, PeerRequest},
+use crate::{
+    peers::{
+        PeerClient,
+        wire::{PeerReply, PeerRequest},
+    },
+    record_fields::unix_ms,
 };
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use rollcall_contracts::integration::{MessageTraces, NodeTrace, TraceEvent, TraceStep};
 use rollcall_types::{ClientId, MessageId, NodeId};
-use std::{
-    collections::VecDeque,
-    sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::{collections::VecDeque, sync::Arc};
 
 /// Steps are discarded in blocks of this many. A query locks out writers only while it copies the open block.
 const BLOCK_STEPS: usize = 1_024;
@@ -91,10 +90,6 @@ impl MessageTraces for TraceLog {
         });
         remote.chain([(None, Some(self.find_local(id, client_id)))]).collect()
     }
-}
-
-fn unix_ms() -> u64 {
-    u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -9,6 +9,10 @@ pub(crate) mod offline;
 use crate::{
     client_session::{ClientSession, SessionIdentity},
     connection::{Connection, registry::Registry},
+    diagnostics::{
+        denials::{Denial, Requester},
+        refusals::RefusalLog,
+    },
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
     permissions::Permissions,
@@ -17,7 +21,7 @@ use crate::{
     sessions::{Sessions, store::DetachedSession},
     subscriptions::Subscriptions,
 };
-use rollcall_contracts::{Admission, ConnectPermission, PresenceStore};
+use rollcall_contracts::{Admission, ConnectPermission, PresenceStore, RefusedAction};
 use rollcall_session::CloseReason;
 use rollcall_types::Epoch;
 use std::{net::IpAddr, sync::Arc};
@@ -36,6 +40,7 @@ pub struct AccessEnforcer {
     inboxes: Arc<Inboxes>,
     limits: Arc<InstanceLimits>,
     sessions: Arc<Sessions>,
+    refusals: Arc<RefusalLog>,
     /// Wakes the task that checks the permissions of offline sessions.
     changed: Notify,
 }
@@ -57,6 +62,7 @@ impl AccessEnforcer {
             inboxes: inboxes.clone(),
             limits: limits.clone(),
             sessions: sessions.clone(),
+            refusals: resources.refusals.clone(),
             changed: Notify::default(),
         })
     }
@@ -102,8 +108,15 @@ impl AccessEnforcer {
             self.admission.may_connect(account, Some(client_id.as_str()), source) == ConnectPermission::Allowed
         };
         let is_known = self.admission.account_exists(account);
+        let requester = Requester::of(connection, &*self.admission);
         if !is_known || !connection.is_allowed_from(may_connect) {
-            connection.request_close(CloseReason::NotAuthorized);
+            if connection.request_close(CloseReason::NotAuthorized) {
+                let denial = match is_known {
+                    true => requester.connect_denied(),
+                    false => Denial::new(RefusedAction::Connect, "not_authorized", None, "the user was deleted".into()),
+                };
+                self.refusals.record_for(connection, denial.with_consequence("the connection was closed"));
+            }
             if !is_known && connection.session.is_attached_to(connection.number) {
                 self.end_revoked_session(&connection.session, connection.epoch);
             }
@@ -114,6 +127,8 @@ impl AccessEnforcer {
                 self.admission.may_subscribe(account, client_id, &one.filter, one.qos, source)
             }) {
                 self.sessions.unsubscribe(connection, &one.filter, &[]);
+                let denial = requester.subscribe_denied(&one).with_consequence("the subscription was removed");
+                self.refusals.record_for(connection, denial);
             }
         }
     }

@@ -2,6 +2,6 @@
 
 pub(crate) mod clients;
 pub(crate) mod data_plane;
+pub(crate) mod diagnostics;
 pub(crate) mod interests;
 pub(crate) mod peer_server;
-pub(crate) mod refusals;

@@ -1,7 +1,8 @@
 //! Decodes a request from another node's broker and passes it to the responsible component.
 
 use crate::{
-    admin::{clients::ClientAdmin, interests::InterestQueries, refusals::RefusalLog},
+    admin::{clients::ClientAdmin, diagnostics::ClientDiagnostics, interests::InterestQueries},
+    diagnostics::{packet_traces::PacketTraces, refusals::RefusalLog},
     handover::Handover,
     inboxes::Inboxes,
     peers::{
@@ -12,7 +13,7 @@ use crate::{
     traces::TraceLog,
 };
 use bytes::Bytes;
-use rollcall_contracts::ControlError;
+use rollcall_contracts::{ControlError, RefusalQuery};
 use std::sync::Arc;
 
 /// Dispatches the requests of other nodes' brokers.
@@ -23,6 +24,8 @@ pub struct PeerServer {
     clients: Arc<ClientAdmin>,
     interests: Arc<InterestQueries>,
     refusals: Arc<RefusalLog>,
+    diagnostics: Arc<ClientDiagnostics>,
+    packet_traces: Arc<PacketTraces>,
     traces: Arc<TraceLog>,
 }
 
@@ -33,7 +36,7 @@ impl PeerServer {
         handover: &Arc<Handover>,
         clients: &Arc<ClientAdmin>,
         interests: &Arc<InterestQueries>,
-        refusals: &Arc<RefusalLog>,
+        diagnostics: &Arc<ClientDiagnostics>,
     ) -> Arc<Self> {
         Arc::new(PeerServer {
             peer_client: resources.peer_client.clone(),
@@ -41,7 +44,9 @@ impl PeerServer {
             handover: handover.clone(),
             clients: clients.clone(),
             interests: interests.clone(),
-            refusals: refusals.clone(),
+            refusals: resources.refusals.clone(),
+            diagnostics: diagnostics.clone(),
+            packet_traces: resources.packet_traces.clone(),
             traces: resources.traces.clone(),
         })
     }
@@ -76,7 +81,15 @@ impl PeerServer {
                 encode(&PeerReply::Interests { interests, has_more })
             }
             PeerRequest::ListRefusals { text, limit } => {
-                encode(&PeerReply::Refusals(self.refusals.find_local(&text, limit)))
+                let records = self.refusals.find_local(RefusalQuery { text, client_id: None, limit: limit as usize });
+                encode(&PeerReply::Refusals(records.into_iter().map(|record| record.refusal).collect()))
+            }
+            PeerRequest::SearchRefusals(query) => encode(&PeerReply::RefusalRecords(self.refusals.find_local(query))),
+            PeerRequest::ListConnections(client_id) => {
+                encode(&PeerReply::Connections(self.diagnostics.local_connections(&client_id)))
+            }
+            PeerRequest::PollPacketTrace { id, filter } => {
+                encode(&self.packet_traces.poll(id, &filter).map_or(PeerReply::Unavailable, PeerReply::PacketTrace))
             }
             PeerRequest::Trace { id, client_id } => {
                 encode(&PeerReply::Trace(self.traces.find_local(id, client_id.as_ref())))

@@ -15,8 +15,13 @@ impl ClientSession {
         self.inner.lock().session.drop_oldest_for(delivery, limits)
     }
 
-    /// Records that the full queue dropped a message. Returns true only the first time for this session.
-    pub(crate) fn record_overflow(&self) -> bool {
-        !std::mem::replace(&mut self.inner.lock().has_overflowed, true)
+    /// Records that the full queue dropped messages. Returns true only the first time for this session.
+    pub(crate) fn record_overflow(&self, dropped: usize) -> bool {
+        let count = &mut self.inner.lock().dropped_count;
+        std::mem::replace(count, count.saturating_add(u32::try_from(dropped).unwrap_or(u32::MAX))) == 0
+    }
+
+    pub(crate) fn dropped_count(&self) -> u32 {
+        self.inner.lock().dropped_count
     }
 }

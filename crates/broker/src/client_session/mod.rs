@@ -77,8 +77,8 @@ struct Inner {
     expires_at: Option<BootTime>,
     waker: Option<Waker>,
     ended: bool,
-    /// True once the in-memory queue has dropped a message.
-    has_overflowed: bool,
+    /// The number of messages that the full in-memory queue has dropped.
+    dropped_count: u32,
     held_back: Option<Box<HeldBackQueue>>,
     /// The topics whose retained message is outdated by a queued live message. Set only while retained messages are
     /// being read.

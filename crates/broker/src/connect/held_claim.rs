@@ -1,7 +1,7 @@
 //! Guards that release a connection's claim exactly once, even if the task that holds the claim is cancelled.
 
-use crate::{connect::Connector, connection::Connection, metrics::Metrics};
-use rollcall_contracts::{PresenceStore, RecordFuture};
+use crate::{connect::Connector, connection::Connection, metrics::Metrics, record_fields::unix_ms};
+use rollcall_contracts::{ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture};
 use rollcall_types::{ClientId, DisconnectReason, Epoch};
 use std::{fmt, sync::Arc};
 
@@ -28,6 +28,8 @@ impl Connector {
         connection.signals.mark_closed();
         self.expiries.untrack(connection);
         self.registry.unregister(connection);
+        let end = Some(ConnectionEnd { at_ms: unix_ms(), reason: reason.name().to_owned() });
+        self.closed.record(&connection.client_id, ConnectionRecord { end, ..connection.describe() });
         let detached = self.sessions.detach_from_inbox(&connection.session, false);
         self.sessions.detach_connection(connection);
         self.update_online_gauge();

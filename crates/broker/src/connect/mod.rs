@@ -26,6 +26,7 @@ use crate::{
         registry::{RegisterError, Registry},
         sockets::Sockets,
     },
+    diagnostics::closed_connections::ClosedConnections,
     enrichment::Enricher,
     handover::Handover,
     inboxes::Inboxes,
@@ -65,6 +66,7 @@ pub struct Connector {
     attacher: Arc<InboxAttacher>,
     auto_subscriber: Arc<AutoSubscriber>,
     enricher: Arc<Enricher>,
+    closed: Arc<ClosedConnections>,
     takeovers: FlappingLimit,
     contention_log_limit: FlappingLimit,
 }
@@ -102,6 +104,7 @@ impl Connector {
             attacher: attacher.clone(),
             auto_subscriber: auto_subscriber.clone(),
             enricher: resources.enricher.clone(),
+            closed: resources.closed_connections.clone(),
             takeovers: FlappingLimit::default(),
             contention_log_limit: FlappingLimit::default(),
         })
@@ -182,7 +185,7 @@ impl Connector {
         rejection: &RejectionReason,
     ) -> Result<HeldClaim, ConnectRefusal> {
         let peer = from.address;
-        self.authorizer.drop_reserved_will(&mut request);
+        self.authorizer.drop_reserved_will(&mut request, peer);
         if self.sockets.is_draining() {
             return Err(ConnectRefusal::ShuttingDown);
         }
@@ -191,7 +194,7 @@ impl Connector {
         let (account, _under_way) = self.authorizer.admit(&request, from, proved, rejection).await?;
         let turn = self.registry.acquire_connect_lock(&request.client_id, self.config.client_connects_waiting).await;
         let turn = turn.map_err(|_| ConnectRefusal::Busy)?;
-        let (client_id, keep_alive_s) = (request.client_id.clone(), request.keep_alive_s);
+        let (client_id, keep_alive_s, protocol) = (request.client_id.clone(), request.keep_alive_s, request.protocol);
         // Check the takeover limit under the client id's connect lock, so that two CONNECTs never see the same count. A
         // takeover is counted after the claim, because only the claim reveals an existing connection on another node.
         let takeovers_max = self.config.client_takeovers_per_minute;
@@ -246,7 +249,8 @@ impl Connector {
                 epoch: granted.epoch,
                 incarnation,
                 account,
-                source: peer.ip(),
+                address: peer,
+                protocol,
                 session,
                 keep_alive_s,
             },

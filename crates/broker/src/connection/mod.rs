@@ -1,5 +1,6 @@
 //! The shared state of a connection that holds a claim, including the check that must pass before each socket write.
 
+pub(crate) mod activity;
 pub(crate) mod expiry;
 pub(crate) mod message_rate;
 pub(crate) mod peer;
@@ -11,20 +12,22 @@ pub(crate) mod sockets;
 use crate::{
     client_session::{ClientSession, PollStats, inbox_link::InboxLink},
     connection::{
+        activity::Undelivered,
         message_rate::MessageRate,
         signals::{ConnectionSignal, ConnectionSignals},
     },
     metrics::Metrics,
+    record_fields::unix_ms,
 };
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, LeaseGate, mutants::Mutant};
 use rollcall_session::{CloseReason, Outgoing, Session};
-use rollcall_types::{BootTime, ClientId, Epoch, Incarnation};
+use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, Protocol};
 use std::{
     collections::VecDeque,
     fmt,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -41,6 +44,11 @@ pub struct Connection {
     pub(crate) account: Arc<Account>,
     /// The address from which the client connected.
     pub(crate) source: IpAddr,
+    source_port: u16,
+    protocol: Protocol,
+    connected_at_ms: u64,
+    #[allow(clippy::box_collection, reason = "most connections never use this field")]
+    undelivered: Mutex<Option<Box<Vec<Undelivered>>>>,
     /// The client's current address, once a QUIC connection has migrated.
     migrated_to: OnceLock<Box<Mutex<IpAddr>>>,
     pub(crate) session: Arc<ClientSession>,
@@ -79,7 +87,8 @@ pub(crate) struct ConnectionParams {
     pub(crate) epoch: Epoch,
     pub(crate) incarnation: Incarnation,
     pub(crate) account: Arc<Account>,
-    pub(crate) source: IpAddr,
+    pub(crate) address: SocketAddr,
+    pub(crate) protocol: Protocol,
     pub(crate) session: Arc<ClientSession>,
     pub(crate) keep_alive_s: u16,
 }
@@ -92,7 +101,11 @@ impl Connection {
             epoch: identity.epoch,
             incarnation: identity.incarnation,
             account: identity.account,
-            source: identity.source,
+            source: identity.address.ip(),
+            source_port: identity.address.port(),
+            protocol: identity.protocol,
+            connected_at_ms: unix_ms(),
+            undelivered: Mutex::default(),
             migrated_to: OnceLock::new(),
             session: identity.session,
             signals: ConnectionSignals::default(),
@@ -109,6 +122,11 @@ impl Connection {
     #[must_use]
     pub fn client_id(&self) -> &ClientId {
         &self.client_id
+    }
+
+    /// Returns the address from which the client connected.
+    pub(crate) fn address(&self) -> SocketAddr {
+        SocketAddr::new(self.source, self.source_port)
     }
 
     /// Returns the epoch of the connection's claim.

@@ -237,7 +237,7 @@ impl LocalDelivery {
     /// Counts messages dropped from a full in-memory queue, and reports the first time that this happens to a session.
     fn count_overflow(&self, session: &ClientSession, dropped: usize) {
         (0..dropped).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
-        if dropped > 0 && session.record_overflow() {
+        if dropped > 0 && session.record_overflow(dropped) {
             let (client_id, username) = (session.client_id.clone(), session.username.clone());
             self.session_events.report_overflows(&[Overflow {
                 client_id,

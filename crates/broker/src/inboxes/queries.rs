@@ -1,10 +1,14 @@
 //! Queries and changes the sessions in the inbox groups, mainly for operators. These calls work from any node.
 
-use crate::inboxes::Inboxes;
+use crate::inboxes::{Inboxes, with_remaining_expiry};
 use futures_util::future::try_join_all;
-use rollcall_contracts::{ControlError, InboxLog, PersistentSession, SessionPage, StatusError};
-use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, Outcome, Query, SessionView};
-use rollcall_types::{ClientId, Epoch, InboxGroup};
+use rollcall_contracts::{ControlError, InboxLog, PersistentSession, QueuedMessages, SessionPage, StatusError};
+use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, InboxReadRequest, Outcome, Query, Reader, SessionView};
+use rollcall_types::{ClientId, Epoch, InboxGroup, Message};
+use std::sync::Arc;
+
+/// Maximum size of the queued messages that one request reads for an operator.
+const SHOWN_BYTES_MAX: u32 = 4 << 20;
 
 impl Inboxes {
     /// Reads the client's session from its inbox group.
@@ -19,6 +23,35 @@ impl Inboxes {
         let (view, log) =
             self.find_session(client_id).await?.zip(self.bootstrapped_log()).ok_or(ControlError::NoSession)?;
         with_drop_counts(&**log, log.group_of(client_id), vec![view]).await?.pop().ok_or(ControlError::NoSession)
+    }
+
+    /// Reads the start of the client's inbox without changing it.
+    pub(crate) async fn oldest_messages(
+        &self,
+        client_id: &ClientId,
+        limit: usize,
+    ) -> Result<QueuedMessages, ControlError> {
+        let log = self.bootstrapped_log().ok_or(ControlError::NoSession)?;
+        let group = log.group_of(client_id);
+        let Ok((index, InboxQueryResponse::Sessions(sessions))) =
+            log.query(group, Query::Session(client_id.clone())).await
+        else {
+            return Err(StatusError::NoQuorum.into());
+        };
+        let total = sessions.first().ok_or(ControlError::NoSession)?.messages;
+        let request = InboxReadRequest {
+            reader: Reader::Client(client_id.clone()),
+            from: 0,
+            max_messages: u32::try_from(limit).unwrap_or(u32::MAX),
+            max_bytes: SHOWN_BYTES_MAX,
+        };
+        let pages = log.read(group, index, vec![request]).await.map_err(|_| StatusError::NoQuorum)?;
+        let page = pages.into_iter().next().flatten().ok_or(ControlError::NoSession)?;
+        let messages = page.items.into_iter().filter_map(|item| {
+            let message = Arc::unwrap_or_clone(with_remaining_expiry(item.message?, item.expires_in_ms));
+            Some(Arc::new(Message { qos: item.qos, retain: item.retain, ..message }))
+        });
+        Ok(QueuedMessages { messages: messages.collect(), total })
     }
 
     pub(crate) async fn list_sessions(

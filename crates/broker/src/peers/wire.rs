@@ -2,7 +2,9 @@
 
 use crate::client_session::handover::ExportedSession;
 use bytes::Bytes;
-use rollcall_contracts::{Refusal, integration::NodeTrace};
+use rollcall_contracts::{
+    ConnectionRecord, PacketFilter, Refusal, RefusalQuery, RefusalRecord, TracedPacket, integration::NodeTrace,
+};
 use rollcall_types::{ClientId, Epoch, FeedPosition, MessageId, NodeId, PartitionId, Subscription};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -86,6 +88,15 @@ pub(crate) enum PeerRequest {
         id: MessageId,
         client_id: Option<ClientId>,
     },
+    /// Like `ListRefusals`, with all fields of each record. Read-only.
+    SearchRefusals(RefusalQuery),
+    /// Lists the client's open and recently closed connections. Read-only.
+    ListConnections(ClientId),
+    /// Starts or renews a packet trace, and returns its new packets.
+    PollPacketTrace {
+        id: u64,
+        filter: PacketFilter,
+    },
 }
 
 /// Identifies the session to locate for a handover.
@@ -126,6 +137,16 @@ pub(crate) enum PeerReply {
     /// Rejected connections, newest first.
     Refusals(Vec<Refusal>),
     Trace(NodeTrace),
+    RefusalRecords(Vec<RefusalRecord>),
+    Connections(Vec<ConnectionRecord>),
+    PacketTrace(TracePage),
+}
+
+/// The packets that one node traced between two polls.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct TracePage {
+    pub(crate) packets: Vec<TracedPacket>,
+    pub(crate) dropped: u64,
 }
 
 /// One filter with subscribers on a node.

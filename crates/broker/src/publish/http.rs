@@ -2,6 +2,7 @@
 
 use crate::{
     delivery::outcome::PublishProgress,
+    diagnostics::{denials::Requester, refusals::DeniedClient},
     metrics::DropReason,
     permissions::Permissions,
     publish::{
@@ -12,7 +13,7 @@ use crate::{
 use rollcall_contracts::{HttpPublisher, PublishAccepted, PublishError};
 use rollcall_session::PublishOutcome;
 use rollcall_types::Message;
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 impl Publisher {
     /// Authorizes and publishes the message of an HTTP caller, and waits for the outcome.
@@ -25,6 +26,12 @@ impl Publisher {
         self.metrics.record_received(message.qos);
         if !self.admission.may_publish(&from.account, from.client_id.as_str(), &message, from.source) {
             self.metrics.record_dropped(DropReason::NotAuthorized);
+            let (account, client_id, source) = (&*from.account, from.client_id.as_str(), from.source);
+            let address = SocketAddr::new(source, 0).to_string();
+            self.refusals.record(
+                DeniedClient { address, client_id: Some(client_id), username: Some(&account.username) },
+                Requester { admission: &*self.admission, account, client_id, source }.publish_denied(&message),
+            );
             return Err(PublishError::NotAuthorized);
         }
         self.admission.charge(1).map_err(|refusal| {

@@ -13,12 +13,17 @@ use crate::{
     access::AccessEnforcer,
     config::BrokerConfig,
     connection::Connection,
+    diagnostics::{
+        denials::{Denial, Requester},
+        refusals::RefusalLog,
+    },
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
     metrics::Metrics,
     peers::PeerClient,
     permissions::Permissions,
     publish::rate_wait::{charge_in_order, retry_delay_ms},
+    record_fields::truncated,
     resources::Resources,
     session_events::SessionEvents,
     sessions::Sessions,
@@ -31,7 +36,7 @@ use crate::{
         AddSubscriptionError, AddedSubscription, GrantedSubscription, PathChange, SubscriptionLimits, Subscriptions,
     },
 };
-use rollcall_contracts::{Admission, CapacityLimit, LeaseGate, RateLimitedPacket, SubscriptionChange};
+use rollcall_contracts::{Admission, CapacityLimit, LeaseGate, RateLimitedPacket, RefusedAction, SubscriptionChange};
 use rollcall_session::{ReasonCode, RequestedSubscription, SubscribeResult, UnsubscribeResult};
 use rollcall_types::Subscription;
 use std::{num::NonZeroU32, sync::Arc};
@@ -59,6 +64,7 @@ pub struct SubscribeHandler {
     sessions: Arc<Sessions>,
     access: Arc<AccessEnforcer>,
     share_cleanup: Arc<ShareCleanup>,
+    refusals: Arc<RefusalLog>,
     /// Queues the MQTT 3 clients whose UNSUBSCRIBE waits for quota.
     rate_waiters: tokio::sync::Mutex<()>,
 }
@@ -87,6 +93,7 @@ impl SubscribeHandler {
             sessions: sessions.clone(),
             access: access.clone(),
             share_cleanup: share_cleanup.clone(),
+            refusals: resources.refusals.clone(),
             rate_waiters: tokio::sync::Mutex::default(),
         })
     }
@@ -109,6 +116,9 @@ impl SubscribeHandler {
     ) -> SubscribeProgress {
         if !self.charge_subscribe() {
             self.limits.record_demand(CapacityLimit::Subscriptions, filters.len());
+            if let Some((first, _)) = filters.first() {
+                self.record_failure(connection, &first.filter, "rate_exceeded", "too many subscribes per second");
+            }
             let refuse =
                 |(_, refused): &(_, Option<_>)| SubscribeResult::Refused(refused.unwrap_or(ReasonCode::QuotaExceeded));
             return SubscribeProgress::Now(filters.iter().map(refuse).collect());
@@ -184,6 +194,7 @@ impl SubscribeHandler {
         let answer = |SubscribeRequest { subscription, refusal, .. }: &SubscribeRequest| {
             let forbidden = || self.refusal_code(connection, subscription).map(SubscribeResult::Refused);
             if let Some(refusal) = refusal.or_else(forbidden) {
+                self.record_refusal(connection, subscription, refusal);
                 return refusal;
             }
             match self.subscriptions.add(connection, subscription, max) {
@@ -203,6 +214,8 @@ impl SubscribeHandler {
                 Err(AddSubscriptionError::NotAttached) => SubscribeResult::Refused(ReasonCode::UnspecifiedError),
                 Err(AddSubscriptionError::LimitReached(limit)) => {
                     self.metrics.record_limit_hit(limit);
+                    let why = format!("limits.{limit} is reached");
+                    self.record_failure(connection, &subscription.filter, "subscription_limit", &why);
                     SubscribeResult::Refused(ReasonCode::QuotaExceeded)
                 }
             }
@@ -259,6 +272,29 @@ impl SubscribeHandler {
         self.write_unsubscribe(&connection.session, filters.to_vec(), out_of_inbox);
         self.limits.update_subscription_gauge();
         answers
+    }
+
+    fn record_refusal(&self, connection: &Connection, subscription: &Subscription, refusal: SubscribeResult) {
+        let why = match refusal {
+            SubscribeResult::Refused(ReasonCode::NotAuthorized) => {
+                let denial = Requester::of(connection, &*self.admission).subscribe_denied(subscription);
+                return self.refusals.record_for(connection, denial);
+            }
+            SubscribeResult::Refused(ReasonCode::TopicFilterInvalid) => {
+                "the filter is malformed, is too long or has too many levels".to_owned()
+            }
+            SubscribeResult::Refused(code) => format!("reason code {:#04x}", code.byte()),
+            SubscribeResult::InvalidCondition { position, problem } => {
+                format!("the condition is invalid at position {position}: {problem}")
+            }
+            SubscribeResult::Granted { .. } => return,
+        };
+        self.record_failure(connection, &subscription.filter, "subscription_invalid", &why);
+    }
+
+    fn record_failure(&self, connection: &Connection, filter: &str, code: &str, why: &str) {
+        let why = format!("cannot subscribe to {:?}: {why}", truncated(filter));
+        self.refusals.record_for(connection, Denial::new(RefusedAction::Subscribe, code, Some(filter), why));
     }
 
     fn refusal_code(&self, connection: &Connection, requested: &Subscription) -> Option<ReasonCode> {

@@ -1,13 +1,25 @@
 //! Checks the permission to publish a will. It is checked at CONNECT, and again by each node that delivers the due
 //! will.
 
-use crate::{client_session::SessionIdentity, metrics::DropReason, permissions::Permissions, wills::Wills};
+use crate::{
+    client_session::SessionIdentity,
+    diagnostics::{
+        denials::{Denial, Requester},
+        refusals::DeniedClient,
+    },
+    metrics::DropReason,
+    permissions::Permissions,
+    wills::Wills,
+};
 use rollcall_cluster::{CredentialRules, DecidedBy};
-use rollcall_contracts::{Account, PermissionRequest};
+use rollcall_contracts::{Account, PermissionRequest, RefusedAction};
 use rollcall_presence::{set_will_owner, split_will_owner};
 use rollcall_types::{ClientId, Message, Will};
 use serde::{Deserialize, Serialize};
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 /// The identity that is stored with a will, so that its permission can be checked again.
 #[derive(Serialize, Deserialize)]
@@ -74,9 +86,27 @@ impl Wills {
         SessionIdentity::from_bytes(username, identity).map(|identity| (username.to_owned(), identity.source))
     }
 
-    /// Counts a will that [`Wills::message_if_authorized`] rejected. One node calls it for each will.
-    pub fn count_unauthorized(&self, client_id: &ClientId) {
-        tracing::debug!(%client_id, "dropped a will that is no longer authorized");
+    /// Counts and records a will that [`Wills::message_if_authorized`] rejected. One node calls it for each will.
+    pub fn record_unauthorized(&self, client_id: &ClientId, will: &Will) {
         self.metrics.record_dropped(DropReason::NotAuthorized);
+        let (message, owner) = split_will_owner(will);
+        let Some(SessionIdentity { account, source }) = owner.and_then(|owner| {
+            let WillOwner { username, identity, .. } = postcard::from_bytes(&owner).ok()?;
+            SessionIdentity::from_bytes(username, identity)
+        }) else {
+            return;
+        };
+        let client_id = client_id.as_str();
+        let denial = match self.admission.is_deleted(&account) {
+            true => {
+                Denial::new(RefusedAction::Will, "will_denied", Some(&message.topic), "the user was deleted".into())
+            }
+            false => {
+                Requester { admission: &*self.admission, account: &account, client_id, source }.will_denied(&message)
+            }
+        };
+        let address = SocketAddr::new(source, 0).to_string();
+        let client = DeniedClient { address, client_id: Some(client_id), username: Some(&account.username) };
+        self.refusals.record(client, denial.with_consequence("the will was not published"));
     }
 }

@@ -48,11 +48,6 @@ impl RejectionReason {
     pub fn into_parts(self) -> Option<(String, Option<Box<RefusalDetail>>)> {
         self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
-
-    #[must_use]
-    pub fn into_text(self) -> Option<String> {
-        self.into_parts().map(|(why, _)| why)
-    }
 }
 
 impl PresentedCredentials<'_> {

@@ -38,7 +38,7 @@ impl FeedReader {
         let Transition::WillDue(will) = &entry.transition else { return };
         let Some(message) = self.broker.wills.message_if_authorized(&entry.client_id, will).map(Arc::new) else {
             if self.groups.handle(GroupId::partition(partition)).is_some_and(|own| own.is_leader()) {
-                self.broker.wills.count_unauthorized(&entry.client_id);
+                self.broker.wills.record_unauthorized(&entry.client_id, will);
             }
             return;
         };

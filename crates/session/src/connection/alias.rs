@@ -12,6 +12,10 @@ const OUTGOING_MAX: u16 = 16;
 pub(crate) struct IncomingAliases(BTreeMap<u16, Arc<str>>);
 
 impl IncomingAliases {
+    pub(crate) fn topic_of(&self, alias: u16) -> Option<&str> {
+        self.0.get(&alias).map(|topic| &**topic)
+    }
+
     /// Fills in the topic if the client sent only an alias, and otherwise stores the mapping. `most` is the Topic Alias
     /// Maximum announced to the client, which bounds the size of the map.
     pub(crate) fn resolve(&mut self, alias: Option<u16>, message: &mut Message, max: u16) -> Result<(), Fault> {

@@ -173,6 +173,17 @@ impl Connection {
         vec![Effect::End(ending)]
     }
 
+    #[must_use]
+    pub fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    /// Returns the topic that one of the client's aliases stands for.
+    #[must_use]
+    pub fn topic_of_alias(&self, alias: u16) -> Option<&str> {
+        self.aliases.topic_of(alias)
+    }
+
     pub(crate) fn end_with_fault(&mut self, fault: Fault) -> Vec<Effect> {
         self.end(DisconnectCause::Fault(fault))
     }

@@ -153,6 +153,10 @@ impl InboxCursor {
         self.due
     }
 
+    pub(crate) fn in_flight_count(&self) -> usize {
+        self.in_flight.len()
+    }
+
     pub(crate) fn push_unsent(&mut self, number: u64, is_pubrel: bool) {
         self.unsent.push_back(Unsent { number, is_pubrel });
     }

@@ -184,6 +184,12 @@ impl Session {
         self.queue.len() + self.window.len()
     }
 
+    /// Returns the number of messages that were sent and not completely acknowledged.
+    #[must_use]
+    pub fn in_flight_count(&self) -> usize {
+        self.window.len() + self.inbox().map_or(0, InboxCursor::in_flight_count)
+    }
+
     /// Returns the queue's usage as [`Queue::usage`] counts it, or zero if the client is offline.
     #[must_use]
     pub fn online_queue_usage(&self, of_all: bool) -> QueueUsage {

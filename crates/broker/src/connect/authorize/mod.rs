@@ -7,6 +7,10 @@ use crate::{
     config::BrokerConfig,
     connect::{authorize::enhanced::VerifiedAccount, flapping::FlappingLimit},
     connection::{expiry::CredentialExpiries, peer::Peer, registry::Registry, sockets::Sockets},
+    diagnostics::{
+        denials::{Denial, Requester, reserved_topic},
+        refusals::{DeniedClient, RefusalLog},
+    },
     instance_limits::InstanceLimits,
     metrics::{DropReason, Metrics},
     permissions::{Permissions, is_reserved},
@@ -14,13 +18,16 @@ use crate::{
 };
 use rollcall_contracts::{
     Account, Admission, AuthError, CapacityLimit, ConnectPermission, DeviceIdentities, EnhancedAuthenticator,
-    LeaseGate, PresentedCredentials, RateLimitedPacket, RejectionReason, attempted_name,
+    LeaseGate, PresentedCredentials, RateLimitedPacket, RefusedAction, RejectionReason, attempted_name,
 };
 use rollcall_session::{ConnectRefusal, ConnectRequest};
 use rollcall_types::{ClientId, Epoch, Will};
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
 
 /// Counts one CONNECT as in flight until it is dropped.
@@ -36,6 +43,7 @@ pub struct ConnectAuthorizer {
     sockets: Arc<Sockets>,
     expiries: Arc<CredentialExpiries>,
     limits: Arc<InstanceLimits>,
+    refusals: Arc<RefusalLog>,
     authenticators: Vec<Arc<dyn EnhancedAuthenticator>>,
     identities: Option<Arc<dyn DeviceIdentities>>,
     flapping: FlappingLimit,
@@ -58,6 +66,7 @@ impl ConnectAuthorizer {
             sockets: resources.sockets.clone(),
             expiries: resources.expiries.clone(),
             limits: limits.clone(),
+            refusals: resources.refusals.clone(),
             authenticators,
             identities,
             flapping: FlappingLimit::default(),
@@ -116,7 +125,8 @@ impl ConnectAuthorizer {
         let Some(identities) = self.identities.as_ref().filter(|_| account.device_properties.is_some()) else {
             return Ok(());
         };
-        let identity = identities.get_after_claim(client_id, claim).await.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
+        let identity =
+            identities.get_after_claim(client_id, claim).await.map_err(|_| ConnectRefusal::AccountsUnavailable)?;
         if !identity.is_some_and(|identity| identity.enabled) {
             rejection.set("the device identity was disabled or deleted during the login");
             return Err(ConnectRefusal::BadCredentials);
@@ -126,9 +136,12 @@ impl ConnectAuthorizer {
 
     /// Drops a will whose topic is reserved for the broker, as a message to that topic would be dropped. The client is
     /// still accepted, because bridges of other brokers set a `$SYS` will by default.
-    pub(super) fn drop_reserved_will(&self, request: &mut ConnectRequest) {
+    pub(super) fn drop_reserved_will(&self, request: &mut ConnectRequest, peer: SocketAddr) {
         if let Some(will) = request.will.take_if(|will| is_reserved(&will.message.topic)) {
-            tracing::debug!(client_id = %request.client_id, topic = %will.message.topic, "ignored a will for a reserved topic");
+            let (client_id, username) = (Some(request.client_id.as_str()), request.username.as_deref());
+            let denial = reserved_topic(RefusedAction::Will, "will_ignored", &will.message.topic);
+            let client = DeniedClient { address: peer.to_string(), client_id, username };
+            self.refusals.record(client, denial.with_consequence("the will was ignored"));
             self.metrics.record_dropped(DropReason::NotAuthorized);
         }
     }
@@ -156,16 +169,20 @@ impl ConnectAuthorizer {
             None => self.authenticate(request, from, rejection).await?,
         };
         let client_id = request.client_id.as_str();
-        let permission = self.admission.may_connect(&account, Some(client_id), peer.ip());
-        match permission {
+        let requester = Requester { admission: &*self.admission, account: &account, client_id, source: peer.ip() };
+        let deny = |refusal, Denial { why, detail }| {
+            rejection.set_denied(why, detail);
+            Err(refusal)
+        };
+        match self.admission.may_connect(&account, Some(client_id), peer.ip()) {
             ConnectPermission::Allowed => {}
-            ConnectPermission::Denied => return Err(ConnectRefusal::NotAuthorized),
-            ConnectPermission::Blocked => return Err(ConnectRefusal::Blocked),
+            ConnectPermission::Denied => return deny(ConnectRefusal::NotAuthorized, requester.connect_denied()),
+            ConnectPermission::Blocked => return deny(ConnectRefusal::Blocked, requester.connect_denied()),
         }
         if let Some(Will { message, .. }) = &request.will
             && !self.admission.may_publish(&account, client_id, message, peer.ip())
         {
-            return Err(ConnectRefusal::NotAuthorized);
+            return deny(ConnectRefusal::NotAuthorized, requester.will_denied(message));
         }
         Ok(account)
     }

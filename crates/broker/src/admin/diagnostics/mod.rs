@@ -1,0 +1,112 @@
+//! Implements [`Diagnostics`] for the management API.
+
+mod packet_trace;
+mod subscription;
+
+use crate::{
+    admin::diagnostics::{packet_trace::TracePoller, subscription::LiveSubscriptions},
+    config::BrokerConfig,
+    connection::registry::Registry,
+    diagnostics::{closed_connections::ClosedConnections, packet_traces::PacketTraces},
+    inboxes::Inboxes,
+    peers::{
+        PeerClient,
+        wire::{PeerReply, PeerRequest},
+    },
+    resources::Resources,
+    retained::Retained,
+};
+use async_trait::async_trait;
+use futures_util::stream::BoxStream;
+use rollcall_contracts::{
+    ClientActivity, ConnectionRecord, ControlError, Diagnostics, LiveEvent, LiveStreamError, PacketFilter,
+    QueuedMessages, TracedPacket,
+};
+use rollcall_routing::check_topic_filter;
+use rollcall_types::{ClientId, Message, NodeId, QoS, SHARE_PREFIX};
+use std::{cmp::Reverse, sync::Arc};
+
+/// Maximum number of connections that one client's activity lists.
+const LISTED_CONNECTIONS_MAX: usize = 50;
+
+pub struct ClientDiagnostics {
+    config: Arc<BrokerConfig>,
+    peer_client: PeerClient,
+    registry: Arc<Registry>,
+    closed: Arc<ClosedConnections>,
+    packet_traces: Arc<PacketTraces>,
+    inboxes: Arc<Inboxes>,
+    live_subscriptions: LiveSubscriptions,
+}
+
+impl ClientDiagnostics {
+    pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>, retained: &Arc<Retained>) -> Arc<Self> {
+        Arc::new(ClientDiagnostics {
+            config: resources.config.clone(),
+            peer_client: resources.peer_client.clone(),
+            registry: resources.registry.clone(),
+            closed: resources.closed_connections.clone(),
+            packet_traces: resources.packet_traces.clone(),
+            inboxes: inboxes.clone(),
+            live_subscriptions: LiveSubscriptions::new(resources, retained),
+        })
+    }
+
+    pub(super) fn local_connections(&self, client_id: &ClientId) -> Vec<ConnectionRecord> {
+        // In this order, a connection that closes in between is not listed twice.
+        let closed = self.closed.find(client_id);
+        self.registry.connection_of(client_id).map(|open| open.describe()).into_iter().chain(closed).collect()
+    }
+}
+
+#[async_trait]
+impl Diagnostics for ClientDiagnostics {
+    async fn client_activity(&self, client_id: &ClientId) -> ClientActivity {
+        let mut activity = ClientActivity {
+            connections: self.local_connections(client_id).into_iter().map(|record| (None, record)).collect(),
+            unresponsive_nodes: Vec::new(),
+            queue_messages_max: u32::try_from(self.config.client_queue_messages).unwrap_or(u32::MAX),
+            queue_bytes_max: self.config.client_queue_bytes as u64,
+        };
+        for (node, reply) in self.peer_client.request_all(&PeerRequest::ListConnections(client_id.clone())).await {
+            match reply {
+                Some(PeerReply::Connections(records)) => {
+                    activity.connections.extend(records.into_iter().map(|record| (Some(node), record)));
+                }
+                _ => activity.unresponsive_nodes.push(node),
+            }
+        }
+        activity.connections.sort_by_key(|(_, record)| Reverse((record.end.is_none(), record.connected_at_ms)));
+        activity.connections.truncate(LISTED_CONNECTIONS_MAX);
+        activity
+    }
+
+    async fn queued_messages(&self, client_id: &ClientId, limit: usize) -> Result<QueuedMessages, ControlError> {
+        self.inboxes.oldest_messages(client_id, limit).await
+    }
+
+    async fn trace_packets(
+        self: Arc<Self>,
+        filter: PacketFilter,
+    ) -> Result<BoxStream<'static, LiveEvent<(Option<NodeId>, TracedPacket)>>, LiveStreamError> {
+        filter.topic.as_deref().map(check_filter).transpose()?;
+        TracePoller::start(self.packet_traces.clone(), self.peer_client.clone(), filter).await
+    }
+
+    async fn subscribe(
+        self: Arc<Self>,
+        filter: String,
+        qos: QoS,
+    ) -> Result<BoxStream<'static, LiveEvent<Message>>, LiveStreamError> {
+        check_filter(&filter)?;
+        self.live_subscriptions.start(filter, qos).await
+    }
+}
+
+fn check_filter(filter: &str) -> Result<(), LiveStreamError> {
+    if filter.starts_with(SHARE_PREFIX) {
+        let why = "a shared subscription is not supported here; omit the $share/GROUP/ prefix";
+        return Err(LiveStreamError::InvalidFilter(why.to_owned()));
+    }
+    check_topic_filter(filter).map_err(|error| LiveStreamError::InvalidFilter(error.to_string()))
+}

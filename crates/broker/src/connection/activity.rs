@@ -1,0 +1,94 @@
+//! What operators can see of one connection, including why its messages reached no subscriber.
+
+use crate::{
+    connection::Connection,
+    record_fields::{truncated, unix_ms},
+};
+use rollcall_contracts::{ConnectionRecord, UndeliveredMessages};
+
+/// Maximum number of topics that one connection remembers for all causes together.
+const UNDELIVERED_MAX: usize = 4;
+
+/// Why a permitted message reached no subscriber.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum UndeliveredCause {
+    NoSubscriber,
+    NoReceiver,
+    OverQuota,
+    RetainedLimit,
+    QueueFull,
+    SpoolFull,
+}
+
+pub(super) struct Undelivered {
+    cause: UndeliveredCause,
+    topic: String,
+    times: u32,
+    at_ms: u64,
+}
+
+impl Connection {
+    /// Takes no lock that another connection uses, and allocates nothing for a topic that repeats.
+    pub(crate) fn record_undelivered(&self, cause: UndeliveredCause, topic: &str) {
+        let (topic, at_ms) = (truncated(topic), unix_ms());
+        let mut undelivered = self.undelivered.lock();
+        let entries = undelivered.get_or_insert_default();
+        if let Some(same) = entries.iter_mut().find(|entry| entry.cause == cause && entry.topic == topic) {
+            (same.times, same.at_ms) = (same.times.saturating_add(1), at_ms);
+        } else if entries.len() < UNDELIVERED_MAX {
+            entries.reserve_exact(1);
+            entries.push(Undelivered { cause, topic: topic.to_owned(), times: 1, at_ms });
+        } else if let Some(oldest) = entries.iter_mut().min_by_key(|entry| (entry.cause != cause, entry.at_ms)) {
+            topic.clone_into(&mut oldest.topic);
+            (oldest.cause, oldest.times, oldest.at_ms) = (cause, 1, at_ms);
+        }
+    }
+
+    /// Describes the connection as open.
+    pub(crate) fn describe(&self) -> ConnectionRecord {
+        let in_flight = self.with_session(|session| session.map_or(0, |session| session.in_flight_count()));
+        let undelivered =
+            self.undelivered.lock().iter().flat_map(|all| all.iter().map(Undelivered::describe)).collect();
+        ConnectionRecord {
+            address: self.address().to_string(),
+            username: truncated(&self.account.username).to_owned(),
+            protocol_version: self.protocol.level(),
+            keep_alive_s: *self.keep_alive_s.lock(),
+            connected_at_ms: self.connected_at_ms,
+            end: None,
+            in_flight: u32::try_from(in_flight).unwrap_or(u32::MAX),
+            dropped_messages: self.session.dropped_count().into(),
+            undelivered,
+        }
+    }
+}
+
+impl Undelivered {
+    fn describe(&self) -> UndeliveredMessages {
+        let (cause, outcome) = match self.cause {
+            UndeliveredCause::NoSubscriber => {
+                ("no_subscriber", "was discarded because no subscription matched it; check the topic for a typo")
+            }
+            UndeliveredCause::NoReceiver => ("no_receiver", "was discarded because the addressed client is offline"),
+            UndeliveredCause::OverQuota => (
+                "over_quota",
+                "exceeded limits.messages_per_second or limits.client_messages_per_second and was not delivered",
+            ),
+            UndeliveredCause::RetainedLimit => {
+                ("retained_limit", "exceeded a limit on retained messages and was not delivered")
+            }
+            UndeliveredCause::QueueFull => {
+                ("subscriber_queue_full", "was rejected because a subscriber's queue is full")
+            }
+            UndeliveredCause::SpoolFull => ("spool_full", "was rejected because a sink's spool is full"),
+        };
+        let why = format!("a message to {:?} {outcome}", self.topic);
+        UndeliveredMessages {
+            cause: cause.to_owned(),
+            topic: self.topic.clone(),
+            why,
+            times: self.times,
+            at_ms: self.at_ms,
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Records this node's recent denials, and lists those of all nodes.
+
+use crate::{
+    connection::Connection,
+    diagnostics::{
+        denials::Denial,
+        refusal_store::{RefusalStore, matches},
+    },
+    peers::{
+        PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, call_peer,
+        wire::{PeerReply, PeerRequest},
+    },
+    record_fields::{truncated, unix_ms},
+};
+use async_trait::async_trait;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use rollcall_contracts::{
+    REFUSAL_HISTORY_MAX, Refusal, RefusalQuery, RefusalRecord, RefusalSearchResult, Refusals, SessionLinks,
+};
+use rollcall_types::NodeId;
+use std::cmp::Reverse;
+
+/// The client that was denied, as far as it is known.
+#[derive(Clone, Debug, Default)]
+pub struct DeniedClient<'a> {
+    pub address: String,
+    pub client_id: Option<&'a str>,
+    pub username: Option<&'a str>,
+}
+
+pub struct RefusalLog {
+    peer_client: PeerClient,
+    store: Mutex<RefusalStore>,
+}
+
+impl RefusalLog {
+    pub(crate) fn new(peer_client: PeerClient) -> Self {
+        RefusalLog { peer_client, store: Mutex::default() }
+    }
+
+    /// Records a denial. `cause` is the category that the API shows, which for a rejected connection is coarser than
+    /// the denial's code.
+    pub fn record_with_cause(&self, client: DeniedClient<'_>, cause: String, Denial { why, detail }: Denial) {
+        let DeniedClient { address, client_id, username } = client;
+        tracing::debug!(address, client_id, username, cause, why, action = detail.action.name(), "denied a client");
+        let name = |name: Option<&str>| name.map(|name| truncated(name).to_owned());
+        let (client_id, username) = (name(client_id), name(username));
+        let refusal = Refusal { at_ms: unix_ms(), times: 1, address, client_id, username, cause, why };
+        self.store.lock().insert(RefusalRecord { refusal, detail });
+    }
+
+    pub(crate) fn record(&self, client: DeniedClient<'_>, denial: Denial) {
+        self.record_with_cause(client, denial.detail.code.clone(), denial);
+    }
+
+    /// Records a denial for a client whose CONNECT was accepted.
+    pub fn record_for(&self, connection: &Connection, denial: Denial) {
+        let client = DeniedClient {
+            address: connection.address().to_string(),
+            client_id: Some(connection.client_id.as_str()),
+            username: Some(&*connection.account.username).filter(|name| !name.is_empty()),
+        };
+        self.record(client, denial);
+    }
+
+    pub(crate) fn find_local(&self, query: RefusalQuery) -> Vec<RefusalRecord> {
+        self.store.lock().find(&RefusalQuery { limit: query.limit.min(REFUSAL_HISTORY_MAX), ..query })
+    }
+}
+
+#[async_trait]
+impl Refusals for RefusalLog {
+    async fn refusals(&self, query: &RefusalQuery) -> RefusalSearchResult {
+        let mut found = RefusalSearchResult::default();
+        found.refusals.extend(self.find_local(query.clone()).into_iter().map(|record| (None, record)));
+        if let Some(links) = self.peer_client.links.as_deref() {
+            let searches =
+                links.live_peers().into_iter().map(async |node| (node, search_peer(links, node, query).await));
+            for (node, records) in join_all(searches).await {
+                match records {
+                    Some(records) => found.refusals.extend(records.into_iter().map(|record| (Some(node), record))),
+                    None => found.unresponsive_nodes.push(node),
+                }
+            }
+        }
+        found.refusals.sort_by_key(|(_, record)| Reverse(record.refusal.at_ms));
+        found.refusals.truncate(query.limit);
+        found
+    }
+}
+
+async fn search_peer(links: &dyn SessionLinks, node: NodeId, query: &RefusalQuery) -> Option<Vec<RefusalRecord>> {
+    match call_peer(links, node, &PeerRequest::SearchRefusals(query.clone()), PEER_REQUEST_TIMEOUT).await {
+        PeerCallResult::Replied(PeerReply::RefusalRecords(records)) => return Some(records),
+        // The peer runs an earlier release, which only searches by text.
+        PeerCallResult::Refused => {}
+        _ => return None,
+    }
+    let text = query.client_id.as_deref().map_or(query.text.as_str(), truncated).to_owned();
+    let request = PeerRequest::ListRefusals { text, limit: u32::try_from(query.limit).unwrap_or(u32::MAX) };
+    let PeerCallResult::Replied(PeerReply::Refusals(refusals)) =
+        call_peer(links, node, &request, PEER_REQUEST_TIMEOUT).await
+    else {
+        return None;
+    };
+    Some(refusals.into_iter().map(RefusalRecord::from).filter(|record| matches(record, query)).collect())
+}

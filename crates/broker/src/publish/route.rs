@@ -1,0 +1,257 @@
+//! Steps 6 and 7 of the publish path: routes a message to all its recipients, and acknowledges it.
+
+use crate::{
+    client_session::backpressure::Backpressure,
+    conditions::if_complete,
+    connection::activity::UndeliveredCause,
+    delivery::{
+        BackpressureWait, DeliverySummary,
+        outcome::{PreDispatchFuture, PublishOutcomeFuture, PublishProgress, REJECTED_LATE, require_lease},
+        shared::unserved_locally,
+    },
+    inboxes::write::CAPACITY_TIMEOUT,
+    publish::{Publisher, origin::Origin, point_to_point::target_client},
+};
+use futures_util::FutureExt as _;
+use rollcall_contracts::{FanOut, MessageFields, PeerAcks, PendingAcks};
+use rollcall_inbox::counted_bytes;
+use rollcall_session::PublishOutcome;
+use rollcall_types::{Incarnation, Message, QoS};
+use std::{
+    collections::HashSet,
+    pin::Pin,
+    sync::{Arc, atomic::Ordering},
+    task::{Context, Poll, Waker},
+};
+use tokio::sync::oneshot;
+
+/// The size of the messages that wait to be routed at which their publisher is no longer read: of one publisher, and of
+/// all.
+const UNROUTED_BYTES_MAX: usize = 16 << 20;
+const UNROUTED_TOTAL_BYTES_MAX: usize = 256 << 20;
+
+/// The result of delivering a publish to this node's sessions.
+struct LocalResult {
+    matched: bool,
+    unserved: Vec<Arc<str>>,
+    client_hash: u64,
+    backpressure: Option<BackpressureWait>,
+    is_rejected: bool,
+}
+
+impl Publisher {
+    /// Step 6: Routes the message to all subscribers. If it must wait for expensive conditions first, it does so in the
+    /// background, so that the client's connection is still read.
+    pub(super) fn route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
+        let (publisher, unrouted) = (Some(from.client_id()), &self.delivery.unrouted);
+        let (own, total) = unrouted.bytes(publisher);
+        let is_full = own > 0 && (own >= UNROUTED_BYTES_MAX || total >= UNROUTED_TOTAL_BYTES_MAX);
+        let relief = unrouted.pending(publisher).filter(|_| is_full).map(|pending| pending.boxed());
+        if let Some(relief) = relief.or_else(|| self.delivery.deferral_backpressure(publisher)) {
+            let (this, from, message) = (self.clone(), from.clone(), message.clone());
+            return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
+                relief.await;
+                this.route(&from, &message)
+            })));
+        }
+        if own == 0
+            && let Some(progress) = self.try_route(from, &MessageFields::inline(message, publisher))
+        {
+            return progress;
+        }
+        let (this, origin, queued, (dispatched, progress)) =
+            (self.clone(), from.clone(), message.clone(), oneshot::channel());
+        unrouted.push(publisher.cloned(), (counted_bytes(message) as usize, HashSet::new()), async move {
+            let mut progress = this.route_in_turn(&origin, &queued).await;
+            while let PublishProgress::Preparing(step) = progress {
+                progress = step.await;
+            }
+            let _ = dispatched.send(progress);
+        });
+        let deliveries = Box::pin(async move {
+            match progress.await.map_err(|_| PublishOutcome::Failed)?.outcome().await {
+                PublishOutcome::Accepted { .. } => Ok(()),
+                failure => Err(failure),
+            }
+        });
+        PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
+    }
+
+    /// Routes a message that no earlier message of its publisher is still ahead of.
+    fn route_in_turn<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PreDispatchFuture {
+        let (this, from, message) = (self.clone(), from.clone(), message.clone());
+        PreDispatchFuture(Box::pin(async move {
+            this.evaluator.run(&message, Some(from.client_id()), |fields| this.try_route(&from, fields)).await
+        }))
+    }
+
+    /// Returns `None` if the conditions of shared subscriptions and inboxes must be evaluated first.
+    fn try_route<O: Origin>(self: &Arc<Self>, from: &O, fields: &MessageFields<'_>) -> Option<PublishProgress> {
+        let message = fields.message();
+        self.delivery.can_route(&message.topic, fields).then_some(())?;
+        let spread = self.peers.plan_fan_out(&message.topic, message.qos, from.client_hash(), fields);
+        if_complete(fields, spread).map(|spread| self.route_as_planned(from, fields, spread))
+    }
+
+    /// If the queue to a peer or an inbox group is full, this first waits for capacity, which slows the publisher down.
+    fn route_as_planned<O: Origin>(
+        self: &Arc<Self>,
+        from: &O,
+        fields: &MessageFields<'_>,
+        spread: FanOut,
+    ) -> PublishProgress {
+        let message = fields.message();
+        let mut spread = spread.with_publisher(from.client_id());
+        if message.qos == QoS::ExactlyOnce {
+            spread = spread.with_message_id(self.next_message_id.fetch_add(1, Ordering::Relaxed).max(1));
+        }
+        let noted = from.packet_id_to_record().and_then(|packet_id| Some((from.connection()?.clone(), packet_id)));
+        if spread.inboxes.is_empty() && noted.is_none() && from.exports().is_none() {
+            return self.route_to_nodes(from, fields, spread, false);
+        }
+        let (wanting, id) = (std::mem::take(&mut spread.inboxes), spread.local.id);
+        let has_inboxes = !wanting.is_empty();
+        let room = match &noted {
+            // The ended session cannot record the packet identifier. The client will resend the message.
+            Some((connection, _)) if connection.session.has_ended() => {
+                return PublishProgress::Complete(PublishOutcome::Failed);
+            }
+            Some((connection, _)) => {
+                self.inboxes.wait_for_capacity(connection.session.inbox.iter().map(|link| link.group.id))
+            }
+            None => {
+                let spooling = from.exports().filter(|planned| planned.is_required()).map(|planned| planned.group);
+                self.inboxes.wait_for_capacity(wanting.iter().map(|(group, _)| *group).chain(spooling))
+            }
+        };
+        if let Some(room) = room {
+            let (this, from, message) = (self.clone(), from.clone(), message.clone());
+            return PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move {
+                match tokio::time::timeout(CAPACITY_TIMEOUT, room).await {
+                    Ok(()) => this.route_in_turn(&from, &message).await,
+                    Err(_) => PublishProgress::Complete(PublishOutcome::Failed),
+                }
+            })));
+        }
+        let Some(noted) = noted else {
+            // Write to the inboxes before routing to the nodes. If a subscription changes to QoS 0 concurrently, that
+            // change either waits for this write or is seen by `route_to_nodes`.
+            let written = has_inboxes.then(|| self.inbox_writer.write_message(from, message, id, wanting));
+            let commits = [written, self.write_exports(from, message.qos)].into_iter().flatten();
+            return commits
+                .fold(self.route_to_nodes(from, fields, spread, has_inboxes), PublishProgress::also_wait_for);
+        };
+        let direct = self.route_to_nodes(from, fields, spread, has_inboxes);
+        let (this, message, exports) = (self.clone(), message.clone(), from.exports().cloned());
+        direct.after_dispatch(move |direct| {
+            this.inbox_writer.commit_qos_2(noted, (message, id), wanting, exports.as_deref(), direct)
+        })
+    }
+
+    /// Delivers the message to the sessions that receive it without an inbox, on this node and on the others.
+    fn route_to_nodes<O: Origin>(
+        self: &Arc<Self>,
+        from: &O,
+        fields: &MessageFields<'_>,
+        spread: FanOut,
+        has_inboxes: bool,
+    ) -> PublishProgress {
+        let (message, session) = (fields.message(), from.connection().map(|connection| &*connection.session));
+        let mut slow = Backpressure::default();
+        let DeliverySummary { matched, unserved } =
+            self.delivery.deliver(message, fields, session, &spread.local, &mut slow);
+        let matched = matched || !spread.peers.is_empty();
+        if !matched && !has_inboxes {
+            record_unmatched(from, message);
+        }
+        if message.qos == QoS::AtMostOnce {
+            self.peers.publish_to_peers(message.clone(), spread.peers);
+            return PublishProgress::Complete(PublishOutcome::Accepted { matched });
+        }
+        let (is_rejected, backpressure) = (slow.is_rejected, self.delivery.backpressure_wait(slow));
+        // Fast path for the usual case on a single node: the acknowledgement need not wait for any other node.
+        if unserved.is_empty() && !is_rejected && self.peers.has_no_remote_targets(&spread) {
+            return match backpressure {
+                None => PublishProgress::Complete(self.accept_if_lease_valid(from.incarnation(), matched)),
+                Some(backpressure) => self.accept_after_backpressure(backpressure, matched, from.incarnation()),
+            };
+        }
+        let mut queued = self.peers.clone().publish(message.clone(), spread);
+        let (this, message, incarnation) = (self.clone(), message.clone(), from.incarnation());
+        let here = LocalResult { matched, unserved, client_hash: from.client_hash(), backpressure, is_rejected };
+        let follow = move |charge: PendingAcks| this.acknowledge(charge, here, message, incarnation);
+        // The peer queues usually have capacity, so poll once before allocating a future.
+        match Pin::new(&mut queued).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(charge) => follow(charge),
+            Poll::Pending => {
+                PublishProgress::Preparing(PreDispatchFuture(Box::pin(async move { follow(queued.await) })))
+            }
+        }
+    }
+
+    /// Step 7: Acknowledges the message once the other nodes have queued it, if this node still holds its lease. If no
+    /// member of a matching shared subscription has accepted the message yet, it is first offered to members on other
+    /// nodes.
+    fn acknowledge(
+        self: Arc<Self>,
+        charge: PendingAcks,
+        here: LocalResult,
+        message: Arc<Message>,
+        incarnation: Incarnation,
+    ) -> PublishProgress {
+        let LocalResult { matched, unserved, client_hash, backpressure, is_rejected } = here;
+        // The message also counts as matched if it was queued for another node, including one that subscribed after the
+        // recipients were chosen.
+        let matched = matched || charge.nodes > 0;
+        if charge.nodes == 0 && unserved.is_empty() && backpressure.is_none() && !is_rejected {
+            return PublishProgress::Complete(self.accept_if_lease_valid(incarnation, matched));
+        }
+        let deliveries = Box::pin(async move {
+            let PeerAcks { unserved: elsewhere, rejected } = charge.acks.await;
+            let mut taken = if is_rejected || rejected { Err(REJECTED_LATE) } else { Ok(()) };
+            let here = unserved.into_iter().map(|group| unserved_locally(group, client_hash));
+            for one in here.chain(elsewhere) {
+                // Boxed, because few messages need this future and it would enlarge the future of every publish.
+                taken = taken.and(Box::pin(self.shared.redispatch_or_reject(&message, one)).await);
+            }
+            if let Some(backpressure) = backpressure {
+                backpressure.await;
+            }
+            taken.and(require_lease(&*self.lease, incarnation))
+        });
+        PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries })
+    }
+
+    /// Accepts the publish only while this node holds its lease. Without the lease the other nodes may have fenced it,
+    /// so neither their acknowledgements nor the absence of subscribers can be trusted.
+    fn accept_if_lease_valid(&self, incarnation: Incarnation, matched: bool) -> PublishOutcome {
+        let holds = self.lease.may_serve(incarnation);
+        if holds { PublishOutcome::Accepted { matched } } else { PublishOutcome::Failed }
+    }
+
+    /// Accepts the publish after the backpressure from this node's slow consumers has ended.
+    fn accept_after_backpressure(
+        self: &Arc<Self>,
+        eased: BackpressureWait,
+        matched: bool,
+        incarnation: Incarnation,
+    ) -> PublishProgress {
+        let this = self.clone();
+        let deliveries = Box::pin(async move {
+            eased.await;
+            require_lease(&*this.lease, incarnation)
+        });
+        PublishProgress::Pending(PublishOutcomeFuture { matched, deliveries })
+    }
+}
+
+/// Remembers a message that matched no subscription, unless it is retained, addressed to a client or sent to a sink.
+fn record_unmatched<O: Origin>(from: &O, message: &Message) {
+    if let Some(connection) = from.connection()
+        && !message.retain
+        && target_client(&message.topic).is_none()
+        && !from.exports().is_some_and(|planned| planned.is_required())
+    {
+        connection.record_undelivered(UndeliveredCause::NoSubscriber, &message.topic);
+    }
+}
