@@ -1,17 +1,24 @@
 //! Counts connections that end before their CONNECT is accepted, and records rejections for operators.
 
 use crate::metrics::{ConnectFailureCause, count_connect_failure};
-use rollcall_broker::{Broker, RefusedConnection};
-use rollcall_session::{AuthExchangeStart, ConnectRequest};
+use rollcall_broker::{Broker, Denial, DeniedClient};
+use rollcall_contracts::{RefusedAction, RejectionReason};
+use rollcall_session::{AuthExchangeStart, Connect, ConnectRefusal, ConnectRequest};
 use std::net::SocketAddr;
 
 /// The identity that a connecting client presented.
 #[derive(Debug)]
 pub(crate) struct ConnectingClient {
-    client_id: String,
+    pub(crate) client_id: String,
     username: Option<String>,
-    /// The exact cause of a failed login, if an authenticator reported one.
-    pub(crate) rejection: Option<String>,
+    /// Why the broker rejected the CONNECT.
+    pub(crate) denial: Option<Denial>,
+}
+
+impl From<&Connect> for ConnectingClient {
+    fn from(connect: &Connect) -> Self {
+        ConnectingClient { client_id: connect.client_id.clone(), username: connect.username.clone(), denial: None }
+    }
 }
 
 impl From<&ConnectRequest> for ConnectingClient {
@@ -19,7 +26,7 @@ impl From<&ConnectRequest> for ConnectingClient {
         ConnectingClient {
             client_id: request.client_id.as_str().to_owned(),
             username: request.username.clone(),
-            rejection: None,
+            denial: None,
         }
     }
 }
@@ -29,7 +36,7 @@ impl From<&AuthExchangeStart> for ConnectingClient {
         ConnectingClient {
             client_id: asked.client_id.as_str().to_owned(),
             username: asked.username.clone(),
-            rejection: None,
+            denial: None,
         }
     }
 }
@@ -43,22 +50,38 @@ pub(crate) struct ConnectFailure {
     pub(crate) address: SocketAddr,
 }
 
-pub(crate) fn record(broker: &Broker, ended: ConnectFailure, asking: Option<ConnectingClient>) {
-    let ConnectFailure { cause, detail: why, address } = ended;
+pub(crate) fn explain_refusal(refusal: ConnectRefusal, rejection: RejectionReason) -> Denial {
+    let why = match (rejection.into_parts(), refusal) {
+        (Some((why, Some(detail))), _) => return Denial { why, detail: *detail },
+        // For other refusals, an authenticator has reported this cause before a later one accepted the client.
+        (Some((why, None)), ConnectRefusal::BadCredentials | ConnectRefusal::ExpiredCredentials) => why,
+        _ => refusal.text().to_owned(),
+    };
+    Denial::new(RefusedAction::Connect, refusal.name(), None, why)
+}
+
+/// Counts and records the failure. `denial` is its exact cause, if that is known.
+pub(crate) fn record(
+    broker: &Broker,
+    ended: ConnectFailure,
+    client: Option<&ConnectingClient>,
+    denial: Option<Denial>,
+) {
+    let ConnectFailure { cause, detail, address } = ended;
     count_connect_failure(cause);
     // Do not record a closed connection as a rejection: load balancers constantly open and close connections as health
     // checks.
     if matches!(cause, ConnectFailureCause::PeerGone | ConnectFailureCause::Closing) {
         return;
     }
-    let (client_id, username, rejection) =
-        asking.map_or((None, None, None), |asking| (Some(asking.client_id), asking.username, asking.rejection));
-    let why = rejection.unwrap_or(if why.is_empty() { cause.description().to_owned() } else { why });
-    broker.refusals.record(RefusedConnection {
-        address: address.to_string(),
-        client_id,
-        username,
-        cause: cause.name(),
-        why,
+    let denial = denial.unwrap_or_else(|| {
+        let why = if detail.is_empty() { cause.description().to_owned() } else { detail };
+        Denial::new(RefusedAction::Connect, cause.name(), None, why)
     });
+    let client = DeniedClient {
+        address: address.to_string(),
+        client_id: client.map(|client| client.client_id.as_str()).filter(|id| !id.is_empty()),
+        username: client.and_then(|client| client.username.as_deref()),
+    };
+    broker.refusals.record_with_cause(client, cause.name().to_owned(), denial);
 }

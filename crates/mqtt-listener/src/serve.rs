@@ -60,7 +60,7 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext) {
     socket.end_client_wait();
     let MqttStream { io, closed, peer } = match result {
         Ok(accepted_at) => accepted_at,
-        Err(ended) => return refused::record(&shared.broker, ended, None),
+        Err(ended) => return refused::record(&shared.broker, ended, None, None),
     };
     let wire = WireCodec::new(shared.limits.packet_bytes_max, shared.name_policy, shared.reason_strings);
     let engine = Engine::new(Dependencies {

@@ -32,6 +32,18 @@ impl Engine {
             self.broker.publisher.record_late_outcome(connection, receipt, PublishOutcome::Failed);
         }
         let farewell_waits = self.outbound.send_final_packet(&ending, self.broker.drainer.server_reference());
+        let violation = self.describe_violation(&ending);
+        let denial = violation.or_else(|| self.connecting_client.as_mut()?.denial.take());
+        if self.broker.packet_traces.is_active() {
+            self.trace_end(&ending, farewell_waits, denial.as_ref().map_or(ending.reason_string, |denial| &denial.why));
+        }
+        let denial = match (self.outbound.connection(), denial) {
+            (Some(connection), Some(denial)) => {
+                self.broker.refusals.record_for(connection, denial);
+                None
+            }
+            (_, denial) => denial,
+        };
         self.outbound.gate.close();
         if ending.reason.is_client_initiated()
             && let Some(held) = self.claim.take()
@@ -77,7 +89,7 @@ impl Engine {
                 };
                 let ended =
                     ConnectFailure { cause, detail: ending.reason_string.to_owned(), address: self.peer.address };
-                refused::record(&self.broker, ended, self.connecting_client.take().map(|asking| *asking));
+                refused::record(&self.broker, ended, self.connecting_client.as_deref(), denial);
             }
         }
     }

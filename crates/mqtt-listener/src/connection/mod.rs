@@ -6,11 +6,13 @@ pub(crate) mod authentication;
 pub(crate) mod finish;
 mod message_traces;
 pub(crate) mod outbound;
+mod packet_trace;
 pub(crate) mod pending_step;
 pub(crate) mod polling;
 pub(crate) mod publish_outcomes;
 pub(crate) mod publishing;
 pub(crate) mod timer;
+mod violations;
 
 use crate::{
     connection::{
@@ -23,13 +25,13 @@ use crate::{
         publishing::Throttled,
         timer::Timer,
     },
-    refused::ConnectingClient,
+    refused::{ConnectingClient, explain_refusal},
     transport::gate::SocketClosed,
 };
 use rollcall_broker::{Broker, ClosingSignal, HeldClaim, OpenSocket, Peer, TraceEvent};
 use rollcall_contracts::RejectionReason;
 use rollcall_session::{
-    CloseReason, ConnectRefusal, ConnectRequest, Connection, DisconnectPlan, Effect, Event, Outgoing, Packet,
+    ClientLimit, CloseReason, ConnectRequest, Connection, DisconnectPlan, Effect, Event, Outgoing, Packet,
 };
 use rollcall_types::BootTime;
 use std::{collections::VecDeque, future::poll_fn, sync::Arc};
@@ -65,6 +67,8 @@ pub(crate) struct Engine {
     pub(crate) authentication: Option<Box<Authentication>>,
     /// The client id and username of a connecting client, kept until its CONNECT is accepted or rejected.
     pub(crate) connecting_client: Option<Box<ConnectingClient>>,
+    /// The limit that the client exceeded with the packet that ends its connection.
+    exceeded_limit: Option<ClientLimit>,
 }
 
 /// What the engine does next, after it has executed all synchronous effects of an event.
@@ -112,6 +116,7 @@ impl Engine {
             broker: parts.broker,
             authentication: None,
             connecting_client: None,
+            exceeded_limit: None,
         }
     }
 
@@ -173,6 +178,7 @@ impl Engine {
                 Effect::Admit(request) => return Step::Admit(request),
                 Effect::LimitReached(limit) => {
                     self.broker.publisher.count_limit_reached(limit);
+                    self.exceeded_limit = matches!(effects.front(), Some(Effect::End(_))).then_some(limit);
                     None
                 }
                 Effect::BeginAuthentication(asked) => self.begin_authentication(*asked),
@@ -205,6 +211,14 @@ impl Engine {
     fn handle(&mut self, event: Event, now: BootTime) -> Vec<Effect> {
         if let Event::Packet(packet) = &event {
             self.trace_acknowledgement(packet);
+            if let Packet::Connect(connect) = packet
+                && self.connecting_client.is_none()
+            {
+                self.connecting_client = Some(Box::new(ConnectingClient::from(&**connect)));
+            }
+            if self.broker.packet_traces.is_active() {
+                self.trace_inbound(packet);
+            }
         }
         match self.outbound.gate.connection() {
             Some(connection) if event.needs_session() => {
@@ -242,11 +256,8 @@ impl Engine {
         };
         match result {
             Err(refusal) => {
-                // An authenticator may have reported a cause before a later one accepted the client.
-                let is_login_failure =
-                    matches!(refusal, ConnectRefusal::BadCredentials | ConnectRefusal::ExpiredCredentials);
-                if let Some(client) = self.connecting_client.as_mut().filter(|_| is_login_failure) {
-                    client.rejection = rejection.into_text();
+                if let Some(client) = &mut self.connecting_client {
+                    client.denial = Some(explain_refusal(refusal, rejection));
                 }
                 Event::Refused(refusal)
             }
@@ -301,6 +312,9 @@ impl Engine {
                 }
                 if let Outgoing::Publish(publish) = outgoing {
                     self.trace_publish(publish, TraceEvent::Sent);
+                }
+                if self.broker.packet_traces.is_active() {
+                    self.trace_outbound(outgoing);
                 }
                 None
             }

@@ -71,8 +71,14 @@ impl Engine {
                 Some(Box::new(Throttled { request: ThrottledRequest::Publish(message.clone(), receipt), retry_delay }));
             return None;
         }
-        if matches!(published, PublishProgress::Complete(PublishOutcome::OverQuota { .. })) {
-            self.broker.publisher.count_dropped_over_quota();
+        match published {
+            PublishProgress::Complete(PublishOutcome::NotAuthorized) if self.broker.packet_traces.is_active() => {
+                self.trace_denied_publish(&message.topic);
+            }
+            PublishProgress::Complete(outcome) if !matches!(outcome, PublishOutcome::Accepted { .. }) => {
+                self.broker.publisher.record_rejection(self.outbound.connection()?, &message.topic, outcome);
+            }
+            _ => {}
         }
         let receipt = receipt?;
         let outcome = self.pending_outcomes.resolve_or_enqueue(receipt, published)?;

@@ -2,6 +2,7 @@
 
 /// First byte of CONNECT.
 pub(crate) const CONNECT: u8 = 0x10;
+const PUBLISH: u8 = 0x30;
 /// DUP flag, which MQTT 3.1 allows on SUBSCRIBE, UNSUBSCRIBE and PUBREL.
 const DUP: u8 = 0x08;
 /// The first header byte of PUBREL, SUBSCRIBE and UNSUBSCRIBE when the DUP flag is set.
@@ -73,6 +74,28 @@ pub(crate) fn peek(src: &[u8], max: u32) -> Result<Option<Frame>, FrameFault> {
         }
     }
     Err(FrameFault::LengthOverflow)
+}
+
+/// What the first bytes of a packet show about it.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct OversizedPacket {
+    pub(crate) bytes: usize,
+    /// The start of a PUBLISH packet's topic, if it has arrived.
+    pub(crate) topic: Option<String>,
+}
+
+impl OversizedPacket {
+    const TOPIC_BYTES_MAX: usize = 256;
+
+    pub(crate) fn peek(src: &[u8]) -> Option<Self> {
+        let frame = peek(src, u32::MAX).ok()??;
+        let topic = src.get(frame.header_len..).filter(|_| frame.first_byte >> 4 == PUBLISH >> 4).and_then(|body| {
+            let (length, rest) = body.split_first_chunk()?;
+            let topic = rest.get(..usize::from(u16::from_be_bytes(*length)).min(Self::TOPIC_BYTES_MAX))?;
+            (!topic.is_empty()).then(|| String::from_utf8_lossy(topic).into_owned())
+        });
+        Some(OversizedPacket { bytes: frame.len(), topic })
+    }
 }
 
 /// Clears the DUP flag of SUBSCRIBE, UNSUBSCRIBE and PUBREL. MQTT 3.1 allows it on retransmissions, but later versions

@@ -13,6 +13,7 @@ mod violation;
 use connect_frame::ConnectFrame;
 pub(crate) use cursor::NamePolicy;
 use frame::Frame;
+pub(crate) use frame::OversizedPacket;
 use ntex::codec::Decoder;
 use ntex::util::BytesMut;
 use ntex_mqtt::{v3, v5};
