@@ -24,6 +24,7 @@ pub mod mutants;
 mod presence;
 mod quota;
 mod resources;
+mod statistics;
 pub mod trace;
 
 pub use access::account::{Account, AccountOrigin, Role};
@@ -90,3 +91,4 @@ pub use quota::{
 // A glob, so that a new kind needs no line here.
 pub use resources::*;
 pub use rollcall_routing::{ConditionCheck, filter_matches};
+pub use statistics::{ClusterStatistics, Load, Statistics, StatisticsQuery};

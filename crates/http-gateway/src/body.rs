@@ -1,4 +1,4 @@
-//! Response bodies: either buffered in memory, or streamed (events or file chunks) as the socket accepts data.
+//! Response bodies: either buffered in memory, or streamed (events, files or JSON Lines) as the socket accepts data.
 
 use crate::events::stream::EventStream;
 use actix_http::body::{BodySize, MessageBody};

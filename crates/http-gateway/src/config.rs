@@ -3,8 +3,8 @@
 use rollcall_cluster::Network;
 use rollcall_contracts::{
     AccessControl, Admission, Alarms, Backups, ClientControl, ConfiguredAuthenticator, DataPlane, DeviceIdentities,
-    Interests, LogLevel, Membership, PresenceFeeds, PresenceQueries, PresenceStore, QuotaInspector, Readiness,
-    Refusals, RetainedStore,
+    Diagnostics, Interests, LogLevel, Membership, PresenceFeeds, PresenceQueries, PresenceStore, QuotaInspector,
+    Readiness, Refusals, RetainedStore, Statistics,
     integration::{IntegrationAdmin, MessageTraces},
 };
 use rollcall_tls::Certificates;
@@ -152,8 +152,12 @@ pub struct Dependencies {
     pub integration: Arc<dyn IntegrationAdmin>,
     /// Collects the traces of messages. Its futures are polled in `runtime`'s context.
     pub traces: Arc<dyn MessageTraces>,
-    /// Lists recently rejected connections.
+    /// Lists recent denials. Its futures are polled in `runtime`'s context.
     pub refusals: Arc<dyn Refusals>,
+    /// Shows the activity, queues, packets and messages of clients. Its futures and streams are polled in `runtime`.
+    pub diagnostics: Arc<dyn Diagnostics>,
+    /// Its futures are polled in `runtime`'s context.
+    pub statistics: Arc<dyn Statistics>,
     /// Its futures are polled in `runtime`'s context.
     pub identities: Arc<dyn DeviceIdentities>,
     /// Its futures are polled in `runtime`'s context.

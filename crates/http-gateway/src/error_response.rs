@@ -107,7 +107,8 @@ impl Problem {
     pub(crate) const NO_SUCH_ADMIN_PAGE: Problem = Problem::new(
         StatusCode::NOT_FOUND,
         "not_found",
-        "no such path; the admin port serves / (the console), /healthz, /readyz, /metrics and /api/v1/",
+        "no such path; the admin port serves / (the console), /healthz, /readyz, /metrics and /api/v1/. Status \
+         queries use the data port",
     );
     pub(crate) const NO_SUCH_CLIENT: Problem =
         Problem::new(StatusCode::NOT_FOUND, "unknown_client", "no client with this id is recorded");

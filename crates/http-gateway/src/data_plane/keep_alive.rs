@@ -6,7 +6,7 @@ use crate::{
     in_runtime::InRuntime,
     metrics::LIMITED_TOTAL,
     request::{
-        authentication::source_address,
+        authentication::{authenticate_user, source_address},
         body,
         client_id_path::parse_client_id,
         parameters::{BadParameter, Parameters},
@@ -29,7 +29,8 @@ const UNKNOWN_PARAMETER_ERROR: &str =
 impl Worker {
     pub(crate) async fn keep_alive(&self, request: &mut Request) -> Result<Response<Bytes>, Problem> {
         body::ignore(request).await?;
-        let account = self.authorize(request).await?;
+        let account = authenticate_user(&self.deps, request).await?;
+        self.authorize_account(&account, request)?;
         let parameters =
             Parameters::parse(request.uri().query(), KNOWN_PARAMETERS, true).map_err(|error| match error {
                 BadParameter::Unknown => BadParameter::Invalid(UNKNOWN_PARAMETER_ERROR),

@@ -35,7 +35,7 @@ struct LastDisconnect {
 }
 
 #[derive(Serialize)]
-struct PresenceResponse<'a> {
+pub(crate) struct PresenceResponse<'a> {
     #[serde(flatten)]
     client: ClientView<'a>,
     partition: u16,
@@ -63,6 +63,23 @@ impl<'a> ClientView<'a> {
     }
 }
 
+impl<'a> PresenceResponse<'a> {
+    pub(crate) fn new(client_id: &'a ClientId, answer: &'a PresenceQueryResult) -> Self {
+        let client = match &answer.client {
+            Some(client) => ClientView::new(client),
+            None => ClientView { client_id: client_id.as_str(), ..ClientView::default() },
+        };
+        let half_open_bound_ms = client.keep_alive.filter(|_| client.online).and_then(half_open_bound_ms);
+        PresenceResponse {
+            client,
+            partition: answer.partition.0,
+            index: answer.index.0,
+            lease_ms: answer.lease_ms,
+            half_open_bound_ms,
+        }
+    }
+}
+
 impl Worker {
     pub(crate) async fn presence(&self, request: &mut Request) -> Result<Response<Bytes>, Problem> {
         body::ignore(request).await?;
@@ -71,7 +88,7 @@ impl Worker {
         let client_id = decode_segment(segment, self.client_id_bytes_max)?;
         self.deps.admission.charge(1)?;
         let answer = self.query_presence(client_id.clone()).await?;
-        Ok(self.presence_response(&client_id, &answer))
+        Ok(json(StatusCode::OK, &PresenceResponse::new(&client_id, &answer)))
     }
 
     /// Returns a client's details for the management API, where an unknown client gets 404.
@@ -80,28 +97,12 @@ impl Worker {
         if answer.client.is_none() {
             return Err(Problem::NO_SUCH_CLIENT);
         }
-        Ok(self.presence_response(&client_id, &answer))
+        Ok(json(StatusCode::OK, &PresenceResponse::new(&client_id, &answer)))
     }
 
     async fn query_presence(&self, client_id: ClientId) -> Result<PresenceQueryResult, StatusError> {
         let future = pin!(self.deps.queries.presence(client_id));
         InRuntime { runtime: &self.deps.runtime, future }.await
-    }
-
-    fn presence_response(&self, client_id: &ClientId, answer: &PresenceQueryResult) -> Response<Bytes> {
-        let client = match &answer.client {
-            Some(client) => ClientView::new(client),
-            None => ClientView { client_id: client_id.as_str(), ..ClientView::default() },
-        };
-        let half_open_bound_ms = client.keep_alive.filter(|_| client.online).and_then(half_open_bound_ms);
-        let view = PresenceResponse {
-            client,
-            partition: answer.partition.0,
-            index: answer.index.0,
-            lease_ms: answer.lease_ms,
-            half_open_bound_ms,
-        };
-        json(StatusCode::OK, &view)
     }
 }
 

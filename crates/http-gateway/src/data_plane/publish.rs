@@ -74,7 +74,7 @@ impl Worker {
     /// Authenticates the publisher and validates the topic and parameters, before the body is read. The broker runs its
     /// own checks later.
     async fn check_publish_head(&self, request: &Request) -> Result<PublishHead, Problem> {
-        let account = authentication::authenticate(&self.deps, request).await?;
+        let account = authentication::authenticate_user(&self.deps, request).await?;
         let topic = decode_topic(topic_segment(request.path()).unwrap_or_default(), self.write_limits.publish)?;
         let parameters = PublishParameters::parse(request.uri().query(), self.client_id_bytes_max)?;
         let client_id = match &parameters.client_id {

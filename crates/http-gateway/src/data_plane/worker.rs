@@ -47,6 +47,8 @@ use tracing::Instrument as _;
 const BATCH_CONCURRENCY: usize = 256;
 /// Maximum number of list requests in flight. Further ones get 503.
 const LIST_CONCURRENCY: usize = 64;
+/// Maximum number of open packet traces and subscriptions of the management API. Further ones get 503.
+const LIVE_STREAMS_MAX: usize = 16;
 /// Maximum number of keep-alive changes in flight. Further ones get 503.
 const KEEP_ALIVE_CONCURRENCY: usize = 1024;
 /// Maximum total size of in-flight payloads, raised to the maximum payload size if that is larger. Further publishes
@@ -64,6 +66,7 @@ pub(crate) struct WorkerFactory {
     batch_permits: Permits,
     list_permits: Permits,
     long_poll_permits: Permits,
+    live_stream_permits: Permits,
     streams: StreamPool,
     heartbeat: Duration,
     write_limits: WriteLimits,
@@ -83,6 +86,7 @@ impl WorkerFactory {
             } else {
                 config.long_polls_max
             }),
+            live_stream_permits: Permits::new(LIVE_STREAMS_MAX),
             streams: StreamPool::new(config.streams_max),
             heartbeat: config.stream_heartbeat,
             write_limits: WriteLimits::new(config),
@@ -144,6 +148,7 @@ pub(crate) struct Worker {
     pub(crate) batch_permits: Permits,
     pub(crate) list_permits: Permits,
     pub(crate) long_poll_permits: Permits,
+    pub(crate) live_stream_permits: Permits,
     pub(crate) streams: StreamPool,
     /// Heartbeat interval of event streams.
     pub(crate) heartbeat: Duration,
@@ -231,6 +236,7 @@ impl Worker {
             batch_permits: factory.batch_permits.clone(),
             list_permits: factory.list_permits.clone(),
             long_poll_permits: factory.long_poll_permits.clone(),
+            live_stream_permits: factory.live_stream_permits.clone(),
             streams: factory.streams.clone(),
             heartbeat: factory.heartbeat,
             write_limits: factory.write_limits.clone(),
@@ -266,9 +272,14 @@ impl Worker {
     /// Authenticates the caller and checks the permission that every query needs.
     pub(crate) async fn authorize(&self, request: &Request) -> Result<Arc<Account>, Problem> {
         let account = authentication::authenticate(&self.deps, request).await?;
-        let connecting_as = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
-        self.check_query_permission(&account, connecting_as.as_ref(), request)?;
+        self.authorize_account(&account, request)?;
         Ok(account)
+    }
+
+    /// Like `authorize`, for a caller that is already authenticated.
+    pub(crate) fn authorize_account(&self, account: &Account, request: &Request) -> Result<(), Problem> {
+        let connecting_as = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
+        self.check_query_permission(account, connecting_as.as_ref(), request)
     }
 
     /// Like `authorize`, but also requires the permission to read data about all clients.

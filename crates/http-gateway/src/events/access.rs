@@ -61,8 +61,8 @@ pub(crate) struct StreamReader {
 }
 
 enum ReadScope {
-    /// The stream was opened through the management API.
-    Management,
+    /// The stream was opened through the management API, and requires this role.
+    Management(Role),
     OneClient(ClientId),
     AllClients {
         /// The client id that the caller must have permission to connect with, if known.
@@ -93,8 +93,8 @@ impl StreamReader {
     }
 
     /// Creates the reader for a management API request that is already authorized.
-    pub(crate) fn for_management(parts: &Dependencies, request: &Request, every: Duration) -> Self {
-        StreamReader::new(parts, request, ReadScope::Management, every)
+    pub(crate) fn for_management(parts: &Dependencies, request: &Request, role: Role, every: Duration) -> Self {
+        StreamReader::new(parts, request, ReadScope::Management(role), every)
     }
 
     fn new(parts: &Dependencies, request: &Request, scope: ReadScope, recheck_interval: Duration) -> Self {
@@ -115,12 +115,12 @@ impl StreamReader {
         let StreamReader { deps, credentials, .. } = self;
         let source = credentials.source;
         match &self.scope {
-            ReadScope::Management => {
-                let account = credentials.authenticate_management(deps).await?;
+            ReadScope::Management(required) => {
+                let account = credentials.authenticate(deps).await?;
                 match account.role {
                     _ if is_blocked(deps, &account, source) => Err(Problem::BLOCKED),
-                    Role::Client => Err(Problem::ROLE_TOO_LOW),
-                    Role::Viewer | Role::Operator | Role::Admin => Ok(()),
+                    role if role < *required => Err(Problem::ROLE_TOO_LOW),
+                    _ => Ok(()),
                 }
             }
             ReadScope::OneClient(client_id) => {

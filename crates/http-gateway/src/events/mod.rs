@@ -24,9 +24,10 @@ use crate::{
         client_id_path::parse_client_id,
         parameters::{BadParameter, Parameters},
     },
+    response::prepare_for_streaming,
 };
 use actix_http::{
-    ConnectionType, Method, Request, Response, StatusCode, Version,
+    Method, Request, Response, StatusCode,
     header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue},
 };
 use bytes::Bytes;
@@ -43,8 +44,6 @@ const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters
 const KINDS_ERROR: &str = "kinds must be a comma-separated list of client_connected and client_disconnected";
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// Tells nginx and compatible proxies to forward each event without buffering.
-const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 impl Worker {
     pub(crate) async fn events(&self, request: &mut Request) -> Result<Response<Body>, Problem> {
@@ -90,15 +89,10 @@ impl Worker {
             _ => Body::Events(Box::new(EventStream::new(following, self.deps.runtime.clone()))),
         };
         let mut response = Response::with_body(StatusCode::OK, body);
-        if request.version() < Version::HTTP_11 {
-            // HTTP/1.0 has no chunked encoding, so closing the connection ends the stream.
-            response.head_mut().no_chunking(true);
-            response.head_mut().set_connection_type(ConnectionType::Close);
-        }
+        prepare_for_streaming(&mut response, request);
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        headers.insert(BUFFERING, HeaderValue::from_static("no"));
         Ok(response)
     }
 }

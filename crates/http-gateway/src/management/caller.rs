@@ -29,7 +29,7 @@ impl Caller {
         endpoint: &Endpoint,
         wanted: Role,
     ) -> Result<Self, Problem> {
-        let account = authentication::authenticate_management(parts, request).await?;
+        let account = authentication::authenticate(parts, request).await?;
         let own_password = account.origin == AccountOrigin::StoredUser
             && matches!(endpoint, Endpoint::UserPassword(name) if *name == account.username);
         if account.role < wanted && !own_password {

@@ -18,7 +18,7 @@ use crate::{
 use actix_http::{Request, Response};
 use bytes::Bytes;
 use rollcall_cluster::AuditAction;
-use rollcall_contracts::ControlError;
+use rollcall_contracts::{ControlError, Role};
 use rollcall_types::ClientId;
 use std::pin::pin;
 
@@ -48,7 +48,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     responses((status = 200, description = "a stream of server-sent events", body = String, content_type = "text/event-stream")),
 )]
 pub(super) async fn events(worker: &Worker, request: &Request) -> Result<Response<Body>, Problem> {
-    let reader = StreamReader::for_management(&worker.deps, request, worker.heartbeat);
+    let reader = StreamReader::for_management(&worker.deps, request, Role::Viewer, worker.heartbeat);
     worker.event_stream(request, reader, false).await
 }
 

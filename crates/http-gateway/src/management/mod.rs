@@ -1,10 +1,9 @@
 //! The management API on the admin listener: routes each request, authorizes the caller and calls the endpoint's
 //! handler.
 //!
-//! Reads require role `viewer`. Changing nodes, clients and block rules requires `operator`. Changing users, policies,
-//! tokens, certificates and device identities requires `admin`, as do backups and device keys.
-//! Users may change their own password. Each kind of
-//! resource defines its own roles.
+//! Reads require role `viewer`. Changing nodes, clients and block rules requires `operator`, as do packet traces and
+//! live subscriptions. Changing users, policies, tokens, certificates and device identities requires `admin`, as do
+//! backups and device keys. Users may change their own password. Each kind of resource defines its own roles.
 
 pub(crate) mod access;
 mod alarms;
@@ -13,11 +12,13 @@ mod caller;
 mod clients;
 mod cluster;
 mod condition;
+mod diagnostics;
 mod identities;
 mod integration;
 mod log_level;
 mod members;
 pub(crate) mod messaging;
+mod node_names;
 mod openapi;
 mod path;
 mod problems;
@@ -25,6 +26,7 @@ mod quota;
 mod refusals;
 mod resources;
 mod schemas;
+mod statistics;
 pub(crate) mod tdmq;
 
 use crate::{
@@ -94,11 +96,21 @@ async fn handle_request(thread: &WorkerThread, request: &mut Request) -> Result<
         return backup::respond(worker, caller, request, &method).await;
     }
     let call = Call { worker, deps: &worker.deps, caller, query: request.uri().query().map(str::to_owned) };
-    if endpoint == Endpoint::AllDeviceKeys {
-        body::ignore(request).await?;
-        return identities::bulk::export(&call).await;
+    match endpoint {
+        Endpoint::AllDeviceKeys => {
+            body::ignore(request).await?;
+            identities::bulk::export(&call).await
+        }
+        Endpoint::PacketTrace => {
+            body::ignore(request).await?;
+            diagnostics::packet_trace::stream(&call, request).await
+        }
+        Endpoint::Subscribe => {
+            body::ignore(request).await?;
+            diagnostics::subscribe::stream(&call, request).await
+        }
+        endpoint => call.dispatch(request, method, endpoint).await.map(into_buffered),
     }
-    call.dispatch(request, method, endpoint).await.map(into_buffered)
 }
 
 impl Call<'_> {
@@ -125,6 +137,8 @@ impl Call<'_> {
                 _ => messaging::subscriptions::delete(call, &id, filter).await,
             },
             Endpoint::Will(id) => messaging::will::get(call, &id).await,
+            Endpoint::ClientDetails(id) => diagnostics::details::get(call, &id).await,
+            Endpoint::QueuedMessages(id) => diagnostics::queue::list(call, &id).await,
             Endpoint::Sessions => messaging::sessions::list(call).await,
             Endpoint::Session(id) => match method {
                 Method::DELETE => messaging::sessions::delete(call, &id).await,
@@ -143,7 +157,11 @@ impl Call<'_> {
             },
             Endpoint::Integration(endpoint) => integration::dispatch(call, request, &method, endpoint).await,
             // These endpoints stream their responses and are handled before this point.
-            Endpoint::PresenceEvents | Endpoint::Backup | Endpoint::AllDeviceKeys => Err(Problem::NO_SUCH_PATH),
+            Endpoint::PresenceEvents
+            | Endpoint::Backup
+            | Endpoint::AllDeviceKeys
+            | Endpoint::PacketTrace
+            | Endpoint::Subscribe => Err(Problem::NO_SUCH_PATH),
             Endpoint::Nodes => Ok(members::nodes(call)),
             Endpoint::Partitions => Ok(members::partitions(call)),
             Endpoint::Quota => Ok(quota::quota(call)),
@@ -214,6 +232,7 @@ impl Call<'_> {
             },
             Endpoint::DeviceKeys(id) => identities::keys(call, &id).await,
             Endpoint::Alarms => alarms::list(call).await,
+            Endpoint::Statistics => statistics::get(call).await,
             Endpoint::Audit => access::audit::list(call),
             Endpoint::Refusals => refusals::list(call).await,
             Endpoint::Authenticators => Ok(access::authenticators::list(call)),
@@ -273,7 +292,7 @@ async fn body<T: DeserializeOwned>(request: &mut Request, sentence: &'static str
     })
 }
 
-/// What exactly is wrong with a request's body. It is kept with the request, because a [`Problem`] has a static text.
+/// What exactly is wrong with a request. It is kept with the request, because a [`Problem`] has a static text.
 struct BodyError(String);
 
 /// Makes the response to `problem` start with `cause`.

@@ -4,11 +4,12 @@ use super::{
     access::{
         audit, authenticators, block_rules, certificate_authorities, certificates, explain, policies, tokens, users,
     },
-    alarms, backup, clients, cluster, identities, integration, log_level, members,
+    alarms, backup, clients, cluster, diagnostics, identities, integration, log_level, members,
     messaging::{interests, messages, retained, sessions, subscriptions, will},
     path::all_routes,
     quota, refusals, resources,
     schemas::ProblemShape,
+    statistics,
 };
 use crate::{
     error_response::{Problem, READ_METHODS},
@@ -57,6 +58,10 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         sessions::list,
         sessions::get,
         sessions::delete,
+        diagnostics::details::get,
+        diagnostics::queue::list,
+        diagnostics::packet_trace::stream,
+        diagnostics::subscribe::stream,
         interests::topics,
         interests::shared_groups,
         retained::list,
@@ -110,6 +115,7 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         identities::bulk::import,
         identities::bulk::export,
         alarms::list,
+        statistics::get,
         audit::list,
         refusals::list,
         authenticators::list,

@@ -11,7 +11,8 @@ impl Problem {
         "no such path; /api/v1/ serves cluster, nodes, partitions, quota, log-level, clients, sessions, \
          presence/events, topics, shared-groups, retained, messages, users, policies, authenticators, \
          block-rules, tokens, certificate-authorities, certificates, device-identities, device-keys, alarms, \
-         refusals, audit, backup, resource-kinds and each kind that it lists. URL-encode a name as one path segment",
+         stats, refusals, trace, subscribe, audit, backup, resource-kinds and each kind that it lists. URL-encode a \
+         name as one path segment",
     );
     pub(crate) const NO_SUCH_NODE: Problem =
         Problem::new(StatusCode::NOT_FOUND, "unknown_node", "the cluster has no node with this name");
@@ -50,9 +51,10 @@ impl Problem {
     pub(crate) const ROLE_TOO_LOW: Problem = Problem::new(
         StatusCode::FORBIDDEN,
         "role_too_low",
-        "the caller's role is too low: reads require viewer; changes to nodes, clients and block rules \
-         require operator; backups, device keys and changes to users, policies, tokens, certificates and device \
-         identities require admin; resource-kinds lists the roles for each kind of resource",
+        "the caller's role is too low: reads require viewer; packet traces, live subscriptions and changes to \
+         nodes, clients and block rules require operator; backups, device keys and changes to users, policies, \
+         tokens, certificates and device identities require admin; resource-kinds lists the roles for each kind of \
+         resource",
     );
     pub(crate) const NO_SUCH_USER: Problem =
         Problem::new(StatusCode::NOT_FOUND, "unknown_user", "there is no user with this name");
@@ -134,6 +136,10 @@ impl Problem {
         "older_members",
         "a node runs an older release that does not support this change, or cluster.keep_way_back is set; \
          finish the upgrade first",
+    );
+    pub(crate) const TOO_MANY_LIVE_STREAMS: Problem = Problem::unavailable(
+        "too_many_streams",
+        "16 packet traces and subscriptions are already open on this node; close one, or use another node",
     );
     pub(crate) const NO_CLUSTER_YET: Problem =
         Problem::unavailable("not_ready", "this node has not received the cluster state yet");

@@ -16,8 +16,32 @@ use std::{net::Ipv4Addr, pin::pin, sync::Arc};
 /// The value of `decided_by` in a [`rollcall_contracts::Explanation`] when a block rule made the decision.
 const BLOCK_RULE: &str = "block_rule";
 
-/// Authenticates a request. Cached credentials are accepted immediately; other passwords are hashed on another thread.
-pub(crate) async fn authenticate(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, AuthError> {
+/// Whether an endpoint accepts API tokens.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tokens {
+    Accepted,
+    Rejected,
+}
+
+/// Authenticates a query or a management request, by an API token or as a user.
+pub(crate) fn authenticate(
+    parts: &Dependencies,
+    request: &Request,
+) -> impl Future<Output = Result<Arc<Account>, AuthError>> {
+    authenticate_request(parts, request, Tokens::Accepted)
+}
+
+/// Authenticates a data plane write. It accepts no API token, because a policy that allows every user to publish would
+/// also let a read-only token publish.
+pub(crate) async fn authenticate_user(parts: &Dependencies, request: &Request) -> Result<Arc<Account>, AuthError> {
+    authenticate_request(parts, request, Tokens::Rejected).await
+}
+
+async fn authenticate_request(
+    parts: &Dependencies,
+    request: &Request,
+    tokens: Tokens,
+) -> Result<Arc<Account>, AuthError> {
     let certificate = certificate(request);
     // A certificate may be bound to a single client id.
     let client_id = certificate.and_then(|_| requested_client_id(request));
@@ -28,19 +52,9 @@ pub(crate) async fn authenticate(parts: &Dependencies, request: &Request) -> Res
         certificate.map(|shown| &**shown),
         client_id.as_ref(),
         source_address(request),
+        tokens,
     )
     .await
-}
-
-/// Authenticates a management request by its bearer token if it has one, and otherwise like any other request.
-pub(crate) async fn authenticate_management(
-    parts: &Dependencies,
-    request: &Request,
-) -> Result<Arc<Account>, AuthError> {
-    match authorization(request).filter(|value| is_bearer(value)) {
-        Some(value) => parts.admission.authenticate_bearer(value.as_bytes(), source_address(request)),
-        None => authenticate(parts, request).await,
-    }
 }
 
 /// Returns true if a block rule matches this user or source address.
@@ -76,7 +90,7 @@ impl Credentials {
         }
     }
 
-    /// Authenticates the stored credentials for the data plane.
+    /// Authenticates the stored credentials.
     pub(crate) async fn authenticate(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
         let authorization = self.authorization.as_ref().map(HeaderValue::as_bytes);
         authenticate_credentials(
@@ -85,34 +99,32 @@ impl Credentials {
             self.certificate.as_deref(),
             self.client_id.as_ref(),
             self.source,
+            Tokens::Accepted,
         )
         .await
     }
-
-    /// Authenticates the stored credentials for the management API.
-    pub(crate) async fn authenticate_management(&self, parts: &Dependencies) -> Result<Arc<Account>, AuthError> {
-        match self.authorization.as_ref().filter(|value| is_bearer(value)) {
-            Some(value) => parts.admission.authenticate_bearer(value.as_bytes(), self.source),
-            None => self.authenticate(parts).await,
-        }
-    }
 }
 
-/// A user name and password take precedence over a certificate, which then only supplies fields for policies.
+/// The `Authorization` header takes precedence over a certificate, which then only supplies fields for policies. Cached
+/// credentials are accepted immediately; other passwords are hashed on another thread.
 async fn authenticate_credentials(
     parts: &Dependencies,
     authorization: Option<&[u8]>,
     certificate: Option<&PeerCertificate>,
     client_id: Option<&ClientId>,
     source: SourceAddress,
+    tokens: Tokens,
 ) -> Result<Arc<Account>, AuthError> {
     let shown = certificate.map(PeerCertificate::accepted_certificate).transpose()?;
     if let (Some(certificate), None) = (certificate, authorization) {
         return certificate.authenticate(parts, client_id, source).await;
     }
-    let account = match authorization.and_then(|value| parts.admission.cached_basic(value)) {
-        Some(account) => account,
-        None => {
+    let account = match (authorization.and_then(|value| parts.admission.cached_basic(value)), authorization) {
+        (Some(account), _) => account,
+        (None, Some(value)) if tokens == Tokens::Accepted && is_bearer(value) => {
+            parts.admission.authenticate_bearer(value, source)?
+        }
+        (None, _) => {
             let future = pin!(parts.admission.authenticate_basic(authorization, source));
             InRuntime { runtime: &parts.runtime, future }.await?
         }
@@ -133,6 +145,6 @@ fn requested_client_id(request: &Request) -> Option<ClientId> {
     query_client_id(request.uri().query(), CLIENT_ID_BYTES_MAX).ok().flatten()
 }
 
-fn is_bearer(value: &HeaderValue) -> bool {
-    value.as_bytes().get(..7).is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer "))
+fn is_bearer(value: &[u8]) -> bool {
+    value.get(..7).is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer "))
 }

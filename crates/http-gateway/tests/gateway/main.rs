@@ -1,6 +1,7 @@
 //! The gateway against fakes, spoken to over real sockets.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod api_tokens;
 mod batch;
 mod client_certificates;
 mod client_ids;

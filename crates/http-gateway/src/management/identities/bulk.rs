@@ -10,7 +10,7 @@ use crate::{
     error_response::Problem,
     management::Call,
     request::body::strip_bom,
-    response::{json, uncached_response},
+    response::{JSON_LINES, json, uncached_response},
 };
 use actix_http::{Payload, Request, Response, StatusCode};
 use actix_web::rt::time::timeout;
@@ -25,7 +25,6 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::mpsc;
 use utoipa::ToSchema;
 
-const JSON_LINES: &str = "application/x-ndjson";
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// An import commits its lines when it has read this many, or [`BATCH_BYTES_MAX`].
 const BATCH_LINES_MAX: usize = 4000;

@@ -1,6 +1,6 @@
 //! Endpoints that list subscribed topic filters and the members of shared subscriptions.
 
-use crate::management::Call;
+use crate::management::{Call, node_names::NodeNames};
 use crate::{
     error_response::Problem,
     in_runtime::InRuntime,
@@ -12,10 +12,7 @@ use bytes::Bytes;
 use rollcall_contracts::{Interest, InterestPage, InterestQuery, NodeInterest};
 use rollcall_types::{GroupId, InboxGroup, NodeId, SHARE_PREFIX, split_share_key, split_shared};
 use serde::Serialize;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    pin::pin,
-};
+use std::{collections::BTreeSet, pin::pin};
 use utoipa::ToSchema;
 
 /// The default and the maximum page size.
@@ -78,19 +75,7 @@ struct Member {
     lag: u64,
 }
 
-/// Resolves node ids to node names.
-struct NodeNames {
-    local: String,
-    by_id: BTreeMap<NodeId, String>,
-}
-
 impl NodeNames {
-    fn new(call: &Call<'_>) -> NodeNames {
-        let membership = &call.deps.membership;
-        let by_id = membership.members().into_iter().map(|member| (member.id, member.name.0)).collect();
-        NodeNames { local: membership.local_node_name().0, by_id }
-    }
-
     fn unique_names(&self, at: &[NodeInterest]) -> Vec<String> {
         let mut seen = BTreeSet::new();
         at.iter().map(|at| self.node_name(at.node)).filter(|name| seen.insert(name.clone())).collect()
@@ -99,13 +84,6 @@ impl NodeNames {
     fn unresponsive_names(&self, nodes: Vec<NodeId>, groups: Vec<InboxGroup>) -> Vec<String> {
         let groups = groups.into_iter().map(|group| GroupId::inbox_group(group).to_string());
         nodes.into_iter().map(|node| self.node_name(Some(node))).chain(groups).collect()
-    }
-
-    fn node_name(&self, node: Option<NodeId>) -> String {
-        match node {
-            None => self.local.clone(),
-            Some(node) => self.by_id.get(&node).cloned().unwrap_or_else(|| node.to_string()),
-        }
     }
 }
 

@@ -93,13 +93,27 @@ impl MessageRequest {
 
 impl MessageResponse {
     pub(in crate::management) fn from_message(message: Message) -> Self {
-        let (payload, payload_base64) = match String::from_utf8(message.payload) {
-            Ok(text) => (Some(text), None),
-            Err(error) => (None, Some(STANDARD.encode(error.as_bytes()))),
-        };
+        let (payload, payload_base64) = payload_fields(message.payload);
         let (qos, retain) = (qos_to_number(message.qos), message.retain);
         let properties = Properties::from_properties(message.properties);
         MessageResponse { topic: message.topic, payload, payload_base64, qos, retain, properties }
+    }
+}
+
+/// Returns the values of `payload` and `payload_base64`, of which exactly one is set.
+pub(in crate::management) fn payload_fields(payload: Vec<u8>) -> (Option<String>, Option<String>) {
+    match String::from_utf8(payload) {
+        Ok(text) => (Some(text), None),
+        Err(error) => (None, Some(STANDARD.encode(error.as_bytes()))),
+    }
+}
+
+/// Returns up to `bytes_max` bytes. A character that is split at that length is left out, so that text stays text.
+pub(in crate::management) fn payload_prefix(payload: &[u8], bytes_max: usize) -> &[u8] {
+    let Some(prefix) = payload.get(..bytes_max) else { return payload };
+    match str::from_utf8(prefix) {
+        Err(error) if error.error_len().is_none() => &prefix[..error.valid_up_to()],
+        _ => prefix,
     }
 }
 

@@ -28,7 +28,7 @@ struct Sessions {
 }
 
 #[derive(Serialize, ToSchema)]
-struct Session {
+pub(in crate::management) struct Session {
     client_id: String,
     /// The client's user name; empty for an anonymous client.
     username: String,

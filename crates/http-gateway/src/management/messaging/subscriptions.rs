@@ -25,7 +25,7 @@ struct Subscriptions {
 }
 
 #[derive(Serialize, ToSchema)]
-struct Subscription {
+pub(in crate::management) struct Subscription {
     /// The full topic filter, including any `$share/…` prefix.
     filter: String,
     qos: u8,
@@ -56,7 +56,7 @@ struct GivenSubscription {
 }
 
 impl Subscription {
-    fn new(held: rollcall_types::Subscription) -> Self {
+    pub(in crate::management) fn new(held: rollcall_types::Subscription) -> Self {
         Subscription {
             filter: held.filter,
             qos: qos_to_number(held.qos),

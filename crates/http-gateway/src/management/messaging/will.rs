@@ -4,18 +4,26 @@ use crate::management::{Call, clients::path_client_id, messaging::message::Messa
 use crate::{error_response::Problem, in_runtime::InRuntime, response::json};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
+use rollcall_presence::PendingWill;
 use serde::Serialize;
 use std::pin::pin;
 use utoipa::ToSchema;
 
 #[derive(Serialize, ToSchema)]
-struct Will {
+pub(in crate::management) struct Will {
     #[serde(flatten)]
     message: MessageResponse,
     /// The will delay interval: seconds between the disconnect and the publication of the will.
     delay_s: u32,
     /// When the will is due to be published, as Unix time in milliseconds; null while the client is connected.
     due_at: Option<u64>,
+}
+
+impl From<PendingWill> for Will {
+    fn from(pending: PendingWill) -> Self {
+        let (delay_s, due_at) = (pending.will.delay_s, pending.due.map(|due| due.0));
+        Will { message: MessageResponse::from_message(pending.will.message), delay_s, due_at }
+    }
 }
 
 /// Returns the will message of a connected client, or its pending delayed will after a disconnect.
@@ -29,6 +37,5 @@ pub(in crate::management) async fn get(call: &Call<'_>, client: &str) -> Result<
     let client_id = path_client_id(call, client)?;
     let future = pin!(call.deps.queries.will(client_id));
     let owed = InRuntime { runtime: &call.deps.runtime, future }.await?.ok_or(Problem::NO_WILL)?;
-    let (delay_s, due_at) = (owed.will.delay_s, owed.due.map(|due| due.0));
-    Ok(json(StatusCode::OK, &Will { message: MessageResponse::from_message(owed.will.message), delay_s, due_at }))
+    Ok(json(StatusCode::OK, &Will::from(owed)))
 }

@@ -59,7 +59,7 @@ impl Admission for Fake {
     }
 
     fn may_connect(&self, account: &Account, client_id: Option<&str>, source: SourceAddress) -> ConnectPermission {
-        assert!(["user0", "device-1"].contains(&&*account.username));
+        assert!(["user0", "device-1", "token:t"].contains(&&*account.username));
         assert!(source.is_loopback());
         self.0.note(Call::MayConnect(client_id.map(str::to_owned)));
         match client_id {

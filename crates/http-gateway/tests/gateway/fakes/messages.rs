@@ -4,10 +4,10 @@ use crate::{fakes::Call, fakes::Fake};
 use async_trait::async_trait;
 use rollcall_contracts::{
     ClientControl, ControlError, DataPlane, HttpPublisher, InterestPage, InterestQuery, Interests, KeepAliveError,
-    PersistentSession, PublishAccepted, PublishError, Refusal, RefusalSearchResult, Refusals, RetainError,
-    RetainedPage, RetainedPosition, RetainedReadError, RetainedStore, SessionPage,
+    PersistentSession, PublishAccepted, PublishError, RetainError, RetainedPage, RetainedPosition, RetainedReadError,
+    RetainedStore, SessionPage,
 };
-use rollcall_types::{ClientId, Message, NodeId, PartitionId, QoS, Subscription};
+use rollcall_types::{ClientId, Message, PartitionId, QoS, Subscription};
 use std::{num::NonZeroU32, sync::Arc};
 
 #[async_trait]
@@ -89,24 +89,6 @@ impl Interests for Fake {
         self.0.note(Call::Interests(question));
         self.let_go().await;
         self.0.controlled.lock().unwrap().map(|()| self.0.interests.lock().unwrap().clone())
-    }
-}
-
-/// One device, refused by another node, and a node that says nothing.
-#[async_trait]
-impl Refusals for Fake {
-    async fn refusals(&self, text: &str, most: usize) -> RefusalSearchResult {
-        self.let_go().await;
-        let refusal = Refusal {
-            at_ms: 1_700_000_000_000,
-            times: 3,
-            address: "10.0.0.1:4711".to_owned(),
-            client_id: Some(format!("{text}-{most}")),
-            username: None,
-            cause: "refused".to_owned(),
-            why: "user name or password wrong".to_owned(),
-        };
-        RefusalSearchResult { refusals: vec![(Some(NodeId(2)), refusal)], unresponsive_nodes: vec![NodeId(77)] }
     }
 }
 

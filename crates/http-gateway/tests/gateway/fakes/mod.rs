@@ -2,6 +2,7 @@
 //! each part says.
 
 pub(crate) mod access;
+pub(crate) mod diagnostics;
 pub(crate) mod feeds;
 mod integration;
 pub(crate) mod messages;
@@ -11,6 +12,7 @@ pub(crate) mod presence;
 use crate::{
     fakes::{
         access::{Unreached, cluster},
+        diagnostics::FakeDiagnostics,
         feeds::FakeFeeds,
     },
     management::backups::FakeBackups,
@@ -21,12 +23,12 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use rollcall_cluster::ClusterState;
 use rollcall_contracts::{
     Account, AuthError, ClientListQuery, ClientsPage, ConfiguredAuthenticator, ConnectPermission, ControlError,
-    InterestPage, InterestQuery, KeepAliveError, KnownClient, OnlineStatus, PublishAccepted, PublishError,
-    QuotaRefusal, ReadinessReport, Role, StatusError,
+    InterestPage, InterestQuery, KeepAliveError, KnownClient, OnlineStatus, PacketFilter, PublishAccepted,
+    PublishError, QuotaRefusal, ReadinessReport, RefusalQuery, Role, StatisticsQuery, StatusError,
 };
 use rollcall_http_gateway::{Dependencies, Gateway, GatewayConfig, GatewayError, Listen, Probes};
 use rollcall_presence::PendingWill;
-use rollcall_types::{Epoch, LogIndex, Message, NodeName, PartitionId, Subscription};
+use rollcall_types::{Epoch, LogIndex, Message, NodeName, PartitionId, QoS, Subscription};
 use std::{
     collections::HashMap,
     net::SocketAddr,
@@ -73,6 +75,7 @@ pub(crate) struct World {
     pub(crate) page: Mutex<ClientsPage>,
     pub(crate) feeds: Arc<FakeFeeds>,
     pub(crate) backups: Arc<FakeBackups>,
+    pub(crate) diagnostics: FakeDiagnostics,
     pub(crate) leaving: tokio::sync::watch::Sender<bool>,
     /// What the management API reads and changes.
     pub(crate) cluster: Mutex<ClusterState>,
@@ -113,6 +116,10 @@ pub(crate) enum Call {
     Unsubscribe(String, String),
     Drain(String, bool),
     Interests(InterestQuery),
+    Refusals(RefusalQuery),
+    Statistics(StatisticsQuery),
+    Trace(PacketFilter),
+    LiveSubscription(String, QoS),
 }
 
 pub(crate) fn offline() -> OnlineStatus {
@@ -151,6 +158,7 @@ impl World {
             page: Mutex::default(),
             feeds: Arc::default(),
             backups: Arc::default(),
+            diagnostics: FakeDiagnostics::default(),
             leaving: tokio::sync::watch::Sender::new(false),
             cluster: Mutex::new(cluster()),
             cut_off: Mutex::new(false),
@@ -243,6 +251,8 @@ pub(crate) fn parts(world: &Arc<World>, runtime: &Runtime) -> Dependencies {
         integration: Arc::new(integration::Unconfigured),
         traces: Arc::new(integration::Unconfigured),
         refusals: fake.clone(),
+        diagnostics: fake.clone(),
+        statistics: fake.clone(),
         identities: Arc::new(integration::Unconfigured),
         alarms: Arc::new(integration::Unconfigured),
         retained: fake.clone(),

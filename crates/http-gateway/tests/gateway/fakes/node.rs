@@ -3,8 +3,8 @@
 use crate::{fakes::Call, fakes::Fake};
 use async_trait::async_trait;
 use rollcall_contracts::{
-    LeaveError, LimitView, LogLevel, MemberView, Membership, NodeQuotaShare, PartitionView, QuotaInspector, QuotaView,
-    Readiness, ReadinessReport,
+    ClusterStatistics, LeaveError, LimitView, Load, LogLevel, MemberView, Membership, NodeQuotaShare, PartitionView,
+    QuotaInspector, QuotaView, Readiness, ReadinessReport, Statistics, StatisticsQuery,
 };
 use rollcall_types::{Incarnation, NodeId, NodeName, PartitionId};
 
@@ -37,6 +37,22 @@ impl QuotaInspector for Fake {
             LimitView { name: "connections", limit: 0, shares: vec![part(4, 0, 7)] },
         ];
         QuotaView { burst_percent: 10, limits }
+    }
+}
+
+#[async_trait]
+impl Statistics for Fake {
+    async fn collect(&self, query: &StatisticsQuery) -> ClusterStatistics {
+        self.0.note(Call::Statistics(query.clone()));
+        self.let_go().await;
+        let load = Load { online: 7, received_per_second: 1.5, ..Load::default() };
+        ClusterStatistics {
+            interval_ms: 5000,
+            totals: load,
+            nodes: vec![("n4".into(), load)],
+            history: vec![(10_000, load)],
+            unanswered: vec!["n3".into()],
+        }
     }
 }
 

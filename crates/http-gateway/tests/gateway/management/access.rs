@@ -232,8 +232,6 @@ fn each_role_does_what_it_may() {
     assert_eq!(connection.put("PUT", "/api/v1/users/y", bearer, r#"{"password":"p"}"#).status(), 403);
     let wrong = connection.ask("GET", "/api/v1/users", "Authorization: Bearer rct_t_x\r\n");
     assert_eq!(refusal(&wrong), refused(401, "unauthorized"));
-    let data_plane = running.connect().ask("GET", "/client-id/a/status", bearer);
-    assert_eq!(data_plane.status(), 401, "a token is none of the data plane's");
 }
 
 #[test]

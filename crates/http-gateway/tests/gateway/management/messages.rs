@@ -165,18 +165,6 @@ fn a_payload_has_the_bound_of_all_messages() {
 }
 
 #[test]
-fn who_was_not_let_in_is_found_by_a_part_of_the_name() {
-    let (_running, mut connection) = running_as(Role::Viewer);
-    let found = connection.ask("GET", "/api/v1/refusals?text=dev&limit=7", GOOD);
-    let body = parsed(&found.body);
-    let refusal = &body["refusals"][0];
-    assert_eq!((&refusal["client_id"], &refusal["node"], &refusal["times"]), (&json!("dev-7"), &json!("2"), &json!(3)));
-    assert_eq!(body["unanswered"], json!(["77"]));
-    assert_eq!(connection.ask("GET", "/api/v1/refusals?limit=0", GOOD).status(), 400);
-    assert_eq!(connection.ask("GET", "/api/v1/refusals?client=a", GOOD).status(), 400);
-}
-
-#[test]
 fn sessions_are_listed_shown_and_deleted() {
     let (running, mut connection) = running_as(Role::Operator);
     let session = json!({

@@ -6,8 +6,11 @@ pub(crate) mod backups;
 pub(crate) mod certificates;
 pub(crate) mod clients;
 pub(crate) mod console;
+mod diagnostics;
+mod live_streams;
 pub(crate) mod messages;
 pub(crate) mod resources;
+mod statistics;
 
 use crate::{
     fakes::{Call, GOOD, Running, basic, start},

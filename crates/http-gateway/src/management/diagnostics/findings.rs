@@ -1,0 +1,225 @@
+//! Derives what is wrong with a client from its denials, connections and session.
+
+use rollcall_contracts::{ClientActivity, ConnectionRecord, PersistentSession, RefusalRecord, RefusedAction};
+use rollcall_types::DisconnectReason;
+use serde::Serialize;
+use std::{cmp::Reverse, collections::BTreeSet};
+use utoipa::ToSchema;
+
+/// The undelivered messages of older connections say little about the client's current state.
+const INSPECTED_CONNECTIONS_MAX: usize = 5;
+/// A device that changes networks also takes over its own connection, so fewer takeovers are normal.
+const TAKEOVERS_MIN: usize = 3;
+const TAKEOVER_WINDOW_MINUTES: u64 = 10;
+
+#[derive(Serialize, ToSchema, PartialEq, Eq, Debug)]
+pub(super) struct Finding {
+    /// A stable name, such as `bad_credentials`, `publish_denied`, `queue_full` or `no_subscriber`.
+    cause: String,
+    message: String,
+    /// When it last happened; null for a state, or if the time is unknown.
+    at: Option<u64>,
+}
+
+/// Returns the findings newest first. Those without a time describe the current state and come first.
+pub(super) fn findings<'a>(
+    refusals: impl Iterator<Item = &'a RefusalRecord>,
+    activity: &ClientActivity,
+    session: Option<&PersistentSession>,
+    now_ms: u64,
+) -> Vec<Finding> {
+    let connections = || activity.connections.iter().map(|(_, connection)| connection);
+    let open = connections().find(|connection| connection.end.is_none());
+    let denied = refusals
+        .filter(|record| !open.is_some_and(|open| is_resolved_by(record, open)))
+        .map(|RefusalRecord { refusal, detail }| (&detail.code, &refusal.why, refusal.at_ms))
+        .map(event);
+    let undelivered = connections()
+        .take(INSPECTED_CONNECTIONS_MAX)
+        .flat_map(|connection| &connection.undelivered)
+        .map(|messages| event((&messages.cause, &messages.why, messages.at_ms)));
+    let mut events: Vec<Finding> = denied.chain(undelivered).chain(takeovers(connections(), now_ms)).collect();
+    events.sort_by_key(|finding| Reverse(finding.at));
+    let mut causes = BTreeSet::new();
+    events.retain(|finding| causes.insert(finding.cause.clone()));
+    full_queue(activity, session).into_iter().chain(events).collect()
+}
+
+fn event((cause, message, at_ms): (&String, &String, u64)) -> Finding {
+    Finding { cause: cause.clone(), message: message.clone(), at: Some(at_ms) }
+}
+
+/// A later successful connect shows that the client's credentials and will are accepted now.
+fn is_resolved_by(record: &RefusalRecord, open: &ConnectionRecord) -> bool {
+    matches!(record.detail.action, RefusedAction::Connect | RefusedAction::Will)
+        && record.refusal.at_ms < open.connected_at_ms
+}
+
+fn takeovers<'a>(connections: impl Iterator<Item = &'a ConnectionRecord>, now_ms: u64) -> Option<Finding> {
+    let since_ms = now_ms.saturating_sub(TAKEOVER_WINDOW_MINUTES * 60_000);
+    let times: Vec<u64> = connections
+        .filter_map(|connection| connection.end.as_ref())
+        .filter(|end| end.reason == DisconnectReason::Takeovered.name() && end.at_ms >= since_ms)
+        .map(|end| end.at_ms)
+        .collect();
+    (times.len() >= TAKEOVERS_MIN).then(|| Finding {
+        cause: "duplicate_client_id".to_owned(),
+        message: format!(
+            "{} connections in the last {TAKEOVER_WINDOW_MINUTES} minutes were taken over by a new connection with \
+             this client id. Two devices probably share the id; give each its own.",
+            times.len()
+        ),
+        at: times.iter().copied().max(),
+    })
+}
+
+fn full_queue(activity: &ClientActivity, session: Option<&PersistentSession>) -> Option<Finding> {
+    let stored = session.and_then(|session| full_session_queue(session, activity));
+    let dropped = activity.connections.first().map_or(0, |(_, connection)| connection.dropped_messages);
+    let in_memory = (dropped > 0).then(|| {
+        format!(
+            "The client read too slowly on its latest connection, and its queue reached \
+             limits.client_queue_messages or limits.client_queue_bytes. Dropped messages: {dropped}."
+        )
+    });
+    Some(Finding { cause: "queue_full".to_owned(), message: stored.or(in_memory)?, at: None })
+}
+
+fn full_session_queue(session: &PersistentSession, activity: &ClientActivity) -> Option<String> {
+    let PersistentSession { queued_messages, queued_bytes, dropped_messages, .. } = *session;
+    let limits = [
+        ("limits.client_queue_messages", u64::from(queued_messages), u64::from(activity.queue_messages_max)),
+        ("limits.client_queue_bytes", queued_bytes, activity.queue_bytes_max),
+    ];
+    // A limit of 0 is off or unknown.
+    let limits = || limits.iter().filter(|(.., max)| *max > 0);
+    let state = match limits().any(|(_, used, max)| used >= max) {
+        true => "is full",
+        false if dropped_messages > 0 => "has been full",
+        false => return None,
+    };
+    let limits: Vec<String> = limits().map(|(name, _, max)| format!(" {name} is {max}.")).collect();
+    Some(format!(
+        "The session's queue {state}. Queued messages: {queued_messages} ({queued_bytes} bytes). Dropped messages: \
+         {dropped_messages}.{}",
+        limits.concat()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_contracts::{ConnectionEnd, Refusal, RefusalDetail, UndeliveredMessages};
+    use rollcall_types::ClientId;
+
+    const NOW_MS: u64 = 1_000_000;
+
+    fn refusal(action: RefusedAction, code: &str, at_ms: u64) -> RefusalRecord {
+        let refusal = Refusal {
+            at_ms,
+            times: 1,
+            address: String::new(),
+            client_id: None,
+            username: None,
+            cause: "refused".into(),
+            why: format!("{code} at {at_ms}"),
+        };
+        RefusalRecord { refusal, detail: RefusalDetail { action, code: code.into(), ..RefusalDetail::default() } }
+    }
+
+    fn closed(reason: &str, at_ms: u64) -> ConnectionRecord {
+        let end = Some(ConnectionEnd { at_ms, reason: reason.into() });
+        ConnectionRecord { connected_at_ms: at_ms - 1, end, ..ConnectionRecord::default() }
+    }
+
+    fn activity(connections: Vec<ConnectionRecord>) -> ClientActivity {
+        let connections = connections.into_iter().map(|connection| (None, connection)).collect();
+        ClientActivity { connections, queue_messages_max: 3, queue_bytes_max: 100, ..ClientActivity::default() }
+    }
+
+    fn session(queued_messages: u32, queued_bytes: u64, dropped_messages: u64) -> PersistentSession {
+        PersistentSession {
+            client_id: ClientId::new("c").unwrap(),
+            username: "".into(),
+            subscriptions: 1,
+            queued_messages,
+            queued_bytes,
+            dropped_messages,
+            expiry_s: 60,
+            expires_in_ms: None,
+        }
+    }
+
+    fn messages(refusals: &[RefusalRecord], of: &ClientActivity, session: Option<&PersistentSession>) -> Vec<String> {
+        findings(refusals.iter(), of, session, NOW_MS).into_iter().map(|finding| finding.message).collect()
+    }
+
+    #[test]
+    fn each_cause_appears_once_with_its_newest_message() {
+        let refusals = [
+            refusal(RefusedAction::Publish, "publish_denied", 30),
+            refusal(RefusedAction::Connect, "bad_credentials", 20),
+            refusal(RefusedAction::Publish, "publish_denied", 10),
+        ];
+        let undelivered = |cause: &str, at_ms| ConnectionRecord {
+            undelivered: vec![UndeliveredMessages {
+                cause: cause.into(),
+                topic: "t".into(),
+                why: format!("{cause} at {at_ms}"),
+                times: 1,
+                at_ms,
+            }],
+            ..closed("normal", at_ms)
+        };
+        let mut connections = vec![undelivered("no_subscriber", 25)];
+        connections.resize(INSPECTED_CONNECTIONS_MAX, undelivered("no_subscriber", 5));
+        connections.push(undelivered("over_quota", 2));
+        assert_eq!(
+            messages(&refusals, &activity(connections), None),
+            ["publish_denied at 30", "no_subscriber at 25", "bad_credentials at 20"]
+        );
+    }
+
+    #[test]
+    fn an_open_connection_resolves_only_earlier_connect_and_will_denials() {
+        let refusals = [
+            refusal(RefusedAction::Connect, "blocked", 60),
+            refusal(RefusedAction::Connect, "bad_credentials", 40),
+            refusal(RefusedAction::Will, "will_denied", 30),
+            refusal(RefusedAction::Packet, "packet_too_large", 20),
+        ];
+        let open = activity(vec![ConnectionRecord { connected_at_ms: 50, ..ConnectionRecord::default() }]);
+        assert_eq!(messages(&refusals, &open, None), ["blocked at 60", "packet_too_large at 20"]);
+        assert_eq!(messages(&refusals, &activity(vec![closed("normal", 51)]), None).len(), 4);
+    }
+
+    #[test]
+    fn a_queue_is_reported_at_either_limit_and_after_drops() {
+        let of = |session| messages(&[], &activity(Vec::new()), Some(&session));
+        assert!(of(session(2, 99, 0)).is_empty());
+        assert_eq!(
+            of(session(3, 40, 2)),
+            ["The session's queue is full. Queued messages: 3 (40 bytes). Dropped messages: 2. \
+              limits.client_queue_messages is 3. limits.client_queue_bytes is 100."]
+        );
+        assert!(of(session(1, 100, 0))[0].contains("is full"));
+        assert!(of(session(0, 0, 4))[0].contains("has been full"));
+        assert!(messages(&[], &ClientActivity::default(), Some(&session(5, 5, 0))).is_empty(), "no limits");
+    }
+
+    #[test]
+    fn only_the_newest_connection_reports_its_drops() {
+        let slow = ConnectionRecord { dropped_messages: 9, ..closed("normal", 10) };
+        assert!(messages(&[], &activity(vec![slow.clone()]), None)[0].ends_with("Dropped messages: 9."));
+        assert!(messages(&[], &activity(vec![closed("normal", 20), slow]), None).is_empty());
+    }
+
+    #[test]
+    fn several_recent_takeovers_suggest_a_shared_client_id() {
+        let recent = [closed("takeovered", NOW_MS - 1), closed("takeovered", NOW_MS - 2)];
+        let with = |third| findings([].iter(), &activity([&recent[..], &[third]].concat()), None, NOW_MS);
+        assert!(with(closed("normal", NOW_MS - 3)).is_empty() && with(closed("takeovered", 1)).is_empty());
+        let found = with(closed("takeovered", NOW_MS - 3));
+        assert_eq!((found[0].cause.as_str(), found[0].at), ("duplicate_client_id", Some(NOW_MS - 1)));
+    }
+}

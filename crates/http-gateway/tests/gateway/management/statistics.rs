@@ -1,0 +1,40 @@
+//! The load of the cluster.
+
+use super::running_as;
+use crate::{
+    fakes::{Call, GOOD},
+    raw_http::parsed,
+};
+use rollcall_contracts::{Role, StatisticsQuery};
+use serde_json::json;
+
+#[test]
+fn a_viewer_reads_the_load_and_its_history() {
+    let (running, mut connection) = running_as(Role::Viewer);
+    let body = parsed(&connection.ask("GET", "/api/v1/stats?node=n4&since=5000", GOOD).body);
+    assert!(
+        running.world.calls().contains(&Call::Statistics(StatisticsQuery { node: Some("n4".into()), since_ms: 5000 }))
+    );
+    let totals = json!({
+        "online": 7, "sessions": 0, "subscriptions": 0, "queued_messages": 0, "received_per_second": 1.5,
+        "sent_per_second": 0.0, "dropped_per_second": 0.0, "connects_per_second": 0.0, "refused_per_second": 0.0,
+        "queries_per_second": 0.0,
+    });
+    let (mut node, mut point) = (totals.clone(), totals.clone());
+    (node["node"], point["at"]) = (json!("n4"), json!(10_000));
+    assert_eq!(
+        body,
+        json!({"interval_ms": 5000, "totals": totals, "nodes": [node], "history": [point], "unanswered": ["n3"]})
+    );
+}
+
+#[test]
+fn bad_parameters_and_clients_are_rejected() {
+    let (running, mut connection) = running_as(Role::Viewer);
+    for (query, code) in [("node=n9", "unknown_node"), ("since=-1", "bad_parameter"), ("nodes=n4", "bad_parameter")] {
+        let answer = connection.ask("GET", &format!("/api/v1/stats?{query}"), GOOD);
+        assert_eq!((answer.status(), answer.problem_code().as_str()), (400, code), "{query}");
+    }
+    *running.world.role.lock().unwrap() = Role::Client;
+    assert_eq!(connection.ask("GET", "/api/v1/stats", GOOD).status(), 403);
+}
