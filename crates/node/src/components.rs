@@ -16,6 +16,7 @@ use crate::{
     quota::{capacity_share::CapacityShare, rate_share::NodeQuota},
     resources::ResourceCompiler,
     settings,
+    statistics::LoadSampler,
 };
 use rollcall_admission::Admission;
 use rollcall_broker::{Broker, BrokerConfig, Connections, Extensions, MemorySessions};
@@ -58,6 +59,7 @@ pub(crate) struct Components {
     pub(crate) integration: Arc<Integration>,
     pub(crate) quota: Arc<NodeQuota>,
     pub(crate) alarms: Arc<AlarmMonitor>,
+    pub(crate) statistics: Arc<LoadSampler>,
     admission: Arc<Admission>,
     authenticators: Arc<[ConfiguredAuthenticator]>,
 }
@@ -145,6 +147,7 @@ impl Components {
         member.replication.follow_feeds(&[member.feed_reader()]);
         let join_readiness = Arc::new(JoinReadiness::new(member.replication.groups().clone(), directory.clone())?);
         Ok(Components {
+            statistics: Arc::new(LoadSampler::new(member.clone(), alarm_sources.metrics.clone())),
             alarms: Arc::new(AlarmMonitor::new(config, alarm_sources, member.clone(), integration.clone())),
             store,
             member,
@@ -180,6 +183,8 @@ impl Components {
             integration: self.integration.clone(),
             traces: broker.traces.clone(),
             refusals: broker.refusals.clone(),
+            diagnostics: broker.diagnostics.clone(),
+            statistics: self.statistics.clone(),
             identities: replication.identities().clone(),
             alarms: self.alarms.clone(),
             access: Arc::new(ReplicatedAccess::new(

@@ -24,6 +24,8 @@ mod quota;
 mod readiness;
 mod resources;
 mod settings;
+mod statistics;
+mod wall_clock;
 
 pub use check::check;
 pub use errors::StartError;

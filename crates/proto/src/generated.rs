@@ -506,6 +506,8 @@ pub enum Kind {
     IdentityRead = 81,
     /// Lists the receiver's active alarms. The request is empty. Encoding of the response: JSON.
     Alarms = 82,
+    /// Returns the receiver's load and its history. Encoding: JSON.
+    Statistics = 83,
 }
 impl Kind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -549,6 +551,7 @@ impl Kind {
             Self::IdentityPropose => "KIND_IDENTITY_PROPOSE",
             Self::IdentityRead => "KIND_IDENTITY_READ",
             Self::Alarms => "KIND_ALARMS",
+            Self::Statistics => "KIND_STATISTICS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -589,6 +592,7 @@ impl Kind {
             "KIND_IDENTITY_PROPOSE" => Some(Self::IdentityPropose),
             "KIND_IDENTITY_READ" => Some(Self::IdentityRead),
             "KIND_ALARMS" => Some(Self::Alarms),
+            "KIND_STATISTICS" => Some(Self::Statistics),
             _ => None,
         }
     }

@@ -78,6 +78,7 @@ mod tests {
             (80, Kind::IdentityPropose),
             (81, Kind::IdentityRead),
             (82, Kind::Alarms),
+            (83, Kind::Statistics),
         ];
         for (number, kind) in known {
             assert_eq!(kind.number(), number);

@@ -7,7 +7,7 @@ mod board;
 mod counters;
 mod files;
 
-use crate::{config::Config, readiness::NodeReadiness};
+use crate::{config::Config, readiness::NodeReadiness, wall_clock::unix_ms};
 use async_trait::async_trait;
 use board::{AlarmBoard, Announcer};
 use bytes::Bytes;
@@ -22,10 +22,7 @@ use rollcall_proto::Kind;
 use rollcall_serving::Member;
 use rollcall_tls::Certificates;
 use rollcall_types::NodeId;
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const ALARMS: &str = "rollcall_alarms";
@@ -197,8 +194,4 @@ impl Alarms for AlarmMonitor {
         all.alarms.sort_by_key(|alarm| alarm.since);
         all
     }
-}
-
-fn unix_ms() -> u64 {
-    u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }

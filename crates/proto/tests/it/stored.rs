@@ -70,7 +70,8 @@ fn kinds() -> Vec<Kind> {
             | Kind::SpoolRead
             | Kind::IdentityPropose
             | Kind::IdentityRead
-            | Kind::Alarms => {}
+            | Kind::Alarms
+            | Kind::Statistics => {}
         }
     }
     all
