@@ -13,7 +13,7 @@ import { table } from "../ui/table.js";
 const CHARTS = [
   ["Clients", [["online", "Online"], ["sessions", "Sessions"]]],
   ["Messages per second", [["received_per_second", "Received"], ["sent_per_second", "Sent"]]],
-  ["Connects and denials per second", [["connects_per_second", "Connects"], ["refused_per_second", "Denials"]]],
+  ["Connects per second", [["connects_per_second", "Accepted"], ["refused_per_second", "Rejected"]]],
   ["Queued messages", [["queued_messages", "Queued"]]],
   ["Drops per second", [["dropped_per_second", "Dropped"]]],
   ["Status queries per second", [["queries_per_second", "Queries"]]],
