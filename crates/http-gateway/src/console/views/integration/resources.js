@@ -26,7 +26,7 @@ function Kind({ kind, singular, description, write_role, count, count_max }) {
   const create = html`<${Button} needs=${write_role} disabled=${count >= count_max} onClick=${() => editResource(kind)}>Create ${singular}<//>`;
   const effect = kind === "history" ? "All recorded messages and connections are deleted too." : "It stops applying on all nodes. This cannot be undone.";
   return html`
-    <${Card} title=${capitalize(singular) + (count_max > 1 ? "s" : "")} id=${kind} actions=${create}>
+    <${Card} title=${capitalize(singular) + (count_max > 1 && !singular.endsWith("s") ? "s" : "")} id=${kind} actions=${create}>
       <p class="soft">${description}</p>
       ${whenLoaded(loaded, ({ items }) => table(items, {
         label: singular,
