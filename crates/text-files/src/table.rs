@@ -83,6 +83,10 @@ impl<'a> Table<'a> {
             if row.iter().skip(self.header.len()).any(|cell| !cell.is_empty()) {
                 return Some(Err(format!("line {line}: the row has more cells than the header")));
             }
+            // A table that was copied from Markdown ends with a code fence.
+            if row == ["```"] {
+                return None;
+            }
             row.resize(self.header.len(), String::new());
             row.iter().any(|cell| !cell.is_empty()).then_some(Ok((line, row)))
         })
@@ -104,6 +108,7 @@ mod tests {
             ("client_id,key\na,1\nb\n", ["2:a/1", "3:b/"]),
             ("Fleet, May\r\nsep=;\r\nKey;Client ID\r\n\r\n1; \"a\"\r\n;\r\n\"2;3\";b;;", ["5:1/a", "7:2;3/b"]),
             ("\"CLIENTID\"\tkey\ra,\t1\r\rb\t2\r", ["2:a,/1", "4:b/2"]),
+            ("```csv\nclient_id\na\nb\n```\n", ["3:a", "4:b"]),
             ("client_id\na;b\n\"c,d\"", ["2:a;b", "3:c,d"]),
         ] {
             assert_eq!(read(text), Some(Ok(expected.map(String::from).to_vec())), "{text:?}");
