@@ -55,6 +55,9 @@ pub(crate) fn explain_refusal(refusal: ConnectRefusal, rejection: RejectionReaso
         (Some((why, Some(detail))), _) => return Denial { why, detail: *detail },
         // For other refusals, an authenticator has reported this cause before a later one accepted the client.
         (Some((why, None)), ConnectRefusal::BadCredentials | ConnectRefusal::ExpiredCredentials) => why,
+        (_, ConnectRefusal::TooManyFailures) => {
+            format!("{refusal} (limits.auth_failures_per_minute); search the denials for the address to find the cause")
+        }
         _ => refusal.text().to_owned(),
     };
     Denial::new(RefusedAction::Connect, refusal.name(), None, why)

@@ -50,6 +50,7 @@ pub enum Fault {
     ProtocolError,
     ClientIdInvalid,
     TopicNameInvalid,
+    TopicFilterMalformed,
     /// The topic alias is 0 or exceeds the maximum.
     TopicAliasInvalid,
     /// The client has more messages in flight than Receive Maximum allows.
@@ -209,6 +210,9 @@ impl Fault {
             Fault::ProtocolError => "a packet is not allowed in this state or has forbidden content",
             Fault::ClientIdInvalid => "the client id is empty or too long",
             Fault::TopicNameInvalid => "the topic has wildcards, is too long or has too many levels",
+            Fault::TopicFilterMalformed => {
+                "a topic filter is malformed: a wildcard must be a whole level, and # the last one"
+            }
             Fault::TopicAliasInvalid => "the topic alias is 0 or greater than Topic Alias Maximum",
             Fault::ReceiveMaximumExceeded => "more messages are in flight than Receive Maximum allows",
             Fault::PacketTooLarge => "the payload is too large",
@@ -220,7 +224,7 @@ impl Fault {
         match self {
             Fault::ConnectMissing => None,
             Fault::SecondConnect | Fault::ProtocolError => Some(ReasonCode::ProtocolError),
-            Fault::Malformed => Some(ReasonCode::MalformedPacket),
+            Fault::Malformed | Fault::TopicFilterMalformed => Some(ReasonCode::MalformedPacket),
             Fault::ClientIdInvalid => Some(ReasonCode::ClientIdentifierNotValid),
             Fault::TopicNameInvalid => Some(ReasonCode::TopicNameInvalid),
             Fault::TopicAliasInvalid => Some(ReasonCode::TopicAliasInvalid),

@@ -5,6 +5,7 @@ use crate::{
     record_fields::{truncated, unix_ms},
 };
 use rollcall_contracts::{ConnectionRecord, UndeliveredMessages};
+use std::sync::atomic::Ordering;
 
 /// Maximum number of topics that one connection remembers for all causes together.
 const UNDELIVERED_MAX: usize = 4;
@@ -32,6 +33,7 @@ impl Connection {
     pub(crate) fn record_undelivered(&self, cause: UndeliveredCause, topic: &str) {
         let (topic, at_ms) = (truncated(topic), unix_ms());
         let mut undelivered = self.undelivered.lock();
+        self.has_undelivered.store(true, Ordering::Relaxed);
         let entries = undelivered.get_or_insert_default();
         if let Some(same) = entries.iter_mut().find(|entry| entry.cause == cause && entry.topic == topic) {
             (same.times, same.at_ms) = (same.times.saturating_add(1), at_ms);
@@ -41,6 +43,19 @@ impl Connection {
         } else if let Some(oldest) = entries.iter_mut().min_by_key(|entry| (entry.cause != cause, entry.at_ms)) {
             topic.clone_into(&mut oldest.topic);
             (oldest.cause, oldest.times, oldest.at_ms) = (cause, 1, at_ms);
+        }
+    }
+
+    /// Forgets that the topic had no subscriber, because a message to it has now matched one.
+    pub(crate) fn record_matched(&self, topic: &str) {
+        if self.has_undelivered.load(Ordering::Relaxed) {
+            let mut undelivered = self.undelivered.lock();
+            undelivered.take_if(|entries| {
+                entries
+                    .retain(|entry| entry.cause != UndeliveredCause::NoSubscriber || entry.topic != truncated(topic));
+                entries.is_empty()
+            });
+            self.has_undelivered.store(undelivered.is_some(), Ordering::Relaxed);
         }
     }
 

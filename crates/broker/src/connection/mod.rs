@@ -49,6 +49,8 @@ pub struct Connection {
     connected_at_ms: u64,
     #[allow(clippy::box_collection, reason = "most connections never use this field")]
     undelivered: Mutex<Option<Box<Vec<Undelivered>>>>,
+    /// Spares a message that has a subscriber the lock above.
+    has_undelivered: AtomicBool,
     /// The client's current address, once a QUIC connection has migrated.
     migrated_to: OnceLock<Box<Mutex<IpAddr>>>,
     pub(crate) session: Arc<ClientSession>,
@@ -106,6 +108,7 @@ impl Connection {
             protocol: identity.protocol,
             connected_at_ms: unix_ms(),
             undelivered: Mutex::default(),
+            has_undelivered: AtomicBool::new(false),
             migrated_to: OnceLock::new(),
             session: identity.session,
             signals: ConnectionSignals::default(),

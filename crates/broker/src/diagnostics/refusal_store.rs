@@ -1,6 +1,5 @@
 //! A bounded store of denials, in which a noisy client or host only evicts its own records.
 
-use crate::record_fields::truncated;
 use rollcall_contracts::{RefusalQuery, RefusalRecord};
 use std::{
     cmp::Reverse,
@@ -92,7 +91,7 @@ impl RefusalStore {
 
 pub(super) fn matches(RefusalRecord { refusal, detail }: &RefusalRecord, query: &RefusalQuery) -> bool {
     let texts = [Some(&refusal.address), refusal.client_id.as_ref(), refusal.username.as_ref(), detail.topic.as_ref()];
-    query.client_id.as_deref().is_none_or(|id| refusal.client_id.as_deref() == Some(truncated(id)))
+    query.client_id.as_deref().is_none_or(|id| refusal.client_id.as_deref() == Some(id))
         && texts.into_iter().flatten().any(|text| text.contains(&query.text))
 }
 

@@ -10,7 +10,7 @@ use crate::{
         PEER_REQUEST_TIMEOUT, PeerCallResult, PeerClient, call_peer,
         wire::{PeerReply, PeerRequest},
     },
-    record_fields::{truncated, unix_ms},
+    record_fields::{shortened_id, truncated, unix_ms},
 };
 use async_trait::async_trait;
 use futures_util::future::join_all;
@@ -44,8 +44,7 @@ impl RefusalLog {
     pub fn record_with_cause(&self, client: DeniedClient<'_>, cause: String, Denial { why, detail }: Denial) {
         let DeniedClient { address, client_id, username } = client;
         tracing::debug!(address, client_id, username, cause, why, action = detail.action.name(), "denied a client");
-        let name = |name: Option<&str>| name.map(|name| truncated(name).to_owned());
-        let (client_id, username) = (name(client_id), name(username));
+        let (client_id, username) = (client_id.map(shortened_id), username.map(|name| truncated(name).to_owned()));
         let refusal = Refusal { at_ms: unix_ms(), times: 1, address, client_id, username, cause, why };
         self.store.lock().insert(RefusalRecord { refusal, detail });
     }
@@ -65,7 +64,8 @@ impl RefusalLog {
     }
 
     pub(crate) fn find_local(&self, query: RefusalQuery) -> Vec<RefusalRecord> {
-        self.store.lock().find(&RefusalQuery { limit: query.limit.min(REFUSAL_HISTORY_MAX), ..query })
+        let (client_id, limit) = (query.client_id.as_deref().map(shortened_id), query.limit.min(REFUSAL_HISTORY_MAX));
+        self.store.lock().find(&RefusalQuery { client_id, limit, text: query.text })
     }
 }
 

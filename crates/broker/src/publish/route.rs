@@ -161,9 +161,7 @@ impl Publisher {
         let DeliverySummary { matched, unserved } =
             self.delivery.deliver(message, fields, session, &spread.local, &mut slow);
         let matched = matched || !spread.peers.is_empty();
-        if !matched && !has_inboxes {
-            record_unmatched(from, message);
-        }
+        record_match(from, message, matched || has_inboxes);
         if message.qos == QoS::AtMostOnce {
             self.peers.publish_to_peers(message.clone(), spread.peers);
             return PublishProgress::Complete(PublishOutcome::Accepted { matched });
@@ -246,12 +244,11 @@ impl Publisher {
 }
 
 /// Remembers a message that matched no subscription, unless it is retained, addressed to a client or sent to a sink.
-fn record_unmatched<O: Origin>(from: &O, message: &Message) {
-    if let Some(connection) = from.connection()
-        && !message.retain
-        && target_client(&message.topic).is_none()
-        && !from.exports().is_some_and(|planned| planned.is_required())
-    {
+fn record_match<O: Origin>(from: &O, message: &Message, matched: bool) {
+    let Some(connection) = from.connection() else { return };
+    if matched || from.exports().is_some_and(|planned| planned.is_required()) {
+        connection.record_matched(&message.topic);
+    } else if !message.retain && target_client(&message.topic).is_none() {
         connection.record_undelivered(UndeliveredCause::NoSubscriber, &message.topic);
     }
 }

@@ -94,6 +94,6 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let found = call.in_runtime(call.deps.refusals.refusals(&query)).await;
     let names = NodeNames::new(call);
     let refusals = found.refusals.into_iter().map(|record| RefusalResponse::new(record, &names)).collect();
-    let unanswered = found.unresponsive_nodes.into_iter().map(|node| names.node_name(Some(node))).collect();
+    let unanswered = names.missing(&found.unresponsive_nodes);
     Ok(json(StatusCode::OK, &RefusalsResponse { refusals, unanswered }))
 }

@@ -104,7 +104,7 @@ impl Engine {
         self.trace_packet(false, "CLOSED", &[], None, || format!("reason={} {why}", ending.reason.name()));
     }
 
-    fn trace_packet(
+    pub(super) fn trace_packet(
         &self,
         is_inbound: bool,
         name: &str,

@@ -1,13 +1,13 @@
-//! Explains to operators why a client was disconnected for a packet that is invalid or exceeds a limit.
+//! Explains to operators why a packet was invalid or exceeded a limit.
 
-use crate::{connection::Engine, wire::OversizedPacket};
+use crate::{connection::Engine, wire::PacketStart};
 use rollcall_broker::Denial;
 use rollcall_contracts::RefusedAction;
 use rollcall_session::{ClientLimit, DisconnectPlan};
-use rollcall_types::DisconnectReason;
+use rollcall_types::{DisconnectReason, Message};
 
 impl Engine {
-    /// Call it before the socket closes, while an oversized packet's header is still in the read buffer.
+    /// Call it before the socket closes, while an undecodable packet's header is still in the read buffer.
     pub(crate) fn describe_violation(&self, ending: &DisconnectPlan) -> Option<Denial> {
         if ending.reason != DisconnectReason::ProtocolError {
             return None;
@@ -18,8 +18,7 @@ impl Engine {
         let exceeded = |limit: ClientLimit, max: usize| format!("{problem} (limits.{} is {max})", limit.name());
         let (code, topic, why) = match self.exceeded_limit {
             Some(ClientLimit::PacketBytes) => {
-                let OversizedPacket { bytes, topic } =
-                    self.outbound.io.with_read_buf(|buf| OversizedPacket::peek(buf))?;
+                let PacketStart { bytes, topic } = self.outbound.io.with_read_buf(|buf| PacketStart::peek(buf))?;
                 let packet = topic.as_ref().map_or("a packet".to_owned(), |topic| format!("a PUBLISH to {topic:?}"));
                 let max = limits.packet_bytes_max;
                 let why = format!("packet too large: {packet} has {bytes} bytes, and limits.packet_bytes_max is {max}");
@@ -34,8 +33,33 @@ impl Engine {
             }
             _ if !is_open => return None,
             _ if problem.is_empty() => ("protocol_error", None, "the received data is not valid MQTT".to_owned()),
-            _ => ("protocol_error", None, problem.to_owned()),
+            _ => {
+                let topic = self.buffered_wildcard_topic();
+                let why =
+                    topic.as_ref().map(|topic| format!("cannot publish to {topic:?}: a topic must not contain + or #"));
+                ("protocol_error", topic, why.unwrap_or_else(|| problem.to_owned()))
+            }
         };
         Some(Denial::new(action, code, topic.as_deref(), why))
+    }
+
+    fn buffered_wildcard_topic(&self) -> Option<String> {
+        self.outbound.io.with_read_buf(|buf| PacketStart::peek(buf))?.topic.filter(|topic| topic.contains(['+', '#']))
+    }
+
+    /// Records a message that is discarded because the client does not accept a packet of its size (MQTT-3.1.2-25).
+    pub(crate) fn record_oversized_delivery(&self, message: &Message) {
+        let Some(connection) = self.outbound.connection() else { return };
+        let (topic, max) = (&message.topic, self.outbound.wire.client_packet_bytes_max());
+        let why = format!(
+            "a message on {:?} with {} bytes of payload was discarded, because the client's Maximum Packet Size is {max}",
+            &topic[..topic.floor_char_boundary(PacketStart::TOPIC_BYTES_MAX)],
+            message.payload.len()
+        );
+        if self.broker.packet_traces.is_active() {
+            self.trace_packet(false, "DROPPED", &[topic], None, || why.clone());
+        }
+        let denial = Denial::new(RefusedAction::Packet, "too_large_for_client", Some(topic), why);
+        self.broker.refusals.record_for(connection, denial);
     }
 }

@@ -78,14 +78,14 @@ pub(crate) fn peek(src: &[u8], max: u32) -> Result<Option<Frame>, FrameFault> {
 
 /// What the first bytes of a packet show about it.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) struct OversizedPacket {
+pub(crate) struct PacketStart {
     pub(crate) bytes: usize,
     /// The start of a PUBLISH packet's topic, if it has arrived.
     pub(crate) topic: Option<String>,
 }
 
-impl OversizedPacket {
-    const TOPIC_BYTES_MAX: usize = 256;
+impl PacketStart {
+    pub(crate) const TOPIC_BYTES_MAX: usize = 256;
 
     pub(crate) fn peek(src: &[u8]) -> Option<Self> {
         let frame = peek(src, u32::MAX).ok()??;
@@ -94,7 +94,7 @@ impl OversizedPacket {
             let topic = rest.get(..usize::from(u16::from_be_bytes(*length)).min(Self::TOPIC_BYTES_MAX))?;
             (!topic.is_empty()).then(|| String::from_utf8_lossy(topic).into_owned())
         });
-        Some(OversizedPacket { bytes: frame.len(), topic })
+        Some(PacketStart { bytes: frame.len(), topic })
     }
 }
 

@@ -13,7 +13,7 @@ mod violation;
 use connect_frame::ConnectFrame;
 pub(crate) use cursor::NamePolicy;
 use frame::Frame;
-pub(crate) use frame::OversizedPacket;
+pub(crate) use frame::PacketStart;
 use ntex::codec::Decoder;
 use ntex::util::BytesMut;
 use ntex_mqtt::{v3, v5};

@@ -47,7 +47,9 @@ impl CounterWatch {
 
 fn alarm(series: &str, Streak { began, last_increase, count }: &Streak) -> Option<Alarm> {
     let Some(limit) = series.strip_prefix(LIMIT_SERIES).and_then(|rest| rest.split('"').next()) else {
-        let message = format!("full session queues have dropped {count} messages; see `rollcall sessions list`");
+        let message = format!(
+            "full session queues have dropped {count} messages; see `$events/session_queue_full`, the log, or for persistent sessions `rollcall sessions list`"
+        );
         return Some(Alarm::new(AlarmKind::QueueDropping, message));
     };
     let duration = *last_increase - *began;

@@ -19,6 +19,9 @@ use serde_json::Value;
 const UNKNOWN: &str = "unknown";
 
 pub(super) fn show(SessionArguments { id, api }: &SessionArguments) -> Result<(), Failure> {
+    if id.is_empty() {
+        return Err(Failure::new("the client id must not be empty"));
+    }
     let path = format!("clients/{}/details", encode_segment(id));
     let mut details = Value::Object(Api::new(api)?.read(&path)?);
     let status = status(&details);
@@ -70,6 +73,10 @@ fn report(details: &Value) -> String {
 fn findings(details: &Value) -> String {
     let (findings, unavailable) = (items(&details["findings"]), items(&details["unavailable"]));
     let mut text = match findings {
+        [] if !unavailable.is_empty() => String::new(),
+        [] if details["presence"].is_null() && details["session"].is_null() => {
+            "There is no record of this client id. Client ids are case-sensitive.\n".to_owned()
+        }
         [] => "No problems found.\n".to_owned(),
         _ => {
             let row = |finding: &Value| [vec![time(&finding["at"])], cells(finding, &["cause", "message"])].concat();
@@ -78,7 +85,7 @@ fn findings(details: &Value) -> String {
     };
     if !unavailable.is_empty() {
         let parts = unavailable.iter().map(cell).collect::<Vec<_>>().join(", ");
-        text.push_str(&format!("This report is incomplete. No response from: {}\n", printable(&parts)));
+        text.push_str(&format!("This report is incomplete. These parts or nodes are missing: {}\n", printable(&parts)));
     }
     text
 }

@@ -35,12 +35,11 @@ pub(crate) fn run(arguments: &PubArguments) -> Result<(), Failure> {
     let client_id = connection.client_id.clone();
     let outcome = connection.send_packet(v5::Packet::Publish(message)).and_then(|()| match qos {
         0 => Ok(true),
-        _ => await_acknowledgement(&mut connection, qos, Instant::now() + timeout),
+        _ => await_acknowledgement(&mut connection, qos, Instant::now() + timeout)
+            .map_err(|why| format!("{why}; see `rollcall clients show {}`", printable(&client_id))),
     });
     connection.close();
-    let may_have_matched = outcome.map_err(|why| {
-        format!("publishing to {topic} failed: {why}; see `rollcall clients show {}`", printable(&client_id))
-    })?;
+    let may_have_matched = outcome.map_err(|why| format!("publishing to {topic} failed: {why}"))?;
     let result = match (qos, may_have_matched) {
         (0, _) => "sent; QoS 0 has no acknowledgement",
         (_, true) => "acknowledged",

@@ -62,7 +62,9 @@ fn connect(address: &Address, timeout: Duration) -> Result<TcpStream, String> {
     for candidate in candidates {
         match TcpStream::connect_timeout(&candidate, timeout) {
             Ok(tcp) => return Ok(tcp),
-            Err(error) => why = format!("{error}; check that the node is running and that --url is correct"),
+            Err(error) => {
+                why = format!("{error}; check --url, and that the node is running and ready (`rollcall alarms`)")
+            }
         }
     }
     Err(why)

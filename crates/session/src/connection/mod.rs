@@ -395,7 +395,7 @@ fn check_filter(filter: &str) -> Result<(), Fault> {
     match check_topic_filter(filter) {
         Ok(()) => Ok(()),
         Err(TopicFilterError::ShareNameEmpty | TopicFilterError::ShareNameWildcard) => Err(Fault::ProtocolError),
-        Err(_) => Err(Fault::Malformed),
+        Err(_) => Err(Fault::TopicFilterMalformed),
     }
 }
 

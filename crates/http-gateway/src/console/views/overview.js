@@ -32,7 +32,7 @@ export function Overview({ params }) {
   const intro = cluster && `Cluster ${cluster.name}, ${plural(cluster.members.length, "node")}, version ${cluster.version}`;
   return html`
     <${Page} title="Overview" intro=${intro}>
-      ${cluster?.missing_quorum && html`<${Notice} tone="bad">No quorum: ${cluster.missing_quorum}<//>`}
+      ${cluster?.missing_quorum && html`<${Notice} tone="bad">The cluster has ${cluster.missing_quorum}.<//>`}
       ${whenLoaded(stats, ({ totals, unanswered }) => [unansweredNotice(unanswered), figures([
         { label: "Clients online", value: number(totals.online), link: href("clients", "", { online: "true" }) },
         { label: "Sessions", value: number(totals.sessions), link: href("sessions") },

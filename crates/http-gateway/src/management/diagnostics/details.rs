@@ -1,7 +1,7 @@
 //! The endpoint that gathers everything known about one client.
 
 use super::{
-    findings::{Finding, findings},
+    findings::{Finding, add_disconnect, findings},
     queue::{self, Queue},
     unix_ms,
 };
@@ -23,7 +23,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rollcall_contracts::{ConnectionRecord, ControlError, RefusalQuery};
 use serde::Serialize;
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
@@ -135,10 +135,13 @@ pub(in crate::management) async fn get(call: &Call<'_>, client: &str) -> Result<
     let refusals = available(refusals, &mut unavailable).unwrap_or_default();
     let activity = available(activity, &mut unavailable).unwrap_or_default();
     let names = NodeNames::new(call);
-    let nodes: BTreeSet<_> = refusals.unresponsive_nodes.iter().chain(&activity.unresponsive_nodes).collect();
-    unavailable.extend(nodes.into_iter().map(|node| names.node_name(Some(*node))));
+    unavailable.extend(names.missing(refusals.unresponsive_nodes.iter().chain(&activity.unresponsive_nodes)));
 
-    let findings = findings(refusals.refusals.iter().map(|(_, record)| record), &activity, session.as_ref(), unix_ms());
+    let mut findings =
+        findings(refusals.refusals.iter().map(|(_, record)| record), &activity, session.as_ref(), unix_ms());
+    if let Some(facts) = presence.as_ref().and_then(|presence| Some(&presence.client.as_ref()?.facts)) {
+        add_disconnect(&mut findings, facts.ended, facts.since.0);
+    }
     let open = activity.connections.iter().find(|(_, record)| record.end.is_none());
     let connection = open.map(|(node, record)| OpenConnection::new(names.node_name(*node), record));
     let connections = activity.connections.into_iter();

@@ -7,10 +7,11 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use utoipa::ToSchema;
 
 /// The undelivered messages of older connections say little about the client's current state.
-const INSPECTED_CONNECTIONS_MAX: usize = 5;
+const INSPECTED_CONNECTIONS_MAX: usize = 2;
 /// A device that changes networks also takes over its own connection, so fewer takeovers are normal.
 const TAKEOVERS_MIN: usize = 3;
 const TAKEOVER_WINDOW_MINUTES: u64 = 10;
+const QUEUE_FULL: &str = "queue_full";
 
 #[derive(Serialize, ToSchema, PartialEq, Eq, Debug)]
 pub(super) struct Finding {
@@ -29,9 +30,8 @@ pub(super) fn findings<'a>(
     now_ms: u64,
 ) -> Vec<Finding> {
     let connections = || activity.connections.iter().map(|(_, connection)| connection);
-    let open = connections().find(|connection| connection.end.is_none());
     let denied = refusals
-        .filter(|record| !open.is_some_and(|open| is_resolved_by(record, open)))
+        .filter(|record| !connections().any(|connection| is_resolved_by(record, connection)))
         .map(|RefusalRecord { refusal, detail }| (&detail.code, &refusal.why, refusal.at_ms))
         .map(event);
     let undelivered = connections()
@@ -45,14 +45,32 @@ pub(super) fn findings<'a>(
     full_queue(activity, session).into_iter().chain(events).collect()
 }
 
+/// Adds why an offline client's last connection ended, unless that was normal or is recorded as a denial.
+pub(super) fn add_disconnect(findings: &mut Vec<Finding>, reason: Option<DisconnectReason>, at_ms: u64) {
+    let Some(reason) = reason else { return };
+    let cause = match reason {
+        DisconnectReason::KeepaliveTimeout => "it sent no packet within 1.5 times its keep-alive",
+        DisconnectReason::ConnectionLost => "its network connection ended without DISCONNECT",
+        DisconnectReason::AuthenticationExpired => "its credentials expired",
+        DisconnectReason::Kicked => "an operator kicked it, or disabled or deleted its device identity",
+        DisconnectReason::QuotaExceeded => "it exceeded a quota or limit",
+        DisconnectReason::NodeLost => "its node failed",
+        DisconnectReason::ServerShutdown => "its node was drained or shut down",
+        _ => return,
+    };
+    let message = format!("The client went offline because {cause}, and it has not reconnected.");
+    let place = findings.partition_point(|finding| finding.at.is_none_or(|at| at > at_ms));
+    findings.insert(place, Finding { cause: reason.name().to_owned(), message, at: Some(at_ms) });
+}
+
 fn event((cause, message, at_ms): (&String, &String, u64)) -> Finding {
     Finding { cause: cause.clone(), message: message.clone(), at: Some(at_ms) }
 }
 
 /// A later successful connect shows that the client's credentials and will are accepted now.
-fn is_resolved_by(record: &RefusalRecord, open: &ConnectionRecord) -> bool {
+fn is_resolved_by(record: &RefusalRecord, connection: &ConnectionRecord) -> bool {
     matches!(record.detail.action, RefusedAction::Connect | RefusedAction::Will)
-        && record.refusal.at_ms < open.connected_at_ms
+        && record.refusal.at_ms < connection.connected_at_ms
 }
 
 fn takeovers<'a>(connections: impl Iterator<Item = &'a ConnectionRecord>, now_ms: u64) -> Option<Finding> {
@@ -82,10 +100,15 @@ fn full_queue(activity: &ClientActivity, session: Option<&PersistentSession>) ->
              limits.client_queue_messages or limits.client_queue_bytes. Dropped messages: {dropped}."
         )
     });
-    Some(Finding { cause: "queue_full".to_owned(), message: stored.or(in_memory)?, at: None })
+    let (cause, message) = match stored {
+        Some(stored @ (QUEUE_FULL, _)) => stored,
+        stored => in_memory.map(|message| (QUEUE_FULL, message)).or(stored)?,
+    };
+    Some(Finding { cause: cause.to_owned(), message, at: None })
 }
 
-fn full_session_queue(session: &PersistentSession, activity: &ClientActivity) -> Option<String> {
+/// Returns the cause and the message.
+fn full_session_queue(session: &PersistentSession, activity: &ClientActivity) -> Option<(&'static str, String)> {
     let PersistentSession { queued_messages, queued_bytes, dropped_messages, .. } = *session;
     let limits = [
         ("limits.client_queue_messages", u64::from(queued_messages), u64::from(activity.queue_messages_max)),
@@ -93,16 +116,21 @@ fn full_session_queue(session: &PersistentSession, activity: &ClientActivity) ->
     ];
     // A limit of 0 is off or unknown.
     let limits = || limits.iter().filter(|(.., max)| *max > 0);
-    let state = match limits().any(|(_, used, max)| used >= max) {
-        true => "is full",
-        false if dropped_messages > 0 => "has been full",
+    // A queue that drops messages may stay below its byte limit, because the next message does not fit.
+    let is_full = |(_, used, max): &(&str, u64, u64)| used >= max || (dropped_messages > 0 && *used > max / 2);
+    let (cause, state) = match limits().any(is_full) {
+        true => (QUEUE_FULL, "is full"),
+        false if dropped_messages > 0 => ("earlier_drops", "was full earlier, and has free space now"),
         false => return None,
     };
     let limits: Vec<String> = limits().map(|(name, _, max)| format!(" {name} is {max}.")).collect();
-    Some(format!(
-        "The session's queue {state}. Queued messages: {queued_messages} ({queued_bytes} bytes). Dropped messages: \
+    Some((
+        cause,
+        format!(
+            "The session's queue {state}. Queued messages: {queued_messages} ({queued_bytes} bytes). Dropped messages: \
          {dropped_messages}.{}",
-        limits.concat()
+            limits.concat()
+        ),
     ))
 }
 
@@ -158,7 +186,7 @@ mod tests {
     fn each_cause_appears_once_with_its_newest_message() {
         let refusals = [
             refusal(RefusedAction::Publish, "publish_denied", 30),
-            refusal(RefusedAction::Connect, "bad_credentials", 20),
+            refusal(RefusedAction::Packet, "packet_too_large", 20),
             refusal(RefusedAction::Publish, "publish_denied", 10),
         ];
         let undelivered = |cause: &str, at_ms| ConnectionRecord {
@@ -176,12 +204,12 @@ mod tests {
         connections.push(undelivered("over_quota", 2));
         assert_eq!(
             messages(&refusals, &activity(connections), None),
-            ["publish_denied at 30", "no_subscriber at 25", "bad_credentials at 20"]
+            ["publish_denied at 30", "no_subscriber at 25", "packet_too_large at 20"]
         );
     }
 
     #[test]
-    fn an_open_connection_resolves_only_earlier_connect_and_will_denials() {
+    fn a_connection_resolves_only_earlier_connect_and_will_denials() {
         let refusals = [
             refusal(RefusedAction::Connect, "blocked", 60),
             refusal(RefusedAction::Connect, "bad_credentials", 40),
@@ -190,7 +218,7 @@ mod tests {
         ];
         let open = activity(vec![ConnectionRecord { connected_at_ms: 50, ..ConnectionRecord::default() }]);
         assert_eq!(messages(&refusals, &open, None), ["blocked at 60", "packet_too_large at 20"]);
-        assert_eq!(messages(&refusals, &activity(vec![closed("normal", 51)]), None).len(), 4);
+        assert_eq!(messages(&refusals, &activity(vec![closed("normal", 51)]), None).len(), 2);
     }
 
     #[test]
@@ -203,8 +231,20 @@ mod tests {
               limits.client_queue_messages is 3. limits.client_queue_bytes is 100."]
         );
         assert!(of(session(1, 100, 0))[0].contains("is full"));
-        assert!(of(session(0, 0, 4))[0].contains("has been full"));
+        assert!(of(session(1, 90, 4))[0].contains("is full"));
+        assert!(of(session(0, 0, 4))[0].contains("was full earlier"));
         assert!(messages(&[], &ClientActivity::default(), Some(&session(5, 5, 0))).is_empty(), "no limits");
+    }
+
+    #[test]
+    fn an_abnormal_disconnect_is_a_finding_in_time_order() {
+        let denied = [refusal(RefusedAction::Connect, "blocked", 60), refusal(RefusedAction::Publish, "denied", 20)];
+        let mut found = findings(denied.iter(), &ClientActivity::default(), None, NOW_MS);
+        for reason in [None, Some(DisconnectReason::Normal), Some(DisconnectReason::KeepaliveTimeout)] {
+            add_disconnect(&mut found, reason, 40);
+        }
+        let causes: Vec<_> = found.iter().map(|finding| &finding.cause).collect();
+        assert_eq!(causes, ["blocked", "keepalive_timeout", "denied"]);
     }
 
     #[test]

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::BoxStream};
 use rollcall_cluster::AuditAction;
 use rollcall_contracts::{LiveEvent, LiveStreamError, Role, StatusError, StreamTruncated};
+use rollcall_types::NodeId;
 use serde::Serialize;
 use std::{future::pending, pin::pin, time::Duration};
 use tokio::{
@@ -62,7 +63,9 @@ impl<T: Send + 'static, L: Serialize + 'static> LiveStream<T, L> {
         }
         let reader = StreamReader::for_management(call.deps, request, Role::Operator, call.worker.heartbeat);
         // A new audit action would need a new stored format, so both kinds are recorded as subscriptions.
-        call.record_audit(AuditAction::Subscribe, self.audit.0, &self.audit.1).await?;
+        call.record_audit(AuditAction::Subscribe, self.audit.0, &self.audit.1).await.map_err(|problem| {
+            problem.with_detail("the stream was not started, because the audit log cannot record it without a quorum")
+        })?;
         let events = call.in_runtime(start).await.map_err(|error| start_problem(request, error))?;
         let (sender, receiver) = mpsc::channel(BUFFERED_LINES_MAX);
         let pump = Pump { stream: self, names: NodeNames::new(call), reader, shutting_down, _permit: permit, sender };
@@ -108,6 +111,9 @@ impl<T, L: Serialize> Pump<T, L> {
         let mut heartbeat = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.send(notice("started", &self.stream.started)).await?;
+        for node in self.names.down_nodes() {
+            self.send(self.unanswered_notice(*node)).await?;
+        }
         loop {
             let event = tokio::select! {
                 biased;
@@ -123,10 +129,7 @@ impl<T, L: Serialize> Pump<T, L> {
                 Some(LiveEvent::Dropped(count)) => {
                     notice("dropped", &format!("Entries arrived faster than they were read. Dropped: {count}."))
                 }
-                Some(LiveEvent::Unanswered(node)) => {
-                    let name = self.names.node_name(Some(node));
-                    notice("unanswered", &format!("Node {name} does not respond, so its entries are missing."))
-                }
+                Some(LiveEvent::Unanswered(node)) => self.unanswered_notice(node),
                 Some(LiveEvent::Ended(why)) => return Some(why),
             };
             if !self.reader.is_still_authorized().await {
@@ -134,6 +137,11 @@ impl<T, L: Serialize> Pump<T, L> {
             }
             self.send(line).await?;
         }
+    }
+
+    fn unanswered_notice(&self, node: NodeId) -> Bytes {
+        let name = self.names.node_name(Some(node));
+        notice("unanswered", &format!("Node {name} does not respond, so its entries are missing."))
     }
 
     async fn send(&self, line: Bytes) -> Option<()> {

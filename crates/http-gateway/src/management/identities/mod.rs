@@ -47,7 +47,8 @@ struct DeviceIdentities {
 
 impl From<IdentitiesUnavailable> for Problem {
     fn from(_: IdentitiesUnavailable) -> Self {
-        Problem::NO_QUORUM.with_detail("a partition did not respond in time; a change may or may not have been applied")
+        Problem::NO_QUORUM
+            .with_detail("a partition did not respond in time; if the request was a change, it may have been applied")
     }
 }
 

@@ -1,7 +1,7 @@
 //! The commands for daily work against real nodes: messages, diagnosis, traces, access and the saved context.
 
 use crate::common::{ALL, Process, call, cli, outcome};
-use crate::inboxes::devices::{persistent, subscribed};
+use crate::inboxes::devices::{next_packet, persistent, subscribed};
 use rollcall_test_cluster::config::{ADMIN, USER};
 use rollcall_test_cluster::mqtt::{Connection, Version, user_connect};
 use rollcall_test_cluster::{Cluster, Options, binary, deadline};
@@ -168,6 +168,45 @@ fn five_broken_devices_are_diagnosed(cluster: &Cluster) {
     assert_eq!((&refusals[0]["topic"], &refusals[0]["rule"]), (&json!("sensro/1"), &json!("no-typos")));
 }
 
+fn findings_follow_the_device(cluster: &Cluster) {
+    let show = |id: &str| stdout(command(cluster, 2, &format!("clients show {id}")));
+    let mut device = cluster.connect(0, "early");
+    device.publish_acknowledged("late/1", b"x", false).unwrap();
+    assert!(show("early").contains("no_subscriber"));
+    let backend = Running::start(command(cluster, 1, "sub late/# --count 1"));
+    device.publish_acknowledged("late/1", b"x", false).unwrap();
+    backend.finish();
+    assert!(show("early").starts_with("No problems found"));
+    device.publish("late/#", b"x").unwrap();
+    await_output(cluster, 2, "clients show early", r#"cannot publish to "late/#""#);
+
+    drop(cluster.connect(0, "vanished"));
+    await_output(cluster, 2, "clients show vanished", "ended without DISCONNECT");
+
+    // An MQTT 5 CONNECT with a Maximum Packet Size of 128.
+    let mut body = b"\0\x04MQTT\x05\xC2\0\0\x05\x27\0\0\0\x80".to_vec();
+    for field in ["small", USER.0, USER.1] {
+        body.extend([&[0, field.len() as u8], field.as_bytes()].concat());
+    }
+    let mut small = Connection::open(cluster.nodes[0].addresses.mqtt, Version::V5).unwrap();
+    small.send(&[&[0x10, body.len() as u8], &*body].concat()).unwrap();
+    next_packet(&mut small);
+    small.subscribe("big").unwrap();
+    stdout(command(cluster, 1, &format!("pub big {}", "x".repeat(500))));
+    await_output(cluster, 2, "clients show small", "too_large_for_client");
+
+    let long = "y".repeat(300);
+    assert_fails(command(cluster, 0, &format!("pub a x --client-id {long}a --password wrong")), "rejected");
+    await_output(cluster, 2, &format!("clients show {long}a"), "bad_credentials");
+    assert!(show(&format!("{long}b")).starts_with("There is no record"));
+}
+
+fn a_node_that_is_down_is_named_as_missing(cluster: &mut Cluster) {
+    cluster.nodes[1].kill();
+    await_output(cluster, 0, "alarms", "node_down");
+    await_output(cluster, 0, "clients show unknown", "are missing: n2");
+}
+
 fn a_trace_covers_all_nodes(cluster: &Cluster) {
     let trace = Running::start(command(cluster, 0, "trace --topic traced/# --seconds 120 --json"));
     let subscriber = Running::start(command(cluster, 2, "sub traced/# --count 1"));
@@ -264,12 +303,14 @@ fn daily_work_needs_only_the_command_line() {
         ("packet_bytes_max", PACKET_BYTES),
         ("payload_bytes_max", PACKET_BYTES),
     ];
-    let cluster = Cluster::start(Options { limits, ..Options::beside_others() });
+    let mut cluster = Cluster::start(Options { limits, ..Options::beside_others() });
     messages_arrive_unchanged(&cluster);
     subscriptions_are_managed(&cluster);
     five_broken_devices_are_diagnosed(&cluster);
+    findings_follow_the_device(&cluster);
     a_trace_covers_all_nodes(&cluster);
     block_rules_and_tokens_take_effect(&cluster);
     a_wrong_port_names_the_right_one(&cluster);
     a_context_replaces_the_flags(&cluster);
+    a_node_that_is_down_is_named_as_missing(&mut cluster);
 }

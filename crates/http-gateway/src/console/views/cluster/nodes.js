@@ -78,7 +78,7 @@ export function Nodes() {
   return html`
     <${Page} title="Nodes" intro=${here && `This console is served by ${here}.`} actions=${here && html`<${Button} needs="operator" onClick=${() => editLogLevel(here)}>Log level<//>`}>
       ${whenLoaded(loaded, (cluster) => html`
-        ${cluster.missing_quorum && html`<${Notice} tone="bad">No quorum: ${cluster.missing_quorum}<//>`}
+        ${cluster.missing_quorum && html`<${Notice} tone="bad">The cluster has ${cluster.missing_quorum}.<//>`}
         <${Card}>
           ${table(cluster.members, {
             label: "Nodes",
