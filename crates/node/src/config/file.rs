@@ -1,8 +1,8 @@
 //! Reads and parses the configuration file, and checks that each key is known and its value has the right type.
 
 use super::{
-    ConfigError, FILE_BYTES_MAX, Origin,
-    keys::{self, ValueKind},
+    ConfigError, FILE_BYTES_MAX, Origin, advice,
+    keys::{self, Key, ValueKind},
 };
 use std::{collections::BTreeMap, fs, io::Read, path::Path};
 use toml::{Table, Value};
@@ -29,18 +29,30 @@ pub(super) fn read(path: &Path) -> Result<MergedConfig, ConfigError> {
     let table = text.parse::<Table>().map_err(|error| {
         let start = error.span().map_or(0, |span| span.start);
         let line = text.bytes().take(start).filter(|byte| *byte == b'\n').count() + 1;
-        let advice = match error.message() {
-            message if message.contains("escape") => "; write a backslash as \\\\, or put the text in single quotes",
-            message if message.starts_with("invalid float") || message.starts_with("invalid boolean") => {
-                "; text must be in quotes"
-            }
-            _ => "",
-        };
-        ConfigError::Syntax { path: path.to_owned(), line, reason: format!("{}{advice}", error.message()) }
+        let message = error.message();
+        let reason = advice::for_syntax_error(text.lines().nth(line - 1).unwrap_or_default(), message)
+            .map_or_else(|| message.to_owned(), |advice| format!("{message}; {advice}"));
+        ConfigError::Syntax { path: path.to_owned(), line, reason }
     })?;
     let mut walk = KeyChecker { origin: Origin::File(path.to_owned()), origins: BTreeMap::new(), problems: Vec::new() };
     walk.check_table("", "", &table);
     Ok(MergedConfig { table, origins: walk.origins, problems: walk.problems })
+}
+
+/// Checks a value's type, and adds the likely cause to the error for a string.
+fn check_with_advice(key: &Key, place: &str, value: &Value) -> Result<(), String> {
+    match (keys::check(key, place, value), value) {
+        (Ok(()), Value::String(path)) if key.kind == ValueKind::Path => advice::check_path(place, path),
+        (Err(message), Value::String(text)) => {
+            let is_valid_unquoted =
+                text.trim().parse::<Value>().is_ok_and(|bare| keys::check(key, place, &bare).is_ok());
+            match advice::for_rejected_string(text, is_valid_unquoted) {
+                Some(advice) => Err(format!("{message}; {advice}")),
+                None => Err(message),
+            }
+        }
+        (result, _) => result,
+    }
 }
 
 struct KeyChecker {
@@ -68,7 +80,7 @@ impl KeyChecker {
                     }
                 }
             }
-            (Some(key), value) => match keys::check(key, place, value) {
+            (Some(key), value) => match check_with_advice(key, place, value) {
                 Ok(()) => {
                     self.origins.insert(place.to_owned(), self.origin.clone());
                 }

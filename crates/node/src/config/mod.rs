@@ -6,6 +6,7 @@
 //! Each key appears in three places, which a test keeps consistent: the struct field with its default, the table in
 //! `keys.rs`, and the generated `rollcall.example.toml` and `docs/reference/configuration.md`.
 
+mod advice;
 mod environment;
 mod error;
 mod file;

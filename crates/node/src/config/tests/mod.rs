@@ -5,6 +5,7 @@
 mod loading;
 mod reference;
 mod refusals;
+mod typing_mistakes;
 
 use super::{Config, ConfigError, LoadedConfig};
 use std::{
