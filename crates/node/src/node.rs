@@ -32,7 +32,7 @@ use futures_util::future::BoxFuture;
 use rollcall_cluster::{
     BootstrapMember, ClusterBootstrap, DirectoryId, FormedCluster, Hello, KnownMember, ProcessIdentity, RejoinRequest,
 };
-use rollcall_contracts::{EnhancedAuthenticator, LogLevel};
+use rollcall_contracts::{EnhancedAuthenticator, LogLevel, Readiness as _};
 use rollcall_forwarding::ROUTE_DIGEST_INTERVAL;
 use rollcall_http_gateway::{Addresses, Dependencies, Gateway, Probes};
 use rollcall_mesh::Mesh;
@@ -57,6 +57,7 @@ pub struct Node {
     gateway: Gateway,
     mesh: Arc<Mesh>,
     components: Arc<OnceLock<Components>>,
+    readiness: Arc<NodeReadiness>,
     /// Set to true at shutdown, which tells event stream readers to switch to another node.
     leaving: Arc<watch::Sender<bool>>,
     stop: CancellationToken,
@@ -121,7 +122,8 @@ impl Node {
         let alarm_sources =
             AlarmSources { readiness: readiness.clone(), metrics: metrics.clone(), certificates: certificates.clone() };
         let gateway = settings::gateway(&config, certificates.clone());
-        let gateway = Gateway::start(gateway, Probes { readiness, metrics }, Arc::clone(&gateway_dependencies))?;
+        let probes = Probes { readiness: readiness.clone(), metrics };
+        let gateway = Gateway::start(gateway, probes, Arc::clone(&gateway_dependencies))?;
         let (advertised_hello, calls) =
             (Arc::new(AdvertisedHello::default()), Arc::new(PeerCallDispatcher(Arc::clone(&parts))));
         let mesh = Arc::new(Mesh::start(settings::mesh(&config)?, calls, advertised_hello.clone())?);
@@ -158,6 +160,7 @@ impl Node {
             gateway,
             mesh,
             components: parts,
+            readiness,
             leaving,
             stop,
             main_task,
@@ -170,6 +173,12 @@ impl Node {
     #[must_use]
     pub fn addresses(&self) -> Addresses {
         self.gateway.addresses()
+    }
+
+    /// Returns a function that lists the reasons why the node is not ready, as `/readyz` does.
+    pub fn readiness_probe(&self) -> impl Fn() -> Vec<String> + Send + use<> {
+        let readiness = Arc::clone(&self.readiness);
+        move || readiness.report().not_ready
     }
 
     /// Runs until `shutdown` completes, the node fails, or a full disk has free space again. Then drains the node and

@@ -1,5 +1,7 @@
 //! `rollcall server`: loads the configuration and runs one node until it has drained.
 
+mod systemd;
+
 use crate::{cli::ServerArguments, configuration, signals::StopRequests, telemetry};
 use rollcall_node::{LogHooks, Node, ShutdownOutcome, StartError, config::Config};
 use rollcall_terminal::{failure::Failure, open_files};
@@ -62,6 +64,7 @@ async fn serve(config: Config, log: LogHooks, stop_with_stdin: bool) -> Result<S
         ended = &mut node => return ended,
         request = stops.next() => {
             tracing::info!(request, "stopping");
+            systemd::report_stopping();
             let _ = stop.send(());
         }
     }
@@ -79,5 +82,11 @@ async fn run_node(
 ) -> Result<ShutdownOutcome, Failure> {
     let failed = |error: StartError| Failure::new(error.to_string());
     let node = Node::start(config, log).await.map_err(failed)?;
+    let reporter = tokio::spawn(systemd::report_readiness(node.readiness_probe()));
+    let shutdown = async move {
+        shutdown.await;
+        // Keep "draining" as the last status.
+        reporter.abort();
+    };
     node.run_until_stopped(shutdown).await.map_err(failed)
 }
