@@ -180,6 +180,9 @@ pub(crate) enum Command {
     Context(ContextCommand),
     /// Print the completion script for a shell.
     Completions(CompletionsArguments),
+    /// Write the man pages into a directory.
+    #[command(hide = true)]
+    ManPages { directory: PathBuf },
 }
 
 #[derive(Args, Debug)]

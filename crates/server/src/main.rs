@@ -88,5 +88,6 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Config(ConfigCommand::Check(arguments)) => configuration::check(&arguments),
         Command::Config(ConfigCommand::Show(arguments)) => configuration::show(&arguments),
         Command::Completions(arguments) => completions::print(arguments.shell),
+        Command::ManPages { directory } => completions::write_man_pages(&directory),
     }
 }

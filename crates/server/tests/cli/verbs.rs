@@ -53,3 +53,14 @@ fn completions_know_every_verb() {
         }
     }
 }
+
+#[test]
+fn every_subcommand_has_a_man_page() {
+    let directory = tempfile::tempdir().unwrap();
+    assert_eq!(run(&["man-pages", directory.path().to_str().unwrap()]).status.code(), Some(0));
+    for verb in verbs() {
+        let name = [&["rollcall".to_owned()], &verb[..]].concat().join("-");
+        let page = std::fs::read_to_string(directory.path().join(format!("{name}.1"))).expect(&name);
+        assert!(page.contains(".SH SYNOPSIS"), "{name}");
+    }
+}
