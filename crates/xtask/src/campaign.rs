@@ -22,7 +22,7 @@ const SEEDS_PER_SECOND: u64 = 1_000_000;
 
 /// The name and the xtask arguments of each bug-finding tool. Randomized tools use new seeds in each pass through this
 /// list; `SEED` is replaced with the first seed of the pass.
-const PARTS: [(&str, &[&str]); 17] = [
+const PARTS: [(&str, &[&str]); 18] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
     ("raft", &["raft-simulate", "--seeds", "500", "--first", "SEED"]),
@@ -40,6 +40,7 @@ const PARTS: [(&str, &[&str]); 17] = [
     ("outages", &["outages"]),
     ("kubernetes", &["kubernetes"]),
     ("containers", &["containers"]),
+    ("package", &["package-drill"]),
 ];
 
 struct PartResult {

@@ -190,6 +190,15 @@ enum Command {
         #[arg(long)]
         from_source: bool,
     },
+    /// Build a Debian package and an archive in `target/packages/`. Requires Debian's dpkg-dev and binutils.
+    Package {
+        /// Package this binary instead of compiling one with the `dist` profile.
+        #[arg(long, value_name = "PATH")]
+        binary: Option<String>,
+    },
+    /// Install, upgrade, remove and reinstall the packages on a clean Debian system under systemd. Requires root and
+    /// Debian; installs debootstrap and systemd-container if they are missing.
+    PackageDrill,
     /// Run a test binary and terminate it if its tests stop finishing. Cargo calls this as the test runner.
     #[command(hide = true)]
     Watched {
@@ -259,6 +268,8 @@ fn main() -> ExitCode {
         Command::Chart => (plan::chart(), false),
         Command::Console => (plan::console(), false),
         Command::Containers { from_source } => (plan::containers(from_source), false),
+        Command::Package { binary } => (plan::package(binary.as_deref()), false),
+        Command::PackageDrill => (plan::package_drill(), false),
         Command::Chaos { short, cells, seed, seconds, mutants } => {
             let mut arguments = Vec::new();
             arguments.extend(short.then(|| "--short".to_owned()));

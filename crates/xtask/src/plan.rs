@@ -340,6 +340,27 @@ pub(crate) fn containers(from_source: bool) -> Vec<Step> {
     steps
 }
 
+/// Builds the Debian package and the archive. Without `binary`, the script compiles one.
+pub(crate) fn package(binary: Option<&str>) -> Vec<Step> {
+    let arguments = binary.map_or_else(Vec::new, |binary| vec!["--binary", binary]);
+    vec![Step {
+        program: Some(Program::Script("crates/xtask/packaging/build")),
+        ..step("package", &arguments, "fix the error printed above")
+    }]
+}
+
+/// Tests the packages of the locally built binary on a clean Debian system.
+pub(crate) fn package_drill() -> Vec<Step> {
+    let mut steps = verify();
+    steps.retain(|step| step.name == "build");
+    steps.push(Step {
+        program: Some(Program::Script("tests/package/run")),
+        timeout: StepTimeout::Total(DRILL_TIMEOUT),
+        ..step("package drill", &["target/debug/rollcall"], "read the failed check and the journal printed above")
+    });
+    steps
+}
+
 /// Tests the console in a browser, against the locally built binary.
 pub(crate) fn console() -> Vec<Step> {
     let mut steps = verify();
