@@ -1,0 +1,150 @@
+//! A foreign password hash, the limits on its cost, and its verification.
+
+use crate::{Digest, ForeignHashError, SaltPosition, text::decode_hex};
+use argon2::{Algorithm, Argon2, Params, Version};
+use std::{fmt, ops::RangeInclusive};
+use subtle::ConstantTimeEq as _;
+
+// Stored hashes are checked against these limits at every login, so lowering one locks users out. They keep one
+// verification at about a second of one core.
+const SALT_BYTES_MAX: usize = 128;
+/// A shorter hash would accept too many wrong passwords.
+const HASH_BYTES: RangeInclusive<usize> = 16..=128;
+const PBKDF2_ITERATIONS: RangeInclusive<u64> = 1..=1_000_000;
+const BCRYPT_COSTS: RangeInclusive<u32> = 4..=13;
+const ARGON2_MEMORY_KIB_MAX: u32 = 64 * 1024;
+/// The limit on memory times passes.
+const ARGON2_WORK_KIB_MAX: u64 = 256 * 1024;
+const ARGON2_LANES_MAX: u32 = 8;
+
+const BCRYPT_SALT_BYTES: usize = 16;
+const BCRYPT_HASH_BYTES: usize = 23;
+/// bcrypt ignores the rest of a longer password.
+const BCRYPT_KEY_BYTES_MAX: usize = 72;
+
+/// The parameters of `mosquitto_passwd` 2.0.
+const CLEAR_PASSWORD_ITERATIONS: u32 = 101;
+const CLEAR_PASSWORD_SALT_BYTES: usize = 12;
+
+/// A password hash from another broker, with cost parameters that are safe to verify.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ForeignHash {
+    pub(crate) scheme: Scheme,
+    pub(crate) salt: Vec<u8>,
+    pub(crate) hash: Vec<u8>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Scheme {
+    Salted { digest: Digest, position: SaltPosition },
+    Pbkdf2 { digest: Digest, iterations: u32 },
+    Bcrypt { cost: u32 },
+    Argon2id { memory_kib: u32, passes: u32, lanes: u32 },
+}
+
+impl fmt::Debug for ForeignHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ForeignHash").field("scheme", &self.scheme).finish_non_exhaustive()
+    }
+}
+
+impl ForeignHash {
+    pub(crate) fn new(scheme: Scheme, salt: Vec<u8>, hash: Vec<u8>) -> Result<Self, ForeignHashError> {
+        let require = |holds: bool, error| if holds { Ok(()) } else { Err(error) };
+        require(salt.len() <= SALT_BYTES_MAX, ForeignHashError::SaltLength)?;
+        require(HASH_BYTES.contains(&hash.len()), ForeignHashError::HashLength)?;
+        match scheme {
+            Scheme::Salted { digest, .. } => require(hash.len() == digest.output_bytes(), ForeignHashError::HashLength),
+            Scheme::Pbkdf2 { digest, iterations } => {
+                let blocks = hash.len().div_ceil(digest.output_bytes()) as u64;
+                require(PBKDF2_ITERATIONS.contains(&(blocks * u64::from(iterations))), ForeignHashError::Pbkdf2Cost)
+            }
+            Scheme::Bcrypt { cost } => {
+                let lengths = (salt.len(), hash.len());
+                require(lengths == (BCRYPT_SALT_BYTES, BCRYPT_HASH_BYTES), ForeignHashError::HashLength)?;
+                require(BCRYPT_COSTS.contains(&cost), ForeignHashError::BcryptCost)
+            }
+            Scheme::Argon2id { memory_kib, passes, lanes } => {
+                require(salt.len() >= argon2::MIN_SALT_LEN, ForeignHashError::SaltLength)?;
+                let is_bounded = memory_kib <= ARGON2_MEMORY_KIB_MAX
+                    && u64::from(memory_kib) * u64::from(passes) <= ARGON2_WORK_KIB_MAX
+                    && lanes <= ARGON2_LANES_MAX;
+                require(is_bounded, ForeignHashError::Argon2Cost)?;
+                require(Params::new(memory_kib, passes, lanes, None).is_ok(), ForeignHashError::Malformed)
+            }
+        }?;
+        Ok(ForeignHash { scheme, salt, hash })
+    }
+
+    /// Creates a hash that is one round of a hash function over salt and password, as in EMQX.
+    ///
+    /// # Errors
+    /// Fails if the hash is not the hexadecimal output of `digest`, or the salt is too long.
+    pub fn salted_digest(
+        digest: Digest,
+        position: SaltPosition,
+        salt: &[u8],
+        hash_hex: &str,
+    ) -> Result<Self, ForeignHashError> {
+        let salt = if position == SaltPosition::None { Vec::new() } else { salt.to_vec() };
+        ForeignHash::new(Scheme::Salted { digest, position }, salt, decode_hex(hash_hex)?)
+    }
+
+    /// Creates a PBKDF2 hash, as in EMQX. The length of the derived key is that of the hash.
+    ///
+    /// # Errors
+    /// Fails if the hash is not hexadecimal, or a parameter exceeds its limit.
+    pub fn pbkdf2(digest: Digest, iterations: u32, salt: &[u8], hash_hex: &str) -> Result<Self, ForeignHashError> {
+        ForeignHash::new(Scheme::Pbkdf2 { digest, iterations }, salt.to_vec(), decode_hex(hash_hex)?)
+    }
+
+    /// Hashes a password as `mosquitto_passwd` does. The result is weak, but fast enough for imports in which the
+    /// native hash would take an hour.
+    #[must_use]
+    pub fn from_clear_password(password: &[u8]) -> Self {
+        let (digest, iterations) = (Digest::Sha512, CLEAR_PASSWORD_ITERATIONS);
+        let salt = rand::random::<[u8; CLEAR_PASSWORD_SALT_BYTES]>().to_vec();
+        let hash = digest.pbkdf2(password, &salt, iterations, digest.output_bytes());
+        ForeignHash { scheme: Scheme::Pbkdf2 { digest, iterations }, salt, hash }
+    }
+
+    /// Returns true if the password matches, comparing in constant time. This can take a second, so do not call it on
+    /// an async thread.
+    #[must_use]
+    pub fn verify(&self, password: &[u8]) -> bool {
+        self.compute(password).is_some_and(|computed| computed.ct_eq(&self.hash).into())
+    }
+
+    /// Returns false if the scheme accepts other passwords as equal to this one: bcrypt truncates long passwords, and
+    /// bcrypt and HMAC pad with zero bytes. A new hash of such a password could lock out the user's other clients.
+    #[must_use]
+    pub fn identifies(&self, password: &[u8]) -> bool {
+        match self.scheme {
+            Scheme::Bcrypt { .. } => password.len() < BCRYPT_KEY_BYTES_MAX && !password.contains(&0),
+            Scheme::Pbkdf2 { .. } => password.last() != Some(&0),
+            Scheme::Salted { .. } | Scheme::Argon2id { .. } => true,
+        }
+    }
+
+    fn compute(&self, password: &[u8]) -> Option<Vec<u8>> {
+        match self.scheme {
+            Scheme::Salted { digest, position } => Some(digest.hash(&position.combine(password, &self.salt))),
+            Scheme::Pbkdf2 { digest, iterations } => {
+                Some(digest.pbkdf2(password, &self.salt, iterations, self.hash.len()))
+            }
+            Scheme::Bcrypt { cost } => {
+                let key: Vec<u8> = password.iter().copied().chain([0]).take(BCRYPT_KEY_BYTES_MAX).collect();
+                let output = bcrypt::bcrypt(cost, self.salt.as_slice().try_into().ok()?, &key);
+                Some(output[..BCRYPT_HASH_BYTES].to_vec())
+            }
+            // The PHC parser of the `argon2` crate rejects Mosquitto's 64-byte salts, so this uses the raw function.
+            Scheme::Argon2id { memory_kib, passes, lanes } => {
+                let params = Params::new(memory_kib, passes, lanes, None).ok()?;
+                let mut output = vec![0; self.hash.len()];
+                let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
+                argon2.hash_password_into(password, &self.salt, &mut output).ok()?;
+                Some(output)
+            }
+        }
+    }
+}

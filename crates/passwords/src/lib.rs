@@ -1,0 +1,14 @@
+//! Password hashes of other MQTT brokers: parsing, encoding and verification.
+//!
+//! Start reading at [`ForeignHash`]. Rollcall's native hash is in the `admission` crate.
+
+#![forbid(unsafe_code)]
+
+mod digest;
+mod error;
+mod hash;
+mod text;
+
+pub use digest::{Digest, SaltPosition};
+pub use error::ForeignHashError;
+pub use hash::ForeignHash;
