@@ -2,8 +2,8 @@
 //! with a new format version.
 
 use crate::{
-    BootstrapPlan, DeviceCertificate, DirectoryId, LivenessChange, ManagedRequest, NodeAddresses, Policy, RestoreStep,
-    User,
+    BootstrapPlan, DeviceCertificate, DirectoryId, HashUpgrade, IMPORT_FORMAT, LivenessChange, ManagedRequest,
+    NodeAddresses, Policy, RestoreStep, User,
 };
 use rollcall_types::{ClusterTime, InboxGroup, Incarnation, NodeId, NodeName, PartitionId};
 use serde::{Deserialize, Serialize};
@@ -122,6 +122,9 @@ pub enum ClusterChange {
         /// The members that agreed to the new format. The command has no effect if any member is missing from this set.
         asked: BTreeSet<NodeId>,
     },
+    /// Replaces foreign password hashes after successful logins. This is not audited, because no password changes.
+    /// Added in format version 7.
+    UpgradeHashes(Vec<HashUpgrade>),
 }
 
 impl ClusterChange {
@@ -130,6 +133,7 @@ impl ClusterChange {
     pub fn format_version(&self) -> u8 {
         match self {
             ClusterChange::AdoptFormat { version, .. } => *version,
+            ClusterChange::UpgradeHashes(_) => IMPORT_FORMAT,
             ClusterChange::FoundInboxes { .. } | ClusterChange::ConfirmInboxes { .. } => 6,
             ClusterChange::RealTime { .. } => 5,
             ClusterChange::Liveness(_) => 4,
@@ -274,6 +278,7 @@ impl fmt::Display for ClusterChange {
             ClusterChange::ConfirmPlacement { partition, replicas } => {
                 write!(f, "confirm partition {partition} on nodes {replicas:?}")
             }
+            ClusterChange::UpgradeHashes(upgrades) => write!(f, "upgrade {} password hashes", upgrades.len()),
             ClusterChange::AdoptFormat { version, .. } => write!(f, "adopt format {version}"),
             ClusterChange::FoundInboxes { .. } => f.write_str("create the inbox groups"),
             ClusterChange::ConfirmInboxes { group, replicas } => {

@@ -44,8 +44,12 @@ pub use access::deleted_users::DeletedUsers;
 pub use access::managed::{
     AuditAction, CONDITION_TAGS_MAX, Condition, ManagedChange, ManagedRequest, NOTE_BYTES_MAX, PasswordHash,
 };
+pub use access::policy_import::{PolicyImport, PolicyImportPlan, PolicyImportResult};
 pub use access::scram_keys::{SCRAM_KEY_BYTES, ScramKeys};
 pub use access::user::{Role, USERNAME_BYTES_MAX, User, UserError};
+pub use access::user_import::{
+    HashUpgrade, IMPORT_FORMAT, UserCredentials, UserImport, UserImportResult, foreign_hash, mark_foreign_hash,
+};
 pub use access::{AccessState, BLOCK_RULES_MAX, TOKENS_MAX};
 pub use clock::{ClockReading, ClusterClock};
 pub use command::{BootstrapError, BootstrapMember, ClusterBootstrap, ClusterChange, ClusterCommand};
@@ -76,4 +80,6 @@ pub use resources::{
 };
 pub use restore::{RestoreProgress, RestoreStep, RestoredItem};
 pub use saved_clocks::{DOWNTIME_MS_MAX, Downtime, MachineTime, SavedClocks};
-pub use state::{ClusterSettings, ClusterState, MEMBERS_MAX, POLICIES_MAX, USERS_MAX};
+pub use state::{
+    ClusterSettings, ClusterState, MEMBERS_MAX, POLICIES_MAX, POLICIES_MAX_FORMAT_7, USERS_MAX, USERS_MAX_FORMAT_7,
+};

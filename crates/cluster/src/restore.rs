@@ -7,7 +7,8 @@
 
 use crate::{
     AccessState, Actor, ApiToken, AuditRecord, Authority, BlockRule, ClusterOutcome, ClusterRefusal, ClusterState,
-    DeviceCertificate, Policy, ResourceKey, Resources, Role, ScramKeys, StoredResource, User,
+    DeviceCertificate, IMPORT_FORMAT, Policy, ResourceKey, Resources, Role, ScramKeys, StoredResource, User,
+    foreign_hash,
 };
 use rollcall_types::{BackupId, ClusterTime};
 use serde::{Deserialize, Serialize};
@@ -55,6 +56,7 @@ impl RestoreStep {
         let RestoreStep::Accounts { items, .. } = self else { return RESTORE_FORMAT };
         let versions = items.iter().map(|item| match item {
             RestoredItem::Resource(_, resource) => resource.content.format_version(),
+            RestoredItem::User(user) if foreign_hash(&user.password_hash).is_some() => IMPORT_FORMAT,
             _ => RESTORE_FORMAT,
         });
         versions.max().unwrap_or(RESTORE_FORMAT)

@@ -4,7 +4,7 @@
 
 use crate::{
     AccessState, ClusterBootstrap, ClusterChange, ClusterCommand, ClusterOutcome, ClusterRefusal, FormedCluster,
-    InboxGroups, KnownMember, Liveness, Member, Policy, Resources, RestoreProgress, User,
+    IMPORT_FORMAT, InboxGroups, KnownMember, Liveness, Member, Policy, Resources, RestoreProgress, User,
 };
 use rollcall_types::{ClusterTime, GroupId, Incarnation, LogIndex, NodeId, Owner, PartitionId, RealTime};
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const MEMBERS_MAX: usize = 255;
 pub const USERS_MAX: usize = 100_000;
 pub const POLICIES_MAX: usize = 1_000;
+/// The limits that replace [`USERS_MAX`] and [`POLICIES_MAX`] once the cluster has adopted format 7.
+pub const USERS_MAX_FORMAT_7: usize = 250_000;
+pub const POLICIES_MAX_FORMAT_7: usize = 10_000;
 
 /// An upper bound on the total number of users, SCRAM keys, tokens and certificates.
 const BULK_ADDITIONS_MAX: u64 = 1 << 32;
@@ -125,6 +128,7 @@ impl ClusterState {
                 self.ensure_not_restoring()?;
                 self.register_certificate(id, *certificate)
             }
+            ClusterChange::UpgradeHashes(upgrades) => self.upgrade_hashes(upgrades),
             ClusterChange::Restore(step) => self.restore_step(*step),
             ClusterChange::Liveness(change) => self.change_liveness(*change),
             ClusterChange::RealTime { ahead_ms } => {
@@ -170,10 +174,18 @@ impl ClusterState {
 }
 
 impl ClusterState {
+    pub(crate) fn users_max(&self) -> usize {
+        if self.format_version_in_use() >= IMPORT_FORMAT { USERS_MAX_FORMAT_7 } else { USERS_MAX }
+    }
+
+    pub(crate) fn policies_max(&self) -> usize {
+        if self.format_version_in_use() >= IMPORT_FORMAT { POLICIES_MAX_FORMAT_7 } else { POLICIES_MAX }
+    }
+
     pub(crate) fn put_user(&mut self, user: User) -> Result<ClusterOutcome, ClusterRefusal> {
         match self.users.get(&user.username) {
             Some(present) if *present == user => return Ok(ClusterOutcome::Unchanged),
-            None if self.users.len() >= USERS_MAX => return Err(limit_reached(USERS_MAX)),
+            None if self.users.len() >= self.users_max() => return Err(limit_reached(self.users_max())),
             Some(present) if present.password_hash != user.password_hash => self.remove_scram_keys(&user.username),
             _ => {}
         }
@@ -198,7 +210,7 @@ impl ClusterState {
             Some(place) if self.policies[place] == policy => return Ok(ClusterOutcome::Unchanged),
             Some(place) => self.policies[place] = policy,
             None if policy.is_end_marker() => self.policies.push(policy),
-            None if listed.len() >= POLICIES_MAX => return Err(limit_reached(POLICIES_MAX)),
+            None if listed.len() >= self.policies_max() => return Err(limit_reached(self.policies_max())),
             None => {
                 // The default policy matches every request, so a policy after it would never be evaluated.
                 let default_is_last = listed.last() == Some(&Policy::default_policy());

@@ -1,8 +1,8 @@
 //! Changes requested through the management API. Each has an actor and a precondition, and is written to the audit log.
 
 use crate::{
-    Actor, ApiToken, Authority, BlockRule, CertificateState, DeviceCertificate, Policy, RESOURCES_FORMAT,
-    ResourceBatch, ResourceKey, ResourcePut, Role, ScramKeys, User,
+    Actor, ApiToken, Authority, BlockRule, CertificateState, DeviceCertificate, IMPORT_FORMAT, Policy, PolicyImport,
+    RESOURCES_FORMAT, ResourceBatch, ResourceKey, ResourcePut, Role, ScramKeys, User, UserImport,
 };
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -133,6 +133,10 @@ pub enum ManagedChange {
     DeleteResource(ResourceKey),
     /// Changes several resources atomically, with one audit record.
     ChangeResources(ResourceBatch),
+    /// Adds the users that do not exist yet, with one audit record.
+    ImportUsers(UserImport),
+    /// Stores a set of policies atomically. It is refused with `ConditionFailed` if a differing set must be kept.
+    ImportPolicies(PolicyImport),
 }
 
 /// An operator action that is audited here but carried out elsewhere. This type is stored: add variants only at the
@@ -218,6 +222,7 @@ impl ManagedChange {
             ManagedChange::PutResource(put) => put.content.format_version(),
             ManagedChange::DeleteResource(_) => RESOURCES_FORMAT,
             ManagedChange::ChangeResources(batch) => batch.format_version(),
+            ManagedChange::ImportUsers(_) | ManagedChange::ImportPolicies(_) => IMPORT_FORMAT,
             _ => 2,
         }
     }
@@ -256,6 +261,8 @@ impl ManagedChange {
             ManagedChange::PutResource(_) => "put_resource",
             ManagedChange::DeleteResource(_) => "delete_resource",
             ManagedChange::ChangeResources(_) => "change_resources",
+            ManagedChange::ImportUsers(_) => "import_users",
+            ManagedChange::ImportPolicies(_) => "import_policies",
         }
     }
 
@@ -286,6 +293,10 @@ impl ManagedChange {
             ManagedChange::PutResource(put) => put.key.to_string(),
             ManagedChange::DeleteResource(key) => key.to_string(),
             ManagedChange::ChangeResources(batch) => truncate_note(&batch.kinds()),
+            ManagedChange::ImportUsers(import) => {
+                import.users.first().map(|user| user.username.clone()).unwrap_or_default()
+            }
+            ManagedChange::ImportPolicies(import) => truncate_note(&import.prefix),
         }
     }
 
@@ -313,6 +324,11 @@ impl ManagedChange {
             }
             ManagedChange::SetCertificateState { state, .. } => state.name().to_owned(),
             ManagedChange::ChangeResources(batch) => batch.summary(),
+            ManagedChange::ImportUsers(import) => {
+                let mode = if import.replace { ", replacing passwords" } else { "" };
+                format!("{} users{mode}", import.users.len())
+            }
+            ManagedChange::ImportPolicies(import) => format!("{} policies", import.policies.len()),
             ManagedChange::PutResource(_)
             | ManagedChange::DeleteResource(_)
             | ManagedChange::DeleteAuthority { .. }

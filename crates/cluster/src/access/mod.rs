@@ -6,9 +6,11 @@ pub(crate) mod audit;
 pub(crate) mod certificates;
 pub(crate) mod deleted_users;
 pub(crate) mod managed;
+pub(crate) mod policy_import;
 pub(crate) mod scram_keys;
 mod tags;
 pub(crate) mod user;
+pub(crate) mod user_import;
 
 use crate::{
     AUDIT_RECORDS_MAX, Actor, ApiToken, AuditRecord, Authority, BlockRule, ClusterOutcome, ClusterRefusal,
@@ -148,7 +150,10 @@ impl ClusterState {
             ManagedChange::AddToken(token) => self.access.tokens.get(&token.id).map(ApiToken::tag),
             ManagedChange::DeleteToken { id } => self.access.tokens.get(id).map(ApiToken::tag),
             ManagedChange::Leave { node } | ManagedChange::Drain { node, .. } => self.members.get(node).map(|_| node.0),
-            ManagedChange::Note { .. } | ManagedChange::ChangeResources(_) => None,
+            ManagedChange::Note { .. }
+            | ManagedChange::ChangeResources(_)
+            | ManagedChange::ImportUsers(_)
+            | ManagedChange::ImportPolicies(_) => None,
             ManagedChange::PutResource(put) => self.resources.get(&put.key).map(|stored| stored.tag),
             ManagedChange::DeleteResource(key) => self.resources.get(key).map(|stored| stored.tag),
             ManagedChange::RegisterAuthority { id, .. }
@@ -211,6 +216,8 @@ impl ClusterState {
             ManagedChange::PutResource(put) => self.change_resources(ResourceChange::Put(*put).into()),
             ManagedChange::DeleteResource(key) => self.change_resources(ResourceChange::Delete(key).into()),
             ManagedChange::ChangeResources(batch) => self.change_resources(batch),
+            ManagedChange::ImportUsers(import) => self.import_users(import),
+            ManagedChange::ImportPolicies(import) => self.import_policies(import),
         }
     }
 

@@ -36,7 +36,7 @@ impl Role {
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct User {
     pub username: String,
-    /// The password hash as a PHC string. `Debug` omits it.
+    /// A native hash as a PHC string, or a [foreign hash](crate::foreign_hash). `Debug` omits it.
     pub password_hash: String,
     pub role: Role,
 }
