@@ -19,6 +19,10 @@ pub trait UserSource: Send + Sync + 'static {
     /// cheap.
     fn policies(&self) -> Arc<CompiledPolicies>;
 
+    /// Makes `policies` at least as recent as the users that were read before. It is called after a password is
+    /// verified, so that a new user is never authorized by the policies from before its import.
+    fn sync_policies(&self) {}
+
     /// Returns the block rules. It is called for every connect, so it must be cheap.
     fn blocks(&self) -> Arc<CompiledBlockRules>;
 

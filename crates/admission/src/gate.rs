@@ -9,6 +9,7 @@ use crate::{
         api_token,
         basic::Credentials,
         secret_proof,
+        upgrade::UpgradeQueue,
         verification::PasswordVerifierPool,
         verified_cache::{CacheKey, CacheLookup, VerifiedCache, VerifiedCredential},
     },
@@ -35,6 +36,7 @@ pub struct Admission {
     pub(crate) users: Arc<dyn UserSource>,
     pub(crate) cache: VerifiedCache,
     password_verifier: PasswordVerifierPool,
+    hash_upgrades: UpgradeQueue,
     failures: FailureLimit,
     messages: ShareLimiter,
     /// If set, this node may use its share of the message rate limit only while its lease is valid.
@@ -55,6 +57,7 @@ impl Admission {
         Admission {
             cache: VerifiedCache::new(),
             password_verifier: PasswordVerifierPool::new(),
+            hash_upgrades: UpgradeQueue::new(Arc::clone(&users)),
             failures: FailureLimit::new(config.auth_failures_per_minute),
             lease: None,
             messages: ShareLimiter::new(Share::from_limit(config.messages_per_second), config.burst_percent),
@@ -119,6 +122,12 @@ impl Admission {
         self.password_verifier.hashes()
     }
 
+    /// Returns the queue of users that logged in with a foreign password hash.
+    #[must_use]
+    pub fn hash_upgrades(&self) -> &UpgradeQueue {
+        &self.hash_upgrades
+    }
+
     /// Returns the number of entries in the credential cache.
     #[must_use]
     pub fn cached_credentials(&self) -> usize {
@@ -160,6 +169,10 @@ impl Admission {
         source: SourceAddress,
     ) -> Result<AuthenticationResult, AuthError> {
         if let Some(account) = self.lookup_credential_cache(&key) {
+            // The upgrade after the first login may have been dropped.
+            if let Some(hash) = self.cache.foreign_hash(&key) {
+                self.hash_upgrades.offer(username, password, &hash);
+            }
             return Ok(AuthenticationResult::Accepted(account));
         }
         self.check_failure_limit(source, username)?;
@@ -191,6 +204,8 @@ impl Admission {
         match (right, user, password_hash) {
             (true, Some(user), Some(password_hash)) => {
                 self.record_success(source, username);
+                self.users.sync_policies();
+                self.hash_upgrades.offer(username, password, &password_hash);
                 let account = Arc::new(Account {
                     created_after,
                     ..Account::stored_user(user.username, contract_role(user.role))

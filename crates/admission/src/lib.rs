@@ -26,6 +26,7 @@ pub use config::{AdmissionConfig, ClientIdBinding};
 pub use credentials::api_token::{TOKEN_PREFIX, issue_token};
 pub use credentials::password::{HASH_LANES, HASH_MEMORY_KIB, HASH_PASSES, HashError, hash_password};
 pub use credentials::secret_proof::prove_secret;
+pub use credentials::upgrade::{PendingUpgrade, QUEUED_UPGRADES_MAX, UpgradeQueue};
 pub use gate::Admission;
 pub use rate::Share;
 pub use scram::{ScramSha256, derive_scram_keys};

@@ -1,4 +1,4 @@
-//! Password hashes: argon2id (RFC 9106) in PHC string form.
+//! Password hashes: argon2id (RFC 9106) in PHC string form. Imported users may still have a foreign hash.
 
 use argon2::{
     Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier, Version,
@@ -6,6 +6,8 @@ use argon2::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use rand::RngCore;
+use rollcall_cluster::foreign_hash;
+use rollcall_passwords::ForeignHash;
 
 /// The argon2id memory cost. OWASP recommends 19 MiB, two iterations and a parallelism of 1.
 pub const HASH_MEMORY_KIB: u32 = 19 * 1024;
@@ -52,6 +54,19 @@ pub(crate) fn dummy_hash() -> String {
 
 /// Verifies a password against a stored hash, using that hash's parameters. Takes tens of milliseconds.
 pub(crate) fn verify(password: &[u8], stored: &str) -> bool {
+    let Some(foreign) = foreign_hash(stored) else { return verify_native(password, stored) };
+    let hash = ForeignHash::parse(foreign)
+        .inspect_err(|error| tracing::error!(%error, "a stored password hash cannot be verified"));
+    let matches = hash.is_ok_and(|hash| hash.verify(password));
+    if !matches {
+        // Most foreign hashes take microseconds. A fast rejection would reveal that the user exists, and speed up
+        // guessing.
+        std::hint::black_box(verify_native(password, &dummy_hash()));
+    }
+    matches
+}
+
+fn verify_native(password: &[u8], stored: &str) -> bool {
     let verdict = PasswordHash::new(stored).and_then(|hash| Argon2::default().verify_password(password, &hash));
     match verdict {
         Ok(()) => true,

@@ -109,6 +109,13 @@ impl VerifiedCache {
         CacheLookup::Stale(entry.verified.clone())
     }
 
+    /// Returns the hash that a cached credential was verified against, if it is a foreign one.
+    pub(crate) fn foreign_hash(&self, key: &CacheKey) -> Option<Arc<str>> {
+        let shard = self.shard(key).read();
+        let hash = &shard.entries.get(key)?.verified.password_hash;
+        rollcall_cluster::foreign_hash(hash).map(|_| Arc::clone(hash))
+    }
+
     pub(crate) fn insert(&self, key: CacheKey, verified: VerifiedCredential) {
         let mut shard = self.shard(&key).write();
         let shard = &mut *shard;

@@ -5,6 +5,7 @@ mod access;
 mod chain;
 mod credentials;
 mod failures;
+mod foreign_hashes;
 mod permissions;
 mod quota_cost;
 mod rates;
