@@ -7,6 +7,7 @@ use crate::{
         authenticators::{self, Authenticators},
         control::ReplicatedAccess,
         devices::{ReplicatedDevices, publish_events},
+        hash_upgrades::upgrade_hashes,
     },
     alarms::{AlarmMonitor, AlarmSources},
     backup::create::ReplicatedBackups,
@@ -65,7 +66,7 @@ pub(crate) struct Components {
 }
 
 impl Components {
-    /// Builds the components and spawns the task that publishes certificate events in `maintenance`.
+    /// Builds the components and spawns the tasks for certificate events and hash upgrades in `maintenance`.
     pub(crate) async fn build(
         joined: ComponentInputs<'_>,
         maintenance: &mut JoinSet<()>,
@@ -94,6 +95,7 @@ impl Components {
         let secret = config.cluster.secret.as_ref().map(|secret| secret.reveal().to_owned());
         let admission = Admission::new(settings::admission(config), accounts.clone());
         let admission = Arc::new(admission.with_chain(chain).with_cluster_secret(secret).with_lease(gate.clone()));
+        maintenance.spawn(upgrade_hashes(admission.clone(), replication.clone(), settings::is_scram_enabled(config)));
 
         let resources = Arc::new(ResourceCompiler::new(replication.clone()).await);
         let inbox_routes = replication.inbox_routes().clone();

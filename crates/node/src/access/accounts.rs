@@ -51,14 +51,15 @@ impl ReplicatedAccounts {
         accounts
     }
 
-    /// Recompiles the policies and the rules that block clients if the access settings have a new revision, and returns
-    /// true in that case. Call it after each change of the cluster state.
-    pub(crate) fn refresh(&self) -> bool {
+    /// Recompiles the policies and the rules that block clients if the access settings have a new revision. Call it
+    /// after each change of the cluster state.
+    fn refresh(&self) {
+        // The lock is held to the end, so concurrent callers compile the same revision.
         let applied = self.replication.groups().cluster().replica().read();
         // The revision of a bootstrapped cluster is never 0.
         let revision = if applied.state.settings().is_some() { applied.state.permissions_revision() } else { 0 };
         if revision == self.revision.load(Ordering::SeqCst) {
-            return false;
+            return;
         }
         let compiled = CompiledPolicies::new(applied.state.stored_policies(), self.default_effect);
         for (name, error) in compiled.compile_errors() {
@@ -74,7 +75,6 @@ impl ReplicatedAccounts {
         self.compiled_policies.store(Arc::new(compiled));
         self.block_rules.store(Arc::new(CompiledBlockRules::new(applied.state.access().block_rules().values())));
         self.revision.store(revision, Ordering::SeqCst);
-        true
     }
 
     /// Returns true if every access change that was acknowledged before this call is in effect on this node.
@@ -103,12 +103,19 @@ impl UserSource for ReplicatedAccounts {
         self.compiled_policies.load_full()
     }
 
+    fn sync_policies(&self) {
+        self.refresh();
+    }
+
     fn blocks(&self) -> Arc<CompiledBlockRules> {
         self.block_rules.load_full()
     }
 
     fn scram_keys(&self, username: &str) -> Option<ScramKeys> {
-        self.replication.groups().cluster().replica().read().state.access().scram_keys(username).cloned()
+        let keys = self.replication.groups().cluster().replica().read().state.access().scram_keys(username).cloned();
+        // A SCRAM login does not pass through password verification, which would do this.
+        self.sync_policies();
+        keys
     }
 
     fn cluster_id(&self) -> String {
@@ -143,12 +150,12 @@ pub(crate) async fn watch_access_changes(
     stop: CancellationToken,
 ) {
     let mut watch = replication.groups().cluster().replica().watch();
-    // The constructor has loaded the initial state, so the first `refresh` may report no change.
-    if let Some(certificates) = &certificates {
-        certificates.set_registered_authorities(devices::active_authorities(&replication));
-    }
+    let mut enforced = None;
     loop {
-        if accounts.refresh() {
+        // A login may have compiled the new revision already, so compare revisions.
+        accounts.refresh();
+        let revision = accounts.version();
+        if enforced.replace(revision) != Some(revision) {
             if let Some(certificates) = &certificates {
                 certificates.set_registered_authorities(devices::active_authorities(&replication));
             }
