@@ -77,6 +77,15 @@ impl Call<'_> {
 
     /// Submits a change to the cluster group and waits for the outcome.
     pub(super) async fn submit_change(&self, only_if: Condition, change: ManagedChange) -> Result<(), Problem> {
+        self.commit_change(only_if, change).await.map(drop)
+    }
+
+    /// Like [`Self::submit_change`], but returns whether anything changed.
+    pub(super) async fn commit_change(
+        &self,
+        only_if: Condition,
+        change: ManagedChange,
+    ) -> Result<ClusterOutcome, Problem> {
         let asked = AccessChangeRequest {
             requested_by: self.caller.name().to_owned(),
             source: self.caller.source().to_owned(),
@@ -87,7 +96,7 @@ impl Call<'_> {
         let outcome = InRuntime { runtime: &self.deps.runtime, future }.await.map_err(|_| Problem::NO_QUORUM)?;
         match outcome {
             ClusterOutcome::Refused(refusal) => Err(refusal_problem(&refusal)),
-            _ => Ok(()),
+            outcome => Ok(outcome),
         }
     }
 }

@@ -49,6 +49,8 @@ pub(crate) const PREFIX: &str = "/api/v1/";
 
 /// Maximum size of a JSON request body. Resources have their own limits.
 const BODY_BYTES_MAX: usize = 64 * 1024;
+/// Maximum size of a batch of users or policies.
+const IMPORT_BODY_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum length of the part of an error that quotes the request.
 const CAUSE_BYTES_MAX: usize = 256;
@@ -174,6 +176,7 @@ impl Call<'_> {
                 _ => members::drain(call, &name).await,
             },
             Endpoint::Node(name) => members::leave(call, &name).await,
+            Endpoint::Users if method == Method::POST => access::user_import::import(call, request).await,
             Endpoint::Users => access::users::list(call),
             Endpoint::User(name) => match method {
                 Method::PUT => access::users::put(call, request, name).await,
@@ -181,6 +184,7 @@ impl Call<'_> {
                 _ => access::users::get(call, request, &name),
             },
             Endpoint::UserPassword(name) => access::users::set_password(call, request, name).await,
+            Endpoint::Policies if method == Method::POST => access::policy_import::import(call, request).await,
             Endpoint::Policies => access::policies::list(call),
             Endpoint::Policy(name) => match method {
                 Method::PUT => access::policies::put(call, request, name).await,
@@ -281,7 +285,17 @@ impl Call<'_> {
 /// Reads the request body as JSON. `sentence` is the error detail that describes the expected body.
 async fn body<T: DeserializeOwned>(request: &mut Request, sentence: &'static str) -> Result<T, Problem> {
     let bytes = body::read(request, BODY_BYTES_MAX, Problem::JSON_BODY_TOO_LARGE).await?;
-    let json = body::strip_bom(&bytes);
+    parse_body(request, &bytes, sentence)
+}
+
+/// Like [`body()`], with the size limit for batches.
+async fn import_body<T: DeserializeOwned>(request: &mut Request, sentence: &'static str) -> Result<T, Problem> {
+    let bytes = body::read(request, IMPORT_BODY_BYTES_MAX, Problem::IMPORT_BODY_TOO_LARGE).await?;
+    parse_body(request, &bytes, sentence)
+}
+
+fn parse_body<T: DeserializeOwned>(request: &Request, bytes: &[u8], sentence: &'static str) -> Result<T, Problem> {
+    let json = body::strip_bom(bytes);
     serde_json::from_slice(json).map_err(|_| {
         // Unlike serde's own message, this one never quotes a value, which may be a password.
         let cause = match serde_json::from_slice(json) {

@@ -2,7 +2,8 @@
 
 use super::{
     access::{
-        audit, authenticators, block_rules, certificate_authorities, certificates, explain, policies, tokens, users,
+        audit, authenticators, block_rules, certificate_authorities, certificates, explain, policies, policy_import,
+        tokens, user_import, users,
     },
     alarms, backup, clients, cluster, diagnostics, identities, integration, log_level, members,
     messaging::{interests, messages, retained, sessions, subscriptions, will},
@@ -79,11 +80,13 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         integration::status::retry_dead_letters,
         integration::status::delete_dead_letters,
         users::list,
+        user_import::import,
         users::get,
         users::put,
         users::set_password,
         users::delete,
         policies::list,
+        policy_import::import,
         policies::get,
         policies::put,
         policies::delete,

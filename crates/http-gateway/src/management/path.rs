@@ -172,10 +172,10 @@ pub(super) const ROUTES: &[Route] = &[
     route("sources/{name}/status", READ_METHODS, Role::Admin, |name, _| {
         Endpoint::Integration(IntegrationEndpoint::SourceStatus(name))
     }),
-    route("users", READ_METHODS, Role::Admin, |_, _| Endpoint::Users),
+    route("users", GET_POST_METHODS, Role::Admin, |_, _| Endpoint::Users),
     route("users/{username}", GET_PUT_DELETE_METHODS, Role::Admin, |name, _| Endpoint::User(name)),
     route("users/{username}/password", PUT_METHODS, Role::Admin, |name, _| Endpoint::UserPassword(name)),
-    route("policies", READ_METHODS, Role::Admin, |_, _| Endpoint::Policies),
+    route("policies", GET_POST_METHODS, Role::Admin, |_, _| Endpoint::Policies),
     // This POST is read-only, so role `viewer` is enough.
     route("policies/explain", POST_METHODS, Role::Viewer, |_, _| Endpoint::Explain),
     route("policies/{name}", GET_PUT_DELETE_METHODS, Role::Admin, |name, _| Endpoint::Policy(name)),
@@ -343,6 +343,8 @@ mod tests {
             (Method::GET, "subscribe", Role::Operator),
             (Method::PUT, "block-rules/b", Role::Operator),
             (Method::DELETE, "block-rules/b", Role::Operator),
+            (Method::POST, "users", Role::Admin),
+            (Method::POST, "policies", Role::Admin),
             (Method::PUT, "users/a", Role::Admin),
             (Method::DELETE, "users/a", Role::Admin),
             (Method::PUT, "users/a/password", Role::Admin),

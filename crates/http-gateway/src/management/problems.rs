@@ -119,6 +119,8 @@ impl Problem {
         Problem::new(StatusCode::CONFLICT, "refused", "the cluster rejected this change in its current state");
     pub(crate) const JSON_BODY_TOO_LARGE: Problem =
         Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", "the request body is larger than 64 KiB");
+    pub(crate) const IMPORT_BODY_TOO_LARGE: Problem =
+        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", "the request body is larger than 4 MiB");
     pub(crate) const BACKUP_BUSY: Problem = Problem::new(
         StatusCode::CONFLICT,
         "busy",

@@ -22,10 +22,10 @@ struct Policies {
     policies: Vec<Policy>,
 }
 
-/// A policy to create or replace. Its name comes from the path.
+/// A policy to create or replace. `name` is required only in an import; otherwise it comes from the path.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct GivenPolicy {
+pub(super) struct GivenPolicy {
     #[serde(default)]
     name: Option<String>,
     #[schema(value_type = EffectName)]
@@ -45,6 +45,22 @@ struct GivenPolicy {
     #[serde(default)]
     #[schema(value_type = u8, minimum = 1, maximum = 3)]
     retain: RetainCondition,
+}
+
+impl GivenPolicy {
+    pub(super) fn into_policy(self) -> Policy {
+        Policy {
+            name: self.name.unwrap_or_default(),
+            effect: self.effect,
+            actions: self.actions,
+            resources: self.resources,
+            client_id: self.client_id,
+            username: self.username,
+            ip: self.ip,
+            qos: self.qos.unwrap_or_else(|| vec![0, 1, 2]),
+            retain: self.retain,
+        }
+    }
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -104,17 +120,7 @@ pub(in crate::management) async fn put(
     if given.name.as_ref().is_some_and(|other| *other != name) {
         return Err(Problem::invalid("invalid_policy", "the name in the body does not match the name in the path"));
     }
-    let policy = Policy {
-        name: name.clone(),
-        effect: given.effect,
-        actions: given.actions,
-        resources: given.resources,
-        client_id: given.client_id,
-        username: given.username,
-        ip: given.ip,
-        qos: given.qos.unwrap_or_else(|| vec![0, 1, 2]),
-        retain: given.retain,
-    };
+    let policy = Policy { name: name.clone(), ..given.into_policy() };
     policy.validate().map_err(|error| {
         with_invalid_value(request, &error, Problem::invalid("invalid_policy", policy_error_detail(&error)))
     })?;

@@ -219,16 +219,21 @@ async fn store_scram_keys(call: &Call<'_>, keys: Option<ManagedChange>) -> Resul
     }
 }
 
-async fn hash_password(call: &Call<'_>, password: String) -> Result<HashedPassword, Problem> {
+pub(super) fn check_password_length(password: &str) -> Result<(), Problem> {
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
         return Err(Problem::invalid("invalid_password", "a password must be 1 to 1024 bytes long"));
     }
+    Ok(())
+}
+
+pub(super) async fn hash_password(call: &Call<'_>, password: String) -> Result<HashedPassword, Problem> {
+    check_password_length(&password)?;
     let future = pin!(call.deps.access.hash_password(password));
     let unavailable = Problem::NO_CLUSTER_YET;
     InRuntime { runtime: &call.deps.runtime, future }.await.map_err(|_| unavailable)
 }
 
-fn user_problem(error: UserError) -> Problem {
+pub(super) fn user_problem(error: UserError) -> Problem {
     let detail = match error {
         UserError::EmptyName => "the user name must not be empty",
         UserError::NameTooLong => "a user name must be at most 256 bytes long",

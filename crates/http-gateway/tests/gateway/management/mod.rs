@@ -7,6 +7,7 @@ pub(crate) mod certificates;
 pub(crate) mod clients;
 pub(crate) mod console;
 mod diagnostics;
+mod imports;
 mod live_streams;
 pub(crate) mod messages;
 pub(crate) mod resources;

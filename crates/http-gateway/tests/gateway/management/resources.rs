@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const RULE: &str = "/api/v1/enhancement-rules/a";
 const BODY: &str = r#"{"actions":{"message_expiry_interval":60}}"#;
 
-fn with_format_7() -> (Running, Connection) {
+pub(super) fn with_format_7() -> (Running, Connection) {
     let (running, connection) = running_as(Role::Admin);
     let asked = || [NodeId(1)].into();
     for change in
