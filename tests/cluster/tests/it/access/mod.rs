@@ -4,6 +4,7 @@ pub(crate) mod authenticators;
 mod deleted_users;
 pub(crate) mod device_identities;
 mod flood;
+mod imported_users;
 pub(crate) mod limits;
 mod policies;
 pub(crate) mod quota;
