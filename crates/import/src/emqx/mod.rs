@@ -1,0 +1,67 @@
+//! Imports the users of EMQX's built-in database, and its `acl.conf`.
+
+mod acl;
+mod terms;
+#[cfg(test)]
+mod tests;
+mod users;
+
+pub use rollcall_passwords::{Digest, SaltPosition};
+
+use crate::policies::{ALL_TOPICS, PUB_SUB, PolicyList, is_literal, policy};
+use crate::{Files, Plan, TextFile};
+use rollcall_cluster::{Action, Effect};
+use std::path::Path;
+
+const POLICY_PREFIX: &str = "emqx-";
+pub(crate) const ARCHIVE_HINT: &str = "this is a compressed archive. An EMQX 5 export stores its users in Erlang's \
+    binary format, which cannot be imported. Write them to a CSV file with the columns user_id, password_hash, salt \
+    and is_superuser; the page \"Coming from EMQX\" has the `emqx eval` command for that";
+
+/// The authenticator's `password_hash_algorithm`, which the exported users do not state.
+#[derive(Clone, Copy, Debug)]
+pub enum Algorithm {
+    Plain(SaltPosition),
+    Salted(Digest, SaltPosition),
+    Pbkdf2 { digest: Digest, iterations: u32 },
+    Bcrypt,
+}
+
+#[derive(Default)]
+pub struct Input<'a> {
+    pub users: Option<&'a Path>,
+    pub acl: Option<&'a Path>,
+    /// Not needed for bcrypt hashes and clear passwords, which are recognized.
+    pub algorithm: Option<Algorithm>,
+    /// A user name and its password, to verify `algorithm`.
+    pub known_login: Option<(&'a str, &'a str)>,
+    /// True for `authorization.no_match = allow`.
+    pub allow_unmatched: bool,
+}
+
+/// Plans the import. An error means that nothing can be imported safely.
+pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
+    let mut plan = Plan::default();
+    let mut superusers = Vec::new();
+    if let Some(path) = input.users {
+        (plan.users, superusers) = users::read(&TextFile::read(files, path)?, input, &mut plan.report)?;
+    }
+    let acl = input.acl.map(|path| TextFile::read(files, path)).transpose()?;
+    let mut list = PolicyList::default();
+    list.push(policy(Effect::Allow, &[Action::Connect], None, &[]));
+    for user in plan.users.iter().filter(|user| superusers.binary_search(&user.name).is_ok()) {
+        if acl.is_none() {
+            plan.report.skipped(&user.at, "is_superuser is imported only together with --acl");
+        } else if is_literal(&user.name) {
+            list.push(policy(Effect::Allow, PUB_SUB, Some(&user.name), &ALL_TOPICS));
+            plan.report.differs(&user.at, "of the topics that start with $, the superuser can only read $SYS/#");
+        } else {
+            plan.report.skipped(&user.at, "is_superuser: a policy cannot match a name with `*` or `${` literally");
+        }
+    }
+    if let Some(file) = acl {
+        acl::translate(&file, input.allow_unmatched, &mut list, &mut plan.report)?;
+        plan.policies = Some(list.finish(POLICY_PREFIX, file.whole(), &mut plan.report)?);
+    }
+    Ok(plan)
+}

@@ -1,0 +1,97 @@
+//! Chooses the Mosquitto listeners that a node can replace. A node has one listener per transport, and all of them
+//! share users, policies and the certificate.
+
+use super::config::{Block, MosquittoConfig, SECURITY_KEYS, Section};
+use crate::Report;
+use crate::files::first_word;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+const IDENTITY_KEYS: &[&str] = &["use_identity_as_username", "use_username_as_clientid"];
+const TLS_KEYS: &[&str] = &["certfile", "keyfile", "cafile", "require_certificate"];
+/// A listener without one of these would accept more clients or expose more topics.
+const UNSUPPORTED_KEYS: &[&str] = &["mount_point", "psk_hint", "crlfile", "bind_interface"];
+
+pub(super) struct Listeners<'a> {
+    /// The addresses by their key in `[listeners]`.
+    pub(super) addresses: BTreeMap<&'static str, SocketAddr>,
+    pub(super) imported: Vec<&'a Block>,
+    pub(super) tls: Option<&'a Section>,
+    /// The settings of the broker and of the first imported listener.
+    pub(super) security: Section,
+    pub(super) anonymous: bool,
+}
+
+pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) -> Listeners<'a> {
+    let (mut addresses, mut imported, mut tls) = (BTreeMap::new(), Vec::<&Block>::new(), None);
+    for listener in &config.listeners {
+        let settings = &listener.settings;
+        let has_tls = settings.get("certfile").is_some();
+        let transport = match (settings.value("protocol") == Some("websockets"), has_tls) {
+            (false, false) => "mqtt",
+            (false, true) => "mqtts",
+            (true, false) => "ws",
+            (true, true) => "wss",
+        };
+        let checked = check(listener).and_then(|address| {
+            let access = [SECURITY_KEYS, IDENTITY_KEYS].concat();
+            if addresses.contains_key(transport) {
+                Err(format!("a node has only one {transport} listener"))
+            } else if let Some(key) = imported.first().and_then(|first| difference(&first.settings, settings, &access))
+            {
+                Err(format!("its {key} differs from the first listener's, and all listeners share access rules"))
+            } else if let Some(key) = tls.filter(|_| has_tls).and_then(|first| difference(first, settings, TLS_KEYS)) {
+                Err(format!("its {key} differs from that of the first TLS listener"))
+            } else {
+                Ok(address)
+            }
+        });
+        match checked {
+            Ok(address) => {
+                addresses.insert(transport, address);
+                imported.push(listener);
+                tls = tls.or(has_tls.then_some(settings));
+                if transport.starts_with("ws") {
+                    report.differs(&listener.at, "WebSocket clients must use the path /mqtt");
+                }
+            }
+            Err(why) => report.skipped(&listener.at, format!("the listener is not imported: {why}")),
+        }
+    }
+    let first = imported.first().copied().or(config.listeners.first());
+    let own = first.iter().flat_map(|listener| &listener.settings.0);
+    let security = Section(config.broker.0.iter().chain(own).cloned().collect());
+    let anonymous = match security.value("allow_anonymous") {
+        Some(value) => value == "true" && !security.is_true("use_identity_as_username"),
+        None => config.is_local_only && security.get("password_file").is_none(),
+    };
+    Listeners { addresses, imported, tls, security, anonymous }
+}
+
+/// Returns the first of the keys whose values differ. An unset option equals `false`.
+fn difference<'k>(one: &Section, other: &Section, keys: &[&'k str]) -> Option<&'k str> {
+    keys.iter().copied().find(|key| one.value(key).unwrap_or("false") != other.value(key).unwrap_or("false"))
+}
+
+/// Returns the listener's address, or why no listener can replace it.
+fn check(listener: &Block) -> Result<SocketAddr, String> {
+    let settings = &listener.settings;
+    let unsupported = UNSUPPORTED_KEYS.iter().copied().find(|key| settings.get(key).is_some());
+    if let Some(key) = unsupported.or(Some("use_subject_as_username").filter(|key| settings.is_true(key))) {
+        return Err(format!("Rollcall does not support {key}"));
+    }
+    if settings.get("certfile").is_some() != settings.get("keyfile").is_some() {
+        return Err("TLS needs both certfile and keyfile".to_owned());
+    }
+    if settings.is_true("require_certificate") && settings.get("cafile").and(settings.get("certfile")).is_none() {
+        return Err("require_certificate needs certfile and cafile; combine the files of capath into one".to_owned());
+    }
+    let (port, host) = first_word(listener.value.trim_ascii());
+    let port = port.parse().ok().filter(|port| *port != 0).ok_or("the port must be a number from 1 to 65535")?;
+    let ip: IpAddr = match host {
+        "" => Ipv4Addr::UNSPECIFIED.into(),
+        "localhost" => Ipv4Addr::LOCALHOST.into(),
+        _ => host.parse().map_err(|_| "replace the host name with an IP address")?,
+    };
+    Ok(SocketAddr::new(ip, port))
+}

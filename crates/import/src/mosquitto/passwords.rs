@@ -1,0 +1,29 @@
+//! Reads Mosquitto's password file, which has one `name:hash` per line.
+
+use crate::users::{Credential, NewUser, accept};
+use crate::{Report, TextFile};
+use rollcall_passwords::ForeignHash;
+
+pub(super) fn read(file: &TextFile, clear_passwords: bool, report: &mut Report) -> Result<Vec<NewUser>, String> {
+    let mut candidates = Vec::new();
+    for (at, line) in file.statements() {
+        match parse(line, clear_passwords) {
+            Ok((name, credential)) => candidates.push(NewUser { at, name: name.to_owned(), credential }),
+            Err(why) => report.skipped(&at, why),
+        }
+    }
+    accept(candidates, file, report)
+}
+
+fn parse(line: &str, clear_passwords: bool) -> Result<(&str, Credential), String> {
+    let (name, secret) = line.split_once(':').ok_or("expected a user name, a colon and a password hash")?;
+    let secret = secret.trim_ascii();
+    let credential = if secret.starts_with('$') {
+        Credential::Hash(ForeignHash::parse(secret).map_err(|error| error.to_string())?)
+    } else if clear_passwords {
+        Credential::Clear(secret.to_owned())
+    } else {
+        return Err("the password is in clear text, which Mosquitto rejects; import it with --clear-passwords".into());
+    };
+    Ok((name.trim_ascii(), credential))
+}

@@ -1,0 +1,54 @@
+//! What an import will create.
+
+use crate::{Location, Report, users::NewUser};
+use rollcall_cluster::{Action, Effect, Policy};
+use serde_json::Value;
+use std::collections::HashSet;
+
+/// No `Debug`, because users and bridges have passwords.
+#[derive(Default)]
+pub struct Plan {
+    pub users: Vec<NewUser>,
+    pub policies: Option<PolicySet>,
+    /// In the order in which they must be created.
+    pub resources: Vec<Resource>,
+    /// A Rollcall configuration file, without secrets.
+    pub configuration: Option<String>,
+    pub report: Report,
+}
+
+/// A sink, rule or source.
+pub struct Resource {
+    pub at: Location,
+    /// The kind's path in the management API.
+    pub kind: &'static str,
+    pub name: String,
+    pub body: Value,
+}
+
+/// Ordered policies. The last one denies everything, so neither `default_policy` nor the default effect can grant more.
+#[derive(Debug)]
+pub struct PolicySet {
+    pub at: Location,
+    /// Every name starts with this.
+    pub prefix: &'static str,
+    pub policies: Vec<Policy>,
+}
+
+impl Plan {
+    /// Returns the names of the stored policies that could let an imported user publish or subscribe before the
+    /// imported policies are evaluated. `place` is the number of other policies that precede the imported ones.
+    #[must_use]
+    pub fn wider_policies<'a>(&self, stored: &'a [Policy], place: usize) -> Vec<&'a str> {
+        let Some(set) = &self.policies else { return Vec::new() };
+        let named = set.policies.iter().filter_map(|policy| policy.username.as_deref());
+        let imported: HashSet<&str> = self.users.iter().map(|user| user.name.as_str()).chain(named).collect();
+        let may_apply = |name: &str| name.contains('*') || name.contains("${") || imported.contains(name);
+        let earlier = stored.iter().filter(|policy| !policy.name.starts_with(set.prefix)).take(place);
+        earlier
+            .filter(|policy| policy.effect == Effect::Allow && policy.username.as_deref().is_none_or(may_apply))
+            .filter(|policy| policy.actions.iter().any(|action| *action != Action::Connect))
+            .map(|policy| policy.name.as_str())
+            .collect()
+    }
+}

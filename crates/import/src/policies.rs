@@ -1,0 +1,139 @@
+//! Builds a policy set, and converts topic filters into policy resources without widening an allow rule.
+
+use crate::{Location, PolicySet, Report};
+use rollcall_cluster::{Action, Effect, POLICIES_MAX, Policy};
+
+/// The `username` of a policy for clients without credentials.
+pub(crate) const ANONYMOUS: &str = "${Anonymous}";
+pub(crate) const PUB_SUB: &[Action] = &[Action::Pub, Action::Sub];
+/// What a broker without an ACL allows. `#` alone does not cover `$SYS/`.
+pub(crate) const ALL_TOPICS: [&str; 2] = ["#", "$SYS/#"];
+const RESOURCES_PER_POLICY_MAX: usize = 100;
+
+/// Pairs of another broker's placeholder and the policy variable that replaces it.
+pub(crate) type Variables = &'static [(&'static str, &'static str)];
+
+/// Returns a policy that is not named yet. Without resources, a deny policy matches every topic.
+pub(crate) fn policy(effect: Effect, actions: &[Action], username: Option<&str>, resources: &[&str]) -> Policy {
+    Policy {
+        effect,
+        actions: actions.to_vec(),
+        username: username.map(str::to_owned),
+        resources: resources.iter().map(|resource| (*resource).to_owned()).collect(),
+        ..Policy::default_policy()
+    }
+}
+
+/// Returns true if a policy pattern with this text matches only the text itself. Patterns have no escape character.
+pub(crate) fn is_literal(text: &str) -> bool {
+    !text.is_empty() && !text.contains('*') && !text.contains("${")
+}
+
+/// Returns a pattern that matches at least this name.
+pub(crate) fn widen_name(name: &str) -> String {
+    if name.is_empty() { "*".to_owned() } else { name.replace("${", "*") }
+}
+
+pub(crate) fn is_valid_filter(filter: &str) -> bool {
+    let above = filter.strip_suffix("/#").unwrap_or(filter);
+    filter == "#" || (!filter.is_empty() && above.split('/').all(|level| level == "+" || !level.contains(['+', '#'])))
+}
+
+fn is_valid_resource(resource: &str) -> bool {
+    policy(Effect::Deny, PUB_SUB, None, &[resource]).validate().is_ok()
+}
+
+/// Converts one topic level, or returns `None` if it has text that a policy would not match literally.
+fn convert_level(level: &str, variables: Variables) -> Option<String> {
+    let (mut converted, mut rest) = (String::new(), level);
+    while let Some(first) = rest.chars().next() {
+        if let Some((placeholder, variable)) = variables.iter().find(|(placeholder, _)| rest.starts_with(placeholder)) {
+            converted.push_str(variable);
+            rest = &rest[placeholder.len()..];
+        } else if first == '*' || ["${", "%u", "%c"].iter().any(|special| rest.starts_with(special)) {
+            return None;
+        } else {
+            converted.push(first);
+            rest = &rest[first.len_utf8()..];
+        }
+    }
+    Some(converted)
+}
+
+/// Converts a topic filter. If that is impossible, reports it, and returns a wider resource for a deny rule and `None`
+/// for an allow rule.
+pub(crate) fn resource(
+    filter: &str,
+    effect: Effect,
+    variables: Variables,
+    at: &Location,
+    report: &mut Report,
+) -> Option<String> {
+    if effect == Effect::Allow && filter.split('/').next() == Some("$events") {
+        report.skipped(at, "topics under $events/ carry the events of all clients in Rollcall; add a policy yourself");
+        return None;
+    }
+    let levels: Vec<String> = filter.split('/').map_while(|level| convert_level(level, variables)).collect();
+    let (converted, is_complete) = (levels.join("/"), levels.len() == filter.split('/').count());
+    if is_complete && is_valid_resource(&converted) {
+        return Some(converted);
+    }
+    let cause = match is_complete {
+        true => "the topic is too long or is not a valid filter",
+        false => "a policy cannot match `*`, `${…}`, `%u` or `%c` in this topic as the original does",
+    };
+    if effect == Effect::Allow {
+        report.skipped(at, cause);
+        return None;
+    }
+    let wider = Some(format!("{converted}/#")).filter(|wider| !levels.is_empty() && is_valid_resource(wider));
+    let wider = wider.unwrap_or_else(|| "#".to_owned());
+    report.differs(at, format!("{cause}, so all of {wider} is denied"));
+    Some(wider)
+}
+
+/// Collects policies in evaluation order.
+#[derive(Default)]
+pub(crate) struct PolicyList {
+    policies: Vec<Policy>,
+}
+
+impl PolicyList {
+    /// Appends a policy, or adds its resources to the previous one if nothing else differs.
+    pub(crate) fn push(&mut self, mut policy: Policy) {
+        if let Some(last) = self.policies.last_mut()
+            && !last.resources.is_empty()
+            && !policy.resources.is_empty()
+            && last.resources.len() + policy.resources.len() <= RESOURCES_PER_POLICY_MAX
+            && *last == (Policy { resources: last.resources.clone(), ..policy.clone() })
+        {
+            last.resources.append(&mut policy.resources);
+        } else {
+            self.policies.push(policy);
+        }
+    }
+
+    /// Names the policies and appends the one that denies everything else.
+    pub(crate) fn finish(self, prefix: &'static str, at: Location, report: &mut Report) -> Result<PolicySet, String> {
+        let numbered = (1..).zip(self.policies).map(|(n, policy)| Policy { name: format!("{prefix}{n}"), ..policy });
+        let name = format!("{prefix}deny-rest");
+        report.differs(
+            &at,
+            format!(
+                "the policy {name} denies everything else, also to users that were not imported; move new policies \
+                 before it with `rollcall policies place`"
+            ),
+        );
+        let deny_rest =
+            Policy { name, ..policy(Effect::Deny, &[Action::Connect, Action::Pub, Action::Sub], None, &[]) };
+        let policies: Vec<Policy> = numbered.chain([deny_rest]).collect();
+        if policies.len() > POLICIES_MAX {
+            return Err(format!(
+                "{at}: the rules need {} policies, but a cluster holds {POLICIES_MAX}; replace the rules of single \
+                 users with patterns",
+                policies.len()
+            ));
+        }
+        Ok(PolicySet { at, prefix, policies })
+    }
+}

@@ -1,0 +1,164 @@
+//! The users of an import, and CSV lists of users.
+
+use crate::{Files, Location, Plan, Report, TextFile};
+use rollcall_cluster::{Role, User};
+use rollcall_passwords::ForeignHash;
+use rollcall_text_files::{Table, column_key};
+use std::{collections::HashMap, path::Path};
+
+pub(crate) const NAME_COLUMNS: &[&str] = &["username", "user", "userid", "login", "name"];
+/// The server hashes a clear password with Argon2id, which is too slow for more than this many.
+const CLEAR_PASSWORDS_MAX: usize = 1000;
+
+/// No `Debug`, because this type holds a password.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Credential {
+    Hash(ForeignHash),
+    Clear(String),
+}
+
+pub struct NewUser {
+    pub at: Location,
+    pub name: String,
+    pub credential: Credential,
+}
+
+/// Removes and reports invalid and ambiguous users. Fails if no user is left.
+pub(crate) fn accept(candidates: Vec<NewUser>, file: &TextFile, report: &mut Report) -> Result<Vec<NewUser>, String> {
+    let mut users: Vec<Option<NewUser>> = Vec::new();
+    let mut index_of_name = HashMap::<String, usize>::new();
+    for user in candidates {
+        let probe = User { username: user.name.clone(), password_hash: "$".to_owned(), role: Role::Client };
+        if let Err(error) = probe.validate() {
+            report.skipped(&user.at, error.to_string());
+        } else if user.credential == Credential::Clear(String::new()) {
+            report.skipped(&user.at, "the password is empty");
+        } else if let Some(&index) = index_of_name.get(&user.name) {
+            if users[index].as_ref().is_some_and(|first| first.credential == user.credential) {
+                continue;
+            }
+            for ambiguous in users[index].take().into_iter().chain([user]) {
+                report.skipped(&ambiguous.at, "the user appears more than once, with different passwords; keep one");
+            }
+        } else {
+            index_of_name.insert(probe.username, users.len());
+            users.push(Some(user));
+        }
+    }
+    let mut users: Vec<NewUser> = users.into_iter().flatten().collect();
+    if users.is_empty() {
+        let whole = file.whole();
+        let first = report.findings().into_iter().find(|finding| finding.at.file == whole.file);
+        let cause = first.map(|finding| format!("; {}: {}", finding.at, finding.reason)).unwrap_or_default();
+        return Err(format!("{whole} contains no user that can be imported{cause}"));
+    }
+    hash_many_clear_passwords(&mut users, file, report);
+    Ok(users)
+}
+
+fn hash_many_clear_passwords(users: &mut [NewUser], file: &TextFile, report: &mut Report) {
+    if users.iter().filter(|user| matches!(user.credential, Credential::Clear(_))).count() <= CLEAR_PASSWORDS_MAX {
+        return;
+    }
+    for user in users {
+        if let Credential::Clear(password) = &user.credential {
+            user.credential = Credential::Hash(ForeignHash::from_clear_password(password.as_bytes()));
+        }
+    }
+    report.differs(
+        &file.whole(),
+        format!(
+            "more than {CLEAR_PASSWORDS_MAX} passwords are in clear text, so each is stored with a fast hash (PBKDF2, \
+             101 rounds) until its first login"
+        ),
+    );
+}
+
+/// Returns the index of the column with the earliest of these keys.
+pub(crate) fn column(table: &Table<'_>, keys: &[&str]) -> Option<usize> {
+    keys.iter().find_map(|key| table.header.iter().position(|name| column_key(name) == *key))
+}
+
+/// Reports the named columns that are not in `used`.
+pub(crate) fn report_unused_columns(table: &Table<'_>, used: &[Option<usize>], file: &TextFile, report: &mut Report) {
+    for (index, name) in table.header.iter().enumerate() {
+        if !name.is_empty() && !used.contains(&Some(index)) {
+            report.skipped(&file.at(table.header_line), format!("the column {name:?} is not imported"));
+        }
+    }
+}
+
+/// Returns the rows of a table. A malformed row is an error, because a missing quote also affects the rows below it.
+pub(crate) fn rows(table: &Table<'_>, file: &TextFile) -> Result<Vec<(Location, Vec<String>)>, String> {
+    let located = |(line, cells)| (file.at(line), cells);
+    let rows = table.rows().filter(|row| !row.as_ref().is_ok_and(|(_, cells)| *cells == table.header));
+    rows.map(|row| row.map(located).map_err(|why| format!("{}: {why}", file.whole()))).collect()
+}
+
+/// Plans the import of a CSV file with the columns `username`, and `password` or `password_hash`.
+pub fn plan(files: &dyn Files, path: &Path) -> Result<Plan, String> {
+    let (file, mut report) = (TextFile::read(files, path)?, Report::default());
+    let no_header =
+        || format!("{}: found no header with the columns username, and password or password_hash", file.whole());
+    let table = Table::find(&file.text, NAME_COLUMNS).ok_or_else(no_header)?;
+    let (password, hash) = (column(&table, &["password"]), column(&table, &["passwordhash", "hash"]));
+    let name = column(&table, NAME_COLUMNS).filter(|_| password.or(hash).is_some()).ok_or_else(no_header)?;
+    if column(&table, &["salt"]).is_some() {
+        return Err(format!("{}: the file has a column salt; use `rollcall import emqx --users`", file.whole()));
+    }
+    report_unused_columns(&table, &[Some(name), password, hash], &file, &mut report);
+    let mut candidates = Vec::new();
+    for (at, cells) in rows(&table, &file)? {
+        let cell = |column: Option<usize>| column.map_or("", |index| cells[index].as_str());
+        let credential = match (cell(password), cell(hash)) {
+            (password, "") => Ok(Credential::Clear(password.to_owned())),
+            ("", hash) => ForeignHash::parse(hash).map(Credential::Hash).map_err(|error| error.to_string()),
+            _ => Err("the row has both a password and a hash; keep one".to_owned()),
+        };
+        match credential {
+            Ok(credential) => candidates.push(NewUser { at, name: cells[name].clone(), credential }),
+            Err(why) => report.skipped(&at, why),
+        }
+    }
+    let users = accept(candidates, &file, &mut report)?;
+    Ok(Plan { users, report, ..Plan::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{MemoryFiles, findings, names};
+
+    fn import(text: &str) -> Result<Plan, String> {
+        plan(&MemoryFiles(&[("u.csv", text)]), Path::new("u.csv"))
+    }
+
+    #[test]
+    fn a_spreadsheet_gives_the_same_users_as_a_clean_file() {
+        let saved = "\u{feff}Our users;\r\n\r\n\"User Name\";Password\r\n0;\"a;b\"\r\n;\r\nJ\u{f6}rg M;c\r\n";
+        for text in ["username,password\n0,a;b\nJ\u{f6}rg M,c\n", saved] {
+            let plan = import(text).unwrap();
+            assert_eq!(names(&plan), ["0", "J\u{f6}rg M"]);
+            assert!(plan.users[0].credential == Credential::Clear("a;b".to_owned()));
+            assert_eq!(findings(&plan), "");
+        }
+    }
+
+    #[test]
+    fn invalid_and_ambiguous_rows_are_reported_without_their_passwords() {
+        let plan =
+            import("username,password,role\na,hunter1,admin\nb,hunter2\nb,hunter3\nc:d,hunter4\ne,\na,hunter1\n");
+        let plan = plan.unwrap();
+        assert_eq!(names(&plan), ["a"]);
+        let lines: Vec<_> = plan.report.findings().iter().filter_map(|finding| finding.at.line).collect();
+        assert_eq!(lines, [1, 3, 4, 5, 6]);
+        assert!(!findings(&plan).contains("hunter"));
+    }
+
+    #[test]
+    fn a_file_without_users_is_an_error() {
+        for (text, cause) in [("a,b\n", "no header"), ("username,password\n", "no user"), ("PK\x03\x04", "as CSV")] {
+            assert!(import(text).err().unwrap().contains(cause), "{cause}");
+        }
+    }
+}
