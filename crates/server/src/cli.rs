@@ -8,6 +8,7 @@ use crate::management::arguments::{
 };
 use crate::management::devices::DevicesCommand;
 use crate::management::history::HistoryCommand;
+use crate::management::import::ImportCommand;
 use crate::management::integration::{RulesCommand, SinksCommand, SourcesCommand};
 use crate::management::resources::ResourcesCommand;
 use crate::management::{
@@ -112,6 +113,13 @@ pub(crate) enum Command {
     /// Manage device identities: one pair of keys per device.
     #[command(subcommand)]
     Devices(DevicesCommand),
+    /// Import users, access rules, settings and retained messages from Mosquitto, EMQX or CSV files.
+    ///
+    /// The report names the file, line and reason of everything that is skipped or behaves differently. An import can
+    /// be repeated: what exists is kept. Exits with 1 if a file cannot be used or the cluster rejects something.
+    /// Requires the role admin.
+    #[command(subcommand)]
+    Import(ImportCommand),
     /// List, change, remove and test access policies.
     #[command(subcommand)]
     Policies(PoliciesCommand),

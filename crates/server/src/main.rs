@@ -77,6 +77,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Users(command) => management::users::run(&command),
         Command::Alarms(arguments) => management::alarms::list(&arguments),
         Command::Devices(command) => management::devices::run(&command),
+        Command::Import(command) => management::import::run(&command),
         Command::Policies(command) => management::policies::run(&command),
         Command::Resources(command) => management::resources::run(&command),
         Command::Rules(command) => management::integration::rules(&command),

@@ -10,6 +10,7 @@ mod client_details;
 pub(crate) mod clients;
 pub(crate) mod devices;
 pub(crate) mod history;
+pub(crate) mod import;
 pub(crate) mod integration;
 mod json_file;
 mod listing;

@@ -123,7 +123,7 @@ fn topic(text: &str) -> Result<String, String> {
     field(text)
 }
 
-fn filter(text: &str) -> Result<String, String> {
+pub(super) fn filter(text: &str) -> Result<String, String> {
     if !rumqttc::valid_filter(text) {
         return Err("a filter must not be empty, a wildcard must be a whole level, and # must be last".to_owned());
     }

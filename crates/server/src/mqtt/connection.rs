@@ -6,7 +6,7 @@ use super::{
     codec::{self, Incoming, Limits},
     socket::{Socket, is_timeout},
 };
-use crate::{context::Target, port::Port};
+use crate::port::Port;
 use bytes::BytesMut;
 use rollcall_terminal::failure::Failure;
 use rumqttc::v5::mqttbytes::v5;
@@ -44,25 +44,38 @@ impl Connection {
         let target = arguments.login.target(Port::Mqtt, arguments.url.as_deref())?;
         let address = Address::parse(&target.url).map_err(|why| format!("--url: {why}"))?;
         let failed = |why| Failure::new(format!("cannot connect to {}: {why}", target.url));
+        let socket = Socket::open(&address, arguments.ca_file.as_deref(), timeout).map_err(failed)?;
+        let login = target.user.as_ref().map(|user| v5::Login::new(user, target.password.clone().unwrap_or_default()));
+        Connection::over(socket, arguments.protocol, arguments.client_id.clone(), (login, "--user"), timeout)
+            .map_err(failed)
+    }
+
+    /// Sends CONNECT on an open socket. The login comes with the option that sets it, which a rejection names.
+    pub(super) fn over(
+        socket: Socket,
+        protocol: Protocol,
+        client_id: Option<String>,
+        (login, option): (Option<v5::Login>, &str),
+        timeout: Duration,
+    ) -> Result<Connection, String> {
         let mut connection = Connection {
-            socket: Socket::open(&address, arguments.ca_file.as_deref(), timeout).map_err(failed)?,
-            protocol: arguments.protocol,
+            socket,
+            protocol,
             buffer: BytesMut::new(),
             limits: Limits::default(),
             last_ping: Instant::now(),
             silent_since: None,
-            client_id: arguments.client_id.clone().unwrap_or_else(random_client_id),
+            client_id: client_id.unwrap_or_else(random_client_id),
         };
-        connection.limits = connection.handshake(&target, Instant::now() + timeout).map_err(failed)?;
+        connection.limits = connection.handshake(login, option, Instant::now() + timeout)?;
         Ok(connection)
     }
 
-    fn handshake(&mut self, target: &Target, deadline: Instant) -> Result<Limits, String> {
-        let login = target.user.as_ref().map(|user| v5::Login::new(user, target.password.clone().unwrap_or_default()));
+    fn handshake(&mut self, login: Option<v5::Login>, option: &str, deadline: Instant) -> Result<Limits, String> {
         if login.as_ref().is_some_and(|login| login.username.len().max(login.password.len()) > FIELD_BYTES_MAX) {
             return Err(format!("the user name or password is longer than {FIELD_BYTES_MAX} bytes"));
         }
-        let hint = if login.is_none() { "; no --user was given" } else { "" };
+        let hint = if login.is_none() { format!("; no {option} was given") } else { String::new() };
         let client_id = self.client_id.clone();
         let connect = v5::Connect { keep_alive: KEEP_ALIVE_S, client_id, clean_start: true, properties: None };
         self.send_packet(v5::Packet::Connect(connect, None, login))?;

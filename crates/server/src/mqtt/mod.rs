@@ -8,5 +8,6 @@ pub(crate) mod arguments;
 mod codec;
 mod connection;
 pub(crate) mod publish;
+pub(crate) mod retained;
 mod socket;
 pub(crate) mod subscribe;

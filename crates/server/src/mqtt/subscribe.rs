@@ -78,7 +78,7 @@ fn print_messages(
     Ok(())
 }
 
-fn check_results(filters: &[String], results: Vec<Result<(), String>>) -> Result<(), Failure> {
+pub(super) fn check_results(filters: &[String], results: Vec<Result<(), String>>) -> Result<(), Failure> {
     let rejection = |(filter, result): (&String, Result<(), String>)| {
         Some(format!("the subscription to {} was rejected: {}", printable(filter), result.err()?))
     };
@@ -87,7 +87,7 @@ fn check_results(filters: &[String], results: Vec<Result<(), String>>) -> Result
 }
 
 /// Returns the message in the format of the management API.
-fn as_json(message: &v5::Publish) -> Value {
+pub(super) fn as_json(message: &v5::Publish) -> Value {
     let all = message.properties.clone().unwrap_or_default();
     let user_properties: Vec<Value> =
         all.user_properties.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();

@@ -1,7 +1,7 @@
 //! Implements `rollcall devices`, which manages device identities.
 
 mod file;
-mod transfer;
+pub(super) mod transfer;
 
 use super::{Api, Method, arguments::ManagementArguments};
 use crate::utc::utc;

@@ -70,7 +70,7 @@ fn read_and_check(path: &Path) -> Result<Upload, Failure> {
     })
 }
 
-pub(super) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
+pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
     let (upload, as_json) = (read_and_check(&arguments.file)?, arguments.api.json);
     if arguments.dry_run {
         let count = upload.count();

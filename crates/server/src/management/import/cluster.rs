@@ -1,0 +1,85 @@
+//! The cluster that an import writes to. Every call of an import is safe to repeat, so an outage is retried.
+
+use super::arguments::TargetArguments;
+use crate::management::{Api, Method};
+use indicatif::{ProgressBar, ProgressStyle};
+use rollcall_terminal::{failure::Failure, output};
+use serde_json::Value;
+use std::{thread, time::Duration};
+
+/// Long enough for a batch of clear passwords on a busy node.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Together with the pause, this outlasts an election.
+const RETRIES_MAX: usize = 10;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) struct Cluster {
+    api: Api,
+    pub(super) dry_run: bool,
+}
+
+impl Cluster {
+    /// Returns `None` for a dry run that cannot reach the cluster.
+    pub(super) fn connect(target: &TargetArguments) -> Result<Option<Cluster>, Failure> {
+        match Api::new(&target.api).and_then(|api| api.get("cluster")) {
+            Ok(_) => Ok(Some(Cluster { api: Api::streaming(&target.api, IDLE_TIMEOUT)?, dry_run: target.dry_run })),
+            Err(failure) if target.dry_run => {
+                let why = failure.messages().join("; ");
+                output::print_stderr(format_args!("checking only the input, without the cluster: {why}"));
+                Ok(None)
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Returns `None` for 404.
+    pub(super) fn get(&self, path: &str) -> Result<Option<Value>, Failure> {
+        match retry(|| self.api.get(path)) {
+            Err(failure) if status(&failure) == Some(404) => Ok(None),
+            response => response.map(Some),
+        }
+    }
+
+    pub(super) fn send(&self, method: Method, path: &str, body: &Value) -> Result<Value, Failure> {
+        let body = body.to_string();
+        retry(|| self.api.send(method, path, &[], &body))
+    }
+
+    /// Writes one item, except in a dry run. The inner error means that only this item is rejected.
+    pub(super) fn write(&self, method: Method, path: &str, body: &Value) -> Result<Result<(), String>, Failure> {
+        if self.dry_run {
+            return Ok(Ok(()));
+        }
+        match self.send(method, path, body) {
+            Err(failure) if matches!(status(&failure), Some(400 | 409 | 413 | 422)) => {
+                Ok(Err(failure.messages().join("; ")))
+            }
+            response => response.map(|_| Ok(())),
+        }
+    }
+}
+
+/// Returns the HTTP status with which [`Api`] starts the message of a rejected request.
+fn status(failure: &Failure) -> Option<u16> {
+    failure.messages().first()?.split_once(':')?.0.parse().ok()
+}
+
+fn retry(call: impl Fn() -> Result<Vec<u8>, Failure>) -> Result<Value, Failure> {
+    let mut response = call();
+    for _ in 0..RETRIES_MAX {
+        if !response.as_ref().is_err_and(|failure| matches!(status(failure), Some(429 | 503))) {
+            break;
+        }
+        thread::sleep(RETRY_PAUSE);
+        response = call();
+    }
+    serde_json::from_slice(&response?).map_err(|_| Failure::new("the response is not JSON"))
+}
+
+/// Returns a bar that is hidden unless standard error is a terminal, and is cleared when it is dropped.
+pub(super) fn progress_bar(items: &'static str, total: usize) -> ProgressBar {
+    let style = ProgressStyle::with_template("{msg} {wide_bar} {pos}/{len}, {eta} left");
+    ProgressBar::new(total as u64)
+        .with_message(items)
+        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+}

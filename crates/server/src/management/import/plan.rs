@@ -1,0 +1,97 @@
+//! Applies a plan. Policies come first, so that no imported user is ever subject to `default_policy`.
+
+use super::{arguments::ConflictArguments, cluster::Cluster, summary::Summary, users};
+use crate::management::Method;
+use rollcall_client::http::encode_segment;
+use rollcall_import::{Plan, Policy, PolicySet, Resource};
+use rollcall_terminal::failure::Failure;
+use serde_json::{Value, json};
+
+pub(super) fn count_valid(plan: &Plan, summary: &mut Summary) {
+    summary.count("users", "valid", plan.users.len());
+    summary.count("policies", "valid", plan.policies.as_ref().map_or(0, |set| set.policies.len()));
+    plan.resources.iter().for_each(|resource| summary.count(resource.kind, "valid", 1));
+}
+
+pub(super) fn apply(
+    cluster: &Cluster,
+    plan: &Plan,
+    conflicts: &ConflictArguments,
+    summary: &mut Summary,
+) -> Result<(), Failure> {
+    let stored = cluster.get("policies")?.map(|mut list| list["policies"].take()).unwrap_or_default();
+    let stored: Vec<Policy> =
+        serde_json::from_value(stored).map_err(|_| Failure::new("the response is not a list of policies"))?;
+    if let Some(set) = &plan.policies {
+        let preview = send_policies(cluster, set, conflicts.replace, true)?;
+        check_conflicts(plan, set, &stored, &preview, conflicts, summary)?;
+        let response = if cluster.dry_run { preview } else { send_policies(cluster, set, conflicts.replace, false)? };
+        let result = ["created", "replaced"].into_iter().find(|result| response["result"] == *result);
+        summary.count("policies", result.unwrap_or("unchanged"), set.policies.len());
+    } else if let Some(user) = plan.users.first() {
+        let at = rollcall_import::Location { line: None, ..user.at.clone() };
+        let reason = "no access rules are imported, so the cluster's policies apply; default_policy allows all topics";
+        summary.report.differs(&at, reason);
+    }
+    users::import(cluster, &plan.users, conflicts.replace, summary)?;
+    plan.resources.iter().try_for_each(|resource| put_resource(cluster, resource, conflicts.replace, summary))
+}
+
+fn send_policies(cluster: &Cluster, set: &PolicySet, replace: bool, dry_run: bool) -> Result<Value, Failure> {
+    let body = json!({"prefix": set.prefix, "policies": set.policies, "replace": replace, "dry_run": dry_run});
+    cluster.send(Method::Post, "policies", &body)
+}
+
+/// Fails if the stored policies could grant the imported users more than the files do.
+fn check_conflicts(
+    plan: &Plan,
+    set: &PolicySet,
+    stored: &[Policy],
+    preview: &Value,
+    conflicts: &ConflictArguments,
+    summary: &mut Summary,
+) -> Result<(), Failure> {
+    if preview["result"] == "exists" {
+        return Err(Failure::new(format!(
+            "nothing was imported: the stored policies named {}* differ from {}; use --replace to overwrite them",
+            set.prefix, set.at
+        )));
+    }
+    let place = preview["place"].as_u64().and_then(|place| usize::try_from(place).ok()).unwrap_or(stored.len());
+    let wider = plan.wider_policies(stored, place).join(", ");
+    if !wider.is_empty() && !conflicts.keep_policies {
+        return Err(Failure::new(format!(
+            "nothing was imported: these policies come first and may grant more than {} does: {wider}; remove them, \
+             or use --keep-policies",
+            set.at
+        )));
+    }
+    if place > 0 {
+        summary.report.differs(&set.at, format!("existing policies are evaluated before the imported ones: {place}"));
+    }
+    Ok(())
+}
+
+fn put_resource(cluster: &Cluster, resource: &Resource, replace: bool, summary: &mut Summary) -> Result<(), Failure> {
+    let Resource { at, kind, name, body } = resource;
+    let path = format!("{kind}/{}", encode_segment(name));
+    let stored = cluster.get(&path)?;
+    match stored.as_ref().filter(|_| !replace) {
+        Some(stored) if has_fields(stored, body) => summary.count(kind, "unchanged", 1),
+        Some(_) => {
+            summary.count(kind, "kept", 1);
+            summary.report.skipped(at, format!("{kind}/{name} exists with other settings; use --replace"));
+        }
+        None => {
+            let result = if stored.is_some() { "replaced" } else { "created" };
+            summary.record(kind, at, result, cluster.write(Method::Put, &path, body)?);
+        }
+    }
+    Ok(())
+}
+
+/// Compares the fields of `wanted`, except for those with secrets, which the API does not return.
+fn has_fields(stored: &Value, wanted: &Value) -> bool {
+    let mut fields = wanted.as_object().into_iter().flatten();
+    fields.all(|(name, value)| matches!(name.as_str(), "password" | "tls") || stored[name] == *value)
+}

@@ -1,0 +1,45 @@
+//! Implements `rollcall import retained`.
+
+use super::{
+    arguments::RetainedArguments,
+    cluster::{Cluster, progress_bar},
+    summary::Summary,
+};
+use crate::{management::Method, mqtt};
+use rollcall_client::http::encode_segment;
+use rollcall_import::Location;
+use rollcall_terminal::failure::Failure;
+use serde_json::Value;
+
+const KIND: &str = "retained";
+
+pub(super) fn import(arguments: &RetainedArguments) -> Result<(), Failure> {
+    let (cluster, mut summary) = (Cluster::connect(&arguments.target)?, Summary::default());
+    let messages = mqtt::retained::read(&arguments.source)?;
+    if messages.is_empty() {
+        return Err(Failure::new("the broker sent no retained message; check --filter, and what --from-user may read"));
+    }
+    let result = match cluster {
+        Some(cluster) => publish(&cluster, messages, &mut summary),
+        None => {
+            summary.count(KIND, "valid", messages.len());
+            Ok(())
+        }
+    };
+    summary.finish(&arguments.target, result)
+}
+
+fn publish(cluster: &Cluster, messages: Vec<Value>, summary: &mut Summary) -> Result<(), Failure> {
+    for mut message in progress_bar(KIND, messages.len()).wrap_iter(messages.into_iter()) {
+        let at = Location { file: message["topic"].as_str().unwrap_or_default().into(), line: None };
+        if at.file.starts_with('$') {
+            summary.report.skipped(&at, "topics that start with $ belong to the broker");
+        } else if cluster.get(&format!("retained/{}", encode_segment(&at.file)))?.is_some() {
+            summary.count(KIND, "kept", 1);
+        } else {
+            message["qos"] = 1.into();
+            summary.record(KIND, &at, "created", cluster.write(Method::Post, "messages", &message)?);
+        }
+    }
+    Ok(())
+}
