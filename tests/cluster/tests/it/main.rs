@@ -14,6 +14,7 @@ mod demo;
 mod faults;
 mod first_day;
 mod guide;
+mod importing;
 mod inboxes;
 mod integration;
 mod interop;
