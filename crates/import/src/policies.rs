@@ -1,7 +1,7 @@
 //! Builds a policy set, and converts topic filters into policy resources without widening an allow rule.
 
 use crate::{Location, PolicySet, Report};
-use rollcall_cluster::{Action, Effect, POLICIES_MAX, Policy};
+use rollcall_cluster::{Action, Effect, POLICIES_MAX_FORMAT_7, Policy};
 
 /// The `username` of a policy for clients without credentials.
 pub(crate) const ANONYMOUS: &str = "${Anonymous}";
@@ -127,9 +127,9 @@ impl PolicyList {
         let deny_rest =
             Policy { name, ..policy(Effect::Deny, &[Action::Connect, Action::Pub, Action::Sub], None, &[]) };
         let policies: Vec<Policy> = numbered.chain([deny_rest]).collect();
-        if policies.len() > POLICIES_MAX {
+        if policies.len() > POLICIES_MAX_FORMAT_7 {
             return Err(format!(
-                "{at}: the rules need {} policies, but a cluster holds {POLICIES_MAX}; replace the rules of single \
+                "{at}: the rules need {} policies, but a cluster holds {POLICIES_MAX_FORMAT_7}; replace the rules of single \
                  users with patterns",
                 policies.len()
             ));
