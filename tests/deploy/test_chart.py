@@ -106,7 +106,7 @@ class Values(unittest.TestCase):
         known = tomllib.loads((ROOT / "rollcall.example.toml").read_text())
         environment = variables(Rendered().node(), {"metadata.name": ""})
         set_here = {name.removeprefix("ROLLCALL_").lower() for name in environment}
-        refused = {"auth": {"anonymous"}, "cluster": {"secret", "tls"}, "node": {"zone", "profile"}}
+        refused = {"cluster": {"secret", "tls"}, "node": {"zone", "profile"}}
         # These follow from the chart's own `integration` values.
         refused["integration"] = {"spool_bytes", "secrets_dir"}
         for section, keys in known.items():

@@ -2,7 +2,7 @@
 //! policies.
 
 use crate::{Admission, ClientIdBinding, accounts::cluster_role};
-use rollcall_cluster::{AccessRequest, Action, CompiledPolicies};
+use rollcall_cluster::{AccessRequest, Action, AnonymousAccess, CompiledPolicies};
 use rollcall_contracts::{Account, AccountOrigin, PermissionRequest};
 
 /// The name of the deciding check that is reported when a block rule denies a client.
@@ -60,6 +60,14 @@ impl Admission {
         request: AccessRequest<'p>,
         account: &Account,
     ) -> rollcall_cluster::Decision<'p> {
+        if account.origin == AccountOrigin::Anonymous {
+            let access = if self.config.restrict_anonymous {
+                AnonymousAccess::ExplicitOnly
+            } else {
+                AnonymousAccess::AllPolicies
+            };
+            return policies.decide_anonymous(&request, access);
+        }
         // The user's role matters only for subscriptions to `$` topics. Look the role up again, because it may have
         // changed since the client connected.
         let role_matters = request.action == Action::Sub && request.resource.starts_with('$');

@@ -5,9 +5,12 @@ use rollcall_contracts::RateLimitedPacket;
 /// Admission settings and limits. The default denies anonymous access. The default policy effect is part of the
 /// compiled policies.
 #[derive(Clone, Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "each is an independent setting")]
 pub struct AdmissionConfig {
     /// Accepts clients without credentials, under an empty user name. Policies still apply to them.
     pub anonymous: bool,
+    /// Limits anonymous clients to MQTT, and to what the policies for anonymous clients allow.
+    pub restrict_anonymous: bool,
     /// Accepts any or no credentials and ignores policies, as external conformance test suites expect.
     pub conformance: bool,
     /// This node's share of the cluster-wide limit on messages and queries per second; 0 means no limit.
@@ -56,6 +59,7 @@ impl Default for AdmissionConfig {
     fn default() -> Self {
         AdmissionConfig {
             anonymous: false,
+            restrict_anonymous: false,
             conformance: false,
             messages_per_second: 0,
             burst_percent: 10,

@@ -267,7 +267,13 @@ impl rollcall_contracts::Admission for Admission {
         authorization: Option<&[u8]>,
         source: SourceAddress,
     ) -> Result<Arc<Account>, AuthError> {
-        let Some(header) = authorization else { return self.authenticate_anonymous() };
+        let Some(header) = authorization else {
+            return if self.config.restrict_anonymous {
+                Err(AuthError::Rejected)
+            } else {
+                self.authenticate_anonymous()
+            };
+        };
         let credentials = Credentials::parse(header);
         if self.config.conformance {
             let username = credentials.as_ref().map(Credentials::username).unwrap_or_default();

@@ -124,7 +124,8 @@ impl Broker {
         let shared = SharedDispatcher::new(&resources, &inboxes, &delivery);
         let sessions = Sessions::new(&resources, &session_events, &inboxes, &limits, &shared, detached);
         let claims = ClaimTracker::new(&resources, &sessions);
-        let system_topics = SystemTopics::new(&resources, &limits, &delivery, &sessions);
+        let system_topics =
+            SystemTopics::new(&resources, &limits, &delivery, &sessions, &inboxes, retained_store.clone());
         let retained = Retained::new(&resources, &delivery, &system_topics, retained_store);
         let inbox_writer = InboxWriter::new(&resources, &inboxes, &shared);
         let queue_check = QueueCheck::new(&resources, &inboxes);
@@ -173,6 +174,7 @@ impl Broker {
             &authorizer,
             &attacher,
             &auto_subscriber,
+            &shared,
         );
         let clients = ClientAdmin::new(&resources, &inboxes, &limits, &sessions, &subscriber, &server_subscriber);
         let interests = InterestQueries::new(&resources, &inboxes);

@@ -21,6 +21,10 @@ pub struct BrokerConfig {
     pub client_queue_bytes: usize,
     /// Decides how a full queue handles a new message.
     pub queue_policy: QueuePolicy,
+    /// Whether inboxes may hold QoS 0 messages, which newer ones must not overtake.
+    pub queue_qos_0: bool,
+    /// Whether non-shared subscriptions are granted without a permission check, and each message is checked instead.
+    pub filter_at_delivery: bool,
     /// Maximum total bytes queued on this node for offline or slow clients, enforced like `client_queue_messages`.
     pub queue_memory_bytes: usize,
     /// Maximum publish rate per client; 0 means no limit.
@@ -69,6 +73,8 @@ impl Default for BrokerConfig {
             client_queue_messages: 1000,
             client_queue_bytes: 64 * 1024 * 1024,
             queue_policy: QueuePolicy::DropNewest,
+            queue_qos_0: false,
+            filter_at_delivery: false,
             queue_memory_bytes: usize::MAX,
             client_messages_per_second: 0,
             client_filters: 0,

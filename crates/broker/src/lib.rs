@@ -75,6 +75,7 @@ pub use connection::{
     Connection, ConnectionCommand,
     peer::Peer,
     sockets::{ClosingSignal, OpenSocket, Sockets},
+    traffic::{ByteCounters, TrafficCounters},
 };
 pub use delivery::{
     LocalDelivery,

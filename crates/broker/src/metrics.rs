@@ -5,7 +5,7 @@
 
 use metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
 use rollcall_types::{DisconnectReason, QoS};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 const CONNECTIONS: &str = "rollcall_connections";
 const CONNECTIONS_PENDING: &str = "rollcall_connections_pending";
@@ -84,6 +84,8 @@ pub(crate) enum DropReason {
     OverQuota,
     /// The publisher lacks permission for the topic.
     NotAuthorized,
+    /// The subscriber lacks permission for the topic, under `auth.filter_at_delivery`.
+    Filtered,
     /// The message exceeds the client's Maximum Packet Size or the MQTT size limit.
     TooLarge,
     /// The recipient of a point-to-point message is not connected.
@@ -117,6 +119,7 @@ pub(crate) struct Metrics {
     expired: Counter,
     over_quota: Counter,
     not_authorized: Counter,
+    filtered: Counter,
     too_large: Counter,
     no_receiver: Counter,
     retained_unavailable: Counter,
@@ -127,12 +130,15 @@ pub(crate) struct Metrics {
     pub(crate) totals: MessageTotals,
 }
 
-/// Message counts since the broker started.
+/// Counts since the broker started.
 #[derive(Default)]
 pub(crate) struct MessageTotals {
     pub(crate) received: AtomicU64,
     pub(crate) sent: AtomicU64,
     pub(crate) dropped: AtomicU64,
+    pub(crate) connects: AtomicU64,
+    /// The highest number of clients that were connected at the same time.
+    pub(crate) clients_max: AtomicUsize,
 }
 
 impl Metrics {
@@ -155,6 +161,7 @@ impl Metrics {
             queue_full: counter!(MESSAGES_DROPPED, "reason" => "queue_full"),
             over_quota: counter!(MESSAGES_DROPPED, "reason" => "over_quota"),
             not_authorized: counter!(MESSAGES_DROPPED, "reason" => "not_authorized"),
+            filtered: counter!(MESSAGES_DROPPED, "reason" => "filtered"),
             too_large: counter!(MESSAGES_DROPPED, "reason" => "packet_too_large"),
             no_receiver: counter!(MESSAGES_DROPPED, "reason" => "no_receiver"),
             retained_unavailable: counter!(MESSAGES_DROPPED, "reason" => "retained_unavailable"),
@@ -196,6 +203,12 @@ impl Metrics {
         self.inflight_limited.increment(u64::try_from(times).unwrap_or(0));
     }
 
+    /// Counts a new connection. `online` is the number of connected clients including it.
+    pub(crate) fn record_connect(&self, online: usize) {
+        self.totals.connects.fetch_add(1, Ordering::Relaxed);
+        self.totals.clients_max.fetch_max(online, Ordering::Relaxed);
+    }
+
     pub(crate) fn record_received(&self, qos: QoS) {
         self.received[qos_index(qos)].increment(1);
         self.totals.received.fetch_add(1, Ordering::Relaxed);
@@ -211,13 +224,17 @@ impl Metrics {
     }
 
     pub(crate) fn record_dropped(&self, reason: DropReason) {
-        self.totals.dropped.fetch_add(1, Ordering::Relaxed);
+        // Exporters treat the `$SYS` total as lost messages, and filtering loses none.
+        if reason != DropReason::Filtered {
+            self.totals.dropped.fetch_add(1, Ordering::Relaxed);
+        }
         match reason {
             DropReason::ClientOffline => self.client_offline.increment(1),
             DropReason::Expired => self.expired.increment(1),
             DropReason::QueueFull => self.queue_full.increment(1),
             DropReason::OverQuota => self.over_quota.increment(1),
             DropReason::NotAuthorized => self.not_authorized.increment(1),
+            DropReason::Filtered => self.filtered.increment(1),
             DropReason::TooLarge => self.too_large.increment(1),
             DropReason::NoReceiver => self.no_receiver.increment(1),
             DropReason::RetainedUnavailable => self.retained_unavailable.increment(1),

@@ -11,6 +11,16 @@ use std::net::IpAddr;
 /// (MQTT 5.0, 4.8.2).
 const RESERVED_ROOTS: [&str; 3] = ["$events", "$SYS", "$share"];
 
+/// The topic level that marks a point-to-point message.
+const P2P_LEVEL: &str = "p2p";
+
+/// Returns the client id in a point-to-point topic: everything after the `p2p` level, including slashes.
+pub(crate) fn target_client(topic: &str) -> Option<&str> {
+    let (first, rest) = topic.split_once('/')?;
+    let (mark, client) = rest.split_once('/')?;
+    (mark == P2P_LEVEL && !first.is_empty() && !first.starts_with('$') && !client.is_empty()).then_some(client)
+}
+
 /// Returns true if the topic is a reserved root or lies below one.
 pub(crate) fn is_reserved(topic: &str) -> bool {
     RESERVED_ROOTS
@@ -37,6 +47,16 @@ pub(crate) trait Permissions: Admission {
         )
     }
 
+    /// Returns true if a permitted subscription could deliver a message with this topic at this QoS.
+    fn may_read(&self, account: &Account, client_id: &ClientId, topic: &str, qos: QoS, source: IpAddr) -> bool {
+        let request = PermissionRequest::subscribe(client_id.as_str(), topic, source);
+        let mut levels =
+            [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce].into_iter().filter(|level| *level >= qos);
+        levels.any(|qos| self.is_action_allowed(account, &PermissionRequest { qos, ..request }))
+            // A point-to-point message needs no subscription.
+            || target_client(topic) == Some(client_id.as_str())
+    }
+
     fn belongs_to_deleted_user(&self, session: &SessionView) -> bool {
         let identity = SessionIdentity::from_bytes(&session.username, &session.identity);
         identity.is_some_and(|identity| self.is_deleted(&identity.account))
@@ -56,6 +76,15 @@ mod tests {
         }
         for free in ["events", "$eventsx", "$SYSTEM/x", "$shared/x", "a/$SYS/x", "$sys/x", "/$SYS"] {
             assert!(!is_reserved(free), "{free}");
+        }
+    }
+
+    #[test]
+    fn only_topics_of_the_form_first_p2p_client_name_a_client() {
+        assert_eq!(target_client("a/p2p/client"), Some("client"));
+        assert_eq!(target_client("a/p2p/c/with/slashes"), Some("c/with/slashes"));
+        for other in ["a/p2p", "a/p2p/", "/p2p/c", "p2p/c", "a/b/p2p/c", "a/P2P/c", "$x/p2p/c", "a"] {
+            assert_eq!(target_client(other), None, "{other}");
         }
     }
 }

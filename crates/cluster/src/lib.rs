@@ -65,9 +65,10 @@ pub use liveness::{Liveness, LivenessChange, ProcessIdentity, Registration, Sile
 pub use member::{DirectoryId, Member, NodeAddresses};
 pub use outcome::{ClusterOutcome, ClusterRefusal};
 pub use policy::{
-    AccessRequest, AclClaim, Action, BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CertificateFields, CompiledBlockRules,
-    CompiledPolicies, CredentialRules, DEFAULT_POLICY, DecidedBy, Decision, Effect, MOSQUITTO_VARIABLE_HINT, Network,
-    Policy, PolicyError, RESERVED_TOPICS, RetainCondition, has_mosquitto_variable,
+    ANONYMOUS_CLIENTS, ANONYMOUS_POLICY_FORMAT, AccessRequest, AclClaim, Action, AnonymousAccess, BLOCK_EXCLUDES_MAX,
+    BlockKind, BlockRule, CertificateFields, CompiledBlockRules, CompiledPolicies, CredentialRules, DEFAULT_POLICY,
+    DecidedBy, Decision, Effect, MOSQUITTO_VARIABLE_HINT, Network, Policy, PolicyError, RESERVED_TOPICS,
+    RetainCondition, has_mosquitto_variable,
 };
 pub use redundancy::MissingRedundancy;
 pub use rejoin::{RejoinRejection, RejoinRequest};

@@ -104,6 +104,9 @@ pub enum Operation {
     Import(Attachment, Box<Import>),
     /// Appends records to spools. Added in storage format 7.
     Export(Box<Exports>),
+    /// Records permanently that the group may queue messages which their recipients may not read, because subscriptions
+    /// are granted without a permission check. Added in storage format 7.
+    RequireReadChecks,
 }
 
 /// A request to attach a connection to the session that the connection's claim names.
@@ -131,7 +134,7 @@ pub struct Subscription {
     /// The full filter, including any `$share/…` prefix, joined with its condition by [`join_condition`]. Conditions
     /// were added in storage format 7.
     pub filter: String,
-    /// The granted QoS. A message whose effective QoS is 0 is not stored in the inbox.
+    /// The granted QoS. A message whose effective QoS is 0 is stored only under [`InboxMaintenance::SetQueueQos0`].
     pub qos: QoS,
     pub no_local: bool,
     pub retain_as_published: bool,
@@ -272,6 +275,8 @@ pub enum InboxMaintenance {
     DropsReported(Vec<ClientId>),
     Subscribe(Box<OfflineSubscribe>),
     Spool(Box<SpoolChange>),
+    /// Sets whether QoS 0 messages are queued for offline clients.
+    SetQueueQos0(bool),
 }
 
 /// Like [`Operation::Subscribe`], for an offline session. Has no effect if the client is connected or its last

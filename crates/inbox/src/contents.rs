@@ -52,7 +52,8 @@ impl Step {
                 | InboxMaintenance::Unpark(..)
                 | InboxMaintenance::DropsReported(_)
                 | InboxMaintenance::Subscribe(_)
-                | InboxMaintenance::Spool(_),
+                | InboxMaintenance::Spool(_)
+                | InboxMaintenance::SetQueueQos0(_),
             ) => true,
             Step::Maintenance(_) => false,
         }
@@ -87,7 +88,7 @@ impl Operation {
                 publish.iter().map(|publish| &publish.to).chain(others).any(Recipients::needs_format_7)
             }
             Operation::Subscribe(_, subscriptions) => subscriptions.iter().any(Subscription::has_condition),
-            Operation::Export(_) => true,
+            Operation::Export(_) | Operation::RequireReadChecks => true,
             _ => false,
         }
     }
@@ -115,7 +116,8 @@ impl Operation {
             | Operation::Subscribe(..)
             | Operation::Unsubscribe(..)
             | Operation::Progress(_)
-            | Operation::Export(_) => {}
+            | Operation::Export(_)
+            | Operation::RequireReadChecks => {}
         }
     }
 
@@ -139,6 +141,7 @@ impl Operation {
                 publish.iter().map(publish_bytes).chain(other_groups.iter().map(|(_, to)| recipients_bytes(to))).sum()
             }
             Operation::Send(client_id, _, direct) => client_id.as_str().len() + direct_bytes(direct),
+            Operation::RequireReadChecks => 0,
             Operation::CopyRetained { filter, .. } => filter.len(),
             Operation::Import(_, import) => {
                 let messages =

@@ -52,6 +52,9 @@ pub enum Outcome {
     /// Replaces [`Self::Reported`] from storage format 7 on. It tells the node that [`UNREPORTED_MAX`] limits the count
     /// of sent messages, not the range of their numbers.
     ReportedByCount(Vec<Attachment>),
+    /// Replaces `Attached` as the outcome of an attach after [`crate::Operation::RequireReadChecks`]. The connection
+    /// must check the client's permission for each message.
+    AttachedWithReadChecks(Box<AttachResult>),
 }
 
 /// The state of an inbox when a new connection attaches.

@@ -88,7 +88,7 @@ pub struct ChangedAttachments {
     pub attachments: Option<Vec<Attachment>>,
 }
 
-/// A filter that has QoS 1 or 2 subscriptions in the group.
+/// A filter whose subscriptions in the group queue messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     /// The filter or share key, joined with its condition by [`rollcall_types::join_condition`].
@@ -96,7 +96,8 @@ pub struct Route {
     /// The route's subscriber count: 0 if the route was removed, and always 1 for a non-shared filter. For a shared
     /// filter, it is the number of connected members, or of all members if none is connected.
     pub count: u32,
-    /// True for a shared filter that has no connected member.
+    /// True for a shared filter that has no connected member, and for a non-shared filter that also queues QoS 0
+    /// messages because it has an offline subscriber.
     pub offline: bool,
 }
 

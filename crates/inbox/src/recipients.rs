@@ -19,8 +19,9 @@ pub struct Recipients {
     /// The sorted ids of the `$where` conditions that the message passed. The proposer evaluates them, because replicas
     /// with different evaluators would diverge. Added in storage format 7.
     pub conditions: Vec<ConditionId>,
-    /// The log index up to which the proposer knew this group's routes, or 0 if it knew no condition for the topic. A
-    /// subscription whose condition has changed since then uses its previous one, which the proposer did evaluate.
+    /// The log index up to which the proposer knew this group's routes, or 0 if it knew no condition and no
+    /// QoS 0 route for the topic. A subscription whose condition has changed since then uses its previous one,
+    /// which the proposer did evaluate.
     pub routes_index: LogIndex,
 }
 

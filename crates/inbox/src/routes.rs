@@ -16,7 +16,9 @@ impl InboxState {
     #[must_use]
     pub fn routes(&self, after: &str, max: usize) -> Vec<Route> {
         let behind = self.filters.subscribers.range::<str, _>((Excluded(after), Unbounded));
-        let routed = behind.filter(|(_, users)| users.is_routed()).map(|(filter, users)| users.route(filter));
+        let qos_0 = self.filters.routes_qos_0;
+        let routed =
+            behind.filter(|(_, users)| users.has_route(qos_0)).map(|(filter, users)| users.route(filter, qos_0));
         let mut routes: Vec<_> =
             routed.take(max).chain(self.filters.conditional.routes_after(after).take(max)).collect();
         routes.sort_by(|one, other| one.filter.cmp(&other.filter));
@@ -39,11 +41,13 @@ impl InboxState {
         Some(RouteChanges { through: after.max(self.stored.index), routes })
     }
 
-    /// Returns true if a non-shared QoS 1 or 2 subscription without a condition matches the topic.
+    /// Returns true if a non-shared subscription without a condition matches the topic and can queue a message.
     #[must_use]
     pub fn has_plain_match(&self, topic: &str) -> bool {
         let mut found = false;
-        self.filters.plain.for_each_match(topic, |_, options| found |= options.qos != QoS::AtMostOnce);
+        self.filters.plain.for_each_match(topic, |slot, options| {
+            found |= options.qos != QoS::AtMostOnce || self.accepts_qos_0(*slot, self.stored.index);
+        });
         found
     }
 

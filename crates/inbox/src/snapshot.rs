@@ -64,6 +64,12 @@ pub struct Snapshot {
     pub(crate) next_parked: u64,
     #[serde(skip)]
     pub(crate) spools: Spools,
+    /// See [`crate::Operation::RequireReadChecks`].
+    #[serde(skip)]
+    pub(crate) requires_read_checks: bool,
+    /// `Some` while QoS 0 messages are queued. Holds the log index at which each offline client was detached since then.
+    #[serde(skip)]
+    pub(crate) detached_at: Option<BTreeMap<Slot, LogIndex>>,
 }
 
 /// The data that storage format 7 and later formats add to a [`Snapshot`].
@@ -77,6 +83,8 @@ enum Section {
     Drops(BTreeMap<Slot, Drops>),
     Parked { next: u64, messages: BTreeMap<Arc<str>, Backlog<()>> },
     Spools(Spools),
+    ReadChecks,
+    QueueQos0(BTreeMap<Slot, LogIndex>),
 }
 
 impl Snapshot {
@@ -93,6 +101,8 @@ impl Snapshot {
         if self.spools != Spools::default() {
             sections.push(Section::Spools(self.spools.clone()));
         }
+        sections.extend(self.requires_read_checks.then_some(Section::ReadChecks));
+        sections.extend(self.detached_at.clone().map(Section::QueueQos0));
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -107,6 +117,8 @@ impl Snapshot {
                 Section::Drops(drops) => self.drops = drops,
                 Section::Parked { next, messages } => (self.next_parked, self.parked) = (next, messages),
                 Section::Spools(spools) => self.spools = spools,
+                Section::ReadChecks => self.requires_read_checks = true,
+                Section::QueueQos0(detached_at) => self.detached_at = Some(detached_at),
             }
         }
         self

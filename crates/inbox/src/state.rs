@@ -61,7 +61,7 @@ impl InboxState {
     /// lookups. No outcome depends on the seed.
     #[must_use]
     pub fn from_snapshot(stored: Snapshot, seed: u64) -> Self {
-        let filters = FilterIndex::with_seed(seed);
+        let filters = FilterIndex { routes_qos_0: stored.detached_at.is_some(), ..FilterIndex::with_seed(seed) };
         let mut state = InboxState { loaded_at: stored.index, stored, filters, ..InboxState::default() };
         state.route_window = ChangeWindow::beginning_after(state.stored.routes_changed_at);
         state.stored.inboxes.all().for_each(|slot| state.index_inbox(slot));
@@ -160,6 +160,10 @@ impl InboxState {
             }
             Operation::Import(attachment, import) => self.import(slot(attachment)?, import, place),
             Operation::Export(exports) => self.export(exports, place),
+            Operation::RequireReadChecks => {
+                self.stored.requires_read_checks = true;
+                Some(Outcome::Done)
+            }
         }
     }
 
@@ -175,6 +179,7 @@ impl InboxState {
             InboxMaintenance::Spool(change) => return self.change_spool(change),
             InboxMaintenance::SetLimits(limits) => self.set_limits(*limits),
             InboxMaintenance::SetPolicy(policy) => self.set_policy(*policy),
+            InboxMaintenance::SetQueueQos0(is_on) => self.set_queue_qos_0(*is_on),
             InboxMaintenance::Transfer(transfer) => self.transfer(transfer),
             InboxMaintenance::Unpark(filter, below) => self.unpark(filter, *below),
             InboxMaintenance::DropsReported(client_ids) => self.mark_drops_reported(client_ids),

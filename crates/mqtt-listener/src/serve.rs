@@ -62,7 +62,8 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext) {
         Ok(accepted_at) => accepted_at,
         Err(ended) => return refused::record(&shared.broker, ended, None, None),
     };
-    let wire = WireCodec::new(shared.limits.packet_bytes_max, shared.name_policy, shared.reason_strings);
+    let wire = WireCodec::new(shared.limits.packet_bytes_max, shared.name_policy, shared.reason_strings)
+        .with_traffic_counters(socket.traffic_counters());
     let engine = Engine::new(Dependencies {
         outbound: Outbound::new(io, wire, gate, has_filters),
         closed,

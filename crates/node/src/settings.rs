@@ -63,6 +63,7 @@ pub(crate) fn admission(config: &Config) -> AdmissionConfig {
     let part = |limit: u32| rollcall_quota::node_share(limit, nodes);
     AdmissionConfig {
         anonymous: config.auth.anonymous || config.node.profile == Profile::Conformance,
+        restrict_anonymous: config.auth.anonymous_outside_loopback && config.node.profile != Profile::Conformance,
         conformance: config.node.profile == Profile::Conformance,
         messages_per_second: part(limits.messages_per_second),
         burst_percent: limits.burst_percent,
@@ -205,12 +206,14 @@ pub(crate) fn broker(config: &Config) -> BrokerConfig {
         topic_bytes_max: config.limits.topic_bytes_max as usize,
         topic_levels_max: config.limits.topic_levels_max as usize,
         queue_policy: config.limits.queue_full,
+        queue_qos_0: config.limits.queue_qos0,
         queue_memory_bytes: memory::queue_budget(config.broker.queue_memory_bytes),
         client_messages_per_second: config.limits.client_messages_per_second,
         client_filters: config.limits.effective().client_filters as usize,
         refused_filter: (config.node.profile == Profile::Conformance).then_some(CONFORMANCE_REFUSED_FILTER),
         client_connects_per_minute: config.limits.client_connects_per_minute,
         client_takeovers_per_minute: config.limits.client_takeovers_per_minute,
+        filter_at_delivery: config.auth.filter_at_delivery,
         shared_strategy: shared_strategy(config),
         ..BrokerConfig::default()
     }
@@ -380,6 +383,7 @@ pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap) -> GroupsConf
         retained: retained_limits(config, founding.partitions),
         inbox_limits: inbox_limits(config, founding.partitions),
         queue_policy: config.limits.queue_full,
+        queue_qos_0: config.limits.queue_qos0,
         feed_entries_max: config.cluster.feed_entries_max,
         format_version_max: if config.cluster.keep_way_back { payload::BASELINE_FORMAT_VERSION } else { u8::MAX },
         await_restore: config.cluster.await_restore,

@@ -29,7 +29,7 @@ const fn key(key: &'static str, scope: LimitScope, description: &'static str, me
 }
 
 /// All keys, in the order of [`crate::Limits`].
-pub const LIMIT_KEYS: [LimitKey; 32] = [
+pub const LIMIT_KEYS: [LimitKey; 33] = [
     key("preset", LimitScope::Setting, "a predefined set of limits; explicitly set keys override it", ""),
     key(
         "messages_per_second",
@@ -104,6 +104,7 @@ pub const LIMIT_KEYS: [LimitKey; 32] = [
         "what happens to a message for a full queue",
         r#"rollcall_quota_limited_total{kind="queue_full"}"#,
     ),
+    key("queue_qos0", LimitScope::Setting, "whether QoS 0 messages are queued for offline sessions", ""),
     key(
         "client_inflight",
         LimitScope::Client,

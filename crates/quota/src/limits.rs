@@ -61,6 +61,8 @@ pub struct Limits {
     pub client_queue_bytes: u32,
     /// What happens to a new message when a client's queue is full.
     pub queue_full: QueuePolicy,
+    /// Whether QoS 0 messages are queued for offline persistent sessions.
+    pub queue_qos0: bool,
     /// Per client: unacknowledged outgoing messages, capped by the client's Receive Maximum. 0 means 16 in MQTT 3 and
     /// the Receive Maximum in MQTT 5.
     pub client_inflight: u32,
@@ -110,6 +112,7 @@ impl Default for Limits {
             client_queue_messages: 1_000,
             client_queue_bytes: 67_108_864,
             queue_full: QueuePolicy::DropNewest,
+            queue_qos0: false,
             client_inflight: 0,
             client_connects_per_minute: 0,
             client_takeovers_per_minute: 120,

@@ -35,6 +35,8 @@ pub struct GroupsConfig {
     pub inbox_limits: InboxLimits,
     /// The policy for full inboxes in the groups that this node leads.
     pub queue_policy: QueuePolicy,
+    /// Whether inbox groups queue QoS 0 messages for offline clients. The leader's value applies to all replicas.
+    pub queue_qos_0: bool,
     /// The newest format version that this node writes, even if all members can read a newer one.
     pub format_version_max: u8,
     /// If set, the node serves no clients and no presence queries until a backup is restored.
@@ -65,6 +67,7 @@ impl Default for GroupsConfig {
             retained: RetainedLimits::default(),
             inbox_limits: INITIAL_INBOX_LIMITS,
             queue_policy: QueuePolicy::default(),
+            queue_qos_0: false,
             format_version_max: u8::MAX,
             await_restore: false,
         }

@@ -39,6 +39,8 @@ pub struct PeerRoutes {
     table: SubscriptionTable<RouteKey, bool>,
     /// The inbox groups' routes. The key includes the full filter of a shared subscription.
     inboxes: SubscriptionTable<(InboxGroup, Option<Arc<str>>), ()>,
+    /// The non-shared routes in `inboxes` that also match QoS 0 messages.
+    qos_0_inboxes: SubscriptionTable<InboxGroup, ()>,
     /// For each shared subscription, the number of members on each node (including this one) and in each inbox group.
     groups: BTreeMap<Arc<str>, GroupDestinations>,
     /// The inbox groups' routes for non-shared subscriptions that have a condition.
@@ -84,7 +86,7 @@ pub struct RouteMatches {
     pub groups: BTreeSet<Arc<str>>,
     /// The conditions of the matching non-shared subscriptions in inbox groups. `inboxes` does not cover them.
     pub inbox_conditions: BTreeMap<(InboxGroup, ConditionId), Arc<SubscriptionCondition>>,
-    /// For each group with a matching condition, passed or not, the log index up to which its routes are known.
+    /// For each group with a matching condition or QoS 0 route, the log index up to which its routes are known.
     pub inbox_indexes: BTreeMap<InboxGroup, LogIndex>,
     /// The entries of `groups` that have a condition.
     group_conditions: Vec<(Arc<str>, Arc<SubscriptionCondition>)>,
@@ -240,6 +242,12 @@ impl PeerRoutes {
                     .or_insert_with(|| self.inbox_indexes.get(&key.0).copied().unwrap_or_default());
             });
         }
+        if !self.qos_0_inboxes.is_empty() {
+            self.qos_0_inboxes.for_each_match(topic, |group, ()| {
+                interested.inboxes.insert(*group);
+                interested.inbox_indexes.insert(*group, self.inbox_indexes.get(group).copied().unwrap_or_default());
+            });
+        }
         if !self.table.is_empty() {
             self.add_peer_matches(topic, qos, &mut interested);
         }
@@ -272,7 +280,8 @@ impl PeerRoutes {
         }
     }
 
-    /// Sets a route of an inbox group. A count of 0 removes the route.
+    /// Sets a route of an inbox group. A count of 0 removes the route. A non-shared `offline` route also matches
+    /// QoS 0 messages.
     pub fn set_inbox_route(&mut self, inboxes: InboxGroup, filter: &str, count: u32, offline: bool) {
         let (filter, condition) = split_condition(filter);
         let (group, filter) = split_shared(filter).map_or((None, filter), |(_, bare)| (Some(Arc::from(filter)), bare));
@@ -291,6 +300,10 @@ impl PeerRoutes {
                 self.conditional_inboxes.add(key, filter, self.cache.compile(text));
             }
             return;
+        } else if offline && count > 0 {
+            self.qos_0_inboxes.add(inboxes, filter, ());
+        } else {
+            self.qos_0_inboxes.remove(&inboxes, filter);
         }
         if count == 0 {
             self.inboxes.remove(&(inboxes, group), filter);

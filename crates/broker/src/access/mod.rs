@@ -2,6 +2,7 @@
 //!
 //! A connection that is no longer allowed is closed. A subscription that is no longer allowed is removed silently,
 //! because no MQTT version has a packet for that. Queued messages stay, since they were allowed when they arrived.
+//! Under `auth.filter_at_delivery`, non-shared subscriptions stay too, and each message is checked instead.
 //! `access/offline.rs` checks the offline sessions in inboxes.
 
 pub(crate) mod offline;
@@ -21,7 +22,7 @@ use crate::{
     sessions::{Sessions, store::DetachedSession},
     subscriptions::Subscriptions,
 };
-use rollcall_contracts::{Admission, ConnectPermission, PresenceStore, RefusedAction};
+use rollcall_contracts::{Admission, ConnectPermission, LeaseGate, PresenceStore, RefusedAction};
 use rollcall_session::CloseReason;
 use rollcall_types::Epoch;
 use std::{net::IpAddr, sync::Arc};
@@ -32,6 +33,8 @@ const RECHECK_BATCH: usize = 64;
 
 /// Applies changes of users and policies to existing connections and sessions.
 pub struct AccessEnforcer {
+    filter_at_delivery: bool,
+    lease: Arc<dyn LeaseGate>,
     store: Arc<dyn PresenceStore>,
     admission: Arc<dyn Admission>,
     registry: Arc<Registry>,
@@ -54,6 +57,8 @@ impl AccessEnforcer {
         sessions: &Arc<Sessions>,
     ) -> Arc<Self> {
         Arc::new(AccessEnforcer {
+            filter_at_delivery: resources.config.filter_at_delivery,
+            lease: resources.lease.clone(),
             store: resources.store.clone(),
             admission: resources.admission.clone(),
             registry: resources.registry.clone(),
@@ -123,9 +128,7 @@ impl AccessEnforcer {
             return;
         }
         for one in self.subscriptions.export(&connection.session) {
-            if !connection.is_allowed_from(|source| {
-                self.admission.may_subscribe(account, client_id, &one.filter, one.qos, source)
-            }) {
+            if !connection.may_subscribe(&self.admission, &one.filter, one.qos) {
                 self.sessions.unsubscribe(connection, &one.filter, &[]);
                 let denial = requester.subscribe_denied(&one).with_consequence("the subscription was removed");
                 self.refusals.record_for(connection, denial);

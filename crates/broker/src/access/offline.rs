@@ -8,8 +8,8 @@ use crate::{
 };
 use futures_util::future::join_all;
 use rollcall_contracts::InboxLog;
-use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, Outcome, Query, SessionView};
-use rollcall_types::{InboxGroup, Subscription};
+use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, Operation, Outcome, Query, SessionView};
+use rollcall_types::{InboxGroup, Subscription, split_shared};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
@@ -62,13 +62,18 @@ impl AccessEnforcer {
         group: InboxGroup,
         catch_up: &impl Fn() -> F,
     ) -> bool {
+        let keeps_non_shared = self.filter_at_delivery && log.has_format_7();
+        if keeps_non_shared && !self.require_read_checks(log, group).await {
+            return false;
+        }
+        let revocations = |session: &SessionView| self.required_revocations(session, keeps_non_shared);
         let (mut after, mut is_done) = (None, true);
         loop {
             let page = query_if_leader(log, group, &Query::Sessions(after, BATCH_SIZE.into()));
             let Some(InboxQueryResponse::Sessions(mut sessions)) = page else { return false };
             let Some(last) = sessions.last() else { return is_done };
             after = Some(last.client_id.clone());
-            sessions.retain(|session| !self.required_revocations(session).is_empty());
+            sessions.retain(|session| !revocations(session).is_empty());
             // A connected session's own node revokes its access. That node may die before it does, so this check is
             // repeated.
             is_done &= sessions.iter().all(|session| session.expires_in_ms.is_some());
@@ -76,7 +81,7 @@ impl AccessEnforcer {
             if !sessions.is_empty() && !catch_up().await {
                 return false;
             }
-            let steps: Vec<_> = sessions.iter().flat_map(|session| self.required_revocations(session)).collect();
+            let steps: Vec<_> = sessions.iter().flat_map(revocations).collect();
             for some in steps.chunks(BATCH_SIZE.into()) {
                 let proposed: Vec<_> =
                     some.iter().map(|step| self.apply_revocation(log, group, step.clone())).collect();
@@ -92,6 +97,14 @@ impl AccessEnforcer {
         }
     }
 
+    /// Makes every node check the messages of this group at delivery. Returns false if that must be retried.
+    async fn require_read_checks(&self, log: &dyn InboxLog, group: InboxGroup) -> bool {
+        let mut is_required = false;
+        log.inspect_if_leader(group, &mut |state, _| is_required = state.requires_read_checks());
+        let Some(incarnation) = self.lease.serving().filter(|_| !is_required) else { return is_required };
+        matches!(log.propose(group, incarnation, Operation::RequireReadChecks).await, Ok(Outcome::Done))
+    }
+
     /// Commits one revocation. Returns `None` if it must be retried.
     async fn apply_revocation(&self, log: &dyn InboxLog, group: InboxGroup, step: InboxMaintenance) -> Option<Outcome> {
         // Free the client id before deleting the inbox. If either write fails, the inbox still exists, so the next
@@ -104,7 +117,7 @@ impl AccessEnforcer {
 
     /// Returns the operations that delete the session or revoke its subscriptions, according to this node's copy of the
     /// users and policies.
-    fn required_revocations(&self, session: &SessionView) -> Vec<InboxMaintenance> {
+    fn required_revocations(&self, session: &SessionView, keeps_non_shared: bool) -> Vec<InboxMaintenance> {
         let SessionView { client_id, epoch, username, identity, subscriptions, .. } = session;
         // A session whose identity cannot be decoded is checked when its client reconnects.
         let Some(SessionIdentity { account, source }) = SessionIdentity::from_bytes(username, identity) else {
@@ -116,6 +129,7 @@ impl AccessEnforcer {
         let forbidden = subscriptions
             .iter()
             .map(Subscription::from)
+            .filter(|one| !keeps_non_shared || split_shared(&one.filter).is_some())
             .filter(|one| !self.admission.may_subscribe(&account, client_id, &one.filter, one.qos, source));
         forbidden.map(|one| InboxMaintenance::Revoke(client_id.clone(), *epoch, one.filter)).collect()
     }

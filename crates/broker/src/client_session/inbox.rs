@@ -177,6 +177,14 @@ impl ClientSession {
         }
     }
 
+    /// Makes later QoS 0 messages wait for the inbox messages with a number below `end`.
+    pub(crate) fn place_barrier_at(&self, end: u64) {
+        self.update_state(false, |inner| {
+            inner.session.place_barrier();
+            inner.session.resolve_barriers(inner.session.barriers_placed(), end);
+        });
+    }
+
     /// Starts a lookup of the inbox's end position. Returns how many `place_barrier` calls have been made so far; the
     /// lookup's result applies to all of them.
     pub(crate) fn begin_resolving_barriers(&self) -> u64 {

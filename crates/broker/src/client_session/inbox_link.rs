@@ -23,6 +23,8 @@ pub(crate) struct GroupLink {
     pub(crate) log: Arc<dyn InboxLog>,
     /// The highest log index of the group that this node has seen. Reads must reflect at least this index.
     pub(crate) last_seen_index: AtomicU64,
+    /// True once an attach has shown that the group may hold messages which their recipients may not read.
+    pub(crate) requires_read_checks: AtomicBool,
     pub(crate) to_read: Worklist,
     pub(crate) to_report: Worklist,
     /// Connections that must look up the current end of their inbox, so that later QoS 0 messages do not overtake its
@@ -70,6 +72,7 @@ impl GroupLink {
             id,
             log,
             last_seen_index: AtomicU64::new(0),
+            requires_read_checks: AtomicBool::new(false),
             to_read,
             to_report,
             to_resolve,

@@ -5,6 +5,7 @@ use crate::{
         ClientSession, SessionClaim,
         inbox_link::{GroupLink, InboxLink},
     },
+    config::BrokerConfig,
     connection::{
         Connection,
         registry::{ConnectLock, Registry},
@@ -14,7 +15,6 @@ use crate::{
     inboxes::{Inboxes, readers::GroupReaders},
     instance_limits::InstanceLimits,
     metrics::Metrics,
-    permissions::Permissions,
     resources::Resources,
     retained::Retained,
     session_events::SessionEvents,
@@ -62,6 +62,7 @@ struct PendingAttach<'a> {
 
 /// Attaches a new connection to its inbox.
 pub(crate) struct InboxAttacher {
+    config: Arc<BrokerConfig>,
     metrics: Arc<Metrics>,
     admission: Arc<dyn Admission>,
     registry: Arc<Registry>,
@@ -89,6 +90,7 @@ impl InboxAttacher {
         handover: &Arc<Handover>,
     ) -> Arc<Self> {
         Arc::new(InboxAttacher {
+            config: resources.config.clone(),
             metrics: resources.metrics.clone(),
             admission: resources.admission.clone(),
             registry: resources.registry.clone(),
@@ -126,6 +128,9 @@ impl InboxAttacher {
         let group = self.inboxes.bootstrapped_log().map(|log| log.group_of(&request.client_id));
         let readers =
             group.and_then(|group| self.inboxes.groups.get(&group)).ok_or(ConnectRefusal::SessionsUnavailable)?;
+        if self.config.filter_at_delivery {
+            readers.link.require_read_checks(incarnation);
+        }
         self.sessions.await_detach(&request.client_id).await;
         if let Some(room) = readers.link.log.wait_for_capacity(readers.link.id) {
             room.await;
@@ -181,6 +186,7 @@ impl InboxAttacher {
             mut subscriptions,
             first,
             sent_below: sent,
+            next,
             awaiting_pubrel: accepted,
             ..
         } = attached;
@@ -191,6 +197,9 @@ impl InboxAttacher {
         let start = InboxStart { first, sent, unreported_max: UNREPORTED_MAX, accepted };
         let session =
             Arc::new(ClientSession::with_inbox(whose, link, start, served, request.attach_params.session_expiry_s));
+        if self.config.queue_qos_0 && next > first {
+            session.place_barrier_at(next);
+        }
         let is_subscribed = !subscriptions.is_empty();
         if is_subscribed {
             self.subscriptions.import(&session, subscriptions.iter().map(Into::into).collect());
@@ -218,10 +227,9 @@ impl InboxAttacher {
             return;
         };
         // The client's permissions may have changed.
-        let (account, client_id, source) = (&connection.account, &connection.client_id, connection.source);
         for stored in &open.pending_retained {
             let rollcall_types::Subscription { filter, qos, subscription_id, .. } = stored.into();
-            if !self.admission.may_subscribe(account, client_id, &filter, qos, source) {
+            if !connection.may_subscribe(&self.admission, &filter, qos) {
                 continue;
             }
             let RetainedOffset { partition, after } = stored.retained.clone().unwrap_or_default();
@@ -243,6 +251,14 @@ impl Drop for AttachedInbox {
 }
 
 impl GroupLink {
+    /// Makes every node check the messages of this group at delivery. The next attach is proposed behind this operation,
+    /// and its outcome shows whether it took effect.
+    fn require_read_checks(&self, incarnation: Incarnation) {
+        if !self.requires_read_checks.load(Ordering::SeqCst) && self.log.has_format_7() {
+            drop(self.log.propose(self.id, incarnation, Operation::RequireReadChecks));
+        }
+    }
+
     /// Attaches to the client's inbox. Returns `None` if the group has no capacity for another inbox.
     async fn attach(
         self: &Arc<Self>,
@@ -269,6 +285,10 @@ impl GroupLink {
         attaching.proposed = None;
         match outcome {
             Some(Ok(Outcome::Attached(attached))) => Ok(Some(*attached)),
+            Some(Ok(Outcome::AttachedWithReadChecks(attached))) => {
+                self.requires_read_checks.store(true, Ordering::SeqCst);
+                Ok(Some(*attached))
+            }
             Some(Ok(Outcome::Full)) => Ok(None),
             Some(Ok(_)) => Err(ConnectRefusal::Displaced),
             Some(Err(_)) | None => Err(ConnectRefusal::LeaseLost),
@@ -282,7 +302,7 @@ impl Drop for PendingAttach<'_> {
         let (group, incarnation, expiry_s) = (self.group.clone(), self.incarnation, self.expiry_s);
         // The task ends with the serving term at the latest, and the group's queue bounds the number of such tasks.
         self.tasks.spawn(async move {
-            if let Ok(Outcome::Attached(attached)) = proposed.await {
+            if let Ok(Outcome::Attached(attached) | Outcome::AttachedWithReadChecks(attached)) = proposed.await {
                 InboxLink::new(group, attached.attachment, incarnation).abandon(expiry_s);
             }
         });

@@ -23,9 +23,11 @@ use crate::{
         Connection, ConnectionParams,
         expiry::{CredentialExpiries, SLEEP_MAX},
         peer::Peer,
+        read_checks::ReadChecks,
         registry::{RegisterError, Registry},
         sockets::Sockets,
     },
+    delivery::shared::SharedDispatcher,
     diagnostics::closed_connections::ClosedConnections,
     enrichment::Enricher,
     handover::Handover,
@@ -37,12 +39,18 @@ use crate::{
     wills::Wills,
 };
 use rollcall_contracts::{
-    Account, Admission, ClaimError, ClaimGranted, LeaseGate, PresenceStore, RejectionReason, trace,
+    Account, Admission, ClaimError, ClaimGranted, LeaseGate, PresenceStore, RejectionReason, UnservedGroup, trace,
 };
 use rollcall_presence::ClaimDetails;
-use rollcall_session::{CloseReason, ConnectRefusal, ConnectRequest};
-use rollcall_types::{ClientId, DisconnectReason, Incarnation};
-use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
+use rollcall_session::{CloseReason, ConnectRefusal, ConnectRequest, Delivery};
+use rollcall_types::{ClientId, DisconnectReason, Incarnation, QoS};
+use std::{
+    collections::BTreeSet,
+    future::pending,
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::Instrument as _;
 
@@ -67,8 +75,26 @@ pub struct Connector {
     auto_subscriber: Arc<AutoSubscriber>,
     enricher: Arc<Enricher>,
     closed: Arc<ClosedConnections>,
+    read_checks: Arc<ReadChecks>,
     takeovers: FlappingLimit,
     contention_log_limit: FlappingLimit,
+}
+
+fn read_checks(resources: &Resources, shared: &Arc<SharedDispatcher>) -> Arc<ReadChecks> {
+    let shared = Arc::downgrade(shared);
+    let redispatch = move |Delivery { message, qos, group, .. }: &Delivery| {
+        if let (Some(shared), Some(group)) = (shared.upgrade(), group.as_ref().filter(|_| *qos > QoS::AtMostOnce)) {
+            shared.enqueue_orphan(
+                message,
+                UnservedGroup { group: group.clone(), tried: BTreeSet::new(), client_hash: 0 },
+            );
+        }
+    };
+    Arc::new(ReadChecks {
+        admission: resources.admission.clone(),
+        grants_any_filter: resources.config.filter_at_delivery,
+        redispatch: Box::new(redispatch),
+    })
 }
 
 impl Connector {
@@ -84,6 +110,7 @@ impl Connector {
         authorizer: &Arc<ConnectAuthorizer>,
         attacher: &Arc<InboxAttacher>,
         auto_subscriber: &Arc<AutoSubscriber>,
+        shared: &Arc<SharedDispatcher>,
     ) -> Arc<Self> {
         Arc::new(Connector {
             config: resources.config.clone(),
@@ -105,6 +132,7 @@ impl Connector {
             auto_subscriber: auto_subscriber.clone(),
             enricher: resources.enricher.clone(),
             closed: resources.closed_connections.clone(),
+            read_checks: read_checks(resources, shared),
             takeovers: FlappingLimit::default(),
             contention_log_limit: FlappingLimit::default(),
         })
@@ -240,23 +268,32 @@ impl Connector {
         // There is no await from here on, so dropping the future cannot leak the claim.
         let number = self.registry.next_number();
         let served = SessionClaim { epoch: granted.epoch, incarnation };
+        let is_clean = session_request.attach_params.session_expiry_s == 0;
         let (session, goes_on) = self.sessions.resume_or_create(session_request, resumable, number, served);
         let session_present = goes_on && inbox.as_ref().is_none_or(|inbox| inbox.resumed);
-        let connection = Arc::new(Connection::new(
-            ConnectionParams {
-                number,
-                client_id,
-                epoch: granted.epoch,
-                incarnation,
-                account,
-                address: peer,
-                protocol,
-                session,
-                keep_alive_s,
-            },
-            self.lease.clone(),
-            self.metrics.clone(),
-        ));
+        // A persistent session in a node's memory could move to a node that does not check its messages.
+        let checks_reads = match &session.inbox {
+            Some(link) => link.group.requires_read_checks.load(Ordering::SeqCst),
+            None => self.config.filter_at_delivery && is_clean,
+        };
+        let connection = Arc::new(
+            Connection::new(
+                ConnectionParams {
+                    number,
+                    client_id,
+                    epoch: granted.epoch,
+                    incarnation,
+                    account,
+                    address: peer,
+                    protocol,
+                    session,
+                    keep_alive_s,
+                },
+                self.lease.clone(),
+                self.metrics.clone(),
+            )
+            .with_read_checks(checks_reads.then(|| self.read_checks.clone())),
+        );
         let displaced = match turn.register(&connection, self.limits.connections_max()) {
             Ok(displaced) => displaced,
             Err(RegisterError::AlreadyEnded) => {
@@ -271,6 +308,7 @@ impl Connector {
             }
         };
         self.update_online_gauge();
+        self.metrics.record_connect(self.registry.online_count());
         self.expiries.track(&connection, &connection.account);
         drop(turn);
         close_replaced_connection(displaced);

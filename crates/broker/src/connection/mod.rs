@@ -5,15 +5,18 @@ pub(crate) mod expiry;
 pub(crate) mod message_rate;
 pub(crate) mod peer;
 pub(crate) mod pending_sockets;
+pub(crate) mod read_checks;
 pub(crate) mod registry;
 pub(crate) mod signals;
 pub(crate) mod sockets;
+pub(crate) mod traffic;
 
 use crate::{
     client_session::{ClientSession, PollStats, inbox_link::InboxLink},
     connection::{
         activity::Undelivered,
         message_rate::MessageRate,
+        read_checks::ReadChecks,
         signals::{ConnectionSignal, ConnectionSignals},
     },
     metrics::Metrics,
@@ -68,6 +71,8 @@ pub struct Connection {
     claim_ended: AtomicBool,
     /// True if the connection has, or has ever had, credentials that expire.
     may_expire: AtomicBool,
+    /// Set if the client's permission is checked for each message.
+    read_checks: Option<Arc<ReadChecks>>,
     lease: Arc<dyn LeaseGate>,
     metrics: Arc<Metrics>,
 }
@@ -117,6 +122,7 @@ impl Connection {
             recent_message_ids: Mutex::default(),
             claim_ended: AtomicBool::new(false),
             may_expire: AtomicBool::new(false),
+            read_checks: None,
             lease,
             metrics,
         }
@@ -167,6 +173,13 @@ impl Connection {
         self.metrics.record_expired(noticed.expired);
         if noticed.stalls > 0 {
             self.metrics.record_inflight_stalls(noticed.stalls);
+        }
+        if let Poll::Ready(Outgoing::Publish(publish)) = &next
+            && self.withhold_if_forbidden(publish)
+        {
+            // Yield, so that a long run of forbidden messages does not starve the other connections of this thread.
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
         }
         next.map(ConnectionCommand::Send)
     }

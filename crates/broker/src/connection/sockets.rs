@@ -1,6 +1,12 @@
 //! Counts open sockets, evicts idle ones to admit new ones, and signals sockets without a claim to close.
 
-use crate::{connection::pending_sockets::PendingSockets, metrics::Metrics};
+use crate::{
+    connection::{
+        pending_sockets::PendingSockets,
+        traffic::{Traffic, TrafficCounters},
+    },
+    metrics::Metrics,
+};
 use parking_lot::Mutex;
 use rollcall_contracts::LeaseGate;
 use rollcall_types::BootTime;
@@ -29,6 +35,7 @@ pub struct Sockets {
     changed: Notify,
     closing: watch::Sender<u64>,
     draining: AtomicBool,
+    pub(crate) traffic: Traffic,
     lease: Arc<dyn LeaseGate>,
     metrics: Arc<Metrics>,
 }
@@ -60,6 +67,7 @@ impl Sockets {
             changed: Notify::new(),
             closing: watch::Sender::new(0),
             draining: AtomicBool::new(false),
+            traffic: Traffic::new(),
             lease,
             metrics,
         }
@@ -147,6 +155,12 @@ impl Sockets {
 }
 
 impl OpenSocket {
+    /// Returns the byte counters for this socket. Call it on the thread that serves the socket.
+    #[must_use]
+    pub fn traffic_counters(&self) -> Arc<TrafficCounters> {
+        self.sockets.traffic.of_this_thread()
+    }
+
     /// Marks the socket as waiting for data from its client. It can be evicted until [`OpenSocket::end_client_wait`] is
     /// called.
     pub fn begin_client_wait(&mut self, now: BootTime) {

@@ -7,12 +7,15 @@ pub(crate) mod publisher_queues;
 pub(crate) mod shared;
 
 use crate::{
-    client_session::{ClientSession, SessionClosed, backpressure::Backpressure, inbox_link::InboxLink},
+    client_session::{
+        ClientSession, SessionClosed, SessionIdentity, backpressure::Backpressure, inbox_link::InboxLink,
+    },
     conditions::ConditionEvaluator,
     config::BrokerConfig,
     delivery::publisher_queues::PublisherQueues,
     inboxes::Inboxes,
     metrics::{DropReason, Metrics},
+    permissions::Permissions,
     resources::Resources,
     session_events::SessionEvents,
     subscriptions::{
@@ -206,6 +209,10 @@ impl LocalDelivery {
         now: BootTime,
         slow: &mut Backpressure,
     ) -> bool {
+        if self.config.filter_at_delivery && self.is_forbidden(session, &delivery) {
+            self.metrics.record_dropped(DropReason::Filtered);
+            return false;
+        }
         if let Some(link) = session.inbox.as_ref().filter(|_| delivery.qos > QoS::AtMostOnce) {
             return self.send_to_inbox(session, link, delivery);
         }
@@ -232,6 +239,13 @@ impl LocalDelivery {
             slow.is_rejected |= qos > QoS::AtMostOnce && self.config.queue_policy == QueuePolicy::Reject;
         }
         false
+    }
+
+    /// An operator's live subscription has no identity, and may read everything.
+    fn is_forbidden(&self, session: &ClientSession, Delivery { message, qos, .. }: &Delivery) -> bool {
+        session.identity().is_some_and(|SessionIdentity { account, source }| {
+            !self.admission.may_read(&account, &session.client_id, &message.topic, *qos, source)
+        })
     }
 
     /// Counts messages dropped from a full in-memory queue, and reports the first time that this happens to a session.

@@ -55,6 +55,11 @@ impl Inboxes {
         self.sum_over_led_groups(|counts| counts.offline_subscriptions)
     }
 
+    /// Counts the messages in the inboxes of the groups that this node leads.
+    pub(crate) fn queued_message_count(&self) -> usize {
+        self.sum_over_led_groups(|counts| counts.messages)
+    }
+
     fn sum_over_led_groups(&self, count: fn(InboxStats) -> u64) -> usize {
         let Some(log) = self.bootstrapped_log() else { return 0 };
         let mut sum = 0;

@@ -4,7 +4,7 @@ use crate::{
     conditions::{ConditionEvaluator, if_complete},
     config::BrokerConfig,
     inboxes::Inboxes,
-    publish::point_to_point::target_client,
+    permissions::target_client,
     resources::Resources,
     subscriptions::Subscriptions,
 };

@@ -12,7 +12,7 @@ use crate::{
     },
     export::{Exporter, PlannedExports},
     inboxes::Inboxes,
-    metrics::Metrics,
+    metrics::{DropReason, Metrics},
     publish::origin::Origin,
     resources::Resources,
 };
@@ -79,6 +79,18 @@ impl InboxWriter {
             this.apply_backpressure(began, pressure).await;
             taken.and(require_lease(&*this.lease, incarnation))
         })
+    }
+
+    /// Proposes a QoS 0 message without waiting for the commit. It is dropped for a group whose proposal queue is full.
+    pub(super) fn write_in_background(&self, from: &impl Origin, message: &Arc<Message>, wanting: TargetGroups) {
+        for (group, to) in wanting {
+            if self.inboxes.wait_for_capacity([group].into_iter()).is_some() {
+                self.metrics.record_dropped(DropReason::QueueFull);
+                continue;
+            }
+            let publish = Publish { message: message.clone(), publisher: from.connection_id(), id: 0, to };
+            drop(self.inboxes.propose_publish(group, from.incarnation(), publish));
+        }
     }
 
     /// Delays the acknowledgement to slow the publisher down before an inbox is full.

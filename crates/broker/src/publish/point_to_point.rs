@@ -14,8 +14,6 @@ use rollcall_session::{Delivery, PublishOutcome};
 use rollcall_types::{ClientId, Epoch, Message};
 use std::sync::Arc;
 
-/// The topic level that marks a point-to-point message.
-const P2P_LEVEL: &str = "p2p";
 /// Number of recent point-to-point message ids that a connection remembers, to detect that another node has resent a
 /// message after a lost response.
 const DEDUPLICATION_WINDOW: usize = 64;
@@ -140,31 +138,10 @@ impl PointToPoint {
     }
 }
 
-/// Returns the client id in a point-to-point topic: everything after the `p2p` level, including slashes.
-pub(crate) fn target_client(topic: &str) -> Option<&str> {
-    let (first, rest) = topic.split_once('/')?;
-    let (mark, client) = rest.split_once('/')?;
-    (mark == P2P_LEVEL && !first.is_empty() && !first.starts_with('$') && !client.is_empty()).then_some(client)
-}
-
 /// Waits for the commit if the message went to the connection's inbox. Returns false if the commit failed.
 async fn wait_for_commit(connection: &Connection, message: &Message) -> bool {
     match connection.session.reads_from_inbox(message.qos).then(|| connection.wait_committed()).flatten() {
         Some(committed) => committed.await,
         None => true,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_topics_of_the_form_first_p2p_client_name_a_client() {
-        assert_eq!(target_client("a/p2p/client"), Some("client"));
-        assert_eq!(target_client("a/p2p/c/with/slashes"), Some("c/with/slashes"));
-        for other in ["a/p2p", "a/p2p/", "/p2p/c", "p2p/c", "a/b/p2p/c", "a/P2P/c", "$x/p2p/c", "a"] {
-            assert_eq!(target_client(other), None, "{other}");
-        }
     }
 }

@@ -10,7 +10,8 @@ use crate::{
         shared::unserved_locally,
     },
     inboxes::write::CAPACITY_TIMEOUT,
-    publish::{Publisher, origin::Origin, point_to_point::target_client},
+    permissions::target_client,
+    publish::{Publisher, origin::Origin},
 };
 use futures_util::FutureExt as _;
 use rollcall_contracts::{FanOut, MessageFields, PeerAcks, PendingAcks};
@@ -111,6 +112,9 @@ impl Publisher {
         }
         let (wanting, id) = (std::mem::take(&mut spread.inboxes), spread.local.id);
         let has_inboxes = !wanting.is_empty();
+        // A QoS 0 message never waits for the inbox groups.
+        let (wanting, unawaited) =
+            if message.qos == QoS::AtMostOnce { (Vec::new(), wanting) } else { (wanting, Vec::new()) };
         let room = match &noted {
             // The ended session cannot record the packet identifier. The client will resend the message.
             Some((connection, _)) if connection.session.has_ended() => {
@@ -136,7 +140,8 @@ impl Publisher {
         let Some(noted) = noted else {
             // Write to the inboxes before routing to the nodes. If a subscription changes to QoS 0 concurrently, that
             // change either waits for this write or is seen by `route_to_nodes`.
-            let written = has_inboxes.then(|| self.inbox_writer.write_message(from, message, id, wanting));
+            self.inbox_writer.write_in_background(from, message, unawaited);
+            let written = (!wanting.is_empty()).then(|| self.inbox_writer.write_message(from, message, id, wanting));
             let commits = [written, self.write_exports(from, message.qos)].into_iter().flatten();
             return commits
                 .fold(self.route_to_nodes(from, fields, spread, has_inboxes), PublishProgress::also_wait_for);

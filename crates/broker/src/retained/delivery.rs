@@ -213,6 +213,8 @@ impl Retained {
         let messages =
             page.messages.into_iter().enumerate().map(|(place, message)| (Arc::new(message), kept_ago(place)));
         let mut messages: Vec<_> = messages.collect();
+        messages
+            .retain(|(message, _)| request.connection.passes_read_check(&message.topic, request.qos.min(message.qos)));
         if let Some(condition) = self.subscriptions.condition_of(&request.connection.session, &request.filter) {
             for (message, kept_ago) in std::mem::take(&mut messages) {
                 let passes = |fields: &MessageFields<'_>| if_complete(fields, fields.passes(&condition));

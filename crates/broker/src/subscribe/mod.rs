@@ -21,7 +21,6 @@ use crate::{
     instance_limits::InstanceLimits,
     metrics::Metrics,
     peers::PeerClient,
-    permissions::Permissions,
     publish::rate_wait::{charge_in_order, retry_delay_ms},
     record_fields::truncated,
     resources::Resources,
@@ -301,10 +300,7 @@ impl SubscribeHandler {
         if self.config.refused_filter == Some(requested.filter.as_str()) {
             return Some(ReasonCode::UnspecifiedError);
         }
-        let client_id = &connection.client_id;
-        let allowed = connection.is_allowed_from(|source| {
-            self.admission.may_subscribe(&connection.account, client_id, &requested.filter, requested.qos, source)
-        });
+        let allowed = connection.may_subscribe(&self.admission, &requested.filter, requested.qos);
         (!allowed).then_some(ReasonCode::NotAuthorized)
     }
 }

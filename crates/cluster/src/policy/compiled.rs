@@ -52,6 +52,15 @@ impl DecidedBy {
     }
 }
 
+/// Which rules can allow something to a client without credentials. Deny rules apply in either case.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AnonymousAccess {
+    /// All policies and the default effect.
+    AllPolicies,
+    /// Only the policies for [`super::ANONYMOUS_CLIENTS`].
+    ExplicitOnly,
+}
+
 /// All policies in evaluation order, compiled and indexed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CompiledPolicies {
@@ -95,6 +104,16 @@ impl CompiledPolicies {
     /// Authorizes a request. Allocates only if a wildcard subscription is checked against a deny rule with resources.
     #[must_use]
     pub fn decide<'p>(&'p self, request: &AccessRequest<'p>) -> Decision<'p> {
+        self.decide_for(request, None)
+    }
+
+    /// Like [`Self::decide`], for a client that presented no credentials.
+    #[must_use]
+    pub fn decide_anonymous<'p>(&'p self, request: &AccessRequest<'p>, access: AnonymousAccess) -> Decision<'p> {
+        self.decide_for(request, Some(access))
+    }
+
+    fn decide_for<'p>(&'p self, request: &AccessRequest<'p>, anonymous: Option<AnonymousAccess>) -> Decision<'p> {
         let topic = match request.action {
             Action::Sub => strip_share_prefix(request.resource),
             Action::Pub | Action::Connect => request.resource,
@@ -117,16 +136,22 @@ impl CompiledPolicies {
         {
             return decision(rule, DecidedBy::CredentialRules);
         }
-        if self.uses_implicit_default {
+        let is_explicit_only = anonymous == Some(AnonymousAccess::ExplicitOnly);
+        if self.uses_implicit_default && !is_explicit_only {
             return evaluate_default_policy(request, topic);
         }
         let candidates = match as_anyone {
             true => self.index.candidates_without_client_id(request),
             false => self.index.candidates(request, client_id, topic),
         };
-        match candidates.filter_map(|place| self.rules.get(place)).find(decides) {
+        let applies = |rule: &&Rule| match rule.is_for_anonymous {
+            true => anonymous.is_some(),
+            false => !is_explicit_only || rule.effect == Effect::Deny,
+        };
+        match candidates.filter_map(|place| self.rules.get(place)).filter(applies).find(decides) {
             Some(rule) if rule.is_default => evaluate_default_policy(request, topic),
             Some(rule) => decision(rule, DecidedBy::Policy),
+            None if is_explicit_only => Decision { allowed: false, by: DecidedBy::Default, rule: None },
             None => self.default_decision(),
         }
     }

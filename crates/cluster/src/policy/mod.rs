@@ -14,7 +14,7 @@ mod request;
 mod rule;
 
 pub use block::{BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CompiledBlockRules};
-pub use compiled::{CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, RESERVED_TOPICS};
+pub use compiled::{AnonymousAccess, CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, RESERVED_TOPICS};
 pub use credentials::{AclClaim, CredentialRules};
 pub use network::Network;
 pub use request::AccessRequest;
@@ -24,6 +24,10 @@ use rollcall_expression::{PATTERN_BYTES_MAX, PatternError};
 use serde::{Deserialize, Serialize};
 
 const RESOURCES_MAX: usize = 100;
+/// The `username` with which a policy selects the clients that presented no credentials.
+pub const ANONYMOUS_CLIENTS: &str = "${Anonymous}";
+/// The first storage format whose releases can compile a policy for [`ANONYMOUS_CLIENTS`].
+pub const ANONYMOUS_POLICY_FORMAT: u8 = 7;
 
 /// An authorization rule, as written in `[[auth.bootstrap_policies]]` and in the management API.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -42,7 +46,7 @@ pub struct Policy {
     /// A client id pattern, such as `sensor*` or `${Username}-*`. `None` matches any client id.
     #[serde(default)]
     pub client_id: Option<String>,
-    /// A user name pattern. `None` matches any user.
+    /// A user name pattern, or [`ANONYMOUS_CLIENTS`]. `None` matches any user.
     #[serde(default)]
     pub username: Option<String>,
     /// The client's IP address or CIDR block. `None` matches any address.
@@ -214,6 +218,12 @@ impl Policy {
     /// any policy.
     pub fn validate(&self) -> Result<(), PolicyError> {
         rule::validate(self)
+    }
+
+    /// Returns true if the policy applies only to clients without credentials.
+    #[must_use]
+    pub fn is_for_anonymous_clients(&self) -> bool {
+        self.username.as_deref() == Some(ANONYMOUS_CLIENTS)
     }
 
     /// Returns the first pattern that uses Mosquitto's `%u` or `%c`, which Rollcall matches literally. This is not part

@@ -12,6 +12,8 @@ pub(super) struct Rule {
     pub(super) effect: Effect,
     /// True for [`Policy::default_policy`], which has special behavior that its fields cannot express.
     pub(super) is_default: bool,
+    /// True if the rule applies only to clients without credentials. It then has no user name pattern.
+    pub(super) is_for_anonymous: bool,
     pub(super) actions: [bool; 3],
     pub(super) username: Option<TextPattern>,
     pub(super) client_id: Option<TextPattern>,
@@ -40,12 +42,14 @@ impl Rule {
         for level in &policy.qos {
             *qos.get_mut(usize::from(*level)).ok_or(PolicyError::InvalidQos(*level))? = true;
         }
+        let is_for_anonymous = policy.is_for_anonymous_clients();
         Ok(Rule {
             name: policy.name.as_str().into(),
             effect: policy.effect,
             is_default: *policy == Policy::default_policy(),
+            is_for_anonymous,
             actions: action_flags(policy),
-            username: policy.username.as_deref().map(TextPattern::parse).transpose()?,
+            username: policy.username.as_deref().filter(|_| !is_for_anonymous).map(TextPattern::parse).transpose()?,
             client_id: policy.client_id.as_deref().map(TextPattern::parse).transpose()?,
             network: policy.ip.as_deref().map(Network::parse).transpose()?,
             qos,
@@ -59,6 +63,7 @@ impl Rule {
             name: policy.name.as_str().into(),
             effect: Effect::Deny,
             is_default: false,
+            is_for_anonymous: false,
             actions: action_flags(policy),
             username: None,
             client_id: None,

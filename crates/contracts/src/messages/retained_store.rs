@@ -19,6 +19,9 @@ pub trait RetainedStore: Send + Sync + 'static {
     /// Returns the next page of retained messages that match a valid filter, reading one partition after another. The
     /// read of each partition is linearizable, or the call fails.
     async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError>;
+
+    /// Counts the retained messages in the partitions that this node leads, so that the counts of all nodes add up.
+    fn count_in_led_partitions(&self) -> u64;
 }
 
 /// The position at which a page starts. The default is the start of the store.

@@ -6,7 +6,7 @@ use actix_http::Extensions;
 use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::rt::net::TcpStream;
 use parking_lot::Mutex;
-use rollcall_contracts::{Account, AuthError, ClientCertificate, PresentedCredentials, SourceAddress};
+use rollcall_contracts::{Account, AccountOrigin, AuthError, ClientCertificate, PresentedCredentials, SourceAddress};
 use rollcall_tls::Certificates;
 use rollcall_types::ClientId;
 use std::{
@@ -84,6 +84,11 @@ impl PeerCertificate {
                 };
                 let future = pin!(parts.admission.authenticate_mqtt(&presented));
                 let account = InRuntime { runtime: &parts.runtime, future }.await?;
+                // No authenticator accepted the certificate, so the rule for HTTP requests without credentials applies.
+                if account.origin == AccountOrigin::Anonymous {
+                    let future = pin!(parts.admission.authenticate_basic(None, source));
+                    InRuntime { runtime: &parts.runtime, future }.await?;
+                }
                 let found =
                     CachedAccount { client_id: client_id.to_owned(), access_version, account: Arc::clone(&account) };
                 *self.cached.lock() = Some(found);

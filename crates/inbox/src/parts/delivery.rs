@@ -34,6 +34,7 @@ pub(crate) struct Delivery {
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Labels {
     pub(crate) subscription_ids: Vec<NonZeroU32>,
+    /// The empty string, which is not a valid filter, marks a QoS 0 delivery. This keeps the stored layout unchanged.
     shared: Option<Arc<str>>,
 }
 
@@ -84,10 +85,21 @@ impl Delivery {
         Delivery::new(&direct.message, place, now).with_options(direct.qos, direct.retain, labels)
     }
 
-    /// Returns a copy with one session's delivery options; `None` for QoS 0, which is not stored in inboxes.
+    /// Returns a copy with one session's delivery options; `None` for QoS 0, which needs [`Self::at_qos_0`].
     pub(crate) fn with_options(&self, qos: QoS, retain: bool, labels: Option<Arc<Labels>>) -> Option<Delivery> {
         let exactly_once = qos == QoS::ExactlyOnce;
         (qos != QoS::AtMostOnce).then_some(Delivery { exactly_once, retain, labels, ..*self })
+    }
+
+    /// Returns a copy that is delivered with QoS 0. It never belongs to a shared subscription.
+    pub(crate) fn at_qos_0(&self, retain: bool, labels: Option<&Labels>) -> Delivery {
+        let subscription_ids = labels.map(|labels| labels.subscription_ids.clone()).unwrap_or_default();
+        let labels = Some(Arc::new(Labels { subscription_ids, shared: Some(Arc::default()) }));
+        Delivery { exactly_once: false, retain, labels, ..*self }
+    }
+
+    pub(crate) fn is_qos_0(&self) -> bool {
+        self.labels.as_ref().is_some_and(|labels| labels.shared.as_deref() == Some(""))
     }
 
     /// Creates the placeholder that remains of a QoS 2 message after its PUBREC.
@@ -100,7 +112,7 @@ impl Delivery {
     }
 
     pub(crate) fn shared(&self) -> Option<&Arc<str>> {
-        self.labels.as_ref()?.shared.as_ref()
+        self.labels.as_ref()?.shared.as_ref().filter(|filter| !filter.is_empty())
     }
 
     /// Returns true for a QoS 2 message that may have been sent. The client may hold its packet id, so the message must
@@ -113,7 +125,11 @@ impl Delivery {
         Item {
             number: self.number,
             message: self.log_position(),
-            qos: if self.exactly_once { QoS::ExactlyOnce } else { QoS::AtLeastOnce },
+            qos: match self.exactly_once {
+                true => QoS::ExactlyOnce,
+                false if self.is_qos_0() => QoS::AtMostOnce,
+                false => QoS::AtLeastOnce,
+            },
             retain: self.retain,
             subscription_ids: self.labels.as_ref().map(|labels| labels.subscription_ids.clone()).unwrap_or_default(),
             shared: self.shared().cloned(),

@@ -21,6 +21,8 @@ pub(crate) struct FilterIndex {
     pub(crate) shared: SubscriptionTable<Arc<str>, ()>,
     pub(crate) subscribers: BTreeMap<Arc<str>, Subscribers>,
     pub(crate) offline_subscriptions: u64,
+    /// True if non-shared filters with an offline subscriber have a route for QoS 0 messages.
+    pub(crate) routes_qos_0: bool,
     /// Route changes that have not been moved yet to the group's list of recent route changes.
     pub(crate) changes: Vec<Route>,
 }
@@ -95,7 +97,7 @@ impl FilterIndex {
             let members = || Box::new(Members { condition: either.condition().map(Box::from), ..Members::default() });
             Subscribers { members: shared.map(|_| members()), ..Subscribers::default() }
         });
-        let before = users.route_state();
+        let before = users.route_state(self.routes_qos_0);
         for (listed, step) in [(old, -1), (new, 1)] {
             let Some((subscribed, away_from)) = listed else { continue };
             let is_routed = subscribed.qos != QoS::AtMostOnce && (shared.is_some() || subscribed.condition().is_none());
@@ -126,14 +128,24 @@ impl FilterIndex {
                 };
             }
         }
-        if users.route_state() != before {
-            self.changes.push(users.route(filter));
+        // An unchanged route is announced again, because the client's QoS 0 messages are queued only from nodes that
+        // have seen a route change since its detach.
+        let is_offline = self.routes_qos_0 && shared.is_none() && matches!(new, Some((_, Some(_))));
+        if is_offline || users.route_state(self.routes_qos_0) != before {
+            self.changes.push(users.route(filter, self.routes_qos_0));
         }
         self.changes.extend(old.and_then(|(old, _)| self.conditional.remove_route(old)));
         if users.all == 0 {
             self.subscribers.remove(filter);
             self.shared.remove_all(filter);
         }
+    }
+
+    pub(crate) fn set_routes_qos_0(&mut self, is_on: bool) {
+        self.routes_qos_0 = is_on;
+        let affected =
+            self.subscribers.iter().filter(|(_, users)| users.members.is_none() && !users.offline.is_empty());
+        self.changes.extend(affected.map(|(filter, users)| users.route(filter, is_on)));
     }
 
     /// Visits the non-shared subscriptions that receive a message with this topic that passed these conditions.
@@ -172,14 +184,19 @@ impl Subscribers {
         self.routed > 0
     }
 
-    pub(crate) fn route(&self, filter: &str) -> Route {
-        let (count, offline) = self.route_state();
+    pub(crate) fn has_route(&self, routes_qos_0: bool) -> bool {
+        self.route_state(routes_qos_0).0 > 0
+    }
+
+    pub(crate) fn route(&self, filter: &str, routes_qos_0: bool) -> Route {
+        let (count, offline) = self.route_state(routes_qos_0);
         let condition = self.members.as_ref().and_then(|members| members.condition.as_deref());
         Route { filter: join_condition(filter, condition).into_owned(), count, offline }
     }
 
-    fn route_state(&self) -> (u32, bool) {
+    fn route_state(&self, routes_qos_0: bool) -> (u32, bool) {
         match (&self.members, self.routed_connected) {
+            (None, _) if routes_qos_0 && !self.offline.is_empty() => (1, true),
             (None, _) => (self.routed.min(1), false),
             (Some(_), 0) => (self.routed, self.is_routed()),
             (Some(_), connected) => (connected, false),

@@ -60,7 +60,19 @@ impl InboxState {
             import_buffer: (attach.expects_import && kept.is_none()).then(Box::default),
             last_change_index: None,
         }));
-        self.attach_outcome(slot, kept.is_some(), ended)
+        self.forget_detach(slot);
+        Some(match self.attach_outcome(slot, kept.is_some(), ended)? {
+            Outcome::Attached(attached) if self.stored.requires_read_checks => {
+                Outcome::AttachedWithReadChecks(attached)
+            }
+            outcome => outcome,
+        })
+    }
+
+    /// Returns true after [`crate::Operation::RequireReadChecks`].
+    #[must_use]
+    pub fn requires_read_checks(&self) -> bool {
+        self.stored.requires_read_checks
     }
 
     pub(super) fn attach_outcome(&self, slot: Slot, resumed: bool, ended: Option<EndedSession>) -> Option<Outcome> {
@@ -119,6 +131,7 @@ impl InboxState {
         }
         inbox.queue.pack();
         inbox.awaiting_pubrel.shrink();
+        self.record_detach(slot);
         self.index_offline(slot);
         None
     }
@@ -140,6 +153,7 @@ impl InboxState {
         self.clients.remove(slot, &self.stored.inboxes);
         let inbox = self.stored.inboxes.remove(slot)?;
         self.stored.drops.remove(&slot);
+        self.forget_detach(slot);
         self.drops_to_report.remove(&slot);
         // Remember the epoch, so that a late attach from an earlier connection is still rejected.
         self.stored.epochs.insert_max(&inbox.client_id, inbox.epoch);

@@ -40,7 +40,7 @@ impl InboxState {
         let Some(inbox) = self.stored.inboxes.get(slot).filter(|inbox| !inbox.has_expired(now)) else { return };
         if self.was_imported(inbox, &delivery, offer.id) {
             queued.inboxes += 1;
-        } else if self.has_capacity(inbox, &delivery) || self.may_exceed_limits(offer) {
+        } else if self.has_capacity(inbox, &delivery) || !delivery.is_qos_0() && self.may_exceed_limits(offer) {
             self.append(slot, delivery, offer.id);
             queued.inboxes += 1;
         } else {

@@ -9,6 +9,7 @@ mod offline;
 mod overflow;
 mod progress;
 mod publish;
+mod qos_0;
 mod retained;
 mod shared;
 mod subscribe;

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU16;
 
-use rollcall_types::{ClientId, Epoch, InboxGroup};
+use rollcall_types::{ClientId, Epoch, InboxGroup, QoS};
 
 use super::deliver::IncomingMessage;
 use crate::command::{DirectMessage, Publish};
@@ -117,14 +117,21 @@ impl InboxState {
         };
         let mut queued = EnqueueResult::default();
         if to.plain {
+            // The group's leader proposes wills and events from its own state, without consulting the routes.
+            let routes_index = if is_from_feed { self.stored.index } else { to.routes_index };
             let mut matches = std::mem::take(&mut self.matches);
             self.find_matches(publish, &mut matches);
             for (slot, options) in matches.drain(..) {
                 if message.retain && options.is_copying_retained {
                     self.mark_superseded(slot, &message.topic);
                 }
-                if let Some(delivery) = delivery_by(options) {
-                    self.enqueue(slot, delivery, offer, &mut queued);
+                if options.qos.min(message.qos) != QoS::AtMostOnce {
+                    if let Some(delivery) = delivery_by(options) {
+                        self.enqueue(slot, delivery, offer, &mut queued);
+                    }
+                } else if self.accepts_qos_0(slot, routes_index) {
+                    let retain = options.retain_as_published && message.retain;
+                    self.enqueue(slot, published.at_qos_0(retain, options.labels.as_deref()), offer, &mut queued);
                 }
             }
             matches.shrink_to(MATCH_BUFFER_CAPACITY);
@@ -153,8 +160,8 @@ impl InboxState {
             if !(options.no_local && is_publisher(slot)) {
                 matches.push((slot, options.clone()));
             } else if options.is_copying_retained {
-                // No Local suppresses this delivery, so use the default QoS 0, which queues nothing. The match is kept
-                // so that the older retained message on this topic is not copied.
+                // No Local suppresses this delivery, so use the default QoS 0, which queues nothing for a connected
+                // client. The match is kept so that the older retained message on this topic is not copied.
                 matches.push((slot, Options { is_copying_retained: true, ..Options::default() }));
             }
         });

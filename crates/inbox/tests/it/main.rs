@@ -7,6 +7,7 @@ mod messages;
 mod naive;
 mod overflow;
 mod properties;
+mod qos_0;
 mod questions;
 mod sessions;
 mod shared;

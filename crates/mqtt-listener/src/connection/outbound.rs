@@ -127,6 +127,7 @@ impl Outbound {
                 let written = translate::publish::write(publish, protocol, max, buf);
                 if written {
                     self.last_publish_bytes.set(buf.len() - before);
+                    self.wire.count_sent(outgoing, buf.len() - before);
                 }
                 written
             });
@@ -145,6 +146,7 @@ impl Outbound {
                     if !self.fits(bytes.len()) {
                         return Err(SendError::TooLarge);
                     }
+                    self.wire.count_sent(outgoing, bytes.len());
                     return self.io.encode_slice(&bytes).map_err(|_| SendError::Closed);
                 }
                 let item = translate::v5::encodable(outgoing, why).ok_or(SendError::TooLarge)?;
@@ -154,11 +156,16 @@ impl Outbound {
                 if !self.fits(packet.len()) {
                     return Err(SendError::TooLarge);
                 }
+                self.wire.count_sent(outgoing, packet.len());
                 self.io.with_write_buf(|buf| packet.move_to(buf)).map_err(|_| SendError::Closed)
             }
             Protocol::V31 | Protocol::V311 => {
                 let item = translate::v3::encodable(outgoing, protocol).ok_or(SendError::TooLarge)?;
-                self.io.encode(item, &self.wire.v3).map_err(|_| SendError::TooLarge)
+                let written = self.io.with_write_buf(|buf| {
+                    let before = buf.len();
+                    self.wire.v3.encodev(item, buf).map(|()| self.wire.count_sent(outgoing, buf.len() - before))
+                });
+                written.map_err(|_| SendError::Closed)?.map_err(|_| SendError::TooLarge)
             }
         }
     }

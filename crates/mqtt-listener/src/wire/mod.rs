@@ -17,10 +17,11 @@ pub(crate) use frame::PacketStart;
 use ntex::codec::Decoder;
 use ntex::util::BytesMut;
 use ntex_mqtt::{v3, v5};
-use rollcall_session::{DecodeFault, Packet};
+use rollcall_broker::TrafficCounters;
+use rollcall_session::{DecodeFault, Outgoing, Packet};
 use rollcall_types::Protocol;
 pub(crate) use short_form::short_form;
-use std::cell::Cell;
+use std::{cell::Cell, sync::Arc};
 
 use crate::translate;
 
@@ -33,6 +34,7 @@ pub(crate) struct WireCodec {
     sends_reason_strings: Cell<bool>,
     pub(crate) v3: v3::codec::Codec,
     pub(crate) v5: v5::codec::Codec,
+    traffic: Option<Arc<TrafficCounters>>,
 }
 
 impl WireCodec {
@@ -45,6 +47,19 @@ impl WireCodec {
             sends_reason_strings: Cell::new(reason_strings),
             v3: v3::codec::Codec::new(),
             v5: v5::codec::Codec::new(),
+            traffic: None,
+        }
+    }
+
+    pub(crate) fn with_traffic_counters(self, traffic: Arc<TrafficCounters>) -> Self {
+        WireCodec { traffic: Some(traffic), ..self }
+    }
+
+    pub(crate) fn count_sent(&self, packet: &Outgoing, bytes: usize) {
+        let Some(traffic) = &self.traffic else { return };
+        traffic.sent.add_packet(bytes);
+        if let Outgoing::Publish(publish) = packet {
+            traffic.sent.add_payload(publish.delivery.message.payload.len());
         }
     }
 
@@ -142,6 +157,20 @@ impl Decoder for WireCodec {
     type Error = DecodeFault;
 
     fn decode(&self, src: &mut BytesMut) -> Result<Option<Packet>, DecodeFault> {
+        let buffered = src.len();
+        let decoded = self.decode_packet(src);
+        if let (Some(traffic), Ok(Some(packet))) = (&self.traffic, &decoded) {
+            traffic.received.add_packet(buffered - src.len());
+            if let Packet::Publish(publish) = packet {
+                traffic.received.add_payload(publish.message.payload.len());
+            }
+        }
+        decoded
+    }
+}
+
+impl WireCodec {
+    fn decode_packet(&self, src: &mut BytesMut) -> Result<Option<Packet>, DecodeFault> {
         let protocol = self.protocol.get();
         if protocol.is_none() && src.first().is_some_and(|first| first >> 4 != frame::CONNECT >> 4) {
             return Err(DecodeFault::NotMqtt); // fail without waiting for more bytes

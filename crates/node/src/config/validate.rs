@@ -39,6 +39,7 @@ impl Config {
         findings.check_mesh(self);
         findings.check_listeners(self);
         findings.check_exposure(self);
+        findings.check_anonymous_access(self);
         findings.check_limits(&self.limits, self.cluster.expect_nodes);
         findings.check_users(&self.auth.bootstrap_users);
         findings.check_policies(&self.auth.bootstrap_policies);
@@ -250,15 +251,31 @@ impl Validator {
                 "{place}, and node.profile = \"conformance\" disables authentication; set it to \"default\""
             ));
         }
-        if config.auth.anonymous {
+        if config.auth.anonymous && !config.auth.anonymous_outside_loopback {
             self.add_error(format!(
-                "{place}, and auth.anonymous accepts clients without credentials; set auth.anonymous = false"
+                "{place}, and auth.anonymous accepts clients without credentials; set auth.anonymous = false, \
+                 or set auth.anonymous_outside_loopback = true and add policies for anonymous clients"
             ));
         } else if config.auth.bootstrap_users.is_empty() && config.auth.admin_password.is_none() {
             self.add_error(format!(
                 "{place}, but no user is configured; set ROLLCALL_ADMIN_PASSWORD (or ROLLCALL_ADMIN_PASSWORD_FILE), or \
                  username and password in [[auth.bootstrap_users]]"
             ));
+        }
+    }
+
+    fn check_anonymous_access(&mut self, config: &Config) {
+        match (config.auth.anonymous, config.auth.anonymous_outside_loopback) {
+            (true, true) => self.add_warning(format!(
+                "auth.anonymous_outside_loopback is set, so anyone who can reach an MQTT listener may do what the \
+                 policies with username = \"{}\" allow; without such a policy for connect, anonymous clients are \
+                 rejected",
+                rollcall_cluster::ANONYMOUS_CLIENTS
+            )),
+            (false, true) => self.add_error(
+                "auth.anonymous_outside_loopback has no effect without auth.anonymous; set both to true, or neither",
+            ),
+            (_, false) => {}
         }
     }
 

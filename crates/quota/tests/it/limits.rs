@@ -16,7 +16,7 @@ fn the_defaults_are_valid_and_are_the_documented_ones() {
         r#"{"preset":"none","messages_per_second":0,"burst_percent":10,"connections":0,"subscriptions":0,"#,
         r#""connects_per_second":0,"subscribes_per_second":0,"unsubscribes_per_second":0,"will_connects_per_second":0,"#,
         r#""client_messages_per_second":0,"client_filters":0,"client_queue_messages":1000,"client_queue_bytes":67108864,"#,
-        r#""queue_full":"drop_newest","#,
+        r#""queue_full":"drop_newest","queue_qos0":false,"#,
         r#""client_inflight":0,"client_connects_per_minute":0,"client_takeovers_per_minute":120,"session_expiry_max_s":604800,"#,
         r#""keep_alive_max_s":0,"packet_bytes_max":1048576,"payload_bytes_max":1048576,"topic_bytes_max":1024,"#,
         r#""topic_levels_max":128,"client_id_bytes_max":65535,"topic_alias_max":32,"connect_timeout_ms":10000,"auth_failures_per_minute":60,"#,

@@ -93,7 +93,7 @@ async fn run_maintenance(groups: &Groups, hosted: &HostedInboxes) {
 }
 
 /// Returns the maintenance commands that the inbox group has yet to apply: fences from the cluster state, and this
-/// node's limits and queue policy.
+/// node's limits and queue settings.
 fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<InboxMaintenance> {
     let mut fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
     let has_policies = groups.cluster().replica.read().state.format_version_in_use() >= SECTIONS_FORMAT_VERSION;
@@ -102,7 +102,12 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
     fences.retain(|(node, up_to)| state.fenced_up_to(*node).is_none_or(|fenced| fenced < *up_to));
     let limits = Some(groups.config().inbox_limits).filter(|limits| *limits != state.limits());
     let fences = fences.into_iter().map(|(node, up_to)| InboxMaintenance::Fence { node, up_to });
-    fences.chain(limits.map(InboxMaintenance::SetLimits)).chain(policy.map(InboxMaintenance::SetPolicy)).collect()
+    let qos_0 = Some(groups.config().queue_qos_0).filter(|is_on| has_policies && *is_on != state.queues_qos_0());
+    fences
+        .chain(limits.map(InboxMaintenance::SetLimits))
+        .chain(policy.map(InboxMaintenance::SetPolicy))
+        .chain(qos_0.map(InboxMaintenance::SetQueueQos0))
+        .collect()
 }
 
 /// Reports the group's metrics. Only the leader reports them, so that a sum over all nodes counts each group once.

@@ -109,6 +109,12 @@ impl RetainedClient {
 
 #[async_trait]
 impl RetainedStore for RetainedClient {
+    fn count_in_led_partitions(&self) -> u64 {
+        let partitions = self.groups.hosted_partitions();
+        let led = partitions.values().filter(|hosted| hosted.group.handle.is_leader());
+        led.map(|hosted| hosted.group.replica.read().state.retained.len() as u64).sum()
+    }
+
     async fn store_message(&self, message: Arc<Message>) -> Result<(), RetainError> {
         let (reply, answer) = oneshot::channel();
         self.enqueue(&message, Some(reply))?;

@@ -88,3 +88,15 @@ fn without_inboxes_the_digest_is_the_same_in_every_release() {
     own.set_members(SHARED, 2, true, 1);
     assert_ne!(own.digest().digest, digest);
 }
+
+#[test]
+fn qos_0_messages_go_to_an_inbox_group_only_while_its_route_has_an_offline_subscriber() {
+    let (mut routes, group, index) = (PeerRoutes::new(), InboxGroup(2), rollcall_types::LogIndex(7));
+    routes.set_inbox_index(group, index);
+    for (count, offline) in [(1, false), (1, true), (1, false), (1, true), (0, false)] {
+        routes.set_inbox_route(group, "a/#", count, offline);
+        let matches = routes.matching_routes("a/b", QoS::AtMostOnce);
+        assert_eq!(matches.inboxes.contains(&group), offline);
+        assert_eq!(matches.inbox_indexes.get(&group), offline.then_some(&index));
+    }
+}

@@ -115,6 +115,7 @@ struct InFlight {
 struct Unsent {
     number: u64,
     is_pubrel: bool,
+    is_qos_0: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,8 +158,19 @@ impl InboxCursor {
         self.in_flight.len()
     }
 
-    pub(crate) fn push_unsent(&mut self, number: u64, is_pubrel: bool) {
-        self.unsent.push_back(Unsent { number, is_pubrel });
+    /// Appends a message with this QoS, or a PUBREL for `None`.
+    pub(crate) fn push_unsent(&mut self, number: u64, qos: Option<QoS>) {
+        self.unsent.push_back(Unsent { number, is_pubrel: qos.is_none(), is_qos_0: qos == Some(QoS::AtMostOnce) });
+    }
+
+    pub(crate) fn is_next_qos_0(&self) -> bool {
+        self.unsent.front().is_some_and(|unsent| unsent.is_qos_0)
+    }
+
+    /// Records that the next message is sent with QoS 0, which completes its delivery.
+    pub(crate) fn send_qos_0(&mut self) {
+        self.sent = self.first_unsent() + 1;
+        self.skip();
     }
 
     pub(crate) fn advance_read_position(&mut self, next: u64) {

@@ -82,8 +82,10 @@ impl Session {
         for (number, delivery) in items {
             self.release_held(number);
             let Some(inbox) = &mut self.inbox else { return };
-            inbox.push_unsent(number, delivery.is_none());
-            if let Some(delivery) = delivery {
+            inbox.push_unsent(number, delivery.as_ref().map(|delivery| delivery.qos));
+            if let Some(mut delivery) = delivery {
+                // A QoS 0 message from the inbox waits as QoS 1, so that it is not evicted and counts as read ahead.
+                delivery.qos = delivery.qos.max(QoS::AtLeastOnce);
                 self.queue.offer(delivery, UNLIMITED);
             }
         }
@@ -319,18 +321,28 @@ impl Session {
                 }
                 continue;
             }
-            if is_numbered && !inbox.has_capacity(link.receive_maximum) {
+            let is_stored_qos_0 = is_numbered && inbox.is_next_qos_0();
+            // An earlier connection may have sent this message, and QoS 0 must not arrive twice.
+            if is_stored_qos_0 && dup {
+                self.queue.pop();
+                inbox.skip();
+                continue;
+            }
+            if is_numbered && !is_stored_qos_0 && !inbox.has_capacity(link.receive_maximum) {
                 self.stalls += usize::from(!std::mem::replace(&mut self.is_stalled, true));
                 return None;
             }
             if is_numbered && inbox.awaits_report() {
                 return None;
             }
-            let packet_id = if is_numbered { Some(inbox.next_packet_id(next.qos)?) } else { None };
+            let packet_id = if is_numbered && !is_stored_qos_0 { Some(inbox.next_packet_id(next.qos)?) } else { None };
             self.is_stalled = false;
-            let delivery = self.queue.pop()?;
+            let mut delivery = self.queue.pop()?;
             if let Some(id) = packet_id {
                 inbox.send(id, delivery.qos);
+            } else if is_stored_qos_0 {
+                delivery.qos = QoS::AtMostOnce;
+                inbox.send_qos_0();
             }
             let mut outgoing = Outgoing::Publish(OutgoingPublish::new(delivery, packet_id, dup, now));
             link.apply_topic_alias(&mut outgoing);
@@ -349,6 +361,21 @@ impl Session {
                 Some(inbox) => inbox.discard(packet_id),
                 None => self.window.discard(packet_id),
             }
+        }
+    }
+
+    /// Withholds a PUBLISH from [`Session::next_outgoing`] that the client may not read. If the client may already hold
+    /// its QoS 2 packet identifier, the handshake continues with PUBREL, so that the client frees the identifier.
+    pub fn withhold(&mut self, publish: &OutgoingPublish) {
+        let held_id = publish.packet_id.filter(|_| publish.dup && publish.delivery.qos == QoS::ExactlyOnce);
+        let Some(packet_id) = held_id else { return self.discard_oversized(publish) };
+        let result = self.pubrec(packet_id, false);
+        let Some(link) = self.connection.as_deref_mut() else { return };
+        if let Some(alias) = publish.alias {
+            link.aliases.undo_assignment(alias);
+        }
+        if let AckResult::Done(Some(pubrel)) = result {
+            link.responses.push_back(pubrel);
         }
     }
 

@@ -174,3 +174,25 @@ fn a_qos_0_message_behind_a_barrier_comes_at_the_position_of_the_barrier() {
     machine.session.enqueue_from_inbox(vec![item(0, QoS::AtLeastOnce), item(1, QoS::AtLeastOnce)], 2);
     assert_eq!(sent(&mut machine), ["1", "online", "2"]);
 }
+
+#[test]
+fn stored_qos_0_messages_keep_their_order_need_no_acknowledgement_and_are_never_resent() {
+    let items =
+        vec![item(0, QoS::AtMostOnce), item(1, QoS::AtMostOnce), item(2, QoS::AtLeastOnce), item(3, QoS::AtMostOnce)];
+    let mut machine = attached(0, 1, items);
+    assert_eq!(sent(&mut machine), ["t", "3", "t"]);
+    assert_eq!((machine.session.in_flight_count(), machine.session.inbox().unwrap().sent()), (1, 4));
+    let report = machine.session.take_report().unwrap();
+    assert_eq!((report.below, report.finished), (2, vec![3]));
+}
+
+#[test]
+fn a_withheld_message_frees_its_slot_and_a_resent_one_at_qos_2_is_released() {
+    let mut machine = attached(0, 1, vec![item(0, QoS::ExactlyOnce), item(1, QoS::ExactlyOnce)]);
+    while let Some(Outgoing::Publish(publish)) = machine.session.next_outgoing(at(5)) {
+        machine.session.withhold(&publish);
+    }
+    let report = commit(&mut machine);
+    assert_eq!((report.received, report.finished), (vec![0], vec![1]));
+    assert_eq!(sent(&mut machine), ["PUBREL 1"]);
+}

@@ -20,6 +20,7 @@ mod integration;
 mod interop;
 mod messages;
 mod model;
+mod mosquitto_options;
 mod operating;
 mod presence;
 mod quic;

@@ -35,6 +35,10 @@ pub(crate) struct FakeRetained {
 
 #[async_trait]
 impl RetainedStore for FakeRetained {
+    fn count_in_led_partitions(&self) -> u64 {
+        self.kept.lock().unwrap().len() as u64
+    }
+
     async fn store_message(&self, message: Arc<Message>) -> Result<(), RetainError> {
         let late = self.kept_late.lock().unwrap().take();
         if let Some(late) = late {

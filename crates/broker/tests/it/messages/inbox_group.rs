@@ -2,14 +2,19 @@
 
 use std::sync::{Arc, Mutex};
 
+use crate::world::{World, requested};
 use async_trait::async_trait;
-use rollcall_contracts::{CapacityWait, FetchedPage, InboxError, InboxLog, PendingOutcome};
+use rollcall_broker::{BrokerConfig, Extensions, HeldClaim, SubscribeProgress};
+use rollcall_contracts::{CapacityWait, FanOut, FetchedPage, InboxError, InboxLog, PendingOutcome};
 use rollcall_inbox::{
     Batch, ChangedAttachments, Command, InboxMaintenance, InboxQueryResponse, InboxReadRequest, InboxState, InboxStats,
-    Item, LogPosition, Operation, Outcome, Page, Query, Step, StepOutcome,
+    Item, LogPosition, Operation, Outcome, Page, Query, Recipients, Step, StepOutcome,
 };
-use rollcall_types::{ClientId, ClusterTime, InboxGroup, Incarnation, LogIndex, NodeId, OperationNumber, Owner};
-use tokio::sync::watch;
+use rollcall_session::{RequestedSubscription, RetainHandling, SubscribeResult};
+use rollcall_types::{
+    ClientId, ClusterTime, Epoch, InboxGroup, Incarnation, LogIndex, NodeId, OperationNumber, Owner, QoS, QueuePolicy,
+};
+use tokio::{sync::watch, task::JoinSet};
 
 const NODE: NodeId = NodeId(1);
 pub(crate) const PRESSED: InboxGroup = InboxGroup(1);
@@ -133,4 +138,26 @@ impl InboxLog for FakeInboxes {
     fn inspect_if_leader(&self, _: InboxGroup, look: &mut dyn FnMut(&InboxState, ClusterTime)) {
         look(&self.log.lock().unwrap().state, NOW);
     }
+}
+
+/// A broker that uses these inboxes under format 7, and routes every message to them.
+pub(crate) async fn node_with(config: BrokerConfig, log: &Arc<FakeInboxes>) -> (World, JoinSet<()>) {
+    log.propose_maintenance(InboxGroup(0), InboxMaintenance::SetPolicy(QueuePolicy::DropNewest)).await.unwrap();
+    let world = World::extended(config, Extensions { inboxes: Some(log.clone()), ..Extensions::default() });
+    *world.store.session.lock().unwrap() = Some(Epoch(1));
+    let to = Recipients { plain: true, routes_index: LogIndex(u64::MAX), ..Recipients::default() };
+    *world.peers.spread.lock().unwrap() = Some(FanOut { inboxes: vec![(InboxGroup(0), to)], ..FanOut::local_only() });
+    let tasks = JoinSet::from_iter([world.broker.clone().run_inbox_tasks()]);
+    (world, tasks)
+}
+
+/// Subscribes with QoS 1, and waits until the inbox has the subscription.
+pub(crate) async fn subscribe_in_inbox(world: &World, held: &HeldClaim, filter: &str) {
+    let request =
+        RequestedSubscription { qos: QoS::AtLeastOnce, retain_handling: RetainHandling::Never, ..requested(filter) };
+    let results = match world.broker.subscriber.subscribe(held.connection(), None, &[], &[(request, None)]) {
+        SubscribeProgress::Now(results) => results,
+        SubscribeProgress::Later(results) => results.await,
+    };
+    assert!(matches!(results[..], [SubscribeResult::Granted { .. }]), "{results:?}");
 }

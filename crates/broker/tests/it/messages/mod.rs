@@ -3,9 +3,11 @@
 pub(crate) mod announcing;
 pub(crate) mod data_plane;
 pub(crate) mod events;
+pub(crate) mod filtering;
 pub(crate) mod inbox_group;
 pub(crate) mod inboxes;
 pub(crate) mod point_to_point;
+pub(crate) mod queued_qos_0;
 pub(crate) mod retained;
 pub(crate) mod sharing;
 pub(crate) mod slow_consumers;

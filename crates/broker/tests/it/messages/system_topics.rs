@@ -19,11 +19,12 @@ async fn a_subscriber_gets_the_values_at_once_and_then_again_and_others_get_noth
     assert_eq!(values["$SYS/broker/clients/connected"], b"2");
     assert_eq!(values["$SYS/broker/clients/disconnected"], b"1");
     assert_eq!(values["$SYS/broker/clients/total"], b"3");
-    assert_eq!(first.len(), 3);
+    assert_eq!(values["$SYS/broker/clients/maximum"], b"3");
+    assert_eq!(first.len(), 6);
     assert!(first.iter().all(|d| d.retain));
     world.broker.system_topics.publish();
     let again = deliveries(a.connection());
-    assert_eq!(again.len(), 3);
+    assert_eq!(again.len(), 6);
     assert!(again.iter().all(|d| !d.retain), "an established subscription");
     assert_eq!(deliveries(b.connection()).len(), 0, "hidden from # (MQTT-4.7.2-1)");
     world.subscribe_for_retained(&a, None, "$SYS/broker/messages/received");

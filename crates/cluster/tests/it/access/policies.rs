@@ -241,3 +241,14 @@ proptest! {
         prop_assert_eq!(decided, naive(&policies, default, &asked));
     }
 }
+
+#[test]
+fn an_allowing_default_effect_does_not_apply_to_restricted_anonymous_clients() {
+    use rollcall_cluster::AnonymousAccess::{AllPolicies, ExplicitOnly};
+    let compiled = CompiledPolicies::new(&[Policy::end_of_list()], Effect::Allow);
+    let asked = AccessRequest { username: "", ..request(Action::Pub, "t") };
+    assert_eq!(
+        [AllPolicies, ExplicitOnly].map(|access| compiled.decide_anonymous(&asked, access).allowed),
+        [true, false]
+    );
+}

@@ -10,7 +10,7 @@ use crate::{error_response::Problem, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::{AclClaim, Action, CertificateFields, CredentialRules, Role};
-use rollcall_contracts::{Account, PermissionRequest, Role as AccountRole};
+use rollcall_contracts::{Account, AccountOrigin, PermissionRequest, Role as AccountRole};
 use rollcall_types::{QoS, check_topic_filter, check_topic_name};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -106,7 +106,10 @@ pub(in crate::management) async fn explain(call: &Call<'_>, request: &mut Reques
     })?;
     // The role defaults to that of the stored user with this name.
     let stored = call.read_state(|state| state.user(&given.username).map(|user| user.role))?;
+    // An empty user name stands for a client without credentials, as elsewhere in the API.
+    let origin = if given.username.is_empty() { AccountOrigin::Anonymous } else { AccountOrigin::External };
     let account = Account {
+        origin,
         superuser: given.superuser,
         own_rules: own_rules.map(Arc::new),
         certificate: given.certificate.map(|fields| Arc::new(fields.into())),

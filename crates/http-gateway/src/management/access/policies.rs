@@ -124,6 +124,13 @@ pub(in crate::management) async fn put(
     policy.validate().map_err(|error| {
         with_invalid_value(request, &error, Problem::invalid("invalid_policy", policy_error_detail(&error)))
     })?;
+    // A member of an earlier release would apply such a deny policy to every client.
+    if policy.is_for_anonymous_clients()
+        && call.read_state(rollcall_cluster::ClusterState::format_version_in_use)?
+            < rollcall_cluster::ANONYMOUS_POLICY_FORMAT
+    {
+        return Err(Problem::OLDER_MEMBERS);
+    }
     // Reject patterns with Mosquitto variables, unless the identical policy is already stored, so that an exported
     // policy list can still be applied.
     if policy.pattern_with_mosquitto_variable().is_some()

@@ -95,6 +95,10 @@ impl Interests for Fake {
 /// Two messages a page, by filters that are a topic or `#`.
 #[async_trait]
 impl RetainedStore for Fake {
+    fn count_in_led_partitions(&self) -> u64 {
+        unreachable!("the gateway does not count retained messages")
+    }
+
     async fn store_message(&self, message: Arc<Message>) -> Result<(), RetainError> {
         self.let_go().await;
         let mut retained = self.0.retained.lock().unwrap();

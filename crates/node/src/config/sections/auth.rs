@@ -8,9 +8,13 @@ use std::path::PathBuf;
 /// `[auth]`: authentication and authorization.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[allow(clippy::struct_excessive_bools, reason = "each is an independent configuration key")]
 pub struct AuthConfig {
     /// Whether clients without credentials are accepted.
     pub anonymous: bool,
+    /// Whether `anonymous` is permitted with listeners outside loopback. Anonymous clients then need policies of their
+    /// own.
+    pub anonymous_outside_loopback: bool,
     /// The authenticators, in the order in which they are tried.
     pub authenticators: Vec<Authenticator>,
     pub jwt: JwtConfig,
@@ -20,6 +24,8 @@ pub struct AuthConfig {
     pub device_secret: DeviceSecretConfig,
     /// Whether a request that matches no policy is allowed or denied.
     pub policy_default_effect: PolicyEffect,
+    /// Whether to grant every non-shared subscription, and check the permission for each message instead.
+    pub filter_at_delivery: bool,
     /// Whether to reject a client id for which another user has a connection or a stored session.
     pub bind_account: bool,
     pub bind_client_id: BindClientId,
@@ -37,6 +43,7 @@ impl Default for AuthConfig {
     fn default() -> Self {
         AuthConfig {
             anonymous: false,
+            anonymous_outside_loopback: false,
             authenticators: vec![Authenticator::Users],
             jwt: JwtConfig::default(),
             jwks: JwksConfig::default(),
@@ -44,6 +51,7 @@ impl Default for AuthConfig {
             x509: X509Config::default(),
             device_secret: DeviceSecretConfig::default(),
             policy_default_effect: PolicyEffect::Deny,
+            filter_at_delivery: false,
             bind_account: true,
             bind_client_id: BindClientId::Free,
             bootstrap_users: Vec::new(),

@@ -102,6 +102,14 @@ fn names_and_hosts_keep_to_their_characters() {
 }
 
 #[test]
+fn anonymous_access_outside_loopback_needs_both_keys_and_a_user() {
+    let open = "[listeners]\nmqtt = \"0.0.0.0:9999\"\n[auth]\nanonymous = true\nanonymous_outside_loopback = true";
+    load(&format!("{open}{USER}"), &[]).unwrap();
+    only(open, &[], "no user is configured");
+    only("[auth]\nanonymous_outside_loopback = true", &[], "has no effect without auth.anonymous");
+}
+
+#[test]
 fn what_everybody_can_reach_must_know_who_may_come_in() {
     for key in ["mqtt", "ws", "http", "admin"] {
         let text = format!("[listeners]\n{key} = \"0.0.0.0:9999\"");

@@ -1,0 +1,68 @@
+//! Counts the bytes of MQTT packets. Each listener thread has its own counters, so counting causes no contention.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, AtomicUsize, Ordering},
+};
+
+/// Threads beyond this number share their counters with another thread.
+const SHARDS: usize = 64;
+
+static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    static SHARD: usize = NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % SHARDS;
+}
+
+/// The byte counts of one thread, in a cache line of their own.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub struct TrafficCounters {
+    pub received: ByteCounters,
+    pub sent: ByteCounters,
+}
+
+/// The byte counts of one direction.
+#[derive(Debug, Default)]
+pub struct ByteCounters {
+    packets: AtomicU64,
+    payloads: AtomicU64,
+}
+
+/// The sums over all threads for one direction.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ByteTotals {
+    pub(crate) packets: u64,
+    pub(crate) payloads: u64,
+}
+
+pub(crate) struct Traffic([Arc<TrafficCounters>; SHARDS]);
+
+impl ByteCounters {
+    /// Counts a packet of this size.
+    pub fn add_packet(&self, bytes: usize) {
+        self.packets.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Counts the payload of a PUBLISH, in addition to its packet.
+    pub fn add_payload(&self, bytes: usize) {
+        self.payloads.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+}
+
+impl Traffic {
+    pub(crate) fn new() -> Self {
+        Traffic(std::array::from_fn(|_| Arc::default()))
+    }
+
+    pub(super) fn of_this_thread(&self) -> Arc<TrafficCounters> {
+        self.0[SHARD.with(|shard| *shard)].clone()
+    }
+
+    pub(crate) fn totals(&self, direction: fn(&TrafficCounters) -> &ByteCounters) -> ByteTotals {
+        self.0.iter().map(|shard| direction(shard)).fold(ByteTotals::default(), |sum, one| ByteTotals {
+            packets: sum.packets + one.packets.load(Ordering::Relaxed),
+            payloads: sum.payloads + one.payloads.load(Ordering::Relaxed),
+        })
+    }
+}
