@@ -82,11 +82,12 @@ async fn run_node(
 ) -> Result<ShutdownOutcome, Failure> {
     let failed = |error: StartError| Failure::new(error.to_string());
     let node = Node::start(config, log).await.map_err(failed)?;
-    let reporter = tokio::spawn(systemd::report_readiness(node.readiness_probe()));
+    let mut reporter = tokio::task::JoinSet::new();
+    reporter.spawn(systemd::report_readiness(node.readiness_probe()));
     let shutdown = async move {
         shutdown.await;
         // Keep "draining" as the last status.
-        reporter.abort();
+        drop(reporter);
     };
     node.run_until_stopped(shutdown).await.map_err(failed)
 }

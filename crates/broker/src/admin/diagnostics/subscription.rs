@@ -25,6 +25,7 @@ use std::{
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    task::JoinSet,
     time::{interval, timeout},
 };
 
@@ -102,8 +103,14 @@ impl LiveSubscriptions {
         self.retained.release_live_messages(&session.connection);
         let (buffer, mut buffered) = mpsc::channel(BUFFERED_MESSAGES_MAX);
         let free_bytes = Arc::new(Semaphore::new(BUFFERED_BYTES_MAX as usize));
-        tokio::spawn(Forwarder { qos, buffer, free_bytes, dropped: 0 }.run(session));
-        Ok(stream::poll_fn(move |cx| buffered.poll_recv(cx)).map(|(event, _bytes)| event).boxed())
+        let mut task = JoinSet::new();
+        task.spawn(Forwarder { qos, buffer, free_bytes, dropped: 0 }.run(session));
+        let events = stream::poll_fn(move |cx| {
+            // The stream owns the task, so dropping the stream ends the subscription.
+            let _task = &task;
+            buffered.poll_recv(cx)
+        });
+        Ok(events.map(|(event, _bytes)| event).boxed())
     }
 
     fn open_session(&self) -> Option<OperatorSession> {
@@ -141,7 +148,6 @@ impl Forwarder {
         let (mut checks, mut dropped_by_session) = (interval(LEASE_CHECK_INTERVAL), 0);
         while connection.has_lease() {
             tokio::select! {
-                () = self.buffer.closed() => return,
                 _ = checks.tick() => {
                     let total = connection.session.dropped_count();
                     self.dropped += u64::from(total - std::mem::replace(&mut dropped_by_session, total));

@@ -70,6 +70,7 @@ fn retry(call: impl Fn() -> Result<Vec<u8>, Failure>) -> Result<Value, Failure> 
         if !response.as_ref().is_err_and(|failure| matches!(status(failure), Some(429 | 503))) {
             break;
         }
+        #[allow(clippy::disallowed_methods, reason = "nothing signals that the cluster accepts requests again")]
         thread::sleep(RETRY_PAUSE);
         response = call();
     }
