@@ -110,9 +110,18 @@ pub(crate) fn with_timings(mut steps: Vec<Step>) -> Vec<Step> {
     steps
 }
 
-/// Returns the commands that CI runs: those of `verify`, plus a short chaos run and the end-to-end checks of the chart,
-/// the console and the OpenAPI description. These additions mostly wait, so the Rust tests compile in the background
-/// meanwhile. The Rust tests run last, so that the output ends with their results.
+/// Tests that take minutes each. CI skips them and runs the same faults against Kafka; `verify` and the campaign run
+/// them.
+const LONG_TESTS: [&str; 3] = [
+    "rocketmq_loses_nothing_through_outages",
+    "an_mqtt_bridge_loses_nothing_through_outages",
+    "an_http_sink_loses_nothing_through_outages",
+];
+
+/// Returns the commands that CI runs: those of `verify` without [`LONG_TESTS`], plus a short chaos run and the
+/// end-to-end checks of the chart, the console and the OpenAPI description. These additions mostly wait, so the Rust
+/// tests compile in the background meanwhile.
+/// The Rust tests run last, so that the output ends with their results.
 ///
 /// The Compose check is not included, because it needs a Docker engine and a base image. A missing tool fails its check
 /// instead of skipping it.
@@ -128,7 +137,11 @@ pub(crate) fn ci() -> Vec<Step> {
     steps.push(chart_drill());
     steps.push(console_drill());
     steps.push(openapi_drill());
-    steps.extend(tests);
+    steps.extend(tests.map(|mut tests| {
+        tests.arguments.push("--".to_owned());
+        tests.arguments.extend(LONG_TESTS.map(|name| format!("--skip={name}")));
+        tests
+    }));
     steps.iter_mut().for_each(|step| step.skippable = false);
     steps
 }
