@@ -113,6 +113,15 @@ impl PolicyList {
         }
     }
 
+    /// Denies point-to-point messages, which would reach a client that the imported rules do not let read them. Call it
+    /// before any policy that allows publishing.
+    pub(crate) fn deny_point_to_point(&mut self, at: &Location, report: &mut Report) {
+        self.push(policy(Effect::Deny, &[Action::Pub], None, &["+/p2p/+/#"]));
+        let reason = "publishing to +/p2p/+/# is denied, because Rollcall delivers such a message to the named client \
+                      without a read permission";
+        report.differs(at, reason);
+    }
+
     /// Names the policies and appends the one that denies everything else.
     pub(crate) fn finish(self, prefix: &'static str, at: Location, report: &mut Report) -> Result<PolicySet, String> {
         let numbered = (1..).zip(self.policies).map(|(n, policy)| Policy { name: format!("{prefix}{n}"), ..policy });

@@ -49,6 +49,13 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
     let acl = input.acl.map(|path| TextFile::read(files, path)).transpose()?;
     let mut list = PolicyList::default();
     list.push(policy(Effect::Allow, &[Action::Connect], None, &[]));
+    if let Some(file) = &acl {
+        list.deny_point_to_point(&file.whole(), &mut plan.report);
+        if input.users.is_none() {
+            let reason = "without --users the policies have no superusers, also if an earlier import had them";
+            plan.report.differs(&file.whole(), reason);
+        }
+    }
     for user in plan.users.iter().filter(|user| superusers.binary_search(&user.name).is_ok()) {
         if acl.is_none() {
             plan.report.skipped(&user.at, "is_superuser is imported only together with --acl");

@@ -83,6 +83,7 @@ pub(super) fn translate(
     plan: &mut Plan,
 ) -> Result<(), String> {
     let acl = parse(file)?;
+    list.deny_point_to_point(&file.whole(), &mut plan.report);
     if anonymous {
         convert(&acl.anonymous, Some(ANONYMOUS), &[], &mut plan.report).into_iter().for_each(|one| list.push(one));
     } else {

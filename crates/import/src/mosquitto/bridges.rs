@@ -134,6 +134,11 @@ fn routes(settings: &Section, is_mqtt_5: bool, report: &mut Report) -> (Routes, 
                           `bridge_protocol_version mqttv50`";
             report.differs(&setting.at, reason);
         }
+        if direction != "out" && !is_mqtt_5 {
+            let reason = "with MQTT 3.1.1, incoming messages lose their retain flag after the first subscription; set \
+                          `bridge_protocol_version mqttv50`";
+            report.differs(&setting.at, reason);
+        }
         if is_qos_2 {
             report.differs(&setting.at, "messages are bridged at QoS 1, so duplicates are possible");
         }

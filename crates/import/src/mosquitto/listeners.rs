@@ -87,6 +87,9 @@ fn check(listener: &Block) -> Result<SocketAddr, String> {
         return Err("require_certificate needs certfile and cafile; combine the files of capath into one".to_owned());
     }
     let (port, host) = first_word(listener.value.trim_ascii());
+    if port == "0" && !host.is_empty() {
+        return Err("Rollcall does not listen on Unix sockets".to_owned());
+    }
     let port = port.parse().ok().filter(|port| *port != 0).ok_or("the port must be a number from 1 to 65535")?;
     let ip: IpAddr = match host {
         "" => Ipv4Addr::UNSPECIFIED.into(),

@@ -152,3 +152,12 @@ fn earlier_policies_that_could_grant_more_are_named() {
     let stored = [allow("all", None), allow("own", Some("a")), allow("other", Some("b")), allow("later", None)];
     assert_eq!(plan.wider_policies(&stored, 3), ["all", "own"]);
 }
+
+#[test]
+fn a_point_to_point_topic_cannot_bypass_the_read_rules() {
+    let files = MemoryFiles(&[("acl", "user writer\ntopic write home/#\nuser reader\ntopic deny #\n")]);
+    let plan = plan(&files, &Input { acl: Some("acl".as_ref()), ..Input::default() }).unwrap();
+    let cases = [("writer", Action::Pub, "home/p2p/reader", false), ("writer", Action::Pub, "home/p2p", true)];
+    assert_decisions(&plan, &cases);
+    assert!(findings(&plan).contains("+/p2p/+/#"));
+}

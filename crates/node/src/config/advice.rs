@@ -18,7 +18,8 @@ pub(super) fn for_syntax_error(line: &str, message: &str) -> Option<String> {
         return Some(BACKSLASH_ADVICE.to_owned());
     }
     let is_unquoted = ["invalid float", "invalid boolean"].iter().any(|start| message.starts_with(start));
-    find_stray_character(line).or_else(|| is_unquoted.then(|| "text must be in quotes".to_owned()))
+    find_stray_character(line)
+        .or_else(|| is_unquoted.then(|| "text must be in quotes, and true and false in lower case".to_owned()))
 }
 
 /// Describes the first curly quote or invisible character outside strings and comments, or why a string is not closed.

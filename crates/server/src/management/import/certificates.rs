@@ -8,7 +8,7 @@ use super::{
 };
 use crate::management::Method;
 use rollcall_import::certificates::{self, Certificate};
-use rollcall_terminal::failure::Failure;
+use rollcall_terminal::{failure::Failure, output};
 
 const KIND: &str = "certificates";
 
@@ -18,6 +18,7 @@ pub(super) fn import(arguments: &CertificatesArguments) -> Result<(), Failure> {
     // Only a registration tells whether the cluster accepts a certificate, so a dry run checks just the files.
     if arguments.target.dry_run {
         summary.count(KIND, "valid", certificates.len());
+        output::print_stderr("checking only the files; the cluster rejects a certificate whose CA is not registered");
         return summary.finish(&arguments.target, Ok(()));
     }
     let cluster = Cluster::connect(&arguments.target)?;

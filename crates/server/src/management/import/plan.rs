@@ -30,8 +30,15 @@ pub(super) fn apply(
         summary.count("policies", result.unwrap_or("unchanged"), set.policies.len());
     } else if let Some(user) = plan.users.first() {
         let at = rollcall_import::Location { line: None, ..user.at.clone() };
-        let reason = "no access rules are imported, so the cluster's policies apply; default_policy allows all topics";
+        let reason = "no access rules are imported, so the cluster's policies apply; see `rollcall policies list`";
         summary.report.differs(&at, reason);
+    }
+    if let Some(at) = plan.users.first().map(|user| &user.at).or(plan.policies.as_ref().map(|set| &set.at))
+        && conflicts.replace
+    {
+        let reason = "--replace deletes nothing: users and bridges that were removed from the files since an earlier \
+                      import stay active; remove them with `rollcall users`, `rules`, `sinks` and `sources`";
+        summary.report.differs(&rollcall_import::Location { line: None, ..at.clone() }, reason);
     }
     users::import(cluster, &plan.users, conflicts.replace, summary)?;
     plan.resources.iter().try_for_each(|resource| put_resource(cluster, resource, conflicts.replace, summary))
@@ -53,7 +60,7 @@ fn check_conflicts(
 ) -> Result<(), Failure> {
     if preview["result"] == "exists" {
         return Err(Failure::new(format!(
-            "nothing was imported: the stored policies named {}* differ from {}; use --replace to overwrite them",
+            "nothing was imported: the stored policies named {}* differ from those that {} and the other given files yield; use --replace to overwrite them",
             set.prefix, set.at
         )));
     }

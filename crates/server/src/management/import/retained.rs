@@ -12,6 +12,8 @@ use rollcall_terminal::failure::Failure;
 use serde_json::Value;
 
 const KIND: &str = "retained";
+/// A retained message must fit into a log operation of 2 MiB, together with its topic and properties.
+const PAYLOAD_BYTES_MAX: usize = 2_000_000;
 
 pub(super) fn import(arguments: &RetainedArguments) -> Result<(), Failure> {
     let (cluster, mut summary) = (Cluster::connect(&arguments.target)?, Summary::default());
@@ -34,12 +36,22 @@ fn publish(cluster: &Cluster, messages: Vec<Value>, summary: &mut Summary) -> Re
         let at = Location { file: message["topic"].as_str().unwrap_or_default().into(), line: None };
         if at.file.starts_with('$') {
             summary.report.skipped(&at, "topics that start with $ belong to the broker");
+        } else if payload_bytes(&message) > PAYLOAD_BYTES_MAX {
+            summary.report.skipped(&at, format!("the payload is larger than {PAYLOAD_BYTES_MAX} bytes"));
         } else if cluster.get(&format!("retained/{}", encode_segment(&at.file)))?.is_some() {
             summary.count(KIND, "kept", 1);
         } else {
             message["qos"] = 1.into();
-            summary.record(KIND, &at, "created", cluster.write(Method::Post, "messages", &message)?);
+            let written = cluster.write(Method::Post, "messages", &message).inspect_err(|_| {
+                summary.report.skipped(&at, "the import stopped at this topic; later topics are not copied");
+            })?;
+            summary.record(KIND, &at, "created", written);
         }
     }
     Ok(())
+}
+
+fn payload_bytes(message: &Value) -> usize {
+    let length = |field: &str| message[field].as_str().map_or(0, str::len);
+    length("payload") + length("payload_base64") / 4 * 3
 }
