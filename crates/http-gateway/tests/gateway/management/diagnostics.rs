@@ -64,7 +64,7 @@ fn the_details_combine_the_other_calls() {
     let will = PendingWill { will: Will { message: message("bye"), delay_s: 5 }, due: None };
     world.wills.lock().unwrap().insert("dev".into(), will);
     *world.diagnostics.refusals.lock().unwrap() = denied_publish();
-    *world.diagnostics.queue.lock().unwrap() = vec![Arc::new(message("x")); 21];
+    *world.diagnostics.queue.lock().unwrap() = (0..21).map(|_| Arc::new(message("x"))).collect();
     let open = ConnectionRecord {
         address: "10.0.0.1:2".into(),
         username: "ann".into(),
