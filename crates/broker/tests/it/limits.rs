@@ -32,6 +32,7 @@ fn assert_counted(metrics: &str, kind: &str, times: u64) {
 fn a_client_that_publishes_too_much_is_over_quota_and_takes_nothing_from_others() {
     let config = BrokerConfig { client_messages_per_second: 2, ..BrokerConfig::default() };
     let metrics = metrics_after(config, async |world| {
+        world.lease.is_frozen.store(true, Ordering::SeqCst);
         let (a, b) = (world.connect("a").await, world.connect("b").await);
         let over = PublishOutcome::OverQuota { retry_after_ms: 500 };
         let passed = PublishOutcome::Accepted { matched: false };

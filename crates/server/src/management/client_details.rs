@@ -138,7 +138,7 @@ mod tests {
         let details = json!({"client_id": "a", "presence": null, "unavailable": ["presence", "n3"]});
         let text = report(&details);
         assert!(text.contains("status  unknown") && !text.contains("offline"), "{text}");
-        assert!(text.contains("No response from: presence, n3"), "{text}");
+        assert!(text.contains("are missing: presence, n3") && !text.contains("No problems"), "{text}");
         assert_eq!(status(&json!({"presence": null, "unavailable": ["n3"]})), "offline");
     }
 

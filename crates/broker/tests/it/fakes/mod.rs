@@ -28,6 +28,8 @@ pub(crate) struct FakeLease {
     serving: AtomicBool,
     incarnation: AtomicU64,
     started: Instant,
+    /// Time then moves only through `pass`.
+    pub(crate) is_frozen: AtomicBool,
     ahead_ms: AtomicU64,
     pub(crate) lease_ms: AtomicU64,
 }
@@ -38,6 +40,7 @@ impl Default for FakeLease {
             serving: AtomicBool::new(true),
             incarnation: AtomicU64::new(1),
             started: Instant::now(),
+            is_frozen: AtomicBool::new(false),
             ahead_ms: AtomicU64::new(1_000_000),
             lease_ms: AtomicU64::new(5_000),
         }
@@ -79,6 +82,7 @@ impl LeaseGate for FakeLease {
 
     fn now(&self) -> BootTime {
         let elapsed = u64::try_from(self.started.elapsed().as_millis()).unwrap();
+        let elapsed = if self.is_frozen.load(Ordering::SeqCst) { 0 } else { elapsed };
         BootTime(elapsed + self.ahead_ms.load(Ordering::SeqCst))
     }
 }

@@ -8,7 +8,7 @@ use crate::{
 use rollcall_broker::{BrokerConfig, Extensions, HeldClaim};
 use rollcall_contracts::DeliveryTarget;
 use rollcall_session::{ReasonCode, SubscribeResult};
-use rollcall_types::{DisconnectReason, QoS};
+use rollcall_types::{Destination, DisconnectReason, QoS};
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
@@ -74,6 +74,7 @@ async fn retained_and_system_messages_are_filtered_and_point_to_point_messages_a
 #[tokio::test]
 async fn a_shared_message_that_its_member_may_no_longer_read_goes_to_another_member() {
     let world = World::new(filtering());
+    *world.peers.homes.lock().unwrap() = vec![(Destination::Local, true)];
     let _tasks = JoinSet::from_iter([world.broker.shared.clone().dispatch_orphans()]);
     let (first, second) = (world.connect("first").await, world.connect("second").await);
     world.subscribe_at(&first, "$share/g/t", QoS::AtLeastOnce);

@@ -108,7 +108,7 @@ fn the_details_combine_the_other_calls() {
             {"node": "2", "address": "10.0.0.1:2", "connected_at": 100, "disconnected_at": 150, "reason": "normal"},
         ])
     );
-    assert_eq!(details["findings"][0]["cause"], "queue_full");
+    assert_eq!(details["findings"][0]["cause"], "earlier_drops");
     assert_eq!(
         details["findings"][1],
         json!({"cause": "publish_denied", "message": "Policy no-typos denies a/b.", "at": 300})
