@@ -1,6 +1,7 @@
 //! QoS 0 messages for offline clients.
 
 use crate::world::*;
+use rollcall_test_stored_bytes::{hold_in, stored_in};
 
 fn queueing(policy: QueuePolicy) -> World {
     let mut world = World::limited(3, 1 << 20, u64::MAX).with_policy(policy);
@@ -65,4 +66,17 @@ fn they_never_exceed_the_queue_limit() {
         }
         assert_eq!((world.inbox("car").as_str(), world.state.counts().dropped_full), (kept, 1));
     }
+}
+
+#[test]
+fn the_stored_bytes_of_queued_qos_0_and_read_checks_do_not_change() {
+    let mut world = queueing(QueuePolicy::DropNewest);
+    let attachment = world.subscriber("car", "t");
+    world.detach(attachment, 0, 10);
+    publish_now(&mut world, "a", QoS::AtMostOnce);
+    world.operate(Operation::RequireReadChecks);
+    hold_in(7, "qos-0-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
+    let snapshot = stored_bytes(&world.state);
+    assert_eq!(stored_in(7, "qos-0-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
+    assert!(world.reloaded().requires_read_checks());
 }

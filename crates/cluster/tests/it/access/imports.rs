@@ -6,6 +6,7 @@ use rollcall_cluster::{
     Policy, PolicyImport, RestoreStep, RestoredItem, Role, ScramKeys, USERS_MAX_FORMAT_7, User, UserCredentials,
     UserImport, mark_foreign_hash,
 };
+use rollcall_test_stored_bytes::hold_in;
 use rollcall_types::{BackupId, NodeId};
 
 fn with_format_7() -> Cluster {
@@ -135,4 +136,10 @@ fn a_policy_set_is_stored_as_a_whole_in_a_defined_position() {
     cluster.always(8, policies(&[], None, true));
     cluster.always(9, policies(&["m-4"], None, false));
     assert_eq!(order(&cluster), ["own", "m-4", "default_policy"]);
+}
+
+#[test]
+fn the_stored_bytes_of_imports_do_not_change() {
+    hold_in(7, "import-changes", &[("users", users(["a"], true)), ("policies", policies(&["m-1"], Some(2), true))]);
+    hold_in(7, "hash-upgrades", &[("one user", upgrade(&["a"]))]);
 }
