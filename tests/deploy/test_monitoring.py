@@ -139,6 +139,7 @@ class Names(unittest.TestCase):
     def test_every_reason_to_drop_a_message_alarms_or_is_as_it_should_be(self):
         # Nobody wants it, may have it or is there; or somebody sends more than was bought: that has its own alarm.
         expected = {"client_away", "expired", "no_receiver", "not_authorized", "over_quota", "packet_too_large"}
+        expected.add("filtered")
         alarm = next(text for place, text in expressions() if place == "alert RollcallMessagesDropped")
         named = set(re.search(r'reason=~"([^"]+)"', alarm)[1].split("|"))
         self.assertEqual(label_values("rollcall_messages_dropped_total", "reason"), named | expected)
