@@ -214,6 +214,8 @@ pub(crate) fn broker(config: &Config) -> BrokerConfig {
         client_connects_per_minute: config.limits.client_connects_per_minute,
         client_takeovers_per_minute: config.limits.client_takeovers_per_minute,
         filter_at_delivery: config.auth.filter_at_delivery,
+        identities_reserve_client_ids: config.auth.authenticators.contains(&Authenticator::DeviceSecret)
+            && config.auth.device_secret.reserve_client_ids,
         shared_strategy: shared_strategy(config),
         ..BrokerConfig::default()
     }

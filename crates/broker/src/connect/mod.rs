@@ -232,7 +232,7 @@ impl Connector {
             return Err(ConnectRefusal::Flapping);
         }
         let mut session_request = SessionRequest::from_connect(&request, &account, peer.ip());
-        let before = self.handover.inspect_before_claim(&session_request).await?;
+        let before = self.handover.inspect_before_claim(&session_request, self.authorizer.is_bound(&account)).await?;
         let granted = self
             .claim(&client_id, || self.claim_details(&request, &account, peer))
             .await
@@ -366,7 +366,7 @@ impl Connector {
             keep_alive_s: request.keep_alive_s,
             session_expiry_s: request.session_expiry_s,
             peer: peer.to_string(),
-            bind_account: self.admission.bind_account(),
+            bind_account: self.authorizer.is_bound(account),
             will,
         }
     }

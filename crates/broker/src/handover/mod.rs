@@ -24,7 +24,7 @@ use crate::{
     sessions::{SessionRequest, Sessions, claim_updates::ClaimTracker},
     subscriptions::Subscriptions,
 };
-use rollcall_contracts::{Admission, ClaimGranted, EventProgress, LeaseGate, PresenceStore};
+use rollcall_contracts::{ClaimGranted, EventProgress, LeaseGate, PresenceStore};
 use rollcall_session::ConnectRefusal;
 use rollcall_types::{ClientId, Epoch, PartitionId};
 use std::{pin::pin, sync::Arc};
@@ -55,7 +55,6 @@ pub(crate) struct Handover {
     metrics: Arc<Metrics>,
     store: Arc<dyn PresenceStore>,
     lease: Arc<dyn LeaseGate>,
-    admission: Arc<dyn Admission>,
     peer_client: PeerClient,
     registry: Arc<Registry>,
     subscriptions: Arc<Subscriptions>,
@@ -85,7 +84,6 @@ impl Handover {
             metrics: resources.metrics.clone(),
             store: resources.store.clone(),
             lease: resources.lease.clone(),
-            admission: resources.admission.clone(),
             peer_client: resources.peer_client.clone(),
             registry: resources.registry.clone(),
             subscriptions: resources.subscriptions.clone(),
@@ -104,8 +102,9 @@ impl Handover {
     pub(crate) async fn inspect_before_claim(
         &self,
         session_request: &SessionRequest,
+        is_bound: bool,
     ) -> Result<PreClaimState, ConnectRefusal> {
-        let local_session = self.find_local_session(session_request).await?;
+        let local_session = self.find_local_session(session_request, is_bound).await?;
         if session_request.clean_start || (local_session.is_none() && !self.peer_client.has_peers()) {
             return Ok(PreClaimState { local_session, previous_epoch: None, partition: PartitionId::default() });
         }
@@ -129,8 +128,11 @@ impl Handover {
     /// A session that belongs to another user is never resumed. If client ids are bound to users, such a CONNECT is
     /// also rejected, so that the session survives. While a client is connected to any node, its claim protects its
     /// session instead.
-    async fn find_local_session(&self, session_request: &SessionRequest) -> Result<LocalCandidate, ConnectRefusal> {
-        let is_bound = self.admission.bind_account();
+    async fn find_local_session(
+        &self,
+        session_request: &SessionRequest,
+        is_bound: bool,
+    ) -> Result<LocalCandidate, ConnectRefusal> {
         if session_request.clean_start && !is_bound {
             return Ok(None);
         }

@@ -1,5 +1,5 @@
-//! The local checks of a CONNECT, which run before this node claims the client id, and the check of a device
-//! identity after the claim.
+//! The checks of a CONNECT that run before this node claims the client id, and the check of a device identity after
+//! the claim.
 
 pub(crate) mod enhanced;
 
@@ -74,7 +74,7 @@ impl ConnectAuthorizer {
         })
     }
 
-    /// Runs all local checks: rate limits, connection limits, credentials and permissions.
+    /// Runs all checks before the claim: rate limits, connection limits, credentials and permissions.
     pub(super) async fn admit(
         &self,
         request: &ConnectRequest,
@@ -106,12 +106,40 @@ impl ConnectAuthorizer {
         if is_blocked {
             self.charge_connect(request, is_charged)?;
         }
+        self.check_reservation(&request.client_id, &account, rejection).await?;
         // Count only authorized CONNECTs, so that an attacker cannot lock a client out by using its id.
         if !self.flapping.admit(&request.client_id, self.config.client_connects_per_minute, self.lease.now()) {
             self.metrics.record_limit_hit("client_connects_per_minute");
             return Err(ConnectRefusal::Flapping);
         }
         Ok((account, in_flight))
+    }
+
+    /// Rejects other credentials for a client id that has a device identity. This runs before the claim, which would
+    /// disconnect the device.
+    async fn check_reservation(
+        &self,
+        client_id: &ClientId,
+        account: &Account,
+        rejection: &RejectionReason,
+    ) -> Result<(), ConnectRefusal> {
+        let applies = self.config.identities_reserve_client_ids && account.device_properties.is_none();
+        let Some(identities) = self.identities.as_ref().filter(|_| applies) else { return Ok(()) };
+        if identities.get(client_id).await.map_err(|_| ConnectRefusal::AccountsUnavailable)?.is_some() {
+            let refusal = ConnectRefusal::OtherAccount;
+            let cause = "the client id has a device identity, so only its token can log in with it".to_owned();
+            let Denial { why, detail } = Denial::new(RefusedAction::Connect, refusal.name(), None, cause);
+            rejection.set_denied(why, detail);
+            return Err(refusal);
+        }
+        Ok(())
+    }
+
+    /// Returns true if another user's connection or session keeps this user from the client id. A device takes its
+    /// reserved id from a user who had it before the identity existed.
+    pub(super) fn is_bound(&self, account: &Account) -> bool {
+        let owns_id = self.config.identities_reserve_client_ids && account.device_properties.is_some();
+        self.admission.bind_account() && !owns_id
     }
 
     /// Checks that the identity which authenticated a client is still enabled. Call it after the claim: a later change

@@ -268,10 +268,17 @@ pub enum DeviceUsernameFrom {
 }
 
 /// `[auth.device_secret]`: tokens that are signed with a key of a device identity.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DeviceSecretConfig {
     pub username_from: DeviceUsernameFrom,
     /// How long a token stays valid after its expiry.
     pub leeway_s: u32,
+    pub reserve_client_ids: bool,
+}
+
+impl Default for DeviceSecretConfig {
+    fn default() -> Self {
+        DeviceSecretConfig { username_from: DeviceUsernameFrom::default(), leeway_s: 0, reserve_client_ids: true }
+    }
 }

@@ -16,6 +16,8 @@ const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
 const OTHER_KEY: &str = "YW5vdGhlci1rZXktb2YtYS1kZXZpY2U=";
 const FAR_FUTURE_S: u64 = 9_000_000_000;
 const BAD_CREDENTIALS: u8 = 0x86;
+const NOT_AUTHORIZED: u8 = 0x87;
+const SESSION_TAKEN_OVER: u8 = 0x8E;
 const ADMINISTRATIVE_ACTION: u8 = 0x98;
 const IMPORTED: usize = 2500;
 
@@ -119,6 +121,23 @@ fn disabling_or_deleting_disconnects_the_device(cluster: &Cluster) {
     cluster.connect_as(1, &device("disable", KEY)).ping().unwrap();
 }
 
+fn an_identity_reserves_its_client_id(cluster: &Cluster) {
+    let other_user = user_connect(Version::V5, "tram").persistent(false);
+    let (mut earlier, _) = arrive(cluster, 2, &other_user);
+    put(cluster, "device-identities/tram", &json!({"primary_key": KEY}));
+    let (mut tram, _) = arrive(cluster, 2, &device("tram", KEY));
+    assert_closed(&mut earlier, SESSION_TAKEN_OVER, WITHIN);
+    tram.ping().unwrap();
+    drop(tram);
+    cluster.wait_online(&[0, 1, 2], "tram", false, WITHIN);
+    for node in &cluster.nodes {
+        assert_eq!(Connection::connect(node.addresses.mqtt, &other_user).err(), Some(Refused::Code(NOT_AUTHORIZED)));
+    }
+    assert!(run(cluster, &["refusals"]).contains("has a device identity"));
+    run(cluster, &["devices", "remove", "tram"]);
+    cluster.connect_as(0, &other_user).ping().unwrap();
+}
+
 fn a_rotation_keeps_the_other_key_and_the_connection(cluster: &Cluster) {
     put(cluster, "device-identities/bus", &json!({"primary_key": KEY, "secondary_key": OTHER_KEY}));
     let (mut connection, _) = arrive(cluster, 2, &device("bus", KEY));
@@ -165,6 +184,7 @@ fn device_identities_authenticate_and_survive_a_crash_and_a_restore() {
     tokens_of_every_encoder_log_in(&cluster);
     wrong_tokens_are_rejected_with_their_cause(&cluster);
     disabling_or_deleting_disconnects_the_device(&cluster);
+    an_identity_reserves_its_client_id(&cluster);
     a_rotation_keeps_the_other_key_and_the_connection(&cluster);
     only_an_admin_reads_keys_and_that_is_audited(&cluster);
 
