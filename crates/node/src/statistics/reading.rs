@@ -33,7 +33,8 @@ impl Reading {
                 "rollcall_inbox_messages" => &mut reading.queued_messages,
                 "rollcall_messages_received_total" => &mut reading.received,
                 "rollcall_messages_sent_total" => &mut reading.sent,
-                "rollcall_messages_dropped_total" => &mut reading.dropped,
+                // A filtered message is one that its subscriber may not read, so nothing was lost.
+                "rollcall_messages_dropped_total" if !labels.contains("reason=\"filtered\"") => &mut reading.dropped,
                 "rollcall_connects_total" if labels.contains("result=\"accepted\"") => &mut reading.connects,
                 "rollcall_connects_total" => &mut reading.refused,
                 // The gateway counts each query in exactly one of these.
@@ -88,6 +89,7 @@ rollcall_messages_received_total{qos="0"} 10
 rollcall_messages_received_total{qos="1"} 20
 rollcall_messages_sent_total{qos="1"} 60
 rollcall_messages_dropped_total{reason="queue_full"} 1
+rollcall_messages_dropped_total{reason="filtered"} 50
 rollcall_connects_total{result="accepted"} 6
 rollcall_connects_total{result="not_authorized"} 3
 rollcall_status_queries_total{code="200"} 8
