@@ -58,6 +58,8 @@ pub struct GatewayConfig {
     pub keep_alive: Duration,
     /// Maximum client id length in bytes. Longer ids get 400.
     pub client_id_bytes_max: usize,
+    /// Whether offline sessions queue QoS 0 messages. Message traces explain a missing delivery with it.
+    pub queue_qos_0: bool,
     /// The cluster name. Pagination cursors are valid only in the cluster that issued them.
     pub cluster: String,
     /// Maximum number of concurrent long polls (`long_polls`); 0 means unlimited. Further polls get 503.
@@ -87,6 +89,7 @@ impl Default for GatewayConfig {
             request_head_timeout: Duration::from_secs(10),
             keep_alive: Duration::from_secs(75),
             client_id_bytes_max: CLIENT_ID_BYTES_MAX,
+            queue_qos_0: false,
             cluster: String::new(),
             long_polls_max: 10_000,
             streams_max: 1_000,

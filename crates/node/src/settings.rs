@@ -146,6 +146,7 @@ pub(crate) fn gateway(config: &Config, certificates: Option<Arc<Certificates>>) 
         https,
         admin: config.listeners.admin.map(Into::into),
         client_id_bytes_max: client_limits(config).client_id_bytes_max,
+        queue_qos_0: config.limits.queue_qos0,
         admin_tls: certificates.filter(|_| config.listeners.admin_tls),
         cluster: config.cluster.name.clone(),
         streams_max: config.limits.event_streams as usize,

@@ -62,6 +62,7 @@ pub(crate) struct WorkerFactory {
     /// Proxies whose `X-Forwarded-For` header is trusted.
     pub(crate) proxies: Arc<[Network]>,
     client_id_bytes_max: usize,
+    queue_qos_0: bool,
     cluster: Arc<str>,
     batch_permits: Permits,
     list_permits: Permits,
@@ -78,6 +79,7 @@ impl WorkerFactory {
             deps,
             proxies: Arc::clone(&config.proxies),
             client_id_bytes_max: config.client_id_bytes_max,
+            queue_qos_0: config.queue_qos_0,
             cluster: config.cluster.as_str().into(),
             batch_permits: Permits::new(BATCH_CONCURRENCY),
             list_permits: Permits::new(LIST_CONCURRENCY),
@@ -144,6 +146,7 @@ pub(crate) struct WorkerThread {
 pub(crate) struct Worker {
     pub(crate) deps: Dependencies,
     pub(crate) client_id_bytes_max: usize,
+    pub(crate) queue_qos_0: bool,
     pub(crate) cluster_name: Arc<str>,
     pub(crate) batch_permits: Permits,
     pub(crate) list_permits: Permits,
@@ -232,6 +235,7 @@ impl Worker {
         Worker {
             deps: parts.clone(),
             client_id_bytes_max: factory.client_id_bytes_max,
+            queue_qos_0: factory.queue_qos_0,
             cluster_name: Arc::clone(&factory.cluster),
             batch_permits: factory.batch_permits.clone(),
             list_permits: factory.list_permits.clone(),

@@ -146,7 +146,8 @@ async fn explain(call: &Call<'_>, record: &Record, client_id: &ClientId) -> Resu
         Err(ControlError::NoSession) => None,
         session => Some(session?),
     };
-    let is_stored = subscriptions.iter().any(|one| one.qos.min(record.message.qos) > QoS::AtMostOnce);
+    let is_stored =
+        call.worker.queue_qos_0 || subscriptions.iter().any(|one| one.qos.min(record.message.qos) > QoS::AtMostOnce);
     Ok(match session {
         _ if subscriptions.iter().all(|one| split_shared(&one.filter).is_some()) => "shared_subscription",
         Some(session) if !is_stored && session.expires_in_ms.is_some() => "qos_0_not_stored",
