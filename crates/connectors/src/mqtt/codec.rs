@@ -16,6 +16,10 @@ const RECEIVE_MAXIMUM: u16 = 1024;
 const PACKET_BYTES_MAX: usize = 268_435_455;
 const STRING_BYTES_MAX: usize = 65_535;
 const SUBSCRIBE_ID: u16 = 1;
+/// `MQTT` with its length, which the protocol level follows.
+const PROTOCOL_NAME_BYTES: usize = 6;
+/// Mosquitto and EMQX take a protocol level with this bit for a bridge.
+const BRIDGE_LEVEL_BIT: u8 = 0x80;
 
 pub(super) const CONNACK_BYTE: u8 = 0x20;
 pub(super) const PINGREQ: [u8; 2] = [0xC0, 0];
@@ -74,10 +78,12 @@ pub(super) struct Connect {
     pub(super) keep_alive_s: u16,
     /// `None` asks for a clean session.
     pub(super) session_expiry_s: Option<u32>,
+    /// Only for MQTT 3.1.1.
+    pub(super) is_bridge: bool,
 }
 
 pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut) -> Result<(), String> {
-    let Connect { client_id, username, password, keep_alive_s: keep_alive, session_expiry_s } = connect;
+    let Connect { client_id, username, password, keep_alive_s: keep_alive, session_expiry_s, is_bridge } = connect;
     if password.len() > STRING_BYTES_MAX {
         return Err(format!("the password is longer than {STRING_BYTES_MAX} bytes"));
     }
@@ -85,7 +91,13 @@ pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut
     if version == MqttVersion::V311 {
         let login = Some(v4::Login { username, password });
         let packet = v4::Connect { keep_alive, clean_session: clean, login, ..v4::Connect::new(client_id) };
-        return write_3(&v4::Packet::Connect(packet), PACKET_BYTES_MAX, out);
+        let (start, packet) = (out.len(), v4::Packet::Connect(packet));
+        write_3(&packet, PACKET_BYTES_MAX, out)?;
+        if is_bridge {
+            let level = start + header_bytes(&out[start..]) + PROTOCOL_NAME_BYTES;
+            out[level] |= BRIDGE_LEVEL_BIT;
+        }
+        return Ok(());
     }
     let properties = Some(v5::ConnectProperties {
         session_expiry_interval: session_expiry_s,
@@ -207,8 +219,7 @@ pub(super) fn decode(version: MqttVersion, input: &mut BytesMut) -> Result<Optio
         Err(Error5::InsufficientBytes(_)) => return Ok(None),
         Err(error) => return Err(error.to_string()),
     };
-    let header_bytes = 2 + frame[1..].iter().take_while(|byte| **byte >= 0x80).count();
-    let packet = match (frame[0] >> 4, &frame[header_bytes..]) {
+    let packet = match (frame[0] >> 4, &frame[header_bytes(&frame)..]) {
         (2, &[flags, code, ..]) => {
             let limits = if code == 0 && version == MqttVersion::V5 { limits(&mut frame)? } else { Limits::new(None) };
             Incoming::ConnAck { code, session_present: flags & 1 == 1, limits }
@@ -223,6 +234,11 @@ pub(super) fn decode(version: MqttVersion, input: &mut BytesMut) -> Result<Optio
         (kind, _) => return Err(format!("unexpected packet of type {kind}")),
     };
     Ok(Some(packet))
+}
+
+/// Returns the size of a complete packet's fixed header.
+fn header_bytes(packet: &[u8]) -> usize {
+    2 + packet[1..].iter().take_while(|byte| **byte >= 0x80).count()
 }
 
 fn limits(frame: &mut BytesMut) -> Result<Limits, String> {

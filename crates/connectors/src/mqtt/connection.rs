@@ -17,6 +17,7 @@ use tokio::{
 };
 
 const KEEP_ALIVE_S: u16 = 60;
+const UNACCEPTABLE_PROTOCOL_VERSION: u8 = 1;
 const READ_BYTES: usize = 16 * 1024;
 /// How much is read while the caller takes no packets. Some brokers disconnect a client whose socket stays full.
 const READ_AHEAD_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -26,6 +27,7 @@ pub(super) struct Connection {
     pub(super) version: MqttVersion,
     pub(super) limits: Limits,
     pub(super) session_present: bool,
+    pub(super) is_bridge: bool,
     pub(super) timeout: Duration,
     /// Whole packets. They are written while the caller waits on the connection.
     pub(super) output: BytesMut,
@@ -49,6 +51,39 @@ impl Connection {
         client_id: &str,
         session_expiry_s: Option<u32>,
     ) -> Result<Self, ConnectorError> {
+        let (connection, code) = Self::connect(settings, context, client_id, session_expiry_s, false).await?;
+        connection.accepted(code)
+    }
+
+    /// Opens an MQTT 3.1.1 connection as a bridge, or as a normal client if the broker does not know bridges.
+    pub(super) async fn open_bridge(
+        settings: &MqttConnectionSettings,
+        context: &Context,
+        client_id: &str,
+        session_expiry_s: Option<u32>,
+    ) -> Result<Self, ConnectorError> {
+        match Self::connect(settings, context, client_id, session_expiry_s, true).await? {
+            (_, UNACCEPTABLE_PROTOCOL_VERSION) => Self::open(settings, context, client_id, session_expiry_s).await,
+            (connection, code) => connection.accepted(code),
+        }
+    }
+
+    fn accepted(self, code: u8) -> Result<Self, ConnectorError> {
+        if code == 0 {
+            Ok(self)
+        } else {
+            Err(self.error(format!("refused the connection: {}", reason::describe(code))))
+        }
+    }
+
+    /// Returns the connection and the code of its CONNACK.
+    async fn connect(
+        settings: &MqttConnectionSettings,
+        context: &Context,
+        client_id: &str,
+        session_expiry_s: Option<u32>,
+        is_bridge: bool,
+    ) -> Result<(Self, u8), ConnectorError> {
         let url = settings.target().map_err(|error| ConnectorError::new(error.to_string()))?;
         let password = settings.password.as_ref().map(|password| context.reveal(password)).transpose()?;
         let connect = Connect {
@@ -57,6 +92,7 @@ impl Connection {
             password: password.unwrap_or_default(),
             keep_alive_s: KEEP_ALIVE_S,
             session_expiry_s,
+            is_bridge,
         };
         let mut output = BytesMut::new();
         codec::connect(settings.version, connect, &mut output).map_err(ConnectorError::new)?;
@@ -66,6 +102,7 @@ impl Connection {
             version: settings.version,
             limits: Limits::new(None),
             session_present: false,
+            is_bridge,
             timeout: limit,
             output,
             input: BytesMut::new(),
@@ -77,11 +114,12 @@ impl Connection {
             ping_due: Instant::now() + limit,
             unanswered_pings: 0,
         };
-        timeout(limit, connection.handshake(url.tls)).await.map_err(|_| connection.timed_out("CONNACK"))??;
-        Ok(connection)
+        let code =
+            timeout(limit, connection.handshake(url.tls)).await.map_err(|_| connection.timed_out("CONNACK"))??;
+        Ok((connection, code))
     }
 
-    async fn handshake(&mut self, tls: bool) -> Result<(), ConnectorError> {
+    async fn handshake(&mut self, tls: bool) -> Result<u8, ConnectorError> {
         let advice = if tls { "check the port and tls.certificate" } else { "if this port uses TLS, use mqtts://" };
         while self.input.is_empty() {
             if let Err(error) = self.transfer(true).await {
@@ -93,13 +131,10 @@ impl Connection {
             return Err(self.error(format!("did not respond in MQTT; {advice}")));
         }
         match self.next().await? {
-            Incoming::ConnAck { code: 0, session_present, limits } => {
+            Incoming::ConnAck { code, session_present, limits } => {
                 (self.session_present, self.limits) = (session_present, limits);
                 self.ping_due = Instant::now() + self.ping_interval();
-                Ok(())
-            }
-            Incoming::ConnAck { code, .. } => {
-                Err(self.error(format!("refused the connection: {}", reason::describe(code))))
+                Ok(code)
             }
             other => Err(self.unexpected(&other)),
         }

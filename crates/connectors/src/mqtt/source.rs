@@ -86,7 +86,11 @@ impl MqttSource {
         self.is_subscribed = false;
         self.unacknowledged.clear();
         let (settings, expiry_s) = (self.settings.connection(), Some(self.settings.session_expiry_s));
-        let mut connection = Connection::open(&settings, &self.context, &self.client_id, expiry_s).await?;
+        let mut connection = if self.settings.bridge && settings.version == MqttVersion::V311 {
+            Connection::open_bridge(&settings, &self.context, &self.client_id, expiry_s).await?
+        } else {
+            Connection::open(&settings, &self.context, &self.client_id, expiry_s).await?
+        };
         codec::subscribe(settings.version, &self.settings.filters, &mut connection.output)
             .map_err(ConnectorError::new)?;
         Ok(connection)
@@ -181,8 +185,10 @@ impl MqttSource {
             .user
             .iter()
             .any(|(name, value)| name == VIA_PROPERTY && value.starts_with(&self.echo_prefix));
-        // MQTT 3.1.1 answers every SUBSCRIBE with the retained messages, and sets the flag only on those.
-        let is_replay = connection.version == MqttVersion::V311 && record.retain && !delivery.duplicate;
+        // MQTT 3.1.1 answers every SUBSCRIBE with the retained messages, and sets the flag only on those,
+        // except for a bridge.
+        let is_replay =
+            connection.version == MqttVersion::V311 && !connection.is_bridge && record.retain && !delivery.duplicate;
         // The session still has the subscriptions of earlier settings, and MQTT cannot list them.
         let is_wanted = || self.settings.filters.iter().any(|filter| may_match(filter, &record.topic));
         is_echo || (connection.session_present && (is_replay || !is_wanted()))

@@ -184,6 +184,25 @@ async fn a_refused_subscription_names_its_filter() {
 }
 
 #[tokio::test]
+async fn a_bridge_connects_as_a_normal_client_to_a_broker_that_does_not_know_bridges() {
+    let (listener, port) = listen().await;
+    let mut source = source(port, "there", json!({"version": "3.1.1", "bridge": true}));
+    let (received, levels) = join!(source.receive(), async {
+        let mut levels = Vec::new();
+        for code in [1, 5] {
+            let (mut socket, _) = timeout(READ_TIMEOUT, listener.accept()).await.unwrap().unwrap();
+            let mut connect = vec![0; usize::from(socket.read_u16().await.unwrap() & 0x7F)];
+            socket.read_exact(&mut connect).await.unwrap();
+            levels.push(connect[6]);
+            socket.write_all(&[0x20, 2, 0, code]).await.unwrap();
+        }
+        levels
+    });
+    assert_eq!(levels, [0x84, 4]);
+    assert!(received.unwrap_err().message.contains("refused the connection"));
+}
+
+#[tokio::test]
 async fn the_source_pings_until_it_acknowledges_and_disconnects_when_dropped() {
     let (listener, port) = listen().await;
     let mut source = source(port, "there", json!({}));

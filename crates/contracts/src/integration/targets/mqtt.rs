@@ -85,6 +85,9 @@ pub struct MqttSourceSettings {
     pub filters: Vec<String>,
     #[serde(default = "default_session_expiry_s")]
     pub session_expiry_s: u32,
+    /// Connects as a Mosquitto bridge does, so that the broker keeps the retain flag in MQTT 3.1.1.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bridge: bool,
 }
 
 /// The settings that a sink and a source have in common.
@@ -218,6 +221,10 @@ impl TargetSettings for MqttSourceSettings {
         schema["session_expiry_s"] = json!({
             "description": "How long the broker keeps the session while the source is disconnected. Only for MQTT 5.",
             "type": "integer", "minimum": 1, "default": default_session_expiry_s(),
+        });
+        schema["bridge"] = json!({
+            "description": "Connects as a Mosquitto bridge, so that messages keep their retain flag. Only for MQTT 3.1.1.",
+            "type": "boolean", "default": false,
         });
         schema
     }
