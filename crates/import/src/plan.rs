@@ -12,6 +12,8 @@ pub struct Plan {
     pub policies: Option<PolicySet>,
     /// In the order in which they must be created.
     pub resources: Vec<Resource>,
+    /// The file that lists all bridges, if the import has one.
+    pub bridges_from: Option<Location>,
     /// A Rollcall configuration file, without secrets.
     pub configuration: Option<String>,
     pub report: Report,

@@ -7,6 +7,7 @@ use crate::{Files, Plan, Report, Resource};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+const NAME_PREFIX: &str = "bridge-";
 const FILTERS_PER_RULE_MAX: usize = 16;
 const FILTERS_PER_SOURCE_MAX: usize = 100;
 /// Leaves space for a prefix and a suffix in a resource name.
@@ -28,7 +29,8 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
         Ok(connection) => connection,
         Err(why) => return plan.report.skipped(&bridge.at, format!("the bridge is not imported: {why}")),
     };
-    let (outgoing, incoming) = routes(&bridge.settings, connection["version"] == "5", &mut plan.report);
+    let is_mqtt_5 = connection["version"] == "5";
+    let (outgoing, incoming) = routes(&bridge.settings, is_mqtt_5, &mut plan.report);
     let name = unique_name(&bridge.value, plan);
     let mut add = |kind, name, body| plan.resources.push(Resource { at: bridge.at.clone(), kind, name, body });
     let with_topic = |template: &str| {
@@ -52,6 +54,9 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
     for (number, (template, filters)) in (1..).zip(parts) {
         let mut body = with_topic(template);
         body["filters"] = filters.into();
+        if !is_mqtt_5 && bridge.settings.value("try_private") != Some("false") {
+            body["bridge"] = true.into();
+        }
         add("sources", format!("{name}.in{number}"), body);
     }
     plan.report.differs(
@@ -60,10 +65,18 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
     );
 }
 
+/// Returns true if the name has the form that an import gives to a bridge's sink, rule or source.
+#[must_use]
+pub fn is_bridge_resource(name: &str) -> bool {
+    let part = name.strip_prefix(NAME_PREFIX).and_then(|rest| rest.split('.').nth(1));
+    let number = part.and_then(|part| part.strip_prefix("out").or(part.strip_prefix("in")));
+    number.is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
 /// Returns a name without a dot, which no earlier bridge has.
 fn unique_name(connection: &str, plan: &Plan) -> String {
     let safe = connection.chars().take(NAME_CHARS_MAX).map(|c| if c.is_alphanumeric() { c } else { '-' });
-    let name = format!("bridge-{}", safe.collect::<String>());
+    let name = format!("{NAME_PREFIX}{}", safe.collect::<String>());
     let is_taken = plan.resources.iter().any(|resource| resource.name.split('.').next() == Some(&name));
     if is_taken { format!("{name}_{}", plan.resources.len()) } else { name }
 }
@@ -131,11 +144,6 @@ fn routes(settings: &Section, is_mqtt_5: bool, report: &mut Report) -> (Routes, 
         }
         if direction == "both" && !is_mqtt_5 {
             let reason = "with MQTT 3.1.1, local subscribers receive outgoing messages twice; set \
-                          `bridge_protocol_version mqttv50`";
-            report.differs(&setting.at, reason);
-        }
-        if direction != "out" && !is_mqtt_5 {
-            let reason = "with MQTT 3.1.1, incoming messages lose their retain flag after the first subscription; set \
                           `bridge_protocol_version mqttv50`";
             report.differs(&setting.at, reason);
         }

@@ -23,12 +23,13 @@ const BROKER_KEYS: &[&str] = &[
 const BRIDGE_KEYS: &[&str] = &[
     "address", "addresses", "topic", "remote_username", "remote_password", "username", "password",
     "bridge_protocol_version", "bridge_cafile", "bridge_capath", "bridge_certfile", "bridge_keyfile", "bridge_psk",
-    "bridge_tls_use_os_certs",
+    "bridge_tls_use_os_certs", "try_private",
 ];
 #[rustfmt::skip]
 const BOOLEAN_KEYS: &[&str] = &[
     "per_listener_settings", "allow_anonymous", "require_certificate", "use_identity_as_username",
     "use_subject_as_username", "use_username_as_clientid", "queue_qos0_messages", "bridge_tls_use_os_certs",
+    "try_private",
 ];
 
 /// No `Debug`, because the value may be a bridge's password.

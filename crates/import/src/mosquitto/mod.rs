@@ -9,6 +9,8 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+pub use bridges::is_bridge_resource;
+
 use crate::policies::{ALL_TOPICS, ANONYMOUS, PUB_SUB, PolicyList, is_literal, policy};
 use crate::{Files, Plan, TextFile};
 use config::{MosquittoConfig, Section};
@@ -37,6 +39,7 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
         let listeners = listeners::translate(config, &mut plan.report);
         (security, anonymous) = (listeners.security.clone(), listeners.anonymous);
         plan.configuration = Some(settings::render(config, &listeners, &mut plan.report)?);
+        plan.bridges_from = Some(config.at.clone());
         for bridge in &config.bridges {
             bridges::translate(files, bridge, &mut plan);
         }

@@ -140,6 +140,10 @@ fn a_bridge_becomes_a_sink_a_rule_and_a_source() {
     assert_eq!((&sink["topic"], &sink["password"]), (&json!("site/1/${topic}"), &json!("hunter2 x")));
     assert_eq!(rule["sql"], "SELECT * FROM \"up/#\"");
     assert_eq!((&source["url"], &source["filters"]), (&json!("mqtt://hq:1884"), &json!(["cmd/#"])));
+    assert_eq!(source["bridge"], true);
+    assert!(
+        plan.resources.iter().all(|resource| is_bridge_resource(&resource.name)) && !is_bridge_resource("bridge-up")
+    );
     assert!(findings(&plan).contains("m.conf:8: skipped: direction in: the prefix b/ cannot be removed"));
     assert!(findings(&plan).contains("m.conf:7: skipped") && !findings(&plan).contains("hunter2"));
 }

@@ -57,6 +57,9 @@ struct CertificateRequest {
     #[serde(default)]
     #[schema(value_type = Option<CertificateStateName>)]
     state: Option<CertificateState>,
+    /// Only validate the certificate.
+    #[serde(default)]
+    dry_run: bool,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -138,7 +141,7 @@ fn object_response(
     path = "/api/v1/certificates",
     params(("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
     request_body = CertificateRequest,
-    responses((status = 200, description = "already registered", body = CertificateResponse), (status = 201, description = "created", body = CertificateResponse)),
+    responses((status = 200, description = "already registered", body = CertificateResponse), (status = 201, description = "created", body = CertificateResponse), (status = 204, description = "valid, in a dry run")),
 )]
 pub(in crate::management) async fn register(
     call: &Call<'_>,
@@ -164,6 +167,9 @@ pub(in crate::management) async fn register(
     let (authority, _) = signer.ok_or(wrong(
         "the certificate is not signed by a registered certificate authority; register the authority first",
     ))?;
+    if given.dry_run {
+        return Ok(condition::no_content());
+    }
     let id = certificate_id(&read.certificate.fingerprint);
     let certificate = DeviceCertificate {
         serial: read.certificate.serial.clone(),

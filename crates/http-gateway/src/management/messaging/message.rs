@@ -74,6 +74,9 @@ pub(in crate::management) struct MessageRequest {
     pub(in crate::management) client_id: Option<String>,
     #[serde(default)]
     properties: Properties,
+    /// Only validate the message.
+    #[serde(default)]
+    pub(in crate::management) dry_run: bool,
 }
 
 impl MessageRequest {

@@ -1,7 +1,7 @@
 //! Publishes an operator's message through the same code path as client messages. Policies do not apply, but the
 //! broker's reserved topics are still rejected.
 
-use crate::management::{Call, messaging::message::MessageRequest};
+use crate::management::{Call, condition, messaging::message::MessageRequest};
 use crate::{
     data_plane::publish::{MESSAGE_BYTES_MIN, new_message_id, validate_topic},
     error_response::Problem,
@@ -32,7 +32,7 @@ struct Published {
     post,
     path = "/api/v1/messages",
     request_body = MessageRequest,
-    responses((status = 200, description = "success", body = Published)),
+    responses((status = 200, description = "success", body = Published), (status = 204, description = "valid, in a dry run")),
 )]
 pub(in crate::management) async fn publish(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let changes = &call.worker.write_limits;
@@ -48,10 +48,13 @@ pub(in crate::management) async fn publish(call: &Call<'_>, request: &mut Reques
         serde_json::from_slice(body::strip_bom(&bytes)).map_err(|_| Problem::bad_json(BODY_ERROR))?;
     let client_id =
         parse_client_id(given.client_id.as_deref().unwrap_or(DEFAULT_CLIENT_ID), call.worker.client_id_bytes_max)?;
-    let message = given.into_message()?;
+    let (dry_run, message) = (given.dry_run, given.into_message()?);
     validate_topic(&message.topic, changes.publish)?;
     if message.payload.len() > most {
         return Err(Problem::PAYLOAD_TOO_LARGE);
+    }
+    if dry_run {
+        return Ok(condition::no_content());
     }
     let account = Account { superuser: true, ..call.caller.account().clone() };
     let from = HttpPublisher {

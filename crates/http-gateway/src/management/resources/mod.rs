@@ -117,7 +117,12 @@ async fn handle(
     let (status, resource) = match *method {
         Method::PUT => {
             let only_if = condition::from_request(request)?;
-            let future = pin!(operations.put(name, read_json(request, kind).await?, only_if));
+            let mut body = read_json(request, kind).await?;
+            if take_dry_run(&mut body) {
+                operations.validate_put(name, body, only_if).map_err(failed)?;
+                return Ok(condition::no_content());
+            }
+            let future = pin!(operations.put(name, body, only_if));
             let written = InRuntime { runtime, future }.await.map_err(failed)?;
             (if written.is_new { StatusCode::CREATED } else { StatusCode::OK }, written.resource)
         }
@@ -131,6 +136,13 @@ async fn handle(
         _ => (StatusCode::OK, operations.get(name).map_err(failed)?),
     };
     Ok(condition::json_with_etag(request, status, resource.tag, &resource))
+}
+
+/// Removes a boolean `dry_run` from the body and returns it. Any other value stays, and is rejected as an unknown field.
+fn take_dry_run(body: &mut Value) -> bool {
+    let Some(dry_run) = body["dry_run"].as_bool() else { return false };
+    body.as_object_mut().map(|fields| fields.remove("dry_run"));
+    dry_run
 }
 
 async fn read_json(request: &mut Request, kind: &DynResourceKind) -> Result<Value, DetailedProblem> {

@@ -33,7 +33,8 @@ pub(in crate::management) fn describe(document: &mut OpenApi, kind: &DynResource
         .parameter(header("If-None-Match", "* to apply only if the object does not exist yet"))
         .request_body(Some(RequestBodyBuilder::new().required(Some(Required::True)).content(JSON, one()).build()))
         .response("200", response("replaced", one()))
-        .response("201", response("created", one()));
+        .response("201", response("created", one()))
+        .response("204", Response::new("valid, if the body has `\"dry_run\": true`"));
     let delete = operation(format!("Deletes one {singular}."))
         .parameter(name())
         .parameter(if_match())

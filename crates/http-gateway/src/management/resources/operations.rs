@@ -30,6 +30,12 @@ pub(super) struct Written {
     pub(super) resource: ResourceView,
 }
 
+struct PreparedPut {
+    put: ResourcePut,
+    only_if: Condition,
+    is_new: bool,
+}
+
 /// Why an operation failed. Nothing was changed, except possibly after `NoQuorum`.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum ResourceError {
@@ -64,7 +70,18 @@ impl ResourceOperations<'_> {
     }
 
     /// Creates or replaces a resource. On success it is in effect on this node.
-    pub(super) async fn put(&self, name: &str, body: Value, mut only_if: Condition) -> Result<Written, ResourceError> {
+    pub(super) async fn put(&self, name: &str, body: Value, only_if: Condition) -> Result<Written, ResourceError> {
+        let PreparedPut { put, only_if, is_new } = self.prepare_put(name, body, only_if)?;
+        self.submit(only_if, ManagedChange::PutResource(Box::new(put))).await?;
+        Ok(Written { is_new, resource: self.current_view(name)? })
+    }
+
+    /// Validates a body as [`Self::put`] does. It may refer to resources that do not exist yet.
+    pub(super) fn validate_put(&self, name: &str, body: Value, only_if: Condition) -> Result<(), ResourceError> {
+        self.prepare_put(name, body, only_if).map(drop)
+    }
+
+    fn prepare_put(&self, name: &str, body: Value, mut only_if: Condition) -> Result<PreparedPut, ResourceError> {
         self.require(self.kind.write_role)?;
         validate_resource_name(name).map_err(ResourceError::Invalid)?;
         let mut fields = body_fields(name, body).map_err(ResourceError::Invalid)?;
@@ -85,8 +102,7 @@ impl ResourceOperations<'_> {
         }
         let content = self.validate(fields, given).map_err(ResourceError::Invalid)?;
         let put = ResourcePut { key: self.key(name), content, count_max: self.kind.count_max };
-        self.submit(only_if, ManagedChange::PutResource(Box::new(put))).await?;
-        Ok(Written { is_new: stored.is_none(), resource: self.current_view(name)? })
+        Ok(PreparedPut { put, only_if, is_new: stored.is_none() })
     }
 
     pub(super) async fn delete(&self, name: &str, only_if: Condition) -> Result<(), ResourceError> {

@@ -36,11 +36,14 @@ pub(crate) struct TargetArguments {
     pub(super) api: ManagementArguments,
 }
 
-#[derive(Args, Debug, Default)]
+#[derive(Args, Debug)]
 pub(crate) struct ConflictArguments {
     /// Overwrite what differs from an earlier import, including passwords, and create deleted users again.
     #[arg(long)]
     pub(super) replace: bool,
+    /// Delete all other users with the role client, and with --config the bridges that it no longer has.
+    #[arg(long)]
+    pub(super) prune: bool,
     /// Import even if existing allow policies come first and may grant the imported users more.
     #[arg(long)]
     pub(super) keep_policies: bool,
@@ -117,6 +120,9 @@ pub(crate) struct UsersArguments {
     /// Set the passwords of existing users with the role client, and create deleted users again.
     #[arg(long)]
     pub(super) replace: bool,
+    /// Delete all other users with the role client.
+    #[arg(long)]
+    pub(super) prune: bool,
     #[command(flatten)]
     pub(super) target: TargetArguments,
 }

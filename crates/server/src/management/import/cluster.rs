@@ -45,17 +45,35 @@ impl Cluster {
         retry(|| self.api.send(method, path, &[], &body))
     }
 
-    /// Writes one item, except in a dry run. The inner error means that only this item is rejected.
-    pub(super) fn write(&self, method: Method, path: &str, body: &Value) -> Result<Result<(), String>, Failure> {
+    /// Writes one item; in a dry run the cluster only validates it.
+    pub(super) fn write(&self, method: Method, path: &str, mut body: Value) -> Result<ItemResult, Failure> {
+        if self.dry_run {
+            body["dry_run"] = true.into();
+        }
+        item_result(self.send(method, path, &body))
+    }
+
+    /// Deletes one item, except in a dry run.
+    pub(super) fn delete(&self, path: &str) -> Result<ItemResult, Failure> {
         if self.dry_run {
             return Ok(Ok(()));
         }
-        match self.send(method, path, body) {
-            Err(failure) if matches!(status(&failure), Some(400 | 409 | 413 | 422)) => {
-                Ok(Err(failure.messages().join("; ")))
-            }
-            response => response.map(|_| Ok(())),
+        match retry(|| self.api.delete(path)) {
+            Err(failure) if status(&failure) == Some(404) => Ok(Ok(())),
+            response => item_result(response),
         }
+    }
+}
+
+/// An error means that only this item is rejected, and the import continues.
+pub(super) type ItemResult = Result<(), String>;
+
+fn item_result(response: Result<Value, Failure>) -> Result<ItemResult, Failure> {
+    match response {
+        Err(failure) if matches!(status(&failure), Some(400 | 409 | 413 | 422)) => {
+            Ok(Err(failure.messages().join("; ")))
+        }
+        response => response.map(|_| Ok(())),
     }
 }
 
@@ -74,7 +92,10 @@ fn retry(call: impl Fn() -> Result<Vec<u8>, Failure>) -> Result<Value, Failure> 
         thread::sleep(RETRY_PAUSE);
         response = call();
     }
-    serde_json::from_slice(&response?).map_err(|_| Failure::new("the response is not JSON"))
+    match response?.as_slice() {
+        [] => Ok(Value::Null),
+        body => serde_json::from_slice(body).map_err(|_| Failure::new("the response is not JSON")),
+    }
 }
 
 /// Returns a bar that is hidden unless standard error is a terminal, and is cleared when it is dropped.

@@ -5,6 +5,7 @@ mod certificates;
 mod cluster;
 mod disk;
 mod plan;
+mod prune;
 mod retained;
 mod summary;
 mod users;
@@ -24,7 +25,8 @@ pub(crate) fn run(command: &ImportCommand) -> Result<(), Failure> {
         ImportCommand::Mosquitto(arguments) => import_mosquitto(arguments),
         ImportCommand::Emqx(arguments) => import_emqx(arguments),
         ImportCommand::Users(arguments) => {
-            let conflicts = ConflictArguments { replace: arguments.replace, ..ConflictArguments::default() };
+            let conflicts =
+                ConflictArguments { replace: arguments.replace, prune: arguments.prune, keep_policies: false };
             import(rollcall_import::users::plan(&Disk, &arguments.file)?, &conflicts, &arguments.target)
         }
         ImportCommand::Certificates(arguments) => certificates::import(arguments),

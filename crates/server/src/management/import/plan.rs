@@ -1,6 +1,6 @@
 //! Applies a plan. Policies come first, so that no imported user is ever subject to `default_policy`.
 
-use super::{arguments::ConflictArguments, cluster::Cluster, summary::Summary, users};
+use super::{arguments::ConflictArguments, cluster::Cluster, prune::prune, summary::Summary, users};
 use crate::management::Method;
 use rollcall_client::http::encode_segment;
 use rollcall_import::{Plan, Policy, PolicySet, Resource};
@@ -35,13 +35,15 @@ pub(super) fn apply(
     }
     if let Some(at) = plan.users.first().map(|user| &user.at).or(plan.policies.as_ref().map(|set| &set.at))
         && conflicts.replace
+        && !conflicts.prune
     {
         let reason = "--replace deletes nothing: users and bridges that were removed from the files since an earlier \
-                      import stay active; remove them with `rollcall users`, `rules`, `sinks` and `sources`";
+                      import stay active, unless you add --prune";
         summary.report.differs(&rollcall_import::Location { line: None, ..at.clone() }, reason);
     }
     users::import(cluster, &plan.users, conflicts.replace, summary)?;
-    plan.resources.iter().try_for_each(|resource| put_resource(cluster, resource, conflicts.replace, summary))
+    plan.resources.iter().try_for_each(|resource| put_resource(cluster, resource, conflicts.replace, summary))?;
+    if conflicts.prune { prune(cluster, plan, summary) } else { Ok(()) }
 }
 
 fn send_policies(cluster: &Cluster, set: &PolicySet, replace: bool, dry_run: bool) -> Result<Value, Failure> {
@@ -91,7 +93,7 @@ fn put_resource(cluster: &Cluster, resource: &Resource, replace: bool, summary: 
         }
         None => {
             let result = if stored.is_some() { "replaced" } else { "created" };
-            summary.record(kind, at, result, cluster.write(Method::Put, &path, body)?);
+            summary.record(kind, at, result, cluster.write(Method::Put, &path, body.clone())?);
         }
     }
     Ok(())

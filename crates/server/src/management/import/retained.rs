@@ -42,7 +42,7 @@ fn publish(cluster: &Cluster, messages: Vec<Value>, summary: &mut Summary) -> Re
             summary.count(KIND, "kept", 1);
         } else {
             message["qos"] = 1.into();
-            let written = cluster.write(Method::Post, "messages", &message).inspect_err(|_| {
+            let written = cluster.write(Method::Post, "messages", message).inspect_err(|_| {
                 summary.report.skipped(&at, "the import stopped at this topic; later topics are not copied");
             })?;
             summary.record(KIND, &at, "created", written);

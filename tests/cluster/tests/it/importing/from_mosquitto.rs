@@ -134,6 +134,11 @@ fn assert_bridges(broker: SocketAddr, remote: SocketAddr, label: &str) {
     // Retained, so that it also arrives if the bridge subscribes later.
     far.publish_acknowledged(&format!("down/{label}"), b"down", true).unwrap();
     assert_eq!(next_message(&mut near, TIMEOUT).payload, b"down");
+    far.publish_acknowledged(&format!("down/{label}"), b"later", true).unwrap();
+    assert_eq!(next_message(&mut near, TIMEOUT).payload, b"later");
+    let mut late = connect(broker, "backend");
+    late.subscribe(&format!("down/{label}")).unwrap();
+    assert_eq!(next_message(&mut late, TIMEOUT).payload, b"later", "a bridged message keeps its retain flag");
 }
 
 fn has_finding(report: &Value, file: &str, line: usize) -> bool {
@@ -205,4 +210,38 @@ fn a_mosquitto_moves_with_one_command_and_both_brokers_agree() {
 
     assert_bridges(old, remote, "old");
     assert_bridges(new, remote, "new");
+
+    let mut publisher = connect(old, "backend");
+    publisher.publish_acknowledged(&format!("shared/{}", "long".repeat(500)), b"1", true).unwrap();
+    publisher.publish_acknowledged("shared/large", &vec![0; 2_100_000], true).unwrap();
+    publisher.publish_acknowledged("shared/small", b"1", true).unwrap();
+    let report = rejected_alike_in_a_dry_run(&cluster, &[&copy[..], &["--filter", "shared/#"]].concat());
+    assert_eq!(report["totals"], json!({"retained": {"created": 1, "kept": 1, "rejected": 1}}));
+    assert!(report["findings"].to_string().contains("the payload is larger"), "{report}");
+
+    let certificate = rcgen::generate_simple_self_signed(["device".to_owned()]).unwrap();
+    fs::write(path("device.pem"), certificate.cert.pem()).unwrap();
+    fs::write(path("certificates.csv"), "certificate_file\ndevice.pem\n").unwrap();
+    let report = rejected_alike_in_a_dry_run(&cluster, &["certificates", &path("certificates.csv")]);
+    assert!(report["findings"].to_string().contains("register the authority first"), "{report}");
+
+    fs::write(path("conf.d/bridge.conf"), "connection bad\naddress hq:port\ntopic a in\n").unwrap();
+    let passwords = fs::read_to_string(path("passwords")).unwrap();
+    fs::write(path("passwords"), passwords.split_once('\n').unwrap().1).unwrap();
+    let report = rejected_alike_in_a_dry_run(&cluster, &["mosquitto", "--config", &config, "--prune"]);
+    assert_eq!(report["totals"]["sources"], json!({"deleted": 1, "rejected": 1}));
+    assert_eq!(report["totals"]["sinks"], json!({"deleted": 1}));
+    assert!(Connection::connect(new, &login("device0")).is_err());
+    connect(new, "device1").ping().unwrap();
+}
+
+/// Runs an import of which the cluster rejects a part, first as a dry run. Returns the report of the real run.
+fn rejected_alike_in_a_dry_run(cluster: &Cluster, arguments: &[&str]) -> Value {
+    let [preview, report] = [&["--json", "--dry-run"][..], &["--json"]].map(|flags| {
+        let output = cli(cluster, (0, ADMIN), &[&["import"], arguments, flags].concat()).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()
+    });
+    assert_eq!((&preview["findings"], &preview["totals"]), (&report["findings"], &report["totals"]));
+    report
 }

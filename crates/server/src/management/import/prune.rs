@@ -1,0 +1,62 @@
+//! Implements `--prune`: deletes the users and bridges that the imported files do not contain.
+
+use super::{cluster::Cluster, summary::Summary};
+use rollcall_client::http::encode_segment;
+use rollcall_import::{Location, Plan, mosquitto::is_bridge_resource};
+use rollcall_terminal::failure::Failure;
+use serde_json::Value;
+use std::collections::HashSet;
+
+/// The maximum page size of `GET /users`.
+const USERS_PER_PAGE: usize = 1000;
+/// A rule comes before the sink that it refers to.
+const BRIDGE_KINDS: [&str; 3] = ["rules", "sinks", "sources"];
+
+pub(super) fn prune(cluster: &Cluster, plan: &Plan, summary: &mut Summary) -> Result<(), Failure> {
+    // An import without users has no list of them, so it deletes none.
+    if let Some(user) = plan.users.first() {
+        prune_users(cluster, plan, &Location { line: None, ..user.at.clone() }, summary)?;
+    }
+    let Some(at) = &plan.bridges_from else { return Ok(()) };
+    for kind in BRIDGE_KINDS {
+        let stored = cluster.get(kind)?.unwrap_or_default();
+        for name in items(&stored["items"]).filter_map(|item| item["name"].as_str()) {
+            if is_bridge_resource(name) && !plan.resources.iter().any(|kept| kept.kind == kind && kept.name == name) {
+                delete(cluster, (kind, name), at, summary)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn prune_users(cluster: &Cluster, plan: &Plan, at: &Location, summary: &mut Summary) -> Result<(), Failure> {
+    let kept: HashSet<&str> = plan.users.iter().map(|user| user.name.as_str()).collect();
+    let mut path = format!("users?limit={USERS_PER_PAGE}");
+    loop {
+        let page = cluster.get(&path)?.unwrap_or_default();
+        let clients = items(&page["users"]).filter(|user| user["role"] == "client");
+        for name in clients.filter_map(|user| user["username"].as_str()).filter(|name| !kept.contains(name)) {
+            delete(cluster, ("users", name), at, summary)?;
+        }
+        let Some(next) = page["next"].as_str() else { return Ok(()) };
+        path = format!("users?limit={USERS_PER_PAGE}&after={}", encode_segment(next));
+    }
+}
+
+fn delete(
+    cluster: &Cluster,
+    (kind, name): (&'static str, &str),
+    at: &Location,
+    summary: &mut Summary,
+) -> Result<(), Failure> {
+    let deleted = cluster.delete(&format!("{kind}/{}", encode_segment(name)))?;
+    if deleted.is_ok() {
+        summary.report.differs(at, format!("{kind}/{name} is not in this import, so --prune deletes it"));
+    }
+    summary.record(kind, at, "deleted", deleted);
+    Ok(())
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
