@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 use rollcall_terminal::account::AccountArguments;
 use serde::Serialize;
-use std::num::NonZeroU32;
+use std::{num::NonZeroU32, path::PathBuf};
 
 #[derive(Args, Debug)]
 pub struct BenchArguments {
@@ -36,6 +36,12 @@ pub(crate) enum BenchCommand {
     /// Run the steps in order, with the same ids. Clients use MQTT 3.1.1 at QoS 1. Exits with 1 if the step fails or
     /// times out for any session.
     Sessions(BenchSessionsArguments),
+    /// Start clusters on this machine, measure them beside the other brokers in PATH, and print a Markdown table.
+    ///
+    /// Finds mosquitto, nats-server, rabbitmq-server, and the example bare_server. All servers listen on loopback, and
+    /// only one system runs at a time. A cell has the median and the range of the rounds. Exits with 1 if a measurement
+    /// of this program fails.
+    Suite(BenchSuiteArguments),
 }
 
 /// The step that `rollcall bench sessions` runs for each session.
@@ -304,6 +310,33 @@ pub(crate) struct BenchSessionsArguments {
     pub(crate) ids: IdArguments,
     #[command(flatten)]
     pub(crate) measured: MeasurementArguments,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct BenchSuiteArguments {
+    /// Also measure this other Rollcall program, such as the previous release.
+    #[arg(long, value_name = "PATH")]
+    pub(crate) baseline: Option<PathBuf>,
+    /// Measure no other brokers.
+    #[arg(long)]
+    pub(crate) no_peers: bool,
+    /// Run only the cases whose name contains this text; may be repeated.
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) only: Vec<String>,
+    /// Sizes of the clusters that are compared with three nodes.
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "9,27")]
+    #[arg(value_parser = clap::value_parser!(u16).range(3..=64))]
+    pub(crate) nodes: Vec<u16>,
+    /// Number of rounds; each starts every system again.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub(crate) rounds: u32,
+    /// How long to measure each rate, in seconds.
+    #[arg(long, value_name = "S", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=600))]
+    pub(crate) duration_s: u32,
+    /// An existing directory for the servers' temporary files, on the disk to measure. Default: the system's temporary
+    /// directory.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
 }
 
 /// Options for MQTT clients that only connect and stay idle.

@@ -23,6 +23,7 @@ mod sessions;
 mod source_address;
 mod status;
 mod storm;
+mod suite;
 mod tally;
 mod target;
 
@@ -39,5 +40,6 @@ pub fn run(arguments: &BenchArguments) -> Result<(), Failure> {
         BenchCommand::Publish(arguments) => publish::run(arguments),
         BenchCommand::Storm(arguments) => storm::run(arguments),
         BenchCommand::Sessions(arguments) => sessions::run(arguments),
+        BenchCommand::Suite(arguments) => suite::run(arguments),
     }
 }

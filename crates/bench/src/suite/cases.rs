@@ -1,0 +1,117 @@
+//! The cases of the suite, and the figures that each reports.
+
+use std::fmt;
+
+/// More partitions than nodes in the largest cluster that the suite starts by default.
+const MANY_PARTITIONS: u16 = 32;
+
+/// The shape of a cluster. A peer without clustering always runs as one process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Layout {
+    pub(super) nodes: u16,
+    /// `None` is the default.
+    pub(super) partitions: Option<u16>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Load {
+    Idle,
+    /// Queries to one node, at a fixed rate or at the maximum.
+    Status {
+        rate: Option<u32>,
+    },
+    /// Connects to all nodes, each with an optional subscription of its own.
+    Connect {
+        subscribe: bool,
+    },
+    /// Subscriptions on one node.
+    Subscriptions,
+    /// 50 pairs, with publishers and subscribers on different nodes if there are several.
+    Publish {
+        qos: u8,
+        persistent: bool,
+        rate: Option<u32>,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Figure {
+    Rate,
+    Cpu,
+    CpuBeyondIdle,
+    Latency,
+    IdleCpu,
+    NodeMemory,
+    RouteMemory,
+}
+
+#[derive(Debug)]
+pub(super) struct Case {
+    pub(super) name: String,
+    pub(super) layout: Layout,
+    pub(super) load: Load,
+    pub(super) figures: &'static [Figure],
+    /// False for the cases that only compare Rollcall's cluster sizes.
+    pub(super) has_peers: bool,
+}
+
+/// Returns the cases, with those of one layout next to each other. `sizes` are the node counts of the larger clusters.
+pub(super) fn all(sizes: &[u16]) -> Vec<Case> {
+    use Figure::{Cpu, CpuBeyondIdle, IdleCpu, Latency, NodeMemory, Rate, RouteMemory};
+    let [one, three] = [1, 3].map(|nodes| Layout { nodes, partitions: None });
+    let compared =
+        |name: &str, layout, load, figures| Case { name: name.to_owned(), layout, load, figures, has_peers: true };
+    let persistent = |rate| Load::Publish { qos: 1, persistent: true, rate };
+    let clean = |qos| Load::Publish { qos, persistent: false, rate: Some(20_000) };
+    let mut cases = vec![
+        compared("clean sessions, QoS 0 at 20 000/s", one, clean(0), &[Cpu]),
+        compared("clean sessions, QoS 1 at 20 000/s", one, clean(1), &[Cpu]),
+        compared("idle", three, Load::Idle, &[IdleCpu, NodeMemory]),
+        compared("status, 64 connections", three, Load::Status { rate: None }, &[Rate, CpuBeyondIdle]),
+        compared("status at 2 000/s", three, Load::Status { rate: Some(2000) }, &[Cpu, Latency]),
+        compared("persistent QoS 1 at 2 000/s", three, persistent(Some(2000)), &[Cpu, Latency]),
+        compared("persistent QoS 1, full load", three, persistent(None), &[Rate]),
+        compared("connects, 100 in flight", three, Load::Connect { subscribe: false }, &[Rate, Cpu]),
+    ];
+    let own = |name: &str, layout: Layout, load, figures| Case {
+        name: format!("{name}, {layout}"),
+        layout,
+        load,
+        figures,
+        has_peers: false,
+    };
+    let subscribing = Load::Connect { subscribe: true };
+    cases.push(own("connect and subscribe", three, subscribing, &[CpuBeyondIdle]));
+    let larger = sizes.iter().map(|nodes| Layout { nodes: *nodes, partitions: None });
+    let largest = sizes.iter().max().map(|nodes| Layout { nodes: *nodes, partitions: Some(MANY_PARTITIONS) });
+    for layout in larger.filter(|layout| *layout != three).chain(largest) {
+        cases.push(own("idle", layout, Load::Idle, &[IdleCpu]));
+        cases.push(own("status", layout, Load::Status { rate: None }, &[CpuBeyondIdle]));
+        cases.push(own("connect and subscribe", layout, subscribing, &[CpuBeyondIdle]));
+        if layout.partitions.is_none() && Some(&layout.nodes) == sizes.iter().max() {
+            cases.push(own("subscriptions of another node", layout, Load::Subscriptions, &[RouteMemory]));
+        }
+    }
+    cases
+}
+
+impl Figure {
+    pub(super) fn unit(self) -> &'static str {
+        match self {
+            Figure::Rate => "per second",
+            Figure::Cpu => "µs CPU",
+            Figure::CpuBeyondIdle => "µs CPU beyond idle",
+            Figure::Latency => "p50, ms",
+            Figure::IdleCpu => "% of a core per node",
+            Figure::NodeMemory => "MB per node",
+            Figure::RouteMemory => "bytes each",
+        }
+    }
+}
+
+impl fmt::Display for Layout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.nodes, if self.nodes == 1 { "node" } else { "nodes" })?;
+        self.partitions.map_or(Ok(()), |partitions| write!(f, ", {partitions} partitions"))
+    }
+}

@@ -1,0 +1,173 @@
+//! Measures one case. The load comes from another `rollcall bench` process, so that no case inherits sockets or memory.
+
+use super::{
+    cases::{Case, Figure, Load},
+    subjects::{Deployment, rollcall_command},
+};
+use crate::process_usage::Usage;
+use rollcall_terminal::failure::Failure;
+use serde_json::Value;
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    process::{Child, Stdio},
+    time::{Duration, Instant},
+};
+use tokio::time::sleep;
+
+const WARM_UP_MS: u32 = 500;
+/// Leaders are still being balanced just after a cluster has become ready.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+/// Idle CPU time is small compared with its resolution of 10 ms, so it is measured this many times longer.
+const IDLE_DURATION_FACTOR: u32 = 2;
+const CONNECTS: u32 = 6000;
+const SUBSCRIPTIONS: u32 = 15_000;
+const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) type Sample = BTreeMap<Figure, f64>;
+
+pub(super) struct Measurer {
+    pub(super) program: PathBuf,
+    pub(super) duration_s: u32,
+}
+
+impl Measurer {
+    pub(super) async fn measure(&self, deployment: &mut Deployment, case: &Case) -> Result<Sample, Failure> {
+        let needs_idle_cpu = case.figures.contains(&Figure::CpuBeyondIdle) && deployment.idle_cpu_us.is_none();
+        if needs_idle_cpu {
+            self.measure_idle(deployment).await?;
+        }
+        let sample = match case.load {
+            Load::Idle => self.measure_idle(deployment).await,
+            Load::Subscriptions => self.measure_route_memory(deployment).await,
+            load => {
+                let report = finish(self.spawn(deployment, &self.arguments(deployment, load))?)?;
+                read_report(&report, deployment.idle_cpu_us.unwrap_or_default())
+            }
+        };
+        deployment.processes.check_running().and(sample)
+    }
+
+    async fn measure_idle(&self, deployment: &mut Deployment) -> Result<Sample, Failure> {
+        sleep(SETTLE_TIME).await;
+        let (before, start) = (Usage::of_processes(&deployment.pids)?, Instant::now());
+        sleep(Duration::from_secs(u64::from(self.duration_s * IDLE_DURATION_FACTOR))).await;
+        let (after, nodes) = (Usage::of_processes(&deployment.pids)?, deployment.pids.len() as f64);
+        let cpu_us = (after - before).cpu_us as f64 / start.elapsed().as_secs_f64();
+        deployment.idle_cpu_us = Some(cpu_us);
+        Ok([(Figure::IdleCpu, cpu_us / 1e4 / nodes), (Figure::NodeMemory, after.rss_bytes as f64 / 1e6 / nodes)].into())
+    }
+
+    /// Nodes with a replica also store the clients' records, so the figure is the lower quartile of the other nodes.
+    async fn measure_route_memory(&self, deployment: &Deployment) -> Result<Sample, Failure> {
+        let others = deployment.pids.get(1..).unwrap_or_default();
+        let resident = || others.iter().map(|pid| Ok(Usage::of_processes(&[*pid])?.rss_bytes));
+        let before = resident().collect::<Result<Vec<i64>, Failure>>()?;
+        let mut growth = vec![0; others.len()];
+        let mut load = self.spawn(deployment, &self.arguments(deployment, Load::Subscriptions))?;
+        while matches!(load.try_wait(), Ok(None)) {
+            for ((peak, before), now) in growth.iter_mut().zip(&before).zip(resident()) {
+                *peak = (now? - before).max(*peak);
+            }
+            sleep(MEMORY_SAMPLE_INTERVAL).await;
+        }
+        read_report(&finish(load)?, 0.0)?;
+        growth.sort_unstable();
+        let bytes = growth.get(growth.len() / 4).copied().unwrap_or_default();
+        Ok([(Figure::RouteMemory, bytes as f64 / f64::from(SUBSCRIPTIONS))].into())
+    }
+
+    fn arguments(&self, deployment: &Deployment, load: Load) -> String {
+        let period = format!("--duration-s {} --warm-up-ms {WARM_UP_MS}", self.duration_s);
+        let at = |rate: Option<u32>| rate.map(|rate| format!("--rate {rate}")).unwrap_or_default();
+        let targets =
+            |most| deployment.mqtt.iter().take(most).map(|one| format!(" --target {one}")).collect::<String>();
+        let login = deployment.login.map(|(name, _)| format!("--username {name}")).unwrap_or_default();
+        match load {
+            Load::Idle => String::new(),
+            Load::Status { rate } => {
+                let url = deployment.http.last().map(|address| format!("--url http://{address}")).unwrap_or_default();
+                let user = deployment.login.map_or("--no-auth".to_owned(), |(name, _)| format!("--user {name}"));
+                format!("status {url} {user} --ids 2000 {period} {}", at(rate))
+            }
+            Load::Connect { subscribe } => {
+                let subscribe = if subscribe { "--subscribe cmd/{id} --id-prefix SUB" } else { "" };
+                format!("connect {} {login} --count {CONNECTS} {subscribe}", targets(usize::MAX))
+            }
+            Load::Subscriptions => {
+                let subscribe = "--subscribe cmd/{id}/# --id-prefix ONE --hold-s 1";
+                format!("connect {} {login} --count {SUBSCRIPTIONS} {subscribe}", targets(1))
+            }
+            Load::Publish { qos, persistent, rate } => {
+                let other =
+                    deployment.mqtt.get(1).map(|other| format!("--subscribe-target {other}")).unwrap_or_default();
+                let session = if persistent { "--persistent" } else { "" };
+                format!("publish {} {other} {login} --qos {qos} {session} {period} {}", targets(1), at(rate))
+            }
+        }
+    }
+
+    fn spawn(&self, deployment: &Deployment, arguments: &str) -> Result<Child, Failure> {
+        let pids = deployment.pids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+        let mut command = rollcall_command(&self.program);
+        command.arg("bench").args(arguments.split_whitespace()).args(["--json", "--server-pid", &pids]);
+        command.envs(deployment.login.map(|(_, password)| ("ROLLCALL_PASSWORD", password)));
+        let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        child.map_err(|error| Failure::io("cannot start the load generator", &error))
+    }
+}
+
+fn finish(load: Child) -> Result<Value, Failure> {
+    let output = load.wait_with_output().map_err(|error| Failure::io("cannot wait for the load generator", &error))?;
+    serde_json::from_slice(&output.stdout).map_err(|_| Failure::new(String::from_utf8_lossy(&output.stderr).trim()))
+}
+
+/// Reads the JSON report of `bench status`, `connect` or `publish`. A run with errors yields no figures, because errors
+/// are cheaper than results.
+fn read_report(report: &Value, idle_cpu_us: f64) -> Result<Sample, Failure> {
+    let count = |value: &Value| value.as_u64().unwrap_or_default();
+    let (operations, operation, latency, failed) = match report["bench"].as_str() {
+        Some("status") => {
+            let errors: u64 = report["errors"].as_object().into_iter().flatten().map(|(_, one)| count(one)).sum();
+            (
+                "answers",
+                "answer",
+                "latency",
+                count(&report["answers"]).saturating_sub(count(&report["codes"]["200"])) + errors,
+            )
+        }
+        Some("connect") => ("connects", "connect", "connack", count(&report["failed"])),
+        _ => ("deliveries", "delivery", "latency", count(&report["missing"]) + count(&report["unacknowledged"])),
+    };
+    let rate = report[format!("{operations}_per_s")].as_f64().filter(|rate| *rate > 0.0);
+    let cpu_us = report[format!("server_cpu_us_per_{operation}")].as_f64();
+    let (0, Some(rate), Some(cpu_us), Some(p50_us)) = (failed, rate, cpu_us, report[latency]["p50_us"].as_f64()) else {
+        return Err(Failure::new(format!("{failed} {operations} failed or did not arrive in time")));
+    };
+    let beyond_idle = cpu_us - idle_cpu_us / rate;
+    Ok([
+        (Figure::Rate, rate),
+        (Figure::Cpu, cpu_us),
+        (Figure::CpuBeyondIdle, beyond_idle),
+        (Figure::Latency, p50_us / 1e3),
+    ]
+    .into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn idle_time_is_subtracted_and_a_run_with_errors_has_no_figures() {
+        let mut report = json!({
+            "bench": "status", "answers": 10, "codes": {"200": 10}, "errors": {}, "answers_per_s": 1000.0,
+            "server_cpu_us_per_answer": 50.0, "latency": {"p50_us": 400.0},
+        });
+        let sample = read_report(&report, 20_000.0).unwrap();
+        assert_eq!((sample[&Figure::CpuBeyondIdle], sample[&Figure::Latency]), (30.0, 0.4));
+        report["codes"] = json!({"200": 7, "503": 3});
+        assert!(read_report(&report, 0.0).unwrap_err().messages()[0].starts_with("3 answers failed"));
+    }
+}

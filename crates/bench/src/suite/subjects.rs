@@ -1,0 +1,167 @@
+//! Finds the programs to measure, and starts a cluster of Rollcall nodes.
+
+use super::{
+    cases::{Case, Layout, Load},
+    peers,
+    processes::Processes,
+};
+use crate::arguments::BenchSuiteArguments;
+use rollcall_client::http::HttpConnection;
+use rollcall_terminal::{failure::Failure, output};
+use serde_json::Value;
+use std::{
+    env,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    process::Command,
+    time::{Duration, Instant},
+};
+
+pub(super) const THIS_PROGRAM: &str = "Rollcall";
+const LOGIN: (&str, &str) = ("bench", "bench-password");
+/// High enough to reject nothing, so that the figures include the cost of the quota.
+const MESSAGES_PER_SECOND: u32 = 30_000_000;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    Rollcall,
+    Baseline,
+    BareHttp,
+    Mosquitto,
+    Nats,
+    RabbitMq,
+}
+
+/// A program that the suite measures.
+pub(super) struct Subject {
+    kind: Kind,
+    program: PathBuf,
+}
+
+/// A running subject.
+pub(super) struct Deployment {
+    pub(super) processes: Processes,
+    /// One for each node.
+    pub(super) pids: Vec<u32>,
+    pub(super) mqtt: Vec<SocketAddr>,
+    pub(super) http: Vec<SocketAddr>,
+    pub(super) login: Option<(&'static str, &'static str)>,
+    /// The CPU time of all nodes without load, in microseconds per second, once it is measured.
+    pub(super) idle_cpu_us: Option<f64>,
+}
+
+impl Deployment {
+    pub(super) fn new(processes: Processes, pids: Vec<u32>, mqtt: Vec<SocketAddr>) -> Deployment {
+        Deployment { processes, pids, mqtt, http: Vec::new(), login: None, idle_cpu_us: None }
+    }
+}
+
+impl Subject {
+    /// Returns this program, the baseline, and the peers that are installed.
+    pub(super) fn find_all(program: &Path, arguments: &BenchSuiteArguments) -> Result<Vec<Subject>, Failure> {
+        let mut subjects = vec![Subject { kind: Kind::Rollcall, program: program.to_owned() }];
+        if let Some(path) = &arguments.baseline {
+            let program = path.canonicalize();
+            let program =
+                program.map_err(|error| Failure::io(format_args!("--baseline {}", path.display()), &error))?;
+            subjects.push(Subject { kind: Kind::Baseline, program });
+        }
+        let peers = [
+            (Kind::BareHttp, "bare_server"),
+            (Kind::Mosquitto, "mosquitto"),
+            (Kind::Nats, "nats-server"),
+            (Kind::RabbitMq, "rabbitmq-server"),
+        ];
+        for (kind, name) in peers.into_iter().filter(|_| !arguments.no_peers) {
+            let example = Some(program.with_file_name("examples").join(name)).filter(|path| path.is_file());
+            match example.or_else(|| find_in_path(name)) {
+                Some(program) => subjects.push(Subject { kind, program }),
+                None => output::print_stderr(format_args!("{name} is not in PATH, so it is not measured")),
+            }
+        }
+        Ok(subjects)
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        match self.kind {
+            Kind::Rollcall => THIS_PROGRAM,
+            Kind::Baseline => "baseline",
+            Kind::BareHttp => "bare actix",
+            Kind::Mosquitto => "Mosquitto",
+            Kind::Nats => "NATS",
+            Kind::RabbitMq => "RabbitMQ",
+        }
+    }
+
+    pub(super) fn takes_part_in(&self, case: &Case) -> bool {
+        match self.kind {
+            Kind::Rollcall | Kind::Baseline => true,
+            _ if !case.has_peers => false,
+            Kind::BareHttp => matches!(case.load, Load::Status { .. }),
+            Kind::Mosquitto => matches!(case.load, Load::Publish { .. } | Load::Connect { .. }),
+            Kind::Nats | Kind::RabbitMq => matches!(case.load, Load::Idle | Load::Publish { persistent: true, .. }),
+        }
+    }
+
+    /// Starts the servers on loopback, with their files in a new folder under `parent`, and waits until they are ready.
+    pub(super) async fn start(&self, layout: Layout, parent: &Path) -> Result<Deployment, Failure> {
+        let (program, processes) = (self.program.as_path(), Processes::new(parent)?);
+        match self.kind {
+            Kind::Rollcall | Kind::Baseline => start_rollcall(program, processes, layout).await,
+            Kind::BareHttp => peers::start_bare_http(program, processes).await,
+            Kind::Mosquitto => peers::start_mosquitto(program, processes).await,
+            Kind::Nats => peers::start_nats(program, processes, layout.nodes).await,
+            Kind::RabbitMq => peers::start_rabbitmq(program, processes, layout.nodes).await,
+        }
+    }
+}
+
+pub(super) fn find_in_path(name: &str) -> Option<PathBuf> {
+    let folders = env::var_os("PATH")?;
+    let found = env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file())?;
+    std::path::absolute(found).ok()
+}
+
+/// Returns a command that the caller's `ROLLCALL_*` variables do not configure.
+pub(super) fn rollcall_command(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    for (variable, _) in env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("ROLLCALL_")) {
+        command.env_remove(variable);
+    }
+    command
+}
+
+async fn start_rollcall(program: &Path, mut processes: Processes, layout: Layout) -> Result<Deployment, Failure> {
+    let nodes = layout.nodes;
+    let (mqtt, http) = (processes.addresses(nodes)?, processes.addresses(nodes)?);
+    let (admin, mesh) = (processes.addresses(nodes)?, processes.addresses(nodes)?);
+    let seeds: Value = mesh.iter().map(ToString::to_string).collect();
+    let partitions = layout.partitions.map(|count| format!("partitions = {count}\n")).unwrap_or_default();
+    let ((username, password), mut pids) = (LOGIN, Vec::new());
+    for node in 0..usize::from(nodes) {
+        let name = format!("n{}", node + 1);
+        let config = format!(
+            "[node]\nname = \"{name}\"\ndata_dir = \"{name}\"\nadvertise_host = \"127.0.0.1\"\n\
+             [cluster]\nseeds = {seeds}\nexpect_nodes = {nodes}\nsecret = \"bench\"\n{partitions}\
+             [listeners]\nmqtt = \"{}\"\nhttp = \"{}\"\nadmin = \"{}\"\nmesh = \"{}\"\n\
+             [limits]\nmessages_per_second = {MESSAGES_PER_SECOND}\n\
+             [[auth.bootstrap_users]]\nusername = \"{username}\"\npassword = \"{password}\"\nrole = \"viewer\"\n",
+            mqtt[node], http[node], admin[node], mesh[node]
+        );
+        let config = processes.write(&format!("{name}.toml"), &config)?;
+        let mut command = rollcall_command(program);
+        pids.push(processes.spawn(&name, command.args(["server", "--stop-with-stdin", "--config"]).arg(config))?);
+    }
+    for address in admin {
+        processes.wait_until("the cluster", async || responds_ok(address, "/readyz").await).await?;
+    }
+    Ok(Deployment { http, login: Some(LOGIN), ..Deployment::new(processes, pids, mqtt) })
+}
+
+pub(super) async fn responds_ok(address: SocketAddr, path: &str) -> bool {
+    let deadline = Instant::now() + PROBE_TIMEOUT;
+    let Ok(mut connection) = HttpConnection::open(address, deadline).await else { return false };
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n");
+    connection.exchange(request.as_bytes(), deadline).await.is_ok_and(|response| response.status == 200)
+}
