@@ -15,6 +15,7 @@ mod affinity;
 mod conditions;
 mod destinations;
 mod peer_routes;
+mod route_table;
 mod routes;
 mod shared;
 

@@ -10,6 +10,7 @@ use crate::{
     Strategy, SubscriptionCondition, SubscriptionTable,
     destinations::GroupDestinations,
     filter_matches,
+    route_table::RouteTable,
     routes::{Members, route_hash},
     split_shared,
 };
@@ -35,12 +36,15 @@ pub enum UpdateOutcome {
 #[derive(Clone, Debug, Default)]
 pub struct PeerRoutes {
     peers: BTreeMap<NodeId, Peer>,
-    /// The peers' routes. The value is true if the route matches only QoS 0 messages.
-    table: SubscriptionTable<RouteKey, bool>,
-    /// The inbox groups' routes. The key includes the full filter of a shared subscription.
-    inboxes: SubscriptionTable<(InboxGroup, Option<Arc<str>>), ()>,
-    /// The non-shared routes in `inboxes` that also match QoS 0 messages.
-    qos_0_inboxes: SubscriptionTable<InboxGroup, ()>,
+    /// The peers' non-shared routes. The value is true if the route matches only QoS 0 messages.
+    nodes: RouteTable<NodeId, bool>,
+    /// The same for shared subscriptions, whose key includes the full filter.
+    shared_on_nodes: SubscriptionTable<(NodeId, Arc<str>), bool>,
+    /// The inbox groups' non-shared routes. The value is true if the route also matches QoS 0 messages.
+    inboxes: RouteTable<InboxGroup, bool>,
+    /// True once a route in `inboxes` has matched QoS 0. Until then, such messages skip that table.
+    has_qos_0_inboxes: bool,
+    shared_in_inboxes: SubscriptionTable<(InboxGroup, Arc<str>), ()>,
     /// For each shared subscription, the number of members on each node (including this one) and in each inbox group.
     groups: BTreeMap<Arc<str>, GroupDestinations>,
     /// The inbox groups' routes for non-shared subscriptions that have a condition.
@@ -51,13 +55,6 @@ pub struct PeerRoutes {
     group_conditions: BTreeMap<Arc<str>, Arc<SubscriptionCondition>>,
     cache: ConditionCache,
     me: NodeId,
-}
-
-/// The key of a route: the node, and the full filter if the route is for a shared subscription.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct RouteKey {
-    node: NodeId,
-    group: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -225,32 +222,8 @@ impl PeerRoutes {
         };
         let unannounced: BTreeSet<NodeId> = self.peers.iter().filter_map(unknown).collect();
         let mut interested = RouteMatches { nodes: unannounced.clone(), unannounced, ..RouteMatches::default() };
-        if qos != QoS::AtMostOnce && !self.inboxes.is_empty() {
-            self.inboxes.for_each_match(topic, |(inboxes, group), ()| {
-                match group {
-                    None => interested.inboxes.insert(*inboxes),
-                    Some(group) => interested.groups.insert(Arc::clone(group)),
-                };
-            });
-        }
-        if qos != QoS::AtMostOnce && !self.conditional_inboxes.is_empty() {
-            self.conditional_inboxes.for_each_match(topic, |key, condition| {
-                interested.inbox_conditions.insert(*key, Arc::clone(condition));
-                interested
-                    .inbox_indexes
-                    .entry(key.0)
-                    .or_insert_with(|| self.inbox_indexes.get(&key.0).copied().unwrap_or_default());
-            });
-        }
-        if !self.qos_0_inboxes.is_empty() {
-            self.qos_0_inboxes.for_each_match(topic, |group, ()| {
-                interested.inboxes.insert(*group);
-                interested.inbox_indexes.insert(*group, self.inbox_indexes.get(group).copied().unwrap_or_default());
-            });
-        }
-        if !self.table.is_empty() {
-            self.add_peer_matches(topic, qos, &mut interested);
-        }
+        self.add_inbox_matches(topic, qos, &mut interested);
+        self.add_peer_matches(topic, qos, &mut interested);
         let with_condition =
             |group: &Arc<str>| Some((Arc::clone(group), Arc::clone(self.group_conditions.get(group)?)));
         if !self.group_conditions.is_empty() {
@@ -259,15 +232,36 @@ impl PeerRoutes {
         interested
     }
 
+    fn add_inbox_matches(&self, topic: &str, qos: QoS, interested: &mut RouteMatches) {
+        let index_of = |group| self.inbox_indexes.get(&group).copied().unwrap_or_default();
+        if qos != QoS::AtMostOnce || self.has_qos_0_inboxes {
+            self.inboxes.for_each_match(topic, |group, queues_qos_0| {
+                if queues_qos_0 {
+                    interested.inbox_indexes.insert(group, index_of(group));
+                }
+                if queues_qos_0 || qos != QoS::AtMostOnce {
+                    interested.inboxes.insert(group);
+                }
+            });
+        }
+        if qos == QoS::AtMostOnce {
+            return;
+        }
+        self.shared_in_inboxes.for_each_match(topic, |(_, group), ()| {
+            interested.groups.insert(Arc::clone(group));
+        });
+        self.conditional_inboxes.for_each_match(topic, |key, condition| {
+            interested.inbox_conditions.insert(*key, Arc::clone(condition));
+            interested.inbox_indexes.insert(key.0, index_of(key.0));
+        });
+    }
+
     fn add_peer_matches(&self, topic: &str, qos: QoS, interested: &mut RouteMatches) {
-        self.table.for_each_match(topic, |interest, qos_0_only| match &interest.group {
-            _ if *qos_0_only && qos != QoS::AtMostOnce => {}
-            None => {
-                interested.nodes.insert(interest.node);
-            }
-            Some(group) => {
-                interested.groups.insert(Arc::clone(group));
-            }
+        let applies = |qos_0_only: bool| !qos_0_only || qos == QoS::AtMostOnce;
+        self.nodes
+            .for_each_match(topic, |node, qos_0_only| interested.nodes.extend(applies(qos_0_only).then_some(node)));
+        self.shared_on_nodes.for_each_match(topic, |(_, group), qos_0_only| {
+            interested.groups.extend(applies(*qos_0_only).then(|| Arc::clone(group)));
         });
     }
 
@@ -284,14 +278,19 @@ impl PeerRoutes {
     /// QoS 0 messages.
     pub fn set_inbox_route(&mut self, inboxes: InboxGroup, filter: &str, count: u32, offline: bool) {
         let (filter, condition) = split_condition(filter);
-        let (group, filter) = split_shared(filter).map_or((None, filter), |(_, bare)| (Some(Arc::from(filter)), bare));
-        if let Some(group) = &group {
+        if let Some((_, bare)) = split_shared(filter) {
+            let group = Arc::from(filter);
             self.set_members(
-                group,
+                &group,
                 condition,
                 Destination::Inboxes(inboxes),
                 Members { count, offline, qos_0_only: 0 },
             );
+            if count == 0 {
+                self.shared_in_inboxes.remove(&(inboxes, group), bare);
+            } else {
+                self.shared_in_inboxes.add((inboxes, group), bare, ());
+            }
         } else if let Some(text) = condition {
             let key = (inboxes, ConditionId::of(text));
             if count == 0 {
@@ -299,16 +298,9 @@ impl PeerRoutes {
             } else {
                 self.conditional_inboxes.add(key, filter, self.cache.compile(text));
             }
-            return;
-        } else if offline && count > 0 {
-            self.qos_0_inboxes.add(inboxes, filter, ());
         } else {
-            self.qos_0_inboxes.remove(&inboxes, filter);
-        }
-        if count == 0 {
-            self.inboxes.remove(&(inboxes, group), filter);
-        } else {
-            self.inboxes.add((inboxes, group), filter, ());
+            self.has_qos_0_inboxes |= offline && count > 0;
+            self.inboxes.set(inboxes, filter, (count > 0).then_some(offline));
         }
     }
 
@@ -360,14 +352,9 @@ impl PeerRoutes {
         let members = Members { count: route.count, offline: route.offline, qos_0_only: route.qos_0_only };
         let (key, condition) = split_condition(&route.filter);
         let Some((_, filter)) = split_shared(key) else {
-            let (interest, filter) = (RouteKey { node, group: None }, &route.filter);
-            let before = self.table.options_of(&interest, filter).copied().map(Members::non_shared).unwrap_or_default();
-            peer.digest ^= route_hash(filter, before) ^ route_hash(filter, members);
-            if members.total() == 0 {
-                self.table.remove(&interest, filter);
-            } else {
-                self.table.add(interest, filter, members.count == 0);
-            }
+            let before = self.nodes.set(node, &route.filter, (members.total() > 0).then_some(members.count == 0));
+            let before = before.map(Members::non_shared).unwrap_or_default();
+            peer.digest ^= route_hash(&route.filter, before) ^ route_hash(&route.filter, members);
             return;
         };
         let text: Arc<str> = key.into();
@@ -376,11 +363,11 @@ impl PeerRoutes {
             _ => peer.shared.insert(Arc::clone(&text), members),
         };
         peer.digest ^= route_hash(&text, before.unwrap_or_default()) ^ route_hash(&text, members);
-        let interest = RouteKey { node, group: Some(Arc::clone(&text)) };
+        let interest = (node, Arc::clone(&text));
         if members.total() == 0 {
-            self.table.remove(&interest, filter);
+            self.shared_on_nodes.remove(&interest, filter);
         } else {
-            self.table.add(interest, filter, members.count == 0);
+            self.shared_on_nodes.add(interest, filter, members.count == 0);
         }
         self.set_members(&text, condition, Destination::Peer(node), members);
     }
@@ -402,10 +389,10 @@ impl PeerRoutes {
         let shared = std::mem::take(&mut peer.shared);
         peer.sequence = None;
         peer.digest = 0;
-        self.table.remove_all(&RouteKey { node, group: None });
+        self.nodes.remove_all(node);
         for text in shared.into_keys() {
             self.set_members(&text, None, Destination::Peer(node), Members::default());
-            self.table.remove_all(&RouteKey { node, group: Some(text) });
+            self.shared_on_nodes.remove_all(&(node, text));
         }
     }
 }
