@@ -102,26 +102,28 @@ impl RelaySelector {
         self.states.update(&links.peers.ids(), &answering, now);
         let relayed = links.next_hops.relayed();
         let said = |node: &NodeId| self.reports.get(node).filter(|_| answering.contains(node)).cloned();
-        let reach: Reachability = up.iter().map(|node| (*node, said(node))).collect();
+        let in_need = self.states.peers_needing_relay(&relayed, now);
+        let reach: Reachability = up.iter().filter(|_| !in_need.is_empty()).map(|node| (*node, said(node))).collect();
         let chosen = |peer| Some((peer, select_relay(peer, relayed.get(&peer).copied(), &reach)?));
-        let over = self.states.peers_needing_relay(&relayed, now).into_iter().filter_map(chosen).collect();
+        let over = in_need.into_iter().filter_map(chosen).collect();
         links.next_hops.set(over, answering, &links.connected);
     }
 
     /// Records which nodes a peer reports it can reach. If the query got no response, the peer's previous report is
     /// kept, because the link is already marked as down or unresponsive.
-    fn record_report(&mut self, node: NodeId, answer: Result<Bytes, CallError>) {
+    ///
+    /// Returns false if a responsive peer has repeated its report, which cannot change a next hop.
+    fn record_report(&mut self, node: NodeId, answer: Result<Bytes, CallError>) -> bool {
         self.queries_in_flight.remove(&node);
-        match answer.map(ReachReply::decode) {
-            Ok(Ok(reply)) => {
-                self.reports.insert(node, reply.nodes.into_iter().take(REACHABLE_NODES_MAX).map(NodeId).collect());
-            }
+        let report: BTreeSet<NodeId> = match answer.map(ReachReply::decode) {
+            Ok(Ok(reply)) => reply.nodes.into_iter().take(REACHABLE_NODES_MAX).map(NodeId).collect(),
             // A peer that rejects the query or sends an invalid response cannot be a relay.
-            Ok(Err(_)) | Err(CallError::Refused(_)) => {
-                self.reports.insert(node, BTreeSet::new());
-            }
-            Err(CallError::Unknown(_) | CallError::Full | CallError::Unreachable(_)) => {}
-        }
+            Ok(Err(_)) | Err(CallError::Refused(_)) => BTreeSet::new(),
+            Err(CallError::Unknown(_) | CallError::Full | CallError::Unreachable(_)) => return true,
+        };
+        let is_repeated = self.reports.get(&node) == Some(&report);
+        self.reports.insert(node, report);
+        !(is_repeated && self.states.0.get(&node).is_some_and(|state| state.is_responsive))
     }
 }
 
@@ -132,15 +134,19 @@ pub(crate) async fn run(links: Arc<Links>) {
     let mut answers = FuturesUnordered::new();
     let mut tick = interval(REACHABILITY_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut is_outdated, mut is_needed) = (true, false);
     loop {
-        known.update_next_hops(&links);
-        // Relaying needs at least three nodes.
-        let is_needed = links.peers.ids().len() > 1;
+        // An update looks at every peer, so one after every report would cost the square of the cluster's size.
+        if std::mem::replace(&mut is_outdated, true) {
+            known.update_next_hops(&links);
+            // Relaying needs at least three nodes.
+            is_needed = links.peers.ids().len() > 1;
+        }
         tokio::select! {
             () = links.local.shutdown.cancelled() => return,
             changed = connected.changed() => if changed.is_err() { return },
             () = links.peers.changed.notified() => {}
-            Some((node, answer)) = answers.next() => known.record_report(node, answer),
+            Some((node, answer)) = answers.next() => is_outdated = known.record_report(node, answer),
             _ = tick.tick(), if is_needed => {
                 let up = links.connected.borrow().clone();
                 for (node, peer) in up.into_iter().filter_map(|node| Some((node, links.peers.get(node)?))) {
@@ -197,6 +203,16 @@ mod tests {
         assert_eq!(select_relay(PEER, Some(NodeId(3)), &Reachability::from([silent.clone()])), Some(NodeId(3)));
         assert_eq!(select_relay(PEER, None, &Reachability::from([silent.clone()])), None);
         assert_eq!(select_relay(PEER, Some(NodeId(3)), &Reachability::from([silent, other])), Some(NodeId(4)));
+    }
+
+    #[test]
+    fn only_a_new_report_or_a_recovered_peer_causes_an_update() {
+        let (mut selector, peers) = (RelaySelector::default(), nodes(&[2]));
+        let report = |ids: &[u64]| Ok(Bytes::from(ReachReply { nodes: ids.to_vec() }.encode_to_vec()));
+        selector.states.update(&peers, &peers, Instant::now());
+        assert_eq!([&[3][..], &[3], &[3, 4]].map(|ids| selector.record_report(PEER, report(ids))), [true, false, true]);
+        selector.states.update(&peers, &nodes(&[]), Instant::now());
+        assert!(selector.record_report(PEER, report(&[3, 4])));
     }
 
     #[test]
