@@ -36,6 +36,9 @@ pub trait UserSource: Send + Sync + 'static {
     /// Returns true if the registered certificate with this fingerprint is currently accepted.
     fn is_certificate_valid(&self, fingerprint: &[u8]) -> bool;
 
+    /// Returns true if the certificate with this fingerprint is registered as revoked or inactive.
+    fn is_certificate_blocked(&self, fingerprint: &[u8]) -> bool;
+
     /// Returns the API token with this id, even if it has expired.
     fn token(&self, id: &str) -> Option<ApiToken>;
 

@@ -355,6 +355,7 @@ impl rollcall_contracts::Admission for Admission {
         }
         let certificate = account.registered_certificate.as_ref();
         certificate.is_none_or(|fingerprint| self.users.is_certificate_valid(fingerprint))
+            && account.revocable_certificate.is_none_or(|fingerprint| !self.users.is_certificate_blocked(&fingerprint))
             && (account.origin != AccountOrigin::StoredUser || self.users.user(&account.username).is_some())
             && !self.is_deleted(account)
     }

@@ -26,8 +26,8 @@ pub enum IdentitySource {
 /// Selects which client certificates are accepted.
 #[derive(Clone)]
 pub enum DevicePolicy {
-    /// Accepts any certificate signed by a trusted CA.
-    Any,
+    /// Accepts any certificate signed by a trusted CA, unless it is registered as revoked or inactive.
+    Any(Arc<dyn DeviceRegistry>),
     /// Accepts only certificates that are registered and active.
     Registered {
         registry: Arc<dyn DeviceRegistry>,
@@ -80,7 +80,12 @@ impl Authenticator for X509 {
             return Ok(presented.refuse("the certificate lacks the field selected by auth.x509.username_from"));
         };
         let registered_certificate = match &self.devices {
-            DevicePolicy::Any => None,
+            DevicePolicy::Any(registry) => {
+                if registry.is_certificate_blocked(certificate)? {
+                    return Ok(presented.refuse("the certificate is revoked or inactive"));
+                }
+                None
+            }
             DevicePolicy::Registered { registry, just_in_time } => {
                 if !may_connect(&**registry, *just_in_time, certificate, presented.client_id).await? {
                     return Ok(presented.refuse("the certificate is not registered and active for this client id"));
@@ -91,6 +96,7 @@ impl Authenticator for X509 {
         Ok(AuthenticationResult::Accepted(Arc::new(Account {
             certificate: Some(Arc::clone(&certificate.fields)),
             registered_certificate,
+            revocable_certificate: Some(certificate.fingerprint),
             expires_at_ms: Some(certificate.not_after_s.saturating_mul(1000)),
             ..Account::new(name, Role::Client)
         })))

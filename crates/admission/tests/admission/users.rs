@@ -127,6 +127,10 @@ impl UserSource for Users {
         self.certificates.lock().unwrap().iter().any(|one| one == fingerprint)
     }
 
+    fn is_certificate_blocked(&self, _: &[u8]) -> bool {
+        false
+    }
+
     fn scram_keys(&self, username: &str) -> Option<ScramKeys> {
         self.scram_keys.lock().unwrap().get(username).cloned()
     }

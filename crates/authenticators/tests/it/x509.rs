@@ -39,6 +39,10 @@ impl DeviceRegistry for Registry {
         Ok(active && !*self.inactive_authority.lock().unwrap())
     }
 
+    fn is_certificate_blocked(&self, certificate: &ClientCertificate) -> Result<bool, AuthenticatorUnavailable> {
+        Ok(self.device(&certificate.fingerprint)?.is_some_and(|device| device.state == CertificateState::Revoked))
+    }
+
     async fn register(
         &self,
         fingerprint: &[u8; 32],
@@ -98,7 +102,7 @@ async fn an_account_has_the_name_that_the_certificate_says() {
         (IdentitySource::DistinguishedName, "CN=device-1,O=Works"),
         (IdentitySource::AlternativeName, "device-1.example"),
     ] {
-        let x509 = X509::new(identity, DevicePolicy::Any);
+        let x509 = X509::new(identity, DevicePolicy::Any(Arc::new(Registry::default())));
         let Ok(AuthenticationResult::Accepted(account)) = ask(&x509, "c", Some(&certificate())).await else {
             panic!("{identity:?}")
         };

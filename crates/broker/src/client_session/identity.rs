@@ -76,6 +76,7 @@ impl SessionIdentity {
             own_rules: stored.own_rules.as_deref().map(CredentialRules::compile).transpose().ok()?.map(Arc::new),
             certificate: stored.certificate.map(Arc::new),
             registered_certificate: stored.registered_certificate,
+            revocable_certificate: None,
             expires_at_ms: None,
             device_properties: None,
         };

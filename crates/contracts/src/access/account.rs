@@ -53,6 +53,9 @@ pub struct Account {
     /// Fingerprint of the registered certificate that authenticated the user, if any. The connection is closed when
     /// that certificate is no longer active.
     pub registered_certificate: Option<[u8; FINGERPRINT_BYTES]>,
+    /// The fingerprint of a certificate that needed no registration. The account ends if it is revoked or deactivated.
+    /// Sessions do not store it.
+    pub revocable_certificate: Option<[u8; FINGERPRINT_BYTES]>,
     /// When the credentials expire, in wall-clock milliseconds since the Unix epoch; `None` for never. At that time the
     /// connection is closed with `authentication_expired`.
     pub expires_at_ms: Option<u64>,
@@ -73,6 +76,7 @@ impl Account {
             own_rules: None,
             certificate: None,
             registered_certificate: None,
+            revocable_certificate: None,
             expires_at_ms: None,
             device_properties: None,
         }

@@ -1,6 +1,6 @@
 //! The interface through which authenticators look up and register device certificates.
 
-use crate::{AuthenticatorUnavailable, FINGERPRINT_BYTES};
+use crate::{AuthenticatorUnavailable, ClientCertificate, FINGERPRINT_BYTES};
 use async_trait::async_trait;
 use rollcall_cluster::DeviceCertificate;
 
@@ -23,6 +23,9 @@ pub trait DeviceRegistry: Send + Sync + 'static {
 
     /// Returns true if both the certificate and its CA are active. Fails if this node has not caught up.
     fn is_certificate_active(&self, fingerprint: &[u8; FINGERPRINT_BYTES]) -> Result<bool, AuthenticatorUnavailable>;
+
+    /// Returns true if the certificate, or another one with its CA and serial number, is revoked or inactive.
+    fn is_certificate_blocked(&self, certificate: &ClientCertificate) -> Result<bool, AuthenticatorUnavailable>;
 
     /// Registers a certificate and waits until this node has applied the change. Returns false if the certificate was
     /// already registered, and fails if the registration was not confirmed.

@@ -128,6 +128,11 @@ impl UserSource for ReplicatedAccounts {
         self.replication.groups().cluster().replica().read().state.access().is_certificate_trusted(&id)
     }
 
+    fn is_certificate_blocked(&self, fingerprint: &[u8]) -> bool {
+        let applied = self.replication.groups().cluster().replica().read();
+        applied.state.access().certificates().get(&certificate_id(fingerprint)).is_some_and(super::devices::is_blocked)
+    }
+
     fn token(&self, id: &str) -> Option<ApiToken> {
         self.replication.groups().cluster().replica().read().state.access().tokens().get(id).cloned()
     }

@@ -193,7 +193,7 @@ fn build_x509(x509: &X509Config, devices: &Arc<ReplicatedDevices>) -> X509 {
         UsernameFrom::AlternativeName => IdentitySource::AlternativeName,
     };
     let just_in_time = match x509.devices {
-        X509Devices::Any => return X509::new(identity, DevicePolicy::Any),
+        X509Devices::Any => return X509::new(identity, DevicePolicy::Any(Arc::clone(devices) as _)),
         X509Devices::Registered => None,
         X509Devices::JustInTime => Some(CertificateState::PendingActivation),
         X509Devices::JustInTimeActive => Some(CertificateState::Active),

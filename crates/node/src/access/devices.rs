@@ -5,7 +5,8 @@ use parking_lot::Mutex;
 use rollcall_broker::SessionEvents;
 use rollcall_cluster::{CertificateState, ClusterChange, ClusterOutcome, ClusterState, DeviceCertificate};
 use rollcall_contracts::{
-    AuthenticatorUnavailable, CertificateEvent, CertificateOutcome, DeviceRegistry, FINGERPRINT_BYTES, certificate_id,
+    AuthenticatorUnavailable, CertificateEvent, CertificateOutcome, ClientCertificate, DeviceRegistry,
+    FINGERPRINT_BYTES, certificate_id,
 };
 use rollcall_raft::Replication;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -36,13 +37,16 @@ struct BlockedSerials {
     serials: BTreeSet<(String, String)>,
 }
 
+pub(super) fn is_blocked(certificate: &DeviceCertificate) -> bool {
+    matches!(certificate.state, CertificateState::Revoked | CertificateState::Inactive)
+}
+
 impl BlockedSerials {
     fn refresh(&mut self, state: &ClusterState) {
         if self.revision != state.permissions_revision() {
             self.revision = state.permissions_revision();
             let all = state.access().certificates().values();
-            let shut_out =
-                all.filter(|one| matches!(one.state, CertificateState::Revoked | CertificateState::Inactive));
+            let shut_out = all.filter(|one| is_blocked(one));
             self.serials = shut_out.map(|one| (one.authority.clone(), one.serial.clone())).collect();
         }
     }
@@ -66,10 +70,10 @@ impl ReplicatedDevices {
     ///
     /// The fingerprint is not enough: the holder of a certificate can rewrite its ECDSA signature in a second valid
     /// form, which changes the fingerprint. A CA issues each serial number only once.
-    fn is_serial_blocked(&self, replication: &Replication, device: &DeviceCertificate) -> bool {
+    fn is_serial_blocked(&self, authority: &str, serial: &str) -> bool {
         let mut shut_out = self.blocked_serials.lock();
-        shut_out.refresh(&replication.groups().cluster().replica().read().state);
-        shut_out.serials.contains(&(device.authority.clone(), device.serial.clone()))
+        shut_out.refresh(&self.replication.groups().cluster().replica().read().state);
+        shut_out.serials.contains(&(authority.to_owned(), serial.to_owned()))
     }
 
     fn with_access_state<R>(
@@ -102,13 +106,19 @@ impl DeviceRegistry for ReplicatedDevices {
         self.with_access_state(|access| access.is_certificate_trusted(&certificate_id(fingerprint)))
     }
 
+    fn is_certificate_blocked(&self, certificate: &ClientCertificate) -> Result<bool, AuthenticatorUnavailable> {
+        let has_blocked_serial = |authority| self.is_serial_blocked(&certificate_id(authority), &certificate.serial);
+        Ok(self.device(&certificate.fingerprint)?.is_some_and(|device| is_blocked(&device))
+            || certificate.authority.as_ref().is_some_and(|authority| has_blocked_serial(authority)))
+    }
+
     async fn register(
         &self,
         fingerprint: &[u8; FINGERPRINT_BYTES],
         device: DeviceCertificate,
     ) -> Result<bool, AuthenticatorUnavailable> {
         let replication = &self.replication;
-        if self.is_serial_blocked(replication, &device) {
+        if self.is_serial_blocked(&device.authority, &device.serial) {
             tracing::warn!(node = %self.node_name, "certificate not registered: a revoked or inactive certificate has the same CA and serial number");
             return Ok(false);
         }

@@ -201,7 +201,7 @@ pub const KEYS: &[Key] = &[
     key("auth.http.when_down", ValueKind::Choice(&["refuse", "ignore"]), "What happens if the service returns 5xx or an invalid response, times out or is unreachable: reject the client with a retryable code, or try the next authenticator."),
 
     key("auth.x509.username_from", ValueKind::Choice(&["common_name", "distinguished_name", "alternative_name"]), "Which part of a client's certificate is the user name."),
-    key("auth.x509.devices", ValueKind::Choice(&["any", "registered", "just_in_time", "just_in_time_active"]), "Which certificates are accepted. `any`: all signed by a CA of the listener. `registered`: those registered and active in the management API. `just_in_time` also registers unknown certificates of a registered CA at their first connect, pending activation; `just_in_time_active` activates them immediately."),
+    key("auth.x509.devices", ValueKind::Choice(&["any", "registered", "just_in_time", "just_in_time_active"]), "Which certificates are accepted. `any`: all signed by a CA of the listener, unless revoked or inactive. `registered`: those registered and active in the management API. `just_in_time` also registers unknown certificates of a registered CA at their first connect, pending activation; `just_in_time_active` activates them immediately."),
 
     key("auth.device_secret.username_from", ValueKind::Choice(&["client_id", "connect"]), "The user name of a device: its client id, or the user name in CONNECT. The token does not cover the latter, so a device can claim any name."),
     key("auth.device_secret.leeway_s", ValueKind::Integer(300), "As in auth.jwt, 0 to 300."),

@@ -279,6 +279,24 @@ fn a_revoked_certificate_comes_back_neither_by_deletion_nor_in_other_bytes() {
 }
 
 #[test]
+fn a_revoked_certificate_is_rejected_where_none_needs_a_registration() {
+    let world = world::world_accepting("any");
+    world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));
+    let device = identity(&world.works, "device-1");
+    let other = Identity { certificate: signed_otherwise(&device.certificate), ..device.clone() };
+    let connect = |device: &Identity| world.connect_tls(Version::V5, "device-1", Some(device), (None, None));
+    let mut connected = rollcall_test_cluster::deadline::until("the listener trusts the CA", SOON, || {
+        connect(&device).map_err(|why| format!("{why:?}"))
+    });
+    let one = world.call("POST", "certificates", &json!({"certificate": device.certificate}));
+    world.call("PUT", &format!("certificates/{}", text(&one, "id")), &json!({"state": "REVOKED"}));
+    assert_closed(&mut connected, 0x87, SOON);
+    for identity in [&device, &other] {
+        assert_code(connect(identity), BAD_CREDENTIALS, Version::V5, "revoked");
+    }
+}
+
+#[test]
 fn a_certificates_end_is_the_connections() {
     let world = world();
     world.call("POST", "certificate-authorities", &json!({"certificate": world.works.pem()}));

@@ -111,6 +111,11 @@ fn answer(mut stream: TcpStream) -> std::io::Result<()> {
 }
 
 pub(super) fn world() -> World {
+    world_accepting("just_in_time")
+}
+
+/// `devices` is the value of `auth.x509.devices`.
+pub(super) fn world_accepting(devices: &str) -> World {
     let folder = tempfile::tempdir().unwrap();
     let (server_authority, works) = (authority("server-authority"), authority("works"));
     let server = identity(&server_authority, "localhost");
@@ -137,7 +142,7 @@ url = "http://{service}/auth"
 user_properties = true
 read_timeout_s = 1
 [auth.x509]
-devices = "just_in_time"
+devices = "{devices}"
 [[listeners.tls]]
 cert_file = "{certificate}"
 key_file = "{key}"
