@@ -46,6 +46,7 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext) {
         limit_ms => Duration::from_millis(limit_ms.saturating_sub(shared.broker.lease.now().since(accepted_at))),
     };
     let has_filters = matches!(connection, Accepted::Tcp(_, transport) if transport != Transport::Tcp);
+    let is_quic = !matches!(connection, Accepted::Tcp(..));
     let layers: Pin<Box<dyn Future<Output = _>>> = match connection {
         Accepted::Tcp(tcp, transport) => Box::pin(layers::open(tcp, peer, transport, limit, &shared, gate.clone())),
         Accepted::Quic(incoming) => Box::pin(quic::open(*incoming, peer, &shared, gate.clone())),
@@ -65,7 +66,7 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext) {
     let wire = WireCodec::new(shared.limits.packet_bytes_max, shared.name_policy, shared.reason_strings)
         .with_traffic_counters(socket.traffic_counters());
     let engine = Engine::new(Dependencies {
-        outbound: Outbound::new(io, wire, gate, has_filters),
+        outbound: Outbound::new(io, wire, gate, has_filters, is_quic),
         closed,
         session: Connection::new(shared.limits, rand::random(), accepted_at),
         socket,

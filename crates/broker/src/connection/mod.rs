@@ -240,7 +240,11 @@ impl Connection {
     /// Returns true if `is_allowed` holds for the first address and for the current one. A migration thus never grants
     /// a permission, which matters because packets are processed before the new path is validated.
     pub(crate) fn is_allowed_from(&self, is_allowed: impl Fn(IpAddr) -> bool) -> bool {
-        is_allowed(self.source) && self.migrated_to.get().map(|current| *current.lock()).is_none_or(is_allowed)
+        is_allowed(self.source) && self.migrated_to().is_none_or(is_allowed)
+    }
+
+    pub(crate) fn migrated_to(&self) -> Option<IpAddr> {
+        self.migrated_to.get().map(|current| *current.lock())
     }
 
     pub(crate) fn record_migration(&self, address: IpAddr) {

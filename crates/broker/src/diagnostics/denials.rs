@@ -32,21 +32,23 @@ pub(crate) struct Requester<'a> {
     pub(crate) account: &'a Account,
     pub(crate) client_id: &'a str,
     pub(crate) source: IpAddr,
+    /// The current address of a connection that has migrated.
+    pub(crate) migrated_to: Option<IpAddr>,
 }
 
 impl<'a> Requester<'a> {
     pub(crate) fn of(connection: &'a Connection, admission: &'a dyn Admission) -> Self {
         let (account, client_id) = (&*connection.account, connection.client_id.as_str());
-        Requester { admission, account, client_id, source: connection.source }
+        Requester { admission, account, client_id, source: connection.source, migrated_to: connection.migrated_to() }
     }
 
     pub(crate) fn connect_denied(&self) -> Denial {
-        let explanation = self.explain(&PermissionRequest::connect(Some(self.client_id), self.source));
+        let (explanation, from) = self.explain(&PermissionRequest::connect(Some(self.client_id), self.source));
         let (code, prefix) = match explanation.decided_by {
             "block_rule" => ("blocked", "blocked by an operator"),
             _ => ("not_authorized", "not authorized"),
         };
-        let why = format!("{prefix}: {} connecting", verdict(&explanation));
+        let why = format!("{prefix}: {} connecting{from}", verdict(&explanation));
         with_rule(Denial::new(RefusedAction::Connect, code, None, why), explanation)
     }
 
@@ -60,11 +62,11 @@ impl<'a> Requester<'a> {
 
     pub(crate) fn subscribe_denied(&self, Subscription { filter, qos, .. }: &Subscription) -> Denial {
         let resource = split_shared(filter).map_or(filter.as_str(), |(_, filter)| filter);
-        let explanation = self.explain(&PermissionRequest {
+        let (explanation, from) = self.explain(&PermissionRequest {
             qos: *qos,
             ..PermissionRequest::subscribe(self.client_id, resource, self.source)
         });
-        let why = format!("not authorized: {} subscribing to {:?}", verdict(&explanation), truncated(filter));
+        let why = format!("not authorized: {} subscribing to {:?}{from}", verdict(&explanation), truncated(filter));
         with_rule(Denial::new(RefusedAction::Subscribe, "subscribe_denied", Some(filter), why), explanation)
     }
 
@@ -74,13 +76,21 @@ impl<'a> Requester<'a> {
             return reserved_topic(action, code, topic);
         }
         let request = PermissionRequest::publish(self.client_id, topic, self.source);
-        let explanation = self.explain(&PermissionRequest { qos: *qos, retain: *retain, ..request });
-        let why = format!("not authorized: {} {attempt} {:?}", verdict(&explanation), truncated(topic));
+        let (explanation, from) = self.explain(&PermissionRequest { qos: *qos, retain: *retain, ..request });
+        let why = format!("not authorized: {} {attempt} {:?}{from}", verdict(&explanation), truncated(topic));
         with_rule(Denial::new(action, code, Some(topic), why), explanation)
     }
 
-    fn explain(&self, request: &PermissionRequest<'_>) -> Explanation {
-        self.admission.explain(self.account, request)
+    /// Also returns a phrase with the client's new address, if only that address is denied.
+    fn explain(&self, request: &PermissionRequest<'_>) -> (Explanation, String) {
+        let explanation = self.admission.explain(self.account, request);
+        match self.migrated_to.filter(|_| explanation.allowed) {
+            Some(source) => {
+                let moved = self.admission.explain(self.account, &PermissionRequest { source, ..*request });
+                (moved, format!(" from the new address {source}"))
+            }
+            None => (explanation, String::new()),
+        }
     }
 }
 
@@ -97,8 +107,8 @@ fn with_rule(mut denial: Denial, explanation: Explanation) -> Denial {
 /// Returns the subject and verb of a sentence whose object is the denied action.
 fn verdict(explanation: &Explanation) -> String {
     match (explanation.decided_by, &explanation.rule) {
-        // The rules changed in the meantime, or the connection has migrated to a denied address.
-        _ if explanation.allowed => "an earlier rule, or a rule for the client's new address, denies".to_owned(),
+        // The rules changed in the meantime.
+        _ if explanation.allowed => "an earlier rule denies".to_owned(),
         ("block_rule", Some(rule)) => format!("block rule {rule:?} denies"),
         ("policy" | "default_policy", Some(rule)) => format!("policy {rule:?} denies"),
         ("own_rules", _) => "a rule in the client's credentials denies".to_owned(),

@@ -30,7 +30,8 @@ impl Publisher {
             let address = SocketAddr::new(source, 0).to_string();
             self.refusals.record(
                 DeniedClient { address, client_id: Some(client_id), username: Some(&account.username) },
-                Requester { admission: &*self.admission, account, client_id, source }.publish_denied(&message),
+                Requester { admission: &*self.admission, account, client_id, source, migrated_to: None }
+                    .publish_denied(&message),
             );
             return Err(PublishError::NotAuthorized);
         }

@@ -101,9 +101,8 @@ impl Wills {
             true => {
                 Denial::new(RefusedAction::Will, "will_denied", Some(&message.topic), "the user was deleted".into())
             }
-            false => {
-                Requester { admission: &*self.admission, account: &account, client_id, source }.will_denied(&message)
-            }
+            false => Requester { admission: &*self.admission, account: &account, client_id, source, migrated_to: None }
+                .will_denied(&message),
         };
         let address = SocketAddr::new(source, 0).to_string();
         let client = DeniedClient { address, client_id: Some(client_id), username: Some(&account.username) };

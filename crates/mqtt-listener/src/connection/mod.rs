@@ -263,6 +263,7 @@ impl Engine {
             }
             Ok(held) => {
                 self.outbound.gate.require_lease_of(held.connection().clone());
+                self.outbound.gate.check_address();
                 let may_send = held.connection().may_send();
                 let session_present = held.session_present();
                 if held.connection().with_session(|session| session.is_some_and(|session| session.expiry_s() == 0)) {

@@ -22,6 +22,7 @@ pub(crate) struct Outbound {
     pub(crate) gate: Rc<Gate>,
     /// Whether a TLS or WebSocket filter is layered on the socket.
     has_filters: bool,
+    is_quic: bool,
     /// The size of the last PUBLISH written; reset when write backpressure ends.
     last_publish_bytes: Cell<usize>,
 }
@@ -38,8 +39,8 @@ pub(crate) enum SendError {
 }
 
 impl Outbound {
-    pub(crate) fn new(io: IoBoxed, wire: WireCodec, gate: Rc<Gate>, has_filters: bool) -> Self {
-        Outbound { io, wire, gate, has_filters, last_publish_bytes: Cell::new(0) }
+    pub(crate) fn new(io: IoBoxed, wire: WireCodec, gate: Rc<Gate>, has_filters: bool, is_quic: bool) -> Self {
+        Outbound { io, wire, gate, has_filters, is_quic, last_publish_bytes: Cell::new(0) }
     }
 
     pub(crate) fn connection(&self) -> Option<&Arc<Connection>> {
@@ -97,8 +98,8 @@ impl Outbound {
             DisconnectPacket::Disconnect(code) => {
                 use ReasonCode::{ServerMoved, ServerShuttingDown, UseAnotherServer};
                 let drains = matches!(code, ServerShuttingDown | UseAnotherServer | ServerMoved);
-                // The server reference lists plain MQTT addresses, which TLS and WebSocket clients cannot use.
-                let server_reference = elsewhere.filter(|_| drains && !self.has_filters);
+                // The server reference lists plain MQTT addresses, which TLS, WebSocket and QUIC clients cannot use.
+                let server_reference = elsewhere.filter(|_| drains && !self.has_filters && !self.is_quic);
                 let goodbye = |server_reference| Outgoing::Disconnect { code, server_reference, reason_string };
                 match self.encode(&goodbye(server_reference), Protocol::V5) {
                     Err(SendError::TooLarge) => self.encode(&goodbye(None), Protocol::V5),

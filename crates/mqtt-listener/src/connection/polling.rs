@@ -99,6 +99,7 @@ impl Engine {
     /// Polls close requests and outgoing packets first, then the client's packets, and the timer last, so that a packet
     /// that has arrived is handled before a timeout.
     fn poll_wakeup(&mut self, cx: &mut Context<'_>) -> Poll<Wakeup> {
+        self.outbound.gate.check_address();
         let io = &self.outbound.io;
         let others_turn = self.consecutive_sends >= CONSECUTIVE_SENDS_MAX;
         if let Some(connection) = self.outbound.connection()

@@ -1,5 +1,6 @@
 //! The state that a connection's task shares with the I/O task of its TCP socket or QUIC stream.
 
+use crate::transport::quic::migration::MigrationCheck;
 use ntex::io::{IoContext, IoTaskStatus};
 use rollcall_broker::Connection;
 use std::{
@@ -29,7 +30,7 @@ thread_local! {
 }
 
 /// State shared between the connection's task and the socket's I/O task, including the lease check for writes.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Gate {
     /// The connection whose lease is checked before each write. It is set when the claim is granted; earlier writes
     /// need no lease.
@@ -43,6 +44,8 @@ pub(crate) struct Gate {
     last_read: Cell<Option<Instant>>,
     /// Notified when the connection's task has processed all of the client's packets.
     close_allowed: Notify,
+    /// Set only for QUIC.
+    migration: OnceCell<Box<MigrationCheck>>,
 }
 
 impl Gate {
@@ -54,6 +57,17 @@ impl Gate {
 
     pub(crate) fn connection(&self) -> Option<&Arc<Connection>> {
         self.connection.get()
+    }
+
+    pub(super) fn watch_migration(&self, check: MigrationCheck) {
+        drop(self.migration.set(Box::new(check)));
+    }
+
+    /// Lets the broker check the client's address if it has changed. The broker may then close the connection.
+    pub(crate) fn check_address(&self) {
+        if let (Some(check), Some(connection)) = (self.migration.get(), self.connection.get()) {
+            check.run(connection);
+        }
     }
 
     pub(crate) fn close(&self) {

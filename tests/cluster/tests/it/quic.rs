@@ -4,7 +4,7 @@ use crate::common::{ALL, assert_closed, assert_hears, next_message, total};
 use crate::inboxes::devices::WITHIN;
 use crate::interop::output_of;
 use crate::presence::events::{next_event, text, watcher};
-use crate::rules::put_rule as put;
+use crate::rules::{api, put_rule as put};
 use rollcall_test_cluster::config::USER;
 use rollcall_test_cluster::mqtt::{
     Arrival, Connect, Connection, Refused, SERVER_CERTIFICATE, Version, kind, user_connect,
@@ -91,6 +91,13 @@ fn credentials_and_address_rules_apply(cluster: &Cluster) {
     roamer.send(&[0xc0, 0]).unwrap();
     let packets = roamer.to_the_end(WITHIN).unwrap();
     assert_eq!(packets.last().map(|last| (last.kind(), last.body[0])), Some((kind::DISCONNECT, NOT_AUTHORIZED)));
+
+    // This client sends no MQTT packet from its new address.
+    let mut silent = connect(cluster, 0, "silent");
+    silent.move_to([127, 0, 0, 9].into());
+    assert_closed(&mut silent, NOT_AUTHORIZED, WITHIN);
+    let refusals = api(cluster, 0, "GET", "refusals?client_id=silent", &json!(null)).text();
+    assert!(refusals.contains("\"rule\":\"abroad\"") && refusals.contains("127.0.0.9"), "{refusals}");
 }
 
 fn a_lost_connection_publishes_its_will_and_a_takeover_closes_it(cluster: &Cluster) {
@@ -119,6 +126,14 @@ fn a_node_whose_lease_has_ended_sends_no_data(cluster: &mut Cluster) {
     });
 }
 
+fn a_drain_does_not_refer_to_plain_tcp(cluster: &Cluster) {
+    let mut client = connect(cluster, 0, "drained");
+    api(cluster, 0, "POST", "nodes/n1/drain", &json!(null));
+    let last = client.to_the_end(WITHIN).unwrap().pop().unwrap();
+    assert_eq!(last.kind(), kind::DISCONNECT);
+    assert!(!String::from_utf8_lossy(&last.body).contains("127.0.0.1"), "{last:?}");
+}
+
 #[test]
 fn quic_clients_are_served_and_fenced_like_others() {
     let mut cluster = Cluster::start(Options { quic: true, ..Options::beside_others() });
@@ -127,4 +142,5 @@ fn quic_clients_are_served_and_fenced_like_others() {
     credentials_and_address_rules_apply(&cluster);
     a_lost_connection_publishes_its_will_and_a_takeover_closes_it(&cluster);
     a_node_whose_lease_has_ended_sends_no_data(&mut cluster);
+    a_drain_does_not_refer_to_plain_tcp(&cluster);
 }

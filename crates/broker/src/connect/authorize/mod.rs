@@ -197,7 +197,13 @@ impl ConnectAuthorizer {
             None => self.authenticate(request, from, rejection).await?,
         };
         let client_id = request.client_id.as_str();
-        let requester = Requester { admission: &*self.admission, account: &account, client_id, source: peer.ip() };
+        let requester = Requester {
+            admission: &*self.admission,
+            account: &account,
+            client_id,
+            source: peer.ip(),
+            migrated_to: None,
+        };
         let deny = |refusal, Denial { why, detail }| {
             rejection.set_denied(why, detail);
             Err(refusal)

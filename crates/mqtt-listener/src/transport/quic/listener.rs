@@ -24,8 +24,8 @@ const ALPN: &[u8] = b"mqtt";
 const RETRY_THRESHOLD: usize = 256;
 /// Below the 30 s after which many NATs and QUIC clients forget an idle connection.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
-/// Detects a dead client after the same time as the TCP keepalive probes.
-const IDLE_TIMEOUT_MS: u32 = 90_000;
+/// It restarts at the first unanswered ping, so a dead client is detected within 90 s, as by the TCP keepalive probes.
+const IDLE_TIMEOUT_MS: u32 = 70_000;
 /// The maximum number of unread bytes from a client.
 const RECEIVE_WINDOW_BYTES: u32 = 1 << 20;
 /// The maximum number of unacknowledged bytes to a client.

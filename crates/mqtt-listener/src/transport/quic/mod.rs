@@ -4,6 +4,7 @@
 //! encryption and the stream's I/O task (`stream.rs`).
 
 pub(crate) mod listener;
+pub(super) mod migration;
 mod stream;
 mod term_socket;
 
@@ -13,6 +14,7 @@ use crate::{
     refused::ConnectFailure,
     transport::{gate::Gate, layers::MqttStream},
 };
+use migration::MigrationCheck;
 use ntex::io::Io;
 use quinn::{Connection, ConnectionError, Incoming, VarInt, crypto::rustls::HandshakeData};
 use rollcall_broker::Peer;
@@ -47,7 +49,9 @@ pub(crate) async fn open(
         return Err(failure(ConnectFailureCause::Tls, UNTRUSTED_CERTIFICATE.to_owned()));
     };
     let streams = connection.accept_bi().await.map_err(|_| failure(ConnectFailureCause::PeerGone, String::new()))?;
-    let (stream, closed) = QuicStream::new(connection, streams, address.ip(), gate, shared.broker.clone());
+    let broker = shared.broker.clone();
+    gate.watch_migration(MigrationCheck { connection: connection.clone(), address: address.ip().into(), broker });
+    let (stream, closed) = QuicStream::new(connection, streams, gate);
     Ok(MqttStream { io: Io::new(stream, shared.io.clone()).into(), closed, peer })
 }
 

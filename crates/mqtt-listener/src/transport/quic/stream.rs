@@ -1,24 +1,24 @@
-//! The I/O task of one QUIC connection, which moves bytes between its stream and ntex's buffers, and reports a change
-//! of the client's address to the broker.
+//! The I/O task of one QUIC connection, which moves bytes between its stream and ntex's buffers.
 
+use super::migration::IDLE_CHECK_INTERVAL;
 use crate::transport::gate::{Gate, LINGER_TIMEOUT, SCRATCH, SocketClosed};
 use ntex::{
     io::{Handle, IoContext, IoStream, IoTaskStatus, Readiness},
     util::BytePages,
 };
 use quinn::{Connection, RecvStream, SendStream, VarInt};
-use rollcall_broker::Broker;
 use std::{
     future::poll_fn,
     io,
-    net::IpAddr,
     pin::{Pin, pin},
     rc::Rc,
-    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{
+    sync::oneshot,
+    time::{MissedTickBehavior, interval, timeout},
+};
 
 /// How long the release of the claim waits for the client to acknowledge the last bytes. A stopping node gives up its
 /// lease right afterwards, and can then no longer retransmit them.
@@ -30,10 +30,7 @@ pub(super) struct QuicStream {
     connection: Connection,
     send: SendStream,
     receive: RecvStream,
-    /// The address that the broker has last checked.
-    address: IpAddr,
     gate: Rc<Gate>,
-    broker: Arc<Broker>,
     /// Dropped to signal the close.
     closed: oneshot::Sender<()>,
 }
@@ -54,17 +51,19 @@ impl QuicStream {
     pub(super) fn new(
         connection: Connection,
         (send, receive): (SendStream, RecvStream),
-        address: IpAddr,
         gate: Rc<Gate>,
-        broker: Arc<Broker>,
     ) -> (Self, SocketClosed) {
         let (closed, signal) = SocketClosed::channel();
-        (QuicStream { connection, send, receive, address, gate, broker, closed }, signal)
+        (QuicStream { connection, send, receive, gate, closed }, signal)
     }
 
     async fn run(mut self, ctx: IoContext) {
-        let mut is_reading = true;
+        let (mut is_reading, mut address_checks) = (true, interval(IDLE_CHECK_INTERVAL));
+        address_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         poll_fn(|cx| {
+            while address_checks.poll_tick(cx).is_ready() {
+                self.gate.check_address();
+            }
             is_reading = is_reading && self.poll_read(&ctx, cx).is_pending();
             self.poll_write(&ctx, cx)
         })
@@ -109,7 +108,7 @@ impl QuicStream {
     fn read(&mut self, ctx: &IoContext, cx: &mut Context<'_>) -> Poll<IoTaskStatus> {
         SCRATCH.with_borrow_mut(|scratch| match ready!(self.receive.poll_read(cx, scratch)) {
             Ok(read @ 1..) => {
-                self.check_address();
+                self.gate.check_address();
                 Poll::Ready(self.gate.push_to_read_buffer(&scratch[..read], ctx))
             }
             end => {
@@ -122,7 +121,6 @@ impl QuicStream {
     /// Writes until the stream is blocked. Returns `Ready` when writing has ended.
     fn poll_write(&mut self, ctx: &IoContext, cx: &mut Context<'_>) -> Poll<()> {
         while ready!(ctx.poll_write_ready(cx)) == Readiness::Ready {
-            self.check_address();
             let written = ctx.with_write_buf(|pages| self.write_pages(pages, cx));
             let is_blocked = written.as_ref().is_ok_and(|(_, is_blocked)| *is_blocked);
             if written.is_err() {
@@ -161,15 +159,5 @@ impl QuicStream {
             }
         }
         Ok((has_written, false))
-    }
-
-    /// quinn has no event for a migration, so the address is compared before any bytes pass in either direction.
-    fn check_address(&mut self) {
-        let Some(claimed) = self.gate.connection() else { return };
-        let address = self.connection.remote_address().ip().to_canonical();
-        if std::mem::replace(&mut self.address, address) != address {
-            crate::metrics::count_migration();
-            self.broker.access.recheck_after_migration(claimed, address);
-        }
     }
 }
