@@ -94,7 +94,7 @@ pub(super) async fn registration_code(context: &Context<'_>, _: &Parameters) -> 
 pub(super) async fn register_authority(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let body = json!({
         "certificate": parameters.text("CaCertificate")?,
-        "verification_certificate": parameters.text("VerificationCertificate")?,
+        "verification_certificate": parameters.optional_text("VerificationCertificate")?,
         "state": initial_state(parameters)?,
     });
     let authority = context.create(Method::POST, "certificate-authorities", &body, ALREADY_EXISTS).await?;

@@ -55,13 +55,16 @@ pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> Acti
 }
 
 /// Copies the given parameters into a block rule.
-fn set_block_fields(mut rule: Value, parameters: &Parameters) -> ActionResult {
+fn set_block_fields(context: &Context<'_>, mut rule: Value, parameters: &Parameters) -> ActionResult {
     for (parameter, field) in [("Include", "include"), ("Excludes", "excludes"), ("Remark", "remark")] {
         if let Some(value) = parameters.optional::<Value>(parameter)? {
             rule[field] = value;
         }
     }
     if let Some(at) = parameters.optional::<i64>("ExpireTime")? {
+        if at > 0 && at.unsigned_abs() <= context.now_ms() {
+            return Err(ApiError::invalid("ExpireTime must be 0, or a future Unix time in milliseconds"));
+        }
         rule["expires_at"] = json!((at > 0).then_some(at));
     }
     Ok(rule)
@@ -72,14 +75,14 @@ pub(super) async fn create_block_rule(context: &Context<'_>, parameters: &Parame
     let kind =
         parameters.optional::<usize>("Type")?.unwrap_or(1).checked_sub(1).and_then(|index| BLOCK_KINDS.get(index));
     let kind = kind.ok_or_else(|| ApiError::invalid("Type must be 1 (client id), 2 (user name) or 3 (IP address)"))?;
-    let rule = set_block_fields(json!({"kind": kind, "include": include}), parameters)?;
+    let rule = set_block_fields(context, json!({"kind": kind, "include": include}), parameters)?;
     context.create(Method::PUT, &format!("block-rules/{}", encoded(&name)), &rule, ALREADY_EXISTS).await?;
     Ok(json!({"InstanceId": context.instance_id, "Name": name}))
 }
 
 pub(super) async fn modify_block_rule(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
     let path = format!("block-rules/{}", encoded(&parameters.text("Name")?));
-    let rule = set_block_fields(context.get(&path).await?, parameters)?;
+    let rule = set_block_fields(context, context.get(&path).await?, parameters)?;
     context.update(&path, &rule, NOT_FOUND).await.map(|_| json!({}))
 }
 
