@@ -60,6 +60,8 @@ pub struct GatewayConfig {
     pub client_id_bytes_max: usize,
     /// Whether offline sessions queue QoS 0 messages. Message traces explain a missing delivery with it.
     pub queue_qos_0: bool,
+    /// Whether a caller is kept from acting as a client id that has a device identity.
+    pub identities_reserve_client_ids: bool,
     /// The cluster name. Pagination cursors are valid only in the cluster that issued them.
     pub cluster: String,
     /// Maximum number of concurrent long polls (`long_polls`); 0 means unlimited. Further polls get 503.
@@ -90,6 +92,7 @@ impl Default for GatewayConfig {
             keep_alive: Duration::from_secs(75),
             client_id_bytes_max: CLIENT_ID_BYTES_MAX,
             queue_qos_0: false,
+            identities_reserve_client_ids: false,
             cluster: String::new(),
             long_polls_max: 10_000,
             streams_max: 1_000,

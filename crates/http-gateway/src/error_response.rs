@@ -84,6 +84,8 @@ impl Problem {
 
     pub(crate) const FORBIDDEN: Problem =
         Problem::new(StatusCode::FORBIDDEN, "not_authorized", "no policy allows this user to connect");
+    pub(crate) const RESERVED_CLIENT_ID: Problem =
+        Problem::new(StatusCode::FORBIDDEN, "not_authorized", "this client id is reserved by a device identity");
     pub(crate) const FORBIDDEN_READ_ALL: Problem = Problem::new(
         StatusCode::FORBIDDEN,
         "not_authorized",
@@ -335,7 +337,7 @@ impl From<StatusError> for Problem {
             StatusError::Busy => Problem::unavailable("busy", "too many queries are pending on this node; retry later"),
             StatusError::NotReady => Problem::unavailable(
                 "not_ready",
-                "this node is starting, stopping or waiting for a restore; /readyz has the reason",
+                "this node is starting, stopping, waiting for a restore or has no lease; /readyz has the reason",
             ),
         }
     }

@@ -51,6 +51,10 @@ pub(crate) fn is_scram_enabled(config: &Config) -> bool {
     config.auth.authenticators.contains(&Authenticator::Scram)
 }
 
+fn identities_reserve_client_ids(config: &Config) -> bool {
+    config.auth.authenticators.contains(&Authenticator::DeviceSecret) && config.auth.device_secret.reserve_client_ids
+}
+
 pub(crate) fn allow_by_default(config: &Config) -> bool {
     config.auth.policy_default_effect == PolicyEffect::Allow
 }
@@ -147,6 +151,7 @@ pub(crate) fn gateway(config: &Config, certificates: Option<Arc<Certificates>>) 
         admin: config.listeners.admin.map(Into::into),
         client_id_bytes_max: client_limits(config).client_id_bytes_max,
         queue_qos_0: config.limits.queue_qos0,
+        identities_reserve_client_ids: identities_reserve_client_ids(config),
         admin_tls: certificates.filter(|_| config.listeners.admin_tls),
         cluster: config.cluster.name.clone(),
         streams_max: config.limits.event_streams as usize,
@@ -215,8 +220,7 @@ pub(crate) fn broker(config: &Config) -> BrokerConfig {
         client_connects_per_minute: config.limits.client_connects_per_minute,
         client_takeovers_per_minute: config.limits.client_takeovers_per_minute,
         filter_at_delivery: config.auth.filter_at_delivery,
-        identities_reserve_client_ids: config.auth.authenticators.contains(&Authenticator::DeviceSecret)
-            && config.auth.device_secret.reserve_client_ids,
+        identities_reserve_client_ids: identities_reserve_client_ids(config),
         shared_strategy: shared_strategy(config),
         ..BrokerConfig::default()
     }

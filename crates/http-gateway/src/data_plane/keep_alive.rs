@@ -53,6 +53,7 @@ impl Worker {
             if permission != ConnectPermission::Allowed {
                 return Err(Problem::FORBIDDEN_KEEP_ALIVE);
             }
+            self.check_not_reserved(&client_id).await?;
         }
         let _permit = self.write_limits.keep_alive_permits.try_acquire().ok_or(Problem::TOO_MANY_KEEP_ALIVES)?;
         self.deps.admission.charge(1)?;

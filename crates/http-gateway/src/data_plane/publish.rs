@@ -63,6 +63,7 @@ impl Worker {
             }
         })?;
         let PublishHead { publisher, topic, parameters } = announced;
+        self.check_not_reserved(&publisher.client_id).await?;
         let PublishParameters { qos, retain, properties, .. } = parameters;
         let message = Message { topic, payload, qos, retain, properties };
         let message_id = publisher.message_id;

@@ -16,6 +16,7 @@ use crate::{
         access::{check_presence_access, may_read_all},
         streams::StreamPool,
     },
+    in_runtime::InRuntime,
     metrics::{RequestMetrics, StatusMetrics},
     permits::Permits,
     request::{
@@ -63,6 +64,7 @@ pub(crate) struct WorkerFactory {
     pub(crate) proxies: Arc<[Network]>,
     client_id_bytes_max: usize,
     queue_qos_0: bool,
+    identities_reserve_client_ids: bool,
     cluster: Arc<str>,
     batch_permits: Permits,
     list_permits: Permits,
@@ -80,6 +82,7 @@ impl WorkerFactory {
             proxies: Arc::clone(&config.proxies),
             client_id_bytes_max: config.client_id_bytes_max,
             queue_qos_0: config.queue_qos_0,
+            identities_reserve_client_ids: config.identities_reserve_client_ids,
             cluster: config.cluster.as_str().into(),
             batch_permits: Permits::new(BATCH_CONCURRENCY),
             list_permits: Permits::new(LIST_CONCURRENCY),
@@ -147,6 +150,7 @@ pub(crate) struct Worker {
     pub(crate) deps: Dependencies,
     pub(crate) client_id_bytes_max: usize,
     pub(crate) queue_qos_0: bool,
+    identities_reserve_client_ids: bool,
     pub(crate) cluster_name: Arc<str>,
     pub(crate) batch_permits: Permits,
     pub(crate) list_permits: Permits,
@@ -236,6 +240,7 @@ impl Worker {
             deps: parts.clone(),
             client_id_bytes_max: factory.client_id_bytes_max,
             queue_qos_0: factory.queue_qos_0,
+            identities_reserve_client_ids: factory.identities_reserve_client_ids,
             cluster_name: Arc::clone(&factory.cluster),
             batch_permits: factory.batch_permits.clone(),
             list_permits: factory.list_permits.clone(),
@@ -284,6 +289,16 @@ impl Worker {
     pub(crate) fn authorize_account(&self, account: &Account, request: &Request) -> Result<(), Problem> {
         let connecting_as = query_client_id(request.uri().query(), self.client_id_bytes_max)?;
         self.check_query_permission(account, connecting_as.as_ref(), request)
+    }
+
+    /// Rejects a caller that acts as a device, because HTTP has no device tokens.
+    pub(crate) async fn check_not_reserved(&self, client_id: &ClientId) -> Result<(), Problem> {
+        if !self.identities_reserve_client_ids {
+            return Ok(());
+        }
+        let future = std::pin::pin!(self.deps.identities.get(client_id));
+        let identity = InRuntime { runtime: &self.deps.runtime, future }.await?;
+        identity.map_or(Ok(()), |_| Err(Problem::RESERVED_CLIENT_ID))
     }
 
     /// Like `authorize`, but also requires the permission to read data about all clients.

@@ -6,9 +6,9 @@ use crate::rules::{api, assert_error, await_format_7, put_rule as put};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hmac::{Hmac, Mac};
 use rollcall_client::http::encode_segment;
-use rollcall_test_cluster::config::{ADMIN, OPERATOR};
+use rollcall_test_cluster::config::{ADMIN, OPERATOR, USER};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Refused, Version, properties, user_connect};
-use rollcall_test_cluster::{Cluster, Options, deadline};
+use rollcall_test_cluster::{Cluster, Options, deadline, http};
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -134,6 +134,9 @@ fn an_identity_reserves_its_client_id(cluster: &Cluster) {
         assert_eq!(Connection::connect(node.addresses.mqtt, &other_user).err(), Some(Refused::Code(NOT_AUTHORIZED)));
     }
     assert!(run(cluster, &["refusals"]).contains("has a device identity"));
+    let authorization = http::basic(USER.0, USER.1);
+    let (target, headers) = ("/topics/trams?client_id=tram", [("Authorization", authorization.as_str())]);
+    assert_error(&http::post(cluster.nodes[0].addresses.http, target, &headers, b"forged").unwrap(), 403, "reserved");
     run(cluster, &["devices", "remove", "tram"]);
     cluster.connect_as(0, &other_user).ping().unwrap();
 }
