@@ -11,6 +11,9 @@ use tokio::{
 pub(crate) struct StopRequests {
     terminate: Signal,
     interrupt: Signal,
+    /// Other brokers reload their files on SIGHUP, so certificate and log rotation hooks send it. By default it would
+    /// kill the node, and systemd would not restart it.
+    hangup: Signal,
     parent: Option<pipe::Receiver>,
 }
 
@@ -25,16 +28,22 @@ impl StopRequests {
         Ok(StopRequests {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
+            hangup: signal(SignalKind::hangup())?,
             parent,
         })
     }
 
     /// Waits for the next stop request and returns its name.
     pub(crate) async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
-            () = wait_for_eof(&mut self.parent) => "end of standard input",
+        loop {
+            tokio::select! {
+                _ = self.terminate.recv() => return "SIGTERM",
+                _ = self.interrupt.recv() => return "SIGINT",
+                () = wait_for_eof(&mut self.parent) => return "end of standard input",
+                Some(()) = self.hangup.recv() => {
+                    tracing::warn!("ignored SIGHUP: certificates reload automatically, and the configuration needs a restart");
+                }
+            }
         }
     }
 }
