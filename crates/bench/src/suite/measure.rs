@@ -20,6 +20,8 @@ const WARM_UP_MS: u32 = 500;
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// Idle CPU time is small compared with its resolution of 10 ms, so it is measured this many times longer.
 const IDLE_DURATION_FACTOR: u32 = 2;
+/// A run that falls further behind its fixed rate measures a backlog instead of that rate.
+const FIXED_RATE_SHARE_MIN: f64 = 0.9;
 const CONNECTS: u32 = 6000;
 const SUBSCRIPTIONS: u32 = 15_000;
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -144,6 +146,9 @@ fn read_report(report: &Value, idle_cpu_us: f64) -> Result<Sample, Failure> {
     let (0, Some(rate), Some(cpu_us), Some(p50_us)) = (failed, rate, cpu_us, report[latency]["p50_us"].as_f64()) else {
         return Err(Failure::new(format!("{failed} {operations} failed or did not arrive in time")));
     };
+    if let Some(wanted) = report["rate_per_s"].as_f64().filter(|wanted| rate < wanted * FIXED_RATE_SHARE_MIN) {
+        return Err(Failure::new(format!("overloaded: {rate:.0} of {wanted} {operations} per second")));
+    }
     let beyond_idle = cpu_us - idle_cpu_us / rate;
     Ok([
         (Figure::Rate, rate),
@@ -167,6 +172,8 @@ mod tests {
         });
         let sample = read_report(&report, 20_000.0).unwrap();
         assert_eq!((sample[&Figure::CpuBeyondIdle], sample[&Figure::Latency]), (30.0, 0.4));
+        report["rate_per_s"] = 2000.into();
+        assert!(read_report(&report, 0.0).unwrap_err().messages()[0].starts_with("overloaded"));
         report["codes"] = json!({"200": 7, "503": 3});
         assert!(read_report(&report, 0.0).unwrap_err().messages()[0].starts_with("3 answers failed"));
     }

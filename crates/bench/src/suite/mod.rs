@@ -38,7 +38,7 @@ pub(crate) fn run(arguments: &BenchSuiteArguments) -> Result<(), Failure> {
     match (is_complete, results.failures_of(subjects::THIS_PROGRAM)) {
         (false, _) => Err(Failure::new("interrupted; the table has only the finished measurements")),
         (true, 0) => Ok(()),
-        (true, failures) => Err(Failure::new(format!("{failures} measurements of Rollcall failed"))),
+        (true, failures) => Err(Failure::new(format!("failed measurements of Rollcall: {failures}"))),
     }
 }
 

@@ -71,7 +71,8 @@ impl Processes {
         while !is_ready().await {
             self.check_running()?;
             if Instant::now() >= deadline {
-                return Err(Failure::new(format!("{what} is not ready after {} s", START_TIMEOUT.as_secs())));
+                let last = self.children.last().map(|(name, _)| log_tail(&self.folder, name)).unwrap_or_default();
+                return Err(Failure::new(format!("{what} is not ready after {} s: {last}", START_TIMEOUT.as_secs())));
             }
             tokio::time::sleep(START_POLL_INTERVAL).await;
         }
@@ -81,14 +82,17 @@ impl Processes {
     pub(super) fn check_running(&mut self) -> Result<(), Failure> {
         for (name, child) in &mut self.children {
             if let Ok(Some(status)) = child.try_wait() {
-                let log = fs::read_to_string(self.folder.path().join(format!("{name}.log"))).unwrap_or_default();
-                let lines: Vec<&str> = log.lines().collect();
-                let last = lines[lines.len().saturating_sub(LOG_LINES_QUOTED)..].join("; ");
-                return Err(Failure::new(format!("{name} has exited ({status}): {last}")));
+                return Err(Failure::new(format!("{name} has exited ({status}): {}", log_tail(&self.folder, name))));
             }
         }
         Ok(())
     }
+}
+
+fn log_tail(folder: &TempDir, name: &str) -> String {
+    let log = fs::read_to_string(folder.path().join(format!("{name}.log"))).unwrap_or_default();
+    let lines: Vec<&str> = log.lines().collect();
+    lines[lines.len().saturating_sub(LOG_LINES_QUOTED)..].join("; ")
 }
 
 impl Drop for Processes {
