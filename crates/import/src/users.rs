@@ -100,8 +100,9 @@ pub fn plan(files: &dyn Files, path: &Path) -> Result<Plan, String> {
     let (file, mut report) = (TextFile::read(files, path)?, Report::default());
     let no_header =
         || format!("{}: found no header with the columns username, and password or password_hash", file.whole());
-    let table = Table::find(&file.text, NAME_COLUMNS).ok_or_else(no_header)?;
+    let mut table = Table::find(&file.text, NAME_COLUMNS).ok_or_else(no_header)?;
     let (password, hash) = (column(&table, &["password"]), column(&table, &["passwordhash", "hash"]));
+    table.exact_column = password;
     let name = column(&table, NAME_COLUMNS).filter(|_| password.or(hash).is_some()).ok_or_else(no_header)?;
     if column(&table, &["salt"]).is_some() {
         return Err(format!("{}: the file has a column salt; use `rollcall import emqx --users`", file.whole()));
@@ -142,6 +143,13 @@ mod tests {
             assert!(plan.users[0].credential == Credential::Clear("a;b".to_owned()));
             assert_eq!(findings(&plan), "");
         }
+    }
+
+    #[test]
+    fn only_a_quoted_password_keeps_its_spaces() {
+        let plan = import("username;password\na;\" b \"\nc; d \n").unwrap();
+        assert!(plan.users[0].credential == Credential::Clear(" b ".to_owned()));
+        assert!(plan.users[1].credential == Credential::Clear("d".to_owned()));
     }
 
     #[test]

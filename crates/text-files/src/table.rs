@@ -1,7 +1,7 @@
 //! Reads a CSV file as spreadsheets and people save it: with any usual delimiter, title rows above the header, empty rows
 //! and padded cells.
 
-use csv::{ReaderBuilder, StringRecord, Trim};
+use csv::{ReaderBuilder, StringRecord};
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header must be among this many first lines.
@@ -14,6 +14,8 @@ pub struct Table<'a> {
     pub header_line: usize,
     delimiter: u8,
     body: &'a str,
+    /// The column whose quoted cells keep their leading and trailing spaces, as a password must.
+    pub exact_column: Option<usize>,
 }
 
 /// Reduces a column name to its lower-case letters and digits, so that `Client ID` equals `client_id`.
@@ -24,7 +26,7 @@ pub fn column_key(name: &str) -> String {
 
 fn records(text: &str, delimiter: u8) -> csv::StringRecordsIntoIter<&[u8]> {
     let mut builder = ReaderBuilder::new();
-    builder.has_headers(false).flexible(true).trim(Trim::All).delimiter(delimiter);
+    builder.has_headers(false).flexible(true).delimiter(delimiter);
     builder.from_reader(text.as_bytes()).into_records()
 }
 
@@ -32,7 +34,7 @@ fn records(text: &str, delimiter: u8) -> csv::StringRecordsIntoIter<&[u8]> {
 fn cells(record: &StringRecord) -> Vec<String> {
     let unquoted =
         |cell: &str| cell.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(cell).to_owned();
-    record.iter().map(unquoted).collect()
+    record.iter().map(str::trim).map(unquoted).collect()
 }
 
 /// Counts LF, CR LF and CR as one line ending each.
@@ -58,7 +60,13 @@ impl<'a> Table<'a> {
                 .filter_map(split)
                 .filter(has_key)
                 .max_by_key(|(_, header)| header.len())?;
-            Some(Table { header, header_line: count_lines(&text[..start]) + 1, delimiter, body: &text[start..] })
+            Some(Table {
+                header,
+                header_line: count_lines(&text[..start]) + 1,
+                delimiter,
+                body: &text[start..],
+                exact_column: None,
+            })
         })
     }
 
@@ -77,6 +85,12 @@ impl<'a> Table<'a> {
             line += count_lines(self.body.get(offset..start)?);
             offset = start;
             let mut row = cells(&record);
+            if let Some((column, exact)) = self.exact_column.and_then(|column| Some((column, record.get(column)?))) {
+                let source = self.body[start..].split(['\n', '\r']).next().unwrap_or_default();
+                if exact != row[column] && source.contains(&format!("\"{}\"", exact.replace('"', "\"\""))) {
+                    exact.clone_into(&mut row[column]);
+                }
+            }
             if row.iter().any(|cell| cell.contains(['\n', '\r'])) {
                 return Some(Err(format!("line {line}: a cell contains a line break; is a quote missing?")));
             }

@@ -65,6 +65,9 @@ fn parse(file: &TextFile) -> Result<Acl<'_>, String> {
 }
 
 fn parse_entry(text: &str) -> Result<(Access, &str), &'static str> {
+    if text.split(' ').next().is_some_and(|word| word.contains('\t')) {
+        return Err("Mosquitto does not end the access type at a tab; replace the tab with a space");
+    }
     let (access, filter) = match first_word(text) {
         (filter, "") if !filter.contains(char::is_whitespace) => (Access::ReadWrite, filter),
         ("deny", filter) => (Access::Deny, filter),
@@ -115,6 +118,8 @@ pub(super) fn translate(
     widened.into_iter().for_each(|one| list.push(one));
     push_patterns(&acl.patterns, anonymous, list, &mut plan.report);
     report_wide_subscriptions(&acl, file, plan);
+    let reason = "a client that may not publish to its will's topic cannot connect; Mosquitto only drops the will";
+    plan.report.differs(&file.whole(), reason);
     Ok(())
 }
 

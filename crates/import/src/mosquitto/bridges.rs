@@ -11,7 +11,8 @@ const NAME_PREFIX: &str = "bridge-";
 const FILTERS_PER_RULE_MAX: usize = 16;
 const FILTERS_PER_SOURCE_MAX: usize = 100;
 /// Leaves space for a prefix and a suffix in a resource name.
-const NAME_CHARS_MAX: usize = 40;
+const NAME_CHARS_MAX: usize = 28;
+const SAME_TOPIC: &str = "${topic}";
 
 /// Topic filters, by the template for the topic on the other side.
 type Routes = BTreeMap<String, Vec<String>>;
@@ -38,8 +39,13 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
         body["topic"] = template.into();
         body
     };
-    for (number, (template, filters)) in (1..).zip(&outgoing) {
-        let (sink, mut body) = (format!("{name}.out{number}"), with_topic(template));
+    // A sink or source holds pending messages, so its name must not depend on the other lines of the file.
+    let name_for = |direction: &str, template: &str| match template {
+        SAME_TOPIC => format!("{name}.{direction}"),
+        _ => format!("{name}.{direction}-{}", short_hash(template)),
+    };
+    for (template, filters) in &outgoing {
+        let (sink, mut body) = (name_for("out", template), with_topic(template));
         // As in Mosquitto, an unreachable remote broker must not block local publishers.
         body["when_full"] = "drop".into();
         add("sinks", sink.clone(), body);
@@ -50,18 +56,19 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
     }
     let parts = incoming
         .iter()
-        .flat_map(|(template, all)| all.chunks(FILTERS_PER_SOURCE_MAX).map(move |part| (template, part)));
-    for (number, (template, filters)) in (1..).zip(parts) {
+        .flat_map(|(template, all)| (1..).zip(all.chunks(FILTERS_PER_SOURCE_MAX)).map(move |part| (template, part)));
+    for (template, (part, filters)) in parts {
         let mut body = with_topic(template);
         body["filters"] = filters.into();
         if !is_mqtt_5 && bridge.settings.value("try_private") != Some("false") {
             body["bridge"] = true.into();
         }
-        add("sources", format!("{name}.in{number}"), body);
+        add("sources", format!("{}.{part}", name_for("in", template)), body);
     }
     plan.report.differs(
         &bridge.at,
-        "the bridge uses QoS 1 and its own client ids, and publishes no connection state; it starts at the import",
+        "the bridge uses QoS 1 and its own client ids, and publishes no connection state; it starts at the import, and \
+         does not send the retained messages that exist by then",
     );
 }
 
@@ -69,14 +76,22 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
 #[must_use]
 pub fn is_bridge_resource(name: &str) -> bool {
     let part = name.strip_prefix(NAME_PREFIX).and_then(|rest| rest.split('.').nth(1));
-    let number = part.and_then(|part| part.strip_prefix("out").or(part.strip_prefix("in")));
-    number.is_some_and(|number| number.parse::<u32>().is_ok())
+    part.is_some_and(|part| matches!(part.split('-').next(), Some("out" | "in")))
+}
+
+/// FNV-1a, whose result is the same in every release.
+fn short_hash(text: &str) -> String {
+    let hash = text.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    format!("{hash:08x}")
 }
 
 /// Returns a name without a dot, which no earlier bridge has.
 fn unique_name(connection: &str, plan: &Plan) -> String {
     let safe = connection.chars().take(NAME_CHARS_MAX).map(|c| if c.is_alphanumeric() { c } else { '-' });
-    let name = format!("{NAME_PREFIX}{}", safe.collect::<String>());
+    let name = match safe.collect::<String>() {
+        safe if safe == connection => format!("{NAME_PREFIX}{safe}"),
+        safe => format!("{NAME_PREFIX}{safe}_{}", short_hash(connection)),
+    };
     let is_taken = plan.resources.iter().any(|resource| resource.name.split('.').next() == Some(&name));
     if is_taken { format!("{name}_{}", plan.resources.len()) } else { name }
 }

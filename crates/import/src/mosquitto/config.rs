@@ -137,13 +137,16 @@ impl MosquittoConfig {
     }
 }
 
-/// Reads the `.conf` files of a directory, in Mosquitto's order: alphabetical, and upper case first among equals.
+/// Reads the `.conf` files of a directory, in Mosquitto's order: byte by byte in upper case, and of two equal letters
+/// the capital first.
 fn include(files: &dyn Files, include_dir: &Setting) -> Result<Vec<Setting>, String> {
     let (at, directory) = (&include_dir.at, include_dir.path());
     let mut paths =
         files.list(&directory).map_err(|why| format!("{at}: cannot read {}: {why}", directory.display()))?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "conf"));
-    paths.sort_by_cached_key(|path| (path.to_string_lossy().to_lowercase(), path.clone()));
+    paths.sort_by_cached_key(|path| {
+        path.to_string_lossy().bytes().map(|byte| (byte.to_ascii_uppercase(), byte)).collect::<Vec<_>>()
+    });
     let mut settings = Vec::new();
     for path in paths {
         settings.extend(parse(&TextFile::read(files, &path)?, &include_dir.directory)?);

@@ -51,7 +51,9 @@ pub(super) fn render(
         // Also on loopback: without the second key, the policies for all users would apply to anonymous clients.
         lines.push("anonymous = true\nanonymous_outside_loopback = true".to_owned());
     }
-    if listeners.security.is_true("use_identity_as_username") {
+    if let Some(setting) = listeners.security.get("use_identity_as_username").filter(|one| one.value == "true") {
+        let reason = "of several common names in a certificate, the last is the user name; Mosquitto takes the first";
+        report.differs(&setting.at, reason);
         lines.push("authenticators = [\"x509\"]".to_owned());
     }
     if let Some(setting) = listeners.security.get("use_username_as_clientid").filter(|one| one.value == "true") {

@@ -4,7 +4,7 @@ use super::{
     address::Address,
     arguments::{ConnectArguments, FIELD_BYTES_MAX, Protocol},
     codec::{self, Incoming, Limits},
-    socket::{Socket, is_timeout},
+    socket::{Advice, Socket, is_timeout},
 };
 use crate::port::Port;
 use bytes::BytesMut;
@@ -44,18 +44,23 @@ impl Connection {
         let target = arguments.login.target(Port::Mqtt, arguments.url.as_deref())?;
         let address = Address::parse(&target.url).map_err(|why| format!("--url: {why}"))?;
         let failed = |why| Failure::new(format!("cannot connect to {}: {why}", target.url));
-        let socket = Socket::open(&address, arguments.ca_file.as_deref(), timeout).map_err(failed)?;
+        let advice = Advice {
+            unreachable: "check --url, and that the node is running and ready (`rollcall alarms`)",
+            port: Port::Mqtt.advice(),
+            ca_option: "--ca-file",
+            user_option: "--user",
+        };
+        let socket = Socket::open(&address, arguments.ca_file.as_deref(), advice, timeout).map_err(failed)?;
         let login = target.user.as_ref().map(|user| v5::Login::new(user, target.password.clone().unwrap_or_default()));
-        Connection::over(socket, arguments.protocol, arguments.client_id.clone(), (login, "--user"), timeout)
-            .map_err(failed)
+        Connection::over(socket, arguments.protocol, arguments.client_id.clone(), login, timeout).map_err(failed)
     }
 
-    /// Sends CONNECT on an open socket. The login comes with the option that sets it, which a rejection names.
+    /// Sends CONNECT on an open socket.
     pub(super) fn over(
         socket: Socket,
         protocol: Protocol,
         client_id: Option<String>,
-        (login, option): (Option<v5::Login>, &str),
+        login: Option<v5::Login>,
         timeout: Duration,
     ) -> Result<Connection, String> {
         let mut connection = Connection {
@@ -67,14 +72,15 @@ impl Connection {
             silent_since: None,
             client_id: client_id.unwrap_or_else(random_client_id),
         };
-        connection.limits = connection.handshake(login, option, Instant::now() + timeout)?;
+        connection.limits = connection.handshake(login, Instant::now() + timeout)?;
         Ok(connection)
     }
 
-    fn handshake(&mut self, login: Option<v5::Login>, option: &str, deadline: Instant) -> Result<Limits, String> {
+    fn handshake(&mut self, login: Option<v5::Login>, deadline: Instant) -> Result<Limits, String> {
         if login.as_ref().is_some_and(|login| login.username.len().max(login.password.len()) > FIELD_BYTES_MAX) {
             return Err(format!("the user name or password is longer than {FIELD_BYTES_MAX} bytes"));
         }
+        let option = self.socket.advice.user_option;
         let hint = if login.is_none() { format!("; no {option} was given") } else { String::new() };
         let client_id = self.client_id.clone();
         let connect = v5::Connect { keep_alive: KEEP_ALIVE_S, client_id, clean_start: true, properties: None };
@@ -82,7 +88,7 @@ impl Connection {
         let read = self.fill(deadline);
         if self.buffer.first() != Some(&CONNACK_BYTE) {
             let what = read.err().unwrap_or_else(|| "no CONNACK was received".to_owned());
-            return Err(explain_wrong_port(&self.buffer, self.socket.is_tls(), &what));
+            return Err(explain_wrong_port(&self.buffer, self.socket.is_tls(), &what, self.socket.advice.port));
         }
         match self.receive(Some(deadline))? {
             Some(Incoming::ConnAck(result)) => result.map_err(|why| format!("rejected: {why}{hint}")),
@@ -169,8 +175,7 @@ fn random_client_id() -> String {
 }
 
 /// Explains a response to CONNECT that is not a CONNACK.
-fn explain_wrong_port(response: &[u8], is_tls: bool, what: &str) -> String {
-    let advice = Port::Mqtt.advice();
+fn explain_wrong_port(response: &[u8], is_tls: bool, what: &str, advice: &str) -> String {
     match response {
         [b'H', ..] => format!("this is an HTTP or WebSocket port; {advice}"),
         [TLS_ALERT_BYTE, ..] if !is_tls => format!("this port uses TLS; use mqtts://; {advice}"),
@@ -185,9 +190,9 @@ mod tests {
 
     #[test]
     fn the_first_bytes_identify_a_wrong_port() {
-        assert!(explain_wrong_port(b"HTTP/1.1 400", false, CLOSED).starts_with("this is an HTTP"));
-        assert!(explain_wrong_port(&[0x15, 3, 3], false, CLOSED).starts_with("this port uses TLS"));
-        assert!(explain_wrong_port(&[], false, CLOSED).contains("use mqtts://"));
-        assert!(!explain_wrong_port(&[], true, CLOSED).contains("use mqtts://"));
+        assert!(explain_wrong_port(b"HTTP/1.1 400", false, CLOSED, "").starts_with("this is an HTTP"));
+        assert!(explain_wrong_port(&[0x15, 3, 3], false, CLOSED, "").starts_with("this port uses TLS"));
+        assert!(explain_wrong_port(&[], false, CLOSED, "").contains("use mqtts://"));
+        assert!(!explain_wrong_port(&[], true, CLOSED, "").contains("use mqtts://"));
     }
 }

@@ -5,7 +5,7 @@ use super::{
     arguments::{Protocol, filter},
     codec::{self, Incoming, PACKET_ID},
     connection::Connection,
-    socket::Socket,
+    socket::{Advice, Socket},
     subscribe::{as_json, check_results},
 };
 use clap::Args;
@@ -23,6 +23,12 @@ use std::{
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The messages are read into memory first, because a broker drops QoS 0 messages for a slow reader.
 const TOTAL_BYTES_MAX: usize = 1 << 30;
+const ADVICE: Advice = Advice {
+    unreachable: "check --from, and that this broker is running",
+    port: "--from needs the other broker's MQTT port",
+    ca_option: "--from-ca-file",
+    user_option: "--from-user",
+};
 
 #[derive(Args, Debug)]
 pub(crate) struct OtherBrokerArguments {
@@ -57,8 +63,8 @@ fn connect(arguments: &OtherBrokerArguments) -> Result<Connection, Failure> {
     let password = arguments.from_password_file.as_deref().map(read_secret_file).transpose();
     let password = password.map_err(|why| format!("cannot read --from-password-file: {why}"))?;
     let login = arguments.from_user.as_ref().map(|user| v5::Login::new(user, password.unwrap_or_default()));
-    Socket::open(&address, arguments.from_ca_file.as_deref(), RESPONSE_TIMEOUT)
-        .and_then(|socket| Connection::over(socket, arguments.protocol, None, (login, "--from-user"), RESPONSE_TIMEOUT))
+    Socket::open(&address, arguments.from_ca_file.as_deref(), ADVICE, RESPONSE_TIMEOUT)
+        .and_then(|socket| Connection::over(socket, arguments.protocol, None, login, RESPONSE_TIMEOUT))
         .map_err(|why| Failure::new(format!("cannot connect to {}: {why}", arguments.from)))
 }
 
@@ -66,11 +72,12 @@ fn connect(arguments: &OtherBrokerArguments) -> Result<Connection, Failure> {
 /// because at higher levels the broker's queue limit can drop messages.
 pub(crate) fn read(arguments: &OtherBrokerArguments) -> Result<Vec<Value>, Failure> {
     let mut connection = connect(arguments)?;
+    let failed = |why| format!("cannot read from {}: {why}", arguments.from);
     let filters = arguments.filter.iter().map(|filter| v5::Filter::new(filter, codec::qos(0))).collect();
     connection.send_packet(v5::Packet::Subscribe(v5::Subscribe { pkid: PACKET_ID, filters, properties: None }))?;
     let (mut messages, mut bytes, mut is_subscribed) = (BTreeMap::new(), 0, false);
     let mut deadline = Instant::now() + RESPONSE_TIMEOUT;
-    while let Some(packet) = connection.receive(Some(deadline))? {
+    while let Some(packet) = connection.receive(Some(deadline)).map_err(failed)? {
         match packet {
             Incoming::SubAck(results) => {
                 check_results(&arguments.filter, results)?;

@@ -1,7 +1,6 @@
 //! Opens a TCP or TLS connection to an MQTT listener, and explains why that failed.
 
 use super::address::Address;
-use crate::port::Port;
 use rollcall_text_files::Pem;
 use rustls::{CertificateError, ClientConfig, ClientConnection, RootCertStore, pki_types::ServerName};
 use std::{
@@ -17,21 +16,36 @@ const CA_FILE_BYTES_MAX: u64 = 4 << 20;
 /// A socket rejects a timeout of zero.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
+/// The parts of error messages that depend on the command.
+#[derive(Clone, Copy)]
+pub(super) struct Advice {
+    pub(super) unreachable: &'static str,
+    pub(super) port: &'static str,
+    pub(super) ca_option: &'static str,
+    pub(super) user_option: &'static str,
+}
+
 pub(super) struct Socket {
+    pub(super) advice: Advice,
     tcp: TcpStream,
     tls: Option<ClientConnection>,
 }
 
 impl Socket {
-    pub(super) fn open(address: &Address, ca_file: Option<&Path>, timeout: Duration) -> Result<Socket, String> {
-        let mut tls = address.tls.then(|| tls_client(address, ca_file)).transpose()?;
-        let mut tcp = connect(address, timeout)?;
+    pub(super) fn open(
+        address: &Address,
+        ca_file: Option<&Path>,
+        advice: Advice,
+        timeout: Duration,
+    ) -> Result<Socket, String> {
+        let mut tls = address.tls.then(|| tls_client(address, ca_file, advice)).transpose()?;
+        let mut tcp = connect(address, advice.unreachable, timeout)?;
         let configured = tcp.set_nodelay(true).and(tcp.set_write_timeout(Some(timeout)));
         configured.and(tcp.set_read_timeout(Some(timeout))).map_err(|error| error.to_string())?;
         while let Some(tls) = tls.as_mut().filter(|tls| tls.is_handshaking()) {
-            tls.complete_io(&mut tcp).map_err(|error| explain_handshake(&error))?;
+            tls.complete_io(&mut tcp).map_err(|error| explain_handshake(&error, advice))?;
         }
-        Ok(Socket { tcp, tls })
+        Ok(Socket { advice, tcp, tls })
     }
 
     pub(super) fn is_tls(&self) -> bool {
@@ -54,7 +68,7 @@ impl Socket {
 }
 
 /// Tries each address of the host in turn.
-fn connect(address: &Address, timeout: Duration) -> Result<TcpStream, String> {
+fn connect(address: &Address, advice: &str, timeout: Duration) -> Result<TcpStream, String> {
     let host = address.host.as_str();
     let candidates =
         (host, address.port).to_socket_addrs().map_err(|error| format!("cannot resolve {host}: {error}"))?;
@@ -62,17 +76,17 @@ fn connect(address: &Address, timeout: Duration) -> Result<TcpStream, String> {
     for candidate in candidates {
         match TcpStream::connect_timeout(&candidate, timeout) {
             Ok(tcp) => return Ok(tcp),
-            Err(error) => {
-                why = format!("{error}; check --url, and that the node is running and ready (`rollcall alarms`)")
-            }
+            Err(error) => why = format!("{error}; {advice}"),
         }
     }
     Err(why)
 }
 
-fn tls_client(address: &Address, ca_file: Option<&Path>) -> Result<ClientConnection, String> {
+fn tls_client(address: &Address, ca_file: Option<&Path>, advice: Advice) -> Result<ClientConnection, String> {
     let roots = match ca_file {
-        Some(file) => read_roots(file).map_err(|why| format!("cannot use --ca-file {}: {why}", file.display()))?,
+        Some(file) => {
+            read_roots(file).map_err(|why| format!("cannot use {} {}: {why}", advice.ca_option, file.display()))?
+        }
         None => RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() },
     };
     let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
@@ -96,14 +110,14 @@ fn read_roots(file: &Path) -> Result<RootCertStore, String> {
     Ok(roots)
 }
 
-fn explain_handshake(error: &io::Error) -> String {
+fn explain_handshake(error: &io::Error, advice: Advice) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            "the server's certificate is not signed by a trusted authority; use --ca-file".to_owned()
+            format!("the server's certificate is not signed by a trusted authority; use {}", advice.ca_option)
         }
         Some(rustls::Error::InvalidMessage(_)) | None => {
             let what = if is_timeout(error) { "timed out" } else { "failed" };
-            format!("the TLS handshake {what}; use mqtt:// for a port without TLS; {}", Port::Mqtt.advice())
+            format!("the TLS handshake {what}; use mqtt:// for a port without TLS; {}", advice.port)
         }
         Some(error) => format!("the TLS handshake failed: {error}"),
     }

@@ -64,7 +64,7 @@ pub(crate) struct MosquittoArguments {
     /// Also import passwords in clear text, which Mosquitto rejects.
     #[arg(long)]
     pub(super) clear_passwords: bool,
-    /// Write the Rollcall configuration to this file instead of printing it.
+    /// Write the Rollcall configuration to this file instead of printing it. --replace merges it into an existing file.
     #[arg(long, value_name = "FILE", requires = "config")]
     pub(super) write_config: Option<PathBuf>,
     /// Only translate the configuration, before a cluster exists.

@@ -1,18 +1,13 @@
-//! Reads the files of an import, and writes the translated configuration.
+//! Reads the files of an import.
 
-use crate::partial_file::PartialFile;
 use rollcall_import::Files;
-use rollcall_terminal::{failure::Failure, output};
 use std::{
-    fs::{self, File, Permissions},
-    io::{Read as _, Write as _},
-    os::unix::fs::PermissionsExt as _,
+    fs::{self, File},
+    io::Read as _,
     path::{Path, PathBuf},
 };
 
 const FILE_BYTES_MAX: u64 = 256 << 20;
-/// The translated configuration has no secrets, and the node's user must be able to read it.
-const CONFIGURATION_MODE: u32 = 0o644;
 
 pub(super) struct Disk;
 
@@ -30,21 +25,4 @@ impl Files for Disk {
         let paths = fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
         paths.map_err(|error| error.to_string())
     }
-}
-
-pub(super) fn write_configuration(path: &Path, text: &str, replace: bool) -> Result<(), Failure> {
-    let name = path.display();
-    if Disk.read(path).is_ok_and(|stored| stored == text.as_bytes()) {
-        return Ok(());
-    }
-    if path.exists() && !replace {
-        return Err(Failure::new(format!("{name} exists with other content; choose another file, or use --replace")));
-    }
-    PartialFile::create_beside(path)?.write_and_commit(|file| {
-        file.write_all(text.as_bytes())
-            .and_then(|()| file.set_permissions(Permissions::from_mode(CONFIGURATION_MODE)))
-            .map_err(|error| Failure::io(format_args!("cannot write {name}"), &error))
-    })?;
-    output::print_stderr(format_args!("wrote {name}; it takes effect when a node starts with it"));
-    Ok(())
 }

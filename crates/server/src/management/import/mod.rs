@@ -3,6 +3,7 @@
 mod arguments;
 mod certificates;
 mod cluster;
+mod configuration;
 mod disk;
 mod plan;
 mod prune;
@@ -46,7 +47,7 @@ fn import_mosquitto(arguments: &MosquittoArguments) -> Result<(), Failure> {
     if let Some(path) = arguments.write_config.as_deref().filter(|_| !target.dry_run)
         && let Some(text) = plan.configuration.take()
     {
-        disk::write_configuration(path, &text, arguments.conflicts.replace)?;
+        configuration::write(path, &text, arguments.conflicts.replace)?;
     }
     if arguments.config_only {
         return Summary::new(plan.report, plan.configuration).finish(target, Ok(()));

@@ -1,6 +1,12 @@
 //! Applies a plan. Policies come first, so that no imported user is ever subject to `default_policy`.
 
-use super::{arguments::ConflictArguments, cluster::Cluster, prune::prune, summary::Summary, users};
+use super::{
+    arguments::ConflictArguments,
+    cluster::Cluster,
+    prune::{check_all_users_known, prune},
+    summary::Summary,
+    users,
+};
 use crate::management::Method;
 use rollcall_client::http::encode_segment;
 use rollcall_import::{Plan, Policy, PolicySet, Resource};
@@ -19,6 +25,9 @@ pub(super) fn apply(
     conflicts: &ConflictArguments,
     summary: &mut Summary,
 ) -> Result<(), Failure> {
+    if conflicts.prune {
+        check_all_users_known(plan, summary)?;
+    }
     let stored = cluster.get("policies")?.map(|mut list| list["policies"].take()).unwrap_or_default();
     let stored: Vec<Policy> =
         serde_json::from_value(stored).map_err(|_| Failure::new("the response is not a list of policies"))?;

@@ -2,7 +2,7 @@
 
 use super::{cluster::Cluster, summary::Summary};
 use rollcall_client::http::encode_segment;
-use rollcall_import::{Location, Plan, mosquitto::is_bridge_resource};
+use rollcall_import::{Location, Plan, Severity, mosquitto::is_bridge_resource};
 use rollcall_terminal::failure::Failure;
 use serde_json::Value;
 use std::collections::HashSet;
@@ -11,6 +11,19 @@ use std::collections::HashSet;
 const USERS_PER_PAGE: usize = 1000;
 /// A rule comes before the sink that it refers to.
 const BRIDGE_KINDS: [&str; 3] = ["rules", "sinks", "sources"];
+
+/// Fails if a line of the user list was skipped, because its user would be deleted. Call it before the import.
+pub(super) fn check_all_users_known(plan: &Plan, summary: &Summary) -> Result<(), Failure> {
+    let Some(user) = plan.users.first() else { return Ok(()) };
+    let findings = summary.report.findings();
+    match findings.iter().find(|finding| finding.severity == Severity::Skipped && finding.at.file == user.at.file) {
+        Some(finding) => Err(Failure::new(format!(
+            "nothing was imported: {} is skipped, so --prune could delete its user; correct or remove that line",
+            finding.at
+        ))),
+        None => Ok(()),
+    }
+}
 
 pub(super) fn prune(cluster: &Cluster, plan: &Plan, summary: &mut Summary) -> Result<(), Failure> {
     // An import without users has no list of them, so it deletes none.

@@ -227,6 +227,8 @@ fn a_mosquitto_moves_with_one_command_and_both_brokers_agree() {
 
     fs::write(path("conf.d/bridge.conf"), "connection bad\naddress hq:port\ntopic a in\n").unwrap();
     let passwords = fs::read_to_string(path("passwords")).unwrap();
+    fs::write(path("passwords"), passwords.replacen(':', " ", 1)).unwrap();
+    assert!(run(&["import", "mosquitto", "--config", &config, "--prune"]).1.contains("could delete its user"));
     fs::write(path("passwords"), passwords.split_once('\n').unwrap().1).unwrap();
     let report = rejected_alike_in_a_dry_run(&cluster, &["mosquitto", "--config", &config, "--prune"]);
     assert_eq!(report["totals"]["sources"], json!({"deleted": 1, "rejected": 1}));
