@@ -64,11 +64,12 @@ pub(super) async fn start_rabbitmq(
     processes.spawn("epmd", Command::new(name_server).args(["-address", "127.0.0.1", "-port", &port]))?;
     processes.wait_until("epmd", async || TcpStream::connect(epmd).await.is_ok()).await?;
     let member = |node| format!("cluster_formation.classic_config.nodes.{node} = rabbit{node}@localhost\n");
-    let members: String = (1..=nodes).map(member).collect();
     let plugins = processes.write("plugins", "[rabbitmq_mqtt].\n")?;
     let mut pids = Vec::new();
     for node in 0..usize::from(nodes) {
         let name = format!("rabbit{}", node + 1);
+        // A node waits minutes for listed members that do not run yet.
+        let members: String = (1..=node + 1).map(member).collect();
         let config = format!(
             "listeners.tcp = none\ndistribution.listener.interface = 127.0.0.1\nmqtt.listeners.tcp.1 = {}\n\
              mqtt.durable_queue_type = quorum\nmqtt.prefetch = 128\nlog.console = true\nlog.console.level = warning\n\
