@@ -46,6 +46,12 @@ fn on_record(world: &World, epoch: Epoch) {
     *world.store.status.lock().unwrap() = Some(Ok(answer));
 }
 
+fn record_offline(world: &World, epoch: Epoch) {
+    let answer =
+        OnlineStatus { online: false, partition: PartitionId(0), index: LogIndex(1), epoch: Some(epoch), node: None };
+    *world.store.status.lock().unwrap() = Some(Ok(answer));
+}
+
 fn wanted(filter: &str) -> Subscription {
     Subscription {
         filter: filter.into(),
@@ -155,7 +161,7 @@ async fn a_kick_ends_the_session_too_where_that_is_asked_for() {
     let there = World::default();
     let held = there.connect_for("c", false, 60).await;
     let world = asked(vec![Some(there.broker.clone())]);
-    on_record(&world, held.connection().epoch());
+    record_offline(&world, held.connection().epoch());
     // No claim holds at this store, and without the session nothing is ended.
     assert_eq!(world.broker.clients.kick(&id("c"), false).await, Err(ControlError::NotConnected));
     assert_eq!(next(held.connection()), None);
@@ -169,11 +175,22 @@ async fn a_kick_ends_the_session_too_where_that_is_asked_for() {
 }
 
 #[tokio::test]
+async fn a_retried_kick_succeeds_once_the_client_is_offline() {
+    let (world, client) = (asked(Vec::new()), id("c"));
+    on_record(&world, Epoch(1));
+    // This store answers every kick as it would a retry: there is no claim to end.
+    let mut kick = world.broker.clients.kick(&client, false);
+    assert!(tokio::time::timeout(Duration::ZERO, &mut kick).await.is_err(), "the client is still online");
+    record_offline(&world, Epoch(1));
+    assert_eq!(kick.await, Ok(()));
+}
+
+#[tokio::test]
 async fn who_comes_back_meanwhile_keeps_the_session() {
     let there = World::default();
     let held = there.connect_for("c", false, 60).await;
     let world = asked(vec![Some(there.broker.clone()), None]);
-    on_record(&world, Epoch(held.connection().epoch().0 - 1));
+    record_offline(&world, Epoch(held.connection().epoch().0 - 1));
     let unknown = ControlError::Unavailable { may_have_happened: true };
     assert_eq!(world.broker.clients.kick(&id("c"), true).await, Err(unknown), "a node said nothing");
     assert_eq!(next(held.connection()), None);

@@ -266,9 +266,11 @@ impl ClientAdmin {
 impl ClientControl for ClientAdmin {
     async fn kick(&self, client_id: &ClientId, and_session: bool) -> Result<(), ControlError> {
         // Read the epoch first, so that a client that reconnects after the kick is not affected.
-        let last = self.store.status(client_id.clone()).await?.epoch;
+        let status = self.store.status(client_id.clone()).await?;
+        let last = status.epoch;
         let in_inbox = if and_session { self.inboxes.find_session(client_id).await? } else { None };
-        let mut ended = self.store.kick(client_id.clone()).await?;
+        // A kick that is retried after a leader change finds the claim already ended by its first attempt.
+        let mut ended = self.store.kick(client_id.clone()).await? || status.online;
         if ended {
             self.wait_until_disconnected(client_id, last).await?;
         }
