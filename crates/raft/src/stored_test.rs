@@ -203,7 +203,7 @@ pub(crate) fn apply_log<S: ReplicatedState>(
         stored(&format!("{name}-log-outcomes"), &outcomes),
         outcomes.iter().map(|o| o.1.clone()).collect::<Vec<_>>()
     );
-    let (last, membership, bytes) = replica.snapshot().unwrap();
+    let (last, membership, bytes) = replica.snapshot(None).unwrap();
     let (file, what) = (format!("{name}-snapshot"), [("the state after the log", bytes.clone())]);
     let snapshot = stored_in(written_now, &file, &what).remove(0);
     assert_eq!(hex(&bytes), hex(&snapshot), "the log makes another state");
@@ -213,7 +213,7 @@ pub(crate) fn apply_log<S: ReplicatedState>(
     for version in FORMAT_VERSION..=written_now {
         let stored = stored_in(version, &file, &what).remove(0);
         replica.restore(last, membership.clone(), &stored).unwrap();
-        assert_eq!(hex(&replica.snapshot().unwrap().2), hex(&snapshot), "read from version {version}");
+        assert_eq!(hex(&replica.snapshot(None).unwrap().2), hex(&snapshot), "read from version {version}");
     }
 
     let unknown = [&[known + 1], &snapshot[1..]].concat();

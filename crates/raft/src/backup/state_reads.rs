@@ -213,7 +213,9 @@ impl GroupStateReader {
         point: LogIndex,
     ) -> Result<EncodedState, StatusError> {
         let _room = self.encode_permits.acquire().await.map_err(|_| StatusError::NotReady)?;
+        let encoding = Arc::clone(crate::replica::AnyReplica::encoding_lock(&*replica)).lock_owned().await;
         let encoded = run_blocking(move || {
+            let _encoding = encoding;
             let applied = replica.read();
             Some((applied.index(), Bytes::from(applied.state.encode().ok()?)))
         });

@@ -57,7 +57,9 @@ impl RaftStateMachine<TypeConfig> for ReplicaStateMachine {
             let (entry, responder) = next?;
             #[cfg(feature = "mutants")]
             rollcall_contracts::crash_points::pass("before_apply");
+            let encoding = self.replica.encoding_lock().lock().await;
             let outcome = self.replica.apply(&entry, responder.is_some())?;
+            drop(encoding);
             #[cfg(feature = "mutants")]
             rollcall_contracts::crash_points::pass("applied");
             if let Some(responder) = responder {
@@ -77,7 +79,8 @@ impl RaftStateMachine<TypeConfig> for ReplicaStateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Vec<u8>) -> Result<(), io::Error> {
-        self.replica.restore(meta.last_log_id, meta.last_membership.clone(), &snapshot)?;
+        let (replica, last, membership) = (Arc::clone(&self.replica), meta.last_log_id, meta.last_membership.clone());
+        let snapshot = run_blocking(move || replica.restore(last, membership, &snapshot).map(|()| snapshot)).await??;
         self.snapshots.save(meta.clone(), snapshot).await
     }
 
@@ -97,9 +100,11 @@ impl RaftSnapshotBuilder<TypeConfig> for ReplicaSnapshotBuilder {
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let replica = Arc::clone(&self.replica);
-        let (last_log_id, last_membership, bytes) = run_blocking(move || replica.snapshot()).await??;
+        let encoding = Arc::clone(replica.encoding_lock()).lock_owned().await;
+        let encode = move || replica.snapshot(Some(encoding)).map(|snapshot| (snapshot.2.clone(), snapshot));
+        let (copy, (last_log_id, last_membership, bytes)) = run_blocking(encode).await??;
         let meta = SnapshotMeta { last_log_id, last_membership };
-        self.snapshots.save(meta.clone(), bytes.clone()).await?;
+        self.snapshots.save(meta.clone(), copy).await?;
         Ok(Snapshot { meta, snapshot: bytes })
     }
 }
@@ -112,4 +117,87 @@ pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use crate::{
+        payload::PayloadError,
+        replica::{Replica, ReplicatedState},
+    };
+    use futures_util::{FutureExt as _, stream};
+    use openraft::{entry::RaftEntry as _, vote::RaftLeaderId as _};
+    use parking_lot::Mutex;
+    use rollcall_storage::{Entry, LeaderId};
+    use rollcall_types::{ClusterTime, LogIndex, RealTime};
+    use std::{pin::pin, sync::mpsc, time::Duration};
+    use tokio::sync::Notify;
+
+    /// A state that takes until `finish` is dropped to encode.
+    struct Slow {
+        real_time: RealTime,
+        started: Arc<Notify>,
+        finish: Mutex<mpsc::Receiver<()>>,
+    }
+
+    impl ReplicatedState for Slow {
+        type Command = ();
+        type Outcome = ();
+        fn time(&self) -> ClusterTime {
+            ClusterTime(0)
+        }
+        fn real_time(&self) -> &RealTime {
+            &self.real_time
+        }
+        fn apply(&mut self, _: LogIndex, (): ()) {}
+        fn encode(&self) -> Result<Vec<u8>, PayloadError> {
+            self.started.notify_one();
+            let _ = self.finish.lock().recv_timeout(Duration::from_secs(20));
+            Ok(Vec::new())
+        }
+        fn decode(_: &[u8]) -> Result<Self, PayloadError> {
+            Err(PayloadError::Malformed("not stored".to_owned()))
+        }
+        fn decode_command(_: &[u8]) -> Result<(), PayloadError> {
+            Ok(())
+        }
+        fn encode_outcome((): &()) -> Result<Vec<u8>, PayloadError> {
+            Ok(Vec::new())
+        }
+    }
+
+    struct Discarded;
+
+    #[async_trait]
+    impl Snapshots for Discarded {
+        async fn save(&self, _: SnapshotMeta, _: Vec<u8>) -> io::Result<()> {
+            Ok(())
+        }
+        async fn load(&self) -> io::Result<Option<(SnapshotMeta, Vec<u8>)>> {
+            Ok(None)
+        }
+    }
+
+    #[tokio::test]
+    async fn an_entry_waits_for_a_snapshot_without_blocking_the_thread_or_readers() {
+        let ((finish, finished), started) = (mpsc::channel(), Arc::new(Notify::new()));
+        let state = Slow { real_time: RealTime::default(), started: started.clone(), finish: Mutex::new(finished) };
+        let replica = Arc::new(Replica::new(state));
+        let mut machine = ReplicaStateMachine::new(replica.clone(), Arc::new(Discarded));
+        let mut builder = machine.get_snapshot_builder().await;
+        let apply = async {
+            started.notified().await;
+            let entry = Entry::new_blank(LogId::new(LeaderId::new(1, 1).to_committed(), 7));
+            let mut applying = pin!(machine.apply(stream::iter([Ok((entry, None))])));
+            assert!((&mut applying).now_or_never().is_none());
+            assert_eq!(replica.read().index(), LogIndex(0));
+            drop(finish);
+            applying.await.unwrap();
+        };
+        let (snapshot, ()) = tokio::join!(builder.build_snapshot(), apply);
+        assert_eq!(snapshot.unwrap().meta.last_log_id, None);
+        assert_eq!(replica.read().index(), LogIndex(7));
+    }
 }

@@ -26,7 +26,7 @@ use std::{
         atomic::{AtomicI64, Ordering},
     },
 };
-use tokio::sync::watch;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, watch};
 
 /// A closure that encodes the state as it was when the closure was created.
 pub(crate) type DeferredEncoding = Box<dyn FnOnce() -> Result<Vec<u8>, PayloadError>>;
@@ -66,6 +66,9 @@ pub trait ReplicatedState: Sized + Send + Sync + 'static {
 pub struct Replica<S> {
     applied: RwLock<AppliedState<S>>,
     position: watch::Sender<AppliedPosition>,
+    /// Held while another thread encodes the whole state. An entry waits for this lock before it takes the write lock,
+    /// which would block the runtime's thread, and with it all other groups.
+    encoding: Arc<AsyncMutex<()>>,
     clock: Arc<GroupClock>,
     /// The offset of wall-clock time from cluster time, in milliseconds. It is copied from the state, so that reading
     /// it needs no lock.
@@ -134,6 +137,7 @@ impl<S: ReplicatedState> Replica<S> {
                 restore_count: 0,
             }),
             position: watch::Sender::new(AppliedPosition::default()),
+            encoding: Arc::default(),
         }
     }
 
@@ -175,12 +179,16 @@ impl<S: ReplicatedState> Replica<S> {
     }
 }
 
+type EncodedSnapshot = (Option<LogId>, StoredMembership, Vec<u8>);
+
 /// The type-erased interface through which Raft uses a replica.
 pub(crate) trait AnyReplica: Send + Sync + 'static {
     /// Applies an entry and returns the encoded outcome, which is empty unless `is_awaited` is true.
     fn apply(&self, entry: &Entry, is_awaited: bool) -> io::Result<Vec<u8>>;
     fn applied(&self) -> (Option<LogId>, StoredMembership);
-    fn snapshot(&self) -> io::Result<(Option<LogId>, StoredMembership, Vec<u8>)>;
+    fn encoding_lock(&self) -> &Arc<AsyncMutex<()>>;
+    /// `encoding` is released as soon as entries can be applied again.
+    fn snapshot(&self, encoding: Option<OwnedMutexGuard<()>>) -> io::Result<EncodedSnapshot>;
     fn restore(&self, last: Option<LogId>, membership: StoredMembership, bytes: &[u8]) -> io::Result<()>;
 }
 
@@ -236,13 +244,17 @@ impl<S: ReplicatedState> AnyReplica for Replica<S> {
         (applied.last, applied.membership.clone())
     }
 
-    fn snapshot(&self) -> io::Result<(Option<LogId>, StoredMembership, Vec<u8>)> {
+    fn encoding_lock(&self) -> &Arc<AsyncMutex<()>> {
+        &self.encoding
+    }
+
+    fn snapshot(&self, encoding: Option<OwnedMutexGuard<()>>) -> io::Result<EncodedSnapshot> {
         let applied = self.applied.read();
         let (last, membership) = (applied.last, applied.membership.clone());
         *self.growth.lock() = LogGrowth::default();
         let encoded = match applied.state.encode_later() {
             Some(encode) => {
-                drop(applied);
+                drop((applied, encoding));
                 encode()
             }
             None => applied.state.encode(),
