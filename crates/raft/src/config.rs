@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Configuration of this node's Raft groups.
 #[derive(Clone, Debug)]
 pub struct GroupsConfig {
-    /// Interval between the leader's heartbeats.
+    /// Interval between the heartbeats of the cluster group's leader.
     pub heartbeat: Duration,
     /// Minimum election timeout.
     pub election_min: Duration,
@@ -44,11 +44,12 @@ pub struct GroupsConfig {
 }
 
 impl GroupsConfig {
-    /// Returns a group's heartbeat interval. Heartbeats are the main cost of an idle group, so inbox groups use almost
-    /// the longest interval that openraft allows. This does not delay their elections: a follower waits for the leader
-    /// lease plus an election timeout, which is more than three such intervals.
-    pub(crate) fn heartbeat_of(&self, group: GroupId) -> Duration {
-        if group.as_inbox_group().is_some() { self.heartbeat.max(self.election_min * 5 / 6) } else { self.heartbeat }
+    /// Returns how many of the cluster group's heartbeat intervals make one of `group`. Heartbeats are the main cost of
+    /// an idle group, so the others use the largest multiple that openraft allows. This does not delay their elections:
+    /// a follower waits for the leader lease plus an election timeout, which is more than four such intervals.
+    pub(crate) fn heartbeat_multiple(&self, group: GroupId) -> u32 {
+        let fitting = self.election_min.as_millis().saturating_sub(1) / self.heartbeat.as_millis().max(1);
+        if group == GroupId::CLUSTER { 1 } else { u32::try_from(fitting).unwrap_or(1).max(1) }
     }
 }
 
@@ -161,6 +162,8 @@ pub(crate) const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const REAL_TIME_DRIFT_MS_MAX: u64 = 250;
 /// How often a leader checks for pending maintenance.
 pub(crate) const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a node checks that a quorum responds to its leaders, and updates the gauges of the inbox groups.
+pub(crate) const GROUP_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of wills that one log entry fires, or of records that it inspects.
 pub(crate) const MAINTENANCE_BATCH: u32 = 1000;
 pub(crate) const FEED_ENTRIES_PER_REPLY: usize = 512;

@@ -61,5 +61,6 @@ pub use replica::read_guard::ReplicaReadGuard;
 pub use replica::{AppliedPosition, AppliedState, Replica, ReplicatedState};
 pub use replication::Replication;
 pub use retained::client::RetainedClient;
+pub use rollcall_storage::next_tick;
 pub use writes::cluster_client::{ChangeError, ClusterClient};
 pub use writes::presence_client::PresenceClient;

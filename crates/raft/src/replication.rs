@@ -13,7 +13,7 @@ use crate::{
         follower::{self, FeedSink},
     },
     groups::{
-        Groups, Topology, disk_watch, erasure::ReplicaEraser, group::GroupError, hosting::PartitionHosting,
+        Groups, Topology, disk_watch, erasure::ReplicaEraser, group::GroupError, heartbeats, hosting::PartitionHosting,
         inbox_hosting, leadership, maintenance, stores::AnyStores,
     },
     identities::client::IdentityClient,
@@ -87,6 +87,7 @@ impl Replication {
                 metrics.clone(),
             ));
             tasks.spawn(maintenance::watch_cluster_group(Arc::clone(&groups), stop.clone()));
+            tasks.spawn(run_until_stopped(stop.clone(), heartbeats::run(Arc::clone(&groups))));
             tasks.spawn(run_until_stopped(stop.clone(), leadership::check_quorums(Arc::clone(&groups))));
             tasks.spawn(run_until_stopped(stop.clone(), disk_watch::run(Arc::clone(&groups), Arc::clone(&store))));
             tasks.spawn(run_until_stopped(stop.clone(), Arc::clone(&groups.clocks).run_save_loop()));

@@ -60,4 +60,4 @@ pub use raft_types::{
 pub use snapshots::store::SnapshotStore;
 pub use spool::{DamagedRecord, SPOOL_SEGMENT_BYTES, SpoolFiles, SpoolFrames, decode_frames};
 pub use store::{GROUPS_MAX, Store};
-pub use timer::sleep_coarsely;
+pub use timer::next_tick;

@@ -4,7 +4,7 @@
 use std::{sync::LazyLock, time::Duration};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// Timers fire at multiples of this period, which equals openraft's tick at the default heartbeat interval.
+/// Timers fire at multiples of this period, which equals openraft's tick in the cluster group.
 const TIMER_GRANULARITY: Duration = Duration::from_millis(20);
 
 /// The instant from which the aligned timer deadlines are counted. It differs between processes, so that two nodes do
@@ -12,19 +12,30 @@ const TIMER_GRANULARITY: Duration = Duration::from_millis(20);
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Sleeps for `duration`, rounded up by at most 20 ms so that timers fire together.
-pub fn sleep_coarsely(duration: Duration) -> Sleep {
+pub(crate) fn sleep_coarsely(duration: Duration) -> Sleep {
     let deadline = Instant::now() + duration;
-    // Do not align timers in a simulation: `ORIGIN` comes from the real clock and is not deterministic.
-    #[cfg(feature = "simulation")]
-    if crate::simulation::now_ms().is_some() {
-        return sleep_until(deadline);
-    }
-    sleep_until(round_up(deadline, *ORIGIN))
+    sleep_until(origin().map_or(deadline, |origin| round_up(deadline, origin, TIMER_GRANULARITY)))
 }
 
-fn round_up(deadline: Instant, origin: Instant) -> Instant {
+/// Sleeps until the next multiple of `period`, so that periodic tasks whose periods divide each other wake together.
+pub fn next_tick(period: Duration) -> Sleep {
+    let now = Instant::now();
+    sleep_until(origin().map_or(now + period, |origin| round_up(now + Duration::from_nanos(1), origin, period)))
+}
+
+/// Returns `None` in a simulation, because [`ORIGIN`] comes from the real clock and is not deterministic.
+#[allow(clippy::unnecessary_wraps, reason = "`None` occurs only with the simulation feature")]
+fn origin() -> Option<Instant> {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::now_ms().is_some() {
+        return None;
+    }
+    Some(*ORIGIN)
+}
+
+fn round_up(deadline: Instant, origin: Instant, step: Duration) -> Instant {
     let since = deadline.saturating_duration_since(origin).as_nanos();
-    deadline + Duration::from_nanos_u128(since.next_multiple_of(TIMER_GRANULARITY.as_nanos()) - since)
+    deadline + Duration::from_nanos_u128(since.next_multiple_of(step.as_nanos().max(1)) - since)
 }
 
 #[cfg(test)]
@@ -34,8 +45,9 @@ mod tests {
     #[test]
     fn deadlines_within_one_step_become_one_and_none_comes_early() {
         let origin = Instant::now();
-        let rounded = |us| (round_up(origin + Duration::from_micros(us), origin) - origin).as_millis();
+        let rounded =
+            |us| (round_up(origin + Duration::from_micros(us), origin, TIMER_GRANULARITY) - origin).as_millis();
         assert_eq!([0, 1, 19_999, 20_000, 20_001, 1_000_001].map(rounded), [0, 20, 20, 20, 40, 1020]);
-        assert_eq!(round_up(origin, origin + TIMER_GRANULARITY / 2), origin, "before the origin");
+        assert_eq!(round_up(origin, origin + TIMER_GRANULARITY / 2, TIMER_GRANULARITY), origin, "before the origin");
     }
 }

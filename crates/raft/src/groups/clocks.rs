@@ -10,7 +10,7 @@ use crate::{
 };
 use parking_lot::Mutex;
 use rollcall_cluster::{ClockReading, DOWNTIME_MS_MAX, Downtime, MachineTime, SavedClocks};
-use rollcall_storage::{ClockFile, sleep_coarsely};
+use rollcall_storage::{ClockFile, next_tick};
 use rollcall_types::{ClusterTime, GroupId};
 use std::{
     collections::BTreeMap,
@@ -79,7 +79,7 @@ impl Clocks {
                     Err(_) => {}
                 }
             }
-            sleep_coarsely(CHECK_INTERVAL).await;
+            next_tick(CHECK_INTERVAL).await;
         }
     }
 

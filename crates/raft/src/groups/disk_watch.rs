@@ -8,7 +8,7 @@ use crate::{
     config::DISK_CHECK_INTERVAL,
     groups::{Groups, group::ReplicaActivity, stores::StartRaft},
 };
-use rollcall_storage::sleep_coarsely;
+use rollcall_storage::next_tick;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -46,7 +46,7 @@ pub(crate) async fn run(groups: Arc<Groups>, store: Arc<dyn StartRaft>) {
     let timeout = groups.config().disk_stall_timeout;
     let (mut timer, mut checked) = (StallTimer::default(), Instant::now());
     loop {
-        sleep_coarsely(DISK_CHECK_INTERVAL).await;
+        next_tick(DISK_CHECK_INTERVAL).await;
         let before = std::mem::replace(&mut checked, Instant::now());
         let (disk, handles) = (store.disk_status(), groups.handles());
         let is_stalled = timer.observe(disk.oldest_write, checked - before) >= timeout;

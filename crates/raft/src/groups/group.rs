@@ -50,6 +50,8 @@ pub struct GroupHandle {
     ack_timeout: Duration,
     /// The replica's [`ReplicaActivity`], stored as its discriminant.
     activity: AtomicU8,
+    /// When this replica last accepted an append from its leader; see [`heartbeats`](super::heartbeats).
+    pub(crate) last_append: Mutex<Option<tokio::time::Instant>>,
 }
 
 /// Whether a replica takes part in its group; see [`disk_watch`](super::disk_watch).
@@ -109,7 +111,7 @@ impl<S: ReplicatedState> Group<S> {
         config: &GroupsConfig,
     ) -> Result<Self, GroupError> {
         let replica = Arc::new(Replica::with_clock(state, Arc::clone(&clock)));
-        let heartbeat = config.heartbeat_of(id);
+        let heartbeat = config.heartbeat * config.heartbeat_multiple(id);
         let ack_timeout = READ_ATTEMPT_TIMEOUT + heartbeat.saturating_sub(config.heartbeat);
         let config = &GroupsConfig { heartbeat, ..config.clone() };
         let outbound = Arc::new(OutboundState::default());
@@ -146,6 +148,7 @@ impl<S: ReplicatedState> Group<S> {
             last_erased,
             ack_timeout,
             activity,
+            last_append: Mutex::default(),
         });
         Ok(Group { handle, replica })
     }

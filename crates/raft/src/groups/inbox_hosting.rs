@@ -3,7 +3,7 @@
 //! Works like `hosting`, but in a separate task: opening a replica replays its log, which must not delay any partition.
 
 use crate::{
-    config::{HOSTING_RETRY_DELAY, READ_ATTEMPT_TIMEOUT, RETRY_DELAY},
+    config::{GROUP_CHECK_INTERVAL, HOSTING_RETRY_DELAY, RETRY_DELAY},
     groups::{
         Groups,
         erasure::ReplicaEraser,
@@ -17,6 +17,7 @@ use crate::{
     reads::term_check,
 };
 use futures_util::future::join_all;
+use rollcall_storage::next_tick;
 use rollcall_types::{GroupId, InboxGroup, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -71,7 +72,7 @@ pub(crate) async fn monitor(groups: Arc<Groups>) {
         let closed = gauges.iter().filter(|(group, _)| !hosted.contains_key(group));
         closed.for_each(|(_, (gauges, applied))| gauges.set(false, *applied));
         drop(hosted);
-        tokio::time::sleep(READ_ATTEMPT_TIMEOUT).await;
+        next_tick(GROUP_CHECK_INTERVAL).await;
     }
 }
 

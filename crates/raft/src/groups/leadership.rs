@@ -5,7 +5,7 @@
 //! openraft's own check is not enough: it stops only heartbeats, and it mistakes a slow disk for an unreachable node.
 
 use crate::{
-    config::{READ_ATTEMPT_TIMEOUT, RESIGN_LAG_MAX, RESIGN_TIMEOUT, RETRY_DELAY},
+    config::{GROUP_CHECK_INTERVAL, READ_ATTEMPT_TIMEOUT, RESIGN_LAG_MAX, RESIGN_TIMEOUT, RETRY_DELAY},
     groups::{Groups, group::GroupHandle, quorum::is_quorum},
     reads::term_check,
 };
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use openraft::{async_runtime::watch::WatchReceiver as _, raft::TransferLeaderRequest};
 use rollcall_proto::Kind;
-use rollcall_storage::TypeConfig;
+use rollcall_storage::{TypeConfig, next_tick};
 use rollcall_types::{GroupId, NodeId};
 use std::{
     cmp::Reverse,
@@ -24,7 +24,7 @@ use std::{
 /// Pauses the appends of each group that this node leads while no majority responds. Runs forever.
 pub(crate) async fn check_quorums(groups: Arc<Groups>) {
     loop {
-        tokio::time::sleep(READ_ATTEMPT_TIMEOUT).await;
+        next_tick(GROUP_CHECK_INTERVAL).await;
         join_all(groups.handles().iter().map(|handle| check_quorum(&groups, handle))).await;
     }
 }

@@ -18,7 +18,7 @@ use crate::{
 use rollcall_cluster::ClusterState;
 use rollcall_contracts::mutants::Mutant;
 use rollcall_presence::{MaintenanceStep, PartitionState};
-use rollcall_storage::sleep_coarsely;
+use rollcall_storage::next_tick;
 use rollcall_types::{ClusterTime, GroupId, Owner};
 use std::{ops::Bound, sync::Arc};
 use tokio_util::sync::CancellationToken;
@@ -63,7 +63,7 @@ pub(crate) async fn watch_cluster_group(groups: Arc<Groups>, stop: CancellationT
             biased;
             () = stop.cancelled() => return,
             _ = changes.changed() => {}
-            () = sleep_coarsely(MAINTENANCE_INTERVAL) => {}
+            () = next_tick(MAINTENANCE_INTERVAL) => {}
         }
     }
 }
@@ -94,7 +94,7 @@ pub(crate) async fn run(groups: Arc<Groups>, hosted: Arc<HostedPartition>, metri
             biased;
             () = stop.cancelled() => return gauges.set(false, group.replica.position().index),
             _ = cluster.changed() => {}
-            () = sleep_coarsely(MAINTENANCE_INTERVAL) => {}
+            () = next_tick(MAINTENANCE_INTERVAL) => {}
         }
         let leads = group.handle.is_leader();
         gauges.set(leads, group.replica.position().index);

@@ -5,6 +5,7 @@ pub(crate) mod disk_watch;
 mod divergence;
 pub(crate) mod erasure;
 pub(crate) mod group;
+pub(crate) mod heartbeats;
 pub(crate) mod hosted;
 pub(crate) mod hosting;
 pub(crate) mod inbox_hosting;

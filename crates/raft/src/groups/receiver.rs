@@ -6,6 +6,7 @@ use openraft::{async_runtime::watch::WatchReceiver as _, raft::AppendEntriesRequ
 use rollcall_proto::Kind;
 use rollcall_storage::{Snapshot, SnapshotMeta, TypeConfig};
 use serde::{Serialize, de::DeserializeOwned};
+use tokio::time::Instant;
 
 impl GroupHandle {
     /// Handles one Raft message from a peer.
@@ -21,9 +22,14 @@ impl GroupHandle {
     ) -> Result<Bytes, String> {
         self.check_active()?;
         match kind {
-            Kind::RaftAppend => self.encode_response(
-                self.raft.append_entries(self.check_leader(self.decode_request(request)?, on_divergence)?).await,
-            ),
+            Kind::RaftAppend => {
+                let (request, arrived) = (self.decode_request(request)?, Instant::now());
+                let response = self.raft.append_entries(self.check_leader(request, on_divergence)?).await;
+                if response.as_ref().is_ok_and(|response| response.is_success() || response.is_conflict()) {
+                    *self.last_append.lock() = Some(arrived);
+                }
+                self.encode_response(response)
+            }
             Kind::RaftVote => {
                 self.encode_response(self.raft.vote(self.check_candidate(self.decode_request(request)?)?).await)
             }

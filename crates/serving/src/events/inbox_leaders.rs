@@ -4,14 +4,14 @@
 use crate::events::{feeds::EventFeeds, ingester::FeedIngester};
 use futures_util::future::join_all;
 use rollcall_broker::Broker;
-use rollcall_raft::Replication;
+use rollcall_raft::{Replication, next_tick};
 use rollcall_types::{GroupId, InboxGroup, PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// How often the node checks which inbox groups it leads.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Copies wills and client events from the feeds into the inbox groups that this node leads, until `stop` is cancelled.
 pub(crate) async fn ingest_feeds(
@@ -41,7 +41,7 @@ pub(crate) async fn ingest_feeds(
                 takers.spawn(Arc::clone(&taker).follow(feed.clone()));
             }
         }
-        stop.run_until_cancelled(tokio::time::sleep(LEADER_CHECK_INTERVAL)).await;
+        stop.run_until_cancelled(next_tick(LEADER_CHECK_INTERVAL)).await;
     }
     join_all(led.values_mut().map(|(_, takers)| takers.shutdown())).await;
 }

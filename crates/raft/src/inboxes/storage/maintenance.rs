@@ -4,12 +4,12 @@
 
 use crate::{groups::group::GroupHandle, inboxes::storage::messages::MessageStore, replica::LogGrowth};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use rollcall_storage::sleep_coarsely;
+use rollcall_storage::next_tick;
 use rollcall_types::LogIndex;
 use std::{io, time::Duration};
 
 /// How often a replica checks whether to take a snapshot or to reclaim the disk space of purged log entries.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A snapshot is due once the log has grown by this many bytes, regardless of the number of entries.
 const SNAPSHOT_AFTER_BYTES: u64 = 32 << 20;
@@ -38,7 +38,7 @@ pub(super) async fn take_snapshots(handle: &GroupHandle, messages: &MessageStore
     let newest = || handle.raft.data_metrics().borrow_watched().snapshot.map_or(0, |last| last.index);
     let mut before = newest();
     loop {
-        sleep_coarsely(CHECK_INTERVAL).await;
+        next_tick(CHECK_INTERVAL).await;
         let snapshot = newest();
         // Keep the newer half of the entries since the previous snapshot, for followers that lag slightly.
         if snapshot > before && handle.raft.trigger().purge_log(before.midpoint(snapshot)).await.is_err() {
@@ -57,7 +57,7 @@ pub(super) async fn sweep(handle: &GroupHandle, messages: &MessageStore) {
     let mut sweep = Sweep::default();
     let mut has_failed = false;
     loop {
-        sleep_coarsely(CHECK_INTERVAL).await;
+        next_tick(CHECK_INTERVAL).await;
         let swept = sweep.advance(messages).await;
         if let (Err(error), false) = (&swept, has_failed) {
             tracing::warn!(group = %handle.id, %error, "cannot reclaim the disk space of purged log entries");

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rollcall_contracts::PeerLinks;
 use rollcall_inbox::Spools;
 use rollcall_proto::Kind;
-use rollcall_storage::{LogPayload, SPOOL_SEGMENT_BYTES, SpoolFiles, sleep_coarsely};
+use rollcall_storage::{LogPayload, SPOOL_SEGMENT_BYTES, SpoolFiles, next_tick};
 use rollcall_types::{GroupId, LogIndex, NodeId};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
@@ -167,7 +167,7 @@ impl LocalSpools {
                 }
                 (swept, has_failed) = (result.is_ok().then_some(first_files), result.is_err());
             }
-            sleep_coarsely(SWEEP_INTERVAL).await;
+            next_tick(SWEEP_INTERVAL).await;
         }
     }
 }
