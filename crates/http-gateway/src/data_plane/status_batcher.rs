@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 /// Interval at which pending queries are checked for expired deadlines.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(20);
@@ -28,6 +28,8 @@ pub(crate) struct StatusBatcher {
     presence: Arc<dyn PresenceStore>,
     inbox: Arc<dyn StatusReceiver>,
     pending: PendingQueries,
+    /// Resumes the checks for expired deadlines, which pause while no query is pending.
+    submitted: Rc<Notify>,
     next_ticket: Cell<u64>,
     dispatch_task: rt::task::JoinHandle<()>,
 }
@@ -49,11 +51,13 @@ impl StatusBatcher {
     pub(crate) fn open(presence: Arc<dyn PresenceStore>) -> StatusBatcher {
         let (inbox, answers) = mpsc::channel(CHANNEL_CAPACITY);
         let pending = PendingQueries::default();
-        let dispatch_task = rt::spawn(dispatch_results(Rc::clone(&pending), answers));
+        let submitted = Rc::new(Notify::new());
+        let dispatch_task = rt::spawn(dispatch_results(Rc::clone(&pending), Rc::clone(&submitted), answers));
         StatusBatcher {
             presence,
             inbox: Arc::new(ResultSender(inbox)),
             pending,
+            submitted,
             next_ticket: Cell::new(0),
             dispatch_task,
         }
@@ -67,6 +71,7 @@ impl StatusBatcher {
         // Register the query first, because the result may arrive before `submit_status_query` returns.
         let far = Instant::now() + Duration::from_secs(60);
         self.pending.borrow_mut().insert(ticket, (far, reply));
+        self.submitted.notify_one();
         let _entry = PendingQueryGuard { pending: &self.pending, ticket };
         match self.presence.submit_status_query(&client_id, ticket, &self.inbox) {
             None => self.presence.status(client_id).await,
@@ -98,7 +103,8 @@ impl Drop for PendingQueryGuard<'_> {
     }
 }
 
-async fn dispatch_results(waiting: PendingQueries, mut answers: mpsc::Receiver<ResultBatch>) {
+async fn dispatch_results(waiting: PendingQueries, submitted: Rc<Notify>, mut answers: mpsc::Receiver<ResultBatch>) {
+    let mut is_idle = true;
     let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
     sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -113,9 +119,11 @@ async fn dispatch_results(waiting: PendingQueries, mut answers: mpsc::Receiver<R
                     }
                 }
             }
-            _ = sweep.tick() => {
+            () = submitted.notified(), if is_idle => is_idle = false,
+            _ = sweep.tick(), if !is_idle => {
                 let now = Instant::now();
                 let mut waiting = waiting.borrow_mut();
+                is_idle = waiting.is_empty();
                 let over: Vec<u64> = waiting.iter().filter(|(_, (until, _))| *until <= now).map(|(t, _)| *t).collect();
                 for ticket in over {
                     if let Some((_, reply)) = waiting.remove(&ticket) {
