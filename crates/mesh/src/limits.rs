@@ -80,8 +80,12 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// The HTTP/2 receive window per connection.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// The interval at which a node queries each peer for the nodes it can reach. Applies only with three or more nodes.
+/// The interval at which a node may query each peer for the nodes it can reach. Applies only with three or more nodes.
 pub(crate) const REACHABILITY_INTERVAL: Duration = Duration::from_millis(300);
+/// While all links work, a peer is queried only after it has sent no response for this long.
+pub(crate) const QUERY_IDLE_PEER_AFTER: Duration = Duration::from_millis(450);
+/// Both links to a peer are probed after this long without a response. By then, a query to an idle peer has been sent.
+pub(crate) const PROBE_BOTH_LINKS_AFTER: Duration = Duration::from_millis(800);
 /// The timeout of a reachability query. A healthy link responds immediately.
 pub(crate) const REACHABILITY_TIMEOUT: Duration = Duration::from_secs(3);
 /// An open link that has delivered no response for this long is considered unresponsive. This spans several

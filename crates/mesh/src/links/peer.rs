@@ -1,7 +1,7 @@
 //! The address and current outbound link of one peer.
 
 use crate::{
-    limits::{REACHABILITY_TIMEOUT, UNRESPONSIVE_AFTER},
+    limits::{PROBE_BOTH_LINKS_AFTER, REACHABILITY_TIMEOUT, UNRESPONSIVE_AFTER},
     links::{
         link::{Link, PendingCall},
         return_links::ReturnLinks,
@@ -72,7 +72,7 @@ impl Peer {
     /// response. This identifies the working link before a call needs it.
     pub(crate) fn probe_links_if_unresponsive(&self, returns: &ReturnLinks, request: &Request) {
         let State::Up(own) = &*self.state.read() else { return };
-        if own.is_unresponsive_for(UNRESPONSIVE_AFTER / 2) {
+        if own.is_unresponsive_for(PROBE_BOTH_LINKS_AFTER) {
             for link in [Some(Arc::clone(own)), returns.get(self.id)].into_iter().flatten() {
                 // The probe's result is not needed, because the link records the time of every response.
                 drop(link.begin_call(request.clone(), REACHABILITY_TIMEOUT));

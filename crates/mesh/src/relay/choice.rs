@@ -1,14 +1,15 @@
 //! Selects a relay for each peer that has no working direct link.
 //!
-//! A background task periodically queries each peer for the nodes it can reach. If a direct link is down or
-//! unresponsive for a while, calls switch to a relay that reports reaching the peer. They switch back after the direct
-//! link has been responsive for a while. If no node reaches a peer, the peer is dead or isolated and gets no relay. The
-//! two directions between a pair of nodes are selected independently.
+//! A background task queries peers for the nodes they can reach: all peers while some link does not work, and otherwise
+//! only idle ones, to test their links. If a direct link is down or unresponsive for a while, calls switch to a relay
+//! that reports reaching the peer. They switch back after the direct link has been responsive for a while. If no node
+//! reaches a peer, the peer is dead or isolated and gets no relay. The two directions between a pair of nodes are
+//! selected independently.
 
 use crate::{
     limits::{
-        REACHABILITY_INTERVAL, REACHABILITY_TIMEOUT, REACHABLE_NODES_MAX, RELAY_FAILBACK_DELAY, RELAY_FAILOVER_DELAY,
-        UNRESPONSIVE_AFTER,
+        QUERY_IDLE_PEER_AFTER, REACHABILITY_INTERVAL, REACHABILITY_TIMEOUT, REACHABLE_NODES_MAX, RELAY_FAILBACK_DELAY,
+        RELAY_FAILOVER_DELAY, UNRESPONSIVE_AFTER,
     },
     links::table::Links,
 };
@@ -45,6 +46,10 @@ impl LinkStates {
                 *state = LinkState { is_responsive, since: now };
             }
         }
+    }
+
+    fn are_all_responsive(&self) -> bool {
+        self.0.values().all(|state| state.is_responsive)
     }
 
     /// Returns the peers whose calls should go through a relay.
@@ -148,11 +153,16 @@ pub(crate) async fn run(links: Arc<Links>) {
             () = links.peers.changed.notified() => {}
             Some((node, answer)) = answers.next() => is_outdated = known.record_report(node, answer),
             _ = tick.tick(), if is_needed => {
+                known.update_next_hops(&links);
+                is_outdated = false;
+                let needs_reports = !known.states.are_all_responsive() || !links.next_hops.relayed().is_empty();
                 let up = links.connected.borrow().clone();
                 for (node, peer) in up.into_iter().filter_map(|node| Some((node, links.peers.get(node)?))) {
                     let request = Request { kind: Kind::Reach.number(), ..Request::default() };
                     peer.probe_links_if_unresponsive(&links.return_links, &request);
-                    if !known.queries_in_flight.contains(&node)
+                    let is_idle = |seen: Instant| seen.elapsed() >= QUERY_IDLE_PEER_AFTER;
+                    if (needs_reports || peer.last_seen(&links.return_links).is_none_or(is_idle))
+                        && !known.queries_in_flight.contains(&node)
                         && let Ok(answer) = peer.begin_call(&links.return_links, request, REACHABILITY_TIMEOUT)
                     {
                         known.queries_in_flight.insert(node);
