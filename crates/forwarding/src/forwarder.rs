@@ -56,8 +56,9 @@ pub struct Routes {
 }
 
 impl Routes {
-    fn new(strategy: Strategy) -> Self {
-        Routes { remote: RwLock::new(RemoteRoutes::new(strategy)), ..Routes::default() }
+    fn new(strategy: Strategy, summaries: Vec<String>) -> Self {
+        let (local, remote) = (LocalRoutes::new(summaries), RemoteRoutes::new(strategy));
+        Routes { local: Mutex::new(local), remote: RwLock::new(remote), version: AtomicU64::default() }
     }
 
     fn version(&self) -> u64 {
@@ -126,9 +127,16 @@ impl StreamInitializer for Routes {
 }
 
 impl Forwarder {
-    /// `strategy` selects the member of a shared subscription that receives each message.
-    pub fn new(me: NodeId, mesh: Arc<Mesh>, strategy: Strategy, inboxes: Arc<dyn InboxRouteProgress>) -> Self {
-        let routes = Arc::new(Routes::new(strategy));
+    /// `strategy` selects the member of a shared subscription that receives each message. Each of the `summaries` is
+    /// announced in place of the filters that it covers.
+    pub fn new(
+        me: NodeId,
+        mesh: Arc<Mesh>,
+        strategy: Strategy,
+        summaries: Vec<String>,
+        inboxes: Arc<dyn InboxRouteProgress>,
+    ) -> Self {
+        let routes = Arc::new(Routes::new(strategy, summaries));
         routes.remote.write().set_local_node(me);
         Forwarder {
             streams: OutgoingStreams::new(mesh, routes.clone()),
@@ -160,7 +168,9 @@ impl Forwarder {
         let open = streams.peers();
         streams.set_peers(&live.into_keys().collect());
         self.routes.remote.write().set_members(me, members);
-        let own = self.routes.local.lock();
+        let mut own = self.routes.local.lock();
+        // An announcement since `set_live` may have gone to the previous set of streams.
+        own.outdate_acks();
         for node in need_snapshot.into_iter().filter(|node| open.contains(node)) {
             for part in own.snapshot_parts(node) {
                 // If the peer's queue is full, this part of the route snapshot is dropped. The peer then detects a gap
@@ -285,6 +295,7 @@ impl RouteAnnouncer for Forwarder {
     fn announce(&self) -> Option<RoutePropagation> {
         let streams = &self.streams;
         let own = self.routes.local.lock();
+        let version = own.unacknowledged_version()?;
         let peers = streams.peers();
         if peers.is_empty() {
             return None;
@@ -299,8 +310,11 @@ impl RouteAnnouncer for Forwarder {
                 Err(EnqueueError::Full) => return Some(Box::pin(std::future::ready(false))),
             }
         }
+        let routes = self.routes.clone();
         Some(Box::pin(async move {
-            join_all(sent).await;
+            if join_all(sent).await.into_iter().all(|is_acknowledged| is_acknowledged) {
+                routes.local.lock().record_acknowledged(version);
+            }
             true
         }))
     }

@@ -97,6 +97,7 @@ impl Node {
             NodeId(id),
             mesh.clone(),
             rollcall_routing::Strategy::default(),
+            vec!["cmd/+".to_owned()],
             Arc::new(NoInboxes),
         ));
         Node { id: NodeId(id), mesh, answers, forwarder, sessions: Arc::default() }
@@ -346,4 +347,25 @@ async fn a_dead_node_that_wants_only_qos_0_holds_no_acknowledgement_up() {
     );
     assert_eq!(nodes[0].publishes("s").await, []);
     assert_eq!(nodes[0].forwarder.clone().publish(message("s"), decided).await.nodes, 0, "nor as a latecomer");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn subscriptions_under_a_known_summary_need_no_announcement() {
+    let nodes = cluster(3).await;
+    let (node, forwarder) = (&nodes[0], &nodes[0].forwarder);
+    node.announces("cmd/one").await;
+    forwarder.route_added("cmd/two", false);
+    assert!(forwarder.announce().is_none());
+    forwarder.route_removed("cmd/one", false);
+    assert!(forwarder.announce().is_none());
+    assert_eq!(nodes[1].receivers("cmd/two"), [node.id]);
+    assert_eq!(forwarder.announced_routes("", "", 9), [("cmd/two".to_owned(), 1)]);
+
+    let restarted = [(nodes[0].id, 1), (nodes[1].id, 2), (nodes[2].id, 1)];
+    nodes.iter().for_each(|node| node.knows(&restarted));
+    assert!(within(forwarder.announce().expect("a new incarnation has acknowledged nothing")).await);
+
+    forwarder.route_removed("cmd/two", false);
+    assert!(within(forwarder.announce().expect("the summary ends with its last subscription")).await);
+    assert_eq!(nodes[2].receivers("cmd/two"), []);
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use rollcall_proto::{Route, RouteChange, RoutesDigest, RoutesPart, StreamItem, stream_item::Item};
-use rollcall_routing::OwnRoutes;
+use rollcall_routing::{OwnRoutes, announced_filter};
 use rollcall_types::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 
@@ -16,15 +16,49 @@ const PART_BYTES: usize = 256 * 1024;
 #[derive(Default)]
 pub(crate) struct LocalRoutes {
     routes: OwnRoutes,
+    summaries: Vec<String>,
+    /// The routes without summaries, for listings. `None` if there are no summaries.
+    exact: Option<OwnRoutes>,
+    /// Counts the calls of [`Self::outdate_acks`].
+    peers_version: u64,
+    /// The latest version that all peers have acknowledged.
+    acknowledged: Option<RoutesVersion>,
     incarnation: Incarnation,
     /// The incarnations of the peers that serve or may serve soon.
     live: BTreeMap<NodeId, Incarnation>,
 }
 
+/// Identifies the announced routes and the peers that must know them. Later versions are greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RoutesVersion {
+    peers: u64,
+    sequence: u64,
+}
+
 impl LocalRoutes {
+    pub(crate) fn new(summaries: Vec<String>) -> Self {
+        LocalRoutes { exact: (!summaries.is_empty()).then(OwnRoutes::new), summaries, ..LocalRoutes::default() }
+    }
+
+    /// Returns the current version, unless all peers have acknowledged it.
+    pub(crate) fn unacknowledged_version(&self) -> Option<RoutesVersion> {
+        let version = RoutesVersion { peers: self.peers_version, sequence: self.routes.digest().sequence };
+        Some(version).filter(|version| self.acknowledged != Some(*version))
+    }
+
+    pub(crate) fn record_acknowledged(&mut self, version: RoutesVersion) {
+        self.acknowledged = self.acknowledged.max(Some(version));
+    }
+
+    /// Requires new acknowledgements from all peers, because the membership may have changed.
+    pub(crate) fn outdate_acks(&mut self) {
+        self.peers_version += 1;
+    }
+
     /// Updates this node's incarnation and the live peers. Returns the peers that need a full snapshot: all of them if
     /// this node has a new incarnation, otherwise those that have a new one.
     pub(crate) fn set_live(&mut self, me: Incarnation, live: &BTreeMap<NodeId, Incarnation>) -> Vec<NodeId> {
+        self.outdate_acks();
         let begins = me > self.incarnation;
         if begins {
             self.incarnation = me;
@@ -36,22 +70,32 @@ impl LocalRoutes {
 
     /// Adds a subscription; returns the change to announce, if any.
     pub(crate) fn add(&mut self, filter: &str, qos_0_only: bool) -> Option<Bytes> {
-        self.routes.add(filter, qos_0_only).map(encode_change)
+        if let Some(exact) = &mut self.exact {
+            exact.add(filter, qos_0_only);
+        }
+        self.routes.add(announced_filter(&self.summaries, filter), qos_0_only).map(encode_change)
     }
 
     /// Removes a subscription; returns the change to announce, if any.
     pub(crate) fn remove(&mut self, filter: &str, qos_0_only: bool) -> Option<Bytes> {
-        self.routes.remove(filter, qos_0_only).map(encode_change)
+        if let Some(exact) = &mut self.exact {
+            exact.remove(filter, qos_0_only);
+        }
+        self.routes.remove(announced_filter(&self.summaries, filter), qos_0_only).map(encode_change)
     }
 
     /// Sets the members of a shared group; returns the change to announce, if any.
     pub(crate) fn set_members(&mut self, group: &str, count: u32, away: bool, qos_0_only: u32) -> Option<Bytes> {
+        if let Some(exact) = &mut self.exact {
+            exact.set_members(group, count, away, qos_0_only);
+        }
         self.routes.set_members(group, count, away, qos_0_only).map(encode_change)
     }
 
     /// Returns up to `max` routes that have the prefix and sort after `after`, ordered by filter.
     pub(crate) fn routes_after(&self, prefix: &str, after: &str, max: usize) -> Vec<(String, u32)> {
-        self.routes.filters_after(prefix, after).take(max).map(|(filter, count)| (filter.to_owned(), count)).collect()
+        let routes = self.exact.as_ref().unwrap_or(&self.routes);
+        routes.filters_after(prefix, after).take(max).map(|(filter, count)| (filter.to_owned(), count)).collect()
     }
 
     /// Encodes a snapshot of all routes for one peer, split into parts.

@@ -99,7 +99,8 @@ impl Components {
 
         let resources = Arc::new(ResourceCompiler::new(replication.clone()).await);
         let inbox_routes = replication.inbox_routes().clone();
-        let forwarder = Arc::new(Forwarder::new(me, mesh.clone(), settings::shared_strategy(config), inbox_routes));
+        let (strategy, summaries) = (settings::shared_strategy(config), config.cluster.route_summaries.clone());
+        let forwarder = Arc::new(Forwarder::new(me, mesh.clone(), strategy, summaries, inbox_routes));
         replication.follow_inbox_routes(forwarder.routes());
         let (groups, marks) = (replication.groups().clone(), Arc::<EventDeliveryProgress>::default());
         let broker = Broker::new(

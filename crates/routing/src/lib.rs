@@ -18,6 +18,7 @@ mod peer_routes;
 mod route_table;
 mod routes;
 mod shared;
+mod summaries;
 
 pub use affinity::Affinity;
 pub use conditions::{ConditionCache, ConditionCheck, IgnoreConditions, SubscriptionCondition};
@@ -29,3 +30,4 @@ pub use rollcall_types::{
 };
 pub use routes::{OwnRoutes, Route, RouteChange, RouteDigest, RouteSnapshot};
 pub use shared::{Group, SelectionInput, Strategy, hash_of_client};
+pub use summaries::announced_filter;

@@ -13,6 +13,8 @@ const NAME_BYTES_MAX: usize = 64;
 const USERNAME_BYTES_MAX: usize = 256;
 /// Each partition is a Raft group on every node that has a replica, so their number is limited.
 const PARTITIONS_MAX: u16 = 1_024;
+/// Every new subscription is compared with each summary.
+const ROUTE_SUMMARIES_MAX: usize = 64;
 /// More replicas than this would slow every commit without making it safer.
 const REPLICAS_MAX: u32 = 7;
 /// The allowed lease durations. With a shorter lease, a node with a busy disk would be considered dead. With a longer
@@ -88,7 +90,24 @@ impl Validator {
         }
     }
 
+    fn check_route_summaries(&mut self, summaries: &[String]) {
+        if summaries.len() > ROUTE_SUMMARIES_MAX {
+            let count = summaries.len();
+            self.add_error(format!("cluster.route_summaries has {count} filters; the limit is {ROUTE_SUMMARIES_MAX}"));
+        }
+        for summary in summaries {
+            let problem = match rollcall_types::check_topic_filter(summary) {
+                Err(error) => error.to_string(),
+                Ok(()) if summary.starts_with('$') => "a summary cannot start with $".to_owned(),
+                Ok(()) if !summary.contains(['+', '#']) => "a summary needs a wildcard, as in cmd/+".to_owned(),
+                Ok(()) => continue,
+            };
+            self.add_error(format!("cluster.route_summaries: {summary:?}: {problem}"));
+        }
+    }
+
     fn check_cluster(&mut self, cluster: &ClusterConfig) {
+        self.check_route_summaries(&cluster.route_summaries);
         self.check_name("cluster.name", &cluster.name);
         self.check_range("cluster.partitions", cluster.partitions, (1, PARTITIONS_MAX));
         self.check_range("cluster.replicas", cluster.replicas, (1, REPLICAS_MAX));

@@ -27,6 +27,8 @@ pub struct ClusterConfig {
     pub offline_record_keep_s: u64,
     /// The number of recent client state changes that each partition keeps for feed consumers.
     pub feed_entries_max: u32,
+    /// Topic filters that this node announces to the others in place of the subscriptions that they cover.
+    pub route_summaries: Vec<String>,
     /// Whether to write only formats that the previous release can read, so that an upgrade can be rolled back.
     pub keep_way_back: bool,
     /// Whether a new cluster rejects clients until `rollcall restore` has restored a backup. It has no effect
@@ -56,6 +58,7 @@ impl Default for ClusterConfig {
             status_deadline_ms: 1_000,
             offline_record_keep_s: 604_800,
             feed_entries_max: 131_072,
+            route_summaries: Vec::new(),
             keep_way_back: false,
             await_restore: false,
             secret: None,

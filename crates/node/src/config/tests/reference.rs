@@ -33,6 +33,7 @@ fn everything_set() -> Config {
         status_deadline_ms: plain.status_deadline_ms,
         offline_record_keep_s: plain.offline_record_keep_s,
         feed_entries_max: plain.feed_entries_max,
+        route_summaries: plain.route_summaries,
         keep_way_back: plain.keep_way_back,
         await_restore: plain.await_restore,
         secret: Some(Secret::new("x")),

@@ -204,6 +204,9 @@ fn seeds_are_addresses_and_there_are_as_many_as_nodes() {
 #[test]
 fn numbers_keep_to_their_ranges_and_relations() {
     for (text, expected) in [
+        ("[cluster]\nroute_summaries = [\"cmd/#/x\"]", "cluster.route_summaries: \"cmd/#/x\": "),
+        ("[cluster]\nroute_summaries = [\"$share/g/+\"]", "a summary cannot start with $"),
+        ("[cluster]\nroute_summaries = [\"cmd/${clientid}\"]", "a summary needs a wildcard"),
         ("[cluster]\npartitions = 0", "cluster.partitions must be from 1 to 1024, not 0"),
         ("[cluster]\npartitions = 1025", "cluster.partitions must be from 1 to 1024"),
         ("[cluster]\nreplicas = 0", "cluster.replicas must be from 1 to 7"),
