@@ -11,6 +11,8 @@ pub(super) struct Layout {
     pub(super) nodes: u16,
     /// `None` is the default.
     pub(super) partitions: Option<u16>,
+    /// Whether `cluster.route_summaries` covers the clients' subscriptions.
+    pub(super) has_summary: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,7 +60,7 @@ pub(super) struct Case {
 /// Returns the cases, with those of one layout next to each other. `sizes` are the node counts of the larger clusters.
 pub(super) fn all(sizes: &[u16]) -> Vec<Case> {
     use Figure::{Cpu, CpuBeyondIdle, IdleCpu, Latency, NodeMemory, Rate, RouteMemory};
-    let [one, three] = [1, 3].map(|nodes| Layout { nodes, partitions: None });
+    let [one, three] = [1, 3].map(|nodes| Layout { nodes, partitions: None, has_summary: false });
     let compared =
         |name: &str, layout, load, figures| Case { name: name.to_owned(), layout, load, figures, has_peers: true };
     let persistent = |rate| Load::Publish { qos: 1, persistent: true, rate };
@@ -82,15 +84,20 @@ pub(super) fn all(sizes: &[u16]) -> Vec<Case> {
     };
     let subscribing = Load::Connect { subscribe: true };
     cases.push(own("connect and subscribe", three, subscribing, &[CpuBeyondIdle]));
-    let larger = sizes.iter().map(|nodes| Layout { nodes: *nodes, partitions: None });
-    let largest = sizes.iter().max().map(|nodes| Layout { nodes: *nodes, partitions: Some(MANY_PARTITIONS) });
-    for layout in larger.filter(|layout| *layout != three).chain(largest) {
+    let largest = sizes.iter().max().map(|nodes| Layout { nodes: *nodes, ..three });
+    let larger = sizes.iter().map(|nodes| Layout { nodes: *nodes, ..three }).filter(|layout| *layout != three);
+    let partitioned = [three].into_iter().chain(largest.filter(|largest| *largest != three));
+    for layout in larger.chain(partitioned.map(|layout| Layout { partitions: Some(MANY_PARTITIONS), ..layout })) {
         cases.push(own("idle", layout, Load::Idle, &[IdleCpu]));
         cases.push(own("status", layout, Load::Status { rate: None }, &[CpuBeyondIdle]));
         cases.push(own("connect and subscribe", layout, subscribing, &[CpuBeyondIdle]));
-        if layout.partitions.is_none() && Some(&layout.nodes) == sizes.iter().max() {
+        if Some(layout) == largest {
             cases.push(own("subscriptions of another node", layout, Load::Subscriptions, &[RouteMemory]));
         }
+    }
+    if let Some(layout) = largest.map(|layout| Layout { has_summary: true, ..layout }) {
+        cases.push(own("connect and subscribe", layout, subscribing, &[CpuBeyondIdle]));
+        cases.push(own("subscriptions of another node", layout, Load::Subscriptions, &[RouteMemory]));
     }
     cases
 }
@@ -112,6 +119,7 @@ impl Figure {
 impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.nodes, if self.nodes == 1 { "node" } else { "nodes" })?;
-        self.partitions.map_or(Ok(()), |partitions| write!(f, ", {partitions} partitions"))
+        self.partitions.map_or(Ok(()), |partitions| write!(f, ", {partitions} partitions"))?;
+        f.write_str(if self.has_summary { ", route summary" } else { "" })
     }
 }

@@ -96,7 +96,9 @@ impl Subject {
 
     pub(super) fn takes_part_in(&self, case: &Case) -> bool {
         match self.kind {
-            Kind::Rollcall | Kind::Baseline => true,
+            Kind::Rollcall => true,
+            // An earlier release rejects the key.
+            Kind::Baseline => !case.layout.has_summary,
             _ if !case.has_peers => false,
             Kind::BareHttp => matches!(case.load, Load::Status { .. }),
             Kind::Mosquitto => matches!(case.load, Load::Publish { .. } | Load::Connect { .. }),
@@ -138,12 +140,13 @@ async fn start_rollcall(program: &Path, mut processes: Processes, layout: Layout
     let (admin, mesh) = (processes.addresses(nodes)?, processes.addresses(nodes)?);
     let seeds: Value = mesh.iter().map(ToString::to_string).collect();
     let partitions = layout.partitions.map(|count| format!("partitions = {count}\n")).unwrap_or_default();
+    let summary = if layout.has_summary { "route_summaries = [\"cmd/#\"]\n" } else { "" };
     let ((username, password), mut pids) = (LOGIN, Vec::new());
     for node in 0..usize::from(nodes) {
         let name = format!("n{}", node + 1);
         let config = format!(
             "[node]\nname = \"{name}\"\ndata_dir = \"{name}\"\nadvertise_host = \"127.0.0.1\"\n\
-             [cluster]\nseeds = {seeds}\nexpect_nodes = {nodes}\nsecret = \"bench\"\n{partitions}\
+             [cluster]\nseeds = {seeds}\nexpect_nodes = {nodes}\nsecret = \"bench\"\n{partitions}{summary}\
              [listeners]\nmqtt = \"{}\"\nhttp = \"{}\"\nadmin = \"{}\"\nmesh = \"{}\"\n\
              [limits]\nmessages_per_second = {MESSAGES_PER_SECOND}\n\
              [[auth.bootstrap_users]]\nusername = \"{username}\"\npassword = \"{password}\"\nrole = \"viewer\"\n",
