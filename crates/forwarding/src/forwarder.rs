@@ -262,7 +262,7 @@ impl Forwarder {
         let mut own = self.routes.local.lock();
         if let Some(item) = change(&mut own) {
             for peer in self.streams.peers() {
-                let _ = self.streams.try_send_without_receipt(peer, item.clone());
+                let _ = self.streams.try_send_batched(peer, item.clone());
             }
         }
     }
@@ -303,7 +303,7 @@ impl RouteAnnouncer for Forwarder {
         let item = own.digest();
         let mut sent = Vec::with_capacity(peers.len());
         for peer in peers {
-            match streams.try_send(peer, item.clone()) {
+            match streams.try_send_batched(peer, item.clone()) {
                 Ok(one) => sent.push(one.wait_for_ack()),
                 // The peer is no longer live.
                 Err(EnqueueError::NoStream) => {}

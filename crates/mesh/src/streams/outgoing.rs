@@ -97,7 +97,13 @@ impl OutgoingStreams {
 
     /// Queues an item for a peer, or fails immediately if the queue is full.
     pub fn try_send(&self, to: NodeId, item: Bytes) -> Result<PendingReceipt, EnqueueError> {
-        self.queue(to, &item)?.try_push(item)
+        self.queue(to, &item)?.try_push(item, false)
+    }
+
+    /// Like [`Self::try_send`], but the item waits for the batches in flight, unless a later item must be sent. A node
+    /// that sends small items to every peer thus makes at most one call per peer and round trip.
+    pub fn try_send_batched(&self, to: NodeId, item: Bytes) -> Result<PendingReceipt, EnqueueError> {
+        self.queue(to, &item)?.try_push(item, true)
     }
 
     /// Queues an item without tracking its acknowledgement, or fails immediately if the queue is full.
@@ -173,6 +179,7 @@ async fn send(mesh: &Mesh, peer: NodeId, queue: &StreamQueue) -> StopReason {
     let mut in_flight = FuturesOrdered::new();
     loop {
         while in_flight.len() < STREAM_BATCHES_IN_FLIGHT
+            && (in_flight.is_empty() || queue.has_urgent_items())
             && let Some((batch, behind)) = queue.next_batch()
         {
             let payload = Bytes::from(batch.encode_to_vec());

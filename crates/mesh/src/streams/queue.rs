@@ -69,6 +69,8 @@ struct Item {
     /// The queue capacity reserved for this item. `None` for the items that initialize a new stream, which are exempt
     /// from the limit.
     permit: Option<OwnedSemaphorePermit>,
+    /// Whether the item may wait for the batches in flight, so that it shares the next one with other items.
+    can_wait: bool,
 }
 
 #[derive(Default)]
@@ -106,27 +108,34 @@ impl StreamQueue {
             .await
             .map_err(|_| EnqueueError::NoStream)?;
         let (taken, receiver) = oneshot::channel();
-        self.enqueue(Item { bytes, submitted_at, receipt: Some(taken), permit: Some(room) })?;
+        self.enqueue(Item { bytes, submitted_at, receipt: Some(taken), permit: Some(room), can_wait: false })?;
         Ok(PendingReceipt(receiver))
     }
 
     /// Queues an item, or fails immediately if the queue is full.
-    pub(crate) fn try_push(&self, bytes: Bytes) -> Result<PendingReceipt, EnqueueError> {
+    pub(crate) fn try_push(&self, bytes: Bytes, can_wait: bool) -> Result<PendingReceipt, EnqueueError> {
         let (taken, receiver) = oneshot::channel();
         let permit = Some(self.try_reserve(&bytes)?);
-        self.enqueue(Item { bytes, submitted_at: Instant::now(), receipt: Some(taken), permit })?;
+        self.enqueue(Item { bytes, submitted_at: Instant::now(), receipt: Some(taken), permit, can_wait })?;
         Ok(PendingReceipt(receiver))
     }
 
     /// Queues an item without tracking its acknowledgement, or fails immediately if the queue is full.
     pub(crate) fn try_push_without_receipt(&self, bytes: Bytes) -> Result<(), EnqueueError> {
         let permit = Some(self.try_reserve(&bytes)?);
-        self.enqueue(Item { bytes, submitted_at: Instant::now(), receipt: None, permit })
+        self.enqueue(Item { bytes, submitted_at: Instant::now(), receipt: None, permit, can_wait: false })
     }
 
     /// Returns the number of unacknowledged items.
     pub(crate) fn len(&self) -> usize {
         self.state.lock().items.len()
+    }
+
+    /// Returns true if the unsent items fill a batch, or one of them must not wait for the batches in flight.
+    pub(crate) fn has_urgent_items(&self) -> bool {
+        let state = self.state.lock();
+        let mut unsent = state.items.range(state.in_flight..);
+        unsent.len() >= STREAM_BATCH_ITEMS_MAX || unsent.any(|item| !item.can_wait)
     }
 
     /// Records the stream id that the peer reported as current.
@@ -145,7 +154,13 @@ impl StreamQueue {
             waiting.items.pop_front(); // an unacknowledged initial item of the previous stream
         }
         for bytes in opening.into_iter().rev() {
-            waiting.items.push_front(Item { bytes, submitted_at: Instant::now(), receipt: None, permit: None });
+            waiting.items.push_front(Item {
+                bytes,
+                submitted_at: Instant::now(),
+                receipt: None,
+                permit: None,
+                can_wait: false,
+            });
         }
     }
 
