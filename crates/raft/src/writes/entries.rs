@@ -60,7 +60,11 @@ impl EntryWriter {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
+                Some(()) = in_flight.next(), if !in_flight.is_empty() => {
+                    // Proposals that arrived while no further entry was allowed share the next one.
+                    let room = BATCHES_PER_ENTRY_MAX.saturating_sub(waiting.len());
+                    waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
+                }
                 n = queue.recv_many(&mut waiting, BATCHES_PER_ENTRY_MAX), if waiting.is_empty() => {
                     if n == 0 {
                         return;
