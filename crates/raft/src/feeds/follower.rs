@@ -2,17 +2,18 @@
 //! peer if there is none. Feeds are how a node reliably learns of takeovers, kicks and wills that are due.
 
 use crate::{
-    config::{FEED_ENTRIES_PER_REPLY, FEED_POLL_TIMEOUT, RETRY_DELAY},
+    config::{FEED_CATCH_UP_TIMEOUT, FEED_ENTRIES_PER_REPLY, FEED_LINGER, FEED_POLL_TIMEOUT, RETRY_DELAY},
     groups::Groups,
     payload::{self, FEED_FORMAT_VERSION, PayloadError},
 };
 use bytes::Bytes;
 use prost::Message as _;
 use rollcall_contracts::mutants::Mutant;
-use rollcall_presence::{FeedEntry, FeedEntryV1, PartitionState};
+use rollcall_presence::{FeedEntry, FeedEntryV1, PartitionState, Transition};
 use rollcall_proto::{Kind, ReadFeedReply, ReadFeedRequest};
-use rollcall_types::{FeedPosition, GroupId, LogIndex, PartitionId};
+use rollcall_types::{DisconnectReason, FeedPosition, GroupId, LogIndex, PartitionId};
 use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Receives the entries that this node reads from the partitions' feeds.
@@ -45,6 +46,12 @@ pub struct FeedRead {
 /// Reads a partition's feed after the cursor, from the local replica or a peer, and waits a limited time for new
 /// entries. Returns `None` if no replica responded; the caller should retry after a delay.
 pub async fn read_feed(groups: &Groups, partition: PartitionId, after: FeedPosition) -> Option<FeedRead> {
+    // A peer delays the response to a long poll, so existing entries are requested without one.
+    let at_once = FeedReadLimits { max_wait: FEED_CATCH_UP_TIMEOUT, ..FOLLOWER_LIMITS };
+    let existing = read(groups, partition, Some(after), at_once).await?;
+    if existing.gap || !existing.entries.is_empty() {
+        return Some(existing);
+    }
     read(groups, partition, Some(after), FOLLOWER_LIMITS).await
 }
 
@@ -105,7 +112,7 @@ pub(crate) async fn read(
     patience: FeedReadLimits,
 ) -> Option<FeedRead> {
     if groups.readable_replica_of(partition).is_some() {
-        return read_local(groups, partition, cursor, patience).await;
+        return read_local(groups, partition, cursor, patience, Duration::ZERO).await;
     }
     let group = GroupId::partition(partition);
     let target = groups.request_target(group)?;
@@ -131,22 +138,26 @@ pub(crate) async fn read(
     Some(FeedRead { entries, gap: reply.gap, last })
 }
 
+/// Entries that are not urgent are returned no sooner than `linger` after the call.
 async fn read_local(
     groups: &Groups,
     partition: PartitionId,
     cursor: Option<FeedPosition>,
     patience: FeedReadLimits,
+    linger: Duration,
 ) -> Option<FeedRead> {
     let hosted = groups.readable_replica_of(partition)?;
     let mut watch = hosted.replica().watch();
-    let until = tokio::time::Instant::now() + patience.max_wait;
+    let began = Instant::now();
     loop {
         watch.borrow_and_update();
         let read = {
             let applied = hosted.replica().read();
             read_from_state(&applied.state.presence, applied.index(), cursor, patience.max_entries)
         };
-        if read.gap || !read.entries.is_empty() || cursor.is_none() {
+        let until = began + if read.entries.is_empty() { patience.max_wait } else { linger.min(patience.max_wait) };
+        let is_due = read.gap || cursor.is_none() || read.entries.len() >= patience.max_entries;
+        if is_due || Instant::now() >= until || read.entries.iter().any(|entry| is_urgent(&entry.transition)) {
             return Some(read);
         }
         match tokio::time::timeout_at(until, watch.changed()).await {
@@ -155,6 +166,13 @@ async fn read_local(
             Err(_) => return Some(read),
         }
     }
+}
+
+/// A will must reach subscribers before the messages of the client's next connection, and a node must close a
+/// connection whose claim others have ended.
+fn is_urgent(transition: &Transition) -> bool {
+    use DisconnectReason::{Discarded, Kicked, NodeLost, Takeovered};
+    matches!(transition, Transition::WillDue(_) | Transition::Disconnected(Takeovered | Discarded | Kicked | NodeLost))
 }
 
 /// Reads the feed in `state` without waiting. `applied` is the index of the last log entry applied to `state`.
@@ -189,7 +207,7 @@ pub(crate) async fn handle_peer_request(
         max_entries: usize::try_from(request.limit).unwrap_or(usize::MAX).clamp(1, FEED_ENTRIES_PER_REPLY),
         max_wait: Duration::from_millis(u64::from(request.wait_ms)).min(FEED_POLL_TIMEOUT),
     };
-    let read = read_local(groups, partition, cursor, patience)
+    let read = read_local(groups, partition, cursor, patience, FEED_LINGER)
         .await
         .ok_or_else(|| format!("partition {partition} has no replica on this node"))?;
     let entries = read

@@ -3,6 +3,7 @@
 
 mod clocks;
 mod cluster;
+mod feeds;
 mod inboxes;
 mod restoring;
 mod retained;
