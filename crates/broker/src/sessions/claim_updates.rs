@@ -71,7 +71,17 @@ impl ClaimTracker {
     /// Waits until the feed has delivered the claim and no session fetch for it is in progress. Returns false on
     /// timeout.
     pub(crate) async fn wait_until_settled(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
-        let until = Instant::now() + CLAIM_WAIT_TIMEOUT;
+        self.is_settled_by(Instant::now() + CLAIM_WAIT_TIMEOUT, partition, client_id, epoch).await
+    }
+
+    /// Like [`Self::wait_until_settled`], with the caller's deadline.
+    pub(crate) async fn is_settled_by(
+        &self,
+        until: Instant,
+        partition: PartitionId,
+        client_id: &ClientId,
+        epoch: Epoch,
+    ) -> bool {
         while !self.is_settled(partition, client_id, epoch) {
             if Instant::now() >= until {
                 return false;

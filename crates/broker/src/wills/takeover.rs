@@ -16,8 +16,9 @@ use rollcall_types::{ClientId, Message, PartitionId, QoS};
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
 
-/// Maximum time that a CONNECT waits for the previous connection's will to be published.
-const PREVIOUS_WILL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum time that a CONNECT waits for the previous connection's will to be published. If a node hangs, reading the feed
+/// can take 1.5 s and storing a retained will another 2 s, because each first tries that node.
+const PREVIOUS_WILL_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Wills {
     /// Publishes the due will of a connection that a claim of this node has taken over. Call it before the feed
@@ -58,7 +59,7 @@ impl Wills {
         // The feed delivers the previous connection's will before the new claim, so wait for the claim first.
         if granted.displaced.is_some()
             && let Some(known) = self.store.local_claim_info(client_id, granted.epoch)
-            && !self.claims.wait_until_settled(known.partition, client_id, granted.epoch).await
+            && !self.claims.is_settled_by(until, known.partition, client_id, granted.epoch).await
         {
             return;
         }

@@ -16,4 +16,5 @@ mod pair;
 mod reconciling;
 mod session_stores;
 mod taking_over;
+mod will_order;
 mod world;

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use rollcall_contracts::{
-    ClaimError, ClaimGranted, KeepAliveFuture, OnlineStatus, PresenceStore, RecordFuture, StatusError,
+    ClaimError, ClaimGranted, KeepAliveFuture, LocalClaimInfo, OnlineStatus, PresenceStore, RecordFuture, StatusError,
 };
 use rollcall_presence::{ClaimDetails, ReplacedClaim};
 use rollcall_types::{ClientId, DisconnectReason, Epoch, LogIndex, PartitionId};
@@ -28,6 +28,8 @@ pub(crate) struct FakeStore {
     /// The test ends a session whose claim is already released.
     pub(crate) expects_offline_expiry: AtomicBool,
     pub(crate) stores_will_owners: AtomicBool,
+    /// Claims belong to partition 0, whose feed the test delivers.
+    pub(crate) has_feed: AtomicBool,
     /// Epochs of claims made on other nodes.
     pub(crate) elsewhere: Mutex<BTreeMap<ClientId, Epoch>>,
     /// The session that each claim names.
@@ -56,6 +58,7 @@ impl Default for FakeStore {
             all_released: AtomicBool::new(true),
             expects_offline_expiry: AtomicBool::new(false),
             stores_will_owners: AtomicBool::new(false),
+            has_feed: AtomicBool::new(false),
             elsewhere: Mutex::default(),
             displaced: Mutex::default(),
             session: Mutex::default(),
@@ -128,6 +131,10 @@ impl PresenceStore for FakeStore {
         self.releases.lock().unwrap().push((client_id, epoch, reason));
         let mut held = self.held.subscribe();
         Box::pin(async move { held.wait_for(|held| !held).await.map(|_| true).map_err(|_| ClaimError::NotServing) })
+    }
+
+    fn local_claim_info(&self, _: &ClientId, _: Epoch) -> Option<LocalClaimInfo> {
+        self.has_feed.load(Ordering::SeqCst).then_some(LocalClaimInfo { partition: PartitionId(0), connected_at: None })
     }
 
     async fn kick(&self, _: ClientId) -> Result<bool, ClaimError> {
