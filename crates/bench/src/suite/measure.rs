@@ -2,6 +2,7 @@
 
 use super::{
     cases::{Case, Figure, Load},
+    generator::Generator,
     subjects::{Deployment, rollcall_command},
 };
 use crate::process_usage::Usage;
@@ -10,7 +11,6 @@ use serde_json::Value;
 use std::{
     collections::BTreeMap,
     path::PathBuf,
-    process::{Child, Stdio},
     time::{Duration, Instant},
 };
 use tokio::time::sleep;
@@ -23,6 +23,8 @@ const IDLE_DURATION_FACTOR: u32 = 2;
 /// A run that falls further behind its fixed rate measures a backlog instead of that rate.
 const FIXED_RATE_SHARE_MIN: f64 = 0.9;
 const CONNECTS: u32 = 6000;
+/// Fewer, because these also run on the largest clusters.
+const SUBSCRIBING_CONNECTS: u32 = 3000;
 const SUBSCRIPTIONS: u32 = 15_000;
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -35,6 +37,9 @@ pub(super) struct Measurer {
 
 impl Measurer {
     pub(super) async fn measure(&self, deployment: &mut Deployment, case: &Case) -> Result<Sample, Failure> {
+        if matches!(case.load, Load::Connect { .. } | Load::Subscriptions) {
+            self.log_in_everywhere(deployment).await?;
+        }
         let needs_idle_cpu = case.figures.contains(&Figure::CpuBeyondIdle) && deployment.idle_cpu_us.is_none();
         if needs_idle_cpu {
             self.measure_idle(deployment).await?;
@@ -43,11 +48,20 @@ impl Measurer {
             Load::Idle => self.measure_idle(deployment).await,
             Load::Subscriptions => self.measure_route_memory(deployment).await,
             load => {
-                let report = finish(self.spawn(deployment, &self.arguments(deployment, load))?)?;
+                let report = self.spawn(deployment, &self.arguments(deployment, load))?.report().await?;
                 read_report(&report, deployment.idle_cpu_us.unwrap_or_default())
             }
         };
         deployment.processes.check_running().and(sample)
+    }
+
+    /// The first login on a node verifies the password's hash, which costs as much as hundreds of connects.
+    async fn log_in_everywhere(&self, deployment: &Deployment) -> Result<(), Failure> {
+        let Some((name, _)) = deployment.login else { return Ok(()) };
+        let targets: String = deployment.mqtt.iter().map(|one| format!(" --target {one}")).collect();
+        let count = deployment.mqtt.len();
+        let arguments = format!("connect{targets} --username {name} --serial --count {count} --id-prefix FIRST");
+        self.spawn(deployment, &arguments)?.report().await.map(drop)
     }
 
     async fn measure_idle(&self, deployment: &mut Deployment) -> Result<Sample, Failure> {
@@ -67,13 +81,13 @@ impl Measurer {
         let before = resident().collect::<Result<Vec<i64>, Failure>>()?;
         let mut growth = vec![0; others.len()];
         let mut load = self.spawn(deployment, &self.arguments(deployment, Load::Subscriptions))?;
-        while matches!(load.try_wait(), Ok(None)) {
+        while load.is_running() {
             for ((peak, before), now) in growth.iter_mut().zip(&before).zip(resident()) {
                 *peak = (now? - before).max(*peak);
             }
             sleep(MEMORY_SAMPLE_INTERVAL).await;
         }
-        read_report(&finish(load)?, 0.0)?;
+        read_report(&load.report().await?, 0.0)?;
         growth.sort_unstable();
         let bytes = growth.get(growth.len() / 4).copied().unwrap_or_default();
         Ok([(Figure::RouteMemory, bytes as f64 / f64::from(SUBSCRIPTIONS))].into())
@@ -93,11 +107,12 @@ impl Measurer {
                 format!("status {url} {user} --ids 2000 {period} {}", at(rate))
             }
             Load::Connect { subscribe } => {
+                let count = if subscribe { SUBSCRIBING_CONNECTS } else { CONNECTS };
                 let subscribe = if subscribe { "--subscribe cmd/{id} --id-prefix SUB" } else { "" };
-                format!("connect {} {login} --count {CONNECTS} {subscribe}", targets(usize::MAX))
+                format!("connect {} {login} --count {count} {subscribe}", targets(usize::MAX))
             }
             Load::Subscriptions => {
-                let subscribe = "--subscribe cmd/{id}/# --id-prefix ONE --hold-s 1";
+                let subscribe = "--subscribe cmd/{id}/# --id-prefix ONE --inflight 500 --hold-s 1";
                 format!("connect {} {login} --count {SUBSCRIPTIONS} {subscribe}", targets(1))
             }
             Load::Publish { qos, persistent, rate } => {
@@ -109,19 +124,13 @@ impl Measurer {
         }
     }
 
-    fn spawn(&self, deployment: &Deployment, arguments: &str) -> Result<Child, Failure> {
+    fn spawn(&self, deployment: &Deployment, arguments: &str) -> Result<Generator, Failure> {
         let pids = deployment.pids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
         let mut command = rollcall_command(&self.program);
         command.arg("bench").args(arguments.split_whitespace()).args(["--json", "--server-pid", &pids]);
         command.envs(deployment.login.map(|(_, password)| ("ROLLCALL_PASSWORD", password)));
-        let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        child.map_err(|error| Failure::io("cannot start the load generator", &error))
+        Generator::spawn(&mut command)
     }
-}
-
-fn finish(load: Child) -> Result<Value, Failure> {
-    let output = load.wait_with_output().map_err(|error| Failure::io("cannot wait for the load generator", &error))?;
-    serde_json::from_slice(&output.stdout).map_err(|_| Failure::new(String::from_utf8_lossy(&output.stderr).trim()))
 }
 
 /// Reads the JSON report of `bench status`, `connect` or `publish`. A run with errors yields no figures, because errors

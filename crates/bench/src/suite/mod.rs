@@ -2,6 +2,7 @@
 //! rounds, and prints the table of `docs/benchmarks.md`.
 
 mod cases;
+mod generator;
 mod measure;
 mod peers;
 mod processes;
@@ -11,26 +12,33 @@ mod table;
 use crate::{arguments::BenchSuiteArguments, runtime};
 use cases::{Case, Layout};
 use measure::Measurer;
+use processes::Processes;
 use rollcall_terminal::{failure::Failure, output};
+use std::{future::poll_fn, path::Path, task::Poll};
 use subjects::Subject;
 use table::Results;
+use tokio::signal::unix::{SignalKind, signal};
 
 pub(crate) fn run(arguments: &BenchSuiteArguments) -> Result<(), Failure> {
     let program = std::env::current_exe().map_err(|error| Failure::io("cannot find this program", &error))?;
     let subjects = Subject::find_all(&program, arguments)?;
     let mut cases = cases::all(&arguments.nodes);
-    cases.retain(|case| arguments.only.is_empty() || arguments.only.iter().any(|text| case.name.contains(text)));
-    if cases.is_empty() {
-        return Err(Failure::new("--only matches no case; try status, connects, persistent, clean or idle"));
+    if let Some(text) = arguments.only.iter().find(|text| !cases.iter().any(|case| case.name.contains(*text))) {
+        let names: Vec<&str> = cases.iter().map(|case| case.name.as_str()).collect();
+        return Err(Failure::new(format!("--only {text:?} matches none of the cases: {}", names.join("; "))));
     }
+    cases.retain(|case| arguments.only.is_empty() || arguments.only.iter().any(|text| case.name.contains(text)));
+    let parent = arguments.data_dir.clone().unwrap_or_else(std::env::temp_dir);
+    // Fails early if the directory is not writable.
+    drop(Processes::new(&parent)?);
     let measurer = Measurer { program, duration_s: arguments.duration_s };
     let mut results = Results::default();
-    // An interrupt drops the rounds, which stops the servers and deletes their files.
+    // A signal drops the rounds, which stops the servers and deletes their files.
     let is_complete = runtime::run(1, async {
         tokio::select! {
             biased;
-            _ = tokio::signal::ctrl_c() => Ok(false),
-            () = run_rounds(arguments, &subjects, &cases, &measurer, &mut results) => Ok(true),
+            () = stop_signal() => Ok(false),
+            () = run_rounds(arguments.rounds, &parent, &subjects, &cases, &measurer, &mut results) => Ok(true),
         }
     })?;
     let names: Vec<&str> = subjects.iter().map(Subject::name).collect();
@@ -42,39 +50,45 @@ pub(crate) fn run(arguments: &BenchSuiteArguments) -> Result<(), Failure> {
     }
 }
 
+async fn stop_signal() {
+    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
+    let mut signals: Vec<_> = kinds.into_iter().filter_map(|kind| signal(kind).ok()).collect();
+    poll_fn(|context| match signals.iter_mut().any(|signal| signal.poll_recv(context).is_ready()) {
+        true => Poll::Ready(()),
+        false => Poll::Pending,
+    })
+    .await;
+}
+
 /// Only one subject runs at a time, because even an idle cluster uses CPU time.
 async fn run_rounds(
-    arguments: &BenchSuiteArguments,
+    rounds: u32,
+    parent: &Path,
     subjects: &[Subject],
     cases: &[Case],
     measurer: &Measurer,
     results: &mut Results,
 ) {
-    for round in 1..=arguments.rounds {
+    for round in 1..=rounds {
         for same_layout in cases.chunk_by(|one, next| one.layout == next.layout) {
             for subject in subjects {
                 let cases: Vec<&Case> = same_layout.iter().filter(|case| subject.takes_part_in(case)).collect();
                 let Some(layout) = cases.first().map(|case| case.layout) else { continue };
-                output::print_stderr(format_args!(
-                    "round {round} of {}: {}, {layout}",
-                    arguments.rounds,
-                    subject.name()
-                ));
-                run_cases(arguments, (subject, layout), &cases, measurer, results).await;
+                output::print_stderr(format_args!("round {round} of {rounds}: {}, {layout}", subject.name()));
+                run_cases(parent, (subject, layout), &cases, measurer, results).await;
             }
         }
     }
 }
 
 async fn run_cases(
-    arguments: &BenchSuiteArguments,
+    parent: &Path,
     (subject, layout): (&Subject, Layout),
     cases: &[&Case],
     measurer: &Measurer,
     results: &mut Results,
 ) {
-    let parent = arguments.data_dir.clone().unwrap_or_else(std::env::temp_dir);
-    let mut deployment = subject.start(layout, &parent).await;
+    let mut deployment = subject.start(layout, parent).await;
     for case in cases {
         let sample = match &mut deployment {
             Ok(deployment) => measurer.measure(deployment, case).await,

@@ -24,6 +24,9 @@ impl Results {
     pub(super) fn to_markdown(&self, cases: &[Case], subjects: &[&str]) -> String {
         let subjects: Vec<&str> =
             subjects.iter().copied().filter(|subject| self.0.keys().any(|(_, name)| name == subject)).collect();
+        if subjects.is_empty() {
+            return String::new();
+        }
         let mut table =
             format!("| case | figure | {} |\n|---|---|{}\n", subjects.join(" | "), "---|".repeat(subjects.len()));
         for case in cases {
@@ -75,6 +78,7 @@ mod tests {
         let mut cases = cases::all(&[]);
         cases.retain(|case| case.figures == [Figure::Rate]);
         let mut results = Results::default();
+        assert_eq!(results.to_markdown(&cases, &["one"]), "", "a table without columns is not valid Markdown");
         for rate in [Some(69_049.0), None, Some(123_456.0), Some(999.7)] {
             results.record(&cases[0], "one", rate.map(|rate| [(Figure::Rate, rate)].into()));
         }
