@@ -110,9 +110,10 @@ pub(crate) fn with_timings(mut steps: Vec<Step>) -> Vec<Step> {
     steps
 }
 
-/// Tests that take minutes each. CI skips them and runs the same faults against Kafka; `verify` and the campaign run
-/// them.
-const LONG_TESTS: [&str; 3] = [
+/// Tests that take minutes each. CI skips them, and runs the same faults against Kafka or a smaller cluster; `verify`
+/// and the campaign run them.
+const LONG_TESTS: [&str; 4] = [
+    "a_large_cluster_loses_four_nodes",
     "rocketmq_loses_nothing_through_outages",
     "an_mqtt_bridge_loses_nothing_through_outages",
     "an_http_sink_loses_nothing_through_outages",

@@ -5,6 +5,7 @@ pub(crate) mod daily_work;
 pub(crate) mod drain;
 pub(crate) mod four_nodes;
 pub(crate) mod inspect;
+pub(crate) mod many_nodes;
 pub(crate) mod membership;
 pub(crate) mod metrics_show;
 pub(crate) mod outage_messages;
