@@ -88,6 +88,10 @@ impl Disk {
     /// Mounts again after a cut; the journal is replayed. No process may have a file open.
     pub fn restore_power(&self) {
         run("umount", &[&text(&self.mount)]).expect("nobody uses the disk any more");
+        // Another mount namespace may still hold the stopped file system, and mounting the same file would return it again.
+        let copy = self.image.with_extension("copy");
+        run("cp", &["--sparse=always", &text(&self.image), &text(&copy)]).expect("the image is copied");
+        std::fs::rename(copy, &self.image).expect("the copy replaces the image");
         self.attach();
     }
 }
@@ -126,9 +130,14 @@ mod tests {
         kept.write_all(b", and more that is not").unwrap();
         std::fs::write(mount.join("lost"), "never synced").unwrap();
         drop(kept);
+        // A second mount keeps the stopped file system alive, as another mount namespace does.
+        let second = tempfile::tempdir().unwrap();
+        run("mount", &["--bind", &text(&mount), &text(second.path())]).unwrap();
         disk.cut_power();
         assert!(std::fs::write(mount.join("late"), "x").is_err(), "the disk is off");
         disk.restore_power();
+        run("umount", &[&text(second.path())]).unwrap();
+        std::fs::write(mount.join("later"), "x").expect("the disk is on");
         assert_eq!(std::fs::read_to_string(mount.join("kept")).unwrap(), "synced");
         assert!(!mount.join("lost").exists());
     }
