@@ -180,7 +180,7 @@ impl Broker {
         let interests = InterestQueries::new(&resources, &inboxes);
         let diagnostics = ClientDiagnostics::new(&resources, &inboxes, &retained);
         let data_plane = HttpDataPlane::new(&publisher, &clients);
-        let peer_server = PeerServer::new(&resources, &inboxes, &handover, &clients, &interests, &diagnostics);
+        let peer_server = PeerServer::new(&resources, &inboxes, &handover, &wills, &clients, &interests, &diagnostics);
         let drainer = Drainer::new(&resources, &handover);
         let reconciler = Reconciler::new(&resources, &sessions, &events);
         let Resources { lease, sockets, exporter, traces, refusals, packet_traces, .. } = resources;

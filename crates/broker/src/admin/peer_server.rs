@@ -11,6 +11,7 @@ use crate::{
     },
     resources::Resources,
     traces::TraceLog,
+    wills::Wills,
 };
 use bytes::Bytes;
 use rollcall_contracts::{ControlError, RefusalQuery};
@@ -21,6 +22,7 @@ pub struct PeerServer {
     peer_client: PeerClient,
     inboxes: Arc<Inboxes>,
     handover: Arc<Handover>,
+    wills: Arc<Wills>,
     clients: Arc<ClientAdmin>,
     interests: Arc<InterestQueries>,
     refusals: Arc<RefusalLog>,
@@ -34,6 +36,7 @@ impl PeerServer {
         resources: &Resources,
         inboxes: &Arc<Inboxes>,
         handover: &Arc<Handover>,
+        wills: &Arc<Wills>,
         clients: &Arc<ClientAdmin>,
         interests: &Arc<InterestQueries>,
         diagnostics: &Arc<ClientDiagnostics>,
@@ -42,6 +45,7 @@ impl PeerServer {
             peer_client: resources.peer_client.clone(),
             inboxes: inboxes.clone(),
             handover: handover.clone(),
+            wills: wills.clone(),
             clients: clients.clone(),
             interests: interests.clone(),
             refusals: resources.refusals.clone(),
@@ -64,6 +68,10 @@ impl PeerServer {
             }
             PeerRequest::FlushInboxWrites => {
                 self.inboxes.flush_writes().await;
+                encode(&PeerReply::Flushed)
+            }
+            PeerRequest::FlushWills { partition, through } => {
+                self.wills.flush(partition, through).await;
                 encode(&PeerReply::Flushed)
             }
             PeerRequest::DiscardSession { client_id, epoch } => self.handover.discard_session(&client_id, epoch).await,

@@ -237,6 +237,7 @@ impl Connector {
             .claim(&client_id, || self.claim_details(&request, &account, peer))
             .await
             .map_err(refusal_for_claim_error)?;
+        let has_will = request.will.is_some();
         drop(request);
         if granted.displaced.is_some() {
             self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
@@ -263,7 +264,7 @@ impl Connector {
                 (turn, None)
             }
         };
-        self.wills.wait_for_previous_will(&client_id, &granted).await;
+        self.wills.wait_for_previous_will(&client_id, &granted, has_will).await;
         fresh.mark_attached();
         // There is no await from here on, so dropping the future cannot leak the claim.
         let number = self.registry.next_number();

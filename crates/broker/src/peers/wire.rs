@@ -97,6 +97,11 @@ pub(crate) enum PeerRequest {
         id: u64,
         filter: PacketFilter,
     },
+    /// Waits until the node has delivered and retained the due wills up to this position of the partition's feed.
+    FlushWills {
+        partition: PartitionId,
+        through: FeedPosition,
+    },
 }
 
 /// Identifies the session to locate for a handover.

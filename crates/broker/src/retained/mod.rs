@@ -85,6 +85,13 @@ impl Retained {
         }
     }
 
+    /// Waits until the messages stored in the background so far are committed or have failed.
+    pub(crate) async fn flush(&self) {
+        if let Some(store) = self.store.as_ref() {
+            store.flush().await;
+        }
+    }
+
     /// Schedules the delivery of the retained and `$SYS` messages that match these new subscriptions.
     pub fn send_matching(
         &self,

@@ -13,7 +13,10 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 /// Maximum wait for the feed to deliver a committed claim. It is shorter than the requesting node's timeout.
 const CLAIM_WAIT_TIMEOUT: Duration = Duration::from_millis(1000);
@@ -29,8 +32,8 @@ pub(crate) struct SessionFetchGuard {
 pub struct ClaimTracker {
     lease: Arc<dyn LeaseGate>,
     sessions: Arc<Sessions>,
-    /// The epoch of the latest claim seen in each partition's feed.
-    latest_epochs: Mutex<BTreeMap<PartitionId, Epoch>>,
+    /// The epoch of the latest claim seen in each partition's feed; `None` before the first.
+    latest_epochs: Mutex<BTreeMap<PartitionId, watch::Sender<Option<Epoch>>>>,
     /// The claims whose sessions this node is fetching from another node, at most one per client.
     fetching: Mutex<HashMap<ClientId, Epoch>>,
 }
@@ -47,7 +50,7 @@ impl ClaimTracker {
 
     /// Returns true if the feed has delivered this claim and no session fetch for it is in progress.
     fn is_settled(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
-        self.latest_epochs.lock().get(&partition).is_none_or(|last| *last >= epoch)
+        self.latest_epochs.lock().get(&partition).and_then(|last| *last.borrow()).is_none_or(|last| last >= epoch)
             && self.fetching.lock().get(client_id) != Some(&epoch)
     }
 
@@ -63,25 +66,24 @@ impl ClaimTracker {
         {
             session.record_later_claim(after, entry.epoch, serving);
         }
-        let mut last = self.latest_epochs.lock();
-        let last = last.entry(partition).or_default();
-        *last = entry.epoch.max(*last);
+        self.latest_epochs
+            .lock()
+            .entry(partition)
+            .or_default()
+            .send_modify(|last| *last = Some(entry.epoch).max(*last));
+    }
+
+    /// Waits until the feed has delivered a claim that this process made. The caller sets the timeout.
+    pub(crate) async fn wait_for_own_claim(&self, partition: PartitionId, epoch: Epoch) {
+        let mut last = self.latest_epochs.lock().entry(partition).or_default().subscribe();
+        // The sender is never dropped.
+        let _ = last.wait_for(|last| *last >= Some(epoch)).await;
     }
 
     /// Waits until the feed has delivered the claim and no session fetch for it is in progress. Returns false on
     /// timeout.
     pub(crate) async fn wait_until_settled(&self, partition: PartitionId, client_id: &ClientId, epoch: Epoch) -> bool {
-        self.is_settled_by(Instant::now() + CLAIM_WAIT_TIMEOUT, partition, client_id, epoch).await
-    }
-
-    /// Like [`Self::wait_until_settled`], with the caller's deadline.
-    pub(crate) async fn is_settled_by(
-        &self,
-        until: Instant,
-        partition: PartitionId,
-        client_id: &ClientId,
-        epoch: Epoch,
-    ) -> bool {
+        let until = Instant::now() + CLAIM_WAIT_TIMEOUT;
         while !self.is_settled(partition, client_id, epoch) {
             if Instant::now() >= until {
                 return false;

@@ -4,7 +4,8 @@
 pub(crate) mod barriers;
 pub(crate) mod pending;
 pub(crate) mod permission;
-pub(crate) mod takeover;
+pub(crate) mod progress;
+pub(crate) mod reconnect;
 
 use crate::{
     client_session::backpressure::Backpressure,
@@ -21,7 +22,7 @@ use crate::{
     resources::Resources,
     retained::Retained,
     sessions::claim_updates::ClaimTracker,
-    wills::pending::PendingWills,
+    wills::{pending::PendingWills, progress::WillProgress},
 };
 use parking_lot::Mutex;
 use rollcall_contracts::{
@@ -57,6 +58,7 @@ pub struct Wills {
     in_flight: Mutex<HashSet<ClientId>>,
     will_published: Notify,
     pending: PendingWills,
+    progress: WillProgress,
 }
 
 impl Wills {
@@ -87,6 +89,7 @@ impl Wills {
             in_flight: Mutex::default(),
             will_published: Notify::default(),
             pending: PendingWills::default(),
+            progress: WillProgress::new(resources.peer_client.clone()),
         })
     }
 

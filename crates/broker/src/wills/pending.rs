@@ -1,5 +1,5 @@
-//! Tracks due wills that inbox groups may not have copied from the feed yet. The client's next CONNECT waits for them.
-//! Otherwise its "online" message could enter an inbox before the "offline" will of its previous connection.
+//! Tracks due wills that other nodes and inbox groups may not have read from the feed yet. The client's next CONNECT
+//! waits for them. Otherwise its "online" message could overtake the "offline" will of its previous connection.
 
 use parking_lot::Mutex;
 use rollcall_contracts::InboxLog;
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 /// Maximum number of tracked wills. The oldest are evicted first.
 const WILLS_MAX: usize = 131_072;
-/// How long a due will is tracked. An inbox group that has a quorum copies the will from the feed much sooner.
+/// How long a due will is tracked. Live nodes, and inbox groups that have a quorum, read it much sooner.
 const RETENTION: Duration = Duration::from_secs(60);
 /// Delay between two queries for how far an inbox group has read the feed.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

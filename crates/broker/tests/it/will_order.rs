@@ -1,8 +1,11 @@
-//! A takeover's CONNACK follows the previous connection's will, which the node learns of from the feed.
+//! A CONNACK follows the previous connection's will, which the node learns of from the feed.
 
-use crate::world::{World, id};
+use crate::{
+    pair::Pair,
+    world::{World, id, message_at},
+};
 use rollcall_presence::{FeedEntry, ReplacedClaim, Transition};
-use rollcall_types::{ClusterTime, Epoch, FeedPosition, Incarnation, NodeId, Owner, PartitionId};
+use rollcall_types::{ClusterTime, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId, QoS};
 use std::{pin::pin, sync::atomic::Ordering, time::Duration};
 use tokio::time::timeout;
 
@@ -24,5 +27,21 @@ async fn a_takeover_waits_for_a_feed_whose_node_hangs() {
     let mut connect = pin!(world.connect("c"));
     assert!(timeout(FEED_OUTAGE, &mut connect).await.is_err(), "accepted before the will could be known");
     deliver_claim(Epoch(100));
+    assert!(timeout(FEED_OUTAGE, connect).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_reconnect_waits_until_the_other_nodes_have_delivered_the_will() {
+    let (pair, _held) = Pair::with(&[], false).await;
+    let (partition, position) = (PartitionId(0), FeedPosition { index: LogIndex(5), ordinal: 1 });
+    let owner = Owner { node: NodeId(2), incarnation: Incarnation(1) };
+    let (at, transition) = (ClusterTime(0), Transition::Connected);
+    let entry = FeedEntry { position, at, client_id: id("plug"), epoch: Epoch(1), owner, transition, facts: None };
+    pair.new.broker.wills.record_due(partition, &entry, &message_at("offline", QoS::AtLeastOnce));
+    // A will that is the last entry read may still be held back.
+    pair.old.broker.wills.record_progress(partition, position);
+    let mut connect = pin!(pair.new.connect("plug"));
+    assert!(timeout(Duration::from_millis(100), &mut connect).await.is_err(), "accepted before the will");
+    pair.old.broker.wills.record_progress(partition, FeedPosition::end_of_entry(position.index));
     assert!(timeout(FEED_OUTAGE, connect).await.is_ok());
 }

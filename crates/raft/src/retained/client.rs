@@ -129,6 +129,12 @@ impl RetainedStore for RetainedClient {
         self.enqueue(&message, None)
     }
 
+    async fn flush(&self) {
+        for partition in 0..self.groups.topology().partitions {
+            self.wait_for_earlier_changes(PartitionId(partition)).await;
+        }
+    }
+
     async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError> {
         let partitions = self.groups.topology().partitions;
         let one = !filter.contains(['+', '#']);

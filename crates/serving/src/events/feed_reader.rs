@@ -107,6 +107,7 @@ impl FeedSink for FeedReader {
         if is_over {
             self.deliver_held_will(partition, None);
         }
+        self.broker.wills.record_progress(partition, position);
         self.events.progress.record_complete_through(partition, position);
     }
 }

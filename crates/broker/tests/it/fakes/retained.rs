@@ -47,6 +47,8 @@ impl RetainedStore for FakeRetained {
         self.store_in_background(message)
     }
 
+    async fn flush(&self) {}
+
     fn store_in_background(&self, message: Arc<Message>) -> Result<(), RetainError> {
         match *self.refuse.lock().unwrap() {
             Some(error) => Err(error),

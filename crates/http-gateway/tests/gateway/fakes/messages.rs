@@ -109,6 +109,8 @@ impl RetainedStore for Fake {
         Ok(())
     }
 
+    async fn flush(&self) {}
+
     fn store_in_background(&self, _: Arc<Message>) -> Result<(), RetainError> {
         Err(RetainError::NotServing)
     }

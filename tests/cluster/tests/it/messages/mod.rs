@@ -11,6 +11,7 @@ pub(crate) mod point_to_point;
 pub(crate) mod retained;
 pub(crate) mod sharing;
 pub(crate) mod slow_consumers;
+pub(crate) mod will_order;
 
 use crate::inboxes::devices::resume;
 use rollcall_test_cluster::mqtt::{Arrival, Connection, Version, kind, user_connect};
