@@ -27,6 +27,9 @@ const MIN_GRANT_DIVISOR: u32 = 100;
 /// A node's share of a quota is left unchanged if it differs from the ideal share by at most the free quota divided by
 /// this number. It is also left unchanged if no node needs more than half of its unoccupied share.
 const TOLERANCE_DIVISOR: u32 = 50;
+/// While a node needs more than its share, all shares together differ from their ideal by at most the free quota
+/// divided by this number. Otherwise the unused quota would grow with the number of nodes.
+const SHORTAGE_TOLERANCE_DIVISOR: u32 = 100;
 
 /// The quota usage that a node reports in a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -155,9 +158,18 @@ impl GrantTable {
         let wanted = self.target(node).min(left);
         // Keep the node's current share of the quota if the change would be small or no node needs more.
         let all_have_a_part = self.nodes.values().all(|grant| grant.headroom() >= self.min_grant());
-        let is_near = wanted.abs_diff(in_use) <= self.free() / TOLERANCE_DIVISOR.max(self.node_count());
+        let is_near = wanted.abs_diff(in_use) <= self.tolerance();
         let nobody_is_short = self.nodes.values().all(|grant| grant.extra_demand() <= grant.headroom() / 2);
         if (is_near || nobody_is_short) && all_have_a_part && in_use <= left { in_use } else { wanted }
+    }
+
+    /// Returns how far a node's share may differ from its ideal share before it is changed.
+    fn tolerance(&self) -> u32 {
+        if self.nodes.values().any(|grant| grant.extra_demand() > grant.headroom()) {
+            self.free() / SHORTAGE_TOLERANCE_DIVISOR / self.node_count()
+        } else {
+            self.free() / TOLERANCE_DIVISOR.max(self.node_count())
+        }
     }
 
     /// Returns the node's place in the queue for free quota after this heartbeat. A node joins the queue when it

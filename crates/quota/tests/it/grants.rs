@@ -207,6 +207,21 @@ fn all_demand_at_one_node_gets_95_percent_and_moves_with_it() {
     }
 }
 
+/// Rising demand takes the shares of the other nodes in steps, and the last step can be small.
+#[test]
+fn idle_nodes_keep_little_more_than_their_minimum_while_a_node_needs_more() {
+    for (nodes, least) in [(3, 970), (9, 910)] {
+        for first_demand in 0..LIMIT {
+            let mut world = World::new(nodes);
+            for demand in [0, first_demand, 5_000] {
+                world.nodes[0].demand = demand;
+                (0..4).for_each(|_| world.round());
+            }
+            assert!(world.nodes[0].in_use >= least, "{:?} after a demand of {first_demand}", world.in_use());
+        }
+    }
+}
+
 /// A call may come over two ways.
 #[test]
 fn a_heartbeat_that_comes_twice_is_answered_alike() {
