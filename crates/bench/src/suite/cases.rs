@@ -83,20 +83,20 @@ pub(super) fn all(sizes: &[u16]) -> Vec<Case> {
         has_peers: false,
     };
     let subscribing = Load::Connect { subscribe: true };
-    cases.push(own("connect and subscribe", three, subscribing, &[CpuBeyondIdle]));
+    cases.push(own("connect and subscribe", three, subscribing, &[Rate, CpuBeyondIdle]));
     let largest = sizes.iter().max().map(|nodes| Layout { nodes: *nodes, ..three });
     let larger = sizes.iter().map(|nodes| Layout { nodes: *nodes, ..three }).filter(|layout| *layout != three);
     let partitioned = [three].into_iter().chain(largest.filter(|largest| *largest != three));
     for layout in larger.chain(partitioned.map(|layout| Layout { partitions: Some(MANY_PARTITIONS), ..layout })) {
         cases.push(own("idle", layout, Load::Idle, &[IdleCpu]));
         cases.push(own("status", layout, Load::Status { rate: None }, &[CpuBeyondIdle]));
-        cases.push(own("connect and subscribe", layout, subscribing, &[CpuBeyondIdle]));
+        cases.push(own("connect and subscribe", layout, subscribing, &[Rate, CpuBeyondIdle]));
         if Some(layout) == largest {
             cases.push(own("subscriptions of another node", layout, Load::Subscriptions, &[RouteMemory]));
         }
     }
     if let Some(layout) = largest.map(|layout| Layout { has_summary: true, ..layout }) {
-        cases.push(own("connect and subscribe", layout, subscribing, &[CpuBeyondIdle]));
+        cases.push(own("connect and subscribe", layout, subscribing, &[Rate, CpuBeyondIdle]));
         cases.push(own("subscriptions of another node", layout, Load::Subscriptions, &[RouteMemory]));
     }
     cases
