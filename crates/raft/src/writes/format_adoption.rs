@@ -1,5 +1,5 @@
 //! Commits a new storage format once every member has agreed to write it: first the format that adds inbox groups, then
-//! the newest format.
+//! each later format.
 //!
 //! Members are queried directly. Heartbeats are not sufficient, because a node that is drained, waiting for a restore,
 //! or has just bootstrapped its cluster sends none but still holds replicas.
@@ -7,7 +7,7 @@
 use crate::{
     config::{PROPOSE_ATTEMPT_TIMEOUT, RETRY_DELAY},
     groups::Groups,
-    payload::{CLUSTER_FORMAT_VERSION, INBOX_FORMAT_VERSION},
+    payload::{CLUSTER_FORMAT_VERSION, INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
     reads::term_check,
     writes::cluster_client::ClusterClient,
 };
@@ -25,7 +25,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The format versions that need the agreement of all members, in the order of adoption.
-const VERSIONS: [u8; 2] = [INBOX_FORMAT_VERSION, CLUSTER_FORMAT_VERSION];
+const VERSIONS: [u8; 3] = [INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION, CLUSTER_FORMAT_VERSION];
 
 /// The reason why a format could not be adopted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
