@@ -22,6 +22,8 @@ pub enum AlarmKind {
     NoQuotaShare,
     NodeDown,
     LimitReached,
+    /// The node is short of the resource that the subject names.
+    Overloaded,
     QueueDropping,
     SinkLagging,
     DiskAlmostFull,
@@ -29,7 +31,7 @@ pub enum AlarmKind {
 }
 
 impl AlarmKind {
-    pub const ALL: [AlarmKind; 19] = [
+    pub const ALL: [AlarmKind; 20] = [
         AlarmKind::Starting,
         AlarmKind::Joining,
         AlarmKind::Paused,
@@ -45,6 +47,7 @@ impl AlarmKind {
         AlarmKind::NoQuotaShare,
         AlarmKind::NodeDown,
         AlarmKind::LimitReached,
+        AlarmKind::Overloaded,
         AlarmKind::QueueDropping,
         AlarmKind::SinkLagging,
         AlarmKind::DiskAlmostFull,
@@ -70,6 +73,7 @@ impl AlarmKind {
             AlarmKind::NoQuotaShare => "no_quota_share",
             AlarmKind::NodeDown => "node_down",
             AlarmKind::LimitReached => "limit_reached",
+            AlarmKind::Overloaded => "overloaded",
             AlarmKind::QueueDropping => "queue_dropping",
             AlarmKind::SinkLagging => "sink_lagging",
             AlarmKind::DiskAlmostFull => "disk_almost_full",
@@ -85,6 +89,7 @@ impl AlarmKind {
             self,
             K::NodeDown
                 | K::LimitReached
+                | K::Overloaded
                 | K::QueueDropping
                 | K::SinkLagging
                 | K::DiskAlmostFull

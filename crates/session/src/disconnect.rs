@@ -168,6 +168,8 @@ fn reason_for_refusal(refusal: ConnectRefusal) -> DisconnectReason {
         | ConnectRefusal::TooManyConnections
         | ConnectRefusal::Flapping
         | ConnectRefusal::TooManyFailures
+        | ConnectRefusal::OutOfFiles
+        | ConnectRefusal::OutOfMemory
         | ConnectRefusal::WillTooLarge => DisconnectReason::QuotaExceeded,
         ConnectRefusal::BadCredentials
         | ConnectRefusal::ExpiredCredentials

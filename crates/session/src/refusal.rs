@@ -28,6 +28,10 @@ pub enum ConnectRefusal {
     OtherAccount,
     /// Too many connection attempts are pending, for this client id or in total. The client id was not claimed.
     Busy,
+    /// The node has no file descriptor to spare for another client. The client id was not claimed.
+    OutOfFiles,
+    /// The node has no memory to spare for another client. The client id was not claimed.
+    OutOfMemory,
     /// No quorum responded in time. The claim may have been applied, so it will be released.
     Unavailable,
     /// The broker cannot currently determine whether the client has a session.
@@ -53,7 +57,10 @@ impl ConnectRefusal {
         match self {
             ConnectRefusal::RateExceeded => Some(ReasonCode::ConnectionRateExceeded),
             ConnectRefusal::TooManyConnections | ConnectRefusal::TooManyFailures => Some(ReasonCode::QuotaExceeded),
-            ConnectRefusal::Flapping | ConnectRefusal::Busy => Some(ReasonCode::ServerBusy),
+            ConnectRefusal::Flapping
+            | ConnectRefusal::Busy
+            | ConnectRefusal::OutOfFiles
+            | ConnectRefusal::OutOfMemory => Some(ReasonCode::ServerBusy),
             ConnectRefusal::BadCredentials | ConnectRefusal::ExpiredCredentials => {
                 Some(ReasonCode::BadUserNameOrPassword)
             }
@@ -84,6 +91,8 @@ impl ConnectRefusal {
             ConnectRefusal::Blocked => "blocked by an operator",
             ConnectRefusal::OtherAccount => "the client id is held by another user",
             ConnectRefusal::Busy => "too many connection attempts are pending",
+            ConnectRefusal::OutOfFiles => "this node has reached its limit of open files",
+            ConnectRefusal::OutOfMemory => "this node is low on memory",
             ConnectRefusal::Unavailable => "no quorum for the client's partition",
             ConnectRefusal::SessionsUnavailable => "the client's session is temporarily unavailable",
             ConnectRefusal::NotServing => "this node is not serving clients",
@@ -109,6 +118,8 @@ impl ConnectRefusal {
             ConnectRefusal::Blocked => "blocked",
             ConnectRefusal::OtherAccount => "other_account",
             ConnectRefusal::Busy => "busy",
+            ConnectRefusal::OutOfFiles => "open_files",
+            ConnectRefusal::OutOfMemory => "memory",
             ConnectRefusal::Unavailable => "unavailable",
             ConnectRefusal::SessionsUnavailable => "sessions_unavailable",
             ConnectRefusal::NotServing => "not_serving",
