@@ -22,6 +22,7 @@ use crate::{
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
     metrics::Metrics,
+    overload::OverloadControl,
     peers::PeerClient,
     publish::{Publisher, full_queues::QueueCheck, inbox_writer::InboxWriter, point_to_point::PointToPoint},
     reconcile::Reconciler,
@@ -46,6 +47,7 @@ pub struct Broker {
     pub connections: Connections,
     pub session_events: Arc<SessionEvents>,
     pub limits: Arc<InstanceLimits>,
+    pub overload: Arc<OverloadControl>,
     pub delivery: Arc<LocalDelivery>,
     pub shared: Arc<SharedDispatcher>,
     pub sessions: Arc<Sessions>,
@@ -90,6 +92,8 @@ impl Broker {
             authenticators,
             resources: catalog,
             identities,
+            files,
+            memory,
         } = extensions;
         let (config, metrics) = (Arc::new(config), Arc::new(Metrics::new()));
         let exporter = Exporter::new(config.clone(), metrics.clone(), admission.clone(), inbox_log.clone(), &catalog);
@@ -99,7 +103,7 @@ impl Broker {
             refusals: Arc::new(RefusalLog::new(peer_client.clone())),
             closed_connections: Arc::new(ClosedConnections::new()),
             packet_traces: Arc::default(),
-            sockets: Arc::new(Sockets::new(lease.clone(), metrics.clone())),
+            sockets: Arc::new(Sockets::new(lease.clone(), metrics.clone(), files.clone())),
             subscriptions: Arc::new(Subscriptions::new(config.shared_strategy, routes)),
             evaluator: Arc::new(ConditionEvaluator::new()),
             enricher: Arc::new(Enricher::new(catalog.watch(), metrics.clone(), &config.node_name)),
@@ -120,6 +124,7 @@ impl Broker {
         let session_events = SessionEvents::new(&resources);
         let inboxes = Inboxes::new(&resources, &session_events, inbox_log);
         let limits = InstanceLimits::new(&resources, &inboxes);
+        let overload = OverloadControl::new(&resources, files, memory);
         let delivery = LocalDelivery::new(&resources, &session_events, &inboxes);
         let shared = SharedDispatcher::new(&resources, &inboxes, &delivery);
         let sessions = Sessions::new(&resources, &session_events, &inboxes, &limits, &shared, detached);
@@ -175,6 +180,7 @@ impl Broker {
             &attacher,
             &auto_subscriber,
             &shared,
+            &overload,
         );
         let clients = ClientAdmin::new(&resources, &inboxes, &limits, &sessions, &subscriber, &server_subscriber);
         let interests = InterestQueries::new(&resources, &inboxes);
@@ -192,6 +198,7 @@ impl Broker {
             connections,
             session_events,
             limits,
+            overload,
             delivery,
             shared,
             sessions,

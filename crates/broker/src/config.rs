@@ -50,6 +50,8 @@ pub struct BrokerConfig {
     pub client_connects_waiting: usize,
     /// Maximum CONNECTs in progress on this node. Further ones get CONNACK 0x89.
     pub connects_waiting: usize,
+    /// Maximum authorized CONNECTs that claim their client id and attach their session at one time.
+    pub connect_concurrency: usize,
     /// Maximum time from CONNECT to the committed claim, including queueing and session handover. On timeout the client
     /// gets CONNACK 0x88.
     pub connect_deadline_ms: u64,
@@ -89,6 +91,7 @@ impl Default for BrokerConfig {
             client_takeovers_per_minute: 120,
             client_connects_waiting: 8,
             connects_waiting: 8192,
+            connect_concurrency: 256,
             connect_deadline_ms: 10_000,
             reconcile_grace_ms: 3000,
             drain_waves: 10,

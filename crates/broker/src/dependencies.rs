@@ -2,12 +2,14 @@
 
 use crate::{
     connection::registry::{EndedClaimLookup, Registry},
+    overload::MemoryProbe,
     sessions::store::SessionStore,
 };
 use rollcall_contracts::{
     Admission, ClaimEndListener, ClaimEndReason, DeviceIdentities, EnhancedAuthenticator, EventProgress, InboxLog,
     LeaseGate, OwnerLinks, PeerPublisher, PresenceStore, ResourceCatalog, RetainedStore, RouteAnnouncer, SessionLinks,
 };
+use rollcall_quota::FileBudget;
 use rollcall_session::CloseReason;
 use rollcall_types::{ClientId, Epoch};
 use std::sync::Arc;
@@ -47,6 +49,9 @@ pub struct Extensions {
     /// Provides the compiled resources, such as enhancement rules.
     pub resources: Arc<ResourceCatalog>,
     pub identities: Option<Arc<dyn DeviceIdentities>>,
+    /// The open files that the broker shares with the HTTP gateway.
+    pub files: Arc<FileBudget>,
+    pub memory: Option<Arc<dyn MemoryProbe>>,
 }
 
 /// A shared handle to the node's connection registry. It is created before the broker, because the presence store also

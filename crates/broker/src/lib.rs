@@ -11,7 +11,7 @@
 //! | modules | responsibility |
 //! |---|---|
 //! | `client_session`, `connection`, `subscriptions`, `conditions`, `peers` | session, connection and subscription state; expensive conditions; peer requests |
-//! | `session_events`, `inboxes`, `instance_limits`, `enrichment`, `export`, `traces`, `diagnostics` | the session event queue, access to the inbox groups, limits, rules, message traces, denials and packet traces |
+//! | `session_events`, `inboxes`, `instance_limits`, `overload`, `enrichment`, `export`, `traces`, `diagnostics` | the session event queue, access to the inbox groups, limits, overload control, rules, message traces, denials and packet traces |
 //! | `delivery`, `sessions`, `retained` | delivery to queues, the session life cycle, retained messages |
 //! | `publish`, `wills`, `events`, `access`, `subscribe` | PUBLISH, wills, client events, access changes, SUBSCRIBE |
 //! | `inbox_tasks`, `handover`, `connect` | inbox readers and maintenance, session handover, CONNECT |
@@ -41,6 +41,7 @@ mod inbox_tasks;
 mod inboxes;
 mod instance_limits;
 mod metrics;
+mod overload;
 mod peers;
 mod permissions;
 mod publish;
@@ -94,6 +95,7 @@ pub use export::{Exporter, IfFull, PlannedExports};
 pub use inbox_tasks::shared_lag::SharedLag;
 pub use instance_limits::InstanceLimits;
 pub use metrics::describe_metrics;
+pub use overload::{MemoryProbe, OverloadControl};
 pub use publish::{Publisher, export::SourceIdentity, point_to_point::PointToPoint};
 pub use reconcile::{ReconcileReport, Reconciler};
 pub use retained::Retained;

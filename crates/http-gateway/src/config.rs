@@ -7,6 +7,7 @@ use rollcall_contracts::{
     Readiness, Refusals, RetainedStore, Statistics,
     integration::{IntegrationAdmin, MessageTraces},
 };
+use rollcall_quota::FileBudget;
 use rollcall_tls::Certificates;
 use rollcall_types::CLIENT_ID_BYTES_MAX;
 use std::{
@@ -52,6 +53,8 @@ pub struct GatewayConfig {
     /// Maximum number of data plane connections, divided evenly among the workers. Further connections wait in the
     /// listen backlog.
     pub connections_max: usize,
+    /// The open files that the gateway shares with the broker. A connection beyond them gets 503.
+    pub files: Arc<FileBudget>,
     /// Timeout for the head of a connection's first request. The client gets 408 when it expires.
     pub request_head_timeout: Duration,
     /// Idle timeout after which a connection is closed.
@@ -88,6 +91,7 @@ impl Default for GatewayConfig {
             admin_tls: None,
             workers: 0,
             connections_max: 50_000,
+            files: Arc::default(),
             request_head_timeout: Duration::from_secs(10),
             keep_alive: Duration::from_secs(75),
             client_id_bytes_max: CLIENT_ID_BYTES_MAX,

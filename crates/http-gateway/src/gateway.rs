@@ -4,6 +4,7 @@
 use crate::{
     admin::AdminFactory,
     config::{Dependencies, GatewayConfig, Listen, Probes},
+    connection_limit,
     data_plane::worker::WorkerFactory,
     error::GatewayError,
     request::{client_certificate, connection_number},
@@ -14,6 +15,7 @@ use actix_web::{
     rt::System,
 };
 use parking_lot::Mutex;
+use rollcall_quota::SocketKind;
 use rollcall_tls::Certificates;
 use std::{
     io,
@@ -189,15 +191,17 @@ fn open(
             workers => workers,
         };
         let certificates = https.as_ref().map(|(_, certificates)| Arc::clone(certificates));
+        let files = config.files.clone();
         let mut server = HttpServer::new(move || factory.clone())
             .workers(workers)
             .on_connect(move |connection, of_connection| {
+                connection_limit::admit(&files, SocketKind::Http, connection, of_connection);
                 connection_number::assign(of_connection);
                 if let Some(certificates) = &certificates {
                     client_certificate::store_for_connection(certificates, connection, of_connection);
                 }
             })
-            .max_connections(config.connections_max.div_ceil(workers).max(1))
+            .max_connections(config.connections_max.min(config.files.capacity()).div_ceil(workers).max(1))
             .keep_alive(config.keep_alive)
             .client_request_timeout(config.request_head_timeout)
             .client_disconnect_timeout(DISCONNECT_TIMEOUT)
@@ -219,8 +223,12 @@ fn open(
     let mut admin_server = None;
     if let Some((listener, _)) = admin {
         let factory = AdminFactory { data_plane, probes };
+        let files = config.files.clone();
         let server = HttpServer::new(move || factory.clone())
             .workers(1)
+            .on_connect(move |connection, of_connection| {
+                connection_limit::admit(&files, SocketKind::Admin, connection, of_connection);
+            })
             .max_connections(ADMIN_CONNECTIONS_MAX)
             .keep_alive(config.keep_alive)
             .client_request_timeout(config.request_head_timeout)

@@ -12,6 +12,7 @@
 mod admin;
 mod body;
 mod config;
+mod connection_limit;
 mod console;
 mod data_plane;
 mod error;

@@ -14,10 +14,13 @@ use std::{
     sync::Arc,
     thread::JoinHandle,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 /// The capacity of the acceptor thread's command channel.
 const COMMAND_QUEUE_CAPACITY: usize = 4;
+/// Maximum accepted sockets per worker that wait for their first turn. A busy worker therefore serves its connected
+/// clients between small batches of handshakes, and the other new sockets wait in the kernel.
+const DISPATCHED_PER_WORKER_MAX: usize = 64;
 
 /// The bound addresses, with their actual ports. They do not change when the listeners are closed and reopened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -139,7 +142,9 @@ impl MqttListeners {
 async fn run_acceptor(config: ListenerConfig, broker: Arc<Broker>, mut commands: mpsc::Receiver<Command>) {
     let mut workers = Workers::start(config.workers, ListenerContext::new(broker.clone(), &config));
     workers.ready().await;
-    let mut attendant = Acceptor { config, broker, listeners: [const { None }; TRANSPORTS.len()], quic: None };
+    let dispatch_permits = Arc::new(Semaphore::new(DISPATCHED_PER_WORKER_MAX * config.workers.max(1)));
+    let mut attendant =
+        Acceptor { config, broker, dispatch_permits, listeners: [const { None }; TRANSPORTS.len()], quic: None };
     loop {
         tokio::select! {
             biased;
@@ -165,7 +170,11 @@ async fn run_acceptor(config: ListenerConfig, broker: Arc<Broker>, mut commands:
                     return;
                 }
             },
-            (connection, peer) = attendant.accept() => attendant.dispatch(&workers, connection, peer),
+            Some(accepted) = attendant.next_socket() => {
+                if !workers.dispatch(accepted) {
+                    tracing::warn!("no worker is available; the accepted socket was closed");
+                }
+            }
         }
     }
 }
@@ -176,6 +185,7 @@ const TRANSPORTS: [Transport; 4] = [Transport::Tcp, Transport::Tls, Transport::W
 struct Acceptor {
     config: ListenerConfig,
     broker: Arc<Broker>,
+    dispatch_permits: Arc<Semaphore>,
     /// The open listener, if any, for each entry of [`TRANSPORTS`].
     listeners: [Option<Listener>; TRANSPORTS.len()],
     quic: Option<QuicListener>,
@@ -237,7 +247,8 @@ impl Acceptor {
     /// Waits until the number of sockets that still await CONNACK is below the limit, then accepts a socket from any
     /// listener.
     async fn accept(&self) -> (Accepted, SocketAddr) {
-        self.broker.sockets.limit_pending(self.config.pending_max.saturating_sub(1)).await;
+        let pending_max = self.config.pending_max.min(self.broker.overload.handshakes_max());
+        self.broker.sockets.limit_pending(pending_max.saturating_sub(1)).await;
         let [mqtt, mqtts, ws, wss] = self.listeners.each_ref().map(Option::as_ref);
         let ((tcp, peer), transport) = tokio::select! {
             accepted = accept_from(mqtt) => (accepted, Transport::Tcp),
@@ -256,15 +267,19 @@ impl Acceptor {
         (Accepted::Quic(Box::new(incoming)), SocketAddr::new(peer.ip().to_canonical(), peer.port()))
     }
 
-    fn dispatch(&self, workers: &Workers, connection: Accepted, peer: SocketAddr) {
+    /// Accepts and counts a socket once a worker can take it. This method is cancel-safe.
+    async fn next_socket(&self) -> Option<AcceptedSocket> {
+        let dispatch_permit = self.dispatch_permits.clone().acquire_owned().await.ok()?;
+        let (connection, peer) = self.accept().await;
         // Subscribe to the close signal before adding the socket to the count of open sockets. Every counted socket
         // then receives the signal, even if no worker has picked it up yet.
         let closing = self.broker.sockets.closing_signal();
-        let socket = self.broker.sockets.open();
+        let socket = match connection {
+            Accepted::Tcp(..) => self.broker.sockets.open(),
+            Accepted::Quic(_) => self.broker.sockets.open_without_file(),
+        };
         let accepted_at = self.broker.lease.now();
-        if !workers.dispatch(AcceptedSocket { connection, peer, accepted_at, socket, closing }) {
-            tracing::warn!("no worker is available; the accepted socket was closed");
-        }
+        Some(AcceptedSocket { connection, peer, accepted_at, socket, closing, dispatch_permit })
     }
 }
 

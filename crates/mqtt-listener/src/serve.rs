@@ -22,6 +22,7 @@ use std::{
     rc::Rc,
     time::Duration,
 };
+use tokio::sync::OwnedSemaphorePermit;
 
 /// A new connection, before any handshake.
 pub(crate) enum Accepted {
@@ -35,12 +36,15 @@ pub(crate) struct AcceptedSocket {
     pub(crate) accepted_at: BootTime,
     pub(crate) socket: OpenSocket,
     pub(crate) closing: ClosingSignal,
+    /// Held until a worker starts to serve the socket.
+    pub(crate) dispatch_permit: OwnedSemaphorePermit,
 }
 
 /// Serves one socket until its connection ends.
 pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext) {
     let gate = Rc::new(Gate::default());
-    let AcceptedSocket { connection, peer, accepted_at, mut socket, mut closing } = accepted;
+    let AcceptedSocket { connection, peer, accepted_at, mut socket, mut closing, dispatch_permit } = accepted;
+    drop(dispatch_permit);
     let limit = match shared.limits.connect_timeout_ms {
         0 => Duration::MAX,
         limit_ms => Duration::from_millis(limit_ms.saturating_sub(shared.broker.lease.now().since(accepted_at))),

@@ -14,6 +14,7 @@ use crate::{
     config::Config,
     errors::StartError,
     membership::{join_readiness::JoinReadiness, management::ReplicatedMembership},
+    memory::ProcessMemory,
     quota::{capacity_share::CapacityShare, rate_share::NodeQuota},
     resources::ResourceCompiler,
     settings,
@@ -28,6 +29,7 @@ use rollcall_forwarding::{Forwarder, MeshOwnerLinks, MeshSessionLinks, StreamRec
 use rollcall_http_gateway::Dependencies;
 use rollcall_integration::Integration;
 use rollcall_mesh::{IncomingStreams, Mesh};
+use rollcall_quota::FileBudget;
 use rollcall_raft::Replication;
 use rollcall_serving::{EventDeliveryProgress, Member};
 use rollcall_storage::{DataDirectory, Store};
@@ -41,6 +43,7 @@ pub(crate) struct ComponentInputs<'a> {
     pub(crate) rejoin_request: &'a RejoinRequest,
     pub(crate) mesh: &'a Arc<Mesh>,
     pub(crate) directory: &'a DataDirectory,
+    pub(crate) files: Arc<FileBudget>,
     pub(crate) store: Arc<Store>,
     pub(crate) authenticators: Authenticators,
     /// Enhanced authentication methods in addition to the configured ones.
@@ -77,6 +80,7 @@ impl Components {
             rejoin_request,
             mesh,
             directory,
+            files,
             store,
             authenticators,
             extra_auth_methods,
@@ -125,6 +129,8 @@ impl Components {
                     .collect(),
                 resources: resources.catalog(),
                 identities: Some(replication.identities().clone()),
+                files,
+                memory: Some(Arc::new(ProcessMemory::default())),
             },
         );
         maintenance.spawn(publish_events(device_events, broker.session_events.clone()));

@@ -19,6 +19,7 @@ mod membership;
 mod memory;
 mod metrics_text;
 mod node;
+mod open_files;
 mod peers;
 mod quota;
 mod readiness;

@@ -1,10 +1,21 @@
-//! Derives the default memory budget for message queues from the container's limit or the machine's memory.
+//! Reads the memory limit and the memory usage of this process.
 
-use std::fs;
+use parking_lot::Mutex;
+use rollcall_broker::MemoryProbe;
+use rollcall_quota::MemoryUsage;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
 
-/// Where Linux reports the container's limit (cgroups of either version) and the machine's memory.
-const LIMIT_FILES: [&str; 3] =
-    ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes", "/proc/meminfo"];
+/// The mount point and the limit file of cgroups version 2.
+const CGROUP_V2: (&str, &str) = ("/sys/fs/cgroup", "memory.max");
+const CGROUP_V1: (&str, &str) = ("/sys/fs/cgroup/memory", "memory.limit_in_bytes");
+/// How long a measurement of the usage is reused.
+const USAGE_AGE_MAX: Duration = Duration::from_millis(50);
+/// How long the limit is reused. It can change while the process runs.
+const LIMIT_AGE_MAX: Duration = Duration::from_secs(10);
 /// The memory size to assume if none of the files gives a limit.
 const FALLBACK_BYTES: u64 = 1024 * 1024 * 1024;
 /// By default, queued messages may use the available memory divided by this number.
@@ -14,22 +25,67 @@ const QUEUE_MEMORY_DIVISOR: u64 = 4;
 /// is 0.
 pub(crate) fn queue_budget(configured: u64) -> usize {
     let bytes = match configured {
-        0 => {
-            let limits = LIMIT_FILES.iter().filter_map(|path| parse_limit(&fs::read_to_string(path).ok()?));
-            limits.min().unwrap_or(FALLBACK_BYTES) / QUEUE_MEMORY_DIVISOR
-        }
+        0 => read_limit().unwrap_or(FALLBACK_BYTES) / QUEUE_MEMORY_DIVISOR,
         configured => configured,
     };
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
+/// Measures anonymous resident memory, which the kernel cannot reclaim.
+#[derive(Default)]
+pub(crate) struct ProcessMemory {
+    used: CachedReading,
+    limit: CachedReading,
+}
+
+impl MemoryProbe for ProcessMemory {
+    fn usage(&self) -> Option<MemoryUsage> {
+        let read_used = || parse_field(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:");
+        Some(MemoryUsage {
+            used: self.used.get(USAGE_AGE_MAX, read_used)?,
+            limit: self.limit.get(LIMIT_AGE_MAX, read_limit)?,
+        })
+    }
+}
+
+#[derive(Default)]
+struct CachedReading(Mutex<Option<(Instant, Option<u64>)>>);
+
+impl CachedReading {
+    fn get(&self, age_max: Duration, read: impl FnOnce() -> Option<u64>) -> Option<u64> {
+        let mut cached = self.0.lock();
+        cached.take_if(|(at, _)| at.elapsed() > age_max);
+        cached.get_or_insert_with(|| (Instant::now(), read())).1
+    }
+}
+
+fn read_limit() -> Option<u64> {
+    let files = limit_files(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default());
+    files.iter().filter_map(|path| parse_limit(&fs::read_to_string(path).ok()?)).min()
+}
+
+/// Returns the files with the machine's memory and with the limits of this process's cgroup and its ancestors. A
+/// container sees its cgroup at the mount point; a systemd service does not.
+fn limit_files(own_cgroups: &str) -> Vec<PathBuf> {
+    let mut files = vec![PathBuf::from("/proc/meminfo")];
+    for (controller, (mount, file)) in [("", CGROUP_V2), ("memory", CGROUP_V1)] {
+        let mut entries = own_cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(":/"));
+        let own =
+            entries.find(|(names, _)| names.split(',').any(|name| name == controller)).map_or("", |(_, path)| path);
+        files.extend(Path::new(own).ancestors().map(|cgroup| Path::new(mount).join(cgroup).join(file)));
+    }
+    files
+}
+
+/// Parses a line such as `MemTotal: 2048 kB` into bytes.
+fn parse_field(text: &str, name: &str) -> Option<u64> {
+    let kibibytes = text.lines().find_map(|line| line.strip_prefix(name)?.strip_suffix("kB"))?;
+    kibibytes.trim().parse::<u64>().ok()?.checked_mul(1024)
+}
+
 /// Parses a cgroup limit file or `/proc/meminfo` into bytes. Returns `None` if there is no limit.
 fn parse_limit(text: &str) -> Option<u64> {
-    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
-    match total {
-        Some(kibibytes) => kibibytes.trim().parse::<u64>().ok()?.checked_mul(1024),
-        None => text.trim().parse().ok(),
-    }
+    parse_field(text, "MemTotal:").or_else(|| text.trim().parse().ok())
 }
 
 #[cfg(test)]
@@ -40,6 +96,18 @@ mod tests {
     fn what_is_configured_holds_and_otherwise_a_part_of_the_memory() {
         assert_eq!(queue_budget(7), 7);
         assert!((1024 * 1024..usize::MAX / 4).contains(&queue_budget(0)));
+    }
+
+    #[test]
+    fn the_limit_of_a_service_or_its_slice_is_found() {
+        let expected = [
+            "/proc/meminfo",
+            "/sys/fs/cgroup/a.slice/b.service/memory.max",
+            "/sys/fs/cgroup/a.slice/memory.max",
+            "/sys/fs/cgroup/memory.max",
+            "/sys/fs/cgroup/memory/memory.limit_in_bytes",
+        ];
+        assert_eq!(limit_files("3:cpu:/other\n0::/a.slice/b.service\n"), expected.map(PathBuf::from));
     }
 
     #[test]

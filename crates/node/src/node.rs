@@ -23,7 +23,7 @@ use crate::{
         rejoin::{MeshMembers, RejoinClient},
         second_cluster::SecondClusterGuard,
     },
-    metrics_text,
+    metrics_text, open_files,
     peers::{calls::PeerCallDispatcher, certificates},
     readiness::{LogHooks, NodeReadiness},
     settings,
@@ -34,9 +34,10 @@ use rollcall_cluster::{
 };
 use rollcall_contracts::{EnhancedAuthenticator, LogLevel, Readiness as _};
 use rollcall_forwarding::ROUTE_DIGEST_INTERVAL;
-use rollcall_http_gateway::{Addresses, Dependencies, Gateway, Probes};
+use rollcall_http_gateway::{Addresses, Dependencies, Gateway, GatewayConfig, Probes};
 use rollcall_mesh::Mesh;
 use rollcall_mqtt_listener::{ListenerConfig, MqttListeners};
+use rollcall_quota::FileBudget;
 use rollcall_raft::payload;
 use rollcall_serving::{Member, ServeError, ServingLoop};
 use rollcall_storage::{DataDirectory, Store};
@@ -79,6 +80,7 @@ pub enum ShutdownOutcome {
 struct Startup {
     config: Config,
     directory: DataDirectory,
+    files: Arc<FileBudget>,
     mesh: Arc<Mesh>,
     advertised_hello: Arc<AdvertisedHello>,
     second_cluster: SecondClusterGuard,
@@ -121,7 +123,8 @@ impl Node {
         let readiness = Arc::new(NodeReadiness { health_check: log.health_check, components: Arc::downgrade(&parts) });
         let alarm_sources =
             AlarmSources { readiness: readiness.clone(), metrics: metrics.clone(), certificates: certificates.clone() };
-        let gateway = settings::gateway(&config, certificates.clone());
+        let files = open_files::budget();
+        let gateway = GatewayConfig { files: files.clone(), ..settings::gateway(&config, certificates.clone()) };
         let probes = Probes { readiness: readiness.clone(), metrics };
         let gateway = Gateway::start(gateway, probes, Arc::clone(&gateway_dependencies))?;
         let (advertised_hello, calls) =
@@ -136,6 +139,7 @@ impl Node {
             second_cluster: SecondClusterGuard::new(&config, &mesh),
             config,
             directory,
+            files,
             mesh: Arc::clone(&mesh),
             advertised_hello,
             certificates,
@@ -253,6 +257,7 @@ impl Startup {
             rejoin_request,
             mesh: &self.mesh,
             directory: &self.directory,
+            files: self.files.clone(),
             store,
             authenticators,
             extra_auth_methods,

@@ -29,6 +29,9 @@ use std::{fs, net::SocketAddr, num::NonZeroU16, path::Path, sync::Arc, time::Dur
 /// Maximum time to disconnect the clients when the node stops.
 const DRAIN_BUDGET: Duration = Duration::from_secs(10);
 
+/// Concurrent claims per MQTT thread: enough to fill the Raft batches.
+const CONNECTS_PER_THREAD: usize = 128;
+
 /// The Server Keep Alive that third-party conformance suites expect.
 const CONFORMANCE_KEEP_ALIVE_S: u16 = 60;
 /// A Receive Maximum that is low enough for conformance suites to exceed.
@@ -222,6 +225,7 @@ pub(crate) fn broker(config: &Config) -> BrokerConfig {
         filter_at_delivery: config.auth.filter_at_delivery,
         identities_reserve_client_ids: identities_reserve_client_ids(config),
         shared_strategy: shared_strategy(config),
+        connect_concurrency: CONNECTS_PER_THREAD * mqtt_threads(config.node.profile).max(2),
         ..BrokerConfig::default()
     }
 }
@@ -448,6 +452,7 @@ mod tests {
         let expected = BrokerConfig {
             node_name: config.node.name.clone(),
             queue_memory_bytes: 8,
+            connect_concurrency: 128 * std::thread::available_parallelism().unwrap().get().max(2),
             spool_bytes: 4 << 30,
             trace_steps: 1_000_000,
             topic_bytes_max: 1024,

@@ -27,6 +27,7 @@ pub struct Node {
     environment: Vec<(String, String)>,
     reads_log: bool,
     clock_offset_s: Option<u64>,
+    open_files_max: Option<u64>,
     program: Option<PathBuf>,
     child: Option<Child>,
 }
@@ -45,6 +46,7 @@ impl Node {
             environment: Vec::new(),
             reads_log: true,
             clock_offset_s: None,
+            open_files_max: None,
             program: None,
             child: None,
         }
@@ -63,6 +65,11 @@ impl Node {
     /// From the next start on, the clocks that count since the machine's start are so many seconds ahead of it.
     pub fn set_clock_offset(&mut self, seconds: Option<u64>) {
         self.clock_offset_s = seconds;
+    }
+
+    /// Sets the soft and hard limit of open files for later starts.
+    pub fn limit_open_files(&mut self, max: u64) {
+        self.open_files_max = Some(max);
     }
 
     /// From the next start on, the node runs this program, or the one under test.
@@ -87,6 +94,9 @@ impl Node {
         if let Some(seconds) = self.clock_offset_s {
             let seconds = seconds.to_string();
             line.extend(["unshare", "-T", "--monotonic", &seconds, "--boottime", &seconds].map(OsString::from));
+        }
+        if let Some(max) = self.open_files_max {
+            line.extend(["sh", "-c", &format!("ulimit -n {max} && exec \"$@\""), "sh"].map(OsString::from));
         }
         line.push(self.program.as_deref().unwrap_or_else(|| binary::rollcall()).into());
         let mut command = Command::new(&line[0]);

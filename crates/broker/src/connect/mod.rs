@@ -34,6 +34,7 @@ use crate::{
     inboxes::Inboxes,
     instance_limits::InstanceLimits,
     metrics::Metrics,
+    overload::OverloadControl,
     resources::Resources,
     sessions::{SessionRequest, Sessions},
     wills::Wills,
@@ -66,6 +67,7 @@ pub struct Connector {
     expiries: Arc<CredentialExpiries>,
     inboxes: Arc<Inboxes>,
     limits: Arc<InstanceLimits>,
+    overload: Arc<OverloadControl>,
     sessions: Arc<Sessions>,
     wills: Arc<Wills>,
     access: Arc<AccessEnforcer>,
@@ -78,6 +80,16 @@ pub struct Connector {
     read_checks: Arc<ReadChecks>,
     takeovers: FlappingLimit,
     contention_log_limit: FlappingLimit,
+}
+
+/// A CONNECT whose credentials and permissions are checked.
+struct AuthorizedConnect {
+    request: ConnectRequest,
+    account: Arc<Account>,
+    peer: SocketAddr,
+    incarnation: Incarnation,
+    /// The version of the access rules before the checks.
+    access_version: u64,
 }
 
 fn read_checks(resources: &Resources, shared: &Arc<SharedDispatcher>) -> Arc<ReadChecks> {
@@ -111,6 +123,7 @@ impl Connector {
         attacher: &Arc<InboxAttacher>,
         auto_subscriber: &Arc<AutoSubscriber>,
         shared: &Arc<SharedDispatcher>,
+        overload: &Arc<OverloadControl>,
     ) -> Arc<Self> {
         Arc::new(Connector {
             config: resources.config.clone(),
@@ -123,6 +136,7 @@ impl Connector {
             expiries: resources.expiries.clone(),
             inboxes: inboxes.clone(),
             limits: limits.clone(),
+            overload: overload.clone(),
             sessions: sessions.clone(),
             wills: wills.clone(),
             access: access.clone(),
@@ -188,7 +202,7 @@ impl Connector {
             tracing::info_span!(target: trace::TRACE, "CONNECT", otel.kind = "server", messaging.client.id = client, result)
         });
         let deadline = Instant::now() + Duration::from_millis(self.config.connect_deadline_ms);
-        let admitted = self.admit_and_claim(request, &peer, proved, rejection).instrument(span.clone());
+        let admitted = self.admit_and_claim(request, &peer, proved, rejection, deadline).instrument(span.clone());
         let result = match timeout_at(deadline, admitted).await {
             Ok(Ok(held)) => {
                 let subscribed = timeout_at(deadline, self.auto_subscriber.subscribe(held.connection())).await;
@@ -211,6 +225,7 @@ impl Connector {
         from: &Peer,
         proved: Option<VerifiedAccount>,
         rejection: &RejectionReason,
+        deadline: Instant,
     ) -> Result<HeldClaim, ConnectRefusal> {
         let peer = from.address;
         self.authorizer.drop_reserved_will(&mut request, peer);
@@ -218,8 +233,22 @@ impl Connector {
             return Err(ConnectRefusal::ShuttingDown);
         }
         let incarnation = self.lease.serving().ok_or(ConnectRefusal::NotServing)?;
+        self.overload.check(&request.client_id)?;
         let access_version = self.admission.access_version();
-        let (account, _under_way) = self.authorizer.admit(&request, from, proved, rejection).await?;
+        let (account, _in_flight) = self.authorizer.admit(&request, from, proved, rejection).await?;
+        let client_id = request.client_id.clone();
+        let authorized = AuthorizedConnect { request, account, peer, incarnation, access_version };
+        // The large future is allocated only in its turn, so that a waiting CONNECT stays small.
+        let claim = async { Box::pin(self.claim_and_register(authorized, rejection)).await };
+        self.overload.admit(&client_id, deadline, claim).await
+    }
+
+    async fn claim_and_register(
+        self: &Arc<Self>,
+        authorized: AuthorizedConnect,
+        rejection: &RejectionReason,
+    ) -> Result<HeldClaim, ConnectRefusal> {
+        let AuthorizedConnect { request, account, peer, incarnation, access_version } = authorized;
         let turn = self.registry.acquire_connect_lock(&request.client_id, self.config.client_connects_waiting).await;
         let turn = turn.map_err(|_| ConnectRefusal::Busy)?;
         let (client_id, keep_alive_s, protocol) = (request.client_id.clone(), request.keep_alive_s, request.protocol);

@@ -9,6 +9,7 @@ use crate::{
 };
 use parking_lot::Mutex;
 use rollcall_contracts::LeaseGate;
+use rollcall_quota::{FileBudget, FileCharge, SocketKind};
 use rollcall_types::BootTime;
 use std::{
     future::pending,
@@ -38,11 +39,14 @@ pub struct Sockets {
     pub(crate) traffic: Traffic,
     lease: Arc<dyn LeaseGate>,
     metrics: Arc<Metrics>,
+    files: Arc<FileBudget>,
 }
 
 /// One open socket, counted until it is dropped. The listener drops it after the socket is closed.
 pub struct OpenSocket {
     sockets: Arc<Sockets>,
+    /// `None` for a QUIC connection, which has no file descriptor of its own.
+    file: Option<FileCharge>,
     pending: bool,
     deferrals_left: u8,
     wait_entry: Option<WaitEntry>,
@@ -59,7 +63,7 @@ struct WaitEntry {
 pub struct ClosingSignal(watch::Receiver<u64>);
 
 impl Sockets {
-    pub(crate) fn new(lease: Arc<dyn LeaseGate>, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(lease: Arc<dyn LeaseGate>, metrics: Arc<Metrics>, files: Arc<FileBudget>) -> Self {
         Sockets {
             open: AtomicUsize::new(0),
             pending: AtomicUsize::new(0),
@@ -70,17 +74,32 @@ impl Sockets {
             traffic: Traffic::new(),
             lease,
             metrics,
+            files,
         }
     }
 
     /// Counts a socket that a listener has accepted.
     #[must_use]
     pub fn open(self: &Arc<Self>) -> OpenSocket {
+        let mut socket = self.open_without_file();
+        socket.file = Some(self.files.charge(SocketKind::Handshake));
+        socket
+    }
+
+    /// Counts a connection that shares its listener's socket.
+    #[must_use]
+    pub fn open_without_file(self: &Arc<Self>) -> OpenSocket {
         self.open.fetch_add(1, Ordering::SeqCst);
         self.pending.fetch_add(1, Ordering::SeqCst);
         self.metrics.connections.increment(1.0);
         self.metrics.connections_pending.increment(1.0);
-        OpenSocket { sockets: self.clone(), pending: true, deferrals_left: EVICTION_DEFERRALS_MAX, wait_entry: None }
+        OpenSocket {
+            sockets: self.clone(),
+            file: None,
+            pending: true,
+            deferrals_left: EVICTION_DEFERRALS_MAX,
+            wait_entry: None,
+        }
     }
 
     /// Returns the number of open sockets, before and after CONNACK.
@@ -200,6 +219,9 @@ impl OpenSocket {
     pub fn mark_admitted(&mut self) {
         self.end_client_wait();
         if std::mem::take(&mut self.pending) {
+            if let Some(file) = &mut self.file {
+                *file = self.sockets.files.charge(SocketKind::Client);
+            }
             self.sockets.pending.fetch_sub(1, Ordering::SeqCst);
             self.sockets.metrics.connections_pending.decrement(1.0);
             self.sockets.changed.notify_waiters();
@@ -209,6 +231,7 @@ impl OpenSocket {
 
 impl Drop for OpenSocket {
     fn drop(&mut self) {
+        self.file = None;
         self.mark_admitted();
         self.sockets.open.fetch_sub(1, Ordering::SeqCst);
         self.sockets.metrics.connections.decrement(1.0);

@@ -12,6 +12,7 @@ mod keeping;
 mod limits;
 mod messages;
 mod moving;
+mod overload;
 mod pair;
 mod reconciling;
 mod session_stores;

@@ -135,6 +135,7 @@ impl AlarmMonitor {
     fn detect(&self) -> Vec<Alarm> {
         let mut alarms = self.readiness.alarms();
         alarms.extend(self.down_members());
+        alarms.extend(self.member.broker.overload.alarms());
         let sampled = self.sampled.lock();
         alarms.extend([&sampled.counters, &sampled.files, &sampled.sinks].into_iter().flatten().cloned());
         alarms

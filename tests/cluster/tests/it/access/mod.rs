@@ -6,6 +6,7 @@ pub(crate) mod device_identities;
 mod flood;
 mod imported_users;
 pub(crate) mod limits;
+mod open_files;
 mod policies;
 pub(crate) mod quota;
 pub(crate) mod quota_grants;

@@ -1,0 +1,92 @@
+//! Limits the CONNECTs that write to the Raft groups at one time. The others wait at no cost, so a connect storm cannot
+//! put thousands of tasks ahead of heartbeats, status queries and messages.
+
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, pin::pin, time::Duration};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout, timeout_at},
+};
+
+/// New CONNECTs are rejected before authentication while one has waited this long.
+const CONGESTION_DELAY: Duration = Duration::from_secs(3);
+/// A CONNECT that takes this long is waiting for an election or a peer, and uses no CPU. It gives up its slot, so that
+/// one unavailable partition does not block the others.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct ConnectQueue {
+    slots: Semaphore,
+    /// When each waiting CONNECT arrived, oldest first.
+    waiting: Mutex<BTreeMap<u64, Instant>>,
+}
+
+/// Removes an entry of [`ConnectQueue::waiting`] when it is dropped.
+struct Waiter<'a>(&'a ConnectQueue, u64);
+
+impl ConnectQueue {
+    pub(super) fn new(concurrency: usize) -> Self {
+        ConnectQueue { slots: Semaphore::new(concurrency), waiting: Mutex::default() }
+    }
+
+    pub(super) fn is_congested(&self) -> bool {
+        self.waiting.lock().first_key_value().is_some_and(|(_, since)| since.elapsed() >= CONGESTION_DELAY)
+    }
+
+    /// Runs `work` in a slot. Returns `None` without starting it if no slot is free by `latest_start`.
+    pub(super) async fn run<T>(&self, latest_start: Instant, work: impl Future<Output = T>) -> Option<T> {
+        let slot = match self.slots.try_acquire() {
+            Ok(slot) => slot,
+            Err(_) => {
+                let _waiter = self.enqueue();
+                timeout_at(latest_start, self.slots.acquire()).await.ok()?.ok()?
+            }
+        };
+        let mut work = pin!(work);
+        if let Ok(result) = timeout(SLOT_TIMEOUT, &mut work).await {
+            return Some(result);
+        }
+        drop(slot);
+        Some(work.await)
+    }
+
+    fn enqueue(&self) -> Waiter<'_> {
+        let mut waiting = self.waiting.lock();
+        let position = waiting.last_key_value().map_or(0, |(last, _)| last + 1);
+        waiting.insert(position, Instant::now());
+        Waiter(self, position)
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.0.waiting.lock().remove(&self.1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::future::join_all;
+    use tokio::time::sleep;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_slots_stay_busy_and_the_excess_is_never_started() {
+        let (queue, latest_start) = (ConnectQueue::new(2), Instant::now() + Duration::from_millis(4750));
+        let storm = join_all((0..30).map(|_| queue.run(latest_start, async { sleep(SLOT_TIMEOUT / 2).await })));
+        let (results, congested) = tokio::join!(storm, async {
+            let at_first = queue.is_congested();
+            sleep(CONGESTION_DELAY).await;
+            (at_first, queue.is_congested())
+        });
+        assert_eq!((results.iter().flatten().count(), congested), (20, (false, true)));
+        assert!(!queue.is_congested());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_connect_frees_its_slot_and_still_completes() {
+        let (queue, start) = (ConnectQueue::new(1), Instant::now());
+        let stalled = queue.run(start, sleep(9 * SLOT_TIMEOUT));
+        let next = queue.run(start + 5 * SLOT_TIMEOUT, async { start.elapsed() });
+        assert_eq!(tokio::join!(stalled, next), (Some(()), Some(SLOT_TIMEOUT)));
+    }
+}

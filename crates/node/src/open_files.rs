@@ -1,0 +1,20 @@
+//! Derives the budget of sockets from the process's limit of open files.
+
+use rollcall_quota::FileBudget;
+use rustix::process::{Resource, getrlimit};
+use std::sync::Arc;
+
+const CONNECTIONS_CAPACITY: &str = "rollcall_connections_capacity";
+
+/// Creates the budget and reports its capacity. The metrics recorder must be installed.
+pub(crate) fn budget() -> Arc<FileBudget> {
+    let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
+    let budget = limit.map_or_else(FileBudget::default, FileBudget::new);
+    metrics::describe_gauge!(
+        CONNECTIONS_CAPACITY,
+        metrics::Unit::Count,
+        "MQTT clients that the limit of open files allows on this node"
+    );
+    metrics::gauge!(CONNECTIONS_CAPACITY).set(budget.capacity() as f64);
+    Arc::new(budget)
+}

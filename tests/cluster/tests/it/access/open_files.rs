@@ -1,0 +1,39 @@
+//! More devices and HTTP connections than a node's limit of open files allows.
+
+use crate::{common::total, rules::api};
+use rollcall_test_cluster::mqtt::{Connection, Refused, Version, user_connect};
+use rollcall_test_cluster::{Cluster, deadline};
+use serde_json::Value;
+use std::{io::Read, net::TcpStream, time::Duration};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const SERVER_BUSY: u8 = 0x89;
+
+#[test]
+fn a_node_at_its_file_limit_rejects_the_excess_and_serves_peers_and_queries() {
+    let mut cluster = Cluster::beside_others();
+    cluster.nodes[0].kill();
+    cluster.nodes[0].limit_open_files(640);
+    cluster.start_all();
+    let (mqtt, http) = (cluster.nodes[0].addresses.mqtt, cluster.nodes[0].addresses.http);
+    let capacity = total(&cluster, 0, "rollcall_connections_capacity", "") as usize;
+    let mut devices: Vec<_> = (0..capacity).map(|number| cluster.connect(0, &format!("d{number}"))).collect();
+    let _idle: Vec<_> = (0..300).map(|_| TcpStream::connect(mqtt).unwrap()).collect();
+
+    let excess = Connection::connect(mqtt, &user_connect(Version::V5, "excess"));
+    assert_eq!(excess.err(), Some(Refused::Code(SERVER_BUSY)));
+    cluster.assert_online(&[0, 1], "d0", true);
+    let alarms = api(&cluster, 0, "GET", "alarms", &Value::Null).text();
+    assert!(alarms.contains("the limit of 640 open files allows 0 more clients"), "{alarms}");
+
+    let mut requests: Vec<_> = (0..70).map(|_| TcpStream::connect(http).unwrap()).collect();
+    let (last, mut response) = (requests.last_mut().unwrap(), String::new());
+    last.set_read_timeout(Some(TIMEOUT)).unwrap();
+    last.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 503") && response.contains("open files"), "{response}");
+    assert_eq!(total(&cluster, 0, "rollcall_accept_failures_total", "") as u64, 0);
+
+    devices.pop().unwrap().disconnect().unwrap();
+    deadline::until("a free file admits the next device", TIMEOUT, || cluster.try_connect(0, "excess"));
+    devices[0].ping().unwrap();
+}
