@@ -1,6 +1,6 @@
 //! Redacts passwords and shared secrets in logs and listings, and reads them from their files.
 
-use super::{Config, ConfigError};
+use super::{ClusterConfig, Config, ConfigError};
 use serde::{Deserialize, Serialize, Serializer};
 use std::{fmt, path::Path};
 
@@ -112,6 +112,7 @@ fn has_only_placeholders(mut text: &str) -> bool {
 pub(super) fn read_files(config: &mut Config, admin_password_file: Option<&Path>) -> Result<(), ConfigError> {
     let cluster = &mut config.cluster;
     fill_from_file(&mut cluster.secret, cluster.secret_file.as_deref(), "cluster.secret", "cluster.secret_file")?;
+    fill_accepted_secrets(cluster)?;
     for (index, user) in config.auth.bootstrap_users.iter_mut().enumerate() {
         let place = format!("auth.bootstrap_users[{index}].password");
         fill_from_file(&mut user.password, user.password_file.as_deref(), &place, &format!("{place}_file"))?;
@@ -120,6 +121,20 @@ pub(super) fn read_files(config: &mut Config, admin_password_file: Option<&Path>
     fill_from_file(&mut jwt.secret, jwt.secret_file.as_deref(), "auth.jwt.secret", "auth.jwt.secret_file")?;
     let admin = &mut config.auth.admin_password;
     fill_from_file(admin, admin_password_file, "ROLLCALL_ADMIN_PASSWORD", "ROLLCALL_ADMIN_PASSWORD_FILE")
+}
+
+fn fill_accepted_secrets(cluster: &mut ClusterConfig) -> Result<(), ConfigError> {
+    const FILE_KEY: &str = "cluster.accepted_secrets_file";
+    let Some(path) = &cluster.accepted_secrets_file else { return Ok(()) };
+    if !cluster.accepted_secrets.is_empty() {
+        return Err(ConfigError::Invalid {
+            problems: vec![format!("cluster.accepted_secrets and {FILE_KEY} are both set; set one of them")],
+        });
+    }
+    let failed = |reason| ConfigError::SecretFile { key: FILE_KEY.to_owned(), path: path.clone(), reason };
+    let secrets = rollcall_text_files::read_secret_lines(path).map_err(failed)?;
+    cluster.accepted_secrets = secrets.into_iter().map(Secret::new).collect();
+    Ok(())
 }
 
 fn fill_from_file(

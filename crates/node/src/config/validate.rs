@@ -10,6 +10,8 @@ use std::{
 
 /// Maximum length of a node, cluster or policy name.
 const NAME_BYTES_MAX: usize = 64;
+/// Each accepted secret can add one attempt to a handshake between nodes.
+const ACCEPTED_SECRETS_MAX: usize = 4;
 const USERNAME_BYTES_MAX: usize = 256;
 /// Each partition is a Raft group on every node that has a replica, so their number is limited.
 const PARTITIONS_MAX: u16 = 1_024;
@@ -173,6 +175,20 @@ impl Validator {
         let cluster = &config.cluster;
         if cluster.secret.as_ref().is_some_and(|secret| secret.reveal().is_empty()) {
             self.add_error("cluster.secret is empty; set it to a long random string that is the same on all nodes");
+        }
+        if cluster.accepted_secrets.iter().any(|secret| secret.reveal().is_empty()) {
+            self.add_error("cluster.accepted_secrets contains an empty secret; remove it");
+        }
+        if cluster.accepted_secrets.len() > ACCEPTED_SECRETS_MAX {
+            self.add_error(format!(
+                "cluster.accepted_secrets has {} entries; keep at most {ACCEPTED_SECRETS_MAX}",
+                cluster.accepted_secrets.len()
+            ));
+        }
+        if cluster.secret.is_none() && !cluster.accepted_secrets.is_empty() {
+            self.add_error(
+                "cluster.accepted_secrets is set without cluster.secret; set the secret that this node uses",
+            );
         }
         if let Some(tls) = &cluster.tls {
             for (key, file) in [("ca_file", &tls.ca_file), ("cert_file", &tls.cert_file), ("key_file", &tls.key_file)] {

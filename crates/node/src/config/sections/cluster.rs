@@ -41,9 +41,22 @@ pub struct ClusterConfig {
     /// A file that contains the secret. Loading copies its content into `secret`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret_file: Option<PathBuf>,
+    /// Other secrets that are also accepted, while `secret` is being rotated.
+    pub accepted_secrets: Vec<Secret>,
+    /// A file with one accepted secret per line. Loading copies them into `accepted_secrets`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accepted_secrets_file: Option<PathBuf>,
     /// Mutual TLS between nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<MeshTls>,
+}
+
+impl ClusterConfig {
+    /// Returns the secret in use, followed by the other accepted secrets.
+    pub fn secrets(&self) -> impl Iterator<Item = &str> {
+        let others = self.accepted_secrets.iter().filter(|other| Some(*other) != self.secret.as_ref());
+        self.secret.iter().chain(others).map(Secret::reveal)
+    }
 }
 
 impl Default for ClusterConfig {
@@ -63,6 +76,8 @@ impl Default for ClusterConfig {
             await_restore: false,
             secret: None,
             secret_file: None,
+            accepted_secrets: Vec::new(),
+            accepted_secrets_file: None,
             tls: None,
         }
     }

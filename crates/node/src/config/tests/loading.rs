@@ -186,6 +186,37 @@ fn secrets_are_read_from_their_files_without_the_line_end() {
 }
 
 #[test]
+fn accepted_secrets_are_read_from_a_list_a_variable_or_a_file_and_are_redacted() {
+    let scratch = Scratch::new();
+    let file = scratch.file("accepted", "first\r\n\nsecond\n");
+    for (line, environment) in [
+        ("accepted_secrets = ['first', 'used', 'second']".to_owned(), &[][..]),
+        (String::new(), &[("ROLLCALL_CLUSTER__ACCEPTED_SECRETS", "first,second")]),
+        (format!("accepted_secrets_file = {file:?}"), &[]),
+    ] {
+        let loaded = load(&format!("[cluster]\nsecret = 'used'\n{line}"), environment).unwrap();
+        assert_eq!(loaded.config.cluster.secrets().collect::<Vec<_>>(), ["used", "first", "second"]);
+        assert!(!format!("{:?}", loaded.entries()).contains("first"));
+    }
+    let empty = load(&format!("cluster.accepted_secrets_file = {:?}", scratch.file("empty", "")), &[]).unwrap();
+    assert_eq!(empty.config.cluster.secrets().count(), 0);
+}
+
+#[test]
+fn invalid_accepted_secrets_are_rejected_without_being_shown() {
+    for (lines, expected) in [
+        ("accepted_secrets = ['hidden']", "without cluster.secret"),
+        ("secret = 'a'\naccepted_secrets = 'hidden'", "a list of quoted strings"),
+        ("secret = 'a'\naccepted_secrets = ['']", "an empty secret"),
+        ("secret = 'a'\naccepted_secrets = ['hidden', 'b', 'c', 'd', 'e']", "at most 4"),
+        ("secret = 'a'\naccepted_secrets = ['hidden']\naccepted_secrets_file = 'b'", "are both set"),
+    ] {
+        let errors = refused(&format!("[cluster]\n{lines}"), &[]);
+        assert!(errors[0].contains(expected) && !errors[0].contains("hidden"), "{errors:?}");
+    }
+}
+
+#[test]
 fn a_secret_file_that_is_missing_or_empty_or_doubled_is_refused() {
     let scratch = Scratch::new();
     let empty = scratch.file("empty", "\n");

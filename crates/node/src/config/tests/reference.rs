@@ -38,6 +38,8 @@ fn everything_set() -> Config {
         await_restore: plain.await_restore,
         secret: Some(Secret::new("x")),
         secret_file: path(),
+        accepted_secrets: plain.accepted_secrets,
+        accepted_secrets_file: path(),
         tls: Some(MeshTls { ca_file: "x".into(), cert_file: "x".into(), key_file: "x".into() }),
     };
     config.listeners.tls = vec![ListenerTls {
