@@ -47,9 +47,17 @@ pub struct Options {
     pub program: Option<PathBuf>,
     /// No other cluster runs meanwhile.
     pub alone: bool,
+    /// Omits the settings from `partitions` to `shared_strategy`, so that the server's defaults apply.
+    pub server_defaults: bool,
 }
 
 impl Options {
+    /// A cluster with the server's default settings, beside others.
+    #[must_use]
+    pub fn server_defaults() -> Self {
+        Options { server_defaults: true, ..Options::beside_others() }
+    }
+
     /// A cluster without inbox groups, beside others.
     #[must_use]
     pub fn keeping_way_back() -> Self {
@@ -80,6 +88,7 @@ impl Default for Options {
             variables: &[],
             program: None,
             alone: true,
+            server_defaults: false,
         }
     }
 }
@@ -105,7 +114,12 @@ pub fn toml(options: &Options, name: &str, data_dir: &Path, own: &Addresses, see
     let seeds: Vec<String> = seeds.iter().map(|seed| format!("\"{seed}\"")).collect();
     let Options { nodes, partitions, replicas, lease_ms, messages_per_second, connect_timeout_ms, .. } = options;
     let limits: String = options.limits.iter().map(|(key, limit)| format!("{key} = {limit}\n")).collect();
-    let shared_strategy = options.shared_strategy;
+    let [cluster_settings, limit_settings, broker_settings] = [
+        format!("partitions = {partitions}\nreplicas = {replicas}\nlease_ms = {lease_ms}"),
+        format!("messages_per_second = {messages_per_second}\nconnect_timeout_ms = {connect_timeout_ms}"),
+        format!("shared_strategy = \"{}\"", options.shared_strategy),
+    ]
+    .map(|lines| if options.server_defaults { String::new() } else { lines });
     let mut text = String::new();
     write!(
         text,
@@ -118,9 +132,7 @@ advertise_host = "{host}"
 name = "scenarios"
 seeds = [{seeds}]
 expect_nodes = {nodes}
-partitions = {partitions}
-replicas = {replicas}
-lease_ms = {lease_ms}
+{cluster_settings}
 secret = "a secret of the scenarios"
 
 [listeners]
@@ -131,11 +143,10 @@ admin = "{admin}"
 mesh = "{mesh}"
 {quic}{listeners}
 [limits]
-messages_per_second = {messages_per_second}
-connect_timeout_ms = {connect_timeout_ms}
+{limit_settings}
 {limits}
 [broker]
-shared_strategy = "{shared_strategy}"
+{broker_settings}
 
 [[auth.bootstrap_users]]
 username = "{user}"
