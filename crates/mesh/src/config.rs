@@ -1,7 +1,7 @@
 //! The mesh configuration and its validation.
 
 use crate::{
-    limits::{CALL_QUEUE_MAX_DEFAULT, CALL_QUEUE_MAX_MAX, CLUSTER_NAME_BYTES_MAX},
+    limits::{CALL_QUEUE_MAX_DEFAULT, CALL_QUEUE_MAX_MAX, CLUSTER_NAME_BYTES_MAX, CONNECTIONS_MAX_DEFAULT},
     transport::resolve::Resolve,
 };
 use rollcall_types::NodeName;
@@ -22,12 +22,17 @@ pub struct MeshConfig {
     pub cluster_name: String,
     /// The cluster secret. Peers authenticate by challenge-response, so it is never sent. It does not encrypt traffic.
     pub secret: Option<String>,
+    /// Other secrets that are valid during a rotation. Two nodes connect if they have any secret in common.
+    pub accepted_secrets: Vec<String>,
     /// Enables mutual TLS.
     pub tls: Option<MeshTls>,
     pub identity: NodeIdentity,
     /// The maximum number of queued or unanswered calls per link, at least 1. Further calls fail with
     /// `CallError::Full`.
     pub call_queue_max: usize,
+    /// The maximum number of open inbound connections. At the limit, new connections wait in the listen queue and the
+    /// oldest unauthenticated ones are closed.
+    pub connections_max: usize,
     /// Resolves peer host names on every dial.
     pub resolver: Arc<dyn Resolve>,
 }
@@ -139,9 +144,11 @@ impl MeshConfig {
             seeds: Vec::new(),
             cluster_name,
             secret: None,
+            accepted_secrets: Vec::new(),
             tls: None,
             identity: NodeIdentity { name },
             call_queue_max: CALL_QUEUE_MAX_DEFAULT,
+            connections_max: CONNECTIONS_MAX_DEFAULT,
             resolver: Arc::new(crate::transport::resolve::SystemResolver),
         }
     }
@@ -160,7 +167,7 @@ impl MeshConfig {
         if self.cluster_name.len() > CLUSTER_NAME_BYTES_MAX {
             return Err(ConfigError::ClusterNameTooLong);
         }
-        if self.secret.as_ref().is_some_and(String::is_empty) {
+        if self.secret.iter().chain(&self.accepted_secrets).any(String::is_empty) {
             return Err(ConfigError::EmptySecret);
         }
         if self.call_queue_max == 0 || self.call_queue_max > CALL_QUEUE_MAX_MAX {

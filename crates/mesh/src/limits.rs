@@ -47,9 +47,10 @@ pub(crate) const HELLO_REPLY_BYTES_MAX: usize = HELLO_BYTES_MAX + 8 * 1024;
 pub(crate) const CLUSTER_NAME_BYTES_MAX: usize = 255;
 /// The time that a new connection has to authenticate.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum number of open inbound connections. At the limit, new connections wait in the listen queue and the
-/// oldest unauthenticated ones are closed.
-pub(crate) const CONNECTIONS_MAX: usize = 1024;
+/// How long a rejection of this node's secrets is reported. It is longer than the time between two dials.
+pub(crate) const SECRET_REJECTION_AGE_MAX: Duration = Duration::from_secs(5);
+/// The default limit of open inbound connections.
+pub(crate) const CONNECTIONS_MAX_DEFAULT: usize = 1024;
 /// The minimum age at which an unauthenticated connection may be closed to admit a new one.
 pub(crate) const EVICTION_GRACE_PERIOD: Duration = Duration::from_millis(250);
 /// The maximum number of concurrent HTTP/2 streams per connection.

@@ -45,7 +45,10 @@ pub struct ForeignDial {
 pub(crate) struct LocalNode {
     pub(crate) name: NodeName,
     pub(crate) cluster_name: String,
-    pub(crate) secret: Option<Secret>,
+    /// The secret in use, then the other accepted ones.
+    pub(crate) secrets: Vec<Secret>,
+    /// When a dialled node last rejected all of them.
+    pub(crate) secrets_rejected_at: Mutex<Option<Instant>>,
     pub(crate) tls: watch::Sender<Option<MeshTls>>,
     pub(crate) call_queue_max: usize,
     pub(crate) resolver: Arc<dyn Resolve>,
@@ -64,7 +67,7 @@ pub(crate) struct LocalNode {
 pub(crate) struct Dependencies {
     pub(crate) name: NodeName,
     pub(crate) cluster_name: String,
-    pub(crate) secret: Option<Secret>,
+    pub(crate) secrets: Vec<Secret>,
     pub(crate) tls: Option<MeshTls>,
     pub(crate) call_queue_max: usize,
     pub(crate) resolver: Arc<dyn Resolve>,
@@ -77,7 +80,8 @@ impl LocalNode {
         LocalNode {
             name: parts.name,
             cluster_name: parts.cluster_name,
-            secret: parts.secret,
+            secrets: parts.secrets,
+            secrets_rejected_at: Mutex::default(),
             tls: watch::Sender::new(parts.tls),
             call_queue_max: parts.call_queue_max,
             resolver: parts.resolver,
@@ -99,7 +103,7 @@ impl LocalNode {
 
     /// Returns true if this node may connect to the address. Without a secret or TLS, only loopback is allowed.
     pub(crate) fn may_connect_to(&self, address: IpAddr) -> bool {
-        self.secret.is_some() || self.tls.borrow().is_some() || is_loopback(address)
+        !self.secrets.is_empty() || self.tls.borrow().is_some() || is_loopback(address)
     }
 
     /// Logs a rejected inbound connection, with rate-limited warnings. Without this, a wrong secret would be visible

@@ -3,7 +3,7 @@
 use crate::{
     config::{ConfigError, Listen, MeshConfig, MeshTls},
     join,
-    limits::{CALL_DEADLINE_MAX, SHUTDOWN_TIMEOUT},
+    limits::{CALL_DEADLINE_MAX, SECRET_REJECTION_AGE_MAX, SHUTDOWN_TIMEOUT},
     links::{link::PendingCall, outbound, table::Links},
     local::{Dependencies, ForeignDial, HelloSource, Identity, LocalNode},
     relay::{choice, next_hops::NextHop},
@@ -71,7 +71,7 @@ impl Mesh {
         let links = Arc::new(Links::new(LocalNode::new(Dependencies {
             name: config.identity.name,
             cluster_name: config.cluster_name,
-            secret: config.secret.as_deref().map(Secret::new),
+            secrets: config.secret.iter().chain(&config.accepted_secrets).map(|text| Secret::new(text)).collect(),
             tls: config.tls,
             call_queue_max: config.call_queue_max,
             resolver: config.resolver,
@@ -79,7 +79,7 @@ impl Mesh {
             hello,
         })));
         let server = listen::server(&links.local).map_err(|e| MeshError::Tls(dial::format_error_chain(&e)))?;
-        links.local.tasks.spawn(listen::run(Arc::clone(&links), listener, server));
+        links.local.tasks.spawn(listen::run(Arc::clone(&links), listener, server, config.connections_max));
         links.local.tasks.spawn(choice::run(Arc::clone(&links)));
         Ok(Mesh { links, address })
     }
@@ -222,6 +222,12 @@ impl Mesh {
     #[must_use]
     pub fn is_connected(&self, peer: NodeId) -> bool {
         self.links.connected.borrow().contains(&peer)
+    }
+
+    /// Returns true if a node that this one dialled in the last few seconds has no secret in common with it.
+    #[must_use]
+    pub fn has_secret_mismatch(&self) -> bool {
+        self.links.local.secrets_rejected_at.lock().is_some_and(|at| at.elapsed() < SECRET_REJECTION_AGE_MAX)
     }
 
     /// Subscribes to the set of directly connected peers.

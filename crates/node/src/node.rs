@@ -120,7 +120,11 @@ impl Node {
             .map_err(|error| StartError::Listen(error.to_string()))?;
 
         let (parts, gateway_dependencies) = (Arc::default(), Arc::default());
-        let readiness = Arc::new(NodeReadiness { health_check: log.health_check, components: Arc::downgrade(&parts) });
+        let readiness = Arc::new(NodeReadiness {
+            health_check: log.health_check,
+            components: Arc::downgrade(&parts),
+            mesh: OnceLock::new(),
+        });
         let alarm_sources =
             AlarmSources { readiness: readiness.clone(), metrics: metrics.clone(), certificates: certificates.clone() };
         let files = open_files::budget();
@@ -130,6 +134,7 @@ impl Node {
         let (advertised_hello, calls) =
             (Arc::new(AdvertisedHello::default()), Arc::new(PeerCallDispatcher(Arc::clone(&parts))));
         let mesh = Arc::new(Mesh::start(settings::mesh(&config)?, calls, advertised_hello.clone())?);
+        readiness.mesh.get_or_init(|| Arc::downgrade(&mesh));
         let mesh_files = config.cluster.tls.as_ref();
         let mesh_certificates =
             mesh_files.map(|files| certificates::watch(files, Arc::clone(&mesh), WATCH_INTERVAL)).transpose()?;

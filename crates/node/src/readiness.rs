@@ -3,7 +3,11 @@
 
 use crate::components::Components;
 use rollcall_contracts::{Alarm, AlarmKind, LogLevel, Readiness, ReadinessReport};
+use rollcall_mesh::Mesh;
 use std::sync::{Arc, OnceLock, Weak};
+
+const SECRET_MISMATCH: &str = "the cluster secret differs from that of another node: set the same cluster.secret, or \
+                               list the other node's secret in cluster.accepted_secrets";
 
 /// A callback that returns the reason why the process is unhealthy, or `None` if it is healthy.
 pub type ProcessHealthCheck = Box<dyn Fn() -> Option<String> + Send + Sync>;
@@ -20,6 +24,8 @@ pub(crate) struct NodeReadiness {
     pub(crate) health_check: ProcessHealthCheck,
     /// Weak, because the components' alarm monitor holds this value.
     pub(crate) components: Weak<OnceLock<Components>>,
+    /// Set once the mesh has started.
+    pub(crate) mesh: OnceLock<Weak<Mesh>>,
 }
 
 impl NodeReadiness {
@@ -36,6 +42,11 @@ impl NodeReadiness {
                 alarms.extend(parts.member.readiness_alarms());
                 alarms.extend(parts.join_readiness.not_ready_reason().map(|why| Alarm::new(AlarmKind::Joining, why)));
             }
+        }
+        // A misconfigured peer must not make a node unready that has a quorum without it.
+        let lacks_peers = alarms.iter().any(|alarm| matches!(alarm.kind, AlarmKind::Starting | AlarmKind::NoLease));
+        if lacks_peers && self.mesh.get().and_then(Weak::upgrade).is_some_and(|mesh| mesh.has_secret_mismatch()) {
+            alarms.push(Alarm::about(AlarmKind::NoQuorum, "cluster_secret", SECRET_MISMATCH));
         }
         alarms
     }

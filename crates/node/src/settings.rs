@@ -188,6 +188,7 @@ pub(crate) fn mesh(config: &Config) -> Result<MeshConfig, StartError> {
     let mut mesh = MeshConfig::new(config.listeners.mesh, advertise, config.cluster.name.clone(), name);
     mesh.seeds.clone_from(&config.cluster.seeds);
     mesh.secret = config.cluster.secret.as_ref().map(|s| s.reveal().to_owned());
+    mesh.accepted_secrets = config.cluster.secrets().skip(1).map(str::to_owned).collect();
     mesh.tls = config.cluster.tls.as_ref().map(mesh_certificates).transpose()?;
     Ok(mesh)
 }

@@ -13,6 +13,6 @@ mod text;
 
 pub use lines::lines;
 pub use pem::{Pem, PemError};
-pub use secret::{read_secret_file, read_secret_lines};
+pub use secret::read_secret_file;
 pub use table::{Table, column_key};
 pub use text::{TextDecodeError, decode_text};

@@ -1,4 +1,4 @@
-//! Reads files that contain passwords or keys.
+//! Reads a file that contains a single password or key.
 
 use std::{fs::File, io::Read, path::Path};
 
@@ -9,23 +9,6 @@ const SECRET_FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// # Errors
 /// Fails if the file cannot be read, is empty, is too long or is not text.
 pub fn read_secret_file(path: &Path) -> Result<String, String> {
-    let text = read_text(path)?;
-    let secret = text.strip_suffix('\n').map_or(&*text, |line| line.strip_suffix('\r').unwrap_or(line));
-    if secret.is_empty() {
-        return Err("it is empty".to_owned());
-    }
-    Ok(secret.to_owned())
-}
-
-/// Returns the lines of a file with one secret per line. Empty lines are skipped.
-///
-/// # Errors
-/// Fails if the file cannot be read, is too long or is not text.
-pub fn read_secret_lines(path: &Path) -> Result<Vec<String>, String> {
-    Ok(read_text(path)?.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect())
-}
-
-fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(SECRET_FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
@@ -33,5 +16,10 @@ fn read_text(path: &Path) -> Result<String, String> {
     if bytes.len() as u64 > SECRET_FILE_BYTES_MAX {
         return Err(format!("it is longer than {SECRET_FILE_BYTES_MAX} bytes"));
     }
-    crate::decode_text(&bytes).map(String::from).map_err(|error| error.to_string())
+    let text = crate::decode_text(&bytes).map_err(|error| error.to_string())?;
+    let secret = text.strip_suffix('\n').map_or(&*text, |line| line.strip_suffix('\r').unwrap_or(line));
+    if secret.is_empty() {
+        return Err("it is empty".to_owned());
+    }
+    Ok(secret.to_owned())
 }

@@ -7,7 +7,10 @@ use crate::{
         HELLO_REQUEST_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, REFUSAL_BYTES_MAX, STREAM_WINDOW_BYTES,
     },
     local::LocalNode,
-    transport::{secret, tls},
+    transport::{
+        secret::{self, Secret},
+        tls,
+    },
 };
 use bytes::Bytes;
 use rollcall_contracts::CallError;
@@ -33,13 +36,16 @@ pub(crate) enum DialError {
     /// The peer rejected the handshake.
     #[error("{0}")]
     Refused(String),
+    /// The peer does not accept the secret that was tried.
+    #[error("{0}")]
+    SecretRejected(String),
 }
 
 impl From<DialError> for CallError {
     fn from(error: DialError) -> Self {
         match error {
             DialError::Unreachable(why) => CallError::Unreachable(why),
-            DialError::Refused(why) => CallError::Refused(why),
+            DialError::Refused(why) | DialError::SecretRejected(why) => CallError::Refused(why),
         }
     }
 }
@@ -57,6 +63,26 @@ pub(crate) async fn dial(
     address: &str,
     target: Option<NodeId>,
 ) -> Result<AuthenticatedChannel, DialError> {
+    // A connection gets one challenge, so each secret needs a connection of its own.
+    let mut secrets = local.secrets.iter();
+    loop {
+        let result = dial_with_secret(local, address, target, secrets.next()).await;
+        if !matches!(result, Err(DialError::SecretRejected(_))) {
+            return result;
+        }
+        if secrets.as_slice().is_empty() {
+            *local.secrets_rejected_at.lock() = Some(tokio::time::Instant::now());
+            return result;
+        }
+    }
+}
+
+async fn dial_with_secret(
+    local: &LocalNode,
+    address: &str,
+    target: Option<NodeId>,
+    secret: Option<&Secret>,
+) -> Result<AuthenticatedChannel, DialError> {
     let unreachable = |e: &dyn fmt::Display| DialError::Unreachable(e.to_string());
     let (host, port) = split_address(address).map_err(|e| unreachable(&e))?;
     let addresses = local.resolver.resolve(host, port).await;
@@ -72,7 +98,7 @@ pub(crate) async fn dial(
         }
         match connect(local, host, socket).await {
             Ok(channel) => {
-                let hello = handshake(local, channel.clone(), target).await?;
+                let hello = handshake(local, channel.clone(), target, secret).await?;
                 return Ok(AuthenticatedChannel { channel, hello });
             }
             Err(error) => failure = format!("{socket}: {}", format_error_chain(&error)),
@@ -100,7 +126,12 @@ async fn connect(local: &LocalNode, host: &str, socket: SocketAddr) -> Result<Ch
 }
 
 /// Performs the challenge-response handshake and returns the remote node's self-description.
-async fn handshake(local: &LocalNode, channel: Channel, target: Option<NodeId>) -> Result<Bytes, DialError> {
+async fn handshake(
+    local: &LocalNode,
+    channel: Channel,
+    target: Option<NodeId>,
+    secret: Option<&Secret>,
+) -> Result<Bytes, DialError> {
     let mut client = MeshClient::new(channel)
         .max_decoding_message_size(HELLO_REPLY_BYTES_MAX)
         .max_encoding_message_size(HELLO_REQUEST_BYTES_MAX);
@@ -121,7 +152,7 @@ async fn handshake(local: &LocalNode, channel: Channel, target: Option<NodeId>) 
         nonce: Bytes::copy_from_slice(&secret::nonce()),
         proof: Bytes::new(),
     };
-    if let Some(secret) = &local.secret {
+    if let Some(secret) = secret {
         claim.proof = Bytes::from(secret.prove_claim(&claim, &challenge));
     }
     let answer = HelloRequest { version: PROTOCOL_VERSION, claim: Some(claim.clone()) };
@@ -129,13 +160,19 @@ async fn handshake(local: &LocalNode, channel: Channel, target: Option<NodeId>) 
     let Some(hello_reply::Step::Welcome(welcome)) = step else {
         return Err(DialError::Unreachable("the peer did not complete the handshake".to_owned()));
     };
-    verify_welcome(local, &claim, &challenge, &welcome)?;
+    verify_welcome(local, secret, &claim, &challenge, &welcome)?;
     Ok(welcome.hello)
 }
 
 /// Verifies that the peer knows the cluster secret and is the intended target.
-fn verify_welcome(local: &LocalNode, claim: &Claim, challenge: &[u8], welcome: &Welcome) -> Result<(), DialError> {
-    let proved = match &local.secret {
+fn verify_welcome(
+    local: &LocalNode,
+    secret: Option<&Secret>,
+    claim: &Claim,
+    challenge: &[u8],
+    welcome: &Welcome,
+) -> Result<(), DialError> {
+    let proved = match secret {
         Some(secret) => secret.is_welcome_valid(claim, challenge, welcome),
         None => true,
     };
@@ -152,9 +189,8 @@ fn verify_welcome(local: &LocalNode, claim: &Claim, challenge: &[u8], welcome: &
 fn to_dial_error(status: Status) -> DialError {
     let sentence = status_text(&status);
     match status.code() {
-        Code::Unauthenticated | Code::FailedPrecondition | Code::InvalidArgument | Code::PermissionDenied => {
-            DialError::Refused(sentence)
-        }
+        Code::Unauthenticated => DialError::SecretRejected(sentence),
+        Code::FailedPrecondition | Code::InvalidArgument | Code::PermissionDenied => DialError::Refused(sentence),
         _ => DialError::Unreachable(sentence),
     }
 }

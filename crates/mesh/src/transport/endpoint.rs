@@ -186,14 +186,15 @@ impl Endpoint {
     /// has proved that it knows the secret.
     fn authenticate_caller(&self, claim: &Claim, challenge: &[u8]) -> Result<(Caller, Welcome), Status> {
         let local = &self.links.local;
-        match &local.secret {
-            Some(secret) if claim.proof.is_empty() && !secret.is_claim_valid(claim, challenge) => {
+        let shared = local.secrets.iter().find(|secret| secret.is_claim_valid(claim, challenge));
+        match local.secrets.first() {
+            Some(_) if claim.proof.is_empty() => {
                 return Err(Status::unauthenticated(
                     "this cluster has a secret and the caller has none: set `secret` in [cluster] to the same \
                      value on all nodes",
                 ));
             }
-            Some(secret) if !secret.is_claim_valid(claim, challenge) => {
+            Some(_) if shared.is_none() => {
                 return Err(Status::unauthenticated(
                     "the cluster secret differs: set `secret` in [cluster] to the same value on all nodes",
                 ));
@@ -245,7 +246,7 @@ impl Endpoint {
             hello,
             proof: Bytes::new(),
         };
-        if let Some(secret) = &local.secret {
+        if let Some(secret) = shared {
             welcome.proof = Bytes::from(secret.prove_welcome(claim, challenge, &welcome));
         }
         Ok((caller, welcome))

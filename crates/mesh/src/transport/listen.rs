@@ -37,9 +37,9 @@ pub(crate) fn check(files: &MeshTls) -> Result<(), tonic::transport::Error> {
 }
 
 /// Accepts and serves connections until the mesh shuts down.
-pub(crate) async fn run(links: Arc<Links>, listener: TcpListener, first: Server) {
+pub(crate) async fn run(links: Arc<Links>, listener: TcpListener, first: Server, connections_max: usize) {
     let listener = Arc::new(listener);
-    let room = Arc::<ConnectionLimiter>::default();
+    let room = Arc::new(ConnectionLimiter::with_capacity(connections_max));
     let mut tls = links.local.tls.subscribe();
     let mut server = first;
     loop {

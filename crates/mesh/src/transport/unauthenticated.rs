@@ -1,10 +1,7 @@
 //! Limits inbound connections. At the limit, the oldest unauthenticated connections are evicted, so that a flood of
 //! idle sockets cannot lock out peers.
 
-use crate::{
-    limits::{CONNECTIONS_MAX, EVICTION_GRACE_PERIOD},
-    transport::connection::ConnectionAuth,
-};
+use crate::{limits::EVICTION_GRACE_PERIOD, transport::connection::ConnectionAuth};
 use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
@@ -37,14 +34,8 @@ impl PendingConnection {
     }
 }
 
-impl Default for ConnectionLimiter {
-    fn default() -> Self {
-        ConnectionLimiter::with_capacity(CONNECTIONS_MAX)
-    }
-}
-
 impl ConnectionLimiter {
-    fn with_capacity(places: usize) -> Self {
+    pub(crate) fn with_capacity(places: usize) -> Self {
         ConnectionLimiter { permits: Arc::new(Semaphore::new(places)), unauthenticated: Mutex::default() }
     }
 

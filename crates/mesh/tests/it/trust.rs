@@ -54,7 +54,26 @@ async fn a_wrong_or_missing_secret_is_refused_both_ways() {
         from.mesh.set_peers(BTreeMap::from([(NodeId(peer), to.address())]));
         until_call_says(from, peer, "to the same value on all nodes", &mut String::new()).await;
         assert!(!from.mesh.is_connected(NodeId(peer)));
+        assert!(from.mesh.has_secret_mismatch());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_connect_in_both_directions_if_they_have_any_secret_in_common() {
+    let rotating = Node::identified(1, |config| {
+        config.secret = Some("new".to_owned());
+        config.accepted_secrets = vec!["older".to_owned(), "old".to_owned()];
+    });
+    for (id, text) in [(2, "old"), (3, "new")] {
+        let other = Node::identified(id, secret(text));
+        assert!(other.mesh.hello(&rotating.address(), WITHIN).await.is_ok());
+        rotating.link(id, other.address()).await;
+        assert!(rotating.echo(id, "hello").await.is_ok());
+        assert!(!rotating.mesh.has_secret_mismatch() && !other.mesh.has_secret_mismatch());
+    }
+    let stranger = Node::identified(4, secret("another"));
+    refused(&rotating, &stranger, "the cluster secret differs").await;
+    refused(&stranger, &rotating, "the cluster secret differs").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -85,7 +85,7 @@ pub const KEYS: &[Key] = &[
     key("cluster.secret", ValueKind::Secret, "Shared secret that authenticates nodes by challenge and response. It is never sent, and does not encrypt traffic. Required outside loopback unless cluster.tls is set."),
     key("cluster.secret_file", ValueKind::Path, "File that contains the secret, in place of cluster.secret."),
     key("cluster.accepted_secrets", ValueKind::TextList, "Up to 4 other secrets that this node also accepts, while cluster.secret is being rotated; see Rotate the cluster secret."),
-    key("cluster.accepted_secrets_file", ValueKind::Path, "File with one accepted secret per line, in place of cluster.accepted_secrets. It may be empty."),
+    key("cluster.accepted_secrets_file", ValueKind::Path, "File that contains one accepted secret, in place of cluster.accepted_secrets."),
     key("cluster.tls.ca_file", ValueKind::Path, "Mutual TLS between nodes: PEM file with the CAs that sign the nodes' certificates."),
     key("cluster.tls.cert_file", ValueKind::Path, "Mutual TLS between nodes: PEM file with this node's certificate chain."),
     key("cluster.tls.key_file", ValueKind::Path, "Mutual TLS between nodes: PEM file with this node's private key."),

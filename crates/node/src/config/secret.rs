@@ -131,9 +131,8 @@ fn fill_accepted_secrets(cluster: &mut ClusterConfig) -> Result<(), ConfigError>
             problems: vec![format!("cluster.accepted_secrets and {FILE_KEY} are both set; set one of them")],
         });
     }
-    let failed = |reason| ConfigError::SecretFile { key: FILE_KEY.to_owned(), path: path.clone(), reason };
-    let secrets = rollcall_text_files::read_secret_lines(path).map_err(failed)?;
-    cluster.accepted_secrets = secrets.into_iter().map(Secret::new).collect();
+    // The file is not split into lines, because a secret may have several, as long Base64 output does.
+    cluster.accepted_secrets = vec![read_secret(FILE_KEY, path)?];
     Ok(())
 }
 

@@ -43,7 +43,7 @@ pub struct ClusterConfig {
     pub secret_file: Option<PathBuf>,
     /// Other secrets that are also accepted, while `secret` is being rotated.
     pub accepted_secrets: Vec<Secret>,
-    /// A file with one accepted secret per line. Loading copies them into `accepted_secrets`.
+    /// A file that contains one accepted secret. Loading copies it into `accepted_secrets`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub accepted_secrets_file: Option<PathBuf>,
     /// Mutual TLS between nodes.

@@ -188,18 +188,17 @@ fn secrets_are_read_from_their_files_without_the_line_end() {
 #[test]
 fn accepted_secrets_are_read_from_a_list_a_variable_or_a_file_and_are_redacted() {
     let scratch = Scratch::new();
-    let file = scratch.file("accepted", "first\r\n\nsecond\n");
+    let file = scratch.file("accepted", "two\nlines\n");
     for (line, environment) in [
         ("accepted_secrets = ['first', 'used', 'second']".to_owned(), &[][..]),
         (String::new(), &[("ROLLCALL_CLUSTER__ACCEPTED_SECRETS", "first,second")]),
-        (format!("accepted_secrets_file = {file:?}"), &[]),
     ] {
         let loaded = load(&format!("[cluster]\nsecret = 'used'\n{line}"), environment).unwrap();
         assert_eq!(loaded.config.cluster.secrets().collect::<Vec<_>>(), ["used", "first", "second"]);
         assert!(!format!("{:?}", loaded.entries()).contains("first"));
     }
-    let empty = load(&format!("cluster.accepted_secrets_file = {:?}", scratch.file("empty", "")), &[]).unwrap();
-    assert_eq!(empty.config.cluster.secrets().count(), 0);
+    let loaded = load(&format!("[cluster]\nsecret = 'used'\naccepted_secrets_file = {file:?}"), &[]).unwrap();
+    assert_eq!(loaded.config.cluster.secrets().collect::<Vec<_>>(), ["used", "two\nlines"]);
 }
 
 #[test]
