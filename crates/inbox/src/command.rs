@@ -107,6 +107,8 @@ pub enum Operation {
     /// Records permanently that the group may queue messages which their recipients may not read, because subscriptions
     /// are granted without a permission check. Added in storage format 7.
     RequireReadChecks,
+    /// Suspends or resumes subscriptions. Added in storage format 8.
+    ChangeSuspensions(Attachment, SuspensionChange),
 }
 
 /// A request to attach a connection to the session that the connection's claim names.
@@ -277,6 +279,23 @@ pub enum InboxMaintenance {
     Spool(Box<SpoolChange>),
     /// Sets whether QoS 0 messages are queued for offline clients.
     SetQueueQos0(bool),
+    /// Like [`Operation::ChangeSuspensions`], for an offline session. Has no effect if the client is connected or its
+    /// last connection had a different epoch. Added in storage format 8.
+    ChangeSuspensions(ClientId, Epoch, SuspensionChange),
+}
+
+/// The filters of the subscriptions to suspend and to resume. Unknown filters are ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SuspensionChange {
+    pub suspend: Vec<String>,
+    pub resume: Vec<String>,
+}
+
+impl SuspensionChange {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.suspend.is_empty() && self.resume.is_empty()
+    }
 }
 
 /// Like [`Operation::Subscribe`], for an offline session. Has no effect if the client is connected or its last

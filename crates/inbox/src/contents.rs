@@ -37,6 +37,15 @@ impl LogPosition {
 }
 
 impl Step {
+    /// Returns true if releases older than storage format 8 cannot decode this command.
+    #[must_use]
+    pub fn needs_format_8(&self) -> bool {
+        match self {
+            Step::Batch(batch) => batch.operations.iter().any(|one| matches!(one, Operation::ChangeSuspensions(..))),
+            Step::Maintenance(step) => matches!(step, InboxMaintenance::ChangeSuspensions(..)),
+        }
+    }
+
     /// Returns true if releases older than storage format 7 cannot decode this command.
     #[must_use]
     pub fn needs_format_7(&self) -> bool {
@@ -115,6 +124,7 @@ impl Operation {
             | Operation::Detach { .. }
             | Operation::Subscribe(..)
             | Operation::Unsubscribe(..)
+            | Operation::ChangeSuspensions(..)
             | Operation::Progress(_)
             | Operation::Export(_)
             | Operation::RequireReadChecks => {}
@@ -135,6 +145,9 @@ impl Operation {
             Operation::Detach { progress, .. } => progress_bytes(progress),
             Operation::Subscribe(_, subscriptions) => subscriptions.iter().map(subscription_bytes).sum(),
             Operation::Unsubscribe(_, filters) => filters.iter().map(|filter| NUMBER_BYTES + filter.len()).sum(),
+            Operation::ChangeSuspensions(_, change) => {
+                change.suspend.iter().chain(&change.resume).map(|filter| NUMBER_BYTES + filter.len()).sum()
+            }
             Operation::Progress(lines) => lines.iter().map(progress_bytes).sum(),
             Operation::Publish(publish) => publish_bytes(publish),
             Operation::Accept { publish, other_groups, .. } => {

@@ -29,7 +29,7 @@ mod transitions;
 pub use command::{
     Attach, Attachment, Batch, Capacity, Command, DirectMessage, Import, InboxLimits, InboxMaintenance, Ingest,
     IngestSource, OfflineSubscribe, Operation, Progress, Publish, Restore, RestoredDelivery, RestoredSession,
-    RetainedOffset, Step, Subscription, Transfer,
+    RetainedOffset, Step, Subscription, SuspensionChange, Transfer,
 };
 pub use contents::counted_bytes;
 pub use outcome::{AttachResult, EndedSession, EnqueueResult, Outcome, StepOutcome, UNREPORTED_MAX};

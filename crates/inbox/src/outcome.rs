@@ -55,6 +55,14 @@ pub enum Outcome {
     /// Replaces `Attached` as the outcome of an attach after [`crate::Operation::RequireReadChecks`]. The connection
     /// must check the client's permission for each message.
     AttachedWithReadChecks(Box<AttachResult>),
+    /// The outcome of an attach to an inbox that has suspended subscriptions. Added in storage format 8.
+    AttachedWithSuspensions {
+        attached: Box<AttachResult>,
+        /// See [`Self::AttachedWithReadChecks`].
+        requires_read_checks: bool,
+        /// The filters of the suspended subscriptions.
+        suspended: Vec<String>,
+    },
 }
 
 /// The state of an inbox when a new connection attaches.

@@ -144,6 +144,10 @@ pub enum Query {
         from_ms: u64,
         to_ms: u64,
     },
+    /// Returns the filters of a session's suspended subscriptions. Added in storage format 8.
+    SuspendedFilters(ClientId),
+    /// Returns whether a shared subscription has a QoS 1 or 2 member, even a suspended one. Added in storage format 8.
+    HasMembers(Arc<str>),
 }
 
 /// Describes a message that is about to be published, without its payload.
@@ -229,6 +233,8 @@ pub enum InboxQueryResponse {
         offsets: Range<u64>,
         earliest_ms: Option<u64>,
     },
+    SuspendedFilters(Vec<String>),
+    HasMembers(bool),
 }
 
 /// The details of a session that are shown to operators.

@@ -43,6 +43,12 @@ impl InboxState {
         self.inbox_of(client_id).map(|(_, inbox)| inbox.epoch)
     }
 
+    /// Returns how many parts of a backup the group has restored.
+    #[must_use]
+    pub fn restored_parts(&self) -> u64 {
+        self.stored.restored_parts
+    }
+
     /// Executes a query. Expired sessions are omitted.
     #[must_use]
     pub fn execute_query(&self, query: &Query, now: ClusterTime) -> InboxQueryResponse {
@@ -70,6 +76,10 @@ impl InboxState {
                     .map(|(filter, users)| self.filter_subscribers(filter, users, *member_limit));
                 InboxQueryResponse::Filters(page(rows, *limit, filter_bytes))
             }
+            Query::SuspendedFilters(client_id) => {
+                InboxQueryResponse::SuspendedFilters(self.suspended_filters(client_id))
+            }
+            Query::HasMembers(key) => InboxQueryResponse::HasMembers(self.filters.has_members(key)),
             Query::Pressure(topic) => InboxQueryResponse::Pressure(self.pressure(topic, now)),
             Query::FeedOffset(partition) => InboxQueryResponse::FeedOffset(self.feed_offset(*partition)),
             Query::Fill(query) => InboxQueryResponse::Fill(self.fill_level(query, now)),

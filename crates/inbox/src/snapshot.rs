@@ -85,6 +85,15 @@ enum Section {
     Spools(Spools),
     ReadChecks,
     QueueQos0(BTreeMap<Slot, LogIndex>),
+    Suspended(Vec<(Slot, u32)>),
+}
+
+impl Sections {
+    /// Returns true if releases older than storage format 8 cannot decode the sections.
+    #[must_use]
+    pub fn needs_format_8(&self) -> bool {
+        self.0.iter().any(|section| matches!(section, Section::Suspended(_)))
+    }
 }
 
 impl Snapshot {
@@ -103,6 +112,12 @@ impl Snapshot {
         }
         sections.extend(self.requires_read_checks.then_some(Section::ReadChecks));
         sections.extend(self.detached_at.clone().map(Section::QueueQos0));
+        // The stored outcome of an attach needs format 8 too, and the section marks the snapshot as such.
+        let mut outcomes = self.last_batches.values().flat_map(|(_, outcomes)| outcomes);
+        let suspended = self.inboxes.suspended();
+        if !suspended.is_empty() || outcomes.any(|one| matches!(one, Outcome::AttachedWithSuspensions { .. })) {
+            sections.push(Section::Suspended(suspended));
+        }
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -117,6 +132,7 @@ impl Snapshot {
                 Section::Drops(drops) => self.drops = drops,
                 Section::Parked { next, messages } => (self.next_parked, self.parked) = (next, messages),
                 Section::Spools(spools) => self.spools = spools,
+                Section::Suspended(suspended) => self.inboxes.mark_suspended(&suspended),
                 Section::ReadChecks => self.requires_read_checks = true,
                 Section::QueueQos0(detached_at) => self.detached_at = Some(detached_at),
             }

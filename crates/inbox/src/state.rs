@@ -149,6 +149,7 @@ impl InboxState {
             Operation::Detach { progress, sent_below, expiry_s } => self.detach(progress, *sent_below, *expiry_s),
             Operation::Subscribe(attachment, subscriptions) => self.subscribe(slot(attachment)?, subscriptions),
             Operation::Unsubscribe(attachment, filters) => self.unsubscribe(slot(attachment)?, filters),
+            Operation::ChangeSuspensions(attachment, change) => self.change_suspensions(slot(attachment)?, change),
             Operation::Progress(lines) => Some(self.apply_progress_reports(lines)),
             Operation::Publish(publish) => self.publish(publish, place),
             Operation::Accept { attachment, packet_id, publish, other_groups } => {
@@ -175,6 +176,9 @@ impl InboxState {
             InboxMaintenance::Delete(client_id, epoch) => return self.delete(client_id, *epoch),
             InboxMaintenance::Revoke(client_id, epoch, filter) => return self.revoke(client_id, *epoch, filter),
             InboxMaintenance::Subscribe(request) => return self.subscribe_offline(request),
+            InboxMaintenance::ChangeSuspensions(client_id, epoch, change) => {
+                return self.change_offline_suspensions(client_id, *epoch, change);
+            }
             InboxMaintenance::Restore(part) => return self.restore(part, place),
             InboxMaintenance::Spool(change) => return self.change_spool(change),
             InboxMaintenance::SetLimits(limits) => self.set_limits(*limits),

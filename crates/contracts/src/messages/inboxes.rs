@@ -23,6 +23,9 @@ pub trait InboxLog: Send + Sync + 'static {
     /// version may be used.
     fn has_format_7(&self) -> bool;
 
+    /// Like [`Self::has_format_7`], for data format version 8.
+    fn has_format_8(&self) -> bool;
+
     /// Returns the group that stores the client's inbox.
     fn group_of(&self, client_id: &ClientId) -> InboxGroup;
 

@@ -21,6 +21,8 @@ pub(crate) struct FilterIndex {
     pub(crate) shared: SubscriptionTable<Arc<str>, ()>,
     pub(crate) subscribers: BTreeMap<Arc<str>, Subscribers>,
     pub(crate) offline_subscriptions: u64,
+    /// The number of suspended QoS 1 and 2 members of each shared subscription.
+    suspended_members: BTreeMap<Arc<str>, u32>,
     /// True if non-shared filters with an offline subscriber have a route for QoS 0 messages.
     pub(crate) routes_qos_0: bool,
     /// Route changes that have not been moved yet to the group's list of recent route changes.
@@ -81,6 +83,8 @@ impl FilterIndex {
         old: Option<IndexedSubscription<'_>>,
         new: Option<IndexedSubscription<'_>>,
     ) {
+        let old = old.filter(|old| !self.count_if_suspended(*old, -1));
+        let new = new.filter(|new| !self.count_if_suspended(*new, 1));
         let Some((either, _)) = new.or(old) else { return };
         let mut key = either.key();
         if either.condition().is_some() {
@@ -139,6 +143,27 @@ impl FilterIndex {
             self.subscribers.remove(filter);
             self.shared.remove_all(filter);
         }
+    }
+
+    /// Returns true for a suspended subscription, which is only counted: it has no route and matches nothing.
+    fn count_if_suspended(&mut self, (subscribed, last_node): IndexedSubscription<'_>, step: i32) -> bool {
+        if !subscribed.is_suspended {
+            return false;
+        }
+        if last_node.is_some() {
+            self.offline_subscriptions = self.offline_subscriptions.saturating_add_signed(step.into());
+        }
+        if subscribed.is_shared() && subscribed.qos != QoS::AtMostOnce {
+            let key = subscribed.key();
+            let count = self.suspended_members.remove(&key).unwrap_or(0).saturating_add_signed(step);
+            self.suspended_members.extend((count > 0).then_some((key, count)));
+        }
+        true
+    }
+
+    /// See [`crate::Query::HasMembers`].
+    pub(crate) fn has_members(&self, key: &str) -> bool {
+        self.suspended_members.contains_key(key) || self.subscribers.get(key).is_some_and(Subscribers::is_routed)
     }
 
     pub(crate) fn set_routes_qos_0(&mut self, is_on: bool) {

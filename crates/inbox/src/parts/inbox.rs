@@ -124,6 +124,10 @@ impl Inbox {
         self.subscriptions.binary_search_by(|one| one.filter().cmp(filter))
     }
 
+    pub(crate) fn suspended_filters(&self) -> Vec<String> {
+        self.subscriptions.iter().filter(|one| one.is_suspended).map(|one| one.filter().to_owned()).collect()
+    }
+
     pub(crate) fn insert_subscription(&mut self, at: usize, new: StoredSubscription) {
         let mut all = std::mem::take(&mut self.subscriptions).into_vec();
         all.reserve_exact(1);
@@ -158,6 +162,22 @@ impl Slots {
 
     pub(crate) fn get_mut(&mut self, slot: Slot) -> Option<&mut Inbox> {
         self.inboxes.get_mut(slot as usize)?.as_mut().map(Arc::make_mut)
+    }
+
+    /// Returns the slot of each suspended subscription and its index within the inbox.
+    pub(crate) fn suspended(&self) -> Vec<(Slot, u32)> {
+        let inboxes = self.all().filter_map(|slot| Some((slot, self.get(slot)?)));
+        let all = inboxes.flat_map(|(slot, inbox)| (0..).zip(&inbox.subscriptions).map(move |one| (slot, one)));
+        all.filter(|(_, (_, one))| one.is_suspended).map(|(slot, (at, _))| (slot, at)).collect()
+    }
+
+    /// The inverse of [`Self::suspended`].
+    pub(crate) fn mark_suspended(&mut self, suspended: &[(Slot, u32)]) {
+        for &(slot, at) in suspended {
+            if let Some(one) = self.get_mut(slot).and_then(|inbox| inbox.subscriptions.get_mut(at as usize)) {
+                one.is_suspended = true;
+            }
+        }
     }
 
     pub(crate) fn insert(&mut self, inbox: Inbox) -> Slot {

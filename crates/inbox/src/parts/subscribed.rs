@@ -19,6 +19,9 @@ pub(crate) struct StoredSubscription {
     pub(crate) retain_as_published: bool,
     pub(crate) subscription_id: Option<NonZeroU32>,
     pub(crate) retained_copy: Option<Box<RetainedCopyState>>,
+    /// Snapshots store this flag in a section of its own.
+    #[serde(skip)]
+    pub(crate) is_suspended: bool,
 }
 
 /// The state of a subscription whose retained messages have not all been copied yet.
@@ -44,6 +47,7 @@ impl StoredSubscription {
             retain_as_published,
             subscription_id,
             retained_copy,
+            is_suspended: false,
         }
     }
 

@@ -61,7 +61,12 @@ impl InboxState {
             last_change_index: None,
         }));
         self.forget_detach(slot);
+        let suspended = self.stored.inboxes.get(slot)?.suspended_filters();
         Some(match self.attach_outcome(slot, kept.is_some(), ended)? {
+            Outcome::Attached(attached) if !suspended.is_empty() => {
+                let requires_read_checks = self.stored.requires_read_checks;
+                Outcome::AttachedWithSuspensions { attached, requires_read_checks, suspended }
+            }
             Outcome::Attached(attached) if self.stored.requires_read_checks => {
                 Outcome::AttachedWithReadChecks(attached)
             }

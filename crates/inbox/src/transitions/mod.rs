@@ -13,4 +13,5 @@ mod qos_0;
 mod retained;
 mod shared;
 mod subscribe;
+mod suspend;
 mod transfer;

@@ -32,6 +32,9 @@ impl InboxState {
     ) -> Option<Outcome> {
         let inbox = self.stored.inboxes.get(slot)?;
         let at = inbox.position_of(filter).ok()?;
+        if inbox.subscriptions[at].is_suspended && !messages.is_empty() {
+            return None;
+        }
         let labels = Labels::of(inbox.subscriptions[at].subscription_id.as_slice(), None);
         let mut copied = 0;
         for (message, place) in messages.iter().zip(place.onwards()) {

@@ -13,5 +13,6 @@ mod sessions;
 mod shared;
 mod spools;
 mod stored;
+mod suspensions;
 mod transfers;
 mod world;

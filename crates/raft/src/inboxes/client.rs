@@ -4,7 +4,7 @@
 use crate::{
     groups::Groups,
     inboxes::{reads::InboxGroupReader, rounds::SendRounds, send_queue::SendQueue, steps},
-    payload::SECTIONS_FORMAT_VERSION,
+    payload::{NEWEST_INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
     reads::read_point::ReadPoints,
 };
 use arc_swap::ArcSwapOption;
@@ -101,6 +101,10 @@ impl InboxLog for InboxClient {
 
     fn has_format_7(&self) -> bool {
         self.groups.can_write_format(SECTIONS_FORMAT_VERSION)
+    }
+
+    fn has_format_8(&self) -> bool {
+        self.groups.can_write_format(NEWEST_INBOX_FORMAT_VERSION)
     }
 
     fn group_of(&self, client_id: &ClientId) -> InboxGroup {

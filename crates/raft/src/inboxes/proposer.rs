@@ -4,7 +4,7 @@ use crate::{
     config::PROPOSE_ATTEMPT_TIMEOUT,
     groups::group::GroupHandle,
     inboxes::limits::{PENDING_STEPS_MAX, STEP_BYTES_MAX},
-    payload::{INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
+    payload::{INBOX_FORMAT_VERSION, NEWEST_INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
 };
 use bytes::Bytes;
 use rollcall_inbox::{InboxMaintenance, Operation, Step, StepOutcome};
@@ -68,7 +68,13 @@ impl Proposal {
                 }
             }
         }
-        let version = if step.needs_format_7() { SECTIONS_FORMAT_VERSION } else { INBOX_FORMAT_VERSION };
+        let version = if step.needs_format_8() {
+            NEWEST_INBOX_FORMAT_VERSION
+        } else if step.needs_format_7() {
+            SECTIONS_FORMAT_VERSION
+        } else {
+            INBOX_FORMAT_VERSION
+        };
         Some(Proposal { encoded, targets, version })
     }
 }

@@ -74,6 +74,10 @@ impl InboxLog for FakeInboxes {
         self.log.lock().unwrap().state.policy().is_some()
     }
 
+    fn has_format_8(&self) -> bool {
+        self.has_format_7()
+    }
+
     fn query_local(&self, _: InboxGroup, query: &Query) -> Option<InboxQueryResponse> {
         Some(self.log.lock().unwrap().state.execute_query(query, NOW))
     }

@@ -3,7 +3,7 @@
 use crate::{
     config::INITIAL_INBOX_LIMITS,
     inboxes::storage::{cache::Cache, excerpt::Excerpt},
-    payload::{self, INBOX_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION},
+    payload::{self, INBOX_FORMAT_VERSION, NEWEST_INBOX_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION},
     replica::{DeferredEncoding, ReplicatedState},
 };
 use parking_lot::Mutex;
@@ -51,7 +51,11 @@ impl Inboxes {
 
 fn encode(snapshot: &Snapshot) -> Result<Vec<u8>, PayloadError> {
     let sections = snapshot.sections();
-    let version = if sections.is_some() { SECTIONS_FORMAT_VERSION } else { INBOX_FORMAT_VERSION };
+    let version = match &sections {
+        Some(sections) if sections.needs_format_8() => NEWEST_INBOX_FORMAT_VERSION,
+        Some(_) => SECTIONS_FORMAT_VERSION,
+        None => INBOX_FORMAT_VERSION,
+    };
     payload::encode_with_tail_as(version, snapshot, sections.as_ref())
 }
 
@@ -98,13 +102,13 @@ impl ReplicatedState for Inboxes {
     }
 
     fn decode(bytes: &[u8]) -> Result<Inboxes, PayloadError> {
-        let (_, body) = payload::split_version(bytes, SECTIONS_FORMAT_VERSION)?;
+        let (_, body) = payload::split_version(bytes, NEWEST_INBOX_FORMAT_VERSION)?;
         let (snapshot, sections) = payload::decode_body_with_tail::<Snapshot, _>(body)?;
         Ok(Inboxes::from_snapshot(snapshot.with_sections(sections)))
     }
 
     fn decode_command(bytes: &[u8]) -> Result<Command, PayloadError> {
-        payload::decode_up_to(SECTIONS_FORMAT_VERSION, bytes)
+        payload::decode_up_to(NEWEST_INBOX_FORMAT_VERSION, bytes)
     }
 
     fn encode_outcome(outcome: &Vec<StepOutcome>) -> Result<Vec<u8>, PayloadError> {
