@@ -22,7 +22,7 @@ pub(crate) struct FilterIndex {
     pub(crate) subscribers: BTreeMap<Arc<str>, Subscribers>,
     pub(crate) offline_subscriptions: u64,
     /// The number of suspended QoS 1 and 2 members of each shared subscription.
-    suspended_members: BTreeMap<Arc<str>, u32>,
+    pub(crate) suspended_members: BTreeMap<Arc<str>, u32>,
     /// True if non-shared filters with an offline subscriber have a route for QoS 0 messages.
     pub(crate) routes_qos_0: bool,
     /// Route changes that have not been moved yet to the group's list of recent route changes.
