@@ -1,6 +1,8 @@
 //! The interface through which admission reads users and policies.
 
-use rollcall_cluster::{ApiToken, CompiledBlockRules, CompiledPolicies, Role, ScramKeys, User};
+use rollcall_cluster::{
+    ApiToken, CompiledBlockRules, CompiledPolicies, PasswordVerifier, Role, ScramKeys, User, VerifierKeyId,
+};
 use rollcall_types::ClusterTime;
 use std::sync::Arc;
 
@@ -28,6 +30,9 @@ pub trait UserSource: Send + Sync + 'static {
 
     /// Returns the user's SCRAM-SHA-256 keys, if any are stored.
     fn scram_keys(&self, username: &str) -> Option<ScramKeys>;
+
+    /// Returns the user's verifier, if it was computed with this key and the user is unchanged.
+    fn verifier(&self, key: &VerifierKeyId, user: &User) -> Option<PasswordVerifier>;
 
     /// Returns the cluster id, from which the SCRAM salts of nonexistent users are derived. It is the same on all nodes
     /// and hidden from callers that may not list users. Called only while `is_available` is true.

@@ -4,7 +4,7 @@
 //! The stored users are one authenticator in the chain. Credentials that no authenticator recognizes are rejected. A
 //! client without credentials may be accepted as anonymous, but only after every authenticator has been tried.
 
-use crate::{Admission, metrics::AuthenticatorMetrics};
+use crate::{Admission, credentials::stored_passwords::Login, hashing::queue::Class, metrics::AuthenticatorMetrics};
 use rollcall_contracts::{
     Account, AuthError, AuthenticationResult, Authenticator, DEVICE_TOKEN_PREFIX, PresentedCredentials, attempted_name,
 };
@@ -61,13 +61,16 @@ impl Admission {
                 Ok(AuthenticationResult::Accepted(_)) => link.metrics.accepted.increment(1),
                 Ok(AuthenticationResult::Refused | AuthenticationResult::Expired) => link.metrics.refused.increment(1),
                 Ok(AuthenticationResult::NotApplicable) => link.metrics.ignored.increment(1),
-                Err(AuthError::Unavailable) => link.metrics.unavailable.increment(1),
+                Ok(AuthenticationResult::Busy) | Err(AuthError::Unavailable | AuthError::Busy) => {
+                    link.metrics.unavailable.increment(1)
+                }
                 Err(AuthError::Rejected | AuthError::Expired | AuthError::TooManyFailures { .. }) => {}
             }
             match verdict? {
                 AuthenticationResult::Accepted(account) => return Ok(account.with_certificate(presented.certificate)),
                 AuthenticationResult::Refused => return Err(self.record_rejection(presented.source, name)),
                 AuthenticationResult::Expired => return Err(self.record_expiry()),
+                AuthenticationResult::Busy => return Err(AuthError::Busy),
                 AuthenticationResult::NotApplicable => {}
             }
         }
@@ -93,8 +96,13 @@ impl Admission {
                     // Without a user name, failures are counted by client id.
                     self.check_failure_limit(presented.source, presented.client_id)?;
                 }
-                let key = self.cache.credentials_key(username, password);
-                self.verify(key, username, password, presented.source).await
+                let key = self.passwords.cache.credentials_key(username, password);
+                let result =
+                    self.verify(Login { key, username, password, source: presented.source }, Class::Mqtt).await?;
+                if result == AuthenticationResult::Busy {
+                    return Ok(presented.busy("more logins need a password hash than this node has CPU for"));
+                }
+                Ok(result)
             }
             Backend::External(authenticator) => {
                 let name = attempted_name(presented.username, presented.client_id);
@@ -107,6 +115,7 @@ impl Admission {
                         | AuthenticationResult::Expired
                         | AuthenticationResult::NotApplicable,
                     ) => {}
+                    Ok(AuthenticationResult::Busy) => self.metrics.shed_for_service.increment(1),
                     Err(_) => self.metrics.auth_unavailable.increment(1),
                 }
                 said.map_err(|_| AuthError::Unavailable)

@@ -27,6 +27,10 @@ pub struct AdmissionConfig {
     pub unsubscribes_per_second: u32,
     /// Failed authentications per source address and minute; 0 = no limit.
     pub auth_failures_per_minute: u32,
+    /// Uses password verifiers once [`crate::Verifiers::set_key`] provides their key.
+    pub password_verifiers: bool,
+    /// Derives SCRAM-SHA-256 keys for imported users.
+    pub scram: bool,
     /// Rejects a claim while a different user holds the client id.
     pub bind_account: bool,
     pub bind_client_id: ClientIdBinding,
@@ -68,6 +72,8 @@ impl Default for AdmissionConfig {
             subscribes_per_second: 0,
             unsubscribes_per_second: 0,
             auth_failures_per_minute: 60,
+            password_verifiers: false,
+            scram: false,
             bind_account: true,
             bind_client_id: ClientIdBinding::Unrestricted,
         }

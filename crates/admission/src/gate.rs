@@ -9,15 +9,20 @@ use crate::{
         api_token,
         basic::Credentials,
         secret_proof,
+        stored_passwords::{FastCheck, Login, StoredPasswords},
         upgrade::UpgradeQueue,
-        verification::PasswordVerifierPool,
-        verified_cache::{CacheKey, CacheLookup, VerifiedCache, VerifiedCredential},
+        verification::LoginQueue,
     },
-    failure_limit::FailureLimit,
+    hashing::{
+        pool::HashPool,
+        queue::{Class, Purpose},
+    },
     metrics::AdmissionMetrics,
     rate::{Share, ShareLimiter},
+    verifiers::Verifiers,
 };
 use async_trait::async_trait;
+use rollcall_cluster::ClusterChange;
 use rollcall_contracts::{
     Account, AccountOrigin, AuthError, AuthenticationResult, ConnectPermission, Explanation, LeaseGate,
     PermissionRequest, PresentedCredentials, QuotaRefusal, RateLimitedPacket, Role, SourceAddress,
@@ -34,10 +39,9 @@ const NO_NAME: &str = "";
 pub struct Admission {
     pub(crate) config: AdmissionConfig,
     pub(crate) users: Arc<dyn UserSource>,
-    pub(crate) cache: VerifiedCache,
-    password_verifier: PasswordVerifierPool,
-    hash_upgrades: UpgradeQueue,
-    failures: FailureLimit,
+    pub(crate) passwords: Arc<StoredPasswords>,
+    pool: Arc<HashPool>,
+    logins: LoginQueue,
     messages: ShareLimiter,
     /// If set, this node may use its share of the message rate limit only while its lease is valid.
     lease: Option<Arc<dyn LeaseGate>>,
@@ -46,19 +50,20 @@ pub struct Admission {
     pub(crate) metrics: AdmissionMetrics,
     pub(crate) chain: Vec<ChainEntry>,
     anonymous: Arc<Account>,
-    /// A local caller that proves knowledge of this secret acts as an admin.
-    cluster_secret: Option<String>,
+    /// A local caller that proves knowledge of one of these secrets acts as an admin.
+    cluster_secrets: Vec<String>,
 }
 
 impl Admission {
     /// Creates the admission checks for the given users and policies. The metrics recorder must already be installed.
     #[must_use]
     pub fn new(config: AdmissionConfig, users: Arc<dyn UserSource>) -> Self {
+        let passwords = Arc::new(StoredPasswords::new(&config, Arc::clone(&users)));
+        let pool = Arc::new(HashPool::new());
         Admission {
-            cache: VerifiedCache::new(),
-            password_verifier: PasswordVerifierPool::new(),
-            hash_upgrades: UpgradeQueue::new(Arc::clone(&users)),
-            failures: FailureLimit::new(config.auth_failures_per_minute),
+            logins: LoginQueue::new(Arc::clone(&passwords), Arc::clone(&pool)),
+            passwords,
+            pool,
             lease: None,
             messages: ShareLimiter::new(Share::from_limit(config.messages_per_second), config.burst_percent),
             packets: RateLimitedPacket::ALL.map(|packet| {
@@ -67,16 +72,16 @@ impl Admission {
             metrics: AdmissionMetrics::new(),
             chain: vec![ChainEntry::users()],
             anonymous: Arc::new(Account::anonymous()),
-            cluster_secret: None,
+            cluster_secrets: Vec::new(),
             config,
             users,
         }
     }
 
-    /// Grants admin access to local callers that prove knowledge of the cluster secret.
+    /// Grants admin access to local callers that prove knowledge of a cluster secret.
     #[must_use]
-    pub fn with_cluster_secret(self, cluster_secret: Option<String>) -> Self {
-        Admission { cluster_secret, ..self }
+    pub fn with_cluster_secrets(self, cluster_secrets: Vec<String>) -> Self {
+        Admission { cluster_secrets, ..self }
     }
 
     /// Replaces this node's share of the rate limit on messages and queries. Unused tokens carry over up to the new
@@ -119,108 +124,68 @@ impl Admission {
     /// Returns the number of password hashes computed so far.
     #[must_use]
     pub fn password_hashes(&self) -> u64 {
-        self.password_verifier.hashes()
+        self.passwords.hashes()
     }
 
     /// Returns the queue of users that logged in with a foreign password hash.
     #[must_use]
     pub fn hash_upgrades(&self) -> &UpgradeQueue {
-        &self.hash_upgrades
+        &self.passwords.upgrades
+    }
+
+    /// Waits for a batch of hash upgrades, and returns the change that stores it.
+    pub async fn next_hash_upgrades(&self) -> ClusterChange {
+        self.passwords.upgrades.next_batch(&self.pool).await
+    }
+
+    #[must_use]
+    pub fn verifiers(&self) -> &Verifiers {
+        &self.passwords.verifiers
+    }
+
+    /// Hashes a new password on the threads that logins use. Returns `None` if too many are queued.
+    pub async fn run_hashing<T: Send + 'static>(&self, hash: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        self.pool.run(Class::NewPassword, hash).await
     }
 
     /// Returns the number of entries in the credential cache.
     #[must_use]
     pub fn cached_credentials(&self) -> usize {
-        self.cache.len()
+        self.passwords.cache.len()
     }
 
-    /// Returns the user for cached credentials. If users or policies have changed since verification, the entry is
-    /// renewed only if the user still exists with the same password hash.
-    fn lookup_credential_cache(&self, key: &CacheKey) -> Option<Arc<Account>> {
-        let version = self.users.version();
-        let entry = match self.cache.get(key, version) {
-            CacheLookup::Miss => return None,
-            CacheLookup::Current(account) => return Some(account),
-            CacheLookup::Stale(entry) => entry,
-        };
-        match self.users.user(&entry.account.username) {
-            Some(user) if *user.password_hash == *entry.password_hash => {
-                let role = contract_role(user.role);
-                let account = match entry.account.role == role {
-                    true => entry.account,
-                    false => Arc::new(Account { role, ..Account::clone(&entry.account) }),
-                };
-                self.cache.insert(*key, VerifiedCredential { account: Arc::clone(&account), version, ..entry });
-                Some(account)
-            }
-            _ => {
-                self.cache.remove(key);
-                None
-            }
-        }
-    }
-
-    /// Verifies a user name and password, using the cache entry under `key` if there is one.
-    pub(crate) async fn verify(
-        &self,
-        key: CacheKey,
-        username: &str,
-        password: &[u8],
-        source: SourceAddress,
-    ) -> Result<AuthenticationResult, AuthError> {
-        if let Some(account) = self.lookup_credential_cache(&key) {
+    /// Verifies a user name and password in the cheapest way that is available.
+    pub(crate) async fn verify(&self, login: Login<'_>, class: Class) -> Result<AuthenticationResult, AuthError> {
+        let Login { key, username, password, source } = login;
+        if let Some(account) = self.passwords.cached(&key) {
             // The upgrade after the first login may have been dropped.
-            if let Some(hash) = self.cache.foreign_hash(&key) {
-                self.hash_upgrades.offer(username, password, &hash);
+            if let Some(hash) = self.passwords.cache.foreign_hash(&key) {
+                self.passwords.upgrades.offer(username, password, &hash);
             }
             return Ok(AuthenticationResult::Accepted(account));
         }
-        self.check_failure_limit(source, username)?;
         if !self.users.is_available() {
             self.metrics.auth_unavailable.increment(1);
             return Err(AuthError::Unavailable);
         }
-        let turn = self
-            .password_verifier
-            .acquire_permit()
-            .await
-            .inspect_err(|_| self.metrics.auth_unavailable.increment(1))?;
-        // Check the cache and the failure limit again: during the wait, another attempt may have verified the same
-        // credentials, or the IP address may have been blocked. In a connect storm of one user, only the first few
-        // attempts compute a hash.
-        if let Some(account) = self.lookup_credential_cache(&key) {
-            return Ok(AuthenticationResult::Accepted(account));
-        }
+        let stored = self.passwords.read_user(username);
+        let purpose = match stored.as_ref().map(|stored| self.passwords.check_fast(login, stored)) {
+            Some(FastCheck::Correct(account)) => return Ok(AuthenticationResult::Accepted(account)),
+            Some(FastCheck::NeedsHash) => Purpose::Needed,
+            Some(FastCheck::Wrong) | None => Purpose::Decoy,
+        };
         self.check_failure_limit(source, username)?;
-
-        // Read the version before the user, so that a concurrent change makes the new cache entry stale.
-        let version = self.users.version();
-        let created_after = self.users.last_deletion(username);
-        let user = self.users.user(username);
-        let password_hash: Option<Arc<str>> = user.as_ref().map(|user| Arc::from(&*user.password_hash));
-        self.metrics.password_hashes.increment(1);
-        let verdict = self.password_verifier.verify(turn, password, password_hash.as_ref()).await;
-        let (right, _turn) = verdict.inspect_err(|_| self.metrics.auth_unavailable.increment(1))?;
-        match (right, user, password_hash) {
-            (true, Some(user), Some(password_hash)) => {
-                self.record_success(source, username);
-                self.users.sync_policies();
-                self.hash_upgrades.offer(username, password, &password_hash);
-                let account = Arc::new(Account {
-                    created_after,
-                    ..Account::stored_user(user.username, contract_role(user.role))
-                });
-                self.cache.insert(key, VerifiedCredential { account: Arc::clone(&account), version, password_hash });
-                Ok(AuthenticationResult::Accepted(account))
-            }
-            (_, Some(_), _) => Ok(AuthenticationResult::Refused),
-            // A dummy hash was verified, so the response time does not reveal which users exist.
-            (_, None, _) => Ok(AuthenticationResult::NotApplicable),
+        // Boxed, because every CONNECT and HTTP request would otherwise allocate this rarely used state.
+        let result = Box::pin(self.logins.verify(login, stored, class, purpose)).await;
+        if result == AuthenticationResult::Busy {
+            self.check_failure_limit(source, username)?;
+            self.metrics.shed_for_hashing.increment(1);
         }
+        Ok(result)
     }
 
     pub(crate) fn check_failure_limit(&self, source: SourceAddress, name: &str) -> Result<(), AuthError> {
-        match self.failures.retry_after_s(source, name) {
+        match self.passwords.failures.retry_after_s(source, name) {
             None => Ok(()),
             Some(retry_after_s) => {
                 self.metrics.limited_auth_failures.increment(1);
@@ -231,7 +196,7 @@ impl Admission {
 
     pub(crate) fn record_rejection(&self, source: SourceAddress, name: &str) -> AuthError {
         self.metrics.auth_rejected.increment(1);
-        self.failures.record_failure(source, name);
+        self.passwords.failures.record_failure(source, name);
         AuthError::Rejected
     }
 
@@ -244,7 +209,16 @@ impl Admission {
 
     pub(crate) fn record_success(&self, source: SourceAddress, name: &str) {
         self.metrics.auth_ok.increment(1);
-        self.failures.record_success(source, name);
+        self.passwords.failures.record_success(source, name);
+    }
+
+    fn authenticate_token(&self, authorization: &[u8]) -> Option<Arc<Account>> {
+        let (id, hash) = api_token::parse_bearer(authorization).filter(|_| self.users.is_available())?;
+        let token = self.users.token(id).filter(|token| api_token::constant_time_eq(&token.secret_hash, &hash));
+        let token = token.filter(|token| !token.is_expired(self.users.now()))?;
+        self.metrics.auth_ok.increment(1);
+        let account = Account::new(format!("token:{}", token.id), contract_role(token.role));
+        Some(Arc::new(Account { origin: AccountOrigin::ApiToken, ..account }))
     }
 
     /// Returns the anonymous user if anonymous access is allowed. A rejection does not count toward the failure limit.
@@ -259,7 +233,7 @@ impl Admission {
 #[async_trait]
 impl rollcall_contracts::Admission for Admission {
     fn cached_basic(&self, authorization: &[u8]) -> Option<Arc<Account>> {
-        self.lookup_credential_cache(&self.cache.header_key(authorization))
+        self.passwords.cached(&self.passwords.cache.header_key(authorization))
     }
 
     async fn authenticate_basic(
@@ -283,10 +257,12 @@ impl rollcall_contracts::Admission for Admission {
             self.check_failure_limit(source, NO_NAME)?;
             return Err(self.record_rejection(source, NO_NAME));
         };
-        let key = self.cache.header_key(header);
-        match self.verify(key, credentials.username(), credentials.password(), source).await? {
+        let key = self.passwords.cache.header_key(header);
+        let login = Login { key, username: credentials.username(), password: credentials.password(), source };
+        match self.verify(login, Class::Http).await? {
             AuthenticationResult::Accepted(account) => Ok(account),
             AuthenticationResult::Expired => Err(self.record_expiry()),
+            AuthenticationResult::Busy => Err(AuthError::Busy),
             AuthenticationResult::Refused | AuthenticationResult::NotApplicable => {
                 Err(self.record_rejection(source, credentials.username()))
             }
@@ -304,9 +280,13 @@ impl rollcall_contracts::Admission for Admission {
     }
 
     fn authenticate_bearer(&self, authorization: &[u8], source: SourceAddress) -> Result<Arc<Account>, AuthError> {
+        // A token is too long to be guessed, so a valid one is accepted even from a blocked address.
+        if let Some(account) = self.authenticate_token(authorization) {
+            return Ok(account);
+        }
         self.check_failure_limit(source, NO_NAME)?;
         let proves = |secret: &String| secret_proof::is_valid_proof(authorization, secret);
-        if source.to_canonical().is_loopback() && self.cluster_secret.as_ref().is_some_and(proves) {
+        if source.to_canonical().is_loopback() && self.cluster_secrets.iter().any(proves) {
             let origin = AccountOrigin::ApiToken;
             return Ok(Arc::new(Account { origin, ..Account::new(SECRET_HOLDER.to_owned(), Role::Admin) }));
         }
@@ -314,19 +294,7 @@ impl rollcall_contracts::Admission for Admission {
             self.metrics.auth_unavailable.increment(1);
             return Err(AuthError::Unavailable);
         }
-        let Some((id, hash)) = api_token::parse_bearer(authorization) else {
-            return Err(self.record_rejection(source, NO_NAME));
-        };
-        let token = self.users.token(id).filter(|token| api_token::constant_time_eq(&token.secret_hash, &hash));
-        match token.filter(|token| !token.is_expired(self.users.now())) {
-            Some(token) => {
-                self.metrics.auth_ok.increment(1);
-                let name = format!("token:{}", token.id);
-                let origin = AccountOrigin::ApiToken;
-                Ok(Arc::new(Account { origin, ..Account::new(name, contract_role(token.role)) }))
-            }
-            None => Err(self.record_rejection(source, NO_NAME)),
-        }
+        Err(self.record_rejection(source, NO_NAME))
     }
 
     fn may_connect(&self, account: &Account, client_id: Option<&str>, source: SourceAddress) -> ConnectPermission {
@@ -386,7 +354,7 @@ impl rollcall_contracts::Admission for Admission {
     }
 
     fn is_blocked(&self, source: SourceAddress, name: &str) -> bool {
-        !self.config.conformance && self.failures.retry_after_s(source, name).is_some()
+        !self.config.conformance && self.passwords.failures.retry_after_s(source, name).is_some()
     }
 
     fn record_failure(&self, source: SourceAddress) {

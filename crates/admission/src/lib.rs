@@ -1,6 +1,6 @@
 //! Admission control: authentication (HTTP Basic and MQTT credentials), authorization (policies) and rate limits.
 //!
-//! This crate contains password hashing and the credential cache, SCRAM, the authenticator chain, the limit on failed
+//! This crate contains password hashing, verifiers and cache, SCRAM, the authenticator chain, the limit on failed
 //! authentications and the rate limiters. `rollcall_cluster::policy` evaluates policies, and a [`UserSource`] provides
 //! the users.
 //!
@@ -15,10 +15,12 @@ mod config;
 mod credentials;
 mod failure_limit;
 mod gate;
+mod hashing;
 mod last_second;
 mod metrics;
 mod rate;
 mod scram;
+mod verifiers;
 
 pub use accounts::UserSource;
 pub use chain::ChainEntry;
@@ -30,3 +32,7 @@ pub use credentials::upgrade::{PendingUpgrade, QUEUED_UPGRADES_MAX, UpgradeQueue
 pub use gate::Admission;
 pub use rate::Share;
 pub use scram::{ScramSha256, derive_scram_keys};
+pub use verifiers::{
+    Verifiers,
+    key::{VERIFIER_SECRET_BYTES_MIN, VerifierKey, VerifierKeyPlan, VerifierSecrets},
+};

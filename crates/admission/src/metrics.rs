@@ -11,6 +11,8 @@ pub(crate) const AUTHENTICATIONS_TOTAL: &str = "rollcall_authentications_total";
 pub(crate) const AUTHENTICATOR_RESULTS_TOTAL: &str = "rollcall_authenticator_results_total";
 /// Password hashes computed.
 pub(crate) const PASSWORD_HASHES_TOTAL: &str = "rollcall_password_hashes_total";
+const VERIFIER_LOGINS_TOTAL: &str = "rollcall_password_verifier_logins_total";
+const LOGINS_SHED_TOTAL: &str = "rollcall_logins_shed_total";
 
 pub(crate) struct AdmissionMetrics {
     pub(crate) limited_messages: Counter,
@@ -21,6 +23,9 @@ pub(crate) struct AdmissionMetrics {
     pub(crate) auth_rejected: Counter,
     pub(crate) auth_unavailable: Counter,
     pub(crate) password_hashes: Counter,
+    pub(crate) verifier_logins: Counter,
+    pub(crate) shed_for_hashing: Counter,
+    pub(crate) shed_for_service: Counter,
 }
 
 impl AdmissionMetrics {
@@ -29,6 +34,8 @@ impl AdmissionMetrics {
         describe_counter!(AUTHENTICATIONS_TOTAL, "credentials checked, by result; cached ones are not counted");
         describe_counter!(AUTHENTICATOR_RESULTS_TOTAL, "authenticator decisions, by authenticator and result");
         describe_counter!(PASSWORD_HASHES_TOTAL, "password hashes computed");
+        describe_counter!(VERIFIER_LOGINS_TOTAL, "logins accepted by a password verifier, without a password hash");
+        describe_counter!(LOGINS_SHED_TOTAL, "logins rejected as busy, by the resource that was short");
         AdmissionMetrics {
             limited_messages: counter!(QUOTA_LIMITED_TOTAL, "kind" => "messages"),
             limited_packets: RateLimitedPacket::ALL
@@ -38,6 +45,9 @@ impl AdmissionMetrics {
             auth_rejected: counter!(AUTHENTICATIONS_TOTAL, "result" => "rejected"),
             auth_unavailable: counter!(AUTHENTICATIONS_TOTAL, "result" => "unavailable"),
             password_hashes: counter!(PASSWORD_HASHES_TOTAL),
+            verifier_logins: counter!(VERIFIER_LOGINS_TOTAL),
+            shed_for_hashing: counter!(LOGINS_SHED_TOTAL, "resource" => "password_hashing"),
+            shed_for_service: counter!(LOGINS_SHED_TOTAL, "resource" => "authentication_service"),
         }
     }
 }

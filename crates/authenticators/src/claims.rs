@@ -7,7 +7,7 @@ use rollcall_contracts::{Account, PresentedCredentials, Role};
 use serde_json::{Map, Value};
 use std::{collections::BTreeMap, sync::Arc};
 
-const ACL_ENTRIES_MAX: usize = 64;
+pub(crate) const ACL_ENTRIES_MAX: usize = 64;
 
 /// The minimum number of seconds by which a token's issue time (`iat`) may lie in the future.
 const IAT_LEEWAY_MIN_S: u64 = 60;

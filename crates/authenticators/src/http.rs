@@ -7,6 +7,7 @@
 
 use crate::{
     OutboundTls, SetupError, Template,
+    http_grant::Grant,
     outbound::{self, RequestTimeouts},
 };
 use arc_swap::ArcSwapOption;
@@ -17,12 +18,18 @@ use reqwest::{
     header::{ACCEPT, CONTENT_TYPE, HeaderName, HeaderValue},
 };
 use rollcall_contracts::{
-    Account, AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, PresentedCredentials,
-    Role,
+    AuthenticationResult, Authenticator, AuthenticatorHealth, AuthenticatorUnavailable, PresentedCredentials,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, UNIX_EPOCH},
+};
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, timeout},
@@ -31,6 +38,9 @@ use tokio::{
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 /// The maximum number of clients that may wait because the limit on concurrent HTTP requests is reached.
 const WAITING_MAX: usize = 4096;
+/// No request starts after a longer wait, because devices typically wait only 10 s for CONNACK.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
+const OVERLOADED: &str = "too many logins wait for the authentication service (auth.http.requests_max)";
 /// The prefix of headers created from MQTT user properties. It keeps clients from setting any other header.
 const PROPERTY_HEADER: &str = "mqtt-user-property-";
 /// The maximum number of user properties sent as headers. A client with more is rejected.
@@ -109,6 +119,8 @@ pub struct HttpAuthenticator {
     client: Client,
     request_permits: Semaphore,
     queue_permits: Semaphore,
+    /// The number of valid responses so far.
+    responses: AtomicU64,
     request_duration: Histogram,
     /// The error and time of the last request, if it failed.
     last_error: ArcSwapOption<(ServiceError, Instant)>,
@@ -118,8 +130,8 @@ pub struct HttpAuthenticator {
 #[derive(Deserialize)]
 struct ResponseBody {
     result: ServiceDecision,
-    #[serde(default)]
-    is_superuser: bool,
+    #[serde(flatten)]
+    grant: Grant,
 }
 
 #[derive(Deserialize)]
@@ -173,27 +185,46 @@ impl HttpAuthenticator {
             )?,
             request_permits: Semaphore::new(settings.requests_max.max(1)),
             queue_permits: Semaphore::new(WAITING_MAX),
+            responses: AtomicU64::new(0),
             request_duration: histogram!(REQUEST_SECONDS),
             last_error: ArcSwapOption::empty(),
         })
     }
 
-    async fn acquire_permit(&self) -> Result<SemaphorePermit<'_>, ServiceError> {
-        let _waiting = self.queue_permits.try_acquire().map_err(|_| "too many clients are waiting for the service")?;
-        let turn = timeout(self.total_timeout, self.request_permits.acquire()).await;
-        turn.map_err(|_| "too many requests are in flight")?.map_err(|_| "the request queue is closed")
+    /// Returns `None` if the service responds, but not fast enough for all waiting clients.
+    async fn acquire_permit(&self) -> Result<Option<SemaphorePermit<'_>>, ServiceError> {
+        let Ok(_waiting) = self.queue_permits.try_acquire() else {
+            return if self.last_error.load().is_none() {
+                Ok(None)
+            } else {
+                Err("too many clients are waiting for the service")
+            };
+        };
+        let responses = self.responses.load(Ordering::Relaxed);
+        match timeout(self.total_timeout.min(QUEUE_TIMEOUT), self.request_permits.acquire()).await {
+            Ok(permit) => permit.map(Some).map_err(|_| "the request queue is closed"),
+            Err(_) if self.responses.load(Ordering::Relaxed) > responses => Ok(None),
+            Err(_) => Err("too many requests are in flight"),
+        }
     }
 
     async fn call_service(&self, presented: &PresentedCredentials<'_>) -> Result<AuthenticationResult, ServiceError> {
         // Reject a client whose values cannot be encoded in a request.
         let Some(request) = self.build_request(presented) else { return Ok(AuthenticationResult::Refused) };
-        let _turn = self.acquire_permit().await?;
+        let Some(_permit) = self.acquire_permit().await? else {
+            return match self.outage_policy {
+                OutagePolicy::Refuse => Ok(presented.busy(OVERLOADED)),
+                OutagePolicy::Ignore => Err(OVERLOADED),
+            };
+        };
         let response = self.client.execute(request).await.map_err(|error| match error {
             error if error.is_timeout() => "the request timed out",
             error if error.is_connect() => "cannot connect to the service",
             _ => "the connection was interrupted",
         })?;
-        parse_response(response, presented).await
+        let result = parse_response(response, presented).await?;
+        self.responses.fetch_add(1, Ordering::Relaxed);
+        Ok(result)
     }
 
     fn build_request(&self, presented: &PresentedCredentials<'_>) -> Option<reqwest::Request> {
@@ -297,9 +328,9 @@ async fn parse_response(
     response: Response,
     presented: &PresentedCredentials<'_>,
 ) -> Result<AuthenticationResult, ServiceError> {
-    let status = response.status();
+    let (status, now) = (response.status(), UNIX_EPOCH.elapsed().unwrap_or_default());
     if status == StatusCode::NO_CONTENT {
-        return Ok(accept_client(presented, false));
+        return Ok(Grant::default().apply(presented, now));
     }
     if status.is_server_error() {
         return Err("the service returned a 5xx status");
@@ -317,16 +348,10 @@ async fn parse_response(
     let answer: ResponseBody = serde_json::from_slice(&body)
         .map_err(|_| "the response is not a valid JSON object with a result of allow, deny or ignore")?;
     Ok(match answer.result {
-        ServiceDecision::Allow => accept_client(presented, answer.is_superuser),
+        ServiceDecision::Allow => answer.grant.apply(presented, now),
         ServiceDecision::Deny => AuthenticationResult::Refused,
         ServiceDecision::Ignore => AuthenticationResult::NotApplicable,
     })
-}
-
-/// Accepts the client under the user name from CONNECT, which the service is trusted to have checked.
-fn accept_client(presented: &PresentedCredentials<'_>, superuser: bool) -> AuthenticationResult {
-    let account = Account::new(presented.username.unwrap_or_default(), Role::Client);
-    AuthenticationResult::Accepted(Arc::new(Account { superuser, ..account }))
 }
 
 /// Returns the scheme, host and port of the URL, which must all precede the first placeholder.

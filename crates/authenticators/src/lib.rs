@@ -14,6 +14,7 @@ mod device_token;
 mod error;
 mod fetched_keys;
 mod http;
+mod http_grant;
 mod jwt;
 mod outbound;
 mod template;

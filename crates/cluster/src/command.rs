@@ -3,7 +3,7 @@
 
 use crate::{
     BootstrapPlan, DeviceCertificate, DirectoryId, HashUpgrade, IMPORT_FORMAT, LivenessChange, ManagedRequest,
-    NodeAddresses, Policy, RestoreStep, User,
+    NodeAddresses, Policy, RestoreStep, User, VERIFIERS_FORMAT, VerifierChange,
 };
 use rollcall_types::{ClusterTime, InboxGroup, Incarnation, NodeId, NodeName, PartitionId};
 use serde::{Deserialize, Serialize};
@@ -125,6 +125,8 @@ pub enum ClusterChange {
     /// Replaces foreign password hashes after successful logins. This is not audited, because no password changes.
     /// Added in format version 7.
     UpgradeHashes(Vec<HashUpgrade>),
+    /// Changes password verifiers or their key. This is not audited either. Added in format version 8.
+    Verifiers(VerifierChange),
 }
 
 impl ClusterChange {
@@ -134,6 +136,7 @@ impl ClusterChange {
         match self {
             ClusterChange::AdoptFormat { version, .. } => *version,
             ClusterChange::UpgradeHashes(_) => IMPORT_FORMAT,
+            ClusterChange::Verifiers(_) => VERIFIERS_FORMAT,
             ClusterChange::FoundInboxes { .. } | ClusterChange::ConfirmInboxes { .. } => 6,
             ClusterChange::RealTime { .. } => 5,
             ClusterChange::Liveness(_) => 4,
@@ -279,6 +282,7 @@ impl fmt::Display for ClusterChange {
                 write!(f, "confirm partition {partition} on nodes {replicas:?}")
             }
             ClusterChange::UpgradeHashes(upgrades) => write!(f, "upgrade {} password hashes", upgrades.len()),
+            ClusterChange::Verifiers(change) => write!(f, "{change}"),
             ClusterChange::AdoptFormat { version, .. } => write!(f, "adopt format {version}"),
             ClusterChange::FoundInboxes { .. } => f.write_str("create the inbox groups"),
             ClusterChange::ConfirmInboxes { group, replicas } => {

@@ -1,7 +1,7 @@
 //! The storage format that all members have agreed to write, and the sections at the end of a snapshot in format 7 and
 //! later.
 
-use crate::{ClusterOutcome, ClusterRefusal, ClusterState, DeletedUsers, Resources};
+use crate::{ClusterOutcome, ClusterRefusal, ClusterState, DeletedUsers, PasswordVerifiers, Resources};
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -17,6 +17,8 @@ pub enum SnapshotSection {
     Resources(Resources),
     /// The resources of a restore in progress.
     StagedResources(Resources),
+    /// Added in format 8.
+    Verifiers(PasswordVerifiers),
 }
 
 impl ClusterState {
@@ -48,6 +50,9 @@ impl ClusterState {
         if !self.staged_resources.is_unused() {
             sections.push(SnapshotSection::StagedResources(self.staged_resources.clone()));
         }
+        if self.verifiers.key().is_some() {
+            sections.push(SnapshotSection::Verifiers(self.verifiers.clone()));
+        }
         sections
     }
 
@@ -60,6 +65,7 @@ impl ClusterState {
                 SnapshotSection::DeletedUsers(deleted) => self.deleted_users = deleted,
                 SnapshotSection::Resources(resources) => self.resources = resources,
                 SnapshotSection::StagedResources(staged) => self.staged_resources = staged,
+                SnapshotSection::Verifiers(verifiers) => self.verifiers = verifiers,
             }
         }
         self

@@ -50,6 +50,10 @@ pub use access::user::{Role, USERNAME_BYTES_MAX, User, UserError};
 pub use access::user_import::{
     HashUpgrade, IMPORT_FORMAT, UserCredentials, UserImport, UserImportResult, foreign_hash, mark_foreign_hash,
 };
+pub use access::verifiers::{
+    PasswordVerifier, PasswordVerifiers, UserVerifier, VERIFIERS_FORMAT, VerifierChange, VerifierKeyId,
+    WrappedVerifierKey,
+};
 pub use access::{AccessState, BLOCK_RULES_MAX, TOKENS_MAX};
 pub use clock::{ClockReading, ClusterClock};
 pub use command::{BootstrapError, BootstrapMember, ClusterBootstrap, ClusterChange, ClusterCommand};

@@ -7,8 +7,8 @@
 
 use crate::{
     AccessState, Actor, ApiToken, AuditRecord, Authority, BlockRule, ClusterOutcome, ClusterRefusal, ClusterState,
-    DeviceCertificate, IMPORT_FORMAT, Policy, ResourceKey, Resources, Role, ScramKeys, StoredResource, User,
-    foreign_hash,
+    DeviceCertificate, IMPORT_FORMAT, PasswordVerifier, PasswordVerifiers, Policy, ResourceKey, Resources, Role,
+    ScramKeys, StoredResource, User, VERIFIERS_FORMAT, WrappedVerifierKey, foreign_hash,
 };
 use rollcall_types::{BackupId, ClusterTime};
 use serde::{Deserialize, Serialize};
@@ -57,6 +57,7 @@ impl RestoreStep {
         let versions = items.iter().map(|item| match item {
             RestoredItem::Resource(_, resource) => resource.content.format_version(),
             RestoredItem::User(user) if foreign_hash(&user.password_hash).is_some() => IMPORT_FORMAT,
+            RestoredItem::VerifierKey(_) | RestoredItem::Verifier(..) => VERIFIERS_FORMAT,
             _ => RESTORE_FORMAT,
         });
         versions.max().unwrap_or(RESTORE_FORMAT)
@@ -79,6 +80,10 @@ pub enum RestoredItem {
     Certificate(String, DeviceCertificate),
     /// Added in format version 7.
     Resource(ResourceKey, StoredResource),
+    /// This variant and the next were added in format version 8.
+    VerifierKey(WrappedVerifierKey),
+    /// A user name and that user's verifier.
+    Verifier(String, PasswordVerifier),
 }
 
 /// Records how much of a backup has been restored. The record stays in the cluster state after the restore completes.
@@ -115,7 +120,7 @@ impl RestoreProgress {
 }
 
 impl StagedAccessData {
-    fn insert(&mut self, item: RestoredItem, resources: &mut Resources) {
+    fn insert(&mut self, item: RestoredItem, resources: &mut Resources, verifiers: &mut PasswordVerifiers) {
         let access = &mut self.access;
         match item {
             RestoredItem::User(user) => _ = self.users.insert(user.username.clone(), user),
@@ -130,6 +135,9 @@ impl StagedAccessData {
             RestoredItem::Authority(id, authority) => _ = access.authorities.insert(id, authority),
             RestoredItem::Certificate(id, certificate) => _ = access.certificates.insert(id, certificate),
             RestoredItem::Resource(key, resource) => resources.insert_restored(key, resource),
+            // Verifiers need no staging: one matches only together with its user's hash, which is staged.
+            RestoredItem::VerifierKey(key) => verifiers.key = Some(key),
+            RestoredItem::Verifier(username, verifier) => _ = verifiers.by_user.insert(username, verifier),
         }
     }
 }
@@ -154,7 +162,7 @@ impl ClusterState {
 
     /// Converts the access control data and the resources into the items that another cluster restores.
     pub fn into_restore_items(self) -> impl Iterator<Item = RestoredItem> {
-        let ClusterState { users, policies, access, resources, .. } = self;
+        let ClusterState { users, policies, access, resources, verifiers, .. } = self;
         let resources: Vec<_> = resources.iter().map(|(key, one)| RestoredItem::Resource(key, one.clone())).collect();
         let users = users.into_values().map(RestoredItem::User);
         let rules = access.block_rules.into_values().map(RestoredItem::BlockRule);
@@ -171,6 +179,7 @@ impl ClusterState {
             .chain(authorities)
             .chain(certificates)
             .chain(resources)
+            .chain(verifiers.into_restore_items())
     }
 
     pub(crate) fn ensure_not_restoring(&self) -> Result<(), ClusterRefusal> {
@@ -187,7 +196,9 @@ impl ClusterState {
                 let restore = self.restore.as_mut().filter(|restore| restore.backup == backup);
                 let restore = restore.ok_or(ClusterRefusal::OtherRestore)?;
                 if restore.completed_at.is_none() && restore.next == number {
-                    items.into_iter().for_each(|item| restore.waiting.insert(item, &mut self.staged_resources));
+                    items
+                        .into_iter()
+                        .for_each(|item| restore.waiting.insert(item, &mut self.staged_resources, &mut self.verifiers));
                     restore.next += 1;
                 }
                 Ok(ClusterOutcome::Restoring { next: restore.next })
@@ -200,6 +211,7 @@ impl ClusterState {
                 match self.restore.take_if(is_this) {
                     Some(_) => {
                         self.staged_resources = Resources::default();
+                        self.verifiers.by_user.clear();
                         Ok(ClusterOutcome::Done)
                     }
                     None => Ok(ClusterOutcome::Unchanged),
@@ -229,6 +241,7 @@ impl ClusterState {
         if !self.has_only_bootstrap_data() {
             return Err(ClusterRefusal::NotEmpty);
         }
+        self.verifiers.by_user.clear();
         self.restore = Some(RestoreProgress {
             backup,
             by,

@@ -82,6 +82,9 @@ pub struct ClusterState {
     /// The resources of a restore in progress. They have their own section, because the layout of `restore` is fixed.
     #[serde(skip)]
     pub(crate) staged_resources: Resources,
+    /// Snapshots store the password verifiers as a section while they have a key.
+    #[serde(skip)]
+    pub(crate) verifiers: crate::PasswordVerifiers,
 }
 
 impl ClusterState {
@@ -129,6 +132,7 @@ impl ClusterState {
                 self.register_certificate(id, *certificate)
             }
             ClusterChange::UpgradeHashes(upgrades) => self.upgrade_hashes(upgrades),
+            ClusterChange::Verifiers(change) => self.change_verifiers(change),
             ClusterChange::Restore(step) => self.restore_step(*step),
             ClusterChange::Liveness(change) => self.change_liveness(*change),
             ClusterChange::RealTime { ahead_ms } => {
@@ -189,6 +193,7 @@ impl ClusterState {
             Some(present) if present.password_hash != user.password_hash => self.remove_scram_keys(&user.username),
             _ => {}
         }
+        self.verifiers.by_user.remove(&user.username);
         self.users.insert(user.username.clone(), user);
         Ok(self.bump_access_revision())
     }
@@ -196,6 +201,7 @@ impl ClusterState {
     pub(crate) fn delete_user(&mut self, username: &str) -> Result<ClusterOutcome, ClusterRefusal> {
         self.users.remove(username).ok_or(ClusterRefusal::UnknownUser)?;
         self.remove_scram_keys(username);
+        self.verifiers.by_user.remove(username);
         // Record the deletion only once the cluster has adopted a format version. Earlier releases do not record
         // deletions, but they never apply a log entry after that point, so the replicas stay identical.
         if self.adopted_format.is_some() {

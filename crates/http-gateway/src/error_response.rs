@@ -302,6 +302,9 @@ impl From<AuthError> for Problem {
                     "too many failed authentication attempts from this address; retry later",
                 )
             },
+            AuthError::Busy => {
+                Problem::unavailable("busy", "too many password hashes are pending on this node; retry later")
+            }
             AuthError::Unavailable => {
                 Problem::unavailable("accounts_unavailable", "authentication is temporarily unavailable; retry later")
             }

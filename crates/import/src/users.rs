@@ -69,7 +69,7 @@ fn hash_many_clear_passwords(users: &mut [NewUser], file: &TextFile, report: &mu
         &file.whole(),
         format!(
             "more than {CLEAR_PASSWORDS_MAX} passwords are in clear text, so each is stored with a fast hash (PBKDF2, \
-             101 rounds) until its first login"
+             101 rounds) until its first login, or permanently if password verifiers are off"
         ),
     );
 }

@@ -7,7 +7,7 @@ use crate::{
         authenticators::{self, Authenticators},
         control::ReplicatedAccess,
         devices::{ReplicatedDevices, publish_events},
-        hash_upgrades::upgrade_hashes,
+        passwords::PasswordReplicator,
     },
     alarms::{AlarmMonitor, AlarmSources},
     backup::create::ReplicatedBackups,
@@ -69,7 +69,7 @@ pub(crate) struct Components {
 }
 
 impl Components {
-    /// Builds the components and spawns the tasks for certificate events and hash upgrades in `maintenance`.
+    /// Builds the components and spawns the tasks for certificate events and password data in `maintenance`.
     pub(crate) async fn build(
         joined: ComponentInputs<'_>,
         maintenance: &mut JoinSet<()>,
@@ -96,10 +96,10 @@ impl Components {
         let accounts = Arc::new(ReplicatedAccounts::new(replication.clone(), settings::allow_by_default(config)));
         let (devices, device_events) = ReplicatedDevices::new(replication.clone(), config.node.name.clone());
         let (chain, shown) = authenticators.into_chain(&config.auth, &devices, replication.identities().clone());
-        let secret = config.cluster.secret.as_ref().map(|secret| secret.reveal().to_owned());
+        let secrets = config.cluster.secrets().map(str::to_owned).collect();
         let admission = Admission::new(settings::admission(config), accounts.clone());
-        let admission = Arc::new(admission.with_chain(chain).with_cluster_secret(secret).with_lease(gate.clone()));
-        maintenance.spawn(upgrade_hashes(admission.clone(), replication.clone(), settings::is_scram_enabled(config)));
+        let admission = Arc::new(admission.with_chain(chain).with_cluster_secrets(secrets).with_lease(gate.clone()));
+        maintenance.spawn(PasswordReplicator::new(config, admission.clone(), replication.clone()).run());
 
         let resources = Arc::new(ResourceCompiler::new(replication.clone()).await);
         let inbox_routes = replication.inbox_routes().clone();
@@ -199,6 +199,7 @@ impl Components {
             access: Arc::new(ReplicatedAccess::new(
                 replication.clone(),
                 self.resources.clone(),
+                self.admission.clone(),
                 name.clone(),
                 settings::is_scram_enabled(config),
             )),

@@ -5,7 +5,7 @@ use crate::{
     errors::StartError,
     memory,
 };
-use rollcall_admission::{AdmissionConfig, ClientIdBinding, Share};
+use rollcall_admission::{AdmissionConfig, ClientIdBinding, Share, VERIFIER_SECRET_BYTES_MIN, VerifierSecrets};
 use rollcall_broker::BrokerConfig;
 use rollcall_cluster::{ClusterBootstrap, DirectoryId, Hello, LeaseTerms, Network, NodeAddresses, RejoinRequest};
 use rollcall_contracts::{CapacityLimit, InstanceRate, PerCapacity, PerRate, RateLimitedPacket};
@@ -62,6 +62,14 @@ pub(crate) fn allow_by_default(config: &Config) -> bool {
     config.auth.policy_default_effect == PolicyEffect::Allow
 }
 
+/// Returns the secrets that protect the verifier key, or `None` if this node does not use verifiers.
+pub(crate) fn verifier_secrets(config: &Config) -> Option<VerifierSecrets> {
+    let mut secrets = config.cluster.secrets().map(str::to_owned);
+    let primary = secrets.next()?;
+    let is_enabled = config.auth.password_verifiers && primary.len() >= VERIFIER_SECRET_BYTES_MIN;
+    is_enabled.then(|| VerifierSecrets { primary, accepted: secrets.collect() })
+}
+
 /// Returns the admission settings. Until the cluster group's leader assigns this node its share of the cluster-wide
 /// rates, they are divided equally among the expected nodes. [`equal_share`] computes the share for a larger cluster.
 pub(crate) fn admission(config: &Config) -> AdmissionConfig {
@@ -79,6 +87,8 @@ pub(crate) fn admission(config: &Config) -> AdmissionConfig {
         subscribes_per_second: part(limits.subscribes_per_second),
         unsubscribes_per_second: part(limits.unsubscribes_per_second),
         auth_failures_per_minute: limits.auth_failures_per_minute,
+        password_verifiers: verifier_secrets(config).is_some(),
+        scram: is_scram_enabled(config),
         bind_account: config.auth.bind_account && config.node.profile != Profile::Conformance,
         bind_client_id: match config.auth.bind_client_id {
             BindClientId::Free => ClientIdBinding::Unrestricted,

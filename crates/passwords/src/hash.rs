@@ -17,6 +17,12 @@ const ARGON2_MEMORY_KIB_MAX: u32 = 64 * 1024;
 const ARGON2_WORK_KIB_MAX: u64 = 256 * 1024;
 const ARGON2_LANES_MAX: u32 = 8;
 
+// The boundaries of `HashCost`.
+const PBKDF2_NEGLIGIBLE_MAX: u64 = 1_000;
+const PBKDF2_HIGH_MIN: u64 = 400_000;
+const BCRYPT_HIGH_MIN: u32 = 10;
+const ARGON2_HIGH_KIB_MIN: u32 = 38 * 1024;
+
 const BCRYPT_SALT_BYTES: usize = 16;
 const BCRYPT_HASH_BYTES: usize = 23;
 /// bcrypt ignores the rest of a longer password.
@@ -40,6 +46,16 @@ pub(crate) enum Scheme {
     Pbkdf2 { digest: Digest, iterations: u32 },
     Bcrypt { cost: u32 },
     Argon2id { memory_kib: u32, passes: u32, lanes: u32 },
+}
+
+/// The CPU time of one verification.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HashCost {
+    /// Less than a millisecond, like a TLS handshake. An async thread may compute it.
+    Negligible,
+    Moderate,
+    /// At least that of Rollcall's native hash.
+    High,
 }
 
 impl fmt::Debug for ForeignHash {
@@ -108,8 +124,8 @@ impl ForeignHash {
         ForeignHash { scheme: Scheme::Pbkdf2 { digest, iterations }, salt, hash }
     }
 
-    /// Returns true if the password matches, comparing in constant time. This can take a second, so do not call it on
-    /// an async thread.
+    /// Returns true if the password matches, comparing in constant time. This can take a second, so check
+    /// [`Self::cost`] before calling it on an async thread.
     #[must_use]
     pub fn verify(&self, password: &[u8]) -> bool {
         self.compute(password).is_some_and(|computed| computed.ct_eq(&self.hash).into())
@@ -123,6 +139,23 @@ impl ForeignHash {
             Scheme::Bcrypt { .. } => password.len() < BCRYPT_KEY_BYTES_MAX && !password.contains(&0),
             Scheme::Pbkdf2 { .. } => password.last() != Some(&0),
             Scheme::Salted { .. } | Scheme::Argon2id { .. } => true,
+        }
+    }
+
+    #[must_use]
+    pub fn cost(&self) -> HashCost {
+        match self.scheme {
+            Scheme::Salted { .. } => HashCost::Negligible,
+            Scheme::Pbkdf2 { digest, iterations } => {
+                match self.hash.len().div_ceil(digest.output_bytes()) as u64 * u64::from(iterations) {
+                    ..=PBKDF2_NEGLIGIBLE_MAX => HashCost::Negligible,
+                    PBKDF2_HIGH_MIN.. => HashCost::High,
+                    _ => HashCost::Moderate,
+                }
+            }
+            Scheme::Bcrypt { cost } if cost >= BCRYPT_HIGH_MIN => HashCost::High,
+            Scheme::Argon2id { memory_kib, passes, .. } if memory_kib * passes >= ARGON2_HIGH_KIB_MIN => HashCost::High,
+            Scheme::Bcrypt { .. } | Scheme::Argon2id { .. } => HashCost::Moderate,
         }
     }
 

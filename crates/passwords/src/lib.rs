@@ -11,4 +11,4 @@ mod text;
 
 pub use digest::{Digest, SaltPosition};
 pub use error::ForeignHashError;
-pub use hash::ForeignHash;
+pub use hash::{ForeignHash, HashCost};

@@ -4,6 +4,7 @@ pub(crate) mod api_token;
 pub(crate) mod basic;
 pub(crate) mod password;
 pub(crate) mod secret_proof;
+pub(crate) mod stored_passwords;
 pub(crate) mod upgrade;
 pub(crate) mod verification;
 pub(crate) mod verified_cache;

@@ -8,6 +8,7 @@ use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 use rand::RngCore;
 use rollcall_cluster::foreign_hash;
 use rollcall_passwords::ForeignHash;
+use std::sync::LazyLock;
 
 /// The argon2id memory cost. OWASP recommends 19 MiB, two iterations and a parallelism of 1.
 pub const HASH_MEMORY_KIB: u32 = 19 * 1024;
@@ -18,6 +19,9 @@ pub const HASH_LANES: u32 = 1;
 
 const SALT_BYTES: usize = 16;
 const OUTPUT_BYTES: usize = 32;
+
+static NATIVE_PREFIX: LazyLock<String> =
+    LazyLock::new(|| format!("$argon2id$v=19$m={HASH_MEMORY_KIB},t={HASH_PASSES},p={HASH_LANES}$"));
 
 #[derive(Debug, thiserror::Error)]
 #[error("the password cannot be hashed: {0}")]
@@ -45,11 +49,16 @@ pub(crate) fn dummy_hash() -> String {
     let mut random = [0_u8; SALT_BYTES + OUTPUT_BYTES];
     rand::rng().fill_bytes(&mut random);
     let (salt, output) = random.split_at(SALT_BYTES);
-    format!(
-        "$argon2id$v=19$m={HASH_MEMORY_KIB},t={HASH_PASSES},p={HASH_LANES}${}${}",
-        STANDARD_NO_PAD.encode(salt),
-        STANDARD_NO_PAD.encode(output)
-    )
+    format!("{}{}${}", *NATIVE_PREFIX, STANDARD_NO_PAD.encode(salt), STANDARD_NO_PAD.encode(output))
+}
+
+/// Returns true if a native or imported hash has the algorithm and cost that [`hash_password`] uses.
+pub(crate) fn has_native_parameters(stored: &str) -> bool {
+    foreign_hash(stored).unwrap_or(stored).starts_with(&*NATIVE_PREFIX)
+}
+
+pub(crate) fn parse_foreign(stored: &str) -> Option<ForeignHash> {
+    ForeignHash::parse(foreign_hash(stored)?).ok()
 }
 
 /// Verifies a password against a stored hash, using that hash's parameters. Takes tens of milliseconds.
@@ -58,7 +67,7 @@ pub(crate) fn verify(password: &[u8], stored: &str) -> bool {
     let hash = ForeignHash::parse(foreign)
         .inspect_err(|error| tracing::error!(%error, "a stored password hash cannot be verified"));
     let matches = hash.is_ok_and(|hash| hash.verify(password));
-    if !matches {
+    if !matches && !has_native_parameters(stored) {
         // Most foreign hashes take microseconds. A fast rejection would reveal that the user exists, and speed up
         // guessing.
         std::hint::black_box(verify_native(password, &dummy_hash()));

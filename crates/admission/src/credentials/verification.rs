@@ -1,100 +1,154 @@
-//! Verifies passwords on blocking threads with limited concurrency. Unknown users cost the same work as existing users.
+//! Queues the logins that need a password hash. Logins with the same credentials share one hash, and the result is
+//! cached even if all of them have given up.
 
-use crate::credentials::password;
-use rollcall_contracts::AuthError;
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
+use crate::{
+    credentials::{
+        stored_passwords::{Login, StoredPasswords, UserSnapshot},
+        verified_cache::CacheKey,
     },
-    thread,
-    time::Duration,
+    hashing::{
+        pool::HashPool,
+        queue::{Class, Disposition, Purpose},
+    },
 };
+use parking_lot::Mutex;
+use rollcall_contracts::{AuthenticationResult, SourceAddress};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
+    sync::{Semaphore, watch},
+    time::{sleep, timeout},
 };
 
-/// The maximum number of queued verifications. Further attempts fail as unavailable.
-pub(crate) const WAITERS_MAX: u64 = 8192;
-const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of waiting logins per protocol. The rest of the broker's pending CONNECTs is left to known devices.
+const WAITERS_MAX: usize = 4096;
+/// Shorter than the 10 s that devices typically wait, so that they receive the reason.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(8);
+/// A name with this many different credentials in the queue is probably being guessed.
+const ATTEMPTS_PER_NAME_MAX: usize = 4;
 
-pub(crate) struct PasswordVerifierPool {
-    permits: Arc<Semaphore>,
-    waiting: AtomicU64,
-    hashes: Arc<AtomicU64>,
-    dummy_hash: Arc<str>,
+/// A result, and how long the caller delays it.
+type Outcome = (AuthenticationResult, Duration);
+/// The credentials, with the version and hash of the user. A login never shares a result from before a change.
+type AttemptKey = (CacheKey, Option<(u64, String)>);
+/// The queued and running hashes, by user name.
+type InFlight = Mutex<HashMap<String, HashMap<AttemptKey, watch::Sender<Outcome>>>>;
+
+pub(crate) struct LoginQueue {
+    passwords: Arc<StoredPasswords>,
+    pool: Arc<HashPool>,
+    in_flight: Arc<InFlight>,
+    http_waiters: Semaphore,
+    mqtt_waiters: Semaphore,
 }
 
-/// A permit to compute one password hash.
-pub(crate) struct HashPermit {
-    _permit: OwnedSemaphorePermit,
+struct HashJob {
+    passwords: Arc<StoredPasswords>,
+    in_flight: Arc<InFlight>,
+    key: AttemptKey,
+    username: String,
+    password: Vec<u8>,
+    source: SourceAddress,
+    outcome: watch::Sender<Outcome>,
 }
 
-impl PasswordVerifierPool {
-    pub(crate) fn new() -> Self {
-        // Each hash uses one core and 19 MiB for tens of milliseconds.
-        let at_once = thread::available_parallelism().map_or(1, usize::from);
-        PasswordVerifierPool {
-            permits: Arc::new(Semaphore::new(at_once)),
-            waiting: AtomicU64::new(0),
-            hashes: Arc::default(),
-            dummy_hash: password::dummy_hash().into(),
-        }
+impl LoginQueue {
+    pub(crate) fn new(passwords: Arc<StoredPasswords>, pool: Arc<HashPool>) -> Self {
+        let [http_waiters, mqtt_waiters] = [WAITERS_MAX; 2].map(Semaphore::new);
+        LoginQueue { passwords, pool, in_flight: Arc::default(), http_waiters, mqtt_waiters }
     }
 
-    /// Returns the number of hashes computed so far.
-    pub(crate) fn hashes(&self) -> u64 {
-        self.hashes.load(Ordering::Relaxed)
-    }
-
-    /// Waits for a permit. Fails as unavailable if the queue is full or the wait times out.
-    pub(crate) async fn acquire_permit(&self) -> Result<HashPermit, AuthError> {
-        let _waiting = WaiterGuard::enter(&self.waiting).ok_or(AuthError::Unavailable)?;
-        match timeout(PERMIT_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await {
-            Ok(Ok(permit)) => Ok(HashPermit { _permit: permit }),
-            _ => Err(AuthError::Unavailable),
-        }
-    }
-
-    /// Verifies a password against the stored hash. For an unknown user (`None`), it does the same work and returns
-    /// false. It also returns the permit, which the caller holds until it has cached the result. If the caller is
-    /// cancelled, the permit is released when hashing finishes.
+    /// Waits for the login's hash. Returns `Busy` if it cannot be computed in time.
     pub(crate) async fn verify(
         &self,
-        turn: HashPermit,
-        password: &[u8],
-        stored: Option<&Arc<str>>,
-    ) -> Result<(bool, HashPermit), AuthError> {
-        let exists = stored.is_some();
-        let stored = Arc::clone(stored.unwrap_or(&self.dummy_hash));
-        let password = password.to_vec();
-        let hashes = Arc::clone(&self.hashes);
-        let work = tokio::task::spawn_blocking(move || {
-            let right = password::verify(&password, &stored);
-            hashes.fetch_add(1, Ordering::Relaxed);
-            (right, turn)
-        });
-        let (right, turn) = work.await.map_err(|_| AuthError::Unavailable)?;
-        Ok((right && exists, turn))
+        login: Login<'_>,
+        stored: Option<UserSnapshot>,
+        class: Class,
+        purpose: Purpose,
+    ) -> AuthenticationResult {
+        let result = async {
+            let waiters = if class == Class::Http { &self.http_waiters } else { &self.mqtt_waiters };
+            let _waiting = waiters.try_acquire().ok()?;
+            let key = (login.key, stored.map(|stored| (stored.version, stored.user.password_hash)));
+            let mut outcome = self.join_or_submit(login, key, class, purpose)?;
+            outcome.changed().await.ok()?;
+            let (result, delay) = outcome.borrow().clone();
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
+            Some(result)
+        };
+        timeout(RESULT_TIMEOUT, result).await.ok().flatten().unwrap_or(AuthenticationResult::Busy)
     }
-}
 
-/// Counts one password verification as queued until this guard is dropped.
-struct WaiterGuard<'a>(&'a AtomicU64);
-
-impl<'a> WaiterGuard<'a> {
-    fn enter(waiting: &'a AtomicU64) -> Option<WaiterGuard<'a>> {
-        if waiting.fetch_add(1, Ordering::Relaxed) >= WAITERS_MAX {
-            waiting.fetch_sub(1, Ordering::Relaxed);
-            return None;
+    fn join_or_submit(
+        &self,
+        login: Login<'_>,
+        key: AttemptKey,
+        class: Class,
+        purpose: Purpose,
+    ) -> Option<watch::Receiver<Outcome>> {
+        let has_failed = self.passwords.failures.has_failed_recently(login.source, login.username);
+        let mut in_flight = self.in_flight.lock();
+        let attempts = in_flight.get(login.username);
+        if let Some(outcome) = attempts.and_then(|attempts| attempts.get(&key)) {
+            return Some(outcome.subscribe());
         }
-        Some(WaiterGuard(waiting))
+        let is_suspect = has_failed || attempts.is_some_and(|attempts| attempts.len() >= ATTEMPTS_PER_NAME_MAX);
+        let (outcome, receiver) = watch::channel((AuthenticationResult::Busy, Duration::ZERO));
+        let job = HashJob {
+            passwords: Arc::clone(&self.passwords),
+            in_flight: Arc::clone(&self.in_flight),
+            key: key.clone(),
+            username: login.username.to_owned(),
+            password: login.password.to_vec(),
+            source: login.source,
+            outcome: outcome.clone(),
+        };
+        let class = if is_suspect { Class::Suspect } else { class };
+        self.pool.submit(class, purpose, Box::new(move |disposition| job.run(disposition))).then(|| {
+            in_flight.entry(login.username.to_owned()).or_default().insert(key, outcome);
+            receiver
+        })
     }
 }
 
-impl Drop for WaiterGuard<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+impl HashJob {
+    /// Returns true if it computed a hash.
+    fn run(self, disposition: Disposition) -> bool {
+        let login = Login { key: self.key.0, username: &self.username, password: &self.password, source: self.source };
+        let shortcut = self.outcome_without_hash(disposition);
+        let needs_hash = shortcut.is_none();
+        let outcome = shortcut.unwrap_or_else(|| (self.passwords.check_hash(login), Duration::ZERO));
+        let has_failed = needs_hash && !matches!(outcome.0, AuthenticationResult::Accepted(_));
+        self.unregister();
+        if self.outcome.send(outcome).is_err() && has_failed {
+            // No caller is left to count the failure, and disconnecting early must not evade the limit.
+            self.passwords.failures.record_failure(self.source, &self.username);
+        }
+        needs_hash
+    }
+
+    fn outcome_without_hash(&self, disposition: Disposition) -> Option<Outcome> {
+        if let Some(account) = self.passwords.cached(&self.key.0) {
+            return Some((AuthenticationResult::Accepted(account), Duration::ZERO));
+        }
+        // The address may have reached its limit during the wait.
+        let is_blocked = self.passwords.failures.retry_after_s(self.source, &self.username).is_some();
+        let is_unwanted = is_blocked || self.outcome.is_closed();
+        match if is_unwanted { Disposition::Shed } else { disposition } {
+            Disposition::Run => None,
+            Disposition::Shed => Some((AuthenticationResult::Busy, Duration::ZERO)),
+            Disposition::Skip(delay) if self.key.1.is_some() => Some((AuthenticationResult::Refused, delay)),
+            Disposition::Skip(delay) => Some((AuthenticationResult::NotApplicable, delay)),
+        }
+    }
+
+    fn unregister(&self) {
+        let mut in_flight = self.in_flight.lock();
+        let Some(attempts) = in_flight.get_mut(&self.username) else { return };
+        attempts.remove(&self.key);
+        if attempts.is_empty() {
+            in_flight.remove(&self.username);
+        }
     }
 }

@@ -121,7 +121,7 @@ impl AuthenticationExchange for Exchange {
         let metrics = &self.shared.metrics;
         step.unwrap_or_else(|error| {
             match error {
-                AuthError::Unavailable => metrics.unavailable.increment(1),
+                AuthError::Unavailable | AuthError::Busy => metrics.unavailable.increment(1),
                 AuthError::Rejected | AuthError::Expired => metrics.refused.increment(1),
                 AuthError::TooManyFailures { .. } => {}
             }

@@ -24,8 +24,9 @@ async fn who_guesses_too_often_is_told_to_wait_and_costs_no_more_hashes() {
     for password in ["wrong", "secret0"] {
         assert!(too_many(attempt(&admission, password, "192.0.2.1").await));
     }
-    let malformed = admission.authenticate_basic(Some(b"Basic !"), "192.0.2.1".parse().unwrap()).await;
-    assert!(matches!(malformed, Err(AuthError::TooManyFailures { .. })));
+    let malformed = || admission.authenticate_basic(Some(b"Basic !"), "192.0.2.1".parse().unwrap());
+    assert_eq!(malformed().await, Err(AuthError::Rejected), "the first failure without a name");
+    assert!(matches!(malformed().await, Err(AuthError::TooManyFailures { .. })));
     assert_eq!(admission.password_hashes(), 2);
 
     // Others are not concerned, and neither are credentials that were verified before.
@@ -101,4 +102,17 @@ async fn who_gives_no_name_is_counted_by_his_client_id() {
     assert_eq!(mqtt(&admission, None, Some(b"guess"), HERE).await, Err(AuthError::Rejected));
     let again = mqtt(&admission, None, Some(b"guess"), HERE).await;
     assert!(matches!(again, Err(AuthError::TooManyFailures { .. })), "{again:?}");
+}
+
+#[tokio::test]
+async fn a_device_that_retries_blocks_only_itself_but_guessing_across_names_is_limited() {
+    let (_, admission) = admission(AdmissionConfig { auth_failures_per_minute: 2, ..AdmissionConfig::default() });
+    let login =
+        async |name, password: &str| mqtt(&admission, Some(name), Some(password.as_bytes()), HERE).await.map(drop);
+    for attempt in 0..10 {
+        assert_eq!(too_many(login("colon", "outdated").await), attempt >= 2);
+    }
+    assert_eq!(login("user0", "secret0").await, Ok(()));
+    assert_eq!(login("second", "guess").await, Err(AuthError::Rejected));
+    assert!(too_many(login("third", "guess").await));
 }

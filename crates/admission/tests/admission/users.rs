@@ -1,8 +1,9 @@
 //! Users and policies that a test changes at will.
 
-use rollcall_admission::{Admission, AdmissionConfig, UserSource, hash_password};
+use rollcall_admission::{Admission, AdmissionConfig, UserSource, VerifierSecrets, hash_password};
 use rollcall_cluster::{
-    ApiToken, BlockRule, CompiledBlockRules, CompiledPolicies, Effect, Policy, Role, ScramKeys, User,
+    ApiToken, BlockRule, CompiledBlockRules, CompiledPolicies, Effect, PasswordVerifier, Policy, Role, ScramKeys, User,
+    VerifierChange, VerifierKeyId,
 };
 use rollcall_contracts::{Account, Admission as _, AuthError, PresentedCredentials};
 use rollcall_types::ClusterTime;
@@ -31,6 +32,7 @@ pub(crate) struct Users {
     blocks: Mutex<Arc<CompiledBlockRules>>,
     tokens: Mutex<BTreeMap<String, ApiToken>>,
     scram_keys: Mutex<BTreeMap<String, ScramKeys>>,
+    verifiers: Mutex<BTreeMap<(VerifierKeyId, String), PasswordVerifier>>,
     /// Fingerprints of certificates that count.
     pub(crate) certificates: Mutex<Vec<Vec<u8>>>,
     cluster_id: Mutex<String>,
@@ -49,6 +51,7 @@ impl Users {
             blocks: Mutex::default(),
             tokens: Mutex::default(),
             scram_keys: Mutex::default(),
+            verifiers: Mutex::default(),
             certificates: Mutex::default(),
             cluster_id: Mutex::new("0123456789abcdef0123456789abcdef".to_owned()),
             now: AtomicU64::new(0),
@@ -71,6 +74,16 @@ impl Users {
     pub(crate) fn replace(&self, user: User) {
         self.users.lock().unwrap().insert(user.username.clone(), user);
         self.version.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Unlike the cluster, this never deletes a verifier.
+    pub(crate) fn store(&self, change: VerifierChange) {
+        let VerifierChange::Put { key, upgrades, verifiers } = change else { panic!("{change}") };
+        for new in upgrades.into_iter().map(|upgrade| upgrade.upgraded) {
+            self.set_scram_keys(&new.username, new.scram_keys);
+            self.replace(User { username: new.username, password_hash: new.password_hash.0, role: Role::Client });
+        }
+        self.verifiers.lock().unwrap().extend(verifiers.into_iter().map(|new| ((key, new.username), new.verifier)));
     }
 
     pub(crate) fn set_policies(&self, policies: &[Policy]) {
@@ -139,6 +152,10 @@ impl UserSource for Users {
         self.users.lock().unwrap().get(username).cloned()
     }
 
+    fn verifier(&self, key: &VerifierKeyId, user: &User) -> Option<PasswordVerifier> {
+        self.verifiers.lock().unwrap().get(&(*key, user.username.clone())).copied()
+    }
+
     fn version(&self) -> u64 {
         self.version.load(Ordering::SeqCst)
     }
@@ -168,6 +185,16 @@ pub(crate) fn admission(config: AdmissionConfig) -> (Arc<Users>, Admission) {
     let users = Users::usual();
     let admission = Admission::new(config, users.clone());
     (users, admission)
+}
+
+/// Returns nodes that share their users and a verifier key.
+pub(crate) fn nodes<const N: usize>(config: AdmissionConfig) -> (Arc<Users>, [Admission; N]) {
+    let (users, config) = (Users::usual(), AdmissionConfig { password_verifiers: true, ..config });
+    let secrets = VerifierSecrets { primary: "the secret of this test".into(), accepted: Vec::new() };
+    let key = secrets.plan(secrets.plan(None).unwrap().desired.as_ref()).unwrap().unwrapped;
+    let nodes = [(); N].map(|()| Admission::new(config.clone(), users.clone()));
+    nodes.iter().for_each(|node| node.verifiers().set_key(key));
+    (users, nodes)
 }
 
 /// The credentials of a CONNECT.

@@ -68,6 +68,7 @@ async fn an_answer_decides() {
             }
             Ok(AuthenticationResult::Refused | AuthenticationResult::Expired) => "refused",
             Ok(AuthenticationResult::NotApplicable) => "not mine",
+            Ok(AuthenticationResult::Busy) => "busy",
             Err(AuthenticatorUnavailable) => "cannot say",
         };
         assert_eq!(said, expected, "{status} {body}");
@@ -217,4 +218,34 @@ fn what_cannot_be_asked_is_refused_with_what_to_set() {
         let problem = problem(change);
         assert!(problem.contains(says), "{problem}");
     }
+}
+
+#[tokio::test]
+async fn restrictions_apply_or_the_client_is_rejected() {
+    let server = Server::start(Answer::Silence).await;
+    let http = made(&HttpSettings { outage_policy: OutagePolicy::Ignore, ..settings(server.url("/")) });
+    let login = async |acl: Value, expire_at: Value| {
+        server.answer(Answer::Json(200, json!({"result": "allow", "acl": acl, "expire_at": expire_at}).to_string()));
+        ask(&http).await.unwrap()
+    };
+    let deny = |topic| json!([{"permission": "deny", "action": "all", "topic": topic}]);
+    let AuthenticationResult::Accepted(account) = login(deny("eq a/b"), json!(9e9)).await else { panic!("rejected") };
+    assert_eq!(account.own_rules.as_ref().unwrap().subscription_policies()[0].resources, ["a/b"]);
+    assert_eq!(account.expires_at_ms, Some(9_000_000_000_000));
+    assert!(matches!(login(json!([]), Value::Null).await, AuthenticationResult::Accepted(_)));
+    assert_eq!(login(Value::Null, json!(1)).await, AuthenticationResult::Expired);
+    for acl in [deny("eq a/#"), json!({"pub": ["a"]}), json!([{}])] {
+        assert_eq!(login(acl, Value::Null).await, AuthenticationResult::Refused);
+    }
+    for expire_at in [json!("soon"), json!(-1), json!(1.9e12)] {
+        assert_eq!(login(Value::Null, expire_at).await, AuthenticationResult::Refused);
+    }
+}
+
+#[tokio::test]
+async fn logins_beyond_the_rate_of_a_working_service_are_busy() {
+    let server = Server::start(Answer::After(Duration::from_millis(30), ALLOW.into())).await;
+    let http = Arc::new(made(&HttpSettings { requests_max: 1, ..settings(server.url("/")) }));
+    let logins: JoinSet<_> = std::iter::repeat_n(http, 200).map(|http| async move { ask(&http).await }).collect();
+    assert!(logins.join_all().await.contains(&Ok(AuthenticationResult::Busy)));
 }

@@ -52,6 +52,7 @@ async fn each_refusal_names_its_cause() {
         (AuthError::Rejected, ConnectRefusal::BadCredentials),
         (AuthError::Expired, ConnectRefusal::ExpiredCredentials),
         (AuthError::TooManyFailures { retry_after_s: 1 }, ConnectRefusal::TooManyFailures),
+        (AuthError::Busy, ConnectRefusal::Busy),
         (AuthError::Unavailable, ConnectRefusal::AccountsUnavailable),
     ] {
         *world.admission.auth_error.lock().unwrap() = Some(error);

@@ -11,6 +11,7 @@ pub(crate) mod scram_keys;
 mod tags;
 pub(crate) mod user;
 pub(crate) mod user_import;
+pub(crate) mod verifiers;
 
 use crate::{
     AUDIT_RECORDS_MAX, Actor, ApiToken, AuditRecord, Authority, BlockRule, ClusterOutcome, ClusterRefusal,

@@ -121,6 +121,7 @@ impl ClusterState {
             };
             // The password is the same, so no revision is counted: caches stay valid and no client is checked again.
             user.password_hash.clone_from(&hash);
+            self.verifiers.by_user.remove(&username);
             if let Some(keys) = scram_keys {
                 self.set_scram_keys(username, &hash, keys)?;
             }

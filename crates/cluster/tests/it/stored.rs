@@ -156,6 +156,7 @@ fn every_change_of_format_1_is_read_and_written_as_ever() {
         | ClusterChange::FoundInboxes { .. }
         | ClusterChange::AdoptFormat { .. }
         | ClusterChange::UpgradeHashes(_)
+        | ClusterChange::Verifiers(_)
         | ClusterChange::ConfirmInboxes { .. }
         | ClusterChange::RealTime { .. } => "change: of a later format",
     });

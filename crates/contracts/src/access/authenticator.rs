@@ -65,6 +65,14 @@ impl PresentedCredentials<'_> {
     }
 
     #[must_use]
+    pub fn busy(&self, why: &str) -> AuthenticationResult {
+        if let Some(rejection) = self.rejection {
+            rejection.set_denied(why.to_owned(), RefusalDetail { code: "busy".to_owned(), ..RefusalDetail::default() });
+        }
+        AuthenticationResult::Busy
+    }
+
+    #[must_use]
     pub fn expired(&self, seconds_ago: u64) -> AuthenticationResult {
         self.explain(format!("token expired {seconds_ago} s ago"));
         AuthenticationResult::Expired
@@ -89,6 +97,8 @@ pub enum AuthenticationResult {
     Expired,
     /// The authenticator does not handle this kind of credentials, so the next one is tried.
     NotApplicable,
+    /// The authenticator is overloaded and has not checked the credentials. The client must retry.
+    Busy,
 }
 
 /// The authenticator cannot decide at the moment. The chain stops, and the client must retry.

@@ -41,6 +41,9 @@ pub enum AuthError {
     /// The user data cannot be read at the moment.
     #[error("user data is temporarily unavailable")]
     Unavailable,
+    /// The credentials were not checked, because the result would have come too late.
+    #[error("too many logins are waiting")]
+    Busy,
 }
 
 /// The result of the permission check for a CONNECT.

@@ -68,7 +68,10 @@ impl PeerCertificate {
         let access_version = parts.admission.access_version();
         let is_this = |found: &&CachedAccount| found.access_version == access_version && found.client_id == client_id;
         let remembered = self.cached.lock().as_ref().filter(is_this).map(|found| Arc::clone(&found.account));
-        let account = match remembered {
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let is_expired = |account: &Account| account.expires_at_ms.is_some_and(|at| now_ms >= u128::from(at));
+        // An authentication service may grant a later expiry than last time.
+        let account = match remembered.filter(|account| !is_expired(account)) {
             Some(account) => account,
             None => {
                 let certificate = Some(self.accepted_certificate()?);
@@ -96,8 +99,7 @@ impl PeerCertificate {
             }
         };
         // The certificate was valid during the handshake, but may have expired since.
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        match account.expires_at_ms.is_some_and(|at| now_ms >= u128::from(at)) {
+        match is_expired(&account) {
             true => Err(AuthError::Rejected),
             false => Ok(account),
         }

@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 use rollcall_admission::UserSource;
 use rollcall_broker::Broker;
 use rollcall_cluster::{
-    ApiToken, CompiledBlockRules, CompiledPolicies, Effect, MOSQUITTO_VARIABLE_HINT, ScramKeys, User,
+    ApiToken, CompiledBlockRules, CompiledPolicies, Effect, MOSQUITTO_VARIABLE_HINT, PasswordVerifier, ScramKeys, User,
+    VerifierKeyId,
 };
 use rollcall_contracts::certificate_id;
 use rollcall_raft::Replication;
@@ -116,6 +117,11 @@ impl UserSource for ReplicatedAccounts {
         // A SCRAM login does not pass through password verification, which would do this.
         self.sync_policies();
         keys
+    }
+
+    fn verifier(&self, key: &VerifierKeyId, user: &User) -> Option<PasswordVerifier> {
+        let state = &self.replication.groups().cluster().replica().read().state;
+        state.verifiers().get(key, &user.username).filter(|_| state.user(&user.username) == Some(user))
     }
 
     fn cluster_id(&self) -> String {

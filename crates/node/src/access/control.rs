@@ -3,8 +3,10 @@
 use crate::resources::ResourceCompiler;
 use async_trait::async_trait;
 use rand::Rng as _;
-use rollcall_admission::{HashError, derive_scram_keys, hash_password, issue_token};
-use rollcall_cluster::{Actor, ClusterChange, ClusterOutcome, ClusterState, ManagedChange, ManagedRequest, Policy};
+use rollcall_admission::{Admission, HashError, derive_scram_keys, hash_password, issue_token};
+use rollcall_cluster::{
+    Actor, ClusterChange, ClusterOutcome, ClusterState, ManagedChange, ManagedRequest, Policy, foreign_hash,
+};
 use rollcall_contracts::{AccessChangeRequest, AccessControl, ChangeUnavailable, HashedPassword, IssuedToken};
 use rollcall_raft::Replication;
 use rollcall_types::ClusterTime;
@@ -23,16 +25,18 @@ pub(crate) struct ReplicatedAccess {
     with_scram: bool,
     replication: Arc<Replication>,
     resources: Arc<ResourceCompiler>,
+    admission: Arc<Admission>,
 }
 
 impl ReplicatedAccess {
     pub(crate) fn new(
         replication: Arc<Replication>,
         resources: Arc<ResourceCompiler>,
+        admission: Arc<Admission>,
         node_name: String,
         with_scram: bool,
     ) -> Self {
-        ReplicatedAccess { node_name, with_scram, replication, resources }
+        ReplicatedAccess { node_name, with_scram, replication, resources, admission }
     }
 }
 
@@ -72,6 +76,19 @@ async fn ensure_policy_end_marker(replication: &Arc<Replication>) -> Result<(), 
     Ok(())
 }
 
+/// Returns the users for which the change stores a password that this node has hashed.
+fn users_with_new_password(change: &ManagedChange) -> Vec<String> {
+    match change {
+        ManagedChange::PutUser(user) => vec![user.username.clone()],
+        ManagedChange::SetUserPassword { username, .. } => vec![username.clone()],
+        ManagedChange::ImportUsers(import) => {
+            let native = import.users.iter().filter(|user| foreign_hash(&user.password_hash.0).is_none());
+            native.map(|user| user.username.clone()).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
 /// Hashes a password for storage. This takes tens of milliseconds, so do not call it on an async thread.
 pub(crate) fn hash_for_storage(password: &str, with_scram: bool) -> Result<HashedPassword, HashError> {
     let hash = hash_password(password.as_bytes())?;
@@ -105,7 +122,11 @@ impl AccessControl for ReplicatedAccess {
             ensure_policy_end_marker(replication).await?;
         }
         let changes_resources = asked.change.changes_resources();
+        let usernames = users_with_new_password(&asked.change);
         let outcome = commit_managed_change(replication, &self.node_name, asked, COMMIT_TIMEOUT).await?;
+        for username in usernames {
+            self.admission.verifiers().password_stored(&username);
+        }
         // Also after `Unchanged`: another node may have made the same change, and this replica may not have it yet.
         if changes_resources && !matches!(outcome, ClusterOutcome::Refused(_)) {
             self.resources.catch_up().await?;
@@ -114,9 +135,11 @@ impl AccessControl for ReplicatedAccess {
     }
 
     async fn hash_password(&self, password: String) -> Result<HashedPassword, ChangeUnavailable> {
-        let with_scram = self.with_scram;
-        let hashed = tokio::task::spawn_blocking(move || hash_for_storage(&password, with_scram)).await;
-        hashed.ok().and_then(Result::ok).ok_or(ChangeUnavailable)
+        let (with_scram, copy) = (self.with_scram, password.clone());
+        let hashed = self.admission.run_hashing(move || hash_for_storage(&copy, with_scram)).await;
+        let hashed = hashed.and_then(Result::ok).ok_or(ChangeUnavailable)?;
+        self.admission.verifiers().password_hashed(password.as_bytes(), &hashed.hash);
+        Ok(hashed)
     }
 
     fn issue_token(&self) -> IssuedToken {

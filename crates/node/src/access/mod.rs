@@ -7,4 +7,4 @@ mod authenticators_test;
 pub(crate) mod bootstrap_access;
 pub(crate) mod control;
 pub(crate) mod devices;
-pub(crate) mod hash_upgrades;
+pub(crate) mod passwords;

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 const LIMIT_SERIES: &str = "rollcall_quota_limited_total{kind=\"";
 const DROP_SERIES: &str = "rollcall_messages_dropped_total{reason=\"queue_full\"}";
+const SHED_SERIES: &str = "rollcall_logins_shed_total{resource=\"";
 /// These limits shape normal traffic and reject nothing.
 const HARMLESS_LIMITS: [&str; 2] = ["client_inflight", "keep_alive_max_s"];
 /// A limit raises its alarm once it has been hit for this long.
@@ -30,7 +31,9 @@ pub(super) struct CounterWatch {
 impl CounterWatch {
     /// Takes the metrics in the Prometheus text format, and returns the alarms that hold now.
     pub(super) fn sample(&mut self, metrics: &str, now: Instant) -> Vec<Alarm> {
-        let watched = metrics.lines().filter(|line| line.starts_with(LIMIT_SERIES) || line.starts_with(DROP_SERIES));
+        let watched = metrics
+            .lines()
+            .filter(|line| [LIMIT_SERIES, DROP_SERIES, SHED_SERIES].iter().any(|series| line.starts_with(series)));
         for (series, value) in watched.filter_map(|line| line.rsplit_once(' ')) {
             let (last, streak) = self.series.entry(series.to_owned()).or_default();
             let value = value.parse().unwrap_or(*last);
@@ -46,6 +49,17 @@ impl CounterWatch {
 }
 
 fn alarm(series: &str, Streak { began, last_increase, count }: &Streak) -> Option<Alarm> {
+    if let Some(resource) = series.strip_prefix(SHED_SERIES).and_then(|rest| rest.split('"').next()) {
+        let advice = match resource {
+            "password_hashing" => "CPU for password hashes is short; add cores, or check auth.password_verifiers",
+            _ => "the authentication service is too slow; scale it, or raise auth.http.requests_max",
+        };
+        return Some(Alarm::about(
+            AlarmKind::Overloaded,
+            resource,
+            format!("{count} logins were rejected as busy: {advice}"),
+        ));
+    }
     let Some(limit) = series.strip_prefix(LIMIT_SERIES).and_then(|rest| rest.split('"').next()) else {
         let message = format!(
             "full session queues have dropped {count} messages; see `$events/session_queue_full`, the log, or for persistent sessions `rollcall sessions list`"
@@ -62,6 +76,13 @@ fn alarm(series: &str, Streak { began, last_increase, count }: &Streak) -> Optio
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shed_logins_raise_an_alarm_that_names_the_shortage() {
+        let text = format!("{SHED_SERIES}password_hashing\"}} 7\n{SHED_SERIES}authentication_service\"}} 0\n");
+        let [alarm] = &CounterWatch::default().sample(&text, Instant::now())[..] else { panic!("expected one alarm") };
+        assert!(alarm.message.starts_with("7 logins were rejected as busy: CPU for password hashes"));
+    }
 
     #[test]
     fn a_limit_needs_a_minute_a_drop_does_not_and_both_end_when_quiet() {

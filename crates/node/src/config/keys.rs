@@ -153,6 +153,7 @@ pub const KEYS: &[Key] = &[
     key("auth.authenticators", AUTHENTICATORS, "Authenticators for MQTT clients, tried in this order; the first that recognizes the credentials decides. `scram` handles MQTT 5 clients that request it, regardless of its position. HTTP credentials are checked against users; a client certificate alone on https is checked by all authenticators."),
     key("auth.policy_default_effect", EFFECT, "The effect if no policy matches."),
     key("auth.filter_at_delivery", ValueKind::Boolean, "Whether to grant every non-shared subscription, and check the permission for each message instead. Use the same value on all nodes."),
+    key("auth.password_verifiers", ValueKind::Boolean, "Whether users with role `client` get a replicated verifier, so that their logins need no password hash. Needs a cluster.secret of at least 16 bytes. Use the same value on all nodes: `false` deletes the verifiers."),
     key("auth.bind_account", ValueKind::Boolean, "Whether to reject a client id for which another user has a connection or a stored session."),
     key("auth.bind_client_id", ValueKind::Choice(&["free", "username", "common_name"]), "What a client id must equal: anything, the user name, or the common name of the client's certificate. Other clients are rejected."),
     key("auth.bootstrap_users", ValueKind::Tables, "Users created once, when the cluster is bootstrapped."),

@@ -97,6 +97,7 @@ impl AuthExchange {
             },
             AuthenticationStep::Refused(AuthError::Rejected | AuthError::Expired) => ConnectRefusal::NotAuthorized,
             AuthenticationStep::Refused(AuthError::TooManyFailures { .. }) => ConnectRefusal::TooManyFailures,
+            AuthenticationStep::Refused(AuthError::Busy) => ConnectRefusal::Busy,
             AuthenticationStep::Refused(AuthError::Unavailable) => ConnectRefusal::AccountsUnavailable,
         };
         if self.reauthenticating.is_none() {

@@ -240,6 +240,7 @@ impl ConnectAuthorizer {
             AuthError::Rejected => ConnectRefusal::BadCredentials,
             AuthError::Expired => ConnectRefusal::ExpiredCredentials,
             AuthError::TooManyFailures { .. } => ConnectRefusal::TooManyFailures,
+            AuthError::Busy => ConnectRefusal::Busy,
             AuthError::Unavailable => ConnectRefusal::AccountsUnavailable,
         })
     }

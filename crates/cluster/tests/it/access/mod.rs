@@ -6,6 +6,7 @@ pub(crate) mod policies;
 pub(crate) mod policy_cost;
 pub(crate) mod policy_sources;
 pub(crate) mod topics;
+mod verifiers;
 
 use crate::{
     access::topics::request,

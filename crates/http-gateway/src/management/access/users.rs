@@ -8,7 +8,7 @@ use crate::{error_response::Problem, in_runtime::InRuntime, request::parameters:
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::{Condition, ManagedChange, PasswordHash, Role, User, UserError};
-use rollcall_contracts::HashedPassword;
+use rollcall_contracts::{AuthError, HashedPassword};
 use serde::{Deserialize, Serialize};
 use std::{
     ops::Bound::{Excluded, Unbounded},
@@ -229,7 +229,7 @@ pub(super) fn check_password_length(password: &str) -> Result<(), Problem> {
 pub(super) async fn hash_password(call: &Call<'_>, password: String) -> Result<HashedPassword, Problem> {
     check_password_length(&password)?;
     let future = pin!(call.deps.access.hash_password(password));
-    let unavailable = Problem::NO_CLUSTER_YET;
+    let unavailable = Problem::from(AuthError::Busy);
     InRuntime { runtime: &call.deps.runtime, future }.await.map_err(|_| unavailable)
 }
 

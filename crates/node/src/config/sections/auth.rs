@@ -26,6 +26,8 @@ pub struct AuthConfig {
     pub policy_default_effect: PolicyEffect,
     /// Whether to grant every non-shared subscription, and check the permission for each message instead.
     pub filter_at_delivery: bool,
+    /// Whether users with role `client` get a replicated verifier, so that their logins need no password hash.
+    pub password_verifiers: bool,
     /// Whether to reject a client id for which another user has a connection or a stored session.
     pub bind_account: bool,
     pub bind_client_id: BindClientId,
@@ -52,6 +54,7 @@ impl Default for AuthConfig {
             device_secret: DeviceSecretConfig::default(),
             policy_default_effect: PolicyEffect::Deny,
             filter_at_delivery: false,
+            password_verifiers: true,
             bind_account: true,
             bind_client_id: BindClientId::Free,
             bootstrap_users: Vec::new(),

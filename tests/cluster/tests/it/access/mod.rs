@@ -7,6 +7,7 @@ mod flood;
 mod imported_users;
 pub(crate) mod limits;
 mod open_files;
+mod password_verifiers;
 mod policies;
 pub(crate) mod quota;
 pub(crate) mod quota_grants;

@@ -1,0 +1,131 @@
+//! Checks passwords against their replicated verifiers, and collects new verifiers into batches.
+
+pub(crate) mod key;
+
+use crate::UserSource;
+use key::{PasswordDigest, VerifierKey};
+use parking_lot::{Mutex, RwLock};
+use rollcall_cluster::{PasswordHash, Role, USERS_MAX_FORMAT_7, User, UserVerifier, VerifierChange};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+use subtle::ConstantTimeEq as _;
+use tokio::sync::Notify;
+
+/// The maximum number of verifiers in one log entry.
+const BATCH_MAX: usize = 512;
+/// All users may log in before there is a key, as during a rolling upgrade.
+const PENDING_MAX: usize = USERS_MAX_FORMAT_7;
+/// The maximum number of new passwords that wait for their user to be stored. The oldest is dropped first.
+const NEW_PASSWORDS_MAX: usize = 1024;
+
+/// This node's access to the cluster's password verifiers.
+pub struct Verifiers {
+    enabled: bool,
+    users: Arc<dyn UserSource>,
+    key: RwLock<Option<VerifierKey>>,
+    /// Verified passwords that have no stored verifier yet, by user name.
+    pending: Mutex<BTreeMap<String, (PasswordHash, PasswordDigest)>>,
+    new_passwords: Mutex<VecDeque<(PasswordHash, PasswordDigest)>>,
+    changed: Notify,
+}
+
+impl Verifiers {
+    pub(crate) fn new(enabled: bool, users: Arc<dyn UserSource>) -> Self {
+        let (key, pending, new_passwords, changed) = Default::default();
+        Verifiers { enabled, users, key, pending, new_passwords, changed }
+    }
+
+    pub fn set_key(&self, key: Option<VerifierKey>) {
+        *self.key.write() = key.filter(|_| self.enabled);
+        self.changed.notify_waiters();
+    }
+
+    pub(crate) fn key(&self) -> Option<VerifierKey> {
+        *self.key.read()
+    }
+
+    /// Waits until the key is set. Returns `None` at once if verifiers are disabled.
+    pub(crate) async fn wait_for_key(&self) -> Option<VerifierKey> {
+        if self.enabled { Some(self.wait_for(Self::key).await) } else { None }
+    }
+
+    pub(crate) fn applies_to(&self, user: &User) -> bool {
+        self.enabled && user.role == Role::Client
+    }
+
+    /// Returns whether the password matches the user's verifier, or `None` if there is none.
+    pub(crate) fn matches(&self, user: &User, password: &[u8]) -> Option<bool> {
+        let key = self.key().filter(|_| self.applies_to(user))?;
+        let stored = self.users.verifier(&key.id, user)?;
+        Some(key.verifier(PasswordDigest::new(password, &user.password_hash)).0.ct_eq(&stored.0).into())
+    }
+
+    /// Queues a verifier for a password that matched the user's hash.
+    pub(crate) fn offer(&self, user: &User, password: &[u8]) {
+        if self.applies_to(user) {
+            let digest = PasswordDigest::new(password, &user.password_hash);
+            self.enqueue(&user.username, (PasswordHash(user.password_hash.clone()), digest));
+        }
+    }
+
+    /// Keeps the digest of a newly hashed password for [`Self::password_stored`].
+    pub fn password_hashed(&self, password: &[u8], hash: &str) {
+        if !self.enabled {
+            return;
+        }
+        let mut new_passwords = self.new_passwords.lock();
+        new_passwords.push_front((PasswordHash(hash.to_owned()), PasswordDigest::new(password, hash)));
+        new_passwords.truncate(NEW_PASSWORDS_MAX);
+    }
+
+    /// Queues a verifier if this node has just hashed the user's password, so that even its first login is cheap.
+    pub fn password_stored(&self, username: &str) {
+        let Some(user) = self.users.user(username) else { return };
+        let mut new_passwords = self.new_passwords.lock();
+        let position = new_passwords.iter().position(|(hash, _)| hash.0 == user.password_hash);
+        if let Some(entry) = position.and_then(|position| new_passwords.remove(position))
+            && self.applies_to(&user)
+        {
+            self.enqueue(username, entry);
+        }
+    }
+
+    /// Removes a batch of queued verifiers. Returns `None` if there are none, or there is no key yet.
+    #[must_use]
+    pub fn try_next_batch(&self) -> Option<VerifierChange> {
+        let key = self.key()?;
+        let verifiers: Vec<_> = std::iter::from_fn(|| self.pending.lock().pop_first())
+            .take(BATCH_MAX)
+            .map(|(username, (password_hash, digest))| UserVerifier {
+                username,
+                password_hash,
+                verifier: key.verifier(digest),
+            })
+            .collect();
+        (!verifiers.is_empty()).then(|| VerifierChange::Put { key: key.id, upgrades: Vec::new(), verifiers })
+    }
+
+    pub async fn next_batch(&self) -> VerifierChange {
+        self.wait_for(Self::try_next_batch).await
+    }
+
+    fn enqueue(&self, username: &str, entry: (PasswordHash, PasswordDigest)) {
+        let mut pending = self.pending.lock();
+        if pending.len() < PENDING_MAX {
+            pending.insert(username.to_owned(), entry);
+            self.changed.notify_waiters();
+        }
+    }
+
+    async fn wait_for<T>(&self, poll: fn(&Self) -> Option<T>) -> T {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(value) = poll(self) {
+                return value;
+            }
+            changed.await;
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The permissions and restrictions with which an HTTP service allows a login.
+
+use crate::claims::ACL_ENTRIES_MAX;
+use rollcall_cluster::{AclClaim, CredentialRules};
+use rollcall_contracts::{Account, AuthenticationResult, PresentedCredentials, Role};
+use serde::Deserialize;
+use serde_json::Value;
+use std::{sync::Arc, time::Duration};
+
+/// A later `expire_at` (after the year 5000) is taken for milliseconds, and would never take effect.
+const EXPIRE_AT_MAX_S: f64 = 1e11;
+
+/// The restrictions are parsed late, so that an invalid one rejects the client. An invalid response would count as an
+/// outage, and the next authenticator might accept the client without them.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Grant {
+    is_superuser: bool,
+    acl: Option<Value>,
+    expire_at: Option<Value>,
+}
+
+impl Grant {
+    /// Accepts the client under the user name from CONNECT, which the service is trusted to have checked. `now` is
+    /// the time since the Unix epoch.
+    pub(crate) fn apply(self, presented: &PresentedCredentials<'_>, now: Duration) -> AuthenticationResult {
+        match (self.acl.map(parse_acl).transpose(), self.expire_at.map(parse_expiry).transpose()) {
+            (Err(problem), _) => {
+                presented.refuse(format!("the authentication service returned an invalid acl: {problem}"))
+            }
+            (_, Err(problem)) => presented.refuse(problem),
+            (_, Ok(Some(at))) if at <= now.as_secs() => {
+                presented
+                    .explain(format!("the authentication service's expire_at passed {} s ago", now.as_secs() - at));
+                AuthenticationResult::Expired
+            }
+            (Ok(own_rules), Ok(expires_at)) => AuthenticationResult::Accepted(Arc::new(Account {
+                superuser: self.is_superuser,
+                own_rules,
+                expires_at_ms: expires_at.map(|at| at * 1000),
+                ..Account::new(presented.username.unwrap_or_default(), Role::Client)
+            })),
+        }
+    }
+}
+
+fn parse_expiry(value: Value) -> Result<u64, &'static str> {
+    let seconds = value.as_f64().filter(|at| (0.0..EXPIRE_AT_MAX_S).contains(at));
+    seconds.map(|at| at as u64).ok_or("the authentication service's expire_at is not a Unix time in seconds")
+}
+
+fn parse_acl(mut acl: Value) -> Result<Arc<CredentialRules>, String> {
+    let entries = acl.as_array_mut().filter(|entries| entries.len() <= ACL_ENTRIES_MAX);
+    let entries = entries.ok_or_else(|| format!("expected a list of at most {ACL_ENTRIES_MAX} rules"))?;
+    entries.iter_mut().filter_map(Value::as_object_mut).flat_map(|rule| rule.values_mut()).try_for_each(strip_eq)?;
+    let entries: Vec<AclClaim> = serde_json::from_value(acl).map_err(|_| "a rule has an unknown format")?;
+    CredentialRules::from_claims(&entries).map(Arc::new).map_err(|error| error.to_string())
+}
+
+/// EMQX marks a literal topic with `eq `. If the marker were read as part of the topic, a deny rule would never match.
+fn strip_eq(value: &mut Value) -> Result<(), &'static str> {
+    if let Value::Array(topics) = value {
+        return topics.iter_mut().try_for_each(strip_eq);
+    }
+    let Some(topic) = value.as_str().and_then(|topic| topic.strip_prefix("eq ")) else { return Ok(()) };
+    if topic.contains(['+', '#', '*', '?']) || topic.contains("${") {
+        return Err("`eq` is not supported before a topic with wildcards or placeholders");
+    }
+    *value = topic.into();
+    Ok(())
+}
