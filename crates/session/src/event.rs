@@ -23,8 +23,6 @@ pub enum Event {
     Tick,
     /// Like [`Event::Tick`], but a packet is partly received. Holds the time at which its latest bytes arrived.
     TickDuringPacket(BootTime),
-    /// The broker resumed reading from the client after a pause of this many milliseconds.
-    ReadingResumed(u64),
     /// A mandatory response exceeds the client's Maximum Packet Size.
     ResponseTooLarge,
     /// The result of [`Effect::Admit`] if the connection is accepted: its claim is committed, and the node's lease has

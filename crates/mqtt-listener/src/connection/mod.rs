@@ -11,6 +11,7 @@ pub(crate) mod pending_step;
 pub(crate) mod polling;
 pub(crate) mod publish_outcomes;
 pub(crate) mod publishing;
+mod read_ahead;
 pub(crate) mod timer;
 mod violations;
 
@@ -23,6 +24,7 @@ use crate::{
         polling::{is_closed_and_empty, poll_closed_and_empty},
         publish_outcomes::PendingOutcomes,
         publishing::Throttled,
+        read_ahead::ReadAhead,
         timer::Timer,
     },
     refused::{ConnectingClient, explain_refusal},
@@ -46,8 +48,9 @@ pub(crate) struct Engine {
     pub(crate) throttled: Option<Box<Throttled>>,
     /// The number of times that a full queue has rejected the publish that is being retried.
     pub(crate) queue_full_retries: u8,
-    /// When reading from the client was paused; `None` while the client is being read.
-    pub(crate) read_paused_since: Option<BootTime>,
+    /// The start of the first pause since all received packets were last processed.
+    behind_since: Option<BootTime>,
+    read_ahead: Option<Box<ReadAhead>>,
     pub(crate) pending_step: Option<Box<PendingStep>>,
     /// Holds back newly published messages while a SUBSCRIBE is in progress, so that retained messages are sent first.
     live_message_hold: Option<LiveMessageHold>,
@@ -101,7 +104,8 @@ impl Engine {
             timer: Timer::default(),
             throttled: None,
             queue_full_retries: 0,
-            read_paused_since: None,
+            behind_since: None,
+            read_ahead: None,
             pending_step: None,
             live_message_hold: None,
             pending_outcomes: PendingOutcomes::default(),

@@ -16,7 +16,7 @@ use std::{
     task::{Context, Poll},
 };
 
-/// An operation in progress. Reading from the client pauses until it finishes.
+/// An operation in progress. The client's later requests wait until it finishes.
 pub(crate) enum PendingStep {
     /// A publish that needs a commit or a remote lookup before it is dispatched.
     Publish { message: Arc<Message>, receipt: Option<Receipt>, steps: PreDispatchFuture },

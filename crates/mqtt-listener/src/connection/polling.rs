@@ -6,18 +6,19 @@ use crate::{
     eviction::wait_for_eviction,
 };
 use ntex::{
+    codec::Decoder,
     io::{IoBoxed, IoStatusUpdate, RecvError},
     util::Either,
 };
 use rollcall_broker::ConnectionCommand;
-use rollcall_session::{CloseReason, Event, Outgoing, Packet};
+use rollcall_session::{CloseReason, DecodeFault, Event, Outgoing};
 use rollcall_types::BootTime;
 use std::{
     future::poll_fn,
     task::{Context, Poll},
 };
 
-/// Reading from the client pauses when more than this many bytes of responses are unsent, so a client that never reads
+/// The client's packets wait when more than this many bytes of responses are unsent, so a client that never reads
 /// cannot make them pile up. The last PUBLISH is not counted, so pings are still read from a client that receives a
 /// large message slowly. New messages already stop at the high watermark of ntex's write buffer.
 const UNSENT_RESPONSE_BYTES_MAX: usize = 64 * 1024;
@@ -27,7 +28,7 @@ const UNSENT_RESPONSE_BYTES_MAX: usize = 64 * 1024;
 const CONSECUTIVE_SENDS_MAX: u8 = 64;
 
 /// Why an open connection's task woke up.
-enum Wakeup {
+pub(super) enum Wakeup {
     Event(Event),
     /// The session has a packet for the client.
     Send(Outgoing),
@@ -37,6 +38,15 @@ enum Wakeup {
     Retry,
     /// The asynchronous publish, subscribe or unsubscribe operation has finished.
     PendingStep(StepResult),
+    /// The state has changed without an event, as when write backpressure ends.
+    PollAgain,
+}
+
+/// The result of polling the socket.
+pub(super) enum Received<T> {
+    Item(T),
+    Invalid(DecodeFault),
+    Closed,
     /// Write backpressure has ended.
     Flushed,
 }
@@ -68,7 +78,7 @@ impl Engine {
                         return event;
                     }
                 }
-                Wakeup::Flushed => {}
+                Wakeup::PollAgain => {}
             }
         }
     }
@@ -144,6 +154,9 @@ impl Engine {
         if let Poll::Ready(answer) = poll_auth_result(&mut self.authentication, true, cx) {
             return Poll::Ready(Wakeup::Event(answer));
         }
+        if self.read_ahead.as_ref().is_some_and(|ahead| ahead.is_discarding()) {
+            return self.poll_while_paused(cx);
+        }
         if let Some(first) = &mut self.pending_step {
             if let Poll::Ready(done) = first.poll(cx) {
                 return Poll::Ready(Wakeup::PendingStep(done));
@@ -154,94 +167,65 @@ impl Engine {
             if slowed.retry_delay.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Wakeup::Retry);
             }
-            if poll_peer_closed(&self.outbound.io, cx).is_ready() {
-                return Poll::Ready(Wakeup::Event(self.find_buffered_disconnect()));
-            }
             return self.poll_while_paused(cx);
         }
-        if self.outbound.unsent_responses_exceed(UNSENT_RESPONSE_BYTES_MAX)
-            || self.pending_outcomes.is_full()
-            || self.deferred_acks.is_full()
-        {
+        if self.has_too_many_unsent_responses() || self.pending_outcomes.is_full() || self.deferred_acks.is_full() {
             return self.poll_while_paused(cx);
         }
-        if let Some(since) = self.read_paused_since.take() {
-            let unread_ms = self.now().since(since);
-            if unread_ms > 0 {
-                return Poll::Ready(Wakeup::Event(Event::ReadingResumed(unread_ms)));
-            }
+        if let Some(event) = self.next_from_backlog() {
+            return Poll::Ready(Wakeup::Event(event));
         }
-        if let Poll::Ready(happened) = self.poll_read(cx) {
-            return Poll::Ready(happened);
+        if let Poll::Ready(received) = poll_decode(&self.outbound.io, &self.outbound.wire, cx) {
+            return Poll::Ready(match received {
+                Received::Item(packet) => Wakeup::Event(Event::Packet(packet)),
+                Received::Invalid(fault) => Wakeup::Event(Event::Undecodable(fault)),
+                Received::Closed => Wakeup::Event(Event::ConnectionLost),
+                Received::Flushed => Wakeup::PollAgain,
+            });
         }
+        self.end_read_ahead();
         std::task::ready!(self.timer.poll_expired(cx));
-        Poll::Ready(Wakeup::Event(match self.partial_packet_read_time() {
+        Poll::Ready(Wakeup::Event(match self.buffered_bytes_read_time() {
             Some(last_bytes) => Event::TickDuringPacket(last_bytes),
             None => Event::Tick,
         }))
     }
 
-    /// Polls the socket while reading is paused. Returns `Ready` when the client is gone or write backpressure ends.
-    /// The MQTT keep-alive is suspended; the kernel detects a dead client through TCP keepalive probes or
-    /// unacknowledged data.
-    fn poll_while_paused(&mut self, cx: &mut Context<'_>) -> Poll<Wakeup> {
-        if self.read_paused_since.is_none() {
-            self.read_paused_since = Some(self.now());
-        }
-        let io = &self.outbound.io;
-        let had_no_room = io.is_wr_backpressure();
-        if poll_closed_and_empty(io, cx).is_ready() {
-            return Poll::Ready(Wakeup::Event(Event::ConnectionLost));
-        }
-        // Polling the socket may have ended the write backpressure. Report that now, because no further wakeup follows.
-        if had_no_room && !io.is_wr_backpressure() { Poll::Ready(Wakeup::Flushed) } else { Poll::Pending }
+    pub(super) fn has_too_many_unsent_responses(&self) -> bool {
+        self.outbound.unsent_responses_exceed(UNSENT_RESPONSE_BYTES_MAX)
     }
 
-    /// Handles a client that closed its socket while throttled. Returns its DISCONNECT if one is buffered, and discards
-    /// the packets before it.
-    fn find_buffered_disconnect(&self) -> Event {
-        while let Ok(Some(packet)) = self.outbound.io.decode(&self.outbound.wire) {
-            if matches!(packet, Packet::Disconnect { .. }) {
-                return Event::Packet(packet);
-            }
-        }
-        Event::ConnectionLost
-    }
-
-    /// If a packet is partially received, returns the time at which its latest bytes arrived.
-    fn partial_packet_read_time(&self) -> Option<BootTime> {
+    /// If the read buffer is not empty, returns the time at which its latest bytes arrived.
+    pub(super) fn buffered_bytes_read_time(&self) -> Option<BootTime> {
         let is_amid = self.outbound.io.with_read_buf(|buf| !buf.is_empty());
         let ago = self.outbound.gate.last_read()?.elapsed();
         let ago_ms = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
         is_amid.then(|| BootTime(self.now().0.saturating_sub(ago_ms)))
     }
+}
 
-    fn poll_read(&self, cx: &mut Context<'_>) -> Poll<Wakeup> {
-        let io = &self.outbound.io;
-        loop {
-            let event = match std::task::ready!(io.poll_recv(&self.outbound.wire, cx)) {
-                Ok(packet) => Event::Packet(packet),
-                Err(RecvError::Decoder(fault)) => Event::Undecodable(fault),
-                Err(RecvError::PeerGone(_)) => Event::ConnectionLost,
-                // ntex's own keep-alive is not used.
-                Err(RecvError::KeepAlive) => continue,
-                // Under write backpressure ntex stops reading by itself. Request more bytes, because a packet may be
-                // arriving.
-                Err(RecvError::WriteBackpressure) => match io.poll_read_ready(cx) {
-                    Poll::Ready(Ok(Some(()))) => continue,
-                    Poll::Ready(Ok(None) | Err(_)) => Event::ConnectionLost,
-                    Poll::Pending => return self.poll_flush(cx),
-                },
-            };
-            return Poll::Ready(Wakeup::Event(event));
-        }
-    }
-
-    fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<Wakeup> {
-        self.outbound.io.poll_flush(cx, false).map(|flushed| match flushed {
-            Ok(()) => Wakeup::Flushed,
-            Err(_) => Wakeup::Event(Event::ConnectionLost),
-        })
+pub(super) fn poll_decode<D: Decoder<Error = DecodeFault>>(
+    io: &IoBoxed,
+    decoder: &D,
+    cx: &mut Context<'_>,
+) -> Poll<Received<D::Item>> {
+    loop {
+        return Poll::Ready(match std::task::ready!(io.poll_recv(decoder, cx)) {
+            Ok(item) => Received::Item(item),
+            Err(RecvError::Decoder(fault)) => Received::Invalid(fault),
+            Err(RecvError::PeerGone(_)) => Received::Closed,
+            // ntex's own keep-alive is not used.
+            Err(RecvError::KeepAlive) => continue,
+            // Under write backpressure ntex stops reading by itself. Request more bytes, because a packet may be
+            // arriving.
+            Err(RecvError::WriteBackpressure) => match io.poll_read_ready(cx) {
+                Poll::Ready(Ok(Some(()))) => continue,
+                Poll::Ready(Ok(None) | Err(_)) => Received::Closed,
+                Poll::Pending => {
+                    std::task::ready!(io.poll_flush(cx, false)).map_or(Received::Closed, |()| Received::Flushed)
+                }
+            },
+        });
     }
 }
 
@@ -257,7 +241,7 @@ pub(crate) fn poll_closed_and_empty(io: &IoBoxed, cx: &mut Context<'_>) -> Poll<
 }
 
 /// Returns `Ready` when the client has closed the connection. Reads no packets.
-fn poll_peer_closed(io: &IoBoxed, cx: &mut Context<'_>) -> Poll<()> {
+pub(super) fn poll_peer_closed(io: &IoBoxed, cx: &mut Context<'_>) -> Poll<()> {
     match io.poll_status_update(cx) {
         Poll::Ready(IoStatusUpdate::PeerGone(_)) => Poll::Ready(()),
         Poll::Ready(IoStatusUpdate::KeepAlive | IoStatusUpdate::WriteBackpressure) | Poll::Pending => Poll::Pending,

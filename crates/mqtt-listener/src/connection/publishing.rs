@@ -13,12 +13,11 @@ use tokio::time::sleep;
 const UNAVAILABLE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The delay before the node retries an MQTT 3 client's publish that was rejected because a queue was full.
 const QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The client is disconnected after this many retries of a publish that a full queue rejects. Reading pauses during
-/// retries, so without a limit the client's acknowledgements and pings could stay unread forever.
+/// The client is disconnected after this many retries of a publish that a full queue rejects.
 const QUEUE_FULL_RETRIES_MAX: u8 = 50;
 
 /// A request of an MQTT 3 client that waits for a retry because of a rate limit, a full queue or a missing quorum.
-/// Reading from the client pauses until then.
+/// The client's later requests wait until then.
 pub(crate) struct Throttled {
     request: ThrottledRequest,
     pub(crate) retry_delay: RetryDelay,

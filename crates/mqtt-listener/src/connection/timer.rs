@@ -23,6 +23,13 @@ impl Timer {
         self.armed_for.is_none_or(|armed| armed > deadline)
     }
 
+    /// Makes the timer fire no later than `deadline`.
+    pub(crate) fn arm_by(&mut self, deadline: BootTime, now: BootTime) {
+        if self.is_later_than(deadline) {
+            self.arm(deadline, now);
+        }
+    }
+
     pub(crate) fn arm(&mut self, deadline: BootTime, now: BootTime) {
         let at = Instant::now() + Duration::from_millis(deadline.since(now));
         match &mut self.sleep {

@@ -21,7 +21,7 @@ const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of unanswered probes after which the kernel drops the connection.
 const TCP_KEEPALIVE_PROBES: u32 = 3;
 /// How long sent bytes may stay unacknowledged before the kernel drops the connection.
-const TCP_USER_TIMEOUT_MS: u32 = 60_000;
+pub(super) const TCP_USER_TIMEOUT_MS: u32 = 60_000;
 
 /// A listening socket; dropping it closes the socket.
 pub(crate) struct Listener {

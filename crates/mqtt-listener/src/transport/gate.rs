@@ -5,10 +5,12 @@ use ntex::io::{IoContext, IoTaskStatus};
 use rollcall_broker::Connection;
 use std::{
     cell::{Cell, OnceCell, RefCell},
+    rc::{Rc, Weak},
     sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::{
+    net::TcpStream,
     sync::{Notify, oneshot},
     time::timeout,
 };
@@ -44,6 +46,8 @@ pub(crate) struct Gate {
     last_read: Cell<Option<Instant>>,
     /// Notified when the connection's task has processed all of the client's packets.
     close_allowed: Notify,
+    /// Set only for TCP.
+    socket: OnceCell<Weak<dyn AsRef<TcpStream>>>,
     /// Set only for QUIC.
     migration: OnceCell<Box<MigrationCheck>>,
 }
@@ -57,6 +61,18 @@ impl Gate {
 
     pub(crate) fn connection(&self) -> Option<&Arc<Connection>> {
         self.connection.get()
+    }
+
+    pub(super) fn set_socket(&self, socket: Weak<dyn AsRef<TcpStream>>) {
+        drop(self.socket.set(socket));
+    }
+
+    pub(super) fn socket(&self) -> Option<Rc<dyn AsRef<TcpStream>>> {
+        self.socket.get()?.upgrade()
+    }
+
+    pub(super) fn quic(&self) -> Option<&quinn::Connection> {
+        self.migration.get().map(|check| &check.connection)
     }
 
     pub(super) fn watch_migration(&self, check: MigrationCheck) {

@@ -3,6 +3,7 @@
 pub(crate) mod accept;
 pub(crate) mod gate;
 pub(crate) mod layers;
+pub(crate) mod peer_watch;
 pub(crate) mod proxy_header;
 pub(crate) mod quic;
 pub(crate) mod socket;

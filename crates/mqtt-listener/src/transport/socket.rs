@@ -32,6 +32,12 @@ struct Socket {
     closed: Cell<Option<oneshot::Sender<()>>>,
 }
 
+impl AsRef<TcpStream> for Socket {
+    fn as_ref(&self) -> &TcpStream {
+        &self.tcp
+    }
+}
+
 impl GatedTcp {
     pub(crate) fn new(tcp: TcpStream, gate: Rc<Gate>) -> (Self, SocketClosed) {
         let (closed, signal) = SocketClosed::channel();
@@ -42,6 +48,7 @@ impl GatedTcp {
 impl IoStream for GatedTcp {
     fn start(self, ctx: IoContext) -> Box<dyn Handle> {
         let socket = Rc::new(self.0);
+        socket.gate.set_socket(Rc::<Socket>::downgrade(&socket));
         ntex::rt::spawn(run_io_task(socket.clone(), ctx)).detach();
         Box::new(DirectWrite(socket))
     }

@@ -2,6 +2,7 @@
 //! strictly than the codecs do. A publish therefore never arrives in chunks, and no length field points beyond its
 //! frame.
 
+pub(crate) mod backlog;
 mod connect_frame;
 mod cursor;
 mod frame;

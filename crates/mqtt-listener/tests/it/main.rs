@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, missing_docs)]
 
 mod authenticating;
+mod backpressure;
 mod closing;
 mod connecting;
 #[allow(dead_code, unused_imports)] // shared with the tests of the broker, which use more of it

@@ -39,14 +39,19 @@ impl World {
         let free = SocketAddr::from(([127, 0, 0, 1], 0));
         let config =
             ListenerConfig { mqtt: Some(free), ws: Some(free), limits: Arc::new(limits), ..ListenerConfig::default() };
-        World::build(config, extensions).await
+        World::build(config, BrokerConfig::default(), extensions).await
     }
 
     pub(crate) async fn with_config(config: ListenerConfig) -> Self {
-        World::build(config, Extensions::default()).await
+        World::build(config, BrokerConfig::default(), Extensions::default()).await
     }
 
-    async fn build(config: ListenerConfig, extensions: Extensions) -> Self {
+    pub(crate) async fn with_broker(broker: BrokerConfig) -> Self {
+        let config = ListenerConfig { mqtt: Some(([127, 0, 0, 1], 0).into()), ..ListenerConfig::default() };
+        World::build(config, broker, Extensions::default()).await
+    }
+
+    async fn build(config: ListenerConfig, broker: BrokerConfig, extensions: Extensions) -> Self {
         let store = Arc::new(FakeStore::default());
         let lease = Arc::new(FakeLease::default());
         let admission = Arc::new(FakeAdmission::default());
@@ -59,7 +64,7 @@ impl World {
             sessions: Arc::new(MemorySessions::default()),
             connections: Connections::default(),
         };
-        let broker = Broker::new(BrokerConfig::default(), dependencies, extensions);
+        let broker = Broker::new(broker, dependencies, extensions);
         let listeners = MqttListeners::start(config, broker.clone()).await.unwrap();
         World { broker, listeners, store, lease, admission, peers }
     }

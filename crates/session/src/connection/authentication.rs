@@ -83,13 +83,6 @@ impl Authentication {
         self.exchange.as_ref()?.deadline
     }
 
-    /// Extends the deadline by `ms`, the time during which the broker did not read from the client.
-    pub(crate) fn extend_deadline(&mut self, ms: u64) {
-        if let Some(deadline) = self.exchange.as_mut().and_then(|exchange| exchange.deadline.as_mut()) {
-            *deadline = deadline.plus_ms(ms);
-        }
-    }
-
     fn send_auth(&self, purpose: AuthPurpose, data: Vec<u8>) -> Vec<Effect> {
         let method = self.start.method.clone(); // MQTT-4.12.0-5
         vec![Effect::Send(Outgoing::Auth(Box::new(Auth { purpose, method, data })))]

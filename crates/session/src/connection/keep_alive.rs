@@ -3,8 +3,7 @@
 use rollcall_types::BootTime;
 
 /// Detects a connection that has sent no packet for 1.5 times its keep-alive (MQTT-3.1.2-22). Bytes of a partly
-/// received packet count as activity, which matters on slow links. Time during which the broker does not read from the
-/// socket is excluded.
+/// received packet count as activity, which matters on slow links.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeepAlive {
     keep_alive_s: u16,
@@ -23,9 +22,8 @@ impl KeepAlive {
         self.last_seen = self.last_seen.max(at);
     }
 
-    /// Extends the deadline by `ms`, the length of a pause in reading that ended at `now`.
-    pub fn extend_deadline(&mut self, ms: u64, now: BootTime) {
-        self.last_seen = self.last_seen.plus_ms(ms).min(now);
+    pub(crate) fn timeout_ms(&self) -> Option<u64> {
+        (self.keep_alive_s > 0).then(|| u64::from(self.keep_alive_s) * 1500)
     }
 
     /// Changes the keep-alive to a nonzero value without timing out a live connection. If the value is shorter, the
@@ -43,7 +41,7 @@ impl KeepAlive {
     /// Returns when the connection times out unless a packet arrives, or `None` if keep-alive is disabled.
     #[must_use]
     pub fn deadline(&self) -> Option<BootTime> {
-        (self.keep_alive_s > 0).then(|| self.last_seen.plus_ms(u64::from(self.keep_alive_s) * 1500))
+        self.timeout_ms().map(|ms| self.last_seen.plus_ms(ms))
     }
 
     #[must_use]
@@ -87,15 +85,6 @@ mod tests {
         let mut keep_alive = KeepAlive::new(60, BootTime(1000));
         keep_alive.change(30, BootTime(1000));
         assert_eq!(keep_alive.deadline(), Some(BootTime(46_000)));
-    }
-
-    #[test]
-    fn time_in_which_nothing_was_read_does_not_count() {
-        let mut keep_alive = KeepAlive::new(2, BootTime(1000));
-        keep_alive.extend_deadline(10_000, BootTime(13_000));
-        assert_eq!(keep_alive.deadline(), Some(BootTime(14_000)), "silent for 2 s beside it");
-        keep_alive.extend_deadline(10_000, BootTime(15_000));
-        assert_eq!(keep_alive.deadline(), Some(BootTime(18_000)), "never from a time to come");
     }
 
     #[test]

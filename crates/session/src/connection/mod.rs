@@ -31,6 +31,7 @@ pub struct Connection {
     seed: u128,
     pub(crate) protocol: Option<Protocol>,
     keep_alive: KeepAlive,
+    is_reading_ahead: bool,
     session_expiry_s: u32,
     pub(crate) aliases: IncomingAliases,
     /// Set if CONNECT named an authentication method.
@@ -61,6 +62,7 @@ impl Connection {
             seed,
             protocol: None,
             keep_alive: KeepAlive::new(0, now),
+            is_reading_ahead: false,
             session_expiry_s: 0,
             aliases: IncomingAliases::default(),
             authentication: None,
@@ -77,6 +79,22 @@ impl Connection {
             State::Open => [self.keep_alive.deadline(), self.authentication_deadline()].into_iter().flatten().min(),
             State::Claiming(_) | State::Ended => None,
         }
+    }
+
+    /// While this is set, packets may be handled long after they arrived, so they do not restart the keep-alive. The
+    /// caller reports their arrival with [`Self::record_activity`].
+    pub fn set_reading_ahead(&mut self, is_reading_ahead: bool) {
+        self.is_reading_ahead = is_reading_ahead;
+    }
+
+    pub fn record_activity(&mut self, at: BootTime) {
+        self.keep_alive.record_activity(at);
+    }
+
+    /// Returns how long the client may be silent, or `None` if keep-alive is disabled.
+    #[must_use]
+    pub fn keep_alive_timeout_ms(&self) -> Option<u64> {
+        self.keep_alive.timeout_ms()
     }
 
     fn authentication_deadline(&self) -> Option<BootTime> {
@@ -128,13 +146,6 @@ impl Connection {
             Event::TickDuringPacket(last_bytes) => {
                 self.keep_alive.record_activity(last_bytes);
                 self.tick(now)
-            }
-            Event::ReadingResumed(ms) => {
-                self.keep_alive.extend_deadline(ms, now);
-                if let Some(authentication) = &mut self.authentication {
-                    authentication.extend_deadline(ms);
-                }
-                Vec::new()
             }
             Event::ResponseTooLarge => self.end(DisconnectCause::ResponseTooLarge),
             Event::Admitted { session_present } => self.handle_admitted(session_present, now),
@@ -215,7 +226,9 @@ impl Connection {
     }
 
     fn handle_packet(&mut self, packet: Packet, session: Option<&mut Session>, now: BootTime) -> Vec<Effect> {
-        self.keep_alive.record_activity(now);
+        if !self.is_reading_ahead {
+            self.keep_alive.record_activity(now);
+        }
         match (&self.state, packet) {
             (State::AwaitingConnect { .. }, Packet::Connect(connect)) => self.connect(*connect),
             (State::AwaitingConnect { .. }, _) => self.end_with_fault(Fault::ConnectMissing),

@@ -38,9 +38,11 @@ fn a_packet_that_is_still_on_its_way_is_a_sign_of_life() {
 }
 
 #[test]
-fn while_nothing_is_read_from_a_client_its_time_stands_still() {
+fn a_packet_that_was_read_ahead_counts_from_its_arrival() {
     let mut connection = open_with(Limits::default(), Connect { keep_alive_s: 5, ..connect(Protocol::V5) });
-    assert_eq!(connection.handle(Event::ReadingResumed(60_000), at(62_000)), vec![]);
+    connection.connection.set_reading_ahead(true);
+    connection.connection.record_activity(at(60_000));
+    connection.handle(Event::Packet(Packet::PingReq), at(62_000));
     assert_eq!(connection.next_deadline(), Some(at(67_500)));
     let ending = ended(&connection.handle(Event::Tick, at(67_500)));
     assert_eq!(ending.reason, DisconnectReason::KeepaliveTimeout, "a silent one is found all the same");

@@ -9,7 +9,7 @@ use std::{cell::Cell, net::IpAddr, sync::Arc, time::Duration};
 pub(super) const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) struct MigrationCheck {
-    pub(super) connection: quinn::Connection,
+    pub(crate) connection: quinn::Connection,
     /// The address that the broker has last checked.
     pub(super) address: Cell<IpAddr>,
     pub(super) broker: Arc<Broker>,

@@ -1,0 +1,223 @@
+//! Keeps reading from a client whose requests must wait, so that backpressure never hides a disconnect.
+//!
+//! Pings and acknowledgements are handled at once, and all other packets wait in a bounded backlog. If that is full, the
+//! transport is asked whether the client is gone, and a connection that makes no progress is closed.
+
+use crate::{
+    connection::{
+        Engine,
+        polling::{Received, Wakeup, is_closed_and_empty, poll_decode, poll_peer_closed},
+    },
+    transport::peer_watch::PeerWatch,
+    wire::backlog::{Backlog, BacklogDecoder, Scanned},
+};
+use ntex::codec::Decoder as _;
+use rollcall_session::{CloseReason, Event};
+use rollcall_types::BootTime;
+use std::{
+    cell::RefCell,
+    task::{Context, Poll},
+};
+
+/// Reading ahead starts when the node has been behind the client for this long. Shorter waits keep all packets in order.
+const START_DELAY_MS: u64 = 500;
+/// The interval of the checks while the backlog is full or the client has left.
+const CHECK_INTERVAL_MS: u64 = 250;
+/// A connection is closed if its backlog is full and no packet is processed for this long, because a close could be
+/// hidden behind the unread data. It outlasts an election and the default lease of a failed node.
+const STALL_TIMEOUT_MS: u64 = 10_000;
+/// The packets of a client that has left are processed for this long, and one of them may wait this long.
+const DRAIN_TIMEOUT_MS: u64 = 5_000;
+const DRAIN_STALL_TIMEOUT_MS: u64 = 2_000;
+/// How long the remaining packets are then searched for a DISCONNECT.
+const DISCARD_TIMEOUT_MS: u64 = 500;
+
+#[derive(Default)]
+pub(crate) struct ReadAhead {
+    backlog: Backlog,
+    /// Set while the client has sent more than the backlog accepts.
+    blocked: Option<PeerWatch>,
+    deadlines: Deadlines,
+}
+
+#[derive(Default)]
+struct Deadlines {
+    /// When a waiting packet was last processed.
+    progress_at: BootTime,
+    /// When the backlog last refused a packet.
+    blocked_at: BootTime,
+    /// When the node saw the client's DISCONNECT or close.
+    left_at: Option<BootTime>,
+    discarding_since: Option<BootTime>,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+enum Action {
+    Wait,
+    Discard,
+    CloseLost,
+    CloseStalled,
+}
+
+impl Deadlines {
+    fn action(&self, is_blocked: bool, now: BootTime) -> Action {
+        let stalled_ms = now.since(self.progress_at);
+        match (self.discarding_since, self.left_at) {
+            (Some(since), _) if now.since(since) >= DISCARD_TIMEOUT_MS => Action::CloseLost,
+            (None, Some(at)) if now.since(at) >= DRAIN_TIMEOUT_MS || stalled_ms >= DRAIN_STALL_TIMEOUT_MS => {
+                Action::Discard
+            }
+            (None, None) if is_blocked && stalled_ms >= STALL_TIMEOUT_MS => Action::CloseStalled,
+            _ => Action::Wait,
+        }
+    }
+}
+
+impl ReadAhead {
+    pub(crate) fn is_discarding(&self) -> bool {
+        self.deadlines.discarding_since.is_some()
+    }
+}
+
+impl Engine {
+    /// Polls the socket and the timer while the client's next request must wait.
+    pub(super) fn poll_while_paused(&mut self, cx: &mut Context<'_>) -> Poll<Wakeup> {
+        let (now, io) = (self.now(), &self.outbound.io);
+        let was_congested = io.is_wr_backpressure();
+        let is_closed = poll_peer_closed(io, cx).is_ready();
+        if is_closed_and_empty(io) && self.read_ahead.as_ref().is_none_or(|ahead| ahead.backlog.is_empty()) {
+            return Poll::Ready(Wakeup::Event(Event::ConnectionLost));
+        }
+        // Polling the socket may have ended the write backpressure. No further wakeup follows.
+        if was_congested && !io.is_wr_backpressure() {
+            return Poll::Ready(Wakeup::PollAgain);
+        }
+        if self.read_ahead.is_some() {
+            return self.poll_read_ahead(now, cx);
+        }
+        let start = self.behind_since.get_or_insert(now).plus_ms(START_DELAY_MS);
+        let start = self.session.next_deadline().map_or(start, |deadline| deadline.min(start));
+        if now < start && !is_closed {
+            self.timer.arm_by(start, now);
+            return self.timer.poll_expired(cx).map(|()| Wakeup::PollAgain);
+        }
+        self.read_ahead.get_or_insert_default().deadlines.progress_at = now;
+        self.session.set_reading_ahead(true);
+        self.poll_read_ahead(now, cx)
+    }
+
+    fn poll_read_ahead(&mut self, now: BootTime, cx: &mut Context<'_>) -> Poll<Wakeup> {
+        if let Some(arrival) = self.buffered_bytes_read_time() {
+            self.session.record_activity(arrival);
+        }
+        let (io, may_respond) = (&self.outbound.io, !self.has_too_many_unsent_responses());
+        let Some(ReadAhead { backlog, blocked, deadlines }) = self.read_ahead.as_deref_mut() else {
+            return Poll::Pending;
+        };
+        let decoder = BacklogDecoder { wire: &self.outbound.wire, backlog: RefCell::new(&mut *backlog), may_respond };
+        let is_closed = match poll_decode(io, &decoder, cx) {
+            Poll::Ready(Received::Item(Scanned::Independent(packet))) => {
+                return Poll::Ready(Wakeup::Event(Event::Packet(packet)));
+            }
+            Poll::Ready(Received::Invalid(fault)) => return Poll::Ready(Wakeup::Event(Event::Undecodable(fault))),
+            Poll::Ready(Received::Flushed) => return Poll::Ready(Wakeup::PollAgain),
+            Poll::Ready(Received::Closed) if backlog.is_empty() => {
+                return Poll::Ready(Wakeup::Event(Event::ConnectionLost));
+            }
+            Poll::Ready(Received::Closed) => true,
+            Poll::Ready(Received::Item(Scanned::Blocked)) => {
+                deadlines.blocked_at = now;
+                let watch = || PeerWatch::start(&self.outbound.gate, self.session.keep_alive_timeout_ms(), now);
+                blocked.get_or_insert_with(watch).is_gone(now) || io.is_closed()
+            }
+            Poll::Pending => {
+                // The read buffer also runs empty between two reads from a full socket.
+                blocked.take_if(|_| now.since(deadlines.blocked_at) >= 2 * CHECK_INTERVAL_MS);
+                false
+            }
+        };
+        if is_closed || backlog.has_disconnect() {
+            deadlines.left_at.get_or_insert(now);
+        }
+        let is_discarding = deadlines.discarding_since.is_some();
+        let action = match deadlines.action(blocked.is_some(), now) {
+            _ if is_discarding && backlog.has_disconnect() => {
+                return Poll::Ready(Wakeup::Event(self.next_from_backlog().unwrap_or(Event::ConnectionLost)));
+            }
+            // A closed connection gets no further retries.
+            Action::Wait if is_closed && self.throttled.is_some() && !is_discarding => Action::Discard,
+            action => action,
+        };
+        match action {
+            Action::Wait => {}
+            Action::Discard => {
+                backlog.discard();
+                deadlines.discarding_since = Some(now);
+                return Poll::Ready(Wakeup::PollAgain);
+            }
+            Action::CloseLost => return Poll::Ready(Wakeup::Event(Event::ConnectionLost)),
+            Action::CloseStalled => return Poll::Ready(Wakeup::Event(Event::Close(CloseReason::QuotaExceeded))),
+        }
+        if deadlines.left_at.is_some() {
+            // A keep-alive timeout would publish the will that a waiting DISCONNECT discards.
+            self.session.record_activity(now);
+        }
+        if blocked.is_some() || deadlines.left_at.is_some() {
+            self.timer.arm_by(now.plus_ms(CHECK_INTERVAL_MS), now);
+        }
+        self.timer.poll_expired(cx).map(|()| Wakeup::Event(Event::Tick))
+    }
+
+    /// Decodes the oldest packet that was read ahead.
+    pub(super) fn next_from_backlog(&mut self) -> Option<Event> {
+        let ahead = self.read_ahead.as_mut()?;
+        let (now, packet) = (self.broker.lease.now(), ahead.backlog.pop());
+        ahead.deadlines.progress_at = now;
+        if ahead.blocked.is_some() {
+            // The node keeps the client from sending, so its silence means nothing.
+            self.session.record_activity(now);
+        }
+        if let Some(arrival) = self.buffered_bytes_read_time() {
+            self.session.record_activity(arrival);
+        }
+        let mut packet = packet?;
+        match self.outbound.wire.decode(&mut packet) {
+            Ok(decoded) => decoded.map(Event::Packet),
+            Err(fault) => {
+                // The violation is described from the start of the read buffer.
+                self.outbound.io.with_read_buf(|buf| *buf = packet);
+                Some(Event::Undecodable(fault))
+            }
+        }
+    }
+
+    /// Records that all received packets are processed.
+    pub(super) fn end_read_ahead(&mut self) {
+        (self.behind_since, self.read_ahead) = (None, None);
+        self.session.set_reading_ahead(false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_full_backlog_without_progress_closes_a_live_connection() {
+        let deadlines = Deadlines { progress_at: BootTime(60_000), ..Deadlines::default() };
+        assert_eq!(deadlines.action(true, BootTime(69_999)), Action::Wait);
+        assert_eq!(deadlines.action(true, BootTime(70_000)), Action::CloseStalled);
+        assert_eq!(deadlines.action(false, BootTime(900_000)), Action::Wait);
+    }
+
+    #[test]
+    fn progress_keeps_a_client_that_has_left_online_only_briefly() {
+        let mut deadlines = Deadlines { left_at: Some(BootTime(0)), ..Deadlines::default() };
+        assert_eq!(deadlines.action(false, BootTime(2_000)), Action::Discard);
+        deadlines.progress_at = BootTime(4_900);
+        assert_eq!(deadlines.action(false, BootTime(4_999)), Action::Wait);
+        assert_eq!(deadlines.action(false, BootTime(5_000)), Action::Discard);
+        deadlines.discarding_since = Some(BootTime(5_000));
+        assert_eq!(deadlines.action(false, BootTime(5_500)), Action::CloseLost);
+    }
+}

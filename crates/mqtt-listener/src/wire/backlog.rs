@@ -1,0 +1,141 @@
+//! Holds the packets that were read from a client while it must wait. They stay encoded, so that their size is exact.
+
+use crate::wire::{WireCodec, frame};
+use ntex::{codec::Decoder, util::BytesMut};
+use rollcall_session::{DecodeFault, Packet};
+use std::{
+    cell::{Cell, RefCell},
+    collections::VecDeque,
+};
+
+/// A backlog below this size always accepts another packet.
+const GUARANTEED_BYTES: usize = 4 << 10;
+const BYTES_MAX: usize = 1 << 20;
+/// The size of all backlogs of one worker thread at which they are limited to [`GUARANTEED_BYTES`].
+const WORKER_BYTES_MAX: usize = 32 << 20;
+const FIXED_HEADER_BYTES_MAX: usize = 5;
+
+const DISCONNECT: u8 = 14;
+/// The packet types that do not depend on the client's earlier packets: PUBACK, PUBREC, PUBCOMP, PINGREQ and AUTH.
+const INDEPENDENT_TYPES: [u8; 5] = [4, 5, 7, 12, 15];
+
+thread_local! {
+    static WORKER_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Whole packets, oldest first.
+#[derive(Default)]
+pub(crate) struct Backlog {
+    bytes: VecDeque<u8>,
+    /// The last packet, if it is a DISCONNECT.
+    disconnect: Option<BytesMut>,
+    is_discarding: bool,
+}
+
+impl Backlog {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes.is_empty() && !self.has_disconnect()
+    }
+
+    pub(crate) fn has_disconnect(&self) -> bool {
+        self.disconnect.is_some()
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes.len() >= if WORKER_BYTES.get() < WORKER_BYTES_MAX { BYTES_MAX } else { GUARANTEED_BYTES }
+    }
+
+    fn push(&mut self, packet_type: u8, packet: &[u8]) {
+        if packet_type == DISCONNECT {
+            self.disconnect = Some(BytesMut::copy_from_slice(packet));
+        } else if !self.is_discarding {
+            self.bytes.extend(packet);
+            WORKER_BYTES.set(WORKER_BYTES.get() + packet.len());
+        }
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<BytesMut> {
+        let header: Vec<u8> = self.bytes.iter().take(FIXED_HEADER_BYTES_MAX).copied().collect();
+        let Ok(Some(frame)) = frame::peek(&header, u32::MAX) else { return self.disconnect.take() };
+        let packet: Vec<u8> = self.bytes.drain(..frame.len()).collect();
+        WORKER_BYTES.set(WORKER_BYTES.get() - packet.len());
+        if self.bytes.len() < self.bytes.capacity() / 4 {
+            self.bytes.shrink_to_fit();
+        }
+        Some(BytesMut::copy_from_slice(packet))
+    }
+
+    /// Drops all present and future packets except DISCONNECT.
+    pub(crate) fn discard(&mut self) {
+        WORKER_BYTES.set(WORKER_BYTES.get() - std::mem::take(&mut self.bytes).len());
+        self.is_discarding = true;
+    }
+}
+
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        self.discard();
+    }
+}
+
+/// Moves packets to a backlog until it finds one that can be handled at once.
+pub(crate) struct BacklogDecoder<'a> {
+    pub(crate) wire: &'a WireCodec,
+    pub(crate) backlog: RefCell<&'a mut Backlog>,
+    /// False while the client does not read its responses. All packets then wait.
+    pub(crate) may_respond: bool,
+}
+
+pub(crate) enum Scanned {
+    Independent(Packet),
+    /// Nothing more can be read: the backlog is full or ends with DISCONNECT, or the next header is invalid.
+    Blocked,
+}
+
+impl Decoder for BacklogDecoder<'_> {
+    type Item = Scanned;
+    type Error = DecodeFault;
+
+    fn decode(&self, src: &mut BytesMut) -> Result<Option<Scanned>, DecodeFault> {
+        let mut backlog = self.backlog.borrow_mut();
+        while !backlog.has_disconnect() {
+            let Some(packet_type) = src.first().map(|first| first >> 4) else { return Ok(None) };
+            if self.may_respond && INDEPENDENT_TYPES.contains(&packet_type) {
+                return Ok(self.wire.decode(src)?.map(Scanned::Independent));
+            }
+            match frame::peek(src, self.wire.packet_bytes_max) {
+                _ if backlog.is_full() && packet_type != DISCONNECT => break,
+                Err(_) => break,
+                Ok(Some(frame)) if frame.len() <= src.len() => {
+                    backlog.push(packet_type, &src[..frame.len()]);
+                    src.advance_to(frame.len());
+                }
+                Ok(_) => return Ok(None),
+            }
+        }
+        Ok(Some(Scanned::Blocked))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backlogs_of_a_worker_share_a_budget_and_return_it() {
+        let packet = [&[0x30, 0xFD, 0x07][..], &[0; 1021]].concat();
+        let filled = || {
+            let mut backlog = Backlog::default();
+            while !backlog.is_full() {
+                backlog.push(3, &packet);
+            }
+            backlog
+        };
+        let mut large: Vec<_> = (0..WORKER_BYTES_MAX / BYTES_MAX).map(|_| filled()).collect();
+        assert!(large.iter().all(|backlog| backlog.bytes.len() == BYTES_MAX));
+        assert_eq!(filled().bytes.len(), GUARANTEED_BYTES);
+        assert_eq!(large[0].pop().as_deref(), Some(&packet[..]));
+        drop(large);
+        assert_eq!(WORKER_BYTES.get(), 0);
+    }
+}
