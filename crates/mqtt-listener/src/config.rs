@@ -23,7 +23,7 @@ pub struct ListenerConfig {
     pub wss: Option<SocketAddr>,
     /// The UDP address for MQTT over QUIC.
     pub quic: Option<SocketAddr>,
-    /// The secret behind QUIC's stateless resets. It should be the same on all nodes of a cluster.
+    /// The secret behind QUIC's stateless resets. No two nodes may share it (RFC 9000, 21.11).
     pub quic_reset_secret: Vec<u8>,
     /// The certificates for `mqtts`, `wss` and `quic`.
     pub certificates: Option<Arc<Certificates>>,

@@ -21,6 +21,7 @@ mod metrics_text;
 mod node;
 mod open_files;
 mod peers;
+mod quic_reset_key;
 mod quota;
 mod readiness;
 mod resources;

@@ -326,8 +326,10 @@ impl Startup {
         let founded =
             stop.run_until_cancelled(bootstrap::bootstrap_cluster(&self.config, founding, &member.replication)).await;
         founded.ok_or(StartError::Stopped)??;
+        let reset_key =
+            self.config.listeners.quic.map(|_| crate::quic_reset_key::load_or_create(self.directory.path()));
         let listeners = ListenerConfig {
-            quic_reset_secret: settings::quic_reset_secret(&self.config, &founding.cluster_id),
+            quic_reset_secret: reset_key.unwrap_or_default(),
             ..settings::listeners(&self.config, self.certificates.clone())
         };
         let mut listeners = NodeListeners::new(listeners, Arc::clone(&member.broker));

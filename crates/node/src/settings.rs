@@ -319,12 +319,6 @@ fn client_limits(config: &Config) -> Limits {
     }
 }
 
-/// Returns a secret that all nodes of a cluster share, also across restarts.
-pub(crate) fn quic_reset_secret(config: &Config, cluster_id: &str) -> Vec<u8> {
-    let secret = config.cluster.secret.as_ref().map_or("", |secret| secret.reveal());
-    format!("quic stateless reset\n{cluster_id}\n{secret}").into_bytes()
-}
-
 pub(crate) fn listeners(config: &Config, certificates: Option<Arc<Certificates>>) -> ListenerConfig {
     ListenerConfig {
         mqtt: config.listeners.mqtt,

@@ -110,8 +110,7 @@ impl QuicListener {
     }
 }
 
-/// Derives the keys of connection ids and stateless resets (RFC 9000, 10.3) from a secret that all nodes share. A
-/// restarted node, or another one behind the same load balancer, can then tell a client that its connection is gone.
+/// Derives the keys of connection ids and stateless resets (RFC 9000, 10.3) from this node's secret.
 fn endpoint_config(reset_secret: &[u8]) -> EndpointConfig {
     let key = hmac::Key::new(hmac::HMAC_SHA256, reset_secret);
     let derived = hmac::sign(&key, b"key of the connection ids");
