@@ -234,7 +234,8 @@ async fn run_broker_tasks(broker: Arc<Broker>, sys_interval: Duration, stop: Can
     let expired = Arc::clone(&broker.connector).watch_credential_expiry();
     let events = Arc::clone(&broker.events).run();
     let inboxes = Arc::clone(&broker).run_inbox_tasks();
-    let serving = async { tokio::join!(inboxes, retained, shared, events, system_topics, lag, expired) };
+    let wills = broker.wills.confirm_deliveries();
+    let serving = async { tokio::join!(inboxes, wills, retained, shared, events, system_topics, lag, expired) };
     tokio::select! {
         biased;
         () = stop.cancelled() => {}

@@ -299,6 +299,7 @@ impl<'a> ServingLoop<'a> {
             desired_state::wait_for_inbox_groups(&self.member.replication, owner).await;
             self.others.wait_for_routes(owner.incarnation).await;
             self.member.events.wait_until_started().await;
+            crate::events::feed_reader::wait_for_replicas(&self.member.replication).await;
             if let Some(caught_up) = self.member.replication.inbox_routes().pending() {
                 let _ = tokio::time::timeout(INBOX_ROUTES_TIMEOUT, caught_up).await;
             }

@@ -71,8 +71,10 @@ impl PeerServer {
                 encode(&PeerReply::Flushed)
             }
             PeerRequest::FlushWills { partition, through } => {
-                self.wills.flush(partition, through).await;
-                encode(&PeerReply::Flushed)
+                encode_flushed(self.wills.flush(partition, through).await)
+            }
+            PeerRequest::FlushWill { partition, through, client_id, topic } => {
+                encode_flushed(self.wills.flush_one(partition, through, &client_id, &topic).await)
             }
             PeerRequest::DiscardSession { client_id, epoch } => self.handover.discard_session(&client_id, epoch).await,
             PeerRequest::GetSession { client_id } => {
@@ -116,4 +118,8 @@ impl PeerServer {
 
 fn encode_result(result: Result<bool, ControlError>) -> Result<Bytes, String> {
     encode(&PeerReply::ChangeResult(result.into()))
+}
+
+fn encode_flushed(is_flushed: bool) -> Result<Bytes, String> {
+    encode(&if is_flushed { PeerReply::Flushed } else { PeerReply::Unavailable })
 }

@@ -1,6 +1,10 @@
 //! Guards that release a connection's claim exactly once, even if the task that holds the claim is cancelled.
 
-use crate::{connect::Connector, connection::Connection, metrics::Metrics, record_fields::unix_ms};
+use crate::{
+    connect::Connector, connection::Connection, metrics::Metrics, record_fields::unix_ms,
+    wills::reconnect::PreviousWills,
+};
+use futures_util::future::BoxFuture;
 use rollcall_contracts::{ConnectionEnd, ConnectionRecord, PresenceStore, RecordFuture};
 use rollcall_types::{ClientId, DisconnectReason, Epoch};
 use std::{fmt, sync::Arc};
@@ -19,6 +23,7 @@ pub struct HeldClaim {
     connection: Arc<Connection>,
     session_present: bool,
     released: bool,
+    late_wills: Option<Box<PreviousWills>>,
 }
 
 impl Connector {
@@ -80,7 +85,19 @@ impl Drop for UnattachedClaim<'_> {
 
 impl HeldClaim {
     pub(crate) fn new(connector: Arc<Connector>, connection: Arc<Connection>, session_present: bool) -> Self {
-        HeldClaim { connector, connection, session_present, released: false }
+        HeldClaim { connector, connection, session_present, released: false, late_wills: None }
+    }
+
+    pub(super) fn with_late_wills(mut self, wills: Option<Box<PreviousWills>>) -> Self {
+        self.late_wills = wills;
+        self
+    }
+
+    /// Returns a future, once, if the will of a previous connection may not be published yet. The caller must await it
+    /// before it publishes the client's first message, and must close the connection if the result is false.
+    pub fn take_will_wait(&mut self) -> Option<BoxFuture<'static, bool>> {
+        let wills = self.late_wills.take()?;
+        Some(Box::pin(self.connector.wills.clone().wait_before_publish(*wills)))
     }
 
     #[must_use]

@@ -37,7 +37,7 @@ use crate::{
     overload::OverloadControl,
     resources::Resources,
     sessions::{SessionRequest, Sessions},
-    wills::Wills,
+    wills::{Wills, reconnect::PreviousWills},
 };
 use rollcall_contracts::{
     Account, Admission, ClaimError, ClaimGranted, LeaseGate, PresenceStore, RejectionReason, UnservedGroup, trace,
@@ -266,7 +266,7 @@ impl Connector {
             .claim(&client_id, || self.claim_details(&request, &account, peer))
             .await
             .map_err(refusal_for_claim_error)?;
-        let has_will = request.will.is_some();
+        let previous_wills = PreviousWills::new(&client_id, granted.epoch, request.will.as_ref());
         drop(request);
         if granted.displaced.is_some() {
             self.takeovers.admit(&client_id, takeovers_max, self.lease.now());
@@ -293,7 +293,7 @@ impl Connector {
                 (turn, None)
             }
         };
-        self.wills.wait_for_previous_will(&client_id, &granted, has_will).await;
+        let late_wills = self.wills.wait_before_connack(previous_wills, &granted).await;
         fresh.mark_attached();
         // There is no await from here on, so dropping the future cannot leak the claim.
         let number = self.registry.next_number();
@@ -350,6 +350,7 @@ impl Connector {
             self.attacher.finish_attach(&connection, &inbox);
         }
         self.confirm_still_serving(connection, session_present, &granted, incarnation)
+            .map(|held| held.with_late_wills(late_wills))
     }
 
     /// Logs the addresses that compete for a client id, at most once a minute per id.

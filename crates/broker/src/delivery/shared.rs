@@ -36,6 +36,7 @@ const ORPHAN_CONCURRENCY: usize = 64;
 struct Orphan {
     message: Arc<Message>,
     unserved: UnservedGroup,
+    guard: Box<dyn Send>,
 }
 
 /// Finds another member for a message of a shared subscription.
@@ -159,7 +160,12 @@ impl SharedDispatcher {
 
     /// Queues a message without a waiting publisher for dispatch to a member on any node.
     pub(crate) fn enqueue_orphan(&self, message: &Arc<Message>, unserved: UnservedGroup) {
-        if self.queue.try_send(Orphan { message: message.clone(), unserved }).is_err() {
+        self.enqueue_guarded(message, unserved, Box::new(()));
+    }
+
+    /// Like [`Self::enqueue_orphan`]. The guard is dropped when the dispatch has finished.
+    pub(crate) fn enqueue_guarded(&self, message: &Arc<Message>, unserved: UnservedGroup, guard: Box<dyn Send>) {
+        if self.queue.try_send(Orphan { message: message.clone(), unserved, guard }).is_err() {
             self.metrics.record_dropped(DropReason::NoMember);
         }
     }
@@ -173,9 +179,12 @@ impl SharedDispatcher {
             tokio::select! {
                 Some(_) = in_flight.join_next(), if !in_flight.is_empty() => {}
                 orphan = waiting.recv(), if in_flight.len() < ORPHAN_CONCURRENCY => {
-                    let Some(Orphan { message, unserved }) = orphan else { return };
+                    let Some(Orphan { message, unserved, guard }) = orphan else { return };
                     let this = self.clone();
-                    in_flight.spawn(async move { this.redispatch(&message, unserved).await });
+                    in_flight.spawn(async move {
+                        this.redispatch(&message, unserved).await;
+                        drop(guard);
+                    });
                 }
             }
         }

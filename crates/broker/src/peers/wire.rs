@@ -102,6 +102,13 @@ pub(crate) enum PeerRequest {
         partition: PartitionId,
         through: FeedPosition,
     },
+    /// Like `FlushWills`, but only for one client's wills on this topic.
+    FlushWill {
+        partition: PartitionId,
+        through: FeedPosition,
+        client_id: ClientId,
+        topic: String,
+    },
 }
 
 /// Identifies the session to locate for a handover.

@@ -86,9 +86,9 @@ impl Retained {
     }
 
     /// Waits until the messages stored in the background so far are committed or have failed.
-    pub(crate) async fn flush(&self) {
+    pub(crate) async fn flush(&self, topic: Option<&str>) {
         if let Some(store) = self.store.as_ref() {
-            store.flush().await;
+            store.flush(topic).await;
         }
     }
 

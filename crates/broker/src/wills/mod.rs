@@ -2,10 +2,12 @@
 //! Inbox groups also copy it from the feed into their inboxes.
 
 pub(crate) mod barriers;
+mod in_flight;
 pub(crate) mod pending;
 pub(crate) mod permission;
 pub(crate) mod progress;
 pub(crate) mod reconnect;
+mod watermark;
 
 use crate::{
     client_session::backpressure::Backpressure,
@@ -22,9 +24,12 @@ use crate::{
     resources::Resources,
     retained::Retained,
     sessions::claim_updates::ClaimTracker,
-    wills::{pending::PendingWills, progress::WillProgress},
+    wills::{
+        in_flight::InFlightWills,
+        pending::{IngestOffsets, PendingWills},
+        progress::WillProgress,
+    },
 };
-use parking_lot::Mutex;
 use rollcall_contracts::{
     Admission, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, UnservedGroup,
 };
@@ -35,7 +40,6 @@ use std::{
     collections::{BTreeSet, HashSet},
     sync::Arc,
 };
-use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
 /// Stores, authorizes and publishes wills.
@@ -54,9 +58,9 @@ pub struct Wills {
     retained: Arc<Retained>,
     publisher: Arc<Publisher>,
     evaluator: Arc<ConditionEvaluator>,
-    /// Clients whose will this node is publishing after a takeover.
-    in_flight: Mutex<HashSet<ClientId>>,
-    will_published: Notify,
+    in_flight: InFlightWills,
+    ingested: IngestOffsets,
+    remote_takeovers: PendingWills,
     pending: PendingWills,
     progress: WillProgress,
 }
@@ -86,8 +90,9 @@ impl Wills {
             retained: retained.clone(),
             publisher: publisher.clone(),
             evaluator: resources.evaluator.clone(),
-            in_flight: Mutex::default(),
-            will_published: Notify::default(),
+            in_flight: InFlightWills::default(),
+            ingested: IngestOffsets::default(),
+            remote_takeovers: PendingWills::default(),
             pending: PendingWills::default(),
             progress: WillProgress::new(resources.peer_client.clone()),
         })
@@ -116,8 +121,10 @@ impl Wills {
         }
         // This is bounded by the number of connections, because each has one will.
         let (this, owner, will) = (self.clone(), client_id.clone(), message.clone());
+        let in_flight = self.in_flight.begin(client_id);
         unrouted.push(Some(client_id.clone()), (counted_bytes(message) as usize, HashSet::new()), async move {
             this.evaluator.run(&will, Some(&owner), |fields| this.try_deliver(&owner, fields, for_all)).await;
+            drop(in_flight);
         });
     }
 
@@ -135,8 +142,9 @@ impl Wills {
         let spread = self.peers.plan_fan_out(&message.topic, message.qos, client_hash, fields);
         let spread = if_complete(fields, spread)?.with_message_id(id).with_publisher(client_id);
         let unserved = self.delivery.deliver(message, fields, None, &spread.local, &mut slow).unserved;
+        let dispatch = |group| self.shared.enqueue_guarded(message, group, Box::new(self.in_flight.begin(client_id)));
         for group in unserved {
-            self.shared.enqueue_orphan(message, unserved_locally(group, client_hash));
+            dispatch(unserved_locally(group, client_hash));
         }
         let peers = spread.peers.into_iter().filter(|(_, part)| !part.groups.is_empty());
         if message.qos == QoS::AtMostOnce {
@@ -146,7 +154,7 @@ impl Wills {
         }
         let in_inboxes = spread.inboxes.into_iter().flat_map(|(_, recipients)| recipients.shared);
         for group in peers.flat_map(|(_, part)| part.groups).chain(in_inboxes) {
-            self.shared.enqueue_orphan(message, UnservedGroup { group, tried: BTreeSet::new(), client_hash });
+            dispatch(UnservedGroup { group, tried: BTreeSet::new(), client_hash });
         }
         Some(())
     }

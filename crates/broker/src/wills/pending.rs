@@ -1,46 +1,48 @@
 //! Tracks due wills that other nodes and inbox groups may not have read from the feed yet. The client's next CONNECT
 //! waits for them. Otherwise its "online" message could overtake the "offline" will of its previous connection.
 
+use crate::wills::watermark::Watermark;
 use parking_lot::Mutex;
 use rollcall_contracts::InboxLog;
 use rollcall_inbox::{InboxQueryResponse, Query};
-use rollcall_types::{ClientId, FeedPosition, InboxGroup, PartitionId};
+use rollcall_types::{ClientId, FeedPosition, InboxGroup, PartitionId, QoS};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// Maximum number of tracked wills. The oldest are evicted first.
 const WILLS_MAX: usize = 131_072;
-/// How long a due will is tracked. Live nodes, and inbox groups that have a quorum, read it much sooner.
+/// How long a due will is tracked. Afterwards it counts among its partition's untracked wills.
 const RETENTION: Duration = Duration::from_secs(60);
 /// Delay between two queries for how far an inbox group has read the feed.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// A due will's position in the feed, and the inbox groups that have subscribers for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DueWill {
     pub(crate) partition: PartitionId,
     pub(crate) position: FeedPosition,
-    pub(crate) groups: Vec<InboxGroup>,
     pub(crate) topic: Arc<str>,
+    pub(crate) qos: QoS,
 }
-
-/// The last feed offset that a group reported. The lock holder queries the group on behalf of all waiting CONNECTs.
-type CachedOffset = Arc<tokio::sync::Mutex<Option<FeedPosition>>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct PendingWills {
     recent: Mutex<RecentWills>,
-    offsets: Mutex<BTreeMap<(InboxGroup, PartitionId), CachedOffset>>,
 }
+
+/// How far each inbox group has copied each feed.
+#[derive(Default)]
+pub(super) struct IngestOffsets(Mutex<BTreeMap<(InboxGroup, PartitionId), Arc<Watermark>>>);
 
 #[derive(Debug, Default)]
 struct RecentWills {
     latest_by_client: BTreeMap<ClientId, DueWill>,
     oldest_first: VecDeque<(Instant, ClientId, FeedPosition)>,
+    /// Any client may have a will up to this position, which was evicted or which this node never read.
+    untracked_through: BTreeMap<PartitionId, FeedPosition>,
 }
 
 impl RecentWills {
@@ -55,12 +57,19 @@ impl RecentWills {
         self.latest_by_client.get(client_id).cloned()
     }
 
+    fn record_untracked(&mut self, partition: PartitionId, through: FeedPosition) {
+        let known = self.untracked_through.entry(partition).or_default();
+        *known = through.max(*known);
+    }
+
     fn evict_old(&mut self, now: Instant) {
         while let Some((noted, client_id, position)) = self.oldest_first.front()
             && (self.oldest_first.len() > WILLS_MAX || *noted + RETENTION <= now)
         {
-            if self.latest_by_client.get(client_id).is_some_and(|last| last.position == *position) {
-                self.latest_by_client.remove(client_id);
+            if self.latest_by_client.get(client_id).is_some_and(|last| last.position == *position)
+                && let Some(will) = self.latest_by_client.remove(client_id)
+            {
+                self.record_untracked(will.partition, will.position);
             }
             self.oldest_first.pop_front();
         }
@@ -77,19 +86,32 @@ impl PendingWills {
         self.recent.lock().latest(client_id, Instant::now())
     }
 
-    /// Waits until every inbox group with subscribers for the will has copied it from the feed. The caller sets the
-    /// timeout.
-    pub(crate) async fn wait_until_ingested(&self, log: &dyn InboxLog, will: DueWill) {
-        for group in will.groups {
-            let bookmark = Arc::clone(self.offsets.lock().entry((group, will.partition)).or_default());
-            let mut bookmark = bookmark.lock().await;
-            while *bookmark < Some(will.position) {
-                match log.query(group, Query::FeedOffset(will.partition)).await {
-                    Ok((_, InboxQueryResponse::FeedOffset(now))) if now > *bookmark => *bookmark = now,
-                    _ => sleep(POLL_INTERVAL).await,
-                }
+    pub(super) fn record_untracked(&self, partition: PartitionId, through: FeedPosition) {
+        self.recent.lock().record_untracked(partition, through);
+    }
+
+    /// Returns the latest will that the client has or may have. An untracked will is assumed to look like `assumed`.
+    pub(super) fn latest_possible(&self, client_id: &ClientId, assumed: Option<&DueWill>) -> Option<DueWill> {
+        let mut recent = self.recent.lock();
+        let tracked = recent.latest(client_id, Instant::now());
+        let untracked = assumed.and_then(|assumed| {
+            Some(DueWill { position: *recent.untracked_through.get(&assumed.partition)?, ..assumed.clone() })
+        });
+        untracked.into_iter().chain(tracked).max_by_key(|will| will.position)
+    }
+}
+
+impl IngestOffsets {
+    /// Waits until the group has copied the will from the feed. The caller sets the timeout.
+    pub(super) async fn wait_for(&self, log: &dyn InboxLog, group: InboxGroup, will: &DueWill) {
+        let offset = Arc::clone(self.0.lock().entry((group, will.partition)).or_default());
+        let query = || async {
+            match log.query(group, Query::FeedOffset(will.partition)).await {
+                Ok((_, InboxQueryResponse::FeedOffset(offset))) => offset,
+                _ => None,
             }
-        }
+        };
+        offset.wait_for(will.position, POLL_INTERVAL, query).await;
     }
 }
 
@@ -105,7 +127,7 @@ mod tests {
         let will = |index| DueWill {
             partition: PartitionId(0),
             position: FeedPosition { index: LogIndex(index), ordinal: 0 },
-            groups: vec![InboxGroup(1)],
+            qos: QoS::AtLeastOnce,
             topic: "offline".into(),
         };
         let (mut recent, car, start) = (RecentWills::default(), ClientId::new("car").unwrap(), Instant::now());
@@ -113,5 +135,6 @@ mod tests {
         recent.record(&car, will(2), start + RETENTION / 2);
         assert_eq!(recent.latest(&car, start + RETENTION), Some(will(2)));
         assert_eq!(recent.latest(&car, start + RETENTION * 2), None);
+        assert_eq!(recent.untracked_through[&PartitionId(0)], will(2).position);
     }
 }

@@ -2,33 +2,54 @@
 //! without a wait, a client that reconnects at once could publish "online" before its will reaches a subscriber or the
 //! retained store.
 
-use crate::peers::{PeerClient, wire::PeerRequest};
+use crate::{
+    peers::{
+        PeerCallResult, PeerClient, call_peer,
+        wire::{PeerReply, PeerRequest},
+    },
+    wills::{pending::DueWill, watermark::Watermark},
+};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rollcall_types::{FeedPosition, PartitionId};
+use rollcall_types::{ClientId, FeedPosition, PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::sync::watch;
+use tokio::{
+    sync::{Notify, Semaphore, watch},
+    time::{sleep, timeout},
+};
 
-/// Maximum wait for another node to deliver due wills.
+/// The timeout of one request to another node to deliver its due wills.
 pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The delay before due wills are confirmed although no client waits for them.
+const CONFIRM_DELAY: Duration = Duration::from_secs(1);
+/// The maximum number of concurrent requests about the will of a single client.
+const SINGLE_REQUESTS_MAX: usize = 32;
 
 #[derive(Default)]
 struct PartitionProgress {
     /// This node has delivered all wills before this position.
     read: watch::Sender<FeedPosition>,
     latest_due: Mutex<FeedPosition>,
-    /// The other nodes have delivered all wills up to this position, or failed to respond. The lock holder sends the
-    /// request on behalf of all waiting CONNECTs.
-    flushed: tokio::sync::Mutex<Option<FeedPosition>>,
+    /// The other nodes have delivered all wills up to this position.
+    flushed: Watermark,
 }
 
 pub(super) struct WillProgress {
     peers: PeerClient,
+    will_due: Notify,
+    single_requests: Semaphore,
     partitions: Mutex<BTreeMap<PartitionId, Arc<PartitionProgress>>>,
 }
 
 impl WillProgress {
     pub(super) fn new(peers: PeerClient) -> Self {
-        WillProgress { peers, partitions: Mutex::default() }
+        WillProgress {
+            peers,
+            will_due: Notify::new(),
+            single_requests: Semaphore::new(SINGLE_REQUESTS_MAX),
+            partitions: Mutex::default(),
+        }
     }
 
     fn of(&self, partition: PartitionId) -> Arc<PartitionProgress> {
@@ -41,6 +62,7 @@ impl WillProgress {
 
     pub(super) fn record_due(&self, partition: PartitionId, position: FeedPosition) {
         *self.of(partition).latest_due.lock() = position;
+        self.will_due.notify_one();
     }
 
     /// Waits until this node has delivered the will at this position. The caller sets the timeout.
@@ -50,14 +72,59 @@ impl WillProgress {
         let _ = read.wait_for(|read| *read > position).await;
     }
 
-    /// Waits until all other live nodes have delivered and retained the will at this position.
-    pub(super) async fn wait_for_peers(&self, partition: PartitionId, position: FeedPosition) {
-        let progress = self.of(partition);
-        let mut flushed = progress.flushed.lock().await;
-        if *flushed < Some(position) {
-            let through = position.max(*progress.latest_due.lock());
-            self.peers.broadcast(|_| PeerRequest::FlushWills { partition, through }, FLUSH_TIMEOUT).await;
-            *flushed = Some(through);
+    /// Waits until all other live nodes have delivered and retained the will. The caller sets the timeout.
+    pub(super) async fn wait_for_peers(&self, client_id: &ClientId, will: &DueWill) {
+        let (partition, through) = (will.partition, will.position);
+        // The shared request also waits for other clients' wills, which may need a group that has no quorum.
+        let single = async {
+            loop {
+                sleep(FLUSH_TIMEOUT).await;
+                let _permit = self.single_requests.acquire().await;
+                let (client_id, topic) = (client_id.clone(), will.topic.to_string());
+                if self.request_flush(PeerRequest::FlushWill { partition, through, client_id, topic }).await {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.flush_peers(partition, through) => {}
+            () = single => {}
         }
+    }
+
+    pub(super) async fn confirm_continuously(&self) {
+        loop {
+            self.will_due.notified().await;
+            sleep(CONFIRM_DELAY).await;
+            let due: Vec<_> = self.partitions.lock().iter().map(|(id, one)| (*id, *one.latest_due.lock())).collect();
+            let flushes = join_all(due.into_iter().map(|(partition, through)| self.flush_peers(partition, through)));
+            if timeout(FLUSH_TIMEOUT, flushes).await.is_err() {
+                self.will_due.notify_one();
+            }
+        }
+    }
+
+    async fn flush_peers(&self, partition: PartitionId, position: FeedPosition) {
+        let progress = self.of(partition);
+        let flush = || async {
+            let through = position.max(*progress.latest_due.lock());
+            self.request_flush(PeerRequest::FlushWills { partition, through }).await.then_some(through)
+        };
+        progress.flushed.wait_for(position, RETRY_DELAY, flush).await;
+    }
+
+    /// Returns true if every other node has confirmed the request or is no longer live.
+    async fn request_flush(&self, request: PeerRequest) -> bool {
+        let (Some(links), request) = (self.peers.links.as_deref(), &request) else { return true };
+        let confirms = |node| async move {
+            match call_peer(links, node, request, FLUSH_TIMEOUT).await {
+                PeerCallResult::Replied(reply) => reply == PeerReply::Flushed,
+                // A node that is starting has no wills. An older release also refuses `FlushWill`, but may have some.
+                PeerCallResult::Refused => matches!(request, PeerRequest::FlushWills { .. }),
+                PeerCallResult::NoReply => !links.live_peers().contains(&node),
+            }
+        };
+        !join_all(links.live_peers().into_iter().map(confirms)).await.contains(&false)
     }
 }

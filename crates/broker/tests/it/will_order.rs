@@ -2,11 +2,12 @@
 
 use crate::{
     pair::Pair,
-    world::{World, id, message_at},
+    world::{World, id, message_at, request},
 };
 use rollcall_presence::{FeedEntry, ReplacedClaim, Transition};
-use rollcall_types::{ClusterTime, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId, QoS};
-use std::{pin::pin, sync::atomic::Ordering, time::Duration};
+use rollcall_session::ConnectRequest;
+use rollcall_types::{ClusterTime, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId, QoS, Will};
+use std::{net::SocketAddr, pin::pin, sync::atomic::Ordering, time::Duration};
 use tokio::time::timeout;
 
 /// The timeout of a feed read from a node that hangs.
@@ -44,4 +45,45 @@ async fn a_reconnect_waits_until_the_other_nodes_have_delivered_the_will() {
     assert!(timeout(Duration::from_millis(100), &mut connect).await.is_err(), "accepted before the will");
     pair.old.broker.wills.record_progress(partition, FeedPosition::end_of_entry(position.index));
     assert!(timeout(FEED_OUTAGE, connect).await.is_ok());
+}
+
+const POSITION: FeedPosition = FeedPosition { index: LogIndex(5), ordinal: 1 };
+
+fn entry(epoch: u64) -> FeedEntry {
+    let (owner, transition) = (Owner { node: NodeId(2), incarnation: Incarnation(1) }, Transition::Connected);
+    FeedEntry {
+        position: POSITION,
+        at: ClusterTime(0),
+        client_id: id("plug"),
+        epoch: Epoch(epoch),
+        owner,
+        transition,
+        facts: None,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_publish_waits_for_a_node_that_lags_and_no_timeout_lets_it_pass() {
+    let (pair, _held) = Pair::with(&[], false).await;
+    pair.new.broker.wills.record_remote_takeover(PartitionId(0), &entry(1), &message_at("offline", QoS::AtLeastOnce));
+    assert!(!pair.new.connect("plug").await.take_will_wait().unwrap().await);
+    let mut wait = pair.new.connect("plug").await.take_will_wait().unwrap();
+    assert!(timeout(Duration::from_secs(10), &mut wait).await.is_err());
+    pair.old.broker.wills.record_progress(PartitionId(0), FeedPosition::end_of_entry(POSITION.index));
+    assert!(wait.await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_will_from_before_the_start_is_awaited_until_a_silent_node_is_fenced() {
+    let (pair, _held) = Pair::with(&[], true).await;
+    pair.new.store.has_feed.store(true, Ordering::SeqCst);
+    pair.new.broker.wills.record_unread(PartitionId(0), POSITION);
+    pair.new.broker.claims.observe_claim(PartitionId(0), &entry(1000));
+    let will = Will { message: (*message_at("offline", QoS::AtLeastOnce)).clone(), delay_s: 0 };
+    let request = ConnectRequest { will: Some(will), ..request("plug") };
+    let mut held = pair.new.broker.connector.connect(request, SocketAddr::from(([127, 0, 0, 1], 1))).await.unwrap();
+    let mut wait = held.take_will_wait().unwrap();
+    assert!(timeout(Duration::from_secs(10), &mut wait).await.is_err());
+    pair.links.fenced.store(true, Ordering::SeqCst);
+    assert!(wait.await);
 }

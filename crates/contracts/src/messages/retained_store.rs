@@ -16,8 +16,9 @@ pub trait RetainedStore: Send + Sync + 'static {
     /// Like [`Self::store_message`], but does not wait for the commit. Never blocks. Fails if the message cannot be queued.
     fn store_in_background(&self, message: Arc<Message>) -> Result<(), RetainError>;
 
-    /// Waits, with a timeout, until every change submitted on this node so far has an outcome.
-    async fn flush(&self);
+    /// Waits, with a timeout, until every change submitted on this node so far has an outcome. With a topic, only
+    /// the changes in its partition count.
+    async fn flush(&self, topic: Option<&str>);
 
     /// Returns the next page of retained messages that match a valid filter, reading one partition after another. The
     /// read of each partition is linearizable, or the call fails.

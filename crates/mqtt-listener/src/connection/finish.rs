@@ -24,9 +24,14 @@ impl Engine {
     /// sent DISCONNECT. Outcomes of QoS 2 publishes that arrive later are stored for the client's next connection.
     pub(crate) async fn finish(mut self, ending: DisconnectPlan) {
         let was_open = !self.outbound.io.is_closed();
-        // Fail the publish that is waiting for a retry, because other publishes may be queued behind it. It reached no
+        // Fail the publish that waits for a retry or a will, because others may be queued behind it. It reached no
         // subscriber, so a retransmission counts as a new message.
-        if let Some(receipt) = self.throttled.take().and_then(|slowed| slowed.receipt())
+        let waiting =
+            match self.pending_step.take_if(|step| matches!(**step, PendingStep::PreviousWill { .. })).as_deref() {
+                Some(PendingStep::PreviousWill { receipt, .. }) => *receipt,
+                _ => self.throttled.take().and_then(|slowed| slowed.receipt()),
+            };
+        if let Some(receipt) = waiting
             && let Some(connection) = self.outbound.connection()
         {
             self.broker.publisher.record_late_outcome(connection, receipt, PublishOutcome::Failed);

@@ -20,6 +20,8 @@ use std::{
 pub(crate) enum PendingStep {
     /// A publish that needs a commit or a remote lookup before it is dispatched.
     Publish { message: Arc<Message>, receipt: Option<Receipt>, steps: PreDispatchFuture },
+    /// The first publish, which must follow the will of the client's previous connection.
+    PreviousWill { message: Arc<Message>, receipt: Option<Receipt>, published: Pin<Box<dyn Future<Output = bool>>> },
     /// A SUBSCRIBE that is being announced to the other nodes.
     Subscribe {
         packet_id: NonZeroU16,
@@ -46,6 +48,7 @@ impl PendingStep {
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StepResult> {
         match self {
             PendingStep::Publish { steps, .. } => Pin::new(steps).poll(cx).map(StepResult::Dispatched),
+            PendingStep::PreviousWill { published, .. } => published.as_mut().poll(cx).map(StepResult::Committed),
             PendingStep::Subscribe { answers, .. } => Pin::new(answers).poll(cx).map(StepResult::SubscribeResults),
             PendingStep::Unsubscribe { committed, .. } => committed.as_mut().poll(cx).map(StepResult::Committed),
         }
@@ -101,6 +104,14 @@ impl Engine {
             ) => Some(Event::Subscribed { packet_id, subscription_id, filters, results: answers }),
             (PendingStep::Unsubscribe { packet_id, answers, .. }, StepResult::Committed(true)) => {
                 Some(Event::Unsubscribed { packet_id, results: answers })
+            }
+            (PendingStep::PreviousWill { message, receipt, .. }, StepResult::Committed(true)) => {
+                self.publish(&message, receipt)
+            }
+            (step @ PendingStep::PreviousWill { .. }, _) => {
+                // `finish` fails the publish.
+                self.pending_step = Some(Box::new(step));
+                Some(Event::ConnectionLost)
             }
             (_, StepResult::Committed(_)) => Some(Event::Close(CloseReason::NodeLost)),
             // This case cannot occur, because the type of a result always matches the pending operation.

@@ -42,6 +42,11 @@ impl Throttled {
 
 impl Engine {
     pub(crate) fn publish(&mut self, message: &Arc<Message>, receipt: Option<Receipt>) -> Option<Event> {
+        if let Some(published) = self.claim.as_mut()?.take_will_wait() {
+            self.pending_step =
+                Some(Box::new(PendingStep::PreviousWill { message: message.clone(), receipt, published }));
+            return None;
+        }
         self.queue_full_retries = 0;
         let published = self.broker.publisher.publish(self.outbound.connection()?, message, receipt);
         self.handle_publish_result(message, receipt, published)

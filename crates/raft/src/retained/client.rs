@@ -15,6 +15,7 @@ use crate::{
 use arc_swap::ArcSwapOption;
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use rollcall_contracts::{RetainError, RetainedPage, RetainedPosition, RetainedReadError, RetainedStore};
 use rollcall_retained::RetainedOperation;
 use rollcall_types::{Message, Owner, PartitionId, partition_of};
@@ -129,10 +130,12 @@ impl RetainedStore for RetainedClient {
         self.enqueue(&message, None)
     }
 
-    async fn flush(&self) {
-        for partition in 0..self.groups.topology().partitions {
-            self.wait_for_earlier_changes(PartitionId(partition)).await;
-        }
+    async fn flush(&self, topic: Option<&str>) {
+        let only = topic.map(|topic| self.partition_of(topic));
+        let all = (0..self.groups.topology().partitions).map(PartitionId);
+        let partitions = all.filter(|partition| only.is_none_or(|only| only == *partition));
+        // One after another, each wait would also include the changes submitted during the previous ones.
+        join_all(partitions.map(|partition| self.wait_for_earlier_changes(partition))).await;
     }
 
     async fn matching(&self, filter: &str, from: RetainedPosition) -> Result<RetainedPage, RetainedReadError> {

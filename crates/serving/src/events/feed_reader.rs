@@ -3,14 +3,37 @@
 //! `feeds.rs`.
 
 use crate::events::{feeds::EventFeeds, ingest_batch::is_will_trigger};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_broker::Broker;
 use rollcall_contracts::{ClaimEndListener as _, ClaimEndReason, mutants::Mutant};
 use rollcall_presence::{FeedEntry, Transition};
-use rollcall_raft::{FeedSink, Groups, payload::LIVENESS_FORMAT_VERSION};
+use rollcall_raft::{FeedSink, Groups, Replication, payload::LIVENESS_FORMAT_VERSION};
 use rollcall_types::{DisconnectReason, FeedPosition, GroupId, NodeId, PartitionId};
-use std::{collections::BTreeMap, sync::Arc};
-use tokio::sync::Notify;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
+
+/// A partition without a quorum delays the start of serving by this long.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const CATCH_UP_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Waits until the replicas that supply this node's feeds are current. Its first subscribers would otherwise receive the
+/// wills that became due while it was down, although those clients may be online again.
+pub(crate) async fn wait_for_replicas(replication: &Replication) {
+    let groups = replication.groups();
+    let catch_up = |partition| async move {
+        while groups.readable_replica_of(partition).is_some() && !replication.catch_up(partition).await {
+            sleep(CATCH_UP_RETRY_DELAY).await;
+        }
+    };
+    let all = join_all((0..groups.topology().partitions).map(PartitionId).map(catch_up));
+    if timeout(CATCH_UP_TIMEOUT, all).await.is_err() {
+        tracing::warn!("some partition replicas have not caught up yet; serving clients anyway");
+    }
+}
 
 /// Handles the feed entries of all partitions on this node.
 pub(crate) struct FeedReader {
@@ -44,9 +67,11 @@ impl FeedReader {
         };
         // While the cluster writes an older format version, every node delivers the will to its own subscribers.
         let next = next.filter(|_| self.groups.can_write_format(LIVENESS_FORMAT_VERSION));
-        match next.filter(|next| is_will_trigger(next, entry)).map(|claim| claim.owner.node) {
-            Some(node) if node == self.me => self.broker.wills.publish_after_takeover(&entry.client_id, message),
-            Some(_) => {}
+        match next.filter(|next| is_will_trigger(next, entry)).map(|claim| claim.owner) {
+            Some(owner) if owner.node == self.me => {
+                self.broker.wills.publish_after_takeover(&entry.client_id, owner.incarnation, message)
+            }
+            Some(_) => self.broker.wills.record_remote_takeover(partition, entry, &message),
             None => {
                 self.broker.wills.record_due(partition, entry, &message);
                 // Only the partition leader stores a retained will. A will that is due during a leader change may not
@@ -93,10 +118,12 @@ impl FeedSink for FeedReader {
     fn on_gap(&self, partition: PartitionId, until: FeedPosition) {
         tracing::warn!(%partition, "missed part of the feed; reconciling sockets and claims");
         self.reconcile.notify_one();
+        self.broker.wills.record_unread(partition, until);
         self.events.record_reached(partition, until);
     }
 
     fn on_start(&self, partition: PartitionId, at: FeedPosition) {
+        self.broker.wills.record_unread(partition, at);
         self.events.record_reached(partition, at);
     }
 

@@ -47,7 +47,7 @@ impl RetainedStore for FakeRetained {
         self.store_in_background(message)
     }
 
-    async fn flush(&self) {}
+    async fn flush(&self, _: Option<&str>) {}
 
     fn store_in_background(&self, message: Arc<Message>) -> Result<(), RetainError> {
         match *self.refuse.lock().unwrap() {

@@ -109,7 +109,7 @@ impl RetainedStore for Fake {
         Ok(())
     }
 
-    async fn flush(&self) {}
+    async fn flush(&self, _: Option<&str>) {}
 
     fn store_in_background(&self, _: Arc<Message>) -> Result<(), RetainError> {
         Err(RetainError::NotServing)
