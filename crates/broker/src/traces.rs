@@ -45,7 +45,8 @@ impl TraceLog {
 
     /// Does nothing for a message without a trace id.
     pub fn record(&self, id: Option<MessageId>, client_id: &ClientId, event: TraceEvent) {
-        let Some(id) = id else { return };
+        // An id without a time only serves to detect duplicates.
+        let Some(id) = id.filter(|id| id.unix_ms() > 0) else { return };
         let step = TraceStep { at_ms: unix_ms(), client_id: client_id.clone(), event };
         let steps = &mut *self.steps.lock();
         steps.open.push((id, step));
@@ -106,7 +107,7 @@ mod tests {
         let trace = log.find_local(id, None);
         assert!(trace.is_complete && trace.steps.len() == 1, "{trace:?}");
         assert_eq!(log.find_local(id, Some(&ClientId::new("b").unwrap())).steps, []);
-        (0..2 * BLOCK_STEPS).for_each(|_| log.record(Some(MessageId::new(0, 0, 2)), &client_id, TraceEvent::Sent));
+        (0..2 * BLOCK_STEPS).for_each(|_| log.record(Some(MessageId::new(1, 0, 2)), &client_id, TraceEvent::Sent));
         assert_eq!(log.find_local(id, None), NodeTrace { steps: Vec::new(), is_complete: false });
     }
 }

@@ -66,6 +66,13 @@ impl PeerServer {
                 }
                 encode(&PeerReply::Flushed)
             }
+            PeerRequest::TagMessages { filters, to } => {
+                self.inboxes.tagger.start(&filters);
+                if let Some(links) = self.peer_client.links.as_ref() {
+                    links.flush(to).await;
+                }
+                encode(&PeerReply::Flushed)
+            }
             PeerRequest::FlushInboxWrites => {
                 self.inboxes.flush_writes().await;
                 encode(&PeerReply::Flushed)

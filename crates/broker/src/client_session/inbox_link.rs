@@ -1,6 +1,7 @@
 //! Links a connection's session to its inbox, and queues the connections that need to read their inbox or report how
 //! far they have delivered it.
 
+use crate::client_session::duplicates::DuplicateFilter;
 use parking_lot::Mutex;
 use rollcall_contracts::{InboxLog, PendingOutcome};
 use rollcall_inbox::{Attachment, Operation, Outcome, Progress};
@@ -53,6 +54,7 @@ pub(crate) struct InboxLink {
     /// True once the connection has had a non-shared QoS 0 subscription. A topic may then switch between delivery
     /// through the inbox and direct delivery.
     pub(crate) has_qos_0: AtomicBool,
+    pub(crate) duplicates: Mutex<DuplicateFilter>,
     /// A token that is cancelled once a delayed UNSUBSCRIBE is proposed to the inbox group.
     pub(crate) unsubscribe_proposed: Mutex<Option<CancellationToken>>,
 }
@@ -101,8 +103,17 @@ impl Worklist {
 
 impl InboxLink {
     pub(crate) fn new(group: Arc<GroupLink>, attachment: Attachment, incarnation: Incarnation) -> Self {
-        let (qos_2_proposed, retained_copies, has_qos_0, unsubscribe_proposed) = Default::default();
-        InboxLink { group, attachment, incarnation, qos_2_proposed, retained_copies, has_qos_0, unsubscribe_proposed }
+        let (qos_2_proposed, retained_copies, has_qos_0, unsubscribe_proposed, duplicates) = Default::default();
+        InboxLink {
+            group,
+            attachment,
+            incarnation,
+            qos_2_proposed,
+            retained_copies,
+            has_qos_0,
+            duplicates,
+            unsubscribe_proposed,
+        }
     }
 
     pub(crate) fn propose(&self, operation: Operation) -> PendingOutcome {

@@ -7,6 +7,7 @@
 //! The session lock is held only for a few steps of the session state machine, and no other lock is acquired under it.
 
 pub(crate) mod backpressure;
+mod duplicates;
 pub(crate) mod full_queue;
 pub(crate) mod handover;
 pub(crate) mod held_back;

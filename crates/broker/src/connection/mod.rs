@@ -25,7 +25,7 @@ use crate::{
 use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, LeaseGate, mutants::Mutant};
-use rollcall_session::{CloseReason, Outgoing, Session};
+use rollcall_session::{CloseReason, Outgoing, OutgoingPublish, Session};
 use rollcall_types::{BootTime, ClientId, Epoch, Incarnation, Protocol};
 use std::{
     collections::VecDeque,
@@ -169,19 +169,29 @@ impl Connection {
             });
         }
         let mut noticed = PollStats::default();
-        let next = self.session.poll_outgoing(self.number, cx, has_room, self.lease.now(), &mut noticed);
+        let now = self.lease.now();
+        let next = self.session.poll_outgoing(self.number, cx, has_room, now, &mut noticed);
         self.metrics.record_expired(noticed.expired);
         if noticed.stalls > 0 {
             self.metrics.record_inflight_stalls(noticed.stalls);
         }
         if let Poll::Ready(Outgoing::Publish(publish)) = &next
-            && self.withhold_if_forbidden(publish)
+            && (self.withhold_if_forbidden(publish) || self.withhold_if_duplicate(publish, now))
         {
-            // Yield, so that a long run of forbidden messages does not starve the other connections of this thread.
+            // Yield, so that a long run of withheld messages does not starve the other connections of this thread.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         next.map(ConnectionCommand::Send)
+    }
+
+    fn withhold_if_duplicate(&self, publish: &OutgoingPublish, now: BootTime) -> bool {
+        let inbox = self.session.inbox.as_ref();
+        let is_duplicate = inbox.is_some_and(|link| link.duplicates.lock().is_duplicate(&publish.delivery, now));
+        if is_duplicate {
+            self.with_session(|session| session.map(|session| session.withhold(publish)));
+        }
+        is_duplicate
     }
 
     /// Calls the closure with the state of the connection's session, or with `None` if the session was taken over or

@@ -4,11 +4,15 @@
 pub(crate) mod pressure;
 pub(crate) mod queries;
 pub(crate) mod readers;
+pub(crate) mod tagging;
 pub(crate) mod write;
 
 use crate::{
-    client_session::inbox_link::GroupLink, inboxes::readers::GroupReaders, resources::Resources,
-    session_events::SessionEvents, subscriptions::Subscriptions,
+    client_session::inbox_link::GroupLink,
+    inboxes::{readers::GroupReaders, tagging::MessageTagger},
+    resources::Resources,
+    session_events::SessionEvents,
+    subscriptions::Subscriptions,
 };
 use rollcall_contracts::{InboxLog, LeaseGate};
 use rollcall_inbox::InboxStats;
@@ -20,6 +24,7 @@ pub(crate) struct Inboxes {
     lease: Arc<dyn LeaseGate>,
     subscriptions: Arc<Subscriptions>,
     session_events: Arc<SessionEvents>,
+    pub(crate) tagger: MessageTagger,
     pub(crate) log: Option<Arc<dyn InboxLog>>,
     pub(crate) groups: BTreeMap<InboxGroup, Arc<GroupReaders>>,
 }
@@ -36,6 +41,7 @@ impl Inboxes {
             lease: resources.lease.clone(),
             subscriptions: resources.subscriptions.clone(),
             session_events: session_events.clone(),
+            tagger: MessageTagger::new(),
             log: inbox_log,
             groups,
         })

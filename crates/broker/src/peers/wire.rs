@@ -109,6 +109,11 @@ pub(crate) enum PeerRequest {
         client_id: ClientId,
         topic: String,
     },
+    /// Gives the messages that match these filters an id for a short time, then acts like `Flush`.
+    TagMessages {
+        filters: Vec<String>,
+        to: NodeId,
+    },
 }
 
 /// Identifies the session to locate for a handover.

@@ -44,6 +44,8 @@ impl Publisher {
     /// Step 6: Routes the message to all subscribers. If it must wait for expensive conditions first, it does so in the
     /// background, so that the client's connection is still read.
     pub(super) fn route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
+        let tagged = self.inboxes.tagger.tag(message);
+        let message = tagged.as_ref().unwrap_or(message);
         let (publisher, unrouted) = (Some(from.client_id()), &self.delivery.unrouted);
         let (own, total) = unrouted.bytes(publisher);
         let is_full = own > 0 && (own >= UNROUTED_BYTES_MAX || total >= UNROUTED_TOTAL_BYTES_MAX);

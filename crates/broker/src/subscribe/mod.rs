@@ -148,12 +148,19 @@ impl SubscribeHandler {
                 request.refusal.or_else(|| self.check_condition(request.subscription.condition.as_ref()?));
         }
         let joined = self.shares_to_join(connection, &requests);
-        if joined.is_empty() {
+        let changes = requests.iter().map(|one| (one.subscription.filter.as_str(), Some(one.subscription.qos)));
+        let prepared = self.prepare_path_change(&connection.session, changes);
+        if joined.is_empty() && prepared.is_none() {
             return self.add_subscriptions(connection, user, &requests);
         }
         let (this, connection, user) = (self.clone(), connection.clone(), user.to_vec());
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {
-            this.share_cleanup.wait_until_done(&connection, &joined).await;
+            if !joined.is_empty() {
+                this.share_cleanup.wait_until_done(&connection, &joined).await;
+            }
+            if let Some(prepared) = prepared {
+                prepared.await;
+            }
             this.add_subscriptions(&connection, &user, &requests).results().await
         })))
     }

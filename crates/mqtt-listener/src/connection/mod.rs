@@ -201,7 +201,7 @@ impl Engine {
                     }
                     None
                 }
-                Effect::Unsubscribe { packet_id, filters, user } => self.unsubscribe(packet_id, filters, user),
+                Effect::Unsubscribe { packet_id, filters, user } => self.begin_unsubscribe(packet_id, filters, user),
             };
             if let Some(event) = next {
                 for effect in self.handle(event, now).into_iter().rev() {

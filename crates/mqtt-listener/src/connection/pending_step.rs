@@ -5,7 +5,7 @@ use rollcall_broker::{
     Broker, Connection, PendingSubscribeResults, PreDispatchFuture, PublishProgress, SubscribeProgress,
 };
 use rollcall_session::{
-    CloseReason, Event, ReasonCode, Receipt, RequestedSubscription, SubscribeResult, UnsubscribeResult,
+    CloseReason, Event, ReasonCode, Receipt, RequestedSubscription, SubscribeResult, UnsubscribeResult, UserProperties,
 };
 use rollcall_types::Message;
 use std::{
@@ -29,6 +29,13 @@ pub(crate) enum PendingStep {
         filters: Vec<RequestedSubscription>,
         answers: PendingSubscribeResults,
     },
+    /// An UNSUBSCRIBE that waits until the nodes are prepared for a change of its delivery path.
+    PathChange {
+        packet_id: NonZeroU16,
+        filters: Vec<String>,
+        user: UserProperties,
+        prepared: Pin<Box<dyn Future<Output = ()>>>,
+    },
     /// An UNSUBSCRIBE that is being written to the inbox.
     Unsubscribe {
         packet_id: NonZeroU16,
@@ -50,6 +57,9 @@ impl PendingStep {
             PendingStep::Publish { steps, .. } => Pin::new(steps).poll(cx).map(StepResult::Dispatched),
             PendingStep::PreviousWill { published, .. } => published.as_mut().poll(cx).map(StepResult::Committed),
             PendingStep::Subscribe { answers, .. } => Pin::new(answers).poll(cx).map(StepResult::SubscribeResults),
+            PendingStep::PathChange { prepared, .. } => {
+                prepared.as_mut().poll(cx).map(|()| StepResult::Committed(true))
+            }
             PendingStep::Unsubscribe { committed, .. } => committed.as_mut().poll(cx).map(StepResult::Committed),
         }
     }
@@ -113,6 +123,7 @@ impl Engine {
                 self.pending_step = Some(Box::new(step));
                 Some(Event::ConnectionLost)
             }
+            (PendingStep::PathChange { packet_id, filters, user, .. }, _) => self.unsubscribe(packet_id, filters, user),
             (_, StepResult::Committed(_)) => Some(Event::Close(CloseReason::NodeLost)),
             // This case cannot occur, because the type of a result always matches the pending operation.
             (_, StepResult::SubscribeResults(_) | StepResult::Dispatched(_)) => None,

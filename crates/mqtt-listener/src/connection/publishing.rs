@@ -128,6 +128,19 @@ impl Engine {
         }
     }
 
+    pub(crate) fn begin_unsubscribe(
+        &mut self,
+        packet_id: NonZeroU16,
+        filters: Vec<String>,
+        user: UserProperties,
+    ) -> Option<Event> {
+        let Some(prepared) = self.broker.subscriber.prepare_unsubscribe(self.outbound.connection()?, &filters) else {
+            return self.unsubscribe(packet_id, filters, user);
+        };
+        self.pending_step = Some(Box::new(PendingStep::PathChange { packet_id, filters, user, prepared }));
+        None
+    }
+
     /// Executes an UNSUBSCRIBE. Over the rate limit, it is rejected (MQTT 5) or retried later (MQTT 3).
     pub(crate) fn unsubscribe(
         &mut self,

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 const BURST: u16 = 8;
 const ROUNDS: u16 = 40;
 
-/// Publishes a burst before each change, from a node that is not the subscriber's. Every message must arrive.
+/// Publishes a burst before each change, from a node that is not the subscriber's. Every message must arrive once.
 fn assert_no_gap(cluster: &Cluster, subscriber: &mut Connection, topic: &str, change: impl Fn(u16) -> Vec<u8>) {
     let (mut publisher, _) = arrive(cluster, 1, &user_connect(Version::V5, "sensor"));
     for round in 0..ROUNDS {
@@ -28,7 +28,7 @@ fn assert_no_gap(cluster: &Cluster, subscriber: &mut Connection, topic: &str, ch
             is_answered |= matches!(packet.kind(), kind::SUBACK | kind::UNSUBACK);
             if let Some(message) = packet.delivered(Version::V5) {
                 subscriber.answer(&packet).unwrap();
-                missing.remove(&number_of(&message));
+                assert!(missing.remove(&number_of(&message)), "a duplicate on {topic} in round {round}");
             }
         }
         while !unacknowledged.is_empty() {
@@ -39,7 +39,7 @@ fn assert_no_gap(cluster: &Cluster, subscriber: &mut Connection, topic: &str, ch
 }
 
 #[test]
-fn no_message_is_lost_while_a_subscription_changes_its_qos_or_overlaps_another() {
+fn no_message_is_lost_or_repeated_while_a_subscription_changes_its_qos_or_overlaps_another() {
     let cluster = Cluster::start(Options::beside_others());
     let mut home = subscribed(&cluster, 0, &persistent(Version::V5, "home"), "a", 1);
     assert_no_gap(&cluster, &mut home, "a", |round| subscribe(Version::V5, 1, &[("a", u8::from(round % 2 == 1))]));

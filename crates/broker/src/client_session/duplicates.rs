@@ -1,0 +1,45 @@
+//! Recognizes the second copy of a message that reaches a session both directly and through its inbox.
+
+use rollcall_session::Delivery;
+use rollcall_types::{BootTime, MessageId, QoS};
+use std::collections::{HashMap, VecDeque};
+
+/// How long after a subscription change the second copy is expected.
+const RETENTION_MS: u64 = 60_000;
+/// The maximum number of remembered messages. The oldest are forgotten first.
+const MESSAGES_MAX: usize = 16_384;
+
+#[derive(Default)]
+pub(crate) struct DuplicateFilter(Option<Box<SentMessages>>);
+
+#[derive(Default)]
+struct SentMessages {
+    until: BootTime,
+    was_direct: HashMap<MessageId, bool>,
+    oldest_first: VecDeque<MessageId>,
+}
+
+impl DuplicateFilter {
+    pub(crate) fn start(&mut self, now: BootTime) {
+        self.0.get_or_insert_default().until = now.plus_ms(RETENTION_MS);
+    }
+
+    /// Records a message that is about to be sent. Returns true if the other path has sent it already.
+    pub(crate) fn is_duplicate(&mut self, delivery: &Delivery, now: BootTime) -> bool {
+        self.0.take_if(|sent| sent.until <= now);
+        let Some(sent) = self.0.as_mut().filter(|_| delivery.group.is_none()) else { return false };
+        let Some(id) = delivery.message.properties.trace_id() else { return false };
+        let is_direct = delivery.qos == QoS::AtMostOnce;
+        if let Some(was_direct) = sent.was_direct.remove(&id) {
+            return was_direct != is_direct;
+        }
+        if sent.oldest_first.len() == MESSAGES_MAX
+            && let Some(oldest) = sent.oldest_first.pop_front()
+        {
+            sent.was_direct.remove(&oldest);
+        }
+        sent.was_direct.insert(id, is_direct);
+        sent.oldest_first.push_back(id);
+        false
+    }
+}

@@ -1,0 +1,99 @@
+//! Gives QoS 1 and 2 messages an id while a subscription to them changes its delivery path, so that the subscriber's
+//! node recognizes a message that arrives on both paths. The id travels as the trace id, with a time of 0.
+
+use parking_lot::Mutex;
+use rollcall_types::{Message, MessageId, QoS};
+use std::{
+    collections::VecDeque,
+    hash::{BuildHasher as _, RandomState},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::time::Instant;
+
+/// Longer than all waits of one change together.
+const TAGGING_PERIOD: Duration = Duration::from_secs(10);
+/// Beyond this many filters, all messages are tagged.
+const FILTERS_MAX: usize = 16;
+
+pub(crate) struct MessageTagger {
+    is_active: AtomicBool,
+    /// The filters with the ends of their periods, oldest first, and the last id.
+    state: Mutex<(VecDeque<TaggedFilter>, u64)>,
+}
+
+/// `None` matches every topic.
+type TaggedFilter = (Option<String>, Instant);
+
+impl MessageTagger {
+    pub(crate) fn new() -> Self {
+        // A random start keeps the ids of different nodes apart.
+        let last_id = RandomState::new().hash_one(());
+        MessageTagger { is_active: AtomicBool::new(false), state: Mutex::new((VecDeque::new(), last_id)) }
+    }
+
+    pub(crate) fn start(&self, new: &[String]) {
+        let ((filters, _), until) = (&mut *self.state.lock(), Instant::now() + TAGGING_PERIOD);
+        if filters.len() + new.len() > FILTERS_MAX {
+            *filters = [(None, until)].into();
+        } else {
+            filters.extend(new.iter().map(|filter| (Some(filter.clone()), until)));
+        }
+        self.is_active.store(true, Ordering::Release);
+    }
+
+    /// Returns a copy with an id, if the message needs one.
+    pub(crate) fn tag(&self, message: &Message) -> Option<Arc<Message>> {
+        if !self.is_active.load(Ordering::Acquire)
+            || message.qos == QoS::AtMostOnce
+            || message.properties.trace_id().is_some()
+        {
+            return None;
+        }
+        let id = self.next_id(&message.topic)?;
+        let mut tagged = message.clone();
+        tagged.properties.set_trace_id(id);
+        Some(Arc::new(tagged))
+    }
+
+    fn next_id(&self, topic: &str) -> Option<MessageId> {
+        let ((filters, last_id), now) = (&mut *self.state.lock(), Instant::now());
+        filters.retain(|(_, until)| *until > now);
+        self.is_active.store(!filters.is_empty(), Ordering::Release);
+        filters.iter().find(|(filter, _)| filter.as_ref().is_none_or(|filter| may_overlap(filter, topic)))?;
+        *last_id = last_id.wrapping_add(1);
+        Some(MessageId::new(0, 0, *last_id))
+    }
+}
+
+/// Returns false if no topic matches both filters.
+pub(crate) fn may_overlap(one: &str, other: &str) -> bool {
+    let (mut one, mut other) = (one.split('/'), other.split('/'));
+    loop {
+        match (one.next(), other.next()) {
+            (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
+            (Some(left), Some(right)) if left == right || left == "+" || right == "+" => {}
+            _ => return false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn matching_topics_get_distinct_ids_for_a_limited_time() {
+        let tagger = MessageTagger::new();
+        tagger.start(&["a/+/#".to_owned()]);
+        assert_ne!(tagger.next_id("a/b"), tagger.next_id("a/b"));
+        assert_eq!([tagger.next_id("a"), tagger.next_id("b/b")], [None, None]);
+        tagger.start(&vec!["c".to_owned(); FILTERS_MAX]);
+        assert!(tagger.next_id("b/b").is_some());
+        tokio::time::advance(TAGGING_PERIOD).await;
+        assert_eq!(tagger.next_id("a/b"), None);
+    }
+}
