@@ -221,8 +221,8 @@ pub(crate) fn broker(config: &Config) -> BrokerConfig {
         spool_bytes: config.integration.spool_bytes,
         trace_steps: config.integration.trace_steps as usize,
         node_name: config.node.name.clone(),
-        client_queue_messages: limit_or_max(config.limits.client_queue_messages),
-        client_queue_bytes: limit_or_max(config.limits.client_queue_bytes),
+        client_queue_messages: limit_or_max(config.limits.memory_queue().messages),
+        client_queue_bytes: limit_or_max(config.limits.memory_queue().bytes),
         topic_bytes_max: config.limits.topic_bytes_max as usize,
         topic_levels_max: config.limits.topic_levels_max as usize,
         queue_policy: config.limits.queue_full,
@@ -279,8 +279,8 @@ fn inbox_limits(config: &Config, partitions: u16) -> InboxLimits {
     let (limits, groups) = (&config.limits, InboxGroup::all(partitions.max(1)).count() as u64);
     let or_unbounded = |max: u64| if max == 0 { u64::MAX } else { max };
     InboxLimits {
-        messages: u32::try_from(limit_or_max(limits.client_queue_messages)).unwrap_or(u32::MAX),
-        bytes: or_unbounded(limits.client_queue_bytes.into()),
+        messages: u32::try_from(limit_or_max(limits.persistent_queue().messages)).unwrap_or(u32::MAX),
+        bytes: or_unbounded(limits.persistent_queue().bytes.into()),
         group_bytes: or_unbounded(limits.inbox_bytes.div_ceil(groups)),
     }
 }
@@ -428,13 +428,13 @@ mod tests {
     #[test]
     fn the_bytes_of_inboxes_are_divided_among_at_most_sixteen_groups() {
         let mut config = Config::default();
-        assert_eq!(inbox_limits(&config, 4), InboxLimits { messages: 1000, bytes: 64 << 20, group_bytes: 1 << 30 });
-        assert_eq!(inbox_limits(&config, 64).group_bytes, 256 << 20);
-        (config.limits.inbox_bytes, config.limits.client_queue_messages) = (0, 0);
         assert_eq!(
             inbox_limits(&config, 4),
-            InboxLimits { messages: u32::MAX, bytes: 64 << 20, group_bytes: u64::MAX }
+            InboxLimits { messages: u32::MAX, bytes: 256 << 20, group_bytes: 1 << 30 }
         );
+        assert_eq!(inbox_limits(&config, 64).group_bytes, 256 << 20);
+        (config.limits.inbox_bytes, config.limits.client_queue_messages) = (0, Some(1000));
+        assert_eq!(inbox_limits(&config, 4), InboxLimits { messages: 1000, bytes: 256 << 20, group_bytes: u64::MAX });
     }
 
     #[test]
@@ -469,8 +469,8 @@ mod tests {
         config.limits.topic_alias_max = 4;
         let limits = client_limits(&config);
         assert_eq!((limits.client_inflight, limits.topic_alias_maximum), (NonZeroU16::new(3), 4));
-        config.limits.client_queue_messages = 0;
-        config.limits.client_queue_bytes = 5;
+        config.limits.client_queue_messages = Some(0);
+        config.limits.client_queue_bytes = Some(5);
         config.limits.client_messages_per_second = 6;
         config.limits.client_takeovers_per_minute = 7;
         let limits = broker(&config);

@@ -17,7 +17,7 @@ pub use grants::{Grant, GrantTable, UsageReport};
 pub use keys::{LIMIT_KEYS, LimitKey, LimitScope};
 pub use limits::{
     LIMIT_PER_SECOND_MAX, Limits, LimitsError, PACKET_BYTES_MAX, PRESET_CLIENT_FILTERS, PRESET_RATE_MIN,
-    PRESET_WILL_CONNECTS_PER_SECOND, Preset, STRING_BYTES_MAX,
+    PRESET_WILL_CONNECTS_PER_SECOND, Preset, QueueSize, STRING_BYTES_MAX,
 };
 pub use memory_guard::{MemoryGuard, MemoryUsage};
 pub use share::{burst, node_share, retry_after_s, shares_exceed_limit};

@@ -18,6 +18,16 @@ pub const PRESET_WILL_CONNECTS_PER_SECOND: u32 = 100;
 pub const STRING_BYTES_MAX: u32 = 65_535;
 const BURST_PERCENT_MAX: u32 = 1_000;
 const PRESET_CONNECTIONS_MAX: u32 = u32::MAX / PRESET_CLIENT_FILTERS;
+const MEMORY_QUEUE_DEFAULT: QueueSize = QueueSize { messages: 1_000, bytes: 64 << 20 };
+/// Holds 200 000 messages of 1 KiB with their topics.
+const PERSISTENT_QUEUE_BYTES_DEFAULT: u32 = 256 << 20;
+
+/// The limits of one client's queue. 0 disables a limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct QueueSize {
+    pub messages: u32,
+    pub bytes: u32,
+}
 
 /// A predefined set of limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -55,16 +65,16 @@ pub struct Limits {
     pub client_messages_per_second: u32,
     /// Per client: topic filters.
     pub client_filters: u32,
-    /// Per client: queued messages.
-    pub client_queue_messages: u32,
-    /// Per client: bytes of queued messages.
-    pub client_queue_bytes: u32,
+    /// Per client: queued messages. The default depends on the kind of queue.
+    pub client_queue_messages: Option<u32>,
+    /// Per client: bytes of queued messages. The default depends on the kind of queue.
+    pub client_queue_bytes: Option<u32>,
     /// What happens to a new message when a client's queue is full.
     pub queue_full: QueuePolicy,
     /// Whether QoS 0 messages are queued for offline persistent sessions.
     pub queue_qos0: bool,
-    /// Per client: unacknowledged outgoing messages, capped by the client's Receive Maximum. 0 means 16 in MQTT 3 and
-    /// the Receive Maximum in MQTT 5.
+    /// Per client: unacknowledged outgoing messages, capped by the client's Receive Maximum. 0 means an adaptive
+    /// window in MQTT 3 and the Receive Maximum in MQTT 5.
     pub client_inflight: u32,
     /// Per client id: connects per minute, to stop flapping.
     pub client_connects_per_minute: u32,
@@ -109,8 +119,8 @@ impl Default for Limits {
             will_connects_per_second: 0,
             client_messages_per_second: 0,
             client_filters: 0,
-            client_queue_messages: 1_000,
-            client_queue_bytes: 67_108_864,
+            client_queue_messages: None,
+            client_queue_bytes: None,
             queue_full: QueuePolicy::DropNewest,
             queue_qos0: false,
             client_inflight: 0,
@@ -176,7 +186,7 @@ impl Limits {
             ensure_at_most(key, value, LIMIT_PER_SECOND_MAX)?;
         }
         ensure_at_most("burst_percent", self.burst_percent, BURST_PERCENT_MAX)?;
-        if self.client_queue_messages == 0 && self.client_queue_bytes == 0 {
+        if self.client_queue_messages == Some(0) && self.client_queue_bytes == Some(0) {
             return Err(LimitsError::UnboundedQueue);
         }
         ensure_at_most("topic_alias_max", self.topic_alias_max, u32::from(u16::MAX))?;
@@ -220,6 +230,25 @@ impl Limits {
             set_if_zero(&mut limits.subscriptions, self.connections.saturating_mul(PRESET_CLIENT_FILTERS));
         }
         limits
+    }
+
+    /// Returns the limits of a queue in a node's memory.
+    #[must_use]
+    pub fn memory_queue(&self) -> QueueSize {
+        QueueSize {
+            messages: self.client_queue_messages.unwrap_or(MEMORY_QUEUE_DEFAULT.messages),
+            bytes: self.client_queue_bytes.unwrap_or(MEMORY_QUEUE_DEFAULT.bytes),
+        }
+    }
+
+    /// Returns the limits of a persistent session's queue. It has a default message limit only if its byte limit is
+    /// disabled, because it would be unbounded otherwise.
+    #[must_use]
+    pub fn persistent_queue(&self) -> QueueSize {
+        match self.client_queue_bytes.unwrap_or(PERSISTENT_QUEUE_BYTES_DEFAULT) {
+            0 => self.memory_queue(),
+            bytes => QueueSize { messages: self.client_queue_messages.unwrap_or(0), bytes },
+        }
     }
 
     fn cluster_rates(&self) -> [(&'static str, u32); 5] {

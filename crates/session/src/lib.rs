@@ -44,3 +44,4 @@ pub use state::memory::{DeliveryCharge, MessageCharge, QueueMemory};
 pub use state::queue::{OfferResult, Queue, QueueLimits, QueueUsage};
 pub use state::session::{AttachParams, EXPIRY_NEVER_S, Session};
 pub use state::stored::{DeliveryMetadata, SessionMessageMetadata, SessionState, StoredDelivery, StoredInFlight};
+pub use state::window_size::InflightLimit;

@@ -3,7 +3,7 @@
 use crate::ClientLimit;
 use std::num::NonZeroU16;
 
-/// Default limit on in-flight QoS 1 and 2 messages to an MQTT 3 client.
+/// The initial limit on in-flight QoS 1 and 2 messages to an MQTT 3 client.
 pub const INFLIGHT_V3: u16 = 16;
 
 /// The limits for one listener's connections.
@@ -32,7 +32,7 @@ pub struct Limits {
     /// Maximum number of topic aliases that an MQTT 5 client may use (Topic Alias Maximum); 0 disables aliases.
     pub topic_alias_maximum: u16,
     /// Limit on in-flight QoS 1 and 2 messages to a client, applied in addition to its Receive Maximum. With `None`,
-    /// MQTT 3 clients get [`INFLIGHT_V3`] and MQTT 5 clients get their Receive Maximum.
+    /// MQTT 3 clients get an adaptive window and MQTT 5 clients get their Receive Maximum.
     pub client_inflight: Option<NonZeroU16>,
 }
 

@@ -145,6 +145,7 @@ pub(crate) fn request(client: &str) -> ConnectRequest {
         keep_alive_s: 60,
         session_expiry_s: 0,
         receive_maximum: 10,
+        inflight_limit: rollcall_session::InflightLimit::None,
         topic_alias_maximum: 0,
         will: None,
         user_properties: Vec::new(),

@@ -96,7 +96,8 @@ fn limits(
     let queue_messages = number(broker, "max_queued_messages", UP_TO_32_BITS, report)?;
     let queue_bytes = number(broker, "max_queued_bytes", UP_TO_32_BITS, report)?.filter(|bytes| *bytes > 0);
     if let (Some(setting), Some(0), None) = (broker.get("max_queued_messages"), queue_messages, queue_bytes) {
-        report.differs(&setting.at, "a queue is never unlimited; limits.client_queue_bytes (64 MiB) still applies");
+        report
+            .differs(&setting.at, "a queue is never unlimited; the default of limits.client_queue_bytes still applies");
     }
     let limits = [
         ("connections", connections),

@@ -1,8 +1,7 @@
 //! Validates a decoded CONNECT and builds the admission request for the broker.
 
-use crate::{AttachParams, ClientLimit, Connect, EXPIRY_NEVER_S, Fault, INFLIGHT_V3, Limits, Password};
+use crate::{AttachParams, ClientLimit, Connect, EXPIRY_NEVER_S, Fault, InflightLimit, Limits, Password};
 use rollcall_types::{ClientId, ClientIdError, MessageProperties, Protocol, TopicNameError, Will, check_topic_name};
-use std::num::NonZeroU16;
 
 /// A valid CONNECT, with the broker's limits applied to its values.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,8 +19,9 @@ pub struct ConnectRequest {
     pub keep_alive_s: u16,
     /// Effective session expiry in seconds.
     pub session_expiry_s: u32,
-    /// Maximum number of in-flight QoS 1 and 2 messages to the client.
+    /// Maximum number of in-flight QoS 1 and 2 messages that the client accepts.
     pub receive_maximum: u16,
+    pub inflight_limit: InflightLimit,
     /// Maximum number of topic aliases that the client accepts.
     pub topic_alias_maximum: u16,
     pub will: Option<Will>,
@@ -36,6 +36,7 @@ impl ConnectRequest {
         AttachParams {
             session_expiry_s: self.session_expiry_s,
             receive_maximum: self.receive_maximum,
+            inflight_limit: self.inflight_limit,
             topic_alias_maximum: self.topic_alias_maximum,
         }
     }
@@ -66,9 +67,11 @@ pub(crate) fn check(connect: Connect, limits: &Limits, seed: u128) -> Result<Con
             Protocol::V31 | Protocol::V311 if connect.clean_start => 0,
             Protocol::V31 | Protocol::V311 => limits.session_expiry_s(EXPIRY_NEVER_S),
         },
-        receive_maximum: match (connect.protocol, limits.client_inflight) {
-            (Protocol::V5, max) => max.map_or(u16::MAX, NonZeroU16::get).min(connect.receive_maximum),
-            (Protocol::V31 | Protocol::V311, max) => max.map_or(INFLIGHT_V3, NonZeroU16::get),
+        receive_maximum: if connect.protocol == Protocol::V5 { connect.receive_maximum } else { u16::MAX },
+        inflight_limit: match (connect.protocol, limits.client_inflight) {
+            (_, Some(max)) => InflightLimit::Fixed(max),
+            (Protocol::V5, None) => InflightLimit::None,
+            (Protocol::V31 | Protocol::V311, None) => InflightLimit::Adaptive,
         },
         topic_alias_maximum: connect.topic_alias_maximum,
         will: connect.will,

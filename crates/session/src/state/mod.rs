@@ -9,3 +9,4 @@ pub(crate) mod queue;
 pub(crate) mod session;
 pub(crate) mod stored;
 pub(crate) mod window;
+pub(crate) mod window_size;

@@ -12,6 +12,7 @@ use crate::{
         inbound::{Inbound, InboundDecision, InboundPublish},
         queue::{Queue, QueueUsage},
         window::{AckResult, Stage, Window},
+        window_size::{InflightLimit, WindowSize},
     },
 };
 use rollcall_types::{BootTime, QoS};
@@ -44,7 +45,7 @@ pub struct Session {
 /// State that belongs only to the attached connection.
 #[derive(Clone, Debug)]
 struct AttachedConnection {
-    receive_maximum: usize,
+    window_size: WindowSize,
     aliases: OutgoingAliases,
     /// Deferred responses that are now ready to send. Each was waiting either for the routing of a message published on
     /// an earlier connection, or for the inbox to commit. There is at most one per packet identifier and direction.
@@ -56,8 +57,9 @@ struct AttachedConnection {
 pub struct AttachParams {
     /// Effective session expiry in seconds.
     pub session_expiry_s: u32,
-    /// Maximum number of in-flight QoS 1 and 2 messages to the client.
+    /// Maximum number of in-flight QoS 1 and 2 messages that the client accepts.
     pub receive_maximum: u16,
+    pub inflight_limit: InflightLimit,
     /// Maximum number of topic aliases that the client accepts.
     pub topic_alias_maximum: u16,
 }
@@ -152,7 +154,7 @@ impl Session {
         self.expiry_s = terms.session_expiry_s;
         self.window.begin_connection();
         self.connection = Some(Box::new(AttachedConnection {
-            receive_maximum: usize::from(terms.receive_maximum.max(1)),
+            window_size: WindowSize::new(terms.inflight_limit, terms.receive_maximum),
             aliases: OutgoingAliases::new(terms.topic_alias_maximum),
             responses: VecDeque::new(),
         }));
@@ -272,19 +274,23 @@ impl Session {
     /// blocks later QoS 0 messages.
     pub fn next_outgoing(&mut self, now: BootTime) -> Option<Outgoing> {
         let link = self.connection.as_deref_mut()?;
+        link.window_size.adjust(now);
         if let Some(answer) = link.responses.pop_front() {
             return Some(answer);
         }
         if self.inbox.is_some() {
             return self.next_from_inbox(now);
         }
-        if let Some(mut again) = self.window.next_resend(link.receive_maximum, now) {
+        if let Some(mut again) = self.window.next_resend(&link.window_size, now) {
             link.apply_topic_alias(&mut again);
             return Some(again);
         }
         while let Some(next) = self.queue.front() {
-            if next.qos != QoS::AtMostOnce && !self.window.has_capacity(link.receive_maximum) && !next.has_expired(now)
+            if next.qos != QoS::AtMostOnce
+                && !self.window.has_capacity(link.window_size.for_qos(next.qos))
+                && !next.has_expired(now)
             {
+                link.window_size.record_full(next.qos, now);
                 self.stalls += usize::from(!self.is_stalled);
                 self.is_stalled = true;
                 return None;
@@ -328,7 +334,8 @@ impl Session {
                 inbox.skip();
                 continue;
             }
-            if is_numbered && !is_stored_qos_0 && !inbox.has_capacity(link.receive_maximum) {
+            if is_numbered && !is_stored_qos_0 && !inbox.has_capacity(link.window_size.for_qos(next.qos)) {
+                link.window_size.record_full(next.qos, now);
                 self.stalls += usize::from(!std::mem::replace(&mut self.is_stalled, true));
                 return None;
             }
@@ -446,10 +453,11 @@ impl Session {
     }
 
     pub(crate) fn puback(&mut self, packet_id: NonZeroU16, refused: bool) -> AckResult {
-        match &mut self.inbox {
+        let result = match &mut self.inbox {
             Some(inbox) => inbox.puback(packet_id, refused),
             None => self.window.puback(packet_id),
-        }
+        };
+        self.record_final_ack(result)
     }
 
     pub(crate) fn pubrec(&mut self, packet_id: NonZeroU16, refused: bool) -> AckResult {
@@ -469,10 +477,18 @@ impl Session {
     }
 
     pub(crate) fn pubcomp(&mut self, packet_id: NonZeroU16) -> AckResult {
-        match &mut self.inbox {
+        let result = match &mut self.inbox {
             Some(inbox) => inbox.pubcomp(packet_id),
             None => self.window.pubcomp(packet_id),
+        };
+        self.record_final_ack(result)
+    }
+
+    fn record_final_ack(&mut self, result: AckResult) -> AckResult {
+        if let (AckResult::Done(_), Some(link)) = (&result, &mut self.connection) {
+            link.window_size.record_ack();
         }
+        result
     }
 }
 

@@ -5,7 +5,7 @@
 //! 65 535. Two identifiers collide only if their sequence numbers differ by a multiple of 65 535, so no collision check
 //! is needed while the oldest in-flight message is fewer than 65 535 numbers behind.
 
-use crate::{Delivery, Outgoing, OutgoingPublish, ReasonCode};
+use crate::{Delivery, Outgoing, OutgoingPublish, ReasonCode, state::window_size::WindowSize};
 use rollcall_types::{BootTime, QoS};
 use std::{collections::VecDeque, num::NonZeroU16};
 
@@ -91,13 +91,13 @@ impl Window {
     }
 
     /// Returns the next packet from an earlier connection that must be resent. A PUBREL is always allowed; a PUBLISH
-    /// only while fewer than `max` messages are in flight on this connection.
-    pub(crate) fn next_resend(&mut self, max: usize, now: BootTime) -> Option<Outgoing> {
+    /// only while the messages in flight on this connection do not fill the window.
+    pub(crate) fn next_resend(&mut self, size: &WindowSize, now: BootTime) -> Option<Outgoing> {
         let next = self.in_flight.get(self.sent)?;
         let packet_id = packet_id(next.sequence);
         let outgoing = match &next.stage {
             Stage::Released => Outgoing::PubRel(packet_id, ReasonCode::Success),
-            Stage::Published(_) if self.sent >= max => return None,
+            Stage::Published(delivery) if self.sent >= size.for_qos(delivery.qos) => return None,
             Stage::Published(delivery) => {
                 Outgoing::Publish(OutgoingPublish::new(delivery.clone(), Some(packet_id), true, now))
             }

@@ -109,7 +109,8 @@ fn the_keep_alive_of_mqtt_3_is_left_alone_since_it_cannot_learn_of_another() {
 fn messages_under_way_to_a_client_are_bounded_by_what_it_takes_and_by_what_is_set() {
     let in_force = |client_inflight, protocol, receive_maximum| {
         let limits = Limits { client_inflight: NonZeroU16::new(client_inflight), ..Limits::default() };
-        ask_with(limits, Connect { receive_maximum, ..connect(protocol) }).unwrap().attach_params().receive_maximum
+        let request = ask_with(limits, Connect { receive_maximum, ..connect(protocol) }).unwrap();
+        crate::window_size::windows(request.attach_params(), rollcall_types::QoS::AtLeastOnce, &[0])[0]
     };
     for protocol in [Protocol::V31, Protocol::V311] {
         assert_eq!(in_force(0, protocol, u16::MAX), 16);

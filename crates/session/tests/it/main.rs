@@ -12,3 +12,4 @@ mod resuming;
 mod steps;
 mod subscribing;
 mod surviving;
+mod window_size;

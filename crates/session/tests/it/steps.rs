@@ -139,7 +139,12 @@ pub(crate) fn ended(effects: &[Effect]) -> DisconnectPlan {
 pub(crate) const ROOM: QueueLimits = QueueLimits { messages: 1000, bytes: 1_000_000 };
 
 pub(crate) fn terms(receive_maximum: u16) -> AttachParams {
-    AttachParams { session_expiry_s: 3600, receive_maximum, topic_alias_maximum: 0 }
+    AttachParams {
+        session_expiry_s: 3600,
+        receive_maximum,
+        inflight_limit: rollcall_session::InflightLimit::None,
+        topic_alias_maximum: 0,
+    }
 }
 
 pub(crate) fn delivery(topic: &str, qos: QoS) -> Delivery {

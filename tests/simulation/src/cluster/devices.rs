@@ -94,6 +94,7 @@ impl Devices {
             keep_alive_s: 60,
             session_expiry_s: chance.one_of(&[SESSION_NEVER_EXPIRES_S, 0, expiry_s, expiry_s]),
             receive_maximum: 10,
+            inflight_limit: rollcall_session::InflightLimit::None,
             topic_alias_maximum: 0,
             will: chance.percent(50).then(|| Will { message, delay_s: chance.one_of(&[0, delay_s, delay_s]) }),
             user_properties: Vec::new(),

@@ -117,7 +117,12 @@ impl LiveSubscriptions {
         let (incarnation, client_id) = (self.lease.serving()?, ClientId::new(CLIENT_ID).ok()?);
         let (number, epoch, account) = (self.registry.next_number(), Epoch(0), Account::new("", Role::Client));
         let session = ClientSession::new(self.registry.next_number(), client_id.clone(), Arc::from(""));
-        let params = AttachParams { session_expiry_s: 0, receive_maximum: 1, topic_alias_maximum: 0 };
+        let params = AttachParams {
+            session_expiry_s: 0,
+            receive_maximum: 1,
+            inflight_limit: rollcall_session::InflightLimit::None,
+            topic_alias_maximum: 0,
+        };
         session.attach(number, SessionClaim { epoch, incarnation }, params, self.lease.now());
         let params = ConnectionParams {
             number,

@@ -21,7 +21,7 @@ fn without_any_configuration_there_is_a_single_node_on_loopback() {
     assert_eq!(config.listeners.admin.unwrap().to_string(), "127.0.0.1:8081");
     assert_eq!(config.listeners.mesh.to_string(), "127.0.0.1:7400");
     assert_eq!((config.listeners.mqtts, config.listeners.ws), (None, None));
-    assert_eq!(config.limits.client_queue_messages, 1_000);
+    assert_eq!(config.limits.client_queue_messages, None);
     assert!(!config.auth.anonymous);
     assert_eq!(config.auth.policy_default_effect, PolicyEffect::Deny);
 }

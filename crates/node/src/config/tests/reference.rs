@@ -51,6 +51,7 @@ fn everything_set() -> Config {
     }];
     let jwt = JwtConfig::default();
     config.auth.jwt = JwtConfig { secret: Some(Secret::new("x")), secret_file: path(), public_key_file: path(), ..jwt };
+    (config.limits.client_queue_messages, config.limits.client_queue_bytes) = (Some(1), Some(1));
     config.auth.jwks.ca_file = path();
     config.auth.http.ca_file = path();
     config.auth.bootstrap_users = vec![BootstrapUser {
@@ -149,6 +150,7 @@ fn render_example() -> String {
         match default_of(key) {
             Some(default) => writeln!(text, "{mark}{name} = {default}").unwrap(),
             None if key.kind == ValueKind::ChoiceList(&[]) => writeln!(text, "#{name} = []").unwrap(),
+            None if matches!(key.kind, ValueKind::Integer(_)) => writeln!(text, "#{name} = 0").unwrap(),
             None => writeln!(text, "#{name} = \"\"").unwrap(),
         }
     }

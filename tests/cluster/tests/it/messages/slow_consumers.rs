@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const NUMBERS: u16 = 3000;
 /// QoS 1 messages that the publisher has under way, as with a Receive Maximum of as many.
 const WINDOW: u16 = 20;
-/// The consumer acknowledges one message each time; it is an MQTT 3 client, to which 16 at most are under way.
+/// The consumer acknowledges one message each time; its window is fixed at 16 messages.
 const PACE: Duration = Duration::from_millis(2);
 /// Its pace until it is [`BEHIND`]: on a busy machine the publisher is no quicker than [`PACE`].
 const FIRST_PACE: Duration = Duration::from_millis(50);
@@ -70,7 +70,8 @@ fn consume(connection: &mut Connection, published: &AtomicU16) -> Vec<u16> {
 
 #[test]
 fn a_publisher_is_slowed_down_to_the_pace_of_a_consumer_on_another_node() {
-    let cluster = Cluster::start(Options { messages_per_second: 0, ..Options::beside_others() });
+    let limits = &[("client_inflight", 16)];
+    let cluster = Cluster::start(Options { limits, messages_per_second: 0, ..Options::beside_others() });
     let mut consumer = cluster.connect_as(1, &user_connect(Version::V311, "consumer"));
     assert_eq!(consumer.subscribe_at("slow", 1), Ok(Vec::new()));
     let (to, published) = (cluster.nodes[0].addresses.mqtt, &AtomicU16::new(0));

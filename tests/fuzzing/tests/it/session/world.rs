@@ -133,8 +133,12 @@ impl World {
         let admitted = self.connection.handle(Event::Admitted { session_present: true }, None, self.now);
         assert!(matches!(admitted[..], [Effect::Send(Outgoing::ConnAck(_))]), "{admitted:?}");
         let more = u16::from(self.broken == Broken::OneMoreUnderWay);
-        let terms =
-            AttachParams { session_expiry_s: 100, receive_maximum: self.client_max + more, topic_alias_maximum: 2 };
+        let terms = AttachParams {
+            session_expiry_s: 100,
+            receive_maximum: self.client_max + more,
+            inflight_limit: rollcall_session::InflightLimit::None,
+            topic_alias_maximum: 2,
+        };
         self.session.attach(terms);
     }
 
