@@ -102,7 +102,7 @@ impl InboxState {
             client_id: inbox.client_id.clone(),
             node: inbox.node,
             connected: inbox.connection.is_some(),
-            lag: inbox.deliveries().filter(|one| one.shared() == Some(filter)).count() as u32,
+            lag: inbox.count_shared(filter) as u32,
         });
         FilterSubscribers {
             filter: filter.to_string(),

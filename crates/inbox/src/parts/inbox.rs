@@ -100,6 +100,12 @@ impl Inbox {
         self.queue.iter_from(0).chain(set_aside.map(|(one, _)| Delivery { number: u64::MAX, ..one.clone() }))
     }
 
+    /// Counts the messages of a shared subscription.
+    pub(crate) fn count_shared(&self, filter: &Arc<str>) -> usize {
+        let buffered = self.import_buffer().into_iter().flat_map(|backlog| backlog.iter_from(0));
+        self.queue.count_shared(filter) + buffered.filter(|(one, _)| one.shared() == Some(filter)).count()
+    }
+
     /// Returns the number of messages and their total bytes.
     pub(crate) fn usage(&self) -> (u64, u64) {
         let (messages, bytes) = self.import_buffer().map_or((0, 0), |backlog| (backlog.len(), backlog.bytes()));

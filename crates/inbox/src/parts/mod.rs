@@ -3,6 +3,7 @@
 pub(crate) mod accepted;
 pub(crate) mod backlog;
 pub(crate) mod bits;
+mod chunked;
 pub(crate) mod clients;
 pub(crate) mod conditions;
 pub(crate) mod delivery;

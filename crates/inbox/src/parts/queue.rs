@@ -2,9 +2,11 @@
 //! they are rarely read then.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::chunked::{CHUNK_MESSAGES, ChunkedQueue};
 use super::delivery::Delivery;
 use super::dense::DenseQueue;
 use super::packed::PackedDeliveries;
@@ -25,6 +27,7 @@ pub(crate) struct Queue {
 enum Storage {
     Unpacked(VecDeque<Delivery>),
     Dense(DenseQueue),
+    Chunked(ChunkedQueue),
 }
 
 impl Queue {
@@ -32,6 +35,7 @@ impl Queue {
         match &self.storage {
             Storage::Unpacked(open) => open.len() as u64,
             Storage::Dense(dense) => dense.len() as u64,
+            Storage::Chunked(chunks) => chunks.len() as u64,
         }
     }
 
@@ -55,25 +59,38 @@ impl Queue {
     pub(crate) fn iter_from(&self, number: u64) -> impl Iterator<Item = Delivery> {
         match &self.storage {
             Storage::Unpacked(open) => {
-                Either::Unpacked(open.range(open.partition_point(|one| one.number < number)..).cloned())
+                Iter::Unpacked(open.range(open.partition_point(|one| one.number < number)..).cloned())
             }
-            Storage::Dense(dense) => Either::Dense(dense.iter().skip_while(move |one| one.number < number)),
+            Storage::Dense(dense) => Iter::Dense(dense.iter().skip_while(move |one| one.number < number)),
+            Storage::Chunked(chunks) => Iter::Chunked(chunks.iter_from(number)),
         }
     }
 
-    /// Iterates over the messages that have an expiry, subscription ids or a shared filter. Most compressed queues have
-    /// no such message and are not decoded.
-    pub(crate) fn iter_expiring_or_labelled(&self) -> impl Iterator<Item = Delivery> {
-        let is_plain = matches!(&self.storage, Storage::Dense(dense) if dense.is_plain());
-        let all = (!is_plain).then(|| self.iter_from(0)).into_iter().flatten();
-        all.filter(|one| one.expires_at.is_some() || one.labels.is_some())
+    /// Iterates over a subset of the messages that are not pinned. It includes the one that expires first, and one of
+    /// each shared subscription.
+    pub(crate) fn representatives(&self, sent: u64) -> impl Iterator<Item = Delivery> {
+        let some = match &self.storage {
+            Storage::Unpacked(open) => Iter::Unpacked(open.iter().cloned()),
+            Storage::Dense(dense) => Iter::Dense(dense.iter().take(if dense.is_plain() { 0 } else { usize::MAX })),
+            Storage::Chunked(chunks) => Iter::Chunked(chunks.representatives(sent)),
+        };
+        some.filter(move |one| !one.is_pinned(sent))
+    }
+
+    /// Counts the messages of a shared subscription.
+    pub(crate) fn count_shared(&self, filter: &Arc<str>) -> usize {
+        match &self.storage {
+            Storage::Unpacked(open) => open.iter().filter(|one| one.shared() == Some(filter)).count(),
+            Storage::Dense(dense) => dense.iter().filter(|one| one.shared() == Some(filter)).count(),
+            Storage::Chunked(chunks) => chunks.count_shared(filter),
+        }
     }
 
     /// Returns the number of the message at this position, or [`Self::next`] past the end.
     pub(crate) fn number_at(&self, position: usize) -> u64 {
         let number = match &self.storage {
             Storage::Unpacked(open) => open.get(position).map(|one| one.number),
-            Storage::Dense(dense) => dense.iter().nth(position).map(|one| one.number),
+            Storage::Dense(_) | Storage::Chunked(_) => self.iter_from(0).nth(position).map(|one| one.number),
         };
         number.unwrap_or(self.next)
     }
@@ -81,15 +98,22 @@ impl Queue {
     /// Advances the next message number past any number whose packet id is still used by an old unacknowledged message.
     /// A very long queue skips nothing: it repeats packet ids anyway, and the connection waits until an id is free.
     pub(crate) fn skip_held_packet_ids(&mut self) {
-        while self.next >= PACKET_IDS && self.len() < PACKET_IDS / 2 && self.next - self.number_at(0) >= PACKET_IDS {
-            let mut distances =
-                self.iter_from(0).map(|one| self.next - one.number).take_while(|far| *far >= PACKET_IDS);
-            if !distances.any(|distance| distance % PACKET_IDS == 0) {
-                return;
-            }
-            drop(distances);
+        while self.next >= PACKET_IDS && self.len() < PACKET_IDS / 2 && self.holds_next_packet_id() {
             self.next += 1;
         }
+    }
+
+    /// Looks up only the numbers that have the same packet id as the next number.
+    fn holds_next_packet_id(&self) -> bool {
+        let mut number = self.first();
+        while self.next - number >= PACKET_IDS {
+            let candidate = number + (self.next - number) % PACKET_IDS;
+            number = self.iter_from(candidate).next().map_or(self.next, |one| one.number);
+            if number == candidate {
+                return true;
+            }
+        }
+        false
     }
 
     /// Removes the oldest message with this number or a higher one. The queue must not be compressed.
@@ -99,10 +123,15 @@ impl Queue {
 
     /// Removes the oldest message, skipping QoS 2 messages with a number below `sent`, which may have been sent.
     pub(crate) fn remove_oldest(&mut self, sent: u64) -> Option<Delivery> {
-        if let Storage::Dense(dense) = &mut self.storage
-            && !dense.iter().next()?.is_pinned(sent)
-        {
-            return dense.pop_front().inspect(|oldest| self.bytes -= u64::from(oldest.bytes));
+        let is_first_pinned = self.iter_from(0).next()?.is_pinned(sent);
+        let first = match &mut self.storage {
+            Storage::Dense(dense) if !is_first_pinned => dense.pop_front(),
+            Storage::Chunked(chunks) if !is_first_pinned => chunks.pop_front(),
+            _ => None,
+        };
+        if let Some(first) = first {
+            self.bytes -= u64::from(first.bytes);
+            return Some(first);
         }
         self.unpack();
         self.remove_with(|open| open.remove(open.iter().position(|one| !one.is_pinned(sent))?))
@@ -113,23 +142,20 @@ impl Queue {
         delivery.number = self.next;
         self.next = self.next.saturating_add(1);
         self.bytes += u64::from(delivery.bytes);
-        match &mut self.storage {
-            Storage::Unpacked(open) => open.push_back(delivery),
-            Storage::Dense(dense) => dense.push(&delivery),
-        }
+        self.storage.push(delivery);
     }
 
     pub(crate) fn unpack(&mut self) {
-        if let Storage::Dense(dense) = &self.storage {
-            let mut open = VecDeque::with_capacity(dense.len());
-            open.extend(dense.iter());
+        if !matches!(self.storage, Storage::Unpacked(_)) {
+            let mut open = VecDeque::with_capacity(self.len() as usize);
+            open.extend(self.iter_from(0));
             self.storage = Storage::Unpacked(open);
         }
     }
 
     pub(crate) fn pack(&mut self) {
         if let Storage::Unpacked(open) = &mut self.storage {
-            self.storage = Storage::Dense(open.drain(..).collect());
+            self.storage = Storage::compressed(open.drain(..));
         }
     }
 
@@ -163,36 +189,75 @@ impl Queue {
         Some(taken)
     }
 
-    /// Removes and returns the messages that match the predicate, and compresses the remaining queue.
-    pub(crate) fn extract(&mut self, goes: impl FnMut(&Delivery) -> bool) -> Vec<Delivery> {
-        let (taken, kept): (Vec<_>, Vec<_>) = self.iter_from(0).partition(goes);
-        self.bytes = kept.iter().map(|one| u64::from(one.bytes)).sum();
-        self.storage = Storage::Dense(kept.into_iter().collect());
+    /// Removes and returns the selected messages that are not pinned, oldest first, until `reserve` returns false.
+    /// Compresses the remaining queue. `selects` must test either for a shared subscription or for having expired,
+    /// because it is tried on [`Self::representatives`] first.
+    pub(crate) fn extract(
+        &mut self,
+        sent: u64,
+        selects: impl Fn(&Delivery) -> bool,
+        mut reserve: impl FnMut(&Delivery) -> bool,
+    ) -> Vec<Delivery> {
+        let selects = |one: &Delivery| !one.is_pinned(sent) && selects(one);
+        let taken = if let Storage::Chunked(chunks) = &mut self.storage {
+            chunks.extract(sent, selects, reserve)
+        } else {
+            let (taken, kept): (Vec<_>, Vec<_>) = self.iter_from(0).partition(|one| selects(one) && reserve(one));
+            self.storage = Storage::compressed(kept.into_iter());
+            taken
+        };
+        self.bytes -= taken.iter().map(|one| u64::from(one.bytes)).sum::<u64>();
         taken
+    }
+}
+
+impl Storage {
+    fn compressed(deliveries: impl Iterator<Item = Delivery>) -> Storage {
+        let mut storage = Storage::default();
+        deliveries.for_each(|delivery| storage.push(delivery));
+        storage
+    }
+
+    fn push(&mut self, delivery: Delivery) {
+        match self {
+            Storage::Unpacked(open) => open.push_back(delivery),
+            Storage::Dense(dense) if dense.len() < CHUNK_MESSAGES => dense.push(&delivery),
+            Storage::Dense(dense) => {
+                let mut chunks = ChunkedQueue::default();
+                dense.iter().chain([delivery]).for_each(|one| chunks.push(&one));
+                *self = Storage::Chunked(chunks);
+            }
+            Storage::Chunked(chunks) => chunks.push(&delivery),
+        }
     }
 }
 
 /// An iterator over a compressed or an uncompressed queue. Unlike a chained iterator, it gives the size hint that
 /// callers use to preallocate a page of messages.
-enum Either<O, D> {
+enum Iter<O, D, C> {
     Unpacked(O),
     Dense(D),
+    Chunked(C),
 }
 
-impl<O: Iterator<Item = Delivery>, D: Iterator<Item = Delivery>> Iterator for Either<O, D> {
+impl<O: Iterator<Item = Delivery>, D: Iterator<Item = Delivery>, C: Iterator<Item = Delivery>> Iterator
+    for Iter<O, D, C>
+{
     type Item = Delivery;
 
     fn next(&mut self) -> Option<Delivery> {
         match self {
-            Either::Unpacked(open) => open.next(),
-            Either::Dense(dense) => dense.next(),
+            Iter::Unpacked(open) => open.next(),
+            Iter::Dense(dense) => dense.next(),
+            Iter::Chunked(chunks) => chunks.next(),
         }
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
         match self {
-            Either::Unpacked(open) => open.size_hint(),
-            Either::Dense(dense) => dense.size_hint(),
+            Iter::Unpacked(open) => open.size_hint(),
+            Iter::Dense(dense) => dense.size_hint(),
+            Iter::Chunked(chunks) => chunks.size_hint(),
         }
     }
 }
@@ -208,12 +273,13 @@ impl Serialize for Storage {
         match self {
             Storage::Unpacked(open) => open.iter().cloned().collect::<PackedDeliveries>().serialize(serializer),
             Storage::Dense(dense) => dense.iter().collect::<PackedDeliveries>().serialize(serializer),
+            Storage::Chunked(chunks) => chunks.iter_from(0).collect::<PackedDeliveries>().serialize(serializer),
         }
     }
 }
 
 impl<'de> Deserialize<'de> for Storage {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Storage, D::Error> {
-        PackedDeliveries::deserialize(deserializer).map(|packed| Storage::Dense(packed.iter().collect()))
+        PackedDeliveries::deserialize(deserializer).map(|packed| Storage::compressed(packed.iter()))
     }
 }

@@ -8,8 +8,8 @@ use crate::parts::delivery::Delivery;
 use crate::parts::inbox::Slot;
 use crate::state::InboxState;
 
-/// Expiry times are rounded up to this interval, so that messages are removed in batches. Each removal re-encodes the
-/// whole inbox.
+/// Expiry times are rounded up to this interval, so that messages are removed in batches. Each removal re-encodes a
+/// part of the inbox.
 const SWEEP_INTERVAL_MS: u64 = 1000;
 
 pub(super) fn sweep_time(delivery: &Delivery) -> Option<ClusterTime> {
@@ -32,8 +32,11 @@ impl InboxState {
             if self.stored.inboxes.get(slot).is_some_and(|inbox| inbox.has_expired(now)) {
                 ended.extend(self.remove_inbox(slot));
             } else {
-                let expired =
-                    self.remove_offline_messages(slot, |one| one.expires_at.is_some_and(|at| at.get() <= now.0));
+                let expired = self.remove_offline_messages(
+                    slot,
+                    |one| one.expires_at.is_some_and(|at| at.get() <= now.0),
+                    |_| true,
+                );
                 self.stored.dropped_expired += expired.len() as u64;
             }
         }
@@ -44,11 +47,12 @@ impl InboxState {
     pub(super) fn remove_offline_messages(
         &mut self,
         slot: Slot,
-        mut goes: impl FnMut(&Delivery) -> bool,
+        selects: impl Fn(&Delivery) -> bool,
+        reserve: impl FnMut(&Delivery) -> bool,
     ) -> Vec<Delivery> {
         self.unindex_offline(slot);
         let Some(inbox) = self.stored.inboxes.get_mut(slot) else { return Vec::new() };
-        let taken = inbox.queue.extract(|one| !one.is_pinned(inbox.sent_below) && goes(one));
+        let taken = inbox.queue.extract(inbox.sent_below, selects, reserve);
         taken.iter().for_each(|one| self.needed.remove_reference(one));
         if inbox.queue.len() == 0 {
             self.end_overflow(slot);
@@ -65,7 +69,7 @@ impl InboxState {
     pub(crate) fn index_offline_with_deadline(&mut self, slot: Slot, latest: Option<ClusterTime>) {
         let Some(inbox) = self.stored.inboxes.get_mut(slot).filter(|inbox| inbox.connection.is_none()) else { return };
         inbox.next_expiry_at = latest.map_or(inbox.ends_at, |latest| latest.min(inbox.ends_at));
-        for delivery in inbox.queue.iter_expiring_or_labelled().filter(|one| !one.is_pinned(inbox.sent_below)) {
+        for delivery in inbox.queue.representatives(inbox.sent_below) {
             inbox.next_expiry_at =
                 sweep_time(&delivery).map_or(inbox.next_expiry_at, |at| at.min(inbox.next_expiry_at));
             if let Some(filter) = delivery.shared() {
@@ -79,10 +83,7 @@ impl InboxState {
     pub(super) fn update_offline_backlogs(&mut self, slot: Slot, removed: &Delivery) {
         let (Some(filter), Some(inbox)) = (removed.shared(), self.stored.inboxes.get(slot)) else { return };
         if let Some(slots) = self.offline_backlogs.get_mut(filter).filter(|slots| slots.contains(&slot))
-            && !inbox
-                .queue
-                .iter_expiring_or_labelled()
-                .any(|one| one.shared() == Some(filter) && !one.is_pinned(inbox.sent_below))
+            && !inbox.queue.representatives(inbox.sent_below).any(|one| one.shared() == Some(filter))
             && slots.remove(&slot)
             && slots.is_empty()
         {
@@ -95,7 +96,7 @@ impl InboxState {
         if !self.expiry_index.remove(&(inbox.next_expiry_at, slot)) || self.offline_backlogs.is_empty() {
             return;
         }
-        for delivery in inbox.queue.iter_expiring_or_labelled() {
+        for delivery in inbox.queue.representatives(0) {
             if let Some(filter) = delivery.shared()
                 && let Some(slots) = self.offline_backlogs.get_mut(filter)
                 && slots.remove(&slot)

@@ -86,11 +86,15 @@ impl InboxState {
         let slots: Vec<Slot> =
             self.offline_backlogs.get(filter).into_iter().flatten().take(room as usize).copied().collect();
         for slot in slots {
-            let given_up = self.remove_offline_messages(slot, |one| {
-                let goes = room > 0 && one.shared() == Some(filter);
-                room -= u64::from(goes);
-                goes
-            });
+            let given_up = self.remove_offline_messages(
+                slot,
+                |one| one.shared() == Some(filter),
+                |_| {
+                    let goes = room > 0;
+                    room -= u64::from(goes);
+                    goes
+                },
+            );
             given_up.into_iter().for_each(|delivery| self.store_orphan(delivery));
             if room == 0 {
                 break;

@@ -84,9 +84,11 @@ impl InboxState {
             if capacity.is_empty() {
                 break;
             }
-            moved.extend(
-                self.remove_offline_messages(slot, |one| one.shared() == Some(&filter) && capacity.try_reserve(one)),
-            );
+            moved.extend(self.remove_offline_messages(
+                slot,
+                |one| one.shared() == Some(&filter),
+                |one| capacity.try_reserve(one),
+            ));
         }
         for delivery in moved {
             self.needed.add_reference(&delivery);

@@ -48,6 +48,8 @@ pub struct Queue {
     bytes: usize,
     qos_0_count: usize,
     qos_0_bytes: usize,
+    /// No message expires before this time, so a full queue need not be scanned for each new message.
+    no_expiry_before: BootTime,
 }
 
 impl Queue {
@@ -66,6 +68,7 @@ impl Queue {
             self.qos_0_count += 1;
             self.qos_0_bytes += bytes;
         }
+        self.no_expiry_before = delivery.expires_at.map_or(self.no_expiry_before, |at| at.min(self.no_expiry_before));
         self.waiting.push_back(delivery);
         if dropped == 0 { OfferResult::Queued } else { OfferResult::QueuedWithEvictions(dropped) }
     }
@@ -137,9 +140,11 @@ impl Queue {
     /// Drops the expired messages and returns their number.
     pub(crate) fn drop_expired(&mut self, now: BootTime) -> usize {
         let before = self.waiting.len();
-        if self.waiting.iter().any(|delivery| delivery.has_expired(now)) {
+        if now >= self.no_expiry_before {
             self.waiting.retain(|delivery| !delivery.has_expired(now));
             self.bytes = self.waiting.iter().map(Delivery::bytes).sum();
+            let expiries = self.waiting.iter().filter_map(|delivery| delivery.expires_at);
+            self.no_expiry_before = expiries.min().unwrap_or(BootTime(u64::MAX));
             let of_qos_0 = || self.waiting.iter().filter(|delivery| delivery.qos == QoS::AtMostOnce);
             self.qos_0_count = of_qos_0().count();
             self.qos_0_bytes = of_qos_0().map(Delivery::bytes).sum();
