@@ -15,10 +15,12 @@ pub struct BrokerConfig {
     pub spool_bytes: u64,
     /// Maximum number of steps of message traces that this node keeps in memory.
     pub trace_steps: usize,
-    /// Maximum queued messages per client. Above it, QoS 0 messages are dropped first, then `queue_policy` applies.
+    /// Maximum messages in a queue in memory. Above it, QoS 0 messages are dropped first, then `queue_policy` applies.
     pub client_queue_messages: usize,
     /// Maximum queued bytes per client, enforced like `client_queue_messages`.
     pub client_queue_bytes: usize,
+    /// The limits of a persistent queue, for diagnostics. The inbox groups enforce them.
+    pub persistent_queue: QueueLimits,
     /// Decides how a full queue handles a new message.
     pub queue_policy: QueuePolicy,
     /// Whether inboxes may hold QoS 0 messages, which newer ones must not overtake.
@@ -76,6 +78,7 @@ impl Default for BrokerConfig {
             trace_steps: 0,
             client_queue_messages: 1000,
             client_queue_bytes: 64 * 1024 * 1024,
+            persistent_queue: QueueLimits { messages: usize::MAX, bytes: 256 << 20 },
             queue_policy: QueuePolicy::DropNewest,
             queue_qos_0: false,
             filter_at_delivery: false,

@@ -11,7 +11,7 @@
 //! | modules | responsibility |
 //! |---|---|
 //! | `client_session`, `connection`, `subscriptions`, `conditions`, `peers` | session, connection and subscription state; expensive conditions; peer requests |
-//! | `session_events`, `inboxes`, `instance_limits`, `overload`, `enrichment`, `export`, `traces`, `diagnostics` | the session event queue, access to the inbox groups, limits, overload control, rules, message traces, denials and packet traces |
+//! | `session_events`, `inboxes`, `instance_limits`, `session_limits`, `overload`, `enrichment`, `export`, `traces`, `diagnostics` | the session event queue, access to the inbox groups, limits, overload control, rules, message traces, denials and packet traces |
 //! | `delivery`, `sessions`, `retained` | delivery to queues, the session life cycle, retained messages |
 //! | `publish`, `wills`, `events`, `access`, `subscribe` | PUBLISH, wills, client events, access changes, SUBSCRIBE |
 //! | `inbox_tasks`, `handover`, `connect` | inbox readers and maintenance, session handover, CONNECT |
@@ -50,6 +50,7 @@ mod record_fields;
 mod resources;
 mod retained;
 mod session_events;
+mod session_limits;
 mod sessions;
 mod subscribe;
 mod subscriptions;

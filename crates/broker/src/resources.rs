@@ -9,6 +9,7 @@ use crate::{
     export::Exporter,
     metrics::Metrics,
     peers::PeerClient,
+    session_limits::SessionLimits,
     subscriptions::Subscriptions,
     traces::TraceLog,
 };
@@ -18,6 +19,7 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) struct Resources {
     pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) session_limits: Arc<SessionLimits>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) store: Arc<dyn PresenceStore>,
     pub(crate) lease: Arc<dyn LeaseGate>,

@@ -24,6 +24,8 @@ pub enum AlarmKind {
     LimitReached,
     /// The node is short of the resource that the subject names.
     Overloaded,
+    QueueFilling,
+    InboxGroupFilling,
     QueueDropping,
     SinkLagging,
     DiskAlmostFull,
@@ -31,7 +33,7 @@ pub enum AlarmKind {
 }
 
 impl AlarmKind {
-    pub const ALL: [AlarmKind; 20] = [
+    pub const ALL: [AlarmKind; 22] = [
         AlarmKind::Starting,
         AlarmKind::Joining,
         AlarmKind::Paused,
@@ -48,6 +50,8 @@ impl AlarmKind {
         AlarmKind::NodeDown,
         AlarmKind::LimitReached,
         AlarmKind::Overloaded,
+        AlarmKind::QueueFilling,
+        AlarmKind::InboxGroupFilling,
         AlarmKind::QueueDropping,
         AlarmKind::SinkLagging,
         AlarmKind::DiskAlmostFull,
@@ -74,6 +78,8 @@ impl AlarmKind {
             AlarmKind::NodeDown => "node_down",
             AlarmKind::LimitReached => "limit_reached",
             AlarmKind::Overloaded => "overloaded",
+            AlarmKind::QueueFilling => "queue_filling",
+            AlarmKind::InboxGroupFilling => "inbox_group_filling",
             AlarmKind::QueueDropping => "queue_dropping",
             AlarmKind::SinkLagging => "sink_lagging",
             AlarmKind::DiskAlmostFull => "disk_almost_full",
@@ -90,6 +96,8 @@ impl AlarmKind {
             K::NodeDown
                 | K::LimitReached
                 | K::Overloaded
+                | K::QueueFilling
+                | K::InboxGroupFilling
                 | K::QueueDropping
                 | K::SinkLagging
                 | K::DiskAlmostFull

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::recipients::Recipients;
 use crate::spool::{Exports, SpoolChange};
+use crate::user_limits::UserLimits;
 
 /// Identifies the binding of one connection to one inbox. A group never reuses an id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -282,6 +283,12 @@ pub enum InboxMaintenance {
     /// Like [`Operation::ChangeSuspensions`], for an offline session. Has no effect if the client is connected or its
     /// last connection had a different epoch. Added in storage format 8.
     ChangeSuspensions(ClientId, Epoch, SuspensionChange),
+    /// Replaces the limits per user, unless the group has this revision or a later one. The first such command also
+    /// switches the group to the way in which storage format 8 divides its byte limit.
+    SetUserLimits {
+        revision: u64,
+        limits: Arc<UserLimits>,
+    },
 }
 
 /// The filters of the subscriptions to suspend and to resume. Unknown filters are ignored.

@@ -42,7 +42,9 @@ impl Step {
     pub fn needs_format_8(&self) -> bool {
         match self {
             Step::Batch(batch) => batch.operations.iter().any(|one| matches!(one, Operation::ChangeSuspensions(..))),
-            Step::Maintenance(step) => matches!(step, InboxMaintenance::ChangeSuspensions(..)),
+            Step::Maintenance(step) => {
+                matches!(step, InboxMaintenance::ChangeSuspensions(..) | InboxMaintenance::SetUserLimits { .. })
+            }
         }
     }
 

@@ -11,8 +11,10 @@
 //! Start reading at `command.rs`, then `state.rs`.
 #![forbid(unsafe_code)]
 
+mod broadcasts;
 mod command;
 mod contents;
+mod fill_report;
 mod limits;
 mod outcome;
 mod parts;
@@ -25,6 +27,7 @@ mod snapshot;
 mod spool;
 mod state;
 mod transitions;
+mod user_limits;
 
 pub use command::{
     Attach, Attachment, Batch, Capacity, Command, DirectMessage, Import, InboxLimits, InboxMaintenance, Ingest,
@@ -32,6 +35,7 @@ pub use command::{
     RetainedOffset, Step, Subscription, SuspensionChange, Transfer,
 };
 pub use contents::counted_bytes;
+pub use fill_report::{Fill, FillReport, QueueFill};
 pub use outcome::{AttachResult, EndedSession, EnqueueResult, Outcome, StepOutcome, UNREPORTED_MAX};
 pub use query::{
     ChangedAttachments, FillLevel, FillQuery, FillTarget, FilterSubscribers, InboxQueryResponse, InboxReadRequest,
@@ -42,3 +46,4 @@ pub use recipients::{MemberChoice, Recipients};
 pub use snapshot::{Sections, Snapshot};
 pub use spool::{Advance, Export, Exports, Health, Spool, SpoolAppend, SpoolChange, SpoolId, SpoolPosition, Spools};
 pub use state::InboxState;
+pub use user_limits::{USER_LIMITS_FORMAT, UserLimit, UserLimits};

@@ -1,10 +1,14 @@
 //! Checks whether a message fits in an inbox, and computes the backpressure on publishers.
 //!
-//! Any inbox may use the first half of its group's byte limit, first come, first served. The second half is divided
-//! evenly among the inboxes, so that unread inboxes cannot starve the others.
+//! Any inbox may use the pool, which is three quarters of its group's byte limit, first come, first served. The rest is
+//! a reserve that is divided evenly among the inboxes, so that unread inboxes cannot starve the others. Before storage
+//! format 8, each is half of the limit.
+
+use std::sync::Arc;
 
 use rollcall_types::{ClusterTime, ConditionId, QoS};
 
+use crate::broadcasts::Allowance;
 use crate::command::{Capacity, InboxLimits};
 use crate::outcome::UNREPORTED_MAX;
 use crate::parts::delivery::Delivery;
@@ -12,9 +16,10 @@ use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
 use crate::query::{FillLevel, FillQuery, FillTarget};
 use crate::state::InboxState;
+use crate::user_limits::UserLimits;
 
 /// The bytes of overhead that count toward the group's limit for each inbox that contains a message.
-const DELIVERY_BYTES: u64 = 32;
+pub(crate) const DELIVERY_BYTES: u64 = 32;
 const INBOX_BYTES: u64 = 1024;
 /// If a connection has queued messages but acknowledges none for this long, its inbox stops applying backpressure to
 /// publishers.
@@ -27,7 +32,7 @@ const TRANSFER_QUEUE_MAX: u64 = 2048;
 const HEADROOM_MESSAGES: u64 = 256;
 
 impl Default for InboxLimits {
-    /// The default limits assume six inbox groups.
+    /// The limits of a state for which none were set. A leader sets the configured ones.
     fn default() -> Self {
         InboxLimits { messages: 1000, bytes: 64 << 20, group_bytes: (4 << 30) / 6 }
     }
@@ -39,13 +44,36 @@ impl InboxState {
         self.stored.limits
     }
 
+    /// Returns the revision of the limits per user, or `None` before storage format 8.
+    #[must_use]
+    pub fn user_limits_revision(&self) -> Option<u64> {
+        self.stored.user_limits.as_ref().map(|(revision, _)| *revision)
+    }
+
+    pub(crate) fn has_format_8(&self) -> bool {
+        self.stored.user_limits.is_some()
+    }
+
+    pub(crate) fn set_user_limits(&mut self, revision: u64, limits: &Arc<UserLimits>) {
+        if self.user_limits_revision() < Some(revision) {
+            self.stored.user_limits = Some((revision, limits.clone()));
+        }
+    }
+
+    pub(crate) fn limits_of(&self, inbox: &Inbox) -> InboxLimits {
+        match &self.stored.user_limits {
+            Some((_, users)) if !users.is_empty() => users.of(inbox.login.username()).apply_to(self.stored.limits),
+            _ => self.stored.limits,
+        }
+    }
+
     /// Returns the highest backpressure among the topic's subscribers, in the unit of [`crate::EnqueueResult::pressure`].
     #[must_use]
     pub fn pressure(&self, topic: &str, now: ClusterTime) -> u32 {
-        let mut highest = 0;
+        let (mut highest, recipients) = (0, self.recipients_if_restricted(topic, &[]));
         let mut visit = |slot: &Slot, options: &Options| {
-            if options.qos != QoS::AtMostOnce {
-                highest = highest.max(self.pressure_of(*slot, now));
+            if let Some(inbox) = self.stored.inboxes.get(*slot).filter(|_| options.qos != QoS::AtMostOnce) {
+                highest = highest.max(self.pressure_of(*slot, self.allowance(inbox, recipients), now));
             }
         };
         self.filters.plain.for_each_match(topic, &mut visit);
@@ -57,20 +85,43 @@ impl InboxState {
         highest
     }
 
+    /// Counts the non-shared subscriptions that match. Returns 0 while the count affects no limit.
+    fn recipients_if_restricted(&self, topic: &str, passed: &[ConditionId]) -> usize {
+        let mut count = 0;
+        if self.restricts_broadcasts() {
+            self.filters.for_each_plain_match(topic, passed, self.stored.index, |_, _| count += 1);
+        }
+        count
+    }
+
     pub(crate) fn group_bytes(&self) -> u64 {
         self.needed.bytes() + DELIVERY_BYTES * self.needed.deliveries() + INBOX_BYTES * self.clients.len() as u64
     }
 
-    fn free_in_lower_half(&self) -> u64 {
-        (self.stored.limits.group_bytes / 2).saturating_sub(self.group_bytes())
+    /// Returns the usage above which an inbox has only its even share of the rest.
+    pub(crate) fn pool_bytes(&self) -> u64 {
+        self.reserve_bytes() * if self.has_format_8() { 3 } else { 1 }
+    }
+
+    fn reserve_bytes(&self) -> u64 {
+        self.stored.limits.group_bytes / if self.has_format_8() { 4 } else { 2 }
+    }
+
+    fn free_in_pool(&self) -> u64 {
+        self.pool_bytes().saturating_sub(self.group_bytes())
     }
 
     fn even_share(&self) -> u64 {
-        self.stored.limits.group_bytes / 2 / self.clients.len().max(1) as u64
+        self.reserve_bytes() / self.clients.len().max(1) as u64
     }
 
     pub(crate) fn has_capacity_for_inbox(&self) -> bool {
-        INBOX_BYTES <= self.free_in_lower_half()
+        if !self.has_format_8() {
+            return INBOX_BYTES <= self.free_in_pool();
+        }
+        // New sessions may use half of the reserve, so that a few abandoned queues do not keep them out.
+        self.group_bytes() + INBOX_BYTES <= self.pool_bytes() + self.reserve_bytes() / 2
+            && INBOX_BYTES * (self.clients.len() as u64 + 1) <= self.stored.limits.group_bytes / 2
     }
 
     pub(crate) fn group_has_capacity(&self, delivery: &Delivery) -> bool {
@@ -85,35 +136,35 @@ impl InboxState {
         let is_lowered = limits.group_bytes < self.stored.limits.group_bytes;
         self.stored.limits = limits;
         if is_lowered && self.stored.policy.is_some() {
-            self.stored.excess_bytes = self.bytes_beyond_lower_half();
+            self.stored.excess_bytes = self.bytes_beyond_pool();
         }
     }
 
-    /// If the group is over its byte limit, raises the limit to the current usage plus half of the configured limit.
-    /// Inboxes with short queues then still get their even share of that half.
+    /// If the group is over its byte limit, raises the limit to the current usage plus the reserve.
+    /// Inboxes with short queues then still get their even share of it.
     pub(crate) fn allow_excess_if_over_limit(&mut self) {
         if self.stored.policy.is_some() && self.group_bytes() > self.stored.limits.group_bytes {
-            self.stored.excess_bytes = self.bytes_beyond_lower_half();
+            self.stored.excess_bytes = self.bytes_beyond_pool();
         }
     }
 
     /// Lowers a temporarily raised byte limit of the group as its backlog drains.
     pub(crate) fn shrink_excess(&mut self) {
-        self.stored.excess_bytes = self.stored.excess_bytes.min(self.bytes_beyond_lower_half());
+        self.stored.excess_bytes = self.stored.excess_bytes.min(self.bytes_beyond_pool());
     }
 
-    fn bytes_beyond_lower_half(&self) -> u64 {
-        self.group_bytes().saturating_sub(self.stored.limits.group_bytes / 2)
+    fn bytes_beyond_pool(&self) -> u64 {
+        self.group_bytes().saturating_sub(self.pool_bytes())
     }
 
     /// Returns an inbox's capacity for shared-subscription messages moved from other members. These messages already
     /// count toward some group's byte limit, so this group's limit applies only if the client is offline and cannot
     /// consume them.
     pub(crate) fn transfer_capacity(&self, inbox: &Inbox) -> Capacity {
-        let (limits, (messages, bytes)) = (self.stored.limits, inbox.usage());
+        let (limits, (messages, bytes)) = (self.limits_of(inbox), inbox.usage());
         let (unreported, bytes_max) = match inbox.connection {
             Some(_) => (UNREPORTED_MAX, limits.bytes),
-            None => (0, limits.bytes.min(self.even_share().max(bytes.saturating_add(self.free_in_lower_half())))),
+            None => (0, limits.bytes.min(self.even_share().max(bytes.saturating_add(self.free_in_pool())))),
         };
         Capacity {
             messages: (u64::from(limits.messages) + unreported).saturating_sub(messages),
@@ -127,8 +178,8 @@ impl InboxState {
             return Capacity::default();
         }
         let (messages, bytes) = inbox.usage();
-        let share = self.even_share().max(bytes.saturating_add(self.free_in_lower_half()));
-        let bytes_max = self.stored.limits.bytes.min(share) / 2;
+        let share = self.even_share().max(bytes.saturating_add(self.free_in_pool()));
+        let bytes_max = self.limits_of(inbox).bytes.min(share) / 2;
         Capacity {
             messages: TRANSFER_QUEUE_MAX.saturating_sub(messages),
             bytes: bytes_max.max(1).saturating_sub(bytes),
@@ -138,19 +189,21 @@ impl InboxState {
     fn is_far_from_full(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
         let (free, (messages, bytes)) = (self.transfer_capacity(inbox), inbox.usage());
         let bytes = bytes + u64::from(delivery.bytes);
-        free.messages > messages.min(HEADROOM_MESSAGES) && free.bytes > bytes && self.free_in_lower_half() > bytes
+        free.messages > messages.min(HEADROOM_MESSAGES) && free.bytes > bytes && self.free_in_pool() > bytes
     }
 
     pub(crate) fn fill_level(&self, query: &FillQuery, now: ClusterTime) -> FillLevel {
         let delivery = Delivery { bytes: query.bytes, ..Delivery::default() };
-        let fill_of = |inbox: &Inbox| match inbox.has_expired(now) {
+        let fill_under = |inbox: &Inbox, allowance| match inbox.has_expired(now) {
             true => FillLevel::Low,
-            false if !self.has_capacity(inbox, &delivery) => FillLevel::Full,
-            false if self.is_far_from_full(inbox, &delivery) => FillLevel::Low,
+            false if !self.has_capacity(inbox, &delivery, allowance) => FillLevel::Full,
+            false if allowance == Allowance::Normal && self.is_far_from_full(inbox, &delivery) => FillLevel::Low,
             false => FillLevel::High,
         };
+        let fill_of = |inbox: &Inbox| fill_under(inbox, Allowance::Normal);
         let fullest = |topic: &str, passed: &[ConditionId]| {
-            let mut fullest = FillLevel::Low;
+            let (mut fullest, recipients) = (FillLevel::Low, self.recipients_if_restricted(topic, passed));
+            let fill_of = |inbox: &Inbox| fill_under(inbox, self.allowance(inbox, recipients));
             self.filters.for_each_plain_match(topic, passed, self.stored.index, |slot, options| {
                 fullest = fullest.max(self.eligible_inbox(slot, options).map_or(FillLevel::Low, fill_of));
             });
@@ -174,37 +227,38 @@ impl InboxState {
         }
     }
 
-    pub(crate) fn has_capacity(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
-        let (limits, (messages, bytes)) = (self.stored.limits, inbox.usage());
+    pub(crate) fn has_capacity(&self, inbox: &Inbox, delivery: &Delivery, allowance: Allowance) -> bool {
+        let (limits, (messages, bytes)) = (self.limits_under(inbox, allowance), inbox.usage());
         let cost = u64::from(delivery.bytes) + DELIVERY_BYTES;
         // A connected client may exceed its share of the group's byte limit by one message, so that a client that keeps
         // up can also receive large messages.
         let (unreported, ahead) = if inbox.connection.is_some() { (UNREPORTED_MAX, 0) } else { (0, cost) };
+        let fits_in_pool = cost <= self.free_in_pool() && !self.has_only_even_share(inbox, allowance);
         let within_share = || bytes + DELIVERY_BYTES * messages + ahead <= self.even_share();
         messages < u64::from(limits.messages) + unreported
             && (bytes == 0 || bytes + u64::from(delivery.bytes) <= limits.bytes)
-            && (cost <= self.free_in_lower_half() || within_share() && self.group_has_capacity(delivery))
+            && (fits_in_pool || within_share() && self.group_has_capacity(delivery))
     }
 
     /// Returns true if a retained message may be copied into the inbox now. Retained messages can wait, so they must
     /// leave capacity for live messages, even under the lower limits of an offline client.
     pub(crate) fn has_capacity_for_retained(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
-        let (limits, (messages, bytes)) = (self.stored.limits, inbox.usage());
+        let (limits, (messages, bytes)) = (self.limits_of(inbox), inbox.usage());
         let bytes = bytes + u64::from(delivery.bytes);
         let weight = bytes + DELIVERY_BYTES * messages;
         let in_lower_half = messages < u64::from(limits.messages / 2)
             && bytes <= limits.bytes / 2
             && self.pressure_of_group(weight) == 0;
-        (messages == 0 || in_lower_half) && self.has_capacity(inbox, delivery)
+        (messages == 0 || in_lower_half) && self.has_capacity(inbox, delivery, Allowance::Normal)
     }
 
-    pub(crate) fn pressure_of(&self, slot: Slot, now: ClusterTime) -> u32 {
+    pub(crate) fn pressure_of(&self, slot: Slot, allowance: Allowance, now: ClusterTime) -> u32 {
         let Some(inbox) = self.stored.inboxes.get(slot) else { return 0 };
         if inbox.connection.as_ref().is_none_or(|connection| now.since(connection.last_progress_at) >= STALLED_AFTER_MS)
         {
             return 0;
         }
-        let (limits, (messages, bytes)) = (self.stored.limits, inbox.usage());
+        let (limits, (messages, bytes)) = (self.limits_under(inbox, allowance), inbox.usage());
         upper_half_permille(messages, u64::from(limits.messages) + UNREPORTED_MAX)
             .max(upper_half_permille(bytes, limits.bytes))
             .max(self.pressure_of_group(bytes + DELIVERY_BYTES * messages))
@@ -212,7 +266,7 @@ impl InboxState {
 
     /// Returns the backpressure that the group's byte limit causes for an inbox of `weight` bytes.
     fn pressure_of_group(&self, weight: u64) -> u32 {
-        let left = self.free_in_lower_half();
+        let left = self.free_in_pool();
         if weight <= left { 0 } else { upper_half_permille(weight, self.even_share().max(weight + left)) }
     }
 }

@@ -17,6 +17,7 @@ use crate::parts::inbox::{Slot, Slots};
 use crate::parts::recent::RecentMap;
 use crate::recipients::Recipients;
 use crate::spool::Spools;
+use crate::user_limits::UserLimits;
 
 /// A group's state at one log entry, without its in-memory indexes. It serializes to the same bytes as the full state.
 /// Its [`Sections`] are stored after those bytes.
@@ -70,6 +71,9 @@ pub struct Snapshot {
     /// `Some` while QoS 0 messages are queued. Holds the log index at which each offline client was detached since then.
     #[serde(skip)]
     pub(crate) detached_at: Option<BTreeMap<Slot, LogIndex>>,
+    /// The limits per user with their revision; `None` while the group still behaves as in storage format 7.
+    #[serde(skip)]
+    pub(crate) user_limits: Option<(u64, Arc<UserLimits>)>,
 }
 
 /// The data that storage format 7 and later formats add to a [`Snapshot`].
@@ -86,13 +90,14 @@ enum Section {
     ReadChecks,
     QueueQos0(BTreeMap<Slot, LogIndex>),
     Suspended(Vec<(Slot, u32)>),
+    UserLimits((u64, Arc<UserLimits>)),
 }
 
 impl Sections {
     /// Returns true if releases older than storage format 8 cannot decode the sections.
     #[must_use]
     pub fn needs_format_8(&self) -> bool {
-        self.0.iter().any(|section| matches!(section, Section::Suspended(_)))
+        self.0.iter().any(|section| matches!(section, Section::Suspended(_) | Section::UserLimits(_)))
     }
 }
 
@@ -118,6 +123,7 @@ impl Snapshot {
         if !suspended.is_empty() || outcomes.any(|one| matches!(one, Outcome::AttachedWithSuspensions { .. })) {
             sections.push(Section::Suspended(suspended));
         }
+        sections.extend(self.user_limits.clone().map(Section::UserLimits));
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -135,6 +141,7 @@ impl Snapshot {
                 Section::Suspended(suspended) => self.inboxes.mark_suspended(&suspended),
                 Section::ReadChecks => self.requires_read_checks = true,
                 Section::QueueQos0(detached_at) => self.detached_at = Some(detached_at),
+                Section::UserLimits(limits) => self.user_limits = Some(limits),
             }
         }
         self

@@ -182,6 +182,7 @@ impl InboxState {
             InboxMaintenance::Restore(part) => return self.restore(part, place),
             InboxMaintenance::Spool(change) => return self.change_spool(change),
             InboxMaintenance::SetLimits(limits) => self.set_limits(*limits),
+            InboxMaintenance::SetUserLimits { revision, limits } => self.set_user_limits(*revision, limits),
             InboxMaintenance::SetPolicy(policy) => self.set_policy(*policy),
             InboxMaintenance::SetQueueQos0(is_on) => self.set_queue_qos_0(*is_on),
             InboxMaintenance::Transfer(transfer) => self.transfer(transfer),

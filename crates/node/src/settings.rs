@@ -223,6 +223,10 @@ pub(crate) fn broker(config: &Config) -> BrokerConfig {
         node_name: config.node.name.clone(),
         client_queue_messages: limit_or_max(config.limits.memory_queue().messages),
         client_queue_bytes: limit_or_max(config.limits.memory_queue().bytes),
+        persistent_queue: rollcall_session::QueueLimits {
+            messages: limit_or_max(config.limits.persistent_queue().messages),
+            bytes: limit_or_max(config.limits.persistent_queue().bytes),
+        },
         topic_bytes_max: config.limits.topic_bytes_max as usize,
         topic_levels_max: config.limits.topic_levels_max as usize,
         queue_policy: config.limits.queue_full,

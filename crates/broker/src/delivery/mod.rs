@@ -18,6 +18,7 @@ use crate::{
     permissions::Permissions,
     resources::Resources,
     session_events::SessionEvents,
+    session_limits::SessionLimits,
     subscriptions::{
         Subscriptions,
         matching::{MatchedSession, Matches},
@@ -62,6 +63,7 @@ pub struct LocalDelivery {
     config: Arc<BrokerConfig>,
     metrics: Arc<Metrics>,
     lease: Arc<dyn LeaseGate>,
+    session_limits: Arc<SessionLimits>,
     admission: Arc<dyn Admission>,
     subscriptions: Arc<Subscriptions>,
     session_events: Arc<SessionEvents>,
@@ -83,6 +85,7 @@ impl LocalDelivery {
             config: resources.config.clone(),
             metrics: resources.metrics.clone(),
             lease: resources.lease.clone(),
+            session_limits: resources.session_limits.clone(),
             admission: resources.admission.clone(),
             subscriptions: resources.subscriptions.clone(),
             session_events: session_events.clone(),
@@ -222,7 +225,7 @@ impl LocalDelivery {
             return false;
         }
         if self.config.queue_policy == QueuePolicy::DropOldest {
-            let dropped = session.drop_oldest_for(&delivery, self.config.queue_limits());
+            let dropped = session.drop_oldest_for(&delivery, self.session_limits.memory_queue(&session.username));
             self.count_overflow(session, dropped);
             self.record_missed_event(session, dropped > 0 && is_event(&delivery));
         }
@@ -272,8 +275,9 @@ impl LocalDelivery {
         if is_heavy {
             delivery.memory_charge = Some(slow.charge_memory(&delivery.message, &self.memory));
         }
-        let offered =
-            session.deliver(delivery, self.config.queue_limits(), is_full, now, asked).map(|(offered, pressed)| {
+        let offered = session
+            .deliver(delivery, self.session_limits.memory_queue(&session.username), is_full, now, asked)
+            .map(|(offered, pressed)| {
                 if let Some(pressed) = pressed {
                     slow.record_congestion(pressed, now, &self.metrics);
                 }

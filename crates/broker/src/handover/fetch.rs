@@ -155,7 +155,8 @@ impl Handover {
         let copied = request_copy(&**links, node, epoch, events.unwrap_or_default(), sought).await?;
         let Some(copied) = copied else { return Ok(None) };
         let served = SessionClaim { epoch: sought.new_epoch, incarnation };
-        let (until, left_out) = session.import(copied, served, self.config.queue_limits(), self.lease.now());
+        let (until, left_out) =
+            session.import(copied, served, self.session_limits.memory_queue(&session.username), self.lease.now());
         (0..left_out).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
         let is_kept = self.store_incoming_session(&session, until);
         self.confirm(links.clone(), node, sought).await;

@@ -10,7 +10,6 @@ pub(crate) mod serve;
 
 use crate::{
     client_session::{ClientSession, handover::ResumeCriteria},
-    config::BrokerConfig,
     connection::registry::{ConnectLock, Registry},
     delivery::shared::SharedDispatcher,
     inboxes::Inboxes,
@@ -21,6 +20,7 @@ use crate::{
         wire::{PeerReply, PeerRequest},
     },
     resources::Resources,
+    session_limits::SessionLimits,
     sessions::{SessionRequest, Sessions, claim_updates::ClaimTracker},
     subscriptions::Subscriptions,
 };
@@ -51,7 +51,7 @@ pub(crate) struct PreClaimState {
 
 /// Moves in-memory sessions between nodes and into inboxes.
 pub(crate) struct Handover {
-    config: Arc<BrokerConfig>,
+    session_limits: Arc<SessionLimits>,
     metrics: Arc<Metrics>,
     store: Arc<dyn PresenceStore>,
     lease: Arc<dyn LeaseGate>,
@@ -80,7 +80,7 @@ impl Handover {
         event_progress: Option<Arc<dyn EventProgress>>,
     ) -> Arc<Self> {
         Arc::new(Handover {
-            config: resources.config.clone(),
+            session_limits: resources.session_limits.clone(),
             metrics: resources.metrics.clone(),
             store: resources.store.clone(),
             lease: resources.lease.clone(),

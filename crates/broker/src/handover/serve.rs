@@ -99,7 +99,12 @@ impl Handover {
         }
         let copied = self
             .copy_when_idle(&session, || {
-                session.export_for_handover(epoch, to, self.config.queue_limits(), self.lease.now())
+                session.export_for_handover(
+                    epoch,
+                    to,
+                    self.session_limits.memory_queue(&session.username),
+                    self.lease.now(),
+                )
             })
             .await;
         self.encode_copied(copied)

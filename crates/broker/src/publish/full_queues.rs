@@ -2,10 +2,10 @@
 
 use crate::{
     conditions::{ConditionEvaluator, if_complete},
-    config::BrokerConfig,
     inboxes::Inboxes,
     permissions::target_client,
     resources::Resources,
+    session_limits::SessionLimits,
     subscriptions::Subscriptions,
 };
 use futures_util::future::join_all;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Checks whether a message fits into the queues of all its subscribers.
 pub(crate) struct QueueCheck {
-    config: Arc<BrokerConfig>,
+    session_limits: Arc<SessionLimits>,
     peers: Arc<dyn PeerPublisher>,
     subscriptions: Arc<Subscriptions>,
     inboxes: Arc<Inboxes>,
@@ -26,7 +26,7 @@ pub(crate) struct QueueCheck {
 impl QueueCheck {
     pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>) -> Arc<Self> {
         Arc::new(QueueCheck {
-            config: resources.config.clone(),
+            session_limits: resources.session_limits.clone(),
             peers: resources.peers.clone(),
             subscriptions: resources.subscriptions.clone(),
             inboxes: inboxes.clone(),
@@ -43,7 +43,9 @@ impl QueueCheck {
         };
         let mut here = self.evaluator.run(message, Some(publisher), matching).await.sessions;
         here.retain(|wanted| wanted.qos > QoS::AtMostOnce && !wanted.session.has_inbox());
-        if here.iter().any(|wanted| wanted.session.is_full(bytes as usize, self.config.queue_limits())) {
+        if here.iter().any(|wanted| {
+            wanted.session.is_full(bytes as usize, self.session_limits.memory_queue(&wanted.session.username))
+        }) {
             return Some(true);
         }
         let Some(log) = self.inboxes.bootstrapped_log().filter(|log| log.has_format_7()) else { return Some(false) };

@@ -176,7 +176,11 @@ impl Retained {
     /// messages if they were held for at least `longest`.
     fn release_oldest_session(&self, scheduler: &mut Scheduler, longest: Duration) {
         let Some((_, connection)) = scheduler.held_back.pop_front() else { return };
-        let dropped = connection.session.release_overdue_holds(longest, self.config.queue_limits(), self.lease.now());
+        let dropped = connection.session.release_overdue_holds(
+            longest,
+            self.session_limits.memory_queue(&connection.session.username),
+            self.lease.now(),
+        );
         (0..dropped).for_each(|_| self.metrics.record_dropped(DropReason::QueueFull));
     }
 
@@ -296,7 +300,7 @@ impl Retained {
                 .then(|| self.delivery.memory.charge_message(message).charge_delivery()),
             ..Delivery::new(message.clone(), qos, now)
         };
-        Ok(match session.deliver_retained(delivery, self.config.queue_limits(), now)? {
+        Ok(match session.deliver_retained(delivery, self.session_limits.memory_queue(&session.username), now)? {
             RetainedOfferResult::Queued => {
                 self.metrics.record_sent(qos);
                 true
@@ -314,7 +318,7 @@ impl Retained {
 
     pub(crate) fn has_queue_capacity(&self, request: &RetainedRequest) -> bool {
         let session = &request.connection.session;
-        session.has_capacity_for_retained(self.config.queue_limits())
+        session.has_capacity_for_retained(self.session_limits.memory_queue(&session.username))
             && !(session.is_memory_charged() && self.delivery.is_memory_full())
     }
 

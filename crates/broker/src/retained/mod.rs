@@ -8,12 +8,12 @@ pub(crate) mod inbox_copy;
 
 use crate::{
     conditions::ConditionEvaluator,
-    config::BrokerConfig,
     connection::Connection,
     delivery::LocalDelivery,
     metrics::{DropReason, Metrics},
     resources::Resources,
     retained::delivery::{RetainedRequest, SchedulerCommand},
+    session_limits::SessionLimits,
     subscriptions::Subscriptions,
     system_topics::SystemTopics,
 };
@@ -29,7 +29,7 @@ const REQUESTS_MAX: usize = 262_144;
 
 /// Stores retained messages and sends them to new subscriptions.
 pub struct Retained {
-    config: Arc<BrokerConfig>,
+    session_limits: Arc<SessionLimits>,
     metrics: Arc<Metrics>,
     lease: Arc<dyn LeaseGate>,
     subscriptions: Arc<Subscriptions>,
@@ -52,7 +52,7 @@ impl Retained {
     ) -> Arc<Self> {
         let (command_sender, waiting) = mpsc::channel(REQUESTS_MAX);
         Arc::new(Retained {
-            config: resources.config.clone(),
+            session_limits: resources.session_limits.clone(),
             metrics: resources.metrics.clone(),
             lease: resources.lease.clone(),
             subscriptions: resources.subscriptions.clone(),
@@ -152,7 +152,10 @@ impl Retained {
 
     /// Undoes one call of [`Retained::hold_live_messages`].
     pub fn release_live_messages(&self, connection: &Connection) {
-        for _ in 0..connection.session.release_hold(self.config.queue_limits(), self.lease.now()) {
+        for _ in 0..connection
+            .session
+            .release_hold(self.session_limits.memory_queue(&connection.session.username), self.lease.now())
+        {
             self.metrics.record_dropped(DropReason::QueueFull);
         }
     }

@@ -14,6 +14,7 @@ use crate::{
     instance_limits::InstanceLimits,
     resources::Resources,
     session_events::SessionEvents,
+    session_limits::SessionLimits,
     sessions::store::{DetachedSession, SessionStore, SessionsUnavailable},
     subscriptions::{GrantedSubscription, Subscriptions},
 };
@@ -43,6 +44,7 @@ pub(crate) struct SessionRequest {
 /// Creates, resumes, stores and ends the sessions of this node.
 pub struct Sessions {
     lease: Arc<dyn LeaseGate>,
+    session_limits: Arc<SessionLimits>,
     registry: Arc<Registry>,
     subscriptions: Arc<Subscriptions>,
     session_tasks: TaskTracker,
@@ -67,6 +69,7 @@ impl Sessions {
     ) -> Arc<Self> {
         Arc::new(Sessions {
             lease: resources.lease.clone(),
+            session_limits: resources.session_limits.clone(),
             registry: resources.registry.clone(),
             subscriptions: resources.subscriptions.clone(),
             session_tasks: resources.session_tasks.clone(),
@@ -101,15 +104,17 @@ impl Sessions {
         served: SessionClaim,
     ) -> (Arc<ClientSession>, bool) {
         let now = self.lease.now();
+        let inflight_limit = self.session_limits.inflight(&request.username, request.attach_params.inflight_limit);
+        let params = AttachParams { inflight_limit, ..request.attach_params };
         if let Some(session) = resume
-            && self.resume(&session, request.attach_params, connection, served)
+            && self.resume(&session, params, connection, served)
         {
             session.set_identity(request.identity);
             return (session, true);
         }
         let number = self.registry.next_number();
         let session = Arc::new(ClientSession::new(number, request.client_id, request.username));
-        session.attach(connection, served, request.attach_params, now);
+        session.attach(connection, served, params, now);
         session.set_identity(request.identity);
         let held = self.registry.put_session(&session);
         let kept = self.detached.discard(&session.client_id).map(|kept| kept.0);

@@ -42,7 +42,7 @@ pub(crate) struct Options {
 /// The subscribers of one filter.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Subscribers {
-    all: u32,
+    pub(crate) all: u32,
     /// `routed` counts the QoS 1 or 2 subscribers, and `routed_connected` counts those of them that are connected.
     /// Non-shared subscriptions with a condition are not counted, because they have routes of their own.
     routed: u32,

@@ -1,6 +1,7 @@
 //! Tracks which messages in the log are still needed by an inbox. A message that is queued once takes one bit; only
 //! messages that are queued several times have a reference count.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -10,6 +11,9 @@ use super::delivery::Delivery;
 use super::sorted::{Position, SortedList};
 use crate::query::LogPosition;
 
+/// A message for at least this many inboxes of one group is a broadcast.
+pub(crate) const BROADCAST_INBOXES_MIN: u32 = 8;
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NeededMessages {
     blocks: SortedList<Block>,
@@ -17,6 +21,18 @@ pub(crate) struct NeededMessages {
     extra_references: BTreeMap<LogPosition, u32>,
     deliveries: u64,
     bytes: u64,
+    /// The part of `bytes` and of `deliveries` that belongs to broadcasts.
+    broadcasts: (u64, u64),
+}
+
+/// Updates the totals of broadcasts when a message's additional reference number `extra` is added or removed.
+fn count_broadcast(totals: &mut (u64, u64), delivery: &Delivery, extra: u32, change: impl Fn(u64, u64) -> u64) {
+    let (bytes, deliveries) = match (extra + 1).cmp(&BROADCAST_INBOXES_MIN) {
+        Ordering::Less => return,
+        Ordering::Equal => (delivery.bytes, BROADCAST_INBOXES_MIN),
+        Ordering::Greater => (0, 1),
+    };
+    *totals = (change(totals.0, bytes.into()), change(totals.1, deliveries.into()));
 }
 
 /// A bitmap of the still needed messages among 128 consecutive messages of one log entry. It is packed because aligning
@@ -44,19 +60,27 @@ impl NeededMessages {
         self.bytes
     }
 
+    /// Returns the total size of the broadcasts, counting each once, and the number of their deliveries.
+    pub(crate) fn broadcasts(&self) -> (u64, u64) {
+        self.broadcasts
+    }
+
     pub(crate) fn add_reference(&mut self, delivery: &Delivery) {
         self.deliveries += 1;
         let Some(place) = delivery.log_position() else { return };
         // Fast path without a search: the newest message is being fanned out to many inboxes.
         if let Some(mut last) = self.extra_references.last_entry().filter(|last| *last.key() == place) {
             *last.get_mut() += 1;
+            count_broadcast(&mut self.broadcasts, delivery, *last.get(), u64::saturating_add);
             return;
         }
         let (first, bit) = block_and_bit(place);
         let bytes = u64::from(delivery.bytes);
         match self.search(first).map(|at| &mut self.blocks[at]) {
             Ok(block) if block.bits & bit != 0 => {
-                *self.extra_references.entry(place).or_default() += 1;
+                let extra = self.extra_references.entry(place).or_default();
+                *extra += 1;
+                count_broadcast(&mut self.broadcasts, delivery, *extra, u64::saturating_add);
                 return;
             }
             Ok(block) => {
@@ -73,6 +97,7 @@ impl NeededMessages {
         let Some(place) = delivery.log_position() else { return };
         let (first, bit) = block_and_bit(place);
         if let Entry::Occupied(mut further) = self.extra_references.entry(place) {
+            count_broadcast(&mut self.broadcasts, delivery, *further.get(), u64::saturating_sub);
             *further.get_mut() -= 1;
             if *further.get() == 0 {
                 further.remove();

@@ -19,6 +19,8 @@ pub(crate) struct IncomingMessage<'a> {
     pub(crate) id: u64,
     /// True for a will or an event from a feed. Such a message has no publisher that could be rejected.
     pub(crate) is_from_feed: bool,
+    /// The number of inboxes that the message is being fanned out to.
+    pub(crate) recipients: usize,
 }
 
 impl IncomingMessage<'_> {
@@ -38,13 +40,16 @@ impl InboxState {
     ) {
         let now = self.stored.time;
         let Some(inbox) = self.stored.inboxes.get(slot).filter(|inbox| !inbox.has_expired(now)) else { return };
+        let allowance = self.allowance(inbox, offer.recipients);
         if self.was_imported(inbox, &delivery, offer.id) {
             queued.inboxes += 1;
-        } else if self.has_capacity(inbox, &delivery) || !delivery.is_qos_0() && self.may_exceed_limits(offer) {
+        } else if self.has_capacity(inbox, &delivery, allowance)
+            || !delivery.is_qos_0() && self.may_exceed_limits(offer)
+        {
             self.append(slot, delivery, offer.id);
             queued.inboxes += 1;
         } else {
-            if self.stored.policy == Some(QueuePolicy::DropOldest) && self.drop_oldest_for(slot, &delivery) {
+            if self.stored.policy == Some(QueuePolicy::DropOldest) && self.drop_oldest_for(slot, &delivery, allowance) {
                 self.append(slot, delivery, offer.id);
                 queued.inboxes += 1;
             } else {
@@ -54,7 +59,7 @@ impl InboxState {
                 self.record_missed_event(slot);
             }
         }
-        queued.pressure = queued.pressure.max(self.pressure_of(slot, now));
+        queued.pressure = queued.pressure.max(self.pressure_of(slot, allowance, now));
     }
 
     pub(super) fn was_imported(&self, inbox: &Inbox, delivery: &Delivery, id: u64) -> bool {

@@ -3,6 +3,7 @@
 use rollcall_types::{ClientId, QueuePolicy};
 
 use super::deliver::IncomingMessage;
+use crate::broadcasts::Allowance;
 use crate::parts::delivery::Delivery;
 use crate::parts::drops::DropReport;
 use crate::parts::inbox::{Inbox, Slot};
@@ -46,7 +47,7 @@ impl InboxState {
 
     /// Drops the oldest messages until the new message fits, or until as many bytes are freed as the new message takes.
     /// A queue above its limit therefore does not shrink to the limit at once.
-    pub(super) fn drop_oldest_for(&mut self, slot: Slot, new: &Delivery) -> bool {
+    pub(super) fn drop_oldest_for(&mut self, slot: Slot, new: &Delivery, allowance: Allowance) -> bool {
         let inbox = self.stored.inboxes.get(slot).filter(|inbox| inbox.import_buffer().is_none());
         let Some(inbox) = inbox.filter(|_| self.group_has_capacity(new)) else { return false };
         let (sent, bytes_before) = (inbox.sent_upper_bound(true), inbox.queue.bytes());
@@ -62,7 +63,7 @@ impl InboxState {
             self.update_offline_backlogs(slot, &oldest);
             let Some(inbox) = self.stored.inboxes.get(slot) else { break };
             let bytes = inbox.queue.bytes();
-            if bytes == 0 || bytes + u64::from(new.bytes) <= bytes_before || self.has_capacity(inbox, new) {
+            if bytes == 0 || bytes + u64::from(new.bytes) <= bytes_before || self.has_capacity(inbox, new, allowance) {
                 return true;
             }
         }

@@ -65,7 +65,7 @@ impl InboxState {
             self.enqueue(
                 slot,
                 delivery,
-                IncomingMessage { message: &direct.message, id: direct.id, is_from_feed: false },
+                IncomingMessage { message: &direct.message, id: direct.id, is_from_feed: false, recipients: 1 },
                 &mut queued,
             );
         }
@@ -90,7 +90,7 @@ impl InboxState {
             };
             if publish.to.choice == MemberChoice::Transferred
                 || self.may_park(&filter, &delivery)
-                || self.may_exceed_limits(IncomingMessage { message, id: publish.id, is_from_feed })
+                || self.may_exceed_limits(IncomingMessage { message, id: publish.id, is_from_feed, recipients: 1 })
             {
                 self.store_orphan(delivery);
                 continue;
@@ -106,7 +106,7 @@ impl InboxState {
 
     fn fan_out(&mut self, publish: &Publish, place: LogPosition, is_from_feed: bool) -> EnqueueResult {
         let Publish { message, to, id, .. } = publish;
-        let offer = IncomingMessage { message, id: *id, is_from_feed };
+        let offer = IncomingMessage { message, id: *id, is_from_feed, recipients: 1 };
         let published = Delivery::new(message, place, self.stored.time);
         let delivery_by = |options: Options| {
             published.with_options(
@@ -121,6 +121,7 @@ impl InboxState {
             let routes_index = if is_from_feed { self.stored.index } else { to.routes_index };
             let mut matches = std::mem::take(&mut self.matches);
             self.find_matches(publish, &mut matches);
+            let offer = IncomingMessage { recipients: matches.len(), ..offer };
             for (slot, options) in matches.drain(..) {
                 if message.retain && options.is_copying_retained {
                     self.mark_superseded(slot, &message.topic);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use rollcall_types::QoS;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::broadcasts::Allowance;
 use crate::parts::delivery::Delivery;
 use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
@@ -62,7 +63,7 @@ impl InboxState {
         let any = |takes: &dyn Fn(&Inbox) -> bool| {
             among(&members.connected, takes).or_else(|| among(&members.offline, takes))
         };
-        let has_room = |inbox: &Inbox| self.has_capacity(inbox, delivery);
+        let has_room = |inbox: &Inbox| self.has_capacity(inbox, delivery, Allowance::Normal);
         let (slot, options) = match choice {
             MemberChoice::RoundRobin | MemberChoice::ByHash(_) => any(&has_room),
             MemberChoice::Overflow => any(&has_room).or_else(|| any(&|_| true)),

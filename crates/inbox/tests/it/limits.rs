@@ -3,7 +3,7 @@
 use crate::world::*;
 
 /// Counts so many bytes.
-fn sized(topic: &str, bytes: usize) -> Publish {
+pub(crate) fn sized(topic: &str, bytes: usize) -> Publish {
     publish(topic, &"x".repeat(bytes - 64 - topic.len()), AtLeastOnce)
 }
 

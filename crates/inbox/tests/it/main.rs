@@ -1,6 +1,7 @@
 //! The rules of an inbox group, seen through its public door.
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod backends;
 mod conditions;
 mod limits;
 mod messages;

@@ -63,6 +63,7 @@ impl World {
                 state.needed_entries(LogIndex(0), usize::MAX),
                 (state.filters_to_reassign(), state.shared_backlogs(), state.overflows(usize::MAX)),
                 state.next_expiry(),
+                state.fill_report(usize::MAX),
             )
         };
         assert_eq!(indexes(&other), indexes(&self.state));

@@ -6,6 +6,7 @@
 mod board;
 mod counters;
 mod files;
+mod queues;
 
 use crate::{config::Config, readiness::NodeReadiness, wall_clock::unix_ms};
 use async_trait::async_trait;
@@ -57,6 +58,7 @@ struct Sampled {
     counters: Vec<Alarm>,
     files: Vec<Alarm>,
     sinks: Vec<Alarm>,
+    queues: Vec<Alarm>,
 }
 
 impl AlarmMonitor {
@@ -81,7 +83,13 @@ impl AlarmMonitor {
 
     /// Runs all checks until the future is dropped. Each has its own loop, so that a hung disk delays only its own.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(self.announce_changes(), self.watch_counters(), self.watch_files(), self.watch_sinks());
+        tokio::join!(
+            self.announce_changes(),
+            self.watch_counters(),
+            self.watch_files(),
+            self.watch_sinks(),
+            self.watch_queues()
+        );
     }
 
     async fn announce_changes(&self) {
@@ -122,6 +130,14 @@ impl AlarmMonitor {
         }
     }
 
+    async fn watch_queues(&self) {
+        loop {
+            let alarms = queues::check(&**self.member.replication.inboxes());
+            self.sampled.lock().queues = alarms;
+            sleep(SLOW_CHECK_INTERVAL).await;
+        }
+    }
+
     /// Keeps the last result while an inbox group does not respond.
     async fn watch_sinks(&self) {
         loop {
@@ -137,7 +153,9 @@ impl AlarmMonitor {
         alarms.extend(self.down_members());
         alarms.extend(self.member.broker.overload.alarms());
         let sampled = self.sampled.lock();
-        alarms.extend([&sampled.counters, &sampled.files, &sampled.sinks].into_iter().flatten().cloned());
+        alarms.extend(
+            [&sampled.counters, &sampled.files, &sampled.sinks, &sampled.queues].into_iter().flatten().cloned(),
+        );
         alarms
     }
 

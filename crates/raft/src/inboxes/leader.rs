@@ -12,7 +12,8 @@ use crate::{
 };
 use futures_util::future::{join_all, join4};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use rollcall_inbox::{InboxMaintenance, InboxStats};
+use rollcall_contracts::{ResourceCatalog, ResourceKind as _, UserLimitKind};
+use rollcall_inbox::{InboxMaintenance, InboxStats, USER_LIMITS_FORMAT};
 use rollcall_types::InboxGroup;
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -97,6 +98,7 @@ async fn run_maintenance(groups: &Groups, hosted: &HostedInboxes) {
 fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<InboxMaintenance> {
     let mut fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
     let has_policies = groups.cluster().replica.read().state.format_version_in_use() >= SECTIONS_FORMAT_VERSION;
+    let user_limits = missing_user_limits(groups, hosted);
     let state = &hosted.replica().read().state.state;
     let policy = Some(groups.config().queue_policy).filter(|policy| has_policies && state.policy() != Some(*policy));
     fences.retain(|(node, up_to)| state.fenced_up_to(*node).is_none_or(|fenced| fenced < *up_to));
@@ -107,7 +109,22 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
         .chain(limits.map(InboxMaintenance::SetLimits))
         .chain(policy.map(InboxMaintenance::SetPolicy))
         .chain(qos_0.map(InboxMaintenance::SetQueueQos0))
+        .chain(user_limits)
         .collect()
+}
+
+/// Copies the limits per user into the inbox group's log, because all replicas must change them at the same entry.
+fn missing_user_limits(groups: &Groups, hosted: &HostedInboxes) -> Option<InboxMaintenance> {
+    let applied = hosted.replica().read().state.state.user_limits_revision();
+    let (revision, resources) = {
+        let cluster = &groups.cluster().replica.read().state;
+        let revision = cluster.resources().of_kind(UserLimitKind::PATH).map_or(0, |set| set.revision());
+        let is_due = cluster.format_version_in_use() >= USER_LIMITS_FORMAT && applied < Some(revision);
+        is_due.then(|| (revision, cluster.resources().clone()))?
+    };
+    let catalog = ResourceCatalog::default();
+    catalog.update(resources);
+    Some(InboxMaintenance::SetUserLimits { revision, limits: catalog.watch::<UserLimitKind>().load_full() })
 }
 
 /// Reports the group's metrics. Only the leader reports them, so that a sum over all nodes counts each group once.
@@ -137,8 +154,8 @@ impl MetricsReporter<'_> {
                 group = %self.hosted.handle().id(),
                 bytes,
                 limit,
-                "an inbox group uses over half of its share of limits.inbox_bytes, so it stores no new \
-                 sessions and its longest queues are full; raise the limit or delete sessions"
+                "an inbox group uses over half of its share of limits.inbox_bytes, so its longest \
+                 queues are full or soon will be; raise the limit or delete sessions"
             );
         }
     }

@@ -5,7 +5,6 @@ mod subscription;
 
 use crate::{
     admin::diagnostics::{packet_trace::TracePoller, subscription::LiveSubscriptions},
-    config::BrokerConfig,
     connection::registry::Registry,
     diagnostics::{closed_connections::ClosedConnections, packet_traces::PacketTraces},
     inboxes::Inboxes,
@@ -15,6 +14,7 @@ use crate::{
     },
     resources::Resources,
     retained::Retained,
+    session_limits::SessionLimits,
 };
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
@@ -23,14 +23,17 @@ use rollcall_contracts::{
     QueuedMessages, TracedPacket,
 };
 use rollcall_routing::check_topic_filter;
+use rollcall_session::QueueLimits;
 use rollcall_types::{ClientId, Message, NodeId, QoS, SHARE_PREFIX};
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 /// Maximum number of connections that one client's activity lists.
 const LISTED_CONNECTIONS_MAX: usize = 50;
+/// Short, because the connections of a client must be listed even without a quorum.
+const SESSION_LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub struct ClientDiagnostics {
-    config: Arc<BrokerConfig>,
+    session_limits: Arc<SessionLimits>,
     peer_client: PeerClient,
     registry: Arc<Registry>,
     closed: Arc<ClosedConnections>,
@@ -42,7 +45,7 @@ pub struct ClientDiagnostics {
 impl ClientDiagnostics {
     pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>, retained: &Arc<Retained>) -> Arc<Self> {
         Arc::new(ClientDiagnostics {
-            config: resources.config.clone(),
+            session_limits: resources.session_limits.clone(),
             peer_client: resources.peer_client.clone(),
             registry: resources.registry.clone(),
             closed: resources.closed_connections.clone(),
@@ -50,6 +53,15 @@ impl ClientDiagnostics {
             inboxes: inboxes.clone(),
             live_subscriptions: LiveSubscriptions::new(resources, retained),
         })
+    }
+
+    /// Returns `None` if the limits depend on the session's user, and the session cannot be found.
+    async fn persistent_queue_limits(&self, client_id: &ClientId) -> Option<QueueLimits> {
+        if !self.session_limits.differ_by_user() {
+            return Some(self.session_limits.persistent_queue(""));
+        }
+        let found = tokio::time::timeout(SESSION_LOOKUP_TIMEOUT, self.inboxes.find_session(client_id)).await.ok()?;
+        Some(self.session_limits.persistent_queue(&found.ok()??.username))
     }
 
     pub(super) fn local_connections(&self, client_id: &ClientId) -> Vec<ConnectionRecord> {
@@ -62,11 +74,13 @@ impl ClientDiagnostics {
 #[async_trait]
 impl Diagnostics for ClientDiagnostics {
     async fn client_activity(&self, client_id: &ClientId) -> ClientActivity {
+        let limits = self.persistent_queue_limits(client_id).await;
+        let shown = |limit: Option<usize>| limit.filter(|limit| *limit < usize::MAX).unwrap_or(0);
         let mut activity = ClientActivity {
             connections: self.local_connections(client_id).into_iter().map(|record| (None, record)).collect(),
             unresponsive_nodes: Vec::new(),
-            queue_messages_max: u32::try_from(self.config.client_queue_messages).unwrap_or(u32::MAX),
-            queue_bytes_max: self.config.client_queue_bytes as u64,
+            queue_messages_max: u32::try_from(shown(limits.map(|limits| limits.messages))).unwrap_or(u32::MAX),
+            queue_bytes_max: shown(limits.map(|limits| limits.bytes)) as u64,
         };
         for (node, reply) in self.peer_client.request_all(&PeerRequest::ListConnections(client_id.clone())).await {
             match reply {

@@ -24,4 +24,5 @@ register! {
     sinks::SinkKind,
     sources::SourceKind,
     tdmq_attributes::TdmqAttributesKind,
+    user_limits::UserLimitKind,
 }

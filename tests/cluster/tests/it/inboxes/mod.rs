@@ -1,5 +1,6 @@
 //! Persistent sessions: what was acknowledged for one reaches it, whatever happens to the node that its client was on.
 
+mod backends;
 mod changes;
 mod deaths;
 pub(crate) mod devices;

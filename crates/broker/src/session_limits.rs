@@ -1,0 +1,42 @@
+//! Combines the configured limits of a session with those of its user.
+
+use crate::config::BrokerConfig;
+use rollcall_contracts::{CompiledResource, UserLimitKind};
+use rollcall_session::{InflightLimit, QueueLimits};
+
+pub(crate) struct SessionLimits {
+    memory_queue: QueueLimits,
+    persistent_queue: QueueLimits,
+    users: CompiledResource<UserLimitKind>,
+}
+
+impl SessionLimits {
+    pub(crate) fn new(config: &BrokerConfig, users: CompiledResource<UserLimitKind>) -> Self {
+        SessionLimits { memory_queue: config.queue_limits(), persistent_queue: config.persistent_queue, users }
+    }
+
+    pub(crate) fn differ_by_user(&self) -> bool {
+        !self.users.load().is_empty()
+    }
+
+    pub(crate) fn memory_queue(&self, username: &str) -> QueueLimits {
+        self.queue(username, self.memory_queue)
+    }
+
+    pub(crate) fn persistent_queue(&self, username: &str) -> QueueLimits {
+        self.queue(username, self.persistent_queue)
+    }
+
+    pub(crate) fn inflight(&self, username: &str, configured: InflightLimit) -> InflightLimit {
+        self.users.load().of(username).inflight.map_or(configured, InflightLimit::Fixed)
+    }
+
+    fn queue(&self, username: &str, configured: QueueLimits) -> QueueLimits {
+        let user = self.users.load().of(username);
+        let or_unlimited = |max: u64| usize::try_from(max).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
+        QueueLimits {
+            messages: user.queue_messages.map_or(configured.messages, |max| or_unlimited(max.into())),
+            bytes: user.queue_bytes.map_or(configured.bytes, |max| or_unlimited(max.get())),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Defines the queue and window limits of a user's sessions as a kind of resource.
+
+use crate::{InvalidResource, ResourceKind};
+use rollcall_inbox::{USER_LIMITS_FORMAT, UserLimit, UserLimits};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::num::{NonZeroU16, NonZeroU64};
+
+/// A session never has more messages in flight.
+const INFLIGHT_MAX: u16 = 1024;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct UserLimitBody {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    username: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    username_prefix: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue_messages: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    inflight: Option<u16>,
+}
+
+pub struct UserLimitKind;
+
+impl ResourceKind for UserLimitKind {
+    const PATH: &'static str = "user-limits";
+    const SINGULAR: &'static str = "user limit";
+    const DESCRIPTION: &'static str = "Replaces the queue and in-flight limits for each session of a user.";
+    const COUNT_MAX: u32 = 1000;
+    const BODY_BYTES_MAX: usize = 1 << 10;
+
+    type Body = UserLimitBody;
+    type Compiled = UserLimits;
+
+    fn schema() -> Value {
+        let prefix = "Selects all users whose name starts with this text, in place of `username`.";
+        json!({
+            "type": "object",
+            "properties": {
+                "username": {"type": "string"},
+                "username_prefix": {"description": prefix, "type": "string"},
+                "queue_messages": {"description": "0 means no limit.", "type": "integer", "minimum": 0},
+                "queue_bytes": {"type": "integer", "minimum": 1},
+                "inflight": {"type": "integer", "minimum": 1, "maximum": INFLIGHT_MAX},
+            },
+        })
+    }
+
+    fn example() -> Value {
+        json!({"username": "backend", "queue_bytes": 400_000_000, "inflight": 1000})
+    }
+
+    fn validate(body: &UserLimitBody) -> Result<(), InvalidResource> {
+        if body.username.is_some() == body.username_prefix.is_some() {
+            return Err(InvalidResource::new("", "must have either username or username_prefix"));
+        }
+        if body.queue_messages.is_none() && body.queue_bytes.is_none() && body.inflight.is_none() {
+            return Err(InvalidResource::new("", "must set queue_messages, queue_bytes or inflight"));
+        }
+        if body.queue_bytes == Some(0) {
+            return Err(InvalidResource::new(
+                "queue_bytes",
+                "must be at least 1; omit it to keep the configured limit",
+            ));
+        }
+        if let Some(size) = body.inflight.filter(|size| !(1..=INFLIGHT_MAX).contains(size)) {
+            return Err(InvalidResource::new("inflight", format_args!("must be from 1 to {INFLIGHT_MAX}, not {size}")));
+        }
+        Ok(())
+    }
+
+    fn format_version(_body: &UserLimitBody) -> u8 {
+        USER_LIMITS_FORMAT
+    }
+
+    fn compile(entries: Vec<(String, UserLimitBody)>) -> UserLimits {
+        let mut all = UserLimits::default();
+        for (_, body) in entries {
+            let limit = UserLimit {
+                queue_messages: body.queue_messages,
+                queue_bytes: body.queue_bytes.and_then(NonZeroU64::new),
+                inflight: body.inflight.and_then(NonZeroU16::new),
+            };
+            all.by_username.extend(body.username.map(|username| (username, limit)));
+            all.by_prefix.extend(body.username_prefix.map(|prefix| (prefix, limit)));
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_needs_one_selector_and_a_usable_limit() {
+        for (body, problem) in [
+            (json!({"inflight": 1}), "either username or"),
+            (json!({"username": "a", "username_prefix": "a", "inflight": 1}), "either username or"),
+            (json!({"username": "a"}), "must set"),
+            (json!({"username": "a", "queue_bytes": 0}), "queue_bytes: must be at least 1"),
+            (json!({"username": "a", "inflight": 1025}), "inflight: must be from 1 to 1024, not 1025"),
+        ] {
+            let error = UserLimitKind::validate(&serde_json::from_value(body).unwrap()).unwrap_err();
+            assert!(error.to_string().contains(problem), "{error}");
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Keeps broadcasts to many devices from filling an inbox group, from storage format 8 on.
+//!
+//! Broadcasts have a budget of a quarter of the group's byte limit. The second half of the budget is for short queues,
+//! so that devices that never return leave space for those that are offline briefly. Beyond the budget, an offline
+//! device has only its even share.
+
+use crate::command::InboxLimits;
+use crate::limits::DELIVERY_BYTES;
+use crate::parts::inbox::Inbox;
+use crate::parts::needed::BROADCAST_INBOXES_MIN;
+use crate::state::InboxState;
+
+/// The length of a short queue, unless a message limit is configured.
+const SHORT_QUEUE_MESSAGES: u32 = 1000;
+
+/// Which limits apply to one message in one inbox.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Allowance {
+    Normal,
+    /// The message is a broadcast, and over half of the budget for broadcasts is used.
+    Restricted,
+}
+
+impl InboxState {
+    pub(crate) fn broadcast_budget(&self) -> u64 {
+        if self.has_format_8() { self.stored.limits.group_bytes / 4 } else { u64::MAX }
+    }
+
+    pub(crate) fn broadcast_bytes(&self) -> u64 {
+        let (bytes, deliveries) = self.needed.broadcasts();
+        bytes + DELIVERY_BYTES * deliveries
+    }
+
+    pub(crate) fn restricts_broadcasts(&self) -> bool {
+        self.broadcast_bytes() > self.broadcast_budget() / 2
+    }
+
+    /// Returns the allowance for a message that matches `recipients` inboxes. A backend that receives a broadcast
+    /// through a filter of its own, such as `#`, is not restricted.
+    pub(crate) fn allowance(&self, inbox: &Inbox, recipients: usize) -> Allowance {
+        let is_common = |filter: &str| {
+            self.filters.subscribers.get(filter).is_some_and(|subscribers| subscribers.all >= BROADCAST_INBOXES_MIN)
+        };
+        let is_restricted = recipients >= BROADCAST_INBOXES_MIN as usize
+            && self.restricts_broadcasts()
+            && inbox.subscriptions.iter().any(|one| !one.is_shared() && is_common(one.filter()));
+        if is_restricted { Allowance::Restricted } else { Allowance::Normal }
+    }
+
+    pub(crate) fn limits_under(&self, inbox: &Inbox, allowance: Allowance) -> InboxLimits {
+        let limits = self.limits_of(inbox);
+        if allowance == Allowance::Normal || limits.messages != u32::MAX {
+            return limits;
+        }
+        InboxLimits { messages: SHORT_QUEUE_MESSAGES, bytes: limits.bytes.min(self.broadcast_budget() / 2), ..limits }
+    }
+
+    pub(crate) fn has_only_even_share(&self, inbox: &Inbox, allowance: Allowance) -> bool {
+        allowance == Allowance::Restricted
+            && inbox.connection.is_none()
+            && self.broadcast_bytes() > self.broadcast_budget()
+    }
+}

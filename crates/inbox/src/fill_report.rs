@@ -1,0 +1,72 @@
+//! Finds the queues and budgets that are over half full, so that operators are warned before messages are dropped.
+
+use std::cmp::Reverse;
+
+use rollcall_types::ClientId;
+
+use crate::parts::inbox::Inbox;
+use crate::state::InboxState;
+
+/// The usage of one limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Fill {
+    pub used: u64,
+    pub limit: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueFill {
+    pub client_id: ClientId,
+    pub username: String,
+    pub is_connected: bool,
+    pub messages: Fill,
+    pub bytes: Fill,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FillReport {
+    /// The largest of the queues that are over half full, largest first.
+    pub filling: Vec<QueueFill>,
+    /// The number of all queues that are over half full.
+    pub filling_count: usize,
+    pub largest: Option<QueueFill>,
+    /// The group's bytes, and the level from which long queues accept no more messages.
+    pub group: Fill,
+    /// The bytes of broadcasts, and the level from which long queues accept no more broadcasts.
+    pub broadcasts: Fill,
+}
+
+impl Fill {
+    #[must_use]
+    pub fn is_over_half(self) -> bool {
+        self.used > self.limit / 2
+    }
+}
+
+impl InboxState {
+    /// Scans all sessions, and lists at most `max` of them.
+    #[must_use]
+    pub fn fill_report(&self, max: usize) -> FillReport {
+        let fills = |inbox: &Inbox| {
+            let (limits, (messages, bytes)) = (self.limits_of(inbox), inbox.usage());
+            [Fill { used: messages, limit: limits.messages.into() }, Fill { used: bytes, limit: limits.bytes }]
+        };
+        let describe = |inbox: &Inbox| {
+            let ([messages, bytes], is_connected) = (fills(inbox), inbox.connection.is_some());
+            let (client_id, username) = (inbox.client_id.clone(), inbox.login.username().to_owned());
+            QueueFill { client_id, username, is_connected, messages, bytes }
+        };
+        let inboxes = self.stored.inboxes.all().filter_map(|slot| self.stored.inboxes.get(slot));
+        let mut queues: Vec<_> = inboxes.filter(|inbox| inbox.usage().0 > 0).collect();
+        let largest = queues.iter().copied().max_by_key(|inbox| inbox.usage().1).map(describe);
+        queues.retain(|inbox| fills(inbox).into_iter().any(Fill::is_over_half));
+        queues.sort_by_cached_key(|inbox| Reverse(inbox.usage().1));
+        FillReport {
+            filling_count: queues.len(),
+            filling: queues.into_iter().take(max).map(describe).collect(),
+            largest,
+            group: Fill { used: self.group_bytes(), limit: self.pool_bytes() },
+            broadcasts: Fill { used: self.broadcast_bytes(), limit: self.broadcast_budget() / 2 },
+        }
+    }
+}

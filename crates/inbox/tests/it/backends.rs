@@ -1,0 +1,127 @@
+//! The limits of storage format 8: limits per user, the budget for broadcasts, and the warnings.
+
+use crate::limits::sized;
+use crate::world::*;
+use rollcall_test_stored_bytes::{hold_in, stored_in};
+use std::num::NonZeroU64;
+
+fn world(bytes: u64, group_bytes: u64) -> World {
+    let mut world = World::limited(u32::MAX, bytes, group_bytes).with_policy(QueuePolicy::DropNewest);
+    world.housekeep(InboxMaintenance::SetUserLimits { revision: 0, limits: Arc::default() });
+    world
+}
+
+/// The username is the client id.
+fn offline(world: &mut World, name: &str, filter: &str) {
+    let attachment = world.attach(Attach { username: name.into(), ..connection(name, 1) }).attachment;
+    world.subscribe(attachment, subscription(filter, AtLeastOnce));
+    world.detach(attachment, 0, 10);
+}
+
+fn queued(world: &World, name: &str) -> usize {
+    world.items(Reader::Client(client(name))).len()
+}
+
+fn messages(max: u32) -> UserLimit {
+    UserLimit { queue_messages: Some(max), ..UserLimit::default() }
+}
+
+fn set_limits(revision: u64) -> InboxMaintenance {
+    let backend = UserLimit { queue_bytes: NonZeroU64::new(900), inflight: NonZeroU16::new(7), ..messages(0) };
+    let limits = UserLimits {
+        by_username: [("backend".into(), backend)].into(),
+        by_prefix: [("car".into(), messages(2))].into(),
+    };
+    InboxMaintenance::SetUserLimits { revision, limits: limits.into() }
+}
+
+#[test]
+fn limits_per_user_reach_offline_sessions_and_an_older_revision_is_ignored() {
+    let (mut world, names) = (world(500, u64::MAX), ["backend", "car-1", "other"]);
+    names.iter().for_each(|name| offline(&mut world, name, "t"));
+    world.publish_times(3, sized("t", 100));
+    world.housekeep(set_limits(5));
+    world.housekeep(InboxMaintenance::SetUserLimits { revision: 4, limits: Arc::default() });
+    world.publish_times(20, sized("t", 100));
+    assert_eq!(names.map(|name| queued(&world, name)), [9, 3, 5], "a lowered limit removes nothing");
+    world.housekeep(InboxMaintenance::SetUserLimits { revision: 6, limits: Arc::default() });
+    world.publish_times(20, sized("t", 100));
+    assert_eq!(names.map(|name| queued(&world, name)), [9, 5, 5]);
+}
+
+#[test]
+fn an_exact_username_wins_and_then_the_longest_prefix() {
+    let by_prefix = [("a", 1), ("ab", 2), ("abc", 3), ("aä", 4)].map(|(key, max)| (key.to_owned(), messages(max)));
+    let limits = UserLimits { by_username: [("abc".into(), messages(9))].into(), by_prefix: by_prefix.into() };
+    let found = ["abc", "abcd", "abd", "ac", "aö", "b", ""].map(|name| limits.of(name).queue_messages.unwrap_or(0));
+    assert_eq!(found, [9, 3, 2, 1, 1, 0, 0]);
+}
+
+#[test]
+fn broadcasts_to_offline_devices_leave_space_for_backends_and_for_short_queues() {
+    let mut world = world(u64::MAX, 4_000_000);
+    (0..10).for_each(|number| offline(&mut world, &format!("car-{number}"), "all"));
+    offline(&mut world, "backend", "#");
+    world.publish_times(700, sized("all", 100));
+    assert!(world.state.fill_report(0).broadcasts.is_over_half() && world.state.counts().dropped_full == 0);
+    world.publish_times(7300, sized("all", 100));
+    assert_eq!(queued(&world, "car-9"), 500_000 / (100 + 11 * 32));
+    let fill = Query::Fill(FillQuery { target: FillTarget::Topic("all".into()), bytes: 100 }.into());
+    assert_eq!(world.answer(fill), InboxQueryResponse::Fill(FillLevel::Full));
+
+    offline(&mut world, "parked", "all");
+    world.publish_times(900, sized("all", 100));
+    world.publish_times(1000, sized("telemetry", 1000));
+    assert_eq!(["parked", "backend"].map(|name| queued(&world, name)), [900, 9900]);
+}
+
+#[test]
+fn broadcasts_stop_at_their_budget_except_for_connected_devices() {
+    let mut world = world(u64::MAX, 1_000_000);
+    (0..40).for_each(|number| offline(&mut world, &format!("car-{number}"), "all"));
+    world.subscriber("online", "all");
+    world.publish_times(900, sized("all", 100));
+    assert!(world.state.fill_report(0).broadcasts.used.abs_diff(250_000) < 1000);
+    assert_eq!(queued(&world, "online"), 900);
+    world.now = ClusterTime(20_000);
+    world.housekeep(InboxMaintenance::Expire(100));
+    assert_eq!(world.state.fill_report(0).broadcasts.used, 0);
+}
+
+#[test]
+fn a_long_queue_may_use_three_quarters_of_the_group_and_keeps_no_new_session_out() {
+    let mut world = world(u64::MAX, 100_000);
+    offline(&mut world, "backend", "t");
+    world.publish_times(100, sized("t", 1000 - 32));
+    offline(&mut world, "car", "c");
+    world.publish_times(100, sized("c", 1000 - 32));
+    assert_eq!(["backend", "car"].map(|name| queued(&world, name)), [73, 12]);
+}
+
+#[test]
+fn the_report_names_the_largest_queues_that_are_over_half_full() {
+    let mut world = world(1000, u64::MAX);
+    for (name, count) in [("half", 5), ("more", 6), ("most", 7)] {
+        offline(&mut world, name, name);
+        world.publish_times(count, sized(name, 100));
+    }
+    let report = world.state.fill_report(1);
+    assert_eq!((report.filling_count, report.filling.as_slice()), (2, report.largest.as_slice()));
+    assert_eq!(
+        (report.filling[0].client_id.as_str(), report.filling[0].bytes),
+        ("most", Fill { used: 700, limit: 1000 })
+    );
+}
+
+#[test]
+fn the_stored_bytes_of_limits_per_user_do_not_change() {
+    let mut world = world(500, u64::MAX);
+    world.housekeep(set_limits(5));
+    assert!(
+        Step::Maintenance(set_limits(5)).needs_format_8()
+            && world.state.snapshot().sections().unwrap().needs_format_8()
+    );
+    hold_in(8, "user-limits-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
+    let snapshot = stored_bytes(&world.state);
+    assert_eq!(stored_in(8, "user-limits-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
+}

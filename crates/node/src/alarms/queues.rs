@@ -1,0 +1,77 @@
+//! Raises the alarms about persistent queues that are filling up, for the inbox groups that this node leads.
+
+use rollcall_contracts::{Alarm, AlarmKind, InboxLog};
+use rollcall_inbox::{Fill, FillReport, QueueFill};
+use rollcall_types::{GroupId, InboxGroup};
+
+/// The maximum number of sessions per inbox group that have an alarm of their own.
+const SESSIONS_MAX: usize = 5;
+/// Client ids and usernames are cut off at this length.
+const NAME_CHARS_MAX: usize = 256;
+
+pub(super) fn check(log: &dyn InboxLog) -> Vec<Alarm> {
+    let mut all = Vec::new();
+    for group in log.groups() {
+        log.inspect_if_leader(group, &mut |state, _| all.extend(alarms(group, &state.fill_report(SESSIONS_MAX))));
+    }
+    all
+}
+
+fn alarms(group: InboxGroup, report: &FillReport) -> Vec<Alarm> {
+    let group = GroupId::inbox_group(group).to_string();
+    let unlisted = match report.filling_count - report.filling.len() {
+        0 => String::new(),
+        count => format!("; {count} smaller queues in {group} are over half full too, see `rollcall sessions list`"),
+    };
+    let of_sessions = report.filling.iter().map(|queue| {
+        let message = format!(
+            "{}; check the client, raise its limit with `user-limits`, or delete the session{unlisted}",
+            describe(queue)
+        );
+        Alarm::about(AlarmKind::QueueFilling, printable(queue.client_id.as_str()), message)
+    });
+    let budgets = [("sessions and their messages", report.group), ("broadcasts", report.broadcasts)];
+    let of_group = budgets.into_iter().find(|(_, fill)| fill.is_over_half()).map(|(what, Fill { used, limit })| {
+        let largest = report.largest.as_ref().map(|queue| format!("; largest queue: {}", describe(queue)));
+        let message = format!(
+            "{what} use {used} bytes in {group}, and long queues are full at {limit}; raise limits.inbox_bytes or \
+             delete sessions{}",
+            largest.unwrap_or_default()
+        );
+        Alarm::about(AlarmKind::InboxGroupFilling, &group, message)
+    });
+    of_sessions.chain(of_group).collect()
+}
+
+fn describe(queue: &QueueFill) -> String {
+    let (fill, unit) =
+        if queue.messages.is_over_half() { (queue.messages, "messages") } else { (queue.bytes, "bytes") };
+    let limit = if fill.limit == u64::MAX { String::new() } else { format!(" of {}", fill.limit) };
+    let state = if queue.is_connected { "connected" } else { "offline" };
+    let (client_id, username) = (printable(queue.client_id.as_str()), printable(&queue.username));
+    format!("the {state} session {client_id:?} of user {username:?} has {}{limit} {unit} queued", fill.used)
+}
+
+fn printable(name: &str) -> String {
+    name.chars().take(NAME_CHARS_MAX).map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_types::ClientId;
+
+    #[test]
+    fn both_alarms_name_the_session_without_control_characters() {
+        assert_eq!(alarms(InboxGroup(0), &FillReport::default()), []);
+        let (bytes, client_id) = (Fill { used: 6, limit: 10 }, ClientId::new("backend").unwrap());
+        let queue =
+            QueueFill { client_id, username: "a\n".into(), is_connected: false, messages: Fill::default(), bytes };
+        let (filling, largest) = (vec![queue.clone()], Some(queue));
+        let report = FillReport { filling, filling_count: 3, largest, group: Fill::default(), broadcasts: bytes };
+        let [session, group] = alarms(InboxGroup(0), &report).try_into().unwrap();
+        let named = "the offline session \"backend\" of user \"a\u{fffd}\" has 6 of 10 bytes queued";
+        assert!(session.message.starts_with(named) && session.message.contains("2 smaller queues"), "{session:?}");
+        assert!(group.message.starts_with("broadcasts use 6 bytes") && group.message.ends_with(named), "{group:?}");
+    }
+}
