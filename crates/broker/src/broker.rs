@@ -13,7 +13,7 @@ use crate::{
     delivery::{LocalDelivery, shared::SharedDispatcher},
     dependencies::{Connections, Dependencies, Extensions},
     diagnostics::{closed_connections::ClosedConnections, packet_traces::PacketTraces, refusals::RefusalLog},
-    drain::Drainer,
+    drain::{Drainer, shedding::Shedder},
     enrichment::Enricher,
     events::Events,
     export::Exporter,
@@ -74,6 +74,7 @@ pub struct Broker {
     pub exporter: Arc<Exporter>,
     pub traces: Arc<TraceLog>,
     pub drainer: Arc<Drainer>,
+    pub shedder: Shedder,
     pub reconciler: Arc<Reconciler>,
     inbox_reader: Arc<InboxReader>,
     inbox_maintenance: Arc<GroupMaintainer>,
@@ -190,6 +191,7 @@ impl Broker {
         let data_plane = HttpDataPlane::new(&publisher, &clients);
         let peer_server = PeerServer::new(&resources, &inboxes, &handover, &wills, &clients, &interests, &diagnostics);
         let drainer = Drainer::new(&resources, &handover);
+        let shedder = Shedder::new(&resources, &drainer);
         let reconciler = Reconciler::new(&resources, &sessions, &events);
         let Resources { lease, sockets, exporter, traces, refusals, packet_traces, .. } = resources;
         Arc::new(Broker {
@@ -224,6 +226,7 @@ impl Broker {
             data_plane,
             peer_server,
             drainer,
+            shedder,
             reconciler,
             inbox_reader,
             inbox_maintenance,

@@ -59,8 +59,6 @@ pub struct BrokerConfig {
     pub connect_deadline_ms: u64,
     /// How long a mismatch between sockets and claims may last before reconciliation corrects it.
     pub reconcile_grace_ms: u64,
-    /// Number of batches in which a drain closes the connections.
-    pub drain_waves: u32,
 }
 
 impl BrokerConfig {
@@ -97,7 +95,6 @@ impl Default for BrokerConfig {
             connect_concurrency: 256,
             connect_deadline_ms: 10_000,
             reconcile_grace_ms: 3000,
-            drain_waves: 10,
         }
     }
 }

@@ -90,7 +90,11 @@ pub use diagnostics::{
     packet_traces::PacketTraces,
     refusals::{DeniedClient, RefusalLog},
 };
-pub use drain::{DrainReport, Drainer};
+pub use drain::{
+    Drain, DrainReport, Drainer,
+    reconnects::ReconnectTracker,
+    shedding::{Shed, Shedder},
+};
 pub use events::{EventBackpressure, Events};
 pub use export::{Exporter, IfFull, PlannedExports};
 pub use inbox_tasks::shared_lag::SharedLag;

@@ -23,6 +23,7 @@ mod messages;
 pub mod mutants;
 mod presence;
 mod quota;
+mod rebalance;
 mod resources;
 mod statistics;
 pub mod trace;
@@ -87,6 +88,10 @@ pub use presence::store::{
 pub use quota::{
     CapacityLimit, CapacityUsage, InstanceRate, LimitView, NodeQuotaShare, PerCapacity, PerRate, QuotaGranted,
     QuotaInspector, QuotaShare, QuotaView, RateUsage,
+};
+pub use rebalance::{
+    NodeConnections, REBALANCE_RATE_DEFAULT, REBALANCE_RATE_MAX, RebalanceError, RebalanceOptions, RebalanceProgress,
+    RebalanceState, RebalanceStatus, Rebalancer,
 };
 // A glob, so that a new kind needs no line here.
 pub use resources::*;

@@ -26,7 +26,7 @@ use rollcall_tls::{CertificateFiles, Certificates};
 use rollcall_types::{InboxGroup, NodeName};
 use std::{fs, net::SocketAddr, num::NonZeroU16, path::Path, sync::Arc, time::Duration};
 
-/// Maximum time to disconnect the clients when the node stops.
+/// Maximum time to close the sockets and release the claims at the end of a drain.
 const DRAIN_BUDGET: Duration = Duration::from_secs(10);
 
 /// Concurrent claims per MQTT thread: enough to fill the Raft batches.
@@ -420,6 +420,9 @@ pub(crate) fn member(config: &Config, introduction: &RejoinRequest) -> Result<Me
         rates: cluster_rates(config),
         capacities: capacity_limits(config),
         drain_budget: DRAIN_BUDGET,
+        drain_pacing_max: Duration::from_secs(config.node.drain_timeout_s.into()),
+        // The last third is for releasing claims and transferring leaderships.
+        stop_pacing_max: Duration::from_secs(config.node.stop_timeout_s.into()) * 2 / 3,
         sys_interval: Duration::from_secs(u64::from(config.telemetry.sys_interval_s)),
     })
 }

@@ -508,6 +508,8 @@ pub enum Kind {
     Alarms = 82,
     /// Returns the receiver's load and its history. Encoding: JSON.
     Statistics = 83,
+    /// Reports connections, moves clients or cancels a rebalance. Encoding: JSON.
+    Rebalance = 84,
 }
 impl Kind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -552,6 +554,7 @@ impl Kind {
             Self::IdentityRead => "KIND_IDENTITY_READ",
             Self::Alarms => "KIND_ALARMS",
             Self::Statistics => "KIND_STATISTICS",
+            Self::Rebalance => "KIND_REBALANCE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -593,6 +596,7 @@ impl Kind {
             "KIND_IDENTITY_READ" => Some(Self::IdentityRead),
             "KIND_ALARMS" => Some(Self::Alarms),
             "KIND_STATISTICS" => Some(Self::Statistics),
+            "KIND_REBALANCE" => Some(Self::Rebalance),
             _ => None,
         }
     }

@@ -79,6 +79,7 @@ mod tests {
             (81, Kind::IdentityRead),
             (82, Kind::Alarms),
             (83, Kind::Statistics),
+            (84, Kind::Rebalance),
         ];
         for (number, kind) in known {
             assert_eq!(kind.number(), number);

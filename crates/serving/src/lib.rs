@@ -12,10 +12,12 @@ mod error;
 mod events;
 mod member;
 mod reconcile;
+mod redirect;
 mod terms;
 
 pub use bootstrap::{bootstrap_cluster, topology};
 pub use error::ServeError;
 pub use events::progress::EventDeliveryProgress;
 pub use member::{Member, MemberConfig};
+pub use redirect::server_reference;
 pub use terms::{Listeners, OtherMembers, ServingLoop};

@@ -47,7 +47,11 @@ pub struct MemberConfig {
     pub rates: PerRate<u32>,
     /// Cluster-wide limits on concurrent usage; 0 means no limit.
     pub capacities: PerCapacity<u32>,
-    /// The maximum time for disconnecting clients during a drain.
+    /// The maximum time over which a drain or a leave moves the clients.
+    pub drain_pacing_max: Duration,
+    /// The same limit once the process must stop.
+    pub stop_pacing_max: Duration,
+    /// The maximum time for closing sockets and releasing claims afterwards.
     pub drain_budget: Duration,
     /// How often the `$SYS` values are published; zero disables them.
     pub sys_interval: Duration,
@@ -120,6 +124,12 @@ impl Member {
         tasks.spawn(async move {
             poll_liveness(member.replication.groups(), &member.leases, member.config.lease, &ended).await
         });
+    }
+
+    /// Returns true if the MQTT listeners are open.
+    #[must_use]
+    pub fn accepts_clients(&self) -> bool {
+        self.is_serving.load(Ordering::SeqCst)
     }
 
     /// Returns the alarms that make the member unready; empty if it is ready.

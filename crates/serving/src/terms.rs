@@ -9,9 +9,11 @@ use crate::{
     error::ServeError,
     member::Member,
     reconcile,
+    redirect::{server_reference, serving_peers},
 };
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use rollcall_broker::Drain;
 use rollcall_cluster::{ClusterChange, ClusterOutcome, ClusterRefusal, LivenessChange, Registration, RejoinRejection};
 use rollcall_contracts::{InboxRouteProgress as _, mutants::Mutant};
 use rollcall_controller::{LeaseEnd, LeaseRenewal, LogThrottle, renew_lease};
@@ -43,6 +45,8 @@ const LISTEN_ATTEMPTS_MAX: u32 = 20;
 const INBOX_ROUTES_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a drain waits for the inbox groups to commit this node's queued operations. Long enough for an election.
 const INBOX_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limits the pacing of a drain if no other node can take the clients.
+const LAST_NODE_PACING_MAX: Duration = Duration::from_secs(4);
 /// How long to wait for sockets to close after the lease is lost.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -138,7 +142,7 @@ impl<'a> ServingLoop<'a> {
                 let owner = Owner { node: groups.me(), incarnation };
                 tracing::info!(%incarnation, "serving term started");
                 self.member.broker.sessions.end_from_earlier_terms(incarnation).await;
-                let end = self.run_term(owner, listeners, &mut unopened, &quit).await;
+                let end = self.run_term(owner, listeners, &mut unopened, &quit, &stop).await;
                 self.member.quota.revoke();
                 self.member.is_serving.store(false, Ordering::SeqCst);
                 if let (LeaseEnd::Expired, Some(why)) = (&end, self.member.listen_error.lock().clone()) {
@@ -269,11 +273,13 @@ impl<'a> ServingLoop<'a> {
         ClusterChange::Liveness(Box::new(LivenessChange::Register(registration)))
     }
 
+    /// `stop` is cancelled when the process must exit, and `quit` also when the node leaves the cluster.
     async fn run_term(
         &self,
         owner: Owner,
         listeners: &mut dyn Listeners,
         unopened: &mut u32,
+        quit: &CancellationToken,
         stop: &CancellationToken,
     ) -> LeaseEnd {
         self.member.replication.inbox_routes().start_serving(owner.incarnation);
@@ -307,7 +313,7 @@ impl<'a> ServingLoop<'a> {
         let end = tokio::select! {
             biased;
             end = &mut lease => Some(end),
-            () = stop.cancelled() => Some(LeaseEnd::Stopped),
+            () = quit.cancelled() => Some(LeaseEnd::Stopped),
             () = ready => None,
         };
         if let Some(end) = end {
@@ -332,35 +338,20 @@ impl<'a> ServingLoop<'a> {
             Duration::from_millis(self.member.gate.terms().lease_ms()),
             Arc::clone(&self.member.reconcile),
         );
-        tokio::pin!(reconciling);
-        let end = tokio::select! {
+        // The lease is renewed during a drain too, because the remaining clients are still served.
+        let (end, drain) = tokio::select! {
             biased;
-            end = &mut lease => end,
-            () = stop.cancelled() => LeaseEnd::Stopped,
-            () = desired_state::wait_for_pause_state(&self.member.replication, true) => {
-                self.leaving.send_replace(true);
-                LeaseEnd::Stopped
-            }
-            () = &mut reconciling => LeaseEnd::Expired,
+            end = &mut lease => (end, None),
+            drain = self.serve_and_move_clients(listeners, quit, stop) => (LeaseEnd::Stopped, Some(drain)),
+            () = reconciling => (LeaseEnd::Expired, None),
         };
         self.member.is_serving.store(false, Ordering::SeqCst);
-        if end == LeaseEnd::Stopped {
-            let rests = PauseReason::current(&self.member.replication) == Some(PauseReason::Drained);
-            let order = match desired_state::is_leaving(&self.member.replication) {
-                true => CloseReason::Moved,
-                false if rests => CloseReason::Drained,
-                false => CloseReason::Shutdown,
-            };
-            // Keep renewing the lease during the drain, so that packets that clients still send are processed.
-            let drain = self.drain(owner, listeners, order);
-            tokio::pin!(drain);
-            let mut renewing = true;
-            loop {
-                tokio::select! {
-                    biased;
-                    () = &mut drain => break,
-                    _ = &mut lease, if renewing => renewing = false,
-                }
+        if let Some(drain) = drain {
+            let mut finishing = std::pin::pin!(self.finish_drain(owner, drain));
+            tokio::select! {
+                biased;
+                () = &mut finishing => {}
+                _ = &mut lease => finishing.await,
             }
         } else {
             // Close the sockets first: without a lease nothing can be written to them anyway, and they must be closed
@@ -375,6 +366,34 @@ impl<'a> ServingLoop<'a> {
         end
     }
 
+    /// Serves until a planned stop, then moves the clients to other nodes and returns the drain to finish.
+    async fn serve_and_move_clients(
+        &self,
+        listeners: &mut dyn Listeners,
+        quit: &CancellationToken,
+        stop: &CancellationToken,
+    ) -> Drain<'a> {
+        loop {
+            quit.run_until_cancelled(desired_state::wait_for_pause_state(&self.member.replication, true)).await;
+            self.leaving.send_replace(true);
+            self.member.is_serving.store(false, Ordering::SeqCst);
+            let mut drain = self.begin_drain(listeners).await;
+            let is_undone = tokio::select! {
+                biased;
+                () = drain.move_clients(|| self.pacing_limit(stop)) => false,
+                () = self.wait_for_undo(quit) => true,
+            };
+            // If the listeners fail to open, the next term retries and reports the error.
+            if !is_undone || listeners.open().await.is_err() {
+                return drain;
+            }
+            drain.cancel().await;
+            self.leaving.send_replace(false);
+            self.member.is_serving.store(true, Ordering::SeqCst);
+            tracing::info!("the drain was undone; the remaining clients stay connected");
+        }
+    }
+
     async fn end_term(&self, owner: Owner) {
         self.member.gate.end(owner.incarnation);
         self.member.replication.inbox_routes().stop_serving();
@@ -383,26 +402,37 @@ impl<'a> ServingLoop<'a> {
         self.member.replication.presence().stop_serving().await;
     }
 
-    /// Returns the MQTT addresses of the other serving nodes, separated by spaces. Addresses internal to Kubernetes are
-    /// omitted.
-    fn server_reference(&self) -> Option<Arc<str>> {
-        let groups = self.member.replication.groups();
-        let applied = groups.cluster().replica().read();
-        let others = applied.state.members().iter().filter(|(id, member)| {
-            let stays = !member.leaving && !applied.state.is_draining(**id);
-            **id != groups.me() && member.live_incarnation().is_some() && stays && groups.mesh().is_reachable(**id)
-        });
-        let addresses = others.filter_map(|(_, member)| member.addresses.mqtt.as_deref());
-        let addresses: Vec<&str> = addresses.filter(|address| !is_inside_kubernetes(address)).collect();
-        (!addresses.is_empty()).then(|| addresses.join(" ").into())
+    async fn begin_drain(&self, listeners: &mut dyn Listeners) -> Drain<'a> {
+        let replication = &self.member.replication;
+        let reason = match desired_state::is_leaving(replication) {
+            true => CloseReason::Moved,
+            false if PauseReason::current(replication) == Some(PauseReason::Drained) => CloseReason::Drained,
+            false => CloseReason::Shutdown,
+        };
+        listeners.close().await;
+        let groups = replication.groups();
+        self.member.broker.drainer.begin(reason, server_reference(groups, &serving_peers(groups)))
     }
 
-    /// Performs a planned stop: closes the listeners, disconnects the clients, releases their claims, and retires the
-    /// incarnation in the log.
-    async fn drain(&self, owner: Owner, listeners: &mut dyn Listeners, order: CloseReason) {
-        listeners.close().await;
-        let report =
-            self.member.broker.drainer.drain(self.member.config.drain_budget, order, self.server_reference()).await;
+    /// Returns the time over which a drain may still spread its disconnects.
+    fn pacing_limit(&self, stop: &CancellationToken) -> Duration {
+        let config = &self.member.config;
+        let limit = if stop.is_cancelled() { config.stop_pacing_max } else { config.drain_pacing_max };
+        if serving_peers(self.member.replication.groups()).is_empty() { limit.min(LAST_NODE_PACING_MAX) } else { limit }
+    }
+
+    /// Waits until the operator has undone the drain. Never returns for a node that is stopping or leaving.
+    async fn wait_for_undo(&self, quit: &CancellationToken) {
+        desired_state::wait_for_pause_state(&self.member.replication, false).await;
+        if quit.is_cancelled() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Completes a planned stop: closes the remaining connections, releases their claims, and retires the incarnation
+    /// in the log.
+    async fn finish_drain(&self, owner: Owner, drain: Drain<'_>) {
+        let report = drain.finish(self.member.config.drain_budget).await;
         if report.still_open > 0 || !report.all_released {
             tracing::warn!(
                 ?report,
@@ -428,10 +458,4 @@ impl<'a> ServingLoop<'a> {
             tracing::warn!(%error, "failed to retire the incarnation; it ends when its lease expires");
         }
     }
-}
-
-/// Returns true for pod and service names (`….svc`, `….svc.cluster.local`), which do not resolve outside Kubernetes.
-fn is_inside_kubernetes(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.split('.').any(|label| label == "svc")
 }

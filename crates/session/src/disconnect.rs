@@ -136,6 +136,7 @@ fn reason_string(cause: DisconnectCause) -> &'static str {
             CloseReason::NodeLost => "",
             CloseReason::Shutdown => "this node is shutting down",
             CloseReason::Drained => "this node is being drained; connect to another node",
+            CloseReason::Rebalanced => "connections are being rebalanced; connect to another node",
             CloseReason::Moved => "this node is leaving the cluster; connect to another node",
             CloseReason::NotAuthorized => "a permission was revoked",
             CloseReason::AuthenticationExpired => "the credentials have expired",
@@ -152,9 +153,9 @@ fn packet_before_connack(cause: DisconnectCause, code: ReasonCode, protocol: Pro
         Protocol::V5 => true,
     };
     let code = match cause {
-        DisconnectCause::ClosedByBroker(CloseReason::Shutdown | CloseReason::Drained | CloseReason::Moved) => {
-            ReasonCode::ServerUnavailable
-        }
+        DisconnectCause::ClosedByBroker(
+            CloseReason::Shutdown | CloseReason::Drained | CloseReason::Rebalanced | CloseReason::Moved,
+        ) => ReasonCode::ServerUnavailable,
         DisconnectCause::ClosedByBroker(_) | DisconnectCause::KeepAliveExpired => return DisconnectPacket::NoPacket,
         _ if has_code => code,
         _ => return DisconnectPacket::NoPacket,
@@ -192,7 +193,9 @@ fn reason_for_close(order: CloseReason) -> (DisconnectReason, Option<ReasonCode>
         CloseReason::Kick => (DisconnectReason::Kicked, Some(ReasonCode::AdministrativeAction)),
         CloseReason::NodeLost => (DisconnectReason::NodeLost, None),
         CloseReason::Shutdown => (DisconnectReason::ServerShutdown, Some(ReasonCode::ServerShuttingDown)),
-        CloseReason::Drained => (DisconnectReason::ServerShutdown, Some(ReasonCode::UseAnotherServer)),
+        CloseReason::Drained | CloseReason::Rebalanced => {
+            (DisconnectReason::ServerShutdown, Some(ReasonCode::UseAnotherServer))
+        }
         CloseReason::Moved => (DisconnectReason::ServerShutdown, Some(ReasonCode::ServerMoved)),
         CloseReason::NotAuthorized => (DisconnectReason::NotAuthorized, Some(ReasonCode::NotAuthorized)),
         CloseReason::AuthenticationExpired => {

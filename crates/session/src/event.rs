@@ -117,6 +117,8 @@ pub enum CloseReason {
     Shutdown,
     /// The node is draining but remains a cluster member.
     Drained,
+    /// The node has more than its share of the connections.
+    Rebalanced,
     /// The node is draining to leave the cluster permanently.
     Moved,
     /// A permission was revoked.

@@ -1,10 +1,11 @@
 //! A planned stop, and the end of a lease.
 
 use crate::world::{World, next, poll};
-use rollcall_broker::{BrokerConfig, ConnectionCommand, DrainReport, HeldClaim, OpenSocket};
+use rollcall_broker::{ConnectionCommand, DrainReport, HeldClaim, OpenSocket};
 use rollcall_session::{CloseReason, ConnectRefusal};
-use rollcall_types::DisconnectReason;
-use std::{sync::Arc, sync::atomic::Ordering, time::Duration};
+use rollcall_types::{DisconnectReason, Epoch};
+use std::{sync::atomic::Ordering, time::Duration};
+use tokio::time::{Instant, timeout};
 
 async fn clients(world: &World, count: usize) -> Vec<(OpenSocket, HeldClaim)> {
     let mut clients = vec![];
@@ -17,40 +18,63 @@ async fn clients(world: &World, count: usize) -> Vec<(OpenSocket, HeldClaim)> {
     clients
 }
 
-#[tokio::test]
-async fn b_131_a_drain_closes_in_waves_and_waits_for_the_sockets_and_the_releases() {
-    let world = Arc::new(World::new(BrokerConfig { drain_waves: 3, ..BrokerConfig::default() }));
-    let clients = clients(&world, 9).await;
-    let draining = {
-        let world = world.clone();
-        tokio::task::spawn_blocking(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-            runtime.block_on(world.broker.drainer.drain(
-                Duration::from_millis(1200),
-                CloseReason::Moved,
-                Some("n2:1883".into()),
-            ))
-        })
-    };
-    let notified = |clients: &[(OpenSocket, HeldClaim)]| {
-        clients.iter().filter(|(_, held)| held.connection().close_reason() == Some(CloseReason::Moved)).count()
-    };
-    let mut waves = vec![];
-    while notified(&clients) < 9 {
-        let now = notified(&clients);
-        if now > 0 && waves.last() != Some(&now) {
-            waves.push(now);
-        }
-        tokio::time::sleep(Duration::from_millis(2)).await;
+fn closing(clients: &[(OpenSocket, HeldClaim)]) -> usize {
+    clients.iter().filter(|(_, held)| held.connection().close_reason().is_some()).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_continues_as_clients_reconnect_and_keeps_the_rest_if_cancelled() {
+    let world = World::default();
+    let clients = clients(&world, 400).await;
+    let mut drain = world.broker.drainer.begin(CloseReason::Drained, None);
+    let mut moving = Box::pin(drain.move_clients(|| Duration::from_secs(180)));
+    assert!(timeout(Duration::from_secs(5), &mut moving).await.is_err());
+    assert_eq!(closing(&clients), 256);
+    let reconnected = clients[..10].iter().map(|(_, held)| (held.connection().client_id().clone(), Epoch(1000)));
+    world.store.elsewhere.lock().unwrap().extend(reconnected);
+    assert!(timeout(Duration::from_secs(1), moving).await.is_err());
+    drain.cancel().await;
+    assert_eq!(closing(&clients), 276, "each reconnect frees a slot and adds one");
+    world.connect("late").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_ends_in_time_if_no_client_reconnects() {
+    for (count, limit_s, expected_s) in [(9, 180, 0), (400, 180, 10), (400, 4, 4)] {
+        let world = World::default();
+        let (clients, start) = (clients(&world, count).await, Instant::now());
+        world.broker.drainer.begin(CloseReason::Shutdown, None).move_clients(|| Duration::from_secs(limit_s)).await;
+        assert_eq!((closing(&clients), start.elapsed().as_secs()), (count, expected_s));
     }
-    assert_eq!(waves, vec![3, 6], "three at a time, not all at once");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebalance_closes_the_newest_connections_before_its_cutoff() {
+    let world = World::default();
+    let (clients, shedder) = (clients(&world, 5).await, &world.broker.shedder);
+    let cutoff = shedder.cutoff();
+    let late = world.connect("late").await;
+    shedder.shed(2, cutoff, false, None).await;
+    assert_eq!((closing(&clients[..3]), closing(&clients[3..])), (0, 2));
+    assert_eq!(shedder.shed(9, cutoff, false, None).await.clients.len(), 3);
+    assert_eq!(late.connection().close_reason(), None);
+}
+
+#[tokio::test]
+async fn b_131_a_drain_waits_for_the_sockets_and_the_releases() {
+    let world = World::default();
+    let clients = clients(&world, 9).await;
+    let drain = world.broker.drainer.begin(CloseReason::Moved, Some("n2:1883".into()));
+    let mut draining = Box::pin(drain.finish(Duration::from_secs(5)));
+    assert!(poll(&mut draining).is_pending());
+    assert!(clients.iter().all(|(_, held)| held.connection().close_reason() == Some(CloseReason::Moved)));
     assert_eq!(world.broker.drainer.server_reference().as_deref(), Some("n2:1883"));
     assert_eq!(world.refused("late").await, ConnectRefusal::ShuttingDown);
     for (socket, held) in clients {
         held.release(DisconnectReason::ServerShutdown);
         drop(socket);
     }
-    assert_eq!(draining.await.unwrap(), DrainReport { notified: 9, still_open: 0, all_released: true });
+    assert_eq!(draining.await, DrainReport { notified: 9, still_open: 0, all_released: true });
     assert_eq!(world.store.released().len(), 9);
 }
 
@@ -59,7 +83,7 @@ async fn a_drain_ends_at_its_budget_even_if_a_socket_does_not_close() {
     let world = World::default();
     let clients = clients(&world, 1).await;
     world.store.all_released.store(false, Ordering::SeqCst);
-    let report = world.broker.drainer.drain(Duration::from_millis(60), CloseReason::Shutdown, None).await;
+    let report = world.broker.drainer.begin(CloseReason::Shutdown, None).finish(Duration::from_millis(60)).await;
     assert_eq!(report, DrainReport { notified: 1, still_open: 1, all_released: false });
     assert_eq!(
         next(clients[0].1.connection()),
@@ -75,7 +99,7 @@ async fn a_connect_under_way_when_the_drain_begins_is_refused_and_released() {
     let mut connecting = world.connecting("a");
     assert!(poll(&mut connecting).is_pending());
     let socket = world.broker.sockets.open();
-    let mut draining = Box::pin(world.broker.drainer.drain(Duration::from_secs(5), CloseReason::Shutdown, None));
+    let mut draining = Box::pin(world.broker.drainer.begin(CloseReason::Shutdown, None).finish(Duration::from_secs(5)));
     assert!(poll(&mut draining).is_pending());
     world.store.answer();
     assert_eq!(connecting.await.unwrap_err(), ConnectRefusal::ShuttingDown);

@@ -164,7 +164,8 @@ async fn a_node_without_a_lease_gives_no_session_away() {
 #[tokio::test]
 async fn a_drain_waits_for_the_sessions_that_go_along() {
     let (pair, held) = Pair::of_two().await;
-    let mut draining = Box::pin(pair.old.broker.drainer.drain(Duration::from_secs(10), CloseReason::Shutdown, None));
+    let mut draining =
+        Box::pin(pair.old.broker.drainer.begin(CloseReason::Shutdown, None).finish(Duration::from_secs(10)));
     assert!(poll(&mut draining).is_pending());
     held.release(DisconnectReason::ServerShutdown);
     assert!(poll(&mut draining).is_pending(), "its client may come for it");

@@ -158,6 +158,8 @@ pub enum AuditAction {
     DeleteDeviceIdentity,
     ImportDeviceIdentities,
     ReadDeviceKeys,
+    StartRebalance,
+    CancelRebalance,
 }
 
 impl AuditAction {
@@ -178,6 +180,8 @@ impl AuditAction {
             AuditAction::DeleteDeviceIdentity => "delete_device_identity",
             AuditAction::ImportDeviceIdentities => "import_device_identities",
             AuditAction::ReadDeviceKeys => "read_device_keys",
+            AuditAction::StartRebalance => "start_rebalance",
+            AuditAction::CancelRebalance => "cancel_rebalance",
         }
     }
 
@@ -192,6 +196,7 @@ impl AuditAction {
             | A::DeleteDeviceIdentity
             | A::ImportDeviceIdentities
             | A::ReadDeviceKeys => RESOURCES_FORMAT,
+            A::StartRebalance | A::CancelRebalance => 8,
         }
     }
 }

@@ -123,6 +123,8 @@ fn every_note_of_what_is_done_elsewhere_is_read_and_written_as_ever() {
     hold_in(2, "note-log-level", &[managed(("what a node logs", note(AuditAction::SetLogLevel, "n1", "info")))]);
     let actions = [("retry", AuditAction::RetryDeadLetters), ("delete", AuditAction::DeleteDeadLetters)];
     hold_in(7, "note-dead-letters", &actions.map(|(what, action)| managed((what, note(action, "out", "")))));
+    let actions = [("start", AuditAction::StartRebalance), ("cancel", AuditAction::CancelRebalance)];
+    hold_in(8, "note-rebalance", &actions.map(|(what, action)| managed((what, note(action, "", "")))));
 }
 
 #[test]

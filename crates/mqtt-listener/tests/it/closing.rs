@@ -132,8 +132,12 @@ async fn a_drain_tells_mqtt_5_clients_and_refuses_new_ones() {
     let mut three = world.connect(&v311("b", 60)).await;
     let mut silent = world.open().await;
     until("three sockets", || world.broker.sockets.count() == 3).await;
-    let report =
-        world.broker.drainer.drain(Duration::from_millis(800), CloseReason::Shutdown, Some("n2:1883".into())).await;
+    let report = world
+        .broker
+        .drainer
+        .begin(CloseReason::Shutdown, Some("n2:1883".into()))
+        .finish(Duration::from_millis(800))
+        .await;
     assert_eq!((report.notified, report.still_open, report.all_released), (2, 0, true));
     let rest = five.rest().await;
     assert_eq!(rest, b"\xe0\x0c\x8b\x0a\x1c\x00\x07n2:1883", "with a server reference");

@@ -20,6 +20,9 @@ const ADMIN_PASSWORD_FILE: &str = "ROLLCALL_ADMIN_PASSWORD_FILE";
 /// This setting has no configuration key, because the Helm chart also sets it for older images, which reject unknown
 /// keys.
 const ADMIN_FIREWALLED: &str = "ROLLCALL_ADMIN_FIREWALLED";
+/// The default of `node.stop_timeout_s`. The Helm chart and the systemd unit set it; older images ignore it, whereas
+/// they would reject the key.
+const STOP_TIMEOUT: &str = "ROLLCALL_STOP_TIMEOUT_S";
 /// The environment variable for the size of the data volume, as a Kubernetes quantity. It has no configuration key. An
 /// upgrade cannot resize the volume, so the defaults of `limits.inbox_bytes` and `integration.spool_bytes` are lowered
 /// to fit it.
@@ -60,6 +63,7 @@ pub(super) fn apply(
                 Some(bytes) => fit_limits_to_volume(merged, bytes),
                 None => merged.problems.push(format!("{VOLUME_SIZE} must be a size such as 8Gi, not {value:?}")),
             },
+            STOP_TIMEOUT => set_default(merged, "node.stop_timeout_s", &value, STOP_TIMEOUT),
             ADMIN_FIREWALLED => match value.to_ascii_lowercase().parse() {
                 Ok(firewalled) => special.admin_firewalled = firewalled,
                 Err(_) => merged.problems.push(format!("{ADMIN_FIREWALLED} must be true or false, not {value:?}")),
@@ -90,13 +94,20 @@ fn fit_limits_to_volume(merged: &mut MergedConfig, volume_bytes: u64) {
     lower_default(merged, "integration.spool_bytes", IntegrationConfig::default().spool_bytes, spool_share);
 }
 
-/// Sets `key` to `max` if its default is larger. An explicit value is kept: variables are applied in name order, so the
-/// one that sets this key has already been applied.
+/// Lowers the default of `key` to `max`.
 fn lower_default(merged: &mut MergedConfig, key: &str, default: u64, max: u64) {
-    if max < default && !merged.origins.contains_key(key) {
-        match apply_variable(merged, &variable_name(key), &max.max(1).to_string()) {
-            Ok(()) => _ = merged.origins.insert(key.to_owned(), Origin::Environment(VOLUME_SIZE.to_owned())),
-            Err(sentence) => merged.problems.push(sentence),
+    if max < default {
+        set_default(merged, key, &max.max(1).to_string(), VOLUME_SIZE);
+    }
+}
+
+/// Sets `key` on behalf of the variable `origin`. An explicit value is kept: variables are applied in name order, so the
+/// one that sets this key has already been applied.
+fn set_default(merged: &mut MergedConfig, key: &str, value: &str, origin: &str) {
+    if !merged.origins.contains_key(key) {
+        match apply_variable(merged, &variable_name(key), value) {
+            Ok(()) => _ = merged.origins.insert(key.to_owned(), Origin::Environment(origin.to_owned())),
+            Err(sentence) => merged.problems.push(sentence.replace(&variable_name(key), origin)),
         }
     }
 }

@@ -78,6 +78,10 @@ pub struct NodeConfig {
     pub advertise_host: String,
     /// This node's failure domain. If empty, the node is its own failure domain.
     pub zone: String,
+    /// The maximum time over which a drain or a leave moves the clients.
+    pub drain_timeout_s: u32,
+    /// How long the service manager waits after SIGTERM before it kills the node.
+    pub stop_timeout_s: u32,
     pub profile: Profile,
 }
 
@@ -88,6 +92,8 @@ impl Default for NodeConfig {
             data_dir: PathBuf::from("rollcall-data"),
             advertise_host: "127.0.0.1".to_owned(),
             zone: String::new(),
+            drain_timeout_s: 180,
+            stop_timeout_s: 30,
             profile: Profile::Default,
         }
     }

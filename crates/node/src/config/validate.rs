@@ -15,6 +15,7 @@ const ACCEPTED_SECRETS_MAX: usize = 4;
 const USERNAME_BYTES_MAX: usize = 256;
 /// Each partition is a Raft group on every node that has a replica, so their number is limited.
 const PARTITIONS_MAX: u16 = 1_024;
+const DRAIN_TIMEOUT_S_MAX: u32 = 86_400;
 /// Every new subscription is compared with each summary.
 const ROUTE_SUMMARIES_MAX: usize = 64;
 /// More replicas than this would slow every commit without making it safer.
@@ -83,6 +84,11 @@ impl Validator {
         self.check_name("node.name", &node.name);
         if node.data_dir.as_os_str().is_empty() {
             self.add_error("node.data_dir is empty; set it to the directory for this node's data");
+        }
+        for (key, seconds) in [("drain_timeout_s", node.drain_timeout_s), ("stop_timeout_s", node.stop_timeout_s)] {
+            if !(1..=DRAIN_TIMEOUT_S_MAX).contains(&seconds) {
+                self.add_error(format!("node.{key} must be from 1 to {DRAIN_TIMEOUT_S_MAX}, not {seconds}"));
+            }
         }
         if !is_host(&node.advertise_host) {
             self.add_error(format!(

@@ -71,7 +71,8 @@ fn kinds() -> Vec<Kind> {
             | Kind::IdentityPropose
             | Kind::IdentityRead
             | Kind::Alarms
-            | Kind::Statistics => {}
+            | Kind::Statistics
+            | Kind::Rebalance => {}
         }
     }
     all

@@ -38,6 +38,8 @@ pub(super) async fn run(boot: Boot, changed_lease_ms: Option<u32>) {
         rates: PerRate::default(),
         capacities: PerCapacity::default(),
         drain_budget: DRAIN_BUDGET,
+        drain_pacing_max: DRAIN_BUDGET,
+        stop_pacing_max: DRAIN_BUDGET,
         sys_interval: Duration::ZERO,
     };
     let gate = Arc::new(NodeLeaseGate::without_counter(config.lease));

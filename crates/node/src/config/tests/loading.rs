@@ -202,6 +202,14 @@ fn accepted_secrets_are_read_from_a_list_a_variable_or_a_file_and_are_redacted()
 }
 
 #[test]
+fn the_service_manager_sets_only_the_default_of_the_stop_timeout() {
+    let seconds = |text| load(text, &[("ROLLCALL_STOP_TIMEOUT_S", "55")]).unwrap().config.node.stop_timeout_s;
+    assert_eq!([seconds(""), seconds("node.stop_timeout_s = 9")], [55, 9]);
+    assert!(refused("", &[("ROLLCALL_STOP_TIMEOUT_S", "1m")])[0].contains("ROLLCALL_STOP_TIMEOUT_S must be"));
+    assert!(refused("node.drain_timeout_s = 0", &[])[0].contains("from 1 to 86400"));
+}
+
+#[test]
 fn invalid_accepted_secrets_are_rejected_without_being_shown() {
     for (lines, expected) in [
         ("accepted_secrets = ['hidden']", "without cluster.secret"),

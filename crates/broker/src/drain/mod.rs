@@ -1,13 +1,21 @@
-//! Drains the node for a planned stop: disconnects the clients in batches, then waits until their claims are released
-//! and their sessions have moved to other nodes.
+//! Drains the node for a planned stop: disconnects the clients as fast as other nodes accept them, then waits until
+//! their claims are released and their sessions have moved.
+
+mod closing;
+mod pacing;
+pub(crate) mod reconnects;
+pub(crate) mod shedding;
 
 use crate::{
-    config::BrokerConfig,
-    connection::{registry::Registry, sockets::Sockets},
+    client_session::ClientSession,
+    connection::{Connection, registry::Registry, sockets::Sockets},
     handover::Handover,
     resources::Resources,
 };
+use closing::{ClosingConnections, HANDSHAKE_TIMEOUT};
+use pacing::Schedule;
 use parking_lot::Mutex;
+use reconnects::ReconnectTracker;
 use rollcall_contracts::PresenceStore;
 use rollcall_session::CloseReason;
 use rollcall_types::DisconnectReason;
@@ -15,12 +23,9 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
 
-/// Fraction of the drain's time budget over which the client disconnects are spread. The rest is for closing sockets
-/// and releasing claims.
-const WAVES_FRACTION: f64 = 0.5;
-/// Maximum wait for clients to finish their QoS 2 handshakes after the last connections were asked to close. It is long
-/// enough for a Raft election.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+const PACING_INTERVAL: Duration = Duration::from_millis(200);
+/// A client that has not reconnected after this time no longer holds up the others.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum fraction of the time budget spent waiting for QoS 2 handshakes.
 const HANDSHAKE_FRACTION: f64 = 0.2;
 /// Fraction of the time budget after which the remaining sockets are closed by force.
@@ -40,7 +45,6 @@ pub struct DrainReport {
 
 /// Closes the connections of this node.
 pub struct Drainer {
-    config: Arc<BrokerConfig>,
     store: Arc<dyn PresenceStore>,
     registry: Arc<Registry>,
     sockets: Arc<Sockets>,
@@ -54,7 +58,6 @@ pub struct Drainer {
 impl Drainer {
     pub(crate) fn new(resources: &Resources, handover: &Arc<Handover>) -> Arc<Self> {
         Arc::new(Drainer {
-            config: resources.config.clone(),
             store: resources.store.clone(),
             registry: resources.registry.clone(),
             sockets: resources.sockets.clone(),
@@ -73,38 +76,27 @@ impl Drainer {
         self.sockets.set_draining(false);
     }
 
-    /// Rejects new CONNECTs and closes all connections in waves, which spreads the reconnects over time. Then waits
-    /// until all sockets are closed, all releases are applied and other nodes have fetched the sessions. Takes at most
-    /// `budget`.
+    /// Starts a drain: rejects new CONNECTs, but disconnects no client yet.
     ///
-    /// `order` is [`CloseReason::Shutdown`] for a stop (MQTT 5 DISCONNECT 0x8B), [`CloseReason::Drained`] for a temporary redirect
-    /// (0x9C) or [`CloseReason::Moved`] for a permanent one (0x9D). The last argument is sent as the Server Reference.
-    pub async fn drain(&self, budget: Duration, order: CloseReason, elsewhere: Option<Arc<str>>) -> DrainReport {
-        let start = Instant::now();
-        *self.server_reference.lock() = elsewhere;
+    /// `reason` is [`CloseReason::Shutdown`] for a stop (MQTT 5 DISCONNECT 0x8B), [`CloseReason::Drained`] for a
+    /// temporary redirect (0x9C) or [`CloseReason::Moved`] for a permanent one (0x9D).
+    pub fn begin(&self, reason: CloseReason, server_reference: Option<Arc<str>>) -> Drain<'_> {
+        *self.server_reference.lock() = server_reference;
         self.sockets.set_draining(true);
         self.sockets.close_pending();
-        let mut connections = self.registry.connections();
-        // Close the oldest connections first.
-        connections.sort_unstable_by_key(|connection| connection.number);
-        let notified = connections.len();
-        let waves = self.config.drain_waves.max(1);
-        let wave_size = notified.div_ceil(usize::try_from(waves).unwrap_or(1)).max(1);
-        let pause = budget.mul_f64(WAVES_FRACTION) / waves;
-        for (place, wave) in connections.chunks(wave_size).enumerate() {
-            if place > 0 {
-                sleep(pause).await;
-            }
-            for connection in wave {
-                connection.close_after_handshakes(order);
-            }
-        }
-        let _ =
-            timeout(HANDSHAKE_TIMEOUT.min(budget.mul_f64(HANDSHAKE_FRACTION)), self.sockets.wait_all_closed()).await;
-        for connection in &connections {
-            connection.request_close(order);
-        }
-        let sessions = connections.into_iter().map(|connection| connection.session.clone()).collect();
+        let mut remaining = self.registry.connections();
+        remaining.sort_unstable_by_key(|connection| connection.number);
+        let sessions = remaining.iter().map(|connection| connection.session.clone()).collect();
+        Drain { drainer: self, remaining, sessions, closing: ClosingConnections::new(reason) }
+    }
+
+    async fn wait_for_cleanup(
+        &self,
+        start: Instant,
+        budget: Duration,
+        sessions: Vec<Arc<ClientSession>>,
+    ) -> DrainReport {
+        let notified = sessions.len();
         if timeout_at(start + budget.mul_f64(FORCE_CLOSE_FRACTION), self.sockets.wait_all_closed()).await.is_err() {
             tracing::warn!(
                 left = self.sockets.count(),
@@ -150,5 +142,57 @@ impl Drainer {
     #[must_use]
     pub fn server_reference(&self) -> Option<Arc<str>> {
         self.server_reference.lock().clone()
+    }
+}
+
+/// A drain in progress.
+#[must_use]
+pub struct Drain<'a> {
+    drainer: &'a Drainer,
+    /// The connections that were not asked to close yet, oldest first.
+    remaining: Vec<Arc<Connection>>,
+    closing: ClosingConnections,
+    sessions: Vec<Arc<ClientSession>>,
+}
+
+impl Drain<'_> {
+    /// Disconnects the clients as fast as they reconnect to other nodes, and faster only to finish within `time_limit`.
+    /// That function is called repeatedly, so the caller can shorten the limit. This method is cancel-safe.
+    pub async fn move_clients(&mut self, time_limit: impl Fn() -> Duration) {
+        let mut reconnects = ReconnectTracker::new(self.drainer.store.clone(), RECONNECT_TIMEOUT);
+        let mut schedule = Schedule::new(self.remaining.len(), Instant::now(), time_limit());
+        loop {
+            self.remaining.retain(|connection| !connection.signals.is_closing());
+            let (now, remaining) = (Instant::now(), self.remaining.len());
+            schedule.shorten(remaining, now, time_limit());
+            let count = reconnects.available().max(schedule.overdue(remaining, now)).min(remaining);
+            for connection in self.remaining.drain(..count) {
+                reconnects.track(connection.client_id.clone(), connection.epoch);
+                self.closing.push(connection);
+            }
+            if self.remaining.is_empty() {
+                return;
+            }
+            sleep(PACING_INTERVAL).await;
+            self.closing.force_overdue();
+            reconnects.refresh().await;
+        }
+    }
+
+    /// Closes the remaining connections at once. Then waits until all sockets are closed, all releases are applied and
+    /// other nodes have fetched the sessions. Takes at most `budget`.
+    pub async fn finish(self, budget: Duration) -> DrainReport {
+        let (start, Drain { drainer, remaining, mut closing, sessions }) = (Instant::now(), self);
+        remaining.into_iter().for_each(|connection| closing.push(connection));
+        let patience = HANDSHAKE_TIMEOUT.min(budget.mul_f64(HANDSHAKE_FRACTION));
+        let _ = timeout(patience, drainer.sockets.wait_all_closed()).await;
+        drop(closing);
+        drainer.wait_for_cleanup(start, budget, sessions).await
+    }
+
+    /// Keeps the remaining connections and accepts CONNECTs again.
+    pub async fn cancel(self) {
+        self.closing.wait().await;
+        self.drainer.resume_serving();
     }
 }
