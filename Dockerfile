@@ -34,6 +34,7 @@ EXPOSE 1883 8083 8080 8081 7400
 EXPOSE 14567/udp
 # Checks liveness, not readiness: Swarm restarts unhealthy containers, and a lost quorum must not cause a restart.
 HEALTHCHECK --interval=5s --timeout=4s --start-period=30s --retries=3 CMD ["rollcall-healthcheck"]
-# `docker stop` sends SIGTERM, which drains the node.
+# `docker stop` sends SIGTERM, which drains the node. By default it kills the node after 10 s.
+ENV ROLLCALL_STOP_TIMEOUT_S=10
 ENTRYPOINT ["rollcall"]
 CMD ["server"]

@@ -17,14 +17,16 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # Draining takes a few seconds. Docker kills the node after this period.
+  # Docker kills a node that is still draining after this period. Keep ROLLCALL_STOP_TIMEOUT_S equal to it.
   stop_grace_period: 30s
 
 x-settings: &settings
+  ROLLCALL_STOP_TIMEOUT_S: "30"
   ROLLCALL_CLUSTER__NAME: compose
   ROLLCALL_CLUSTER__SEEDS: n1:7400,n2:7400,n3:7400
   ROLLCALL_CLUSTER__EXPECT_NODES: "3"
   ROLLCALL_CLUSTER__SECRET: ${ROLLCALL_SECRET:-change-me}
+  ROLLCALL_CLUSTER__ACCEPTED_SECRETS: ${ROLLCALL_ACCEPTED_SECRETS:-}
   ROLLCALL_ADMIN_PASSWORD: ${ROLLCALL_ADMIN_PASSWORD:-change-me-too}
   ROLLCALL_AUTH__BOOTSTRAP_USERS__0__USERNAME: user0
   ROLLCALL_AUTH__BOOTSTRAP_USERS__0__PASSWORD: ${ROLLCALL_USER0_PASSWORD:-secret0}

@@ -42,6 +42,10 @@ cluster:
 secrets:
   # -- Existing Secret with the keys `cluster-secret` and `admin-password`. If empty, the chart generates one at the first installation and keeps it. Required if you render the chart without cluster access (`helm template`, GitOps), because each rendering would generate new values. `admin-password` must be the current password of `admin`, because the hooks authenticate with it.
   existingSecret: ""
+  # -- Key of the Secret with the cluster secret in use. It must start with `cluster-secret`. The chart generates a missing key in its own Secret; see [Rotate the cluster secret](../../docs/operating/rotate-secret.md).
+  clusterSecretKey: cluster-secret
+  # -- Key of the previous cluster secret, which the nodes also accept during a rotation.
+  acceptedClusterSecretKey: ""
 
 # -- Users created at bootstrap, in addition to `admin`. Each has `username`, `role` (admin, operator, viewer, client), and either `password` or `existingSecret` with `name` and `key`. If neither is set, the chart generates a password and stores it in its Secret under `user-<username>`.
 users: []
@@ -159,7 +163,7 @@ podDisruptionBudget:
 shutdown:
   # -- Seconds between removing the pod from the Services and draining it, so that no client is routed to a stopping node.
   delaySeconds: 5
-  # -- Seconds until a node that is still draining is killed, including `shutdown.delaySeconds`.
+  # -- Seconds until a node that is still draining is killed, including `shutdown.delaySeconds`. The node moves its clients within two thirds of the rest.
   graceSeconds: 60
 
 preflight:

@@ -15,6 +15,8 @@ cluster:
     certManager: false
 secrets:
   existingSecret: ''
+  clusterSecretKey: cluster-secret
+  acceptedClusterSecretKey: ''
 config: {}
 listeners:
   address: 0.0.0.0

@@ -100,6 +100,28 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{- end -}}
 {{- end -}}
 
+{{- define "rollcall.clusterSecretKey" -}}
+{{ .Values.secrets.clusterSecretKey | default "cluster-secret" }}
+{{- end -}}
+
+{{- /* Fails if restarted pods would share no cluster secret with the running ones. Arguments: `root` and their `volumes`. */ -}}
+{{- define "rollcall.checkSecretRotation" -}}
+{{- $keys := list -}}
+{{- range .volumes -}}
+{{- range dig "projected" "sources" (list) . -}}
+{{- range dig "secret" "items" (list) . -}}
+{{- if hasSuffix "cluster-secret" .path -}}
+{{- $keys = append $keys .key -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $accepted := .root.Values.secrets.acceptedClusterSecretKey | default "" -}}
+{{- if and $keys (not (has (include "rollcall.clusterSecretKey" .root) $keys)) (not (has $accepted $keys)) -}}
+{{- fail (printf "the running nodes use the cluster secret under the key %s: set secrets.clusterSecretKey to it, or secrets.acceptedClusterSecretKey to rotate it" (first $keys)) -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "rollcall.tlsSecret" -}}
 {{ .Values.tls.secretName | default (printf "%s-tls" (include "rollcall.fullname" .)) }}
 {{- end -}}
@@ -210,6 +232,7 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{- /* If all pods are ready, their configured cluster name matches the name in their data. */ -}}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "rollcall.fullname" .) -}}
 {{- if eq (int (dig "status" "readyReplicas" 0 $running)) (int (dig "spec" "replicas" 0 $running) | default -1) -}}
+{{- include "rollcall.checkSecretRotation" (dict "root" . "volumes" $running.spec.template.spec.volumes) -}}
 {{- $names := list -}}
 {{- range (first $running.spec.template.spec.containers).env -}}
 {{- if eq .name "ROLLCALL_CLUSTER__NAME" -}}

@@ -17,6 +17,8 @@
   value: $(ROLLCALL_NODE__NAME).{{ include "rollcall.domain" . }}
 - name: ROLLCALL_NODE__DATA_DIR
   value: /var/lib/rollcall/data
+- name: ROLLCALL_STOP_TIMEOUT_S
+  value: {{ sub .Values.shutdown.graceSeconds .Values.shutdown.delaySeconds | max 1 | min 86400 | quote }}
 - name: ROLLCALL_VOLUME_SIZE
   value: {{ include "rollcall.volumeSize" . | quote }}
 {{- /* Not set by default, because older images reject the key. The node derives the default from the volume size. */}}
@@ -36,6 +38,10 @@
   value: {{ .Values.cluster.copies | quote }}
 - name: ROLLCALL_CLUSTER__SECRET_FILE
   value: /etc/rollcall/secrets/cluster-secret
+{{- if .Values.secrets.acceptedClusterSecretKey }}
+- name: ROLLCALL_CLUSTER__ACCEPTED_SECRETS_FILE
+  value: /etc/rollcall/secrets/accepted-cluster-secret
+{{- end }}
 {{- if and .Values.cluster.tls.enabled (not (and .Preflight .Values.cluster.tls.certManager)) }}
 - name: ROLLCALL_CLUSTER__TLS__CA_FILE
   value: /etc/rollcall/mesh-tls/ca.crt
@@ -147,6 +153,8 @@
 {{- /* If a Secret is missing, a node's pod waits for it. The preflight job starts anyway and reports the missing file. */ -}}
 {{- define "rollcall.volumes" -}}
 {{- $optional := .Preflight | default false -}}
+{{- /* The upgrade may generate a new cluster secret, so the preflight job reads a key that already exists. */ -}}
+{{- $standIn := ternary "admin-password" "" (and $optional (empty .Values.secrets.existingSecret)) -}}
 - name: secrets
   projected:
     defaultMode: 0440
@@ -155,8 +163,12 @@
           optional: {{ $optional }}
           name: {{ include "rollcall.secretName" . }}
           items:
-            - key: cluster-secret
+            - key: {{ $standIn | default (include "rollcall.clusterSecretKey" .) }}
               path: cluster-secret
+            {{- with .Values.secrets.acceptedClusterSecretKey }}
+            - key: {{ $standIn | default . }}
+              path: accepted-cluster-secret
+            {{- end }}
             - key: admin-password
               path: admin-password
       {{- range $place, $user := .Values.users }}

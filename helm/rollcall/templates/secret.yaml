@@ -18,7 +18,12 @@ metadata:
     helm.sh/resource-policy: keep
 type: Opaque
 data:
-  cluster-secret: {{ index $kept "cluster-secret" | default (randAlphaNum 48 | b64enc) | quote }}
+  {{- /* Earlier cluster secrets stay, because pods that have not restarted yet still mount them. */}}
+  {{- range concat (keys $kept) (list (include "rollcall.clusterSecretKey" .) .Values.secrets.acceptedClusterSecretKey) | compact | uniq | sortAlpha }}
+  {{- if hasPrefix "cluster-secret" . }}
+  {{ . }}: {{ index $kept . | default (randAlphaNum 48 | b64enc) | quote }}
+  {{- end }}
+  {{- end }}
   admin-password: {{ index $kept "admin-password" | default (randAlphaNum 24 | b64enc) | quote }}
   {{- range .Values.users }}
   {{- if not .existingSecret }}
