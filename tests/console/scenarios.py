@@ -286,6 +286,24 @@ def drains_a_node(t):
     browser.submit("Resume")
 
 
+def rebalances(t) -> None:
+    browser = t.browser
+    awaited("n2 serves again", lambda: len(t.call("GET", "rebalance")["nodes"]) == 3)
+    # The newest connections move first, so the fleet stays connected.
+    extra = [Device(f"extra-{number}", t.nodes[2]) for number in range(60)]
+    browser.click("Rebalance")
+    browser.fill("dialog", rate="1")
+    t.checks.view("rebalance")
+    browser.submit("Rebalance")
+    assert extra[-1].gone.wait(WITHIN_S), "the newest client stays on n3"
+    browser.shows("main", "disconnected at up to 1 per second")
+    browser.click("Stop rebalance")
+    browser.submit("Stop")
+    browser.shows("main", "The last rebalance was cancelled")
+    for device in extra:
+        device.close()
+
+
 def respects_roles(t):
     browser = t.browser
     browser.go("clients")
@@ -339,6 +357,7 @@ ALL = (
     watches_the_lag_of_a_kafka_sink,
     shows_every_view,
     drains_a_node,
+    rebalances,
     respects_roles,
     shows_the_api_page,
     never_shows_unknown_as_offline,

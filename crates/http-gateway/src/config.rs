@@ -4,7 +4,7 @@ use rollcall_cluster::Network;
 use rollcall_contracts::{
     AccessControl, Admission, Alarms, Backups, ClientControl, ConfiguredAuthenticator, DataPlane, DeviceIdentities,
     Diagnostics, Interests, LogLevel, Membership, PresenceFeeds, PresenceQueries, PresenceStore, QuotaInspector,
-    Readiness, Refusals, RetainedStore, Statistics,
+    Readiness, Rebalancer, Refusals, RetainedStore, Statistics,
     integration::{IntegrationAdmin, MessageTraces},
 };
 use rollcall_quota::FileBudget;
@@ -168,6 +168,7 @@ pub struct Dependencies {
     pub diagnostics: Arc<dyn Diagnostics>,
     /// Its futures are polled in `runtime`'s context.
     pub statistics: Arc<dyn Statistics>,
+    pub rebalancer: Arc<dyn Rebalancer>,
     /// Its futures are polled in `runtime`'s context.
     pub identities: Arc<dyn DeviceIdentities>,
     /// Its futures are polled in `runtime`'s context.

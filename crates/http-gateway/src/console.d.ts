@@ -51,6 +51,9 @@ declare namespace Api {
     id: number; name: string; zone: string | null; mesh: string; partitions: number;
     alive: boolean; leaving: boolean; draining: boolean; votes: boolean;
   }
+  interface Rebalance {
+    state: "running" | "balanced" | "cancelled" | "incomplete"; reason: string | null; rate: number; disconnected: number; reconnected: number;
+  }
   interface Partition { partition: number; leader: number | null; moving: boolean; replicas: number[]; lags?: (number | null)[] }
   interface Figures {
     online: number; sessions: number; subscriptions: number;

@@ -97,6 +97,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "views/cluster/nodes.js" SCRIPT,
     "views/cluster/quota.js" SCRIPT,
     "views/cluster/raft.js" SCRIPT,
+    "views/cluster/rebalance.js" SCRIPT,
     "views/integration/connectors.js" SCRIPT,
     "views/integration/resource_form.js" SCRIPT,
     "views/integration/resources.js" SCRIPT,

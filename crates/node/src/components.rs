@@ -16,6 +16,7 @@ use crate::{
     membership::{join_readiness::JoinReadiness, management::ReplicatedMembership},
     memory::ProcessMemory,
     quota::{capacity_share::CapacityShare, rate_share::NodeQuota},
+    rebalance::ConnectionRebalancer,
     resources::ResourceCompiler,
     settings,
     statistics::LoadSampler,
@@ -64,6 +65,7 @@ pub(crate) struct Components {
     pub(crate) quota: Arc<NodeQuota>,
     pub(crate) alarms: Arc<AlarmMonitor>,
     pub(crate) statistics: Arc<LoadSampler>,
+    pub(crate) rebalancer: Arc<ConnectionRebalancer>,
     admission: Arc<Admission>,
     authenticators: Arc<[ConfiguredAuthenticator]>,
 }
@@ -156,6 +158,7 @@ impl Components {
         member.replication.follow_feeds(&[member.feed_reader()]);
         let join_readiness = Arc::new(JoinReadiness::new(member.replication.groups().clone(), directory.clone())?);
         Ok(Components {
+            rebalancer: Arc::new(ConnectionRebalancer::new(member.clone(), config.node.name.clone())),
             statistics: Arc::new(LoadSampler::new(member.clone(), alarm_sources.metrics.clone())),
             alarms: Arc::new(AlarmMonitor::new(config, alarm_sources, member.clone(), integration.clone())),
             store,
@@ -194,6 +197,7 @@ impl Components {
             refusals: broker.refusals.clone(),
             diagnostics: broker.diagnostics.clone(),
             statistics: self.statistics.clone(),
+            rebalancer: self.rebalancer.clone(),
             identities: replication.identities().clone(),
             alarms: self.alarms.clone(),
             access: Arc::new(ReplicatedAccess::new(

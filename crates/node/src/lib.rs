@@ -24,6 +24,7 @@ mod peers;
 mod quic_reset_key;
 mod quota;
 mod readiness;
+mod rebalance;
 mod resources;
 mod settings;
 mod statistics;

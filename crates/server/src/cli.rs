@@ -14,6 +14,7 @@ use crate::management::resources::ResourcesCommand;
 use crate::management::{
     audit::AuditArguments,
     block_rules::BlockRulesCommand,
+    rebalance::RebalanceArguments,
     retained::RetainedCommand,
     subscriptions::{PrefixArguments, SubscriptionsCommand},
     tokens::TokensCommand,
@@ -100,9 +101,14 @@ pub(crate) enum Command {
     Nodes(NodesArguments),
     /// Move all clients and leaderships off a node, or undo that.
     ///
-    /// The node disconnects its clients in batches. It remains a member, and stays drained across restarts until
-    /// `--undo`.
+    /// The node disconnects its clients as fast as the other nodes accept them. It remains a member, and stays drained
+    /// across restarts until `--undo`.
     Drain(DrainArguments),
+    /// Even out client connections across the nodes.
+    ///
+    /// The fuller nodes disconnect clients, each at most once, until every node is within 5 % of the mean. Prints the
+    /// progress, and exits with 1 if the rebalance ends before that.
+    Rebalance(RebalanceArguments),
     /// Show or change a running node's log level.
     ///
     /// Affects only the addressed node, until it exits. The level at startup is telemetry.log_level.

@@ -72,6 +72,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Backup(arguments) => management::backup::backup(&arguments),
         Command::Restore(arguments) => management::backup::restore(&arguments),
         Command::Drain(arguments) => management::drain(&arguments),
+        Command::Rebalance(arguments) => management::rebalance::rebalance(&arguments),
         Command::Refusals(arguments) => management::refusals::list(&arguments),
         Command::LogLevel(arguments) => management::log_level::log_level(&arguments),
         Command::Users(command) => management::users::run(&command),

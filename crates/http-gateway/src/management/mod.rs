@@ -23,6 +23,7 @@ mod openapi;
 mod path;
 mod problems;
 mod quota;
+mod rebalance;
 mod refusals;
 mod resources;
 mod schemas;
@@ -174,6 +175,11 @@ impl Call<'_> {
             Endpoint::Drain(name) => match method {
                 Method::DELETE => members::undrain(call, &name).await,
                 _ => members::drain(call, &name).await,
+            },
+            Endpoint::Rebalance => match method {
+                Method::POST => rebalance::start(call, request).await,
+                Method::DELETE => rebalance::cancel(call).await,
+                _ => Ok(rebalance::get(call).await),
             },
             Endpoint::Node(name) => members::leave(call, &name).await,
             Endpoint::Users if method == Method::POST => access::user_import::import(call, request).await,

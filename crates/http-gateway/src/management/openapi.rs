@@ -8,7 +8,7 @@ use super::{
     alarms, backup, clients, cluster, diagnostics, identities, integration, log_level, members,
     messaging::{interests, messages, retained, sessions, subscriptions, will},
     path::all_routes,
-    quota, refusals, resources,
+    quota, rebalance, refusals, resources,
     schemas::ProblemShape,
     statistics,
 };
@@ -128,6 +128,9 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         backup::restore,
         members::drain,
         members::undrain,
+        rebalance::get,
+        rebalance::start,
+        rebalance::cancel,
         resources::kinds,
     ),
     components(schemas(ProblemShape)),

@@ -10,6 +10,7 @@ use rollcall_contracts::{DynResourceKind, RESOURCE_KINDS, Role};
 
 const GET_PUT_DELETE_METHODS: &str = "GET, HEAD, PUT, DELETE";
 const GET_POST_METHODS: &str = "GET, HEAD, POST";
+const GET_POST_DELETE_METHODS: &str = "GET, HEAD, POST, DELETE";
 const GET_DELETE_METHODS: &str = "GET, HEAD, DELETE";
 const GET_PUT_METHODS: &str = "GET, HEAD, PUT";
 const DRAIN_METHODS: &str = "POST, DELETE";
@@ -28,6 +29,7 @@ pub(super) enum Endpoint {
     LogLevel,
     Node(String),
     Drain(String),
+    Rebalance,
     Partitions,
     Clients,
     Client(String),
@@ -131,6 +133,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("nodes", READ_METHODS, Role::Admin, |_, _| Endpoint::Nodes),
     route("nodes/{name}", MEMBER_METHODS, Role::Operator, |name, _| Endpoint::Node(name)),
     route("nodes/{name}/drain", DRAIN_METHODS, Role::Operator, |name, _| Endpoint::Drain(name)),
+    route("rebalance", GET_POST_DELETE_METHODS, Role::Operator, |_, _| Endpoint::Rebalance),
     route("partitions", READ_METHODS, Role::Admin, |_, _| Endpoint::Partitions),
     route("quota", READ_METHODS, Role::Admin, |_, _| Endpoint::Quota),
     route("log-level", GET_PUT_METHODS, Role::Operator, |_, _| Endpoint::LogLevel),

@@ -8,7 +8,7 @@ impl Problem {
     pub(crate) const NO_SUCH_PATH: Problem = Problem::new(
         StatusCode::NOT_FOUND,
         "not_found",
-        "no such path; /api/v1/ serves cluster, nodes, partitions, quota, log-level, clients, sessions, \
+        "no such path; /api/v1/ serves cluster, nodes, rebalance, partitions, quota, log-level, clients, sessions, \
          presence/events, topics, shared-groups, retained, messages, users, policies, authenticators, \
          block-rules, tokens, certificate-authorities, certificates, device-identities, device-keys, alarms, \
          stats, refusals, trace, subscribe, audit, backup, resource-kinds and each kind that it lists. URL-encode a \

@@ -8,6 +8,7 @@ mod integration;
 pub(crate) mod messages;
 pub(crate) mod node;
 pub(crate) mod presence;
+mod rebalance;
 
 use crate::{
     fakes::{
@@ -253,6 +254,7 @@ pub(crate) fn parts(world: &Arc<World>, runtime: &Runtime) -> Dependencies {
         refusals: fake.clone(),
         diagnostics: fake.clone(),
         statistics: fake.clone(),
+        rebalancer: Arc::<rebalance::FakeRebalancer>::default(),
         identities: Arc::new(integration::Unconfigured),
         alarms: Arc::new(integration::Unconfigured),
         retained: fake.clone(),

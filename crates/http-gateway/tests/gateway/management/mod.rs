@@ -10,6 +10,7 @@ mod diagnostics;
 mod imports;
 mod live_streams;
 pub(crate) mod messages;
+mod rebalance;
 pub(crate) mod resources;
 mod statistics;
 

@@ -8,6 +8,7 @@ import { number, plural, rate } from "../../ui/format.js";
 import { Button, Card, Notice, Page, badge, code, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
+import { RebalanceButton, RebalanceProgress } from "./rebalance.js";
 
 /** @param {Api.Member} node */
 function state({ alive, draining, leaving }) {
@@ -23,7 +24,7 @@ function drain({ name, draining }, online) {
     title: draining ? `Resume ${name}?` : `Drain ${name}?`,
     intro: draining ? "The node accepts clients again. Clients that moved stay where they are." : html`
       <ul>
-        <li>Its ${clients} will be disconnected in batches. MQTT 5 clients are referred to another node.</li>
+        <li>Its ${clients} will be disconnected as fast as the other nodes accept them. MQTT 5 clients are referred to another node.</li>
         <li>It gives up its Raft leaderships and reports that it is not ready.</li>
         <li>It remains a member with its replicas, and stays drained until you resume it, even after a restart.</li>
       </ul>`,
@@ -75,10 +76,17 @@ export function Nodes() {
   const stats = useQuery(`stats?since=${Number.MAX_SAFE_INTEGER}`, FAST_MS);
   const load = (/** @type {Api.Member} */ { name }) => (stats.error ? undefined : stats.data?.nodes.find(({ node }) => node === name));
   const here = loaded.data?.node;
+  /** @type {Loaded<{ rebalance: Api.Rebalance | null }>} */
+  const latest = useQuery("rebalance", FAST_MS);
+  const rebalance = latest.error ? undefined : latest.data?.rebalance;
+  const actions = here && html`
+    <${RebalanceButton} rebalance=${rebalance} />
+    <${Button} needs="operator" onClick=${() => editLogLevel(here)}>Log level<//>`;
   return html`
-    <${Page} title="Nodes" intro=${here && `This console is served by ${here}.`} actions=${here && html`<${Button} needs="operator" onClick=${() => editLogLevel(here)}>Log level<//>`}>
+    <${Page} title="Nodes" intro=${here && `This console is served by ${here}.`} actions=${actions}>
       ${whenLoaded(loaded, (cluster) => html`
         ${cluster.missing_quorum && html`<${Notice} tone="bad">The cluster has ${cluster.missing_quorum}.<//>`}
+        ${rebalance && html`<${RebalanceProgress} rebalance=${rebalance} />`}
         <${Card}>
           ${table(cluster.members, {
             label: "Nodes",
