@@ -301,7 +301,7 @@ def rebalances(t) -> None:
     browser.submit("Stop")
     browser.shows("main", "The last rebalance was cancelled")
     for device in extra:
-        device.close()
+        device.disconnect()
 
 
 def respects_roles(t):
