@@ -108,7 +108,7 @@ class Values(unittest.TestCase):
         known["limits"] |= {"client_queue_messages": 0, "client_queue_bytes": 0}
         environment = variables(Rendered().node(), {"metadata.name": ""})
         set_here = {name.removeprefix("ROLLCALL_").lower() for name in environment}
-        refused = {"cluster": {"secret", "tls"}, "node": {"zone", "profile"}}
+        refused = {"cluster": {"secret", "accepted_secrets", "tls"}, "node": {"zone", "profile", "stop_timeout_s"}}
         # These follow from the chart's own `integration` values.
         refused["integration"] = {"spool_bytes", "secrets_dir"}
         for section, keys in known.items():
