@@ -1,5 +1,6 @@
 //! Command-line options of `rollcall bench`.
 
+use crate::fleet::FleetArguments;
 use clap::{Args, Subcommand, ValueEnum};
 use rollcall_terminal::account::AccountArguments;
 use serde::Serialize;
@@ -36,6 +37,16 @@ pub(crate) enum BenchCommand {
     /// Run the steps in order, with the same ids. Clients use MQTT 3.1.1 at QoS 1. Exits with 1 if the step fails or
     /// times out for any session.
     Sessions(BenchSessionsArguments),
+    /// Run a fleet of devices while you kill or restart nodes, then check every status and every message.
+    ///
+    /// Each device has its own user, a will and a reconnect backoff, and sends numbered QoS 1 messages to a backend
+    /// with a persistent session. The run deletes what it has created; each deleted user takes one of the audit log's
+    /// 1000 records. Exits with 1 if a device does not return, a status is wrong, or an acknowledged message is lost or
+    /// out of order.
+    Fleet(Box<FleetArguments>),
+    /// Run a share of the devices of `bench fleet`, which starts this command.
+    #[command(hide = true)]
+    FleetWorker,
     /// Start clusters on this machine, measure them beside the other brokers in PATH, and print a Markdown table.
     ///
     /// Finds mosquitto, nats-server, rabbitmq-server, and the example bare_server. All servers listen on loopback, and

@@ -10,6 +10,7 @@
 mod arguments;
 mod connect;
 mod devices;
+mod fleet;
 mod ids;
 mod latency;
 mod pace;
@@ -40,6 +41,8 @@ pub fn run(arguments: &BenchArguments) -> Result<(), Failure> {
         BenchCommand::Publish(arguments) => publish::run(arguments),
         BenchCommand::Storm(arguments) => storm::run(arguments),
         BenchCommand::Sessions(arguments) => sessions::run(arguments),
+        BenchCommand::Fleet(arguments) => fleet::run(arguments),
+        BenchCommand::FleetWorker => fleet::run_worker(),
         BenchCommand::Suite(arguments) => suite::run(arguments),
     }
 }

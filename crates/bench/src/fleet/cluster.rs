@@ -1,0 +1,139 @@
+//! The HTTP calls of a run: status queries, creating its users, and deleting what it has stored.
+
+use super::{
+    api::Api,
+    plan::{RunId, password_hash},
+};
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::failure::Failure;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+/// Far below the API's limit, because a batch must fit into one node's share of the message quota.
+const STATUS_BATCH: u32 = 100;
+const IMPORT_BATCH: usize = 1_000;
+const PAGE_SIZE: usize = 500;
+const DELETES_IN_FLIGHT_MAX: usize = 16;
+
+fn unexpected(path: &str) -> Failure {
+    Failure::new(format!("unexpected response from {path}; check that the URLs belong to a Rollcall cluster"))
+}
+
+/// Returns the status of the first `devices` devices.
+pub(super) async fn query_status(api: &mut Api, run: &RunId, devices: u32) -> Result<Vec<bool>, Failure> {
+    const PATH: &str = "/client-ids/status";
+    let mut online = Vec::new();
+    for first in (0..devices).step_by(STATUS_BATCH as usize) {
+        let ids: Vec<String> = (first..devices.min(first + STATUS_BATCH)).map(|number| run.device_id(number)).collect();
+        let response = api.call("POST", PATH, &json!({ "client_ids": ids }).to_string()).await?;
+        for index in 0..ids.len() {
+            online.push(response["results"][index]["online"].as_bool().ok_or_else(|| unexpected(PATH))?);
+        }
+    }
+    Ok(online)
+}
+
+/// Checks that the caller may create users, and changes nothing.
+pub(super) async fn check_admin(api: &mut Api, run: &RunId, key: &[u8; 32]) -> Result<(), Failure> {
+    import(api, &[run.backend_id()], key, true).await
+}
+
+/// Creates the backend's user last, so a node that accepts the backend knows all devices.
+pub(super) async fn create_users(api: &mut Api, run: &RunId, key: &[u8; 32], devices: u32) -> Result<(), Failure> {
+    let names: Vec<String> = (0..devices).map(|number| run.device_id(number)).chain([run.backend_id()]).collect();
+    for batch in names.chunks(IMPORT_BATCH) {
+        import(api, batch, key, false).await?;
+    }
+    Ok(())
+}
+
+async fn import(api: &mut Api, names: &[String], key: &[u8; 32], dry_run: bool) -> Result<(), Failure> {
+    const PATH: &str = "/api/v1/users";
+    let user = |name: &String| json!({ "username": name, "password_hash": password_hash(key, name) });
+    let body = json!({ "users": names.iter().map(user).collect::<Value>(), "replace": false, "dry_run": dry_run });
+    let response = api.call("POST", PATH, &body.to_string()).await?;
+    for (index, name) in names.iter().enumerate() {
+        match response["users"][index]["result"].as_str().ok_or_else(|| unexpected(PATH))? {
+            // A retried request finds its own users unchanged.
+            "created" | "unchanged" => {}
+            result => return Err(Failure::new(format!("cannot create the user {name}: {result}"))),
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the run's sessions, users and retained messages, and returns their number.
+pub(super) async fn delete_run(api: &mut Api, run: &RunId) -> Result<usize, Failure> {
+    let names = run.name_prefix();
+    let sessions = delete_sorted(api, "sessions", "client_id", &names).await?;
+    let users = delete_sorted(api, "users", "username", &names).await?;
+    // Last, because deleting a session can publish its will.
+    Ok(sessions + users + delete_retained(api, &run.topic_prefix()).await?)
+}
+
+/// Deletes the items whose `key` has the prefix, from a collection that is sorted by that key.
+async fn delete_sorted(api: &mut Api, collection: &str, key: &str, prefix: &str) -> Result<usize, Failure> {
+    let (mut after, mut deleted) = (prefix.to_owned(), 0);
+    loop {
+        let path = format!("/api/v1/{collection}?limit={PAGE_SIZE}&after={}", encode_segment(&after));
+        let page = api.call("GET", &path, "").await?;
+        let names = names_with_prefix(&page[collection], key, prefix).ok_or_else(|| unexpected(&path))?;
+        deleted += delete_all(api, collection, &names).await?;
+        match page["next"].as_str() {
+            Some(next) if next.starts_with(prefix) && next > after.as_str() => next.clone_into(&mut after),
+            _ => return Ok(deleted),
+        }
+    }
+}
+
+async fn delete_retained(api: &mut Api, prefix: &str) -> Result<usize, Failure> {
+    let (mut cursor, mut deleted) = (String::new(), 0);
+    loop {
+        let path = format!("/api/v1/retained?limit={PAGE_SIZE}&prefix={}{cursor}", encode_segment(prefix));
+        let page = api.call("GET", &path, "").await?;
+        let topics = names_with_prefix(&page["retained"], "topic", prefix).ok_or_else(|| unexpected(&path))?;
+        deleted += delete_all(api, "retained", &topics).await?;
+        let Some(next) = page["cursor"].as_str() else { return Ok(deleted) };
+        cursor = format!("&cursor={}", encode_segment(next));
+    }
+}
+
+fn names_with_prefix<'a>(items: &'a Value, key: &str, prefix: &str) -> Option<Vec<&'a str>> {
+    Some(
+        items
+            .as_array()?
+            .iter()
+            .filter_map(|item| item[key].as_str())
+            .filter(|name| name.starts_with(prefix))
+            .collect(),
+    )
+}
+
+async fn delete_all(api: &Api, collection: &str, names: &[&str]) -> Result<usize, Failure> {
+    let mut tasks = JoinSet::new();
+    for share in names.chunks(names.len().div_ceil(DELETES_IN_FLIGHT_MAX).max(1)) {
+        let paths: Vec<_> = share.iter().map(|name| format!("/api/v1/{collection}/{}", encode_segment(name))).collect();
+        let mut api = api.fork();
+        tasks.spawn_local(async move {
+            for path in paths {
+                api.call("DELETE", &path, "").await?;
+            }
+            Ok(())
+        });
+    }
+    tasks.join_all().await.into_iter().collect::<Result<(), Failure>>()?;
+    Ok(names.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_of_the_run_are_selected_for_deletion() {
+        let run: RunId = "00000000000a".parse().unwrap();
+        let names = [&run.device_id(7), "bench-fleet-00000000000ab", "bench-fleet-00000000000b-7", "user0"];
+        let page = names.iter().map(|name| json!({ "username": name })).collect();
+        assert_eq!(names_with_prefix(&page, "username", &run.name_prefix()).unwrap(), [names[0]]);
+    }
+}
