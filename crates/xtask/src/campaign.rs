@@ -22,7 +22,7 @@ const SEEDS_PER_SECOND: u64 = 1_000_000;
 
 /// The name and the xtask arguments of each bug-finding tool. Randomized tools use new seeds in each pass through this
 /// list; `SEED` is replaced with the first seed of the pass.
-const PARTS: [(&str, &[&str]); 18] = [
+const PARTS: [(&str, &[&str]); 21] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
     ("raft", &["raft-simulate", "--seeds", "500", "--first", "SEED"]),
@@ -36,6 +36,9 @@ const PARTS: [(&str, &[&str]); 18] = [
     ("openapi", &["openapi"]),
     ("upgrade", &["upgrade"]),
     ("soak", &["soak"]),
+    ("fleet-kill", &["fleet", "kill"]),
+    ("fleet-soak", &["fleet", "soak", "--minutes", "15"]),
+    ("fleet-logins", &["fleet", "logins"]),
     ("storm", &["storm"]),
     ("outages", &["outages"]),
     ("kubernetes", &["kubernetes"]),

@@ -9,6 +9,7 @@
 mod campaign;
 mod descendants;
 mod earlier_release;
+mod fleet;
 mod plan;
 mod properties;
 mod step;
@@ -56,7 +57,7 @@ enum Command {
     /// drills and long load tests. Continues after a failure, and writes `report.md` to a new directory in
     /// `target/campaign/`.
     Campaign {
-        /// Start more rounds with new seeds until this many minutes have passed. One round takes about two hours.
+        /// Start more rounds with new seeds until this many minutes have passed. One round takes about three hours.
         #[arg(long, default_value_t = 0)]
         minutes: u64,
         /// Run only these parts (comma-separated).
@@ -149,6 +150,9 @@ enum Command {
         #[arg(long, default_value_t = 2000)]
         rate: u64,
     },
+    /// Run a large fleet on default settings. Uses a release build, or the binary in `ROLLCALL_BIN`.
+    #[command(subcommand)]
+    Fleet(fleet::Scenario),
     /// Reconnect clients in a tight loop while three nodes are killed and restarted, and check that all event consumers
     /// see the same history.
     Storm {
@@ -261,6 +265,7 @@ fn main() -> ExitCode {
         Command::Upgrade { from } => return run_with_earlier_releases(from, usize::MAX, plan::upgrade),
         Command::Kubernetes { from } => return run_with_earlier_releases(from, 1, plan::kubernetes),
         Command::Soak { minutes, rate } => (plan::soak(minutes, rate), false),
+        Command::Fleet(scenario) => (fleet::steps(scenario), false),
         Command::Storm { clients, events } => (plan::storm(clients, events), false),
         Command::Outages { messages, silence_s } => (plan::outages(messages, silence_s), false),
         Command::Watched { seconds, timings, program } => return run_test_binary(seconds, timings, &program),

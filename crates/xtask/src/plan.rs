@@ -14,7 +14,7 @@ const TEST_IDLE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// two cores.
 const DRILL_TIMEOUT: Duration = Duration::from_secs(25 * 60);
 
-fn step(name: &'static str, arguments: &[&str], failure_hint: &'static str) -> Step {
+pub(crate) fn step(name: &'static str, arguments: &[&str], failure_hint: &'static str) -> Step {
     let arguments = arguments.iter().map(|argument| (*argument).to_owned()).collect();
     Step {
         name,

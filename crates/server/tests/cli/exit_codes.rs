@@ -146,6 +146,7 @@ const IN_VAIN: &[&str] = &[
     "bench publish --target NOBODY --clients 1",
     "bench storm --target NOBODY --count 1 --within-s 1",
     "bench sessions resume --target NOBODY --count 1 --timeout-ms 200",
+    "bench fleet --shared-user --target NOBODY --status-url http://NOBODY --admin-url http://NOBODY",
     "bench suite --baseline /nowhere/rollcall",
     "config check /nowhere/a.toml",
     "config show --config /nowhere/a.toml",

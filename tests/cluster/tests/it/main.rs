@@ -13,6 +13,7 @@ mod common;
 mod demo;
 mod faults;
 mod first_day;
+mod fleet;
 mod guide;
 mod importing;
 mod inboxes;

@@ -1,0 +1,27 @@
+//! Fleets on clusters with default settings. The scenarios are small unless variables named `ROLLCALL_FLEET_…` scale
+//! them, as `cargo xtask fleet` does.
+
+mod bench;
+mod command;
+mod login_overload;
+mod node_loss;
+mod soak;
+mod usage;
+
+use rollcall_test_cluster::{Cluster, Options};
+
+/// Returns the value of `ROLLCALL_FLEET_{name}`.
+fn scale(name: &str) -> Option<u64> {
+    let variable = format!("ROLLCALL_FLEET_{name}");
+    let text = std::env::var(&variable).ok()?;
+    Some(
+        text.parse()
+            .ok()
+            .filter(|number| *number > 0)
+            .unwrap_or_else(|| panic!("{variable} must be a positive number")),
+    )
+}
+
+fn default_cluster(nodes: usize) -> Cluster {
+    Cluster::start(Options { nodes, ..Options::server_defaults() })
+}
