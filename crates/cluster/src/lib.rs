@@ -45,6 +45,7 @@ pub use access::managed::{
     AuditAction, CONDITION_TAGS_MAX, Condition, ManagedChange, ManagedRequest, NOTE_BYTES_MAX, PasswordHash,
 };
 pub use access::policy_import::{PolicyImport, PolicyImportPlan, PolicyImportResult};
+pub use access::policy_set::{PolicyChange, PolicySet};
 pub use access::scram_keys::{SCRAM_KEY_BYTES, ScramKeys};
 pub use access::user::{Role, USERNAME_BYTES_MAX, User, UserError};
 pub use access::user_import::{
@@ -71,8 +72,8 @@ pub use outcome::{ClusterOutcome, ClusterRefusal};
 pub use policy::{
     ANONYMOUS_CLIENTS, ANONYMOUS_POLICY_FORMAT, AccessRequest, AclClaim, Action, AnonymousAccess, BLOCK_EXCLUDES_MAX,
     BlockKind, BlockRule, CertificateFields, CompiledBlockRules, CompiledPolicies, CredentialRules, DEFAULT_POLICY,
-    DecidedBy, Decision, Effect, MOSQUITTO_VARIABLE_HINT, Network, Policy, PolicyError, RESERVED_TOPICS,
-    RetainCondition, has_mosquitto_variable,
+    DecidedBy, Decision, Effect, MOSQUITTO_VARIABLE_HINT, Network, Policy, PolicyError, ProposedPolicies, PublishProbe,
+    RESERVED_TOPICS, RetainCondition, UnreachablePolicy, has_mosquitto_variable, unreachable_policies,
 };
 pub use redundancy::MissingRedundancy;
 pub use rejoin::{RejoinRejection, RejoinRequest};

@@ -2,7 +2,7 @@
 
 use crate::{
     Actor, ApiToken, Authority, BlockRule, CertificateState, DeviceCertificate, IMPORT_FORMAT, Policy, PolicyImport,
-    RESOURCES_FORMAT, ResourceBatch, ResourceKey, ResourcePut, Role, ScramKeys, User, UserImport,
+    PolicySet, RESOURCES_FORMAT, ResourceBatch, ResourceKey, ResourcePut, Role, ScramKeys, User, UserImport,
 };
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -137,6 +137,8 @@ pub enum ManagedChange {
     ImportUsers(UserImport),
     /// Stores a set of policies atomically. It is refused with `ConditionFailed` if a differing set must be kept.
     ImportPolicies(PolicyImport),
+    /// Added in format version 8.
+    SetPolicies(PolicySet),
 }
 
 /// An operator action that is audited here but carried out elsewhere. This type is stored: add variants only at the
@@ -228,6 +230,7 @@ impl ManagedChange {
             ManagedChange::DeleteResource(_) => RESOURCES_FORMAT,
             ManagedChange::ChangeResources(batch) => batch.format_version(),
             ManagedChange::ImportUsers(_) | ManagedChange::ImportPolicies(_) => IMPORT_FORMAT,
+            ManagedChange::SetPolicies(_) => PolicySet::FORMAT,
             _ => 2,
         }
     }
@@ -268,6 +271,7 @@ impl ManagedChange {
             ManagedChange::ChangeResources(_) => "change_resources",
             ManagedChange::ImportUsers(_) => "import_users",
             ManagedChange::ImportPolicies(_) => "import_policies",
+            ManagedChange::SetPolicies(_) => "set_policies",
         }
     }
 
@@ -302,6 +306,9 @@ impl ManagedChange {
                 import.users.first().map(|user| user.username.clone()).unwrap_or_default()
             }
             ManagedChange::ImportPolicies(import) => truncate_note(&import.prefix),
+            ManagedChange::SetPolicies(set) => {
+                truncate_note(&set.policies.iter().map(|policy| policy.name.as_str()).collect::<Vec<_>>().join(", "))
+            }
         }
     }
 
@@ -334,6 +341,7 @@ impl ManagedChange {
                 format!("{} users{mode}", import.users.len())
             }
             ManagedChange::ImportPolicies(import) => format!("{} policies", import.policies.len()),
+            ManagedChange::SetPolicies(set) => format!("{} policies", set.policies.len()),
             ManagedChange::PutResource(_)
             | ManagedChange::DeleteResource(_)
             | ManagedChange::DeleteAuthority { .. }

@@ -7,6 +7,7 @@ pub(crate) mod certificates;
 pub(crate) mod deleted_users;
 pub(crate) mod managed;
 pub(crate) mod policy_import;
+pub(crate) mod policy_set;
 pub(crate) mod scram_keys;
 mod tags;
 pub(crate) mod user;
@@ -154,6 +155,7 @@ impl ClusterState {
             ManagedChange::Note { .. }
             | ManagedChange::ChangeResources(_)
             | ManagedChange::ImportUsers(_)
+            | ManagedChange::SetPolicies(_)
             | ManagedChange::ImportPolicies(_) => None,
             ManagedChange::PutResource(put) => self.resources.get(&put.key).map(|stored| stored.tag),
             ManagedChange::DeleteResource(key) => self.resources.get(key).map(|stored| stored.tag),
@@ -219,6 +221,7 @@ impl ClusterState {
             ManagedChange::ChangeResources(batch) => self.change_resources(batch),
             ManagedChange::ImportUsers(import) => self.import_users(import),
             ManagedChange::ImportPolicies(import) => self.import_policies(import),
+            ManagedChange::SetPolicies(set) => self.set_policies(&set),
         }
     }
 

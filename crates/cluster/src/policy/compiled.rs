@@ -95,6 +95,11 @@ impl CompiledPolicies {
         CompiledPolicies { rules, index, default_effect, uses_implicit_default: policies.is_empty(), compile_errors }
     }
 
+    #[must_use]
+    pub fn default_effect(&self) -> Effect {
+        self.default_effect
+    }
+
     /// Returns the name and the error of each policy that failed to compile.
     #[must_use]
     pub fn compile_errors(&self) -> &[(String, PolicyError)] {

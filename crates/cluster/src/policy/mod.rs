@@ -10,15 +10,19 @@ mod compiled;
 mod credentials;
 mod index;
 mod network;
+mod proposed;
 mod request;
 mod rule;
+mod shadowing;
 
 pub use block::{BLOCK_EXCLUDES_MAX, BlockKind, BlockRule, CompiledBlockRules};
 pub use compiled::{AnonymousAccess, CompiledPolicies, DEFAULT_POLICY, DecidedBy, Decision, RESERVED_TOPICS};
 pub use credentials::{AclClaim, CredentialRules};
 pub use network::Network;
+pub use proposed::{ProposedPolicies, PublishProbe};
 pub use request::AccessRequest;
 pub use rollcall_expression::{CertificateFields, MOSQUITTO_VARIABLE_HINT, has_mosquitto_variable};
+pub use shadowing::{UnreachablePolicy, unreachable_policies};
 
 use rollcall_expression::{PATTERN_BYTES_MAX, PatternError};
 use serde::{Deserialize, Serialize};
@@ -212,6 +216,11 @@ impl Policy {
     /// Returns true for [`Policy::end_of_list`], the only policy without a name and actions.
     pub(crate) fn is_end_marker(&self) -> bool {
         self.name.is_empty() && self.actions.is_empty()
+    }
+
+    /// Returns the resources, or `#` if there are none.
+    fn topic_patterns(&self) -> impl Iterator<Item = &str> {
+        self.resources.iter().map(String::as_str).chain(self.resources.is_empty().then_some("#"))
     }
 
     /// Validates the policy and returns the first error. The proposer must call this, because the state machine accepts

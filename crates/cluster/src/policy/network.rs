@@ -31,6 +31,11 @@ impl Network {
         Netmask { mask: self.mask, v4: self.v4 }
     }
 
+    /// Returns true if every address of the other block is in this one.
+    pub(super) fn includes(self, other: Network) -> bool {
+        self.v4 == other.v4 && self.mask <= other.mask && other.bits & self.mask == self.bits
+    }
+
     /// Parses a CIDR block such as `192.0.2.0/24`, or a single address such as `192.0.2.1`.
     pub fn parse(text: &str) -> Result<Self, PolicyError> {
         let wrong = || PolicyError::InvalidAddress(text.to_owned());

@@ -3,8 +3,8 @@
 use crate::access::{Cluster, by, refused};
 use rollcall_cluster::{
     ClusterChange, ClusterOutcome, ClusterRefusal, HashUpgrade, ManagedChange, POLICIES_MAX_FORMAT_7, PasswordHash,
-    Policy, PolicyImport, RestoreStep, RestoredItem, Role, ScramKeys, USERS_MAX_FORMAT_7, User, UserCredentials,
-    UserImport, mark_foreign_hash,
+    Policy, PolicyImport, PolicySet, RestoreStep, RestoredItem, Role, ScramKeys, USERS_MAX_FORMAT_7, User,
+    UserCredentials, UserImport, mark_foreign_hash,
 };
 use rollcall_test_stored_bytes::hold_in;
 use rollcall_types::{BackupId, NodeId};
@@ -142,4 +142,16 @@ fn a_policy_set_is_stored_as_a_whole_in_a_defined_position() {
 fn the_stored_bytes_of_imports_do_not_change() {
     hold_in(7, "import-changes", &[("users", users(["a"], true)), ("policies", policies(&["m-1"], Some(2), true))]);
     hold_in(7, "hash-upgrades", &[("one user", upgrade(&["a"]))]);
+}
+
+#[test]
+fn a_policy_set_is_stored_from_format_8_on_and_keeps_its_bytes() {
+    let policies = ["b", "a"].map(|name| Policy { name: name.into(), ..Policy::default_policy() }).to_vec();
+    let change = ManagedChange::SetPolicies(PolicySet { policies, position: Some(0) });
+    let mut cluster = with_format_7();
+    assert_eq!(cluster.always(1, change.clone()), refused(ClusterRefusal::OlderMembers));
+    cluster.apply(ClusterChange::AdoptFormat { version: 8, asked: [NodeId(1)].into() });
+    assert_eq!(cluster.always(2, change.clone()), ClusterOutcome::Done);
+    assert_eq!(cluster.always(3, change.clone()), ClusterOutcome::Unchanged);
+    hold_in(8, "policy-set", &[("two policies", change)]);
 }
