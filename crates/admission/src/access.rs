@@ -2,8 +2,8 @@
 //! policies.
 
 use crate::{Admission, ClientIdBinding, accounts::cluster_role};
-use rollcall_cluster::{AccessRequest, Action, AnonymousAccess, CompiledPolicies};
-use rollcall_contracts::{Account, AccountOrigin, PermissionRequest};
+use rollcall_cluster::{AccessRequest, Action, AnonymousAccess, CompiledPolicies, Policy};
+use rollcall_contracts::{Account, AccountOrigin, PermissionCheck, PermissionRequest};
 
 /// The name of the deciding check that is reported when a block rule denies a client.
 pub(crate) const BLOCK_RULE: &str = "block_rule";
@@ -13,6 +13,21 @@ impl Admission {
     /// name is only borrowed, because the rules may be replaced afterwards.
     pub(crate) fn authorize_with<R>(
         &self,
+        account: &Account,
+        asked: &PermissionRequest<'_>,
+        with_verdict: impl FnOnce(bool, &'static str, Option<&str>) -> R,
+    ) -> R {
+        self.authorize_under(&self.users.policies(), account, asked, with_verdict)
+    }
+
+    pub(crate) fn permission_check(&self, policies: &[Policy]) -> PermissionCheck<'_> {
+        let policies = CompiledPolicies::new(policies, self.users.policies().default_effect());
+        Box::new(move |account, request| self.authorize_under(&policies, account, request, |allowed, _, _| allowed))
+    }
+
+    fn authorize_under<R>(
+        &self,
+        policies: &CompiledPolicies,
         account: &Account,
         asked: &PermissionRequest<'_>,
         with_verdict: impl FnOnce(bool, &'static str, Option<&str>) -> R,
@@ -49,8 +64,7 @@ impl Admission {
             credential_rules: account.own_rules.as_deref(),
             certificate: account.certificate.as_deref(),
         };
-        let policies = self.users.policies();
-        let decision = self.decide(&policies, request, account);
+        let decision = self.decide(policies, request, account);
         with_verdict(decision.allowed, decision.by.name(), decision.rule)
     }
 

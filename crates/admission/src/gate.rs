@@ -311,6 +311,10 @@ impl rollcall_contracts::Admission for Admission {
         self.authorize_with(account, asked, |allowed, _, _| allowed)
     }
 
+    fn with_policies(&self, policies: &[rollcall_cluster::Policy]) -> rollcall_contracts::PermissionCheck<'_> {
+        self.permission_check(policies)
+    }
+
     fn explain(&self, account: &Account, asked: &PermissionRequest<'_>) -> Explanation {
         let explanation =
             |allowed, by, rule: Option<&str>| Explanation { allowed, decided_by: by, rule: rule.map(str::to_owned) };

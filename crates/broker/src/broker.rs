@@ -187,7 +187,7 @@ impl Broker {
         );
         let clients = ClientAdmin::new(&resources, &inboxes, &limits, &sessions, &subscriber, &server_subscriber);
         let interests = InterestQueries::new(&resources, &inboxes);
-        let diagnostics = ClientDiagnostics::new(&resources, &inboxes, &retained);
+        let diagnostics = ClientDiagnostics::new(&resources, &inboxes, &sessions, &retained);
         let data_plane = HttpDataPlane::new(&publisher, &clients);
         let peer_server = PeerServer::new(&resources, &inboxes, &handover, &wills, &clients, &interests, &diagnostics);
         let drainer = Drainer::new(&resources, &handover);

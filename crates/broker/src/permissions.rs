@@ -4,7 +4,7 @@ use crate::client_session::SessionIdentity;
 use rollcall_contracts::{Account, Admission, PermissionRequest};
 use rollcall_inbox::SessionView;
 use rollcall_routing::split_shared;
-use rollcall_types::{ClientId, Message, QoS};
+use rollcall_types::{ClientId, Message, QoS, Subscription};
 use std::net::IpAddr;
 
 /// Topic roots that clients may not publish to: the broker's own topics, and `$share`, which no subscription can match
@@ -45,6 +45,11 @@ pub(crate) trait Permissions: Admission {
             account,
             &PermissionRequest { qos, ..PermissionRequest::subscribe(client_id.as_str(), filter, source) },
         )
+    }
+
+    /// Returns true if a session without a connection may have this subscription.
+    fn allows_offline(&self, identity: &SessionIdentity, client_id: &ClientId, subscription: &Subscription) -> bool {
+        self.may_subscribe(&identity.account, client_id, &subscription.filter, subscription.qos, identity.source)
     }
 
     /// Returns true if a permitted subscription could deliver a message with this topic at this QoS.

@@ -7,6 +7,13 @@ use rollcall_inbox::SessionView;
 use rollcall_types::{ClientId, Subscription};
 use std::sync::Arc;
 
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SubscriptionState {
+    pub subscription: Subscription,
+    /// Why the subscription is suspended, or `None` if it is active.
+    pub suspension: Option<String>,
+}
+
 /// The management API's interface to the broker.
 #[async_trait]
 pub trait ClientControl: Send + Sync + 'static {
@@ -15,6 +22,9 @@ pub trait ClientControl: Send + Sync + 'static {
 
     /// Returns the subscriptions of the client's session, whether the client is connected or not.
     async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<Subscription>, ControlError>;
+
+    /// Like [`Self::subscriptions_of`], with the state of each subscription.
+    async fn subscription_states(&self, client_id: &ClientId) -> Result<Vec<SubscriptionState>, ControlError>;
 
     /// Adds a subscription to a session as if its client had sent SUBSCRIBE: the client's permissions and limits
     /// apply, and it receives retained messages. Returns once later messages from any node will reach the client. The

@@ -43,16 +43,17 @@ pub use access::refusals::{
     RefusedAction,
 };
 pub use access::{
-    Admission, AuthError, ConnectPermission, Explanation, PermissionRequest, QuotaRefusal, RateLimitedPacket,
-    SourceAddress, attempted_name,
+    Admission, AuthError, ConnectPermission, Explanation, PermissionCheck, PermissionRequest, QuotaRefusal,
+    RateLimitedPacket, SourceAddress, attempted_name,
 };
 pub use alarms::{ActiveAlarm, Alarm, AlarmKind, Alarms, ClusterAlarms};
 pub use backups::{BackupError, Backups, ChunkStream, RestoreError, RestoreSummary, StreamTruncated};
-pub use client_control::{ClientControl, ControlError, PersistentSession, SessionPage};
+pub use client_control::{ClientControl, ControlError, PersistentSession, SessionPage, SubscriptionState};
 pub use data_plane::{DataPlane, HttpPublisher, KeepAliveError, PublishAccepted, PublishError};
 pub use diagnostics::Diagnostics;
 pub use diagnostics::activity::{ClientActivity, ConnectionEnd, ConnectionRecord, QueuedMessages, UndeliveredMessages};
 pub use diagnostics::live::{LiveEvent, LiveStreamError, PacketFilter, TRACED_PAYLOAD_BYTES_MAX, TracedPacket};
+pub use diagnostics::policy_impact::{ClusterPolicyImpact, PolicyImpact};
 pub use events::alarm::AlarmEvent;
 pub use events::certificate::CertificateEvent;
 pub use events::client::{ClientEvent, EventKind};

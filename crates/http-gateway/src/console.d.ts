@@ -79,7 +79,7 @@ declare namespace Api {
     presence: Client | null;
     connection: { node: string; address: string; username: string | null; protocol_version: number; keep_alive: number; in_flight: number } | null;
     session: Session | null;
-    subscriptions: { filter: string; qos: number; no_local: boolean; retain_as_published: boolean; where?: string }[];
+    subscriptions: { filter: string; qos: number; no_local: boolean; retain_as_published: boolean; where?: string; suspended?: string }[];
     will: (Message & { due_at?: number | null }) | null;
     queue: { messages: Message[]; total: number } | null;
     refusals: Refusal[];
@@ -101,6 +101,15 @@ declare namespace Api {
   interface Policy {
     name: string; effect: "allow" | "deny"; actions: string[]; resources: string[];
     client_id: string | null; username: string | null; ip: string | null; qos: number[]; retain: number;
+  }
+  interface UnreachablePolicy { name: string; shadowed_by: string[] }
+  interface PolicyPreview {
+    order: string[]; unreachable: UnreachablePolicy[];
+    impact: {
+      clients_checked: number; clients_affected: number; clients_losing_connect: number; clients_losing_publish: number;
+      subscriptions_suspended: number; subscriptions_removed: number; subscriptions_resumed: number;
+      examples: string[]; complete: boolean;
+    };
   }
   interface Kind {
     kind: string; singular: string; description: string; read_role: string; write_role: string;

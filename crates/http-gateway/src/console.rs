@@ -82,6 +82,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "views/access/explain.js" SCRIPT,
     "views/access/identities.js" SCRIPT,
     "views/access/policies.js" SCRIPT,
+    "views/access/policy_preview.js" SCRIPT,
     "views/access/tokens.js" SCRIPT,
     "views/access/users.js" SCRIPT,
     "views/clients/client.js" SCRIPT,

@@ -1,14 +1,15 @@
 //! Applies changes of users, policies and block rules to this node's connections and sessions.
 //!
-//! A connection that is no longer allowed is closed. A subscription that is no longer allowed is removed silently,
-//! because no MQTT version has a packet for that. Queued messages stay, since they were allowed when they arrived.
-//! Under `auth.filter_at_delivery`, non-shared subscriptions stay too, and each message is checked instead.
+//! A connection that is no longer allowed is closed. A subscription that is no longer allowed is suspended until it is
+//! allowed again: no MQTT version has a packet that would make the client subscribe again. Queued messages stay, since
+//! they were allowed when they arrived. Under `auth.filter_at_delivery`, non-shared subscriptions stay active, and each
+//! message is checked instead.
 //! `access/offline.rs` checks the offline sessions in inboxes.
 
 pub(crate) mod offline;
 
 use crate::{
-    client_session::{ClientSession, SessionIdentity},
+    client_session::ClientSession,
     connection::{Connection, registry::Registry},
     diagnostics::{
         denials::{Denial, Requester},
@@ -24,7 +25,7 @@ use crate::{
 };
 use rollcall_contracts::{Admission, ConnectPermission, LeaseGate, PresenceStore, RefusedAction};
 use rollcall_session::CloseReason;
-use rollcall_types::Epoch;
+use rollcall_types::{Epoch, Subscription};
 use std::{net::IpAddr, sync::Arc};
 use tokio::sync::Notify;
 
@@ -82,16 +83,13 @@ impl AccessEnforcer {
             }
         }
         for (done, DetachedSession(session)) in self.sessions.detached.all().into_iter().enumerate() {
-            if let Some(SessionIdentity { account, source }) = session.identity().filter(|_| !session.has_inbox()) {
-                if !self.admission.account_exists(&account) {
+            if let Some(identity) = session.identity().filter(|_| !session.has_inbox()) {
+                if !self.admission.account_exists(&identity.account) {
                     self.end_revoked_session(&session, session.epoch());
                     continue;
                 }
-                for one in self.subscriptions.export(&session) {
-                    if !self.admission.may_subscribe(&account, &session.client_id, &one.filter, one.qos, source) {
-                        self.subscriptions.remove_if_offline(&session, &one.filter);
-                    }
-                }
+                let is_allowed = |one: &_| self.admission.allows_offline(&identity, &session.client_id, one);
+                self.subscriptions.update_suspensions(&session, None, is_allowed);
             }
             if done % RECHECK_BATCH == RECHECK_BATCH - 1 {
                 tokio::task::yield_now().await;
@@ -106,7 +104,7 @@ impl AccessEnforcer {
         self.recheck(connection);
     }
 
-    /// Closes the connection if it is no longer allowed, and otherwise removes its forbidden subscriptions.
+    /// Closes the connection if it is no longer allowed, and otherwise suspends and resumes its subscriptions.
     pub(crate) fn recheck(&self, connection: &Arc<Connection>) {
         let (account, client_id) = (&connection.account, &connection.client_id);
         let may_connect = |source| {
@@ -127,12 +125,35 @@ impl AccessEnforcer {
             }
             return;
         }
-        for one in self.subscriptions.export(&connection.session) {
-            if !connection.may_subscribe(&self.admission, &one.filter, one.qos) {
-                self.sessions.unsubscribe(connection, &one.filter, &[]);
-                let denial = requester.subscribe_denied(&one).with_consequence("the subscription was removed");
-                self.refusals.record_for(connection, denial);
+        // A check that overlaps an access change could undo the result of a newer check, so it runs again.
+        loop {
+            let version = self.admission.access_version();
+            self.recheck_subscriptions(connection, &requester);
+            if self.admission.access_version() == version {
+                return;
             }
+        }
+    }
+
+    fn recheck_subscriptions(&self, connection: &Connection, requester: &Requester<'_>) {
+        let session = &connection.session;
+        let is_allowed = |one: &Subscription| connection.may_subscribe(&self.admission, &one.filter, one.qos);
+        // An inbox cannot store a suspension before format 8. If it has one, this node only lags behind the adoption.
+        if session.inbox.as_ref().is_some_and(|link| !link.group.log.has_format_8())
+            && self.subscriptions.suspended_filters(session).is_empty()
+        {
+            for one in self.subscriptions.export(session) {
+                if !is_allowed(&one) {
+                    self.sessions.unsubscribe(connection, &one.filter, &[]);
+                    let denial = requester.subscribe_denied(&one).with_consequence("the subscription was removed");
+                    self.refusals.record_for(connection, denial);
+                }
+            }
+            return;
+        }
+        for one in self.subscriptions.update_suspensions(session, Some(connection.number), is_allowed) {
+            let denial = requester.subscribe_denied(&one).with_consequence("the subscription was suspended");
+            self.refusals.record_for(connection, denial);
         }
     }
 

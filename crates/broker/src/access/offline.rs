@@ -1,14 +1,14 @@
 //! Checks offline sessions against users and policies. The leader of an inbox group does this after each change to
-//! users or policies, and when it becomes leader. It removes nothing until its copy of the users and policies is at
+//! users or policies, and when it becomes leader. It changes nothing until its copy of the users and policies is at
 //! least as new as the sessions that it read.
 
 use crate::{
-    access::AccessEnforcer, client_session::SessionIdentity, inboxes::queries::query_if_leader,
+    access::AccessEnforcer, client_session::SessionIdentity, inboxes::queries::sessions_if_leader,
     permissions::Permissions,
 };
 use futures_util::future::join_all;
 use rollcall_contracts::InboxLog;
-use rollcall_inbox::{InboxMaintenance, InboxQueryResponse, Operation, Outcome, Query, SessionView};
+use rollcall_inbox::{InboxMaintenance, Operation, Outcome, SessionView, SuspensionChange};
 use rollcall_types::{InboxGroup, Subscription, split_shared};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
@@ -21,9 +21,11 @@ const SECOND_PASS_DELAY: Duration = Duration::from_secs(15);
 /// Number of sessions per read, and of concurrent proposals.
 const BATCH_SIZE: u16 = 64;
 
-/// Records a permission check of all sessions in an inbox group that left nothing to revoke.
+/// Records a permission check of all sessions in an inbox group that left nothing to change.
 struct CompletedPass {
     access_version: u64,
+    /// A backup does not record suspensions, so restored sessions need a new check.
+    restored_parts: u64,
     second_pass_at: Option<Instant>,
 }
 
@@ -36,9 +38,12 @@ impl AccessEnforcer {
             let _woken = tokio::time::timeout(CHECK_INTERVAL, self.changed.notified()).await;
             let Some(log) = self.inboxes.bootstrapped_log() else { continue };
             for group in log.groups() {
-                let (access_version, mut leads) = (self.admission.access_version(), false);
-                log.inspect_if_leader(group, &mut |_, _| leads = true);
-                let second_pass_at = match passes.get(&group).filter(|passed| passed.access_version == access_version) {
+                let (access_version, mut leads, mut restored_parts) = (self.admission.access_version(), false, 0);
+                log.inspect_if_leader(group, &mut |state, _| (leads, restored_parts) = (true, state.restored_parts()));
+                let is_current = |pass: &&CompletedPass| {
+                    (pass.access_version, pass.restored_parts) == (access_version, restored_parts)
+                };
+                let second_pass_at = match passes.get(&group).filter(is_current) {
                     _ if !leads => {
                         passes.remove(&group);
                         continue;
@@ -48,7 +53,7 @@ impl AccessEnforcer {
                     Some(_) => continue,
                 };
                 if self.recheck_group(&**log, group, &catch_up).await {
-                    passes.insert(group, CompletedPass { access_version, second_pass_at });
+                    passes.insert(group, CompletedPass { access_version, restored_parts, second_pass_at });
                 }
             }
             self.limits.refresh_offline_subscriptions();
@@ -66,25 +71,24 @@ impl AccessEnforcer {
         if keeps_non_shared && !self.require_read_checks(log, group).await {
             return false;
         }
-        let revocations = |session: &SessionView| self.required_revocations(session, keeps_non_shared);
+        let changes = |(session, suspended): &(SessionView, Vec<String>)| {
+            self.required_changes(log, session, suspended, keeps_non_shared)
+        };
         let (mut after, mut is_done) = (None, true);
         loop {
-            let page = query_if_leader(log, group, &Query::Sessions(after, BATCH_SIZE.into()));
-            let Some(InboxQueryResponse::Sessions(mut sessions)) = page else { return false };
-            let Some(last) = sessions.last() else { return is_done };
+            let Some(mut sessions) = sessions_if_leader(log, group, after, BATCH_SIZE.into()) else { return false };
+            let Some((last, _)) = sessions.last() else { return is_done };
             after = Some(last.client_id.clone());
-            sessions.retain(|session| !revocations(session).is_empty());
-            // A connected session's own node revokes its access. That node may die before it does, so this check is
-            // repeated.
-            is_done &= sessions.iter().all(|session| session.expires_in_ms.is_some());
-            sessions.retain(|session| session.expires_in_ms.is_some());
+            sessions.retain(|session| !changes(session).is_empty());
+            // A connected session's own node changes it. That node may die before it does, so this check is repeated.
+            is_done &= sessions.iter().all(|(session, _)| session.expires_in_ms.is_some());
+            sessions.retain(|(session, _)| session.expires_in_ms.is_some());
             if !sessions.is_empty() && !catch_up().await {
                 return false;
             }
-            let steps: Vec<_> = sessions.iter().flat_map(revocations).collect();
+            let steps: Vec<_> = sessions.iter().flat_map(changes).collect();
             for some in steps.chunks(BATCH_SIZE.into()) {
-                let proposed: Vec<_> =
-                    some.iter().map(|step| self.apply_revocation(log, group, step.clone())).collect();
+                let proposed: Vec<_> = some.iter().map(|step| self.apply_change(log, group, step.clone())).collect();
                 for outcome in join_all(proposed).await {
                     match outcome {
                         Some(Outcome::Ended(ended)) => self.session_events.report_ended_inboxes(ended),
@@ -105,8 +109,8 @@ impl AccessEnforcer {
         matches!(log.propose(group, incarnation, Operation::RequireReadChecks).await, Ok(Outcome::Done))
     }
 
-    /// Commits one revocation. Returns `None` if it must be retried.
-    async fn apply_revocation(&self, log: &dyn InboxLog, group: InboxGroup, step: InboxMaintenance) -> Option<Outcome> {
+    /// Commits one change. Returns `None` if it must be retried.
+    async fn apply_change(&self, log: &dyn InboxLog, group: InboxGroup, step: InboxMaintenance) -> Option<Outcome> {
         // Free the client id before deleting the inbox. If either write fails, the inbox still exists, so the next
         // check retries both.
         if let InboxMaintenance::Delete(client_id, epoch) = &step {
@@ -115,22 +119,41 @@ impl AccessEnforcer {
         log.propose_maintenance(group, step).await.ok()
     }
 
-    /// Returns the operations that delete the session or revoke its subscriptions, according to this node's copy of the
-    /// users and policies.
-    fn required_revocations(&self, session: &SessionView, keeps_non_shared: bool) -> Vec<InboxMaintenance> {
+    /// Returns the commands that delete the session, or suspend and resume its subscriptions, according to this node's
+    /// copy of the users and policies.
+    fn required_changes(
+        &self,
+        log: &dyn InboxLog,
+        session: &SessionView,
+        suspended: &[String],
+        keeps_non_shared: bool,
+    ) -> Vec<InboxMaintenance> {
         let SessionView { client_id, epoch, username, identity, subscriptions, .. } = session;
         // A session whose identity cannot be decoded is checked when its client reconnects.
-        let Some(SessionIdentity { account, source }) = SessionIdentity::from_bytes(username, identity) else {
-            return Vec::new();
-        };
-        if !self.admission.account_exists(&account) {
+        let Some(identity) = SessionIdentity::from_bytes(username, identity) else { return Vec::new() };
+        if !self.admission.account_exists(&identity.account) {
             return vec![InboxMaintenance::Delete(client_id.clone(), *epoch)];
         }
-        let forbidden = subscriptions
-            .iter()
-            .map(Subscription::from)
-            .filter(|one| !keeps_non_shared || split_shared(&one.filter).is_some())
-            .filter(|one| !self.admission.may_subscribe(&account, client_id, &one.filter, one.qos, source));
-        forbidden.map(|one| InboxMaintenance::Revoke(client_id.clone(), *epoch, one.filter)).collect()
+        let mut change = SuspensionChange::default();
+        for one in subscriptions.iter().map(Subscription::from) {
+            let is_allowed = (keeps_non_shared && split_shared(&one.filter).is_none())
+                || self.admission.allows_offline(&identity, client_id, &one);
+            match (is_allowed, suspended.binary_search(&one.filter).is_ok()) {
+                (false, false) => change.suspend.push(one.filter),
+                (true, true) => change.resume.push(one.filter),
+                _ => {}
+            }
+        }
+        if change.is_empty() {
+            Vec::new()
+        } else if log.has_format_8() || !suspended.is_empty() {
+            vec![InboxMaintenance::ChangeSuspensions(client_id.clone(), *epoch, change)]
+        } else {
+            change
+                .suspend
+                .into_iter()
+                .map(|filter| InboxMaintenance::Revoke(client_id.clone(), *epoch, filter))
+                .collect()
+        }
     }
 }

@@ -105,6 +105,16 @@ impl PeerServer {
             PeerRequest::ListConnections(client_id) => {
                 encode(&PeerReply::Connections(self.diagnostics.local_connections(&client_id)))
             }
+            PeerRequest::ListSuspensions(client_id) => encode(
+                &self
+                    .clients
+                    .local_suspensions(&client_id)
+                    .await
+                    .map_or(PeerReply::Unavailable, PeerReply::Suspensions),
+            ),
+            PeerRequest::PolicyImpact(proposed) => {
+                encode(&self.diagnostics.policy_preview.local_impact(&proposed).await)
+            }
             PeerRequest::PollPacketTrace { id, filter } => {
                 encode(&self.packet_traces.poll(id, &filter).map_or(PeerReply::Unavailable, PeerReply::PacketTrace))
             }

@@ -137,7 +137,7 @@ impl InboxAttacher {
         }
         let session = granted.session.unwrap_or(granted.epoch);
         let imports = session == IMPORTED_SESSION_EPOCH;
-        let Some(mut attached) =
+        let Some((mut attached, suspended)) =
             readers.link.attach(request, granted.epoch, session, incarnation, &self.session_tasks).await?
         else {
             self.metrics.record_limit_hit("inbox_bytes");
@@ -151,13 +151,13 @@ impl InboxAttacher {
             let (this, readers, request, before) = (self.clone(), readers.clone(), request.clone(), before.clone());
             let import = self.session_tasks.spawn(async move {
                 let imported = this.handover.import_session(&link, &request, before, &granted, turn).await;
-                let (turn, attached) = imported.inspect_err(|_| link.abandon(0))?;
-                Ok((turn, this.create_session(&readers, link, &request, attached, served), true))
+                let (turn, attached, suspended) = imported.inspect_err(|_| link.abandon(0))?;
+                Ok((turn, this.create_session(&readers, link, &request, attached, &suspended, served), true))
             });
             import.await.unwrap_or(Err(ConnectRefusal::Unavailable))?
         } else {
             let has_messages = attached.next > attached.first;
-            (turn, self.create_session(readers, link, request, attached, served), has_messages)
+            (turn, self.create_session(readers, link, request, attached, &suspended, served), has_messages)
         };
         if let Some(known) = open.is_subscribed.then(|| self.subscriptions.announce()).flatten() {
             let _ = timeout(ANNOUNCE_TIMEOUT, known).await;
@@ -177,6 +177,7 @@ impl InboxAttacher {
         link: InboxLink,
         request: &SessionRequest,
         attached: AttachResult,
+        suspended: &[String],
         served: SessionClaim,
     ) -> AttachedInbox {
         let AttachResult {
@@ -202,7 +203,8 @@ impl InboxAttacher {
         }
         let is_subscribed = !subscriptions.is_empty();
         if is_subscribed {
-            self.subscriptions.import(&session, subscriptions.iter().map(Into::into).collect());
+            let all = subscriptions.iter().map(Into::into).collect();
+            self.subscriptions.import(&session, all, |one| suspended.contains(&one.filter));
             self.limits.update_subscription_gauge();
         }
         readers.link.last_seen_index.fetch_max(index.0, Ordering::SeqCst);
@@ -259,7 +261,8 @@ impl GroupLink {
         }
     }
 
-    /// Attaches to the client's inbox. Returns `None` if the group has no capacity for another inbox.
+    /// Attaches to the client's inbox, and also returns its suspended filters. Returns `None` if the group has no
+    /// capacity for another inbox.
     async fn attach(
         self: &Arc<Self>,
         request: &SessionRequest,
@@ -267,7 +270,7 @@ impl GroupLink {
         session: Epoch,
         incarnation: Incarnation,
         tasks: &TaskTracker,
-    ) -> Result<Option<AttachResult>, ConnectRefusal> {
+    ) -> Result<Option<(AttachResult, Vec<String>)>, ConnectRefusal> {
         let expiry_s = request.attach_params.session_expiry_s;
         let attach = Attach {
             client_id: request.client_id.clone(),
@@ -284,10 +287,14 @@ impl GroupLink {
         let outcome = OptionFuture::from(attaching.proposed.as_mut()).await;
         attaching.proposed = None;
         match outcome {
-            Some(Ok(Outcome::Attached(attached))) => Ok(Some(*attached)),
+            Some(Ok(Outcome::Attached(attached))) => Ok(Some((*attached, Vec::new()))),
             Some(Ok(Outcome::AttachedWithReadChecks(attached))) => {
                 self.requires_read_checks.store(true, Ordering::SeqCst);
-                Ok(Some(*attached))
+                Ok(Some((*attached, Vec::new())))
+            }
+            Some(Ok(Outcome::AttachedWithSuspensions { attached, requires_read_checks, suspended })) => {
+                self.requires_read_checks.fetch_or(requires_read_checks, Ordering::SeqCst);
+                Ok(Some((*attached, suspended)))
             }
             Some(Ok(Outcome::Full)) => Ok(None),
             Some(Ok(_)) => Err(ConnectRefusal::Displaced),
@@ -302,7 +309,12 @@ impl Drop for PendingAttach<'_> {
         let (group, incarnation, expiry_s) = (self.group.clone(), self.incarnation, self.expiry_s);
         // The task ends with the serving term at the latest, and the group's queue bounds the number of such tasks.
         self.tasks.spawn(async move {
-            if let Ok(Outcome::Attached(attached) | Outcome::AttachedWithReadChecks(attached)) = proposed.await {
+            if let Ok(
+                Outcome::Attached(attached)
+                | Outcome::AttachedWithReadChecks(attached)
+                | Outcome::AttachedWithSuspensions { attached, .. },
+            ) = proposed.await
+            {
                 InboxLink::new(group, attached.attachment, incarnation).abandon(expiry_s);
             }
         });

@@ -39,6 +39,7 @@ use crate::{
         PEER_REQUEST_TIMEOUT, PeerCallResult, call_peer,
         wire::{PeerReply, PeerRequest},
     },
+    permissions::Permissions,
     sessions::{SessionRequest, Sessions, store::SessionsUnavailable},
 };
 use futures_util::future::join_all;
@@ -88,6 +89,7 @@ impl Handover {
         let sought = SessionLookup {
             client_id: session_request.client_id.clone(),
             username: session_request.username.clone(),
+            identity: session_request.identity.clone(),
             is_persistent: session_request.attach_params.session_expiry_s > 0,
             previous_epoch,
             partition,
@@ -146,7 +148,8 @@ impl Handover {
             IncomingSessionGuard { sessions: self.sessions.clone(), session: session.clone(), complete: false };
         let SessionLocation { node, epoch, subscriptions } = found;
         let wants_events = subscriptions.iter().any(|one| is_event_filter(&one.filter));
-        self.subscriptions.import(&session, subscriptions);
+        let is_denied = |one: &_| !self.admission.allows_offline(&sought.identity, &sought.client_id, one);
+        self.subscriptions.import(&session, subscriptions, is_denied);
         self.announce_subscriptions().await?;
         // This node delivers the client events after these feed positions, so the session's old node must deliver those
         // up to them.

@@ -12,7 +12,7 @@ use crate::{
     sessions::SessionRequest,
 };
 use rollcall_contracts::ClaimGranted;
-use rollcall_inbox::{AttachResult, DirectMessage, Import, Operation, Outcome};
+use rollcall_inbox::{AttachResult, DirectMessage, Import, Operation, Outcome, SuspensionChange};
 use rollcall_session::{ConnectRefusal, DeliveryMetadata, StoredDelivery};
 use rollcall_types::Epoch;
 use std::{sync::Arc, time::Duration};
@@ -23,7 +23,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(2500);
 
 impl Handover {
     /// Moves the client's in-memory session, if any node has one, into the client's inbox. The inbox must be waiting
-    /// for this import.
+    /// for this import. Also returns the filters of the suspended subscriptions.
     pub(crate) async fn import_session(
         self: &Arc<Self>,
         link: &InboxLink,
@@ -31,13 +31,14 @@ impl Handover {
         before: PreClaimState,
         granted: &ClaimGranted,
         turn: ConnectLock,
-    ) -> Result<(ConnectLock, AttachResult), ConnectRefusal> {
+    ) -> Result<(ConnectLock, AttachResult, Vec<String>), ConnectRefusal> {
         let (turn, session) = self.session_to_resume(request, before, granted, turn).await?;
         let session =
             session.filter(|session| self.detach_for_handover(session, self.criteria_for_epoch(session.epoch())));
+        let suspended = session.as_ref().map(|one| self.subscriptions.suspended_filters(one)).unwrap_or_default();
         let mut last = Import { is_last: true, ..Import::default() };
         if let Some(session) = &session {
-            let copied = self.copy_for_inbox(link, session, granted.epoch).await;
+            let copied = self.copy_for_inbox(link, session, &suspended, granted.epoch).await;
             let ExportedSession { state, metadata } = copied.ok_or(ConnectRefusal::SessionsUnavailable)?;
             (last.sent_below, last.awaiting_pubrel) = (state.next_sequence, state.received);
             let in_flight = state.in_flight.into_iter().map(|one| (one.sequence, one.delivery)).zip(metadata.in_flight);
@@ -57,7 +58,7 @@ impl Handover {
             self.sessions.unregister(session);
             self.shared.redeliver_orphans(orphans);
         }
-        Ok((turn, AttachResult { resumed: session.is_some(), ..*attached }))
+        Ok((turn, AttachResult { resumed: session.is_some(), ..*attached }, suspended))
     }
 
     /// Adds the session's subscriptions to the inbox and then copies the session's contents, so that no message is
@@ -66,11 +67,19 @@ impl Handover {
         &self,
         link: &InboxLink,
         session: &Arc<ClientSession>,
+        suspended: &[String],
         to: Epoch,
     ) -> Option<ExportedSession> {
-        let subscriptions =
-            self.subscriptions.export(session).iter().map(|one| rollcall_inbox::Subscription::new(one, None)).collect();
-        timeout(ANNOUNCE_TIMEOUT, self.inboxes.subscribe(link, subscriptions)).await.ok().filter(|known| *known)?;
+        let keeps_suspended = !suspended.is_empty() && link.group.log.has_format_8();
+        let mut kept = self.subscriptions.export(session);
+        kept.retain(|one| keeps_suspended || !suspended.contains(&one.filter));
+        let written =
+            self.inboxes.subscribe(link, kept.iter().map(|one| rollcall_inbox::Subscription::new(one, None)).collect());
+        if keeps_suspended {
+            let change = SuspensionChange { suspend: suspended.to_vec(), resume: Vec::new() };
+            drop(link.propose(Operation::ChangeSuspensions(link.attachment, change)));
+        }
+        timeout(ANNOUNCE_TIMEOUT, written).await.ok().filter(|known| *known)?;
         if let Some(links) = &self.peer_client.links {
             flush_all(&**links, links.local_node_id()).await.ok()?;
         }

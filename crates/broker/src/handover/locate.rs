@@ -1,6 +1,7 @@
 //! Finds the node that has the in-memory session of a connecting client. `fetch.rs` then moves the session.
 
 use crate::{
+    client_session::SessionIdentity,
     peers::{
         PEER_REQUEST_TIMEOUT, PeerCallResult, call_peer,
         wire::{LocateSessionRequest, PeerReply, PeerRequest},
@@ -21,6 +22,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(crate) struct SessionLookup {
     pub(crate) client_id: ClientId,
     pub(crate) username: Arc<str>,
+    pub(crate) identity: SessionIdentity,
     /// True if the client requests a persistent session. Only then is the CONNECT rejected when a node that may have
     /// the session does not respond.
     pub(crate) is_persistent: bool,

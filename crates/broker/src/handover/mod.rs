@@ -24,7 +24,7 @@ use crate::{
     sessions::{SessionRequest, Sessions, claim_updates::ClaimTracker},
     subscriptions::Subscriptions,
 };
-use rollcall_contracts::{ClaimGranted, EventProgress, LeaseGate, PresenceStore};
+use rollcall_contracts::{Admission, ClaimGranted, EventProgress, LeaseGate, PresenceStore};
 use rollcall_session::ConnectRefusal;
 use rollcall_types::{ClientId, Epoch, PartitionId};
 use std::{pin::pin, sync::Arc};
@@ -55,6 +55,7 @@ pub(crate) struct Handover {
     metrics: Arc<Metrics>,
     store: Arc<dyn PresenceStore>,
     lease: Arc<dyn LeaseGate>,
+    admission: Arc<dyn Admission>,
     peer_client: PeerClient,
     registry: Arc<Registry>,
     subscriptions: Arc<Subscriptions>,
@@ -84,6 +85,7 @@ impl Handover {
             metrics: resources.metrics.clone(),
             store: resources.store.clone(),
             lease: resources.lease.clone(),
+            admission: resources.admission.clone(),
             peer_client: resources.peer_client.clone(),
             registry: resources.registry.clone(),
             subscriptions: resources.subscriptions.clone(),

@@ -25,6 +25,14 @@ impl Inboxes {
         with_drop_counts(&**log, log.group_of(client_id), vec![view]).await?.pop().ok_or(ControlError::NoSession)
     }
 
+    pub(crate) async fn suspended_filters(&self, client_id: &ClientId) -> Result<Vec<String>, ControlError> {
+        let Some(log) = self.bootstrapped_log().filter(|log| log.has_format_8()) else { return Ok(Vec::new()) };
+        match log.query(log.group_of(client_id), Query::SuspendedFilters(client_id.clone())).await {
+            Ok((_, InboxQueryResponse::SuspendedFilters(filters))) => Ok(filters),
+            _ => Err(StatusError::NoQuorum.into()),
+        }
+    }
+
     /// Reads the start of the client's inbox without changing it.
     pub(crate) async fn oldest_messages(
         &self,
@@ -110,6 +118,23 @@ pub(crate) fn query_if_leader(log: &dyn InboxLog, group: InboxGroup, query: &Que
     let mut answer = None;
     log.inspect_if_leader(group, &mut |state, now| answer = Some(state.execute_query(query, now)));
     answer
+}
+
+/// Returns a page of sessions, each with its sorted suspended filters, if this node leads the group.
+pub(crate) fn sessions_if_leader(
+    log: &dyn InboxLog,
+    group: InboxGroup,
+    after: Option<ClientId>,
+    limit: u32,
+) -> Option<Vec<(SessionView, Vec<String>)>> {
+    let (query, mut page) = (Query::Sessions(after, limit), None);
+    log.inspect_if_leader(group, &mut |state, now| {
+        if let InboxQueryResponse::Sessions(sessions) = state.execute_query(&query, now) {
+            let suspended: Vec<_> = sessions.iter().map(|one| state.suspended_filters(&one.client_id)).collect();
+            page = Some(sessions.into_iter().zip(suspended).collect());
+        }
+    });
+    page
 }
 
 async fn query_sessions(log: &dyn InboxLog, group: InboxGroup, query: Query) -> Result<Vec<SessionView>, ControlError> {

@@ -2,11 +2,14 @@
 
 use crate::client_session::handover::ExportedSession;
 use bytes::Bytes;
+use rollcall_cluster::ProposedPolicies;
 use rollcall_contracts::{
-    ConnectionRecord, PacketFilter, Refusal, RefusalQuery, RefusalRecord, TracedPacket, integration::NodeTrace,
+    ConnectionRecord, PacketFilter, PolicyImpact, Refusal, RefusalQuery, RefusalRecord, TracedPacket,
+    integration::NodeTrace,
 };
-use rollcall_types::{ClientId, Epoch, FeedPosition, MessageId, NodeId, PartitionId, Subscription};
+use rollcall_types::{ClientId, Epoch, FeedPosition, InboxGroup, MessageId, NodeId, PartitionId, Subscription};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::collections::BTreeMap;
 
 pub(crate) fn parse_client_id(client_id: &str) -> Result<ClientId, String> {
     ClientId::new(client_id).map_err(|error| error.to_string())
@@ -114,6 +117,10 @@ pub(crate) enum PeerRequest {
         filters: Vec<String>,
         to: NodeId,
     },
+    /// Lists the suspended subscriptions of the client's session. Read-only.
+    ListSuspensions(ClientId),
+    /// Counts the node's clients that other policies would affect. Read-only.
+    PolicyImpact(ProposedPolicies),
 }
 
 /// Identifies the session to locate for a handover.
@@ -157,6 +164,10 @@ pub(crate) enum PeerReply {
     RefusalRecords(Vec<RefusalRecord>),
     Connections(Vec<ConnectionRecord>),
     PacketTrace(TracePage),
+    /// The reason for each suspended filter.
+    Suspensions(BTreeMap<String, String>),
+    /// The counts, and the inbox groups whose offline sessions they include.
+    PolicyImpact(PolicyImpact, Vec<InboxGroup>),
 }
 
 /// The packets that one node traced between two polls.

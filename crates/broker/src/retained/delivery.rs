@@ -310,10 +310,10 @@ impl Retained {
         })
     }
 
-    /// Returns true if the connection has lost its session or the subscription was removed (MQTT-3.10.4-2).
+    /// Returns true if the connection has lost its session or the subscription was suspended or removed (MQTT-3.10.4-2).
     pub(crate) fn is_cancelled(&self, RetainedRequest { connection, filter, .. }: &RetainedRequest) -> bool {
         !connection.session.is_attached_to(connection.number)
-            || !self.subscriptions.contains(&connection.session, filter)
+            || !self.subscriptions.is_active(&connection.session, filter)
     }
 
     pub(crate) fn has_queue_capacity(&self, request: &RetainedRequest) -> bool {

@@ -232,10 +232,10 @@ impl SubscribeHandler {
         // subscriptions, so check again.
         if self.admission.access_version() != access_version {
             self.access.recheck(connection);
-            // The inbox write above may have stored a subscription that was already revoked, so remove such
-            // subscriptions again.
+            // The inbox write above may have overwritten a suspension or a removal.
+            self.subscriptions.repeat_suspensions(&connection.session);
             for SubscribeRequest { subscription, .. } in requests {
-                if written.is_some() && self.refusal_code(connection, subscription).is_some() {
+                if written.is_some() && !self.subscriptions.contains(&connection.session, &subscription.filter) {
                     self.sessions.unsubscribe(connection, &subscription.filter, &[]);
                 }
             }

@@ -86,6 +86,7 @@ impl SubscribeHandler {
             subscriptions.retain(|one| this.subscriptions.contains(&session, split_condition(&one.filter).0));
             let filters: Vec<String> = subscriptions.iter().map(|one| split_condition(&one.filter).0.into()).collect();
             let written = this.inboxes.subscribe(link, subscriptions);
+            this.subscriptions.repeat_suspensions(&session);
             let removed: Vec<String> =
                 filters.iter().filter(|filter| !this.subscriptions.contains(&session, filter)).cloned().collect();
             if !removed.is_empty() {

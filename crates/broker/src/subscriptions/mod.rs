@@ -4,6 +4,7 @@
 pub(crate) mod matching;
 pub(crate) mod options;
 pub(crate) mod shared;
+mod suspended;
 
 use crate::{
     client_session::ClientSession,
@@ -11,6 +12,7 @@ use crate::{
     subscriptions::{
         options::{InboxSwitch, SubscriptionOptions},
         shared::{JoinOutcome, SharedGroups},
+        suspended::SuspendedSubscriptions,
     },
 };
 use parking_lot::{Mutex, RwLock};
@@ -42,6 +44,7 @@ struct Inner {
     /// The filter of each shared subscription, keyed by group number.
     shared: SubscriptionTable<u64, ()>,
     groups: SharedGroups,
+    suspended: SuspendedSubscriptions,
 }
 
 /// A session as a key in the subscription table, compared by session number.
@@ -115,14 +118,8 @@ impl Subscriptions {
         SubscriptionOptions { qos, no_local, retain_as_published, subscription_id, condition, inbox_switch }
     }
 
-    /// Adds or replaces a subscription and announces its route. Returns true if the subscription is new.
-    fn add_locked(
-        &self,
-        inner: &mut Inner,
-        session: &Arc<ClientSession>,
-        filter: &str,
-        options: SubscriptionOptions,
-    ) -> bool {
+    /// Adds or replaces a subscription and announces its route.
+    fn add_locked(&self, inner: &mut Inner, session: &Arc<ClientSession>, filter: &str, options: SubscriptionOptions) {
         if let Some((_, topics)) = split_shared(filter) {
             let previous = inner.groups.find(session.number, filter).map(|(key, _)| key.clone());
             let key = share_key(filter, options.condition.as_ref().map(|condition| condition.id));
@@ -139,7 +136,7 @@ impl Subscriptions {
             if let Some(previous) = previous.as_ref().filter(|previous| ***previous != *key) {
                 self.leave_group(inner, session, previous);
             }
-            return previous.is_none();
+            return;
         }
         let before = inner.uses_inbox(session, filter);
         let qos_0_only = session.reads_from_inbox(options.matched_qos());
@@ -153,7 +150,6 @@ impl Subscriptions {
                 self.routes.announce_change(filter, false, before);
             }
         }
-        before.is_none()
     }
 
     /// Removes a subscription and announces the removal of its route.
@@ -163,6 +159,9 @@ impl Subscriptions {
         session: &Arc<ClientSession>,
         filter: &str,
     ) -> Option<GrantedSubscription> {
+        if let Some(SubscriptionOptions { qos, subscription_id, .. }) = inner.suspended.remove(session, filter) {
+            return Some(GrantedSubscription { qos, subscription_id });
+        }
         let options = inner.options(session, filter)?.clone();
         match inner.groups.find(session.number, filter).map(|(key, _)| key.clone()) {
             Some(key) => self.leave_group(inner, session, &key),
@@ -199,6 +198,7 @@ impl Subscriptions {
         let own = inner.table.sessions().map(|subscriber| subscriber.0.clone());
         let mut away: Vec<Arc<ClientSession>> = own.collect();
         away.extend(inner.groups.all_members().map(|(_, member)| member.clone()));
+        away.extend(inner.suspended.sessions().cloned());
         drop(inner);
         away.retain(|session| !session.is_connected() && !session.has_inbox());
         away.sort_unstable_by_key(|session| session.number);
@@ -213,8 +213,14 @@ impl Subscriptions {
         !session.is_connected() && self.remove_locked(&mut inner, session, filter).is_some()
     }
 
-    /// Returns true if the session is subscribed to exactly this filter.
+    /// Returns true if the session is subscribed to exactly this filter, even if the subscription is suspended.
     pub(crate) fn contains(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
+        let inner = self.inner.read();
+        inner.options(session, filter).is_some() || inner.suspended.get(session, filter).is_some()
+    }
+
+    /// Returns true if the session has this subscription and it is not suspended.
+    pub(crate) fn is_active(&self, session: &Arc<ClientSession>, filter: &str) -> bool {
         self.inner.read().options(session, filter).is_some()
     }
 
@@ -232,8 +238,7 @@ impl Subscriptions {
     }
 
     pub(crate) fn count(&self) -> usize {
-        let inner = self.inner.read();
-        inner.table.len() + inner.groups.len()
+        self.inner.read().len()
     }
 
     /// Adds or replaces a subscription of the connection's session.
@@ -245,19 +250,19 @@ impl Subscriptions {
     ) -> Result<AddedSubscription, AddSubscriptionError> {
         let session = &connection.session;
         let (filter, options) = (subscription.filter.as_str(), self.options_for(subscription));
-        let subscriber = Subscriber(session.clone());
         let mut inner = self.inner.write();
         // Check under the table lock, so that a session that ends concurrently leaves no subscription behind.
         if !session.is_attached_to(connection.number) {
             return Err(AddSubscriptionError::NotAttached);
         }
-        let count = inner.table.count_of(&subscriber) + inner.groups.filters_of(session.number).len();
+        let was_suspended = inner.suspended.remove(session, filter).is_some();
         let previous = inner.options(session, filter);
         let has = previous.is_some();
-        if max.per_client > 0 && count >= max.per_client && !has {
+        let is_new = !has && !was_suspended;
+        if max.per_client > 0 && inner.count_of(session) >= max.per_client && is_new {
             return Err(AddSubscriptionError::LimitReached("client_filters"));
         }
-        if inner.table.len() + inner.groups.len() >= max.total && !has {
+        if inner.len() >= max.total && is_new {
             return Err(AddSubscriptionError::LimitReached("subscriptions"));
         }
         let used_inbox = previous.map(|previous| session.reads_from_inbox(previous.matched_qos()));
@@ -273,7 +278,8 @@ impl Subscriptions {
             out_of_inbox: used_inbox == Some(true) && !uses_inbox,
         };
         let options = SubscriptionOptions { inbox_switch, ..options };
-        Ok(AddedSubscription { is_new: self.add_locked(&mut inner, session, filter, options), path })
+        self.add_locked(&mut inner, session, filter, options);
+        Ok(AddedSubscription { is_new, path })
     }
 
     /// Removes a subscription and returns its granted options, or `None` if nothing was removed.
@@ -284,21 +290,37 @@ impl Subscriptions {
         held.then(|| self.remove_locked(&mut inner, &connection.session, filter))?
     }
 
+    /// Returns all subscriptions of the session, including the suspended ones.
     pub(crate) fn export(&self, session: &Arc<ClientSession>) -> Vec<Subscription> {
+        self.states(session).into_iter().map(|(subscription, _)| subscription).collect()
+    }
+
+    /// Returns each subscription of the session, and whether it is suspended.
+    pub(crate) fn states(&self, session: &Arc<ClientSession>) -> Vec<(Subscription, bool)> {
         let inner = self.inner.read();
         let subscriber = Subscriber(session.clone());
         let own = inner.table.filters_of(&subscriber);
         let own = own.filter_map(|filter| Some(inner.table.options_of(&subscriber, &filter)?.to_subscription(filter)));
         let shared = inner.groups.options_of(session.number);
-        own.chain(shared.map(|(key, options)| options.to_subscription(split_share_key(key).0.into_owned()))).collect()
+        let shared = shared.map(|(key, options)| options.to_subscription(split_share_key(key).0.into_owned()));
+        let suspended = inner.suspended.of(session).map(|(filter, options)| options.to_subscription(filter.clone()));
+        own.chain(shared).map(|one| (one, false)).chain(suspended.map(|one| (one, true))).collect()
     }
 
     /// Adds the subscriptions that a session had on another node or in its inbox.
-    pub(crate) fn import(&self, session: &Arc<ClientSession>, subscriptions: Vec<Subscription>) {
-        let options: Vec<_> = subscriptions.iter().map(|one| self.options_for(one)).collect();
+    pub(crate) fn import(
+        &self,
+        session: &Arc<ClientSession>,
+        subscriptions: Vec<Subscription>,
+        is_suspended: impl Fn(&Subscription) -> bool,
+    ) {
+        let options: Vec<_> = subscriptions.iter().map(|one| (self.options_for(one), is_suspended(one))).collect();
         let mut inner = self.inner.write();
-        for (one, options) in subscriptions.into_iter().zip(options) {
-            self.add_locked(&mut inner, session, &one.filter, options);
+        for (one, (options, is_suspended)) in subscriptions.into_iter().zip(options) {
+            match is_suspended {
+                true => inner.suspended.insert(session, one.filter, options),
+                false => self.add_locked(&mut inner, session, &one.filter, options),
+            }
         }
     }
 
@@ -319,11 +341,7 @@ impl Subscriptions {
     pub(crate) fn remove_all(&self, session: &Arc<ClientSession>) -> usize {
         let subscriber = Subscriber(session.clone());
         // Most devices have no subscriptions, so check before taking the write lock, which blocks all deliveries.
-        let has_any = {
-            let inner = self.inner.read();
-            inner.table.count_of(&subscriber) > 0 || !inner.groups.filters_of(session.number).is_empty()
-        };
-        if !has_any {
+        if self.inner.read().count_of(session) == 0 {
             return 0;
         }
         let mut inner = self.inner.write();
@@ -337,7 +355,7 @@ impl Subscriptions {
         for key in &shared {
             self.leave_group(&mut inner, session, key);
         }
-        plain.len() + shared.len()
+        plain.len() + shared.len() + inner.suspended.remove_all(session)
     }
 
     /// Returns one page of the routes announced to the other nodes.
@@ -381,6 +399,16 @@ impl fmt::Debug for Routes {
 }
 
 impl Inner {
+    fn len(&self) -> usize {
+        self.table.len() + self.groups.len() + self.suspended.len()
+    }
+
+    fn count_of(&self, session: &Arc<ClientSession>) -> usize {
+        self.table.count_of(&Subscriber(session.clone()))
+            + self.groups.filters_of(session.number).len()
+            + self.suspended.of(session).count()
+    }
+
     /// Returns whether the subscription's QoS 1 and 2 messages come from the inbox, or `None` if the subscription does
     /// not exist.
     fn uses_inbox(&self, session: &Arc<ClientSession>, filter: &str) -> Option<bool> {

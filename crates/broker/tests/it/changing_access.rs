@@ -1,10 +1,10 @@
 //! Users, policies and block rules change while clients are connected, or away.
 
 use crate::world::{World, deliveries, message_at, now, requested, topics};
-use rollcall_session::{CloseReason, ConnectRequest, PublishOutcome, ReasonCode, SubscribeResult};
-use rollcall_types::{DisconnectReason, Message, QoS, Will};
+use rollcall_contracts::ClientControl;
+use rollcall_session::{CloseReason, ConnectRequest, PublishOutcome, ReasonCode, SubscribeResult, UnsubscribeResult};
+use rollcall_types::{ClientId, DisconnectReason, Message, QoS, Will};
 use std::sync::atomic::Ordering;
-use tokio::task::JoinSet;
 
 fn forbid(world: &World, topic: &str) {
     *world.admission.forbidden.lock().unwrap() = Some(topic.to_owned());
@@ -12,12 +12,9 @@ fn forbid(world: &World, topic: &str) {
 }
 
 #[tokio::test]
-async fn a_subscription_that_is_allowed_no_more_is_taken_away_and_told() {
+async fn a_denied_subscription_is_suspended_until_it_is_allowed_again() {
     let world = World::default();
-    let (reader, writer, watcher) = (world.connect("r").await, world.connect("w").await, world.connect("e").await);
-    world.subscribe(&watcher, "$events/session_unsubscribed");
-    let mut telling = JoinSet::new();
-    telling.spawn(world.broker.events.clone().run());
+    let (reader, writer) = (world.connect("r").await, world.connect("w").await);
     for filter in ["t", "u", "$share/g/t"] {
         world.subscribe_at(&reader, filter, QoS::AtLeastOnce);
     }
@@ -33,16 +30,32 @@ async fn a_subscription_that_is_allowed_no_more_is_taken_away_and_told() {
     assert_eq!(topics(reader.connection()), ["u"]);
     let refused = now(world.broker.subscriber.subscribe(reader.connection(), None, &[], &[(requested("t"), None)]));
     assert_eq!(refused, [SubscribeResult::Refused(ReasonCode::NotAuthorized)]);
-    let told = crate::world::arrived(watcher.connection(), 2).await;
-    let mut told: Vec<String> =
-        told.into_iter().map(|one| String::from_utf8(one.message.payload.clone()).unwrap()).collect();
-    told.sort_by_key(String::len);
-    for (event, filter) in told.iter().zip(["t", "$share/g/t"]) {
-        for part in [r#""event":"session.unsubscribed""#, r#""clientid":"r""#, &format!(r#""topic":"{filter}""#)] {
-            assert!(event.contains(part), "a group's name gives no permission: {part} in {event}");
-        }
+    // Publishing is allowed again, but the subscriptions have not been checked yet.
+    forbid(&world, "other");
+    let publish = || world.publish(writer.connection(), &message_at("t", QoS::AtMostOnce));
+    assert_eq!(publish(), PublishOutcome::Accepted { matched: false });
+    world.broker.access.recheck_all().await;
+    publish();
+    assert_eq!(topics(reader.connection()), ["t", "t"]);
+}
+
+#[tokio::test]
+async fn a_suspended_subscription_can_be_removed_or_replaced() {
+    let world = World::default();
+    let reader = world.connect("r").await;
+    for filter in ["t", "$share/g/t", "$share/h/t"] {
+        world.subscribe(&reader, filter);
     }
-    telling.shutdown().await;
+    forbid(&world, "t");
+    world.broker.access.recheck_all().await;
+    let removed = world.broker.subscriber.unsubscribe(reader.connection(), &["$share/g/t".to_owned()], &[]);
+    assert_eq!(removed, Ok(vec![UnsubscribeResult::Removed]));
+    forbid(&world, "other");
+    let replaced = now(world.broker.subscriber.subscribe(reader.connection(), None, &[], &[(requested("t"), None)]));
+    assert!(matches!(replaced[..], [SubscribeResult::Granted { is_new: false, .. }]), "{replaced:?}");
+    let states = world.broker.clients.subscription_states(&ClientId::new("r").unwrap()).await.unwrap();
+    let states: Vec<_> = states.iter().map(|one| (&*one.subscription.filter, one.suspension.is_some())).collect();
+    assert_eq!(states, [("t", false), ("$share/h/t", true)]);
 }
 
 #[tokio::test]
@@ -86,17 +99,17 @@ async fn the_connections_of_a_deleted_user_are_closed_and_its_sessions_end() {
 }
 
 #[tokio::test]
-async fn a_session_away_loses_what_it_may_read_no_more() {
+async fn an_offline_session_is_suspended_and_checked_again_when_its_client_returns() {
     let world = World::default();
     let writer = world.connect("w").await;
     let away = world.connect_for("a", true, 100).await;
-    for filter in ["t", "u", "+"] {
+    for filter in ["t", "u", "v/+"] {
         world.subscribe_at(&away, filter, QoS::AtLeastOnce);
     }
     away.release(DisconnectReason::ConnectionLost);
-    forbid(&world, "+");
+    forbid(&world, "v/+");
     world.broker.access.recheck_all().await;
-    for topic in ["t", "v"] {
+    for topic in ["t", "v/during"] {
         world.publish(writer.connection(), &message_at(topic, QoS::AtLeastOnce));
     }
     // What nobody has looked at since is looked at when the client returns.
@@ -105,8 +118,9 @@ async fn a_session_away_loses_what_it_may_read_no_more() {
     assert!(back.session_present());
     *world.admission.forbidden.lock().unwrap() = None;
     world.publish(writer.connection(), &message_at("u", QoS::AtLeastOnce));
+    world.publish(writer.connection(), &message_at("v/after", QoS::AtLeastOnce));
     let got: Vec<String> = deliveries(back.connection()).iter().map(|one| one.message.topic.clone()).collect();
-    assert_eq!(got, ["t"]);
+    assert_eq!(got, ["t", "v/after"]);
 }
 
 #[tokio::test]

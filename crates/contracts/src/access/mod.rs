@@ -11,7 +11,7 @@ pub(crate) mod refusals;
 
 use crate::{Account, AccountOrigin, PresentedCredentials};
 use async_trait::async_trait;
-use rollcall_cluster::Action;
+use rollcall_cluster::{Action, Policy};
 use rollcall_types::{ClusterTime, QoS};
 use std::{net::IpAddr, sync::Arc};
 
@@ -157,6 +157,9 @@ pub struct Explanation {
     pub rule: Option<String>,
 }
 
+/// Returns true if the user may perform the action.
+pub type PermissionCheck<'a> = Box<dyn Fn(&Account, &PermissionRequest<'_>) -> bool + Send + Sync + 'a>;
+
 /// Checks credentials, permissions and quota. Implemented by the `admission` crate.
 #[async_trait]
 pub trait Admission: Send + Sync + 'static {
@@ -186,6 +189,12 @@ pub trait Admission: Send + Sync + 'static {
 
     /// Returns the decision of [`Admission::is_action_allowed`] and the rule that made it.
     fn explain(&self, account: &Account, asked: &PermissionRequest<'_>) -> Explanation;
+
+    /// Returns [`Admission::is_action_allowed`] as it would decide with these stored policies. The default suits an
+    /// implementation that does not use policies.
+    fn with_policies(&self, _policies: &[Policy]) -> PermissionCheck<'_> {
+        Box::new(|account, request| self.is_action_allowed(account, request))
+    }
 
     /// Returns false if the user no longer exists, such as a stored user that was deleted after it connected.
     fn account_exists(&self, account: &Account) -> bool;

@@ -2,10 +2,15 @@
 
 pub(crate) mod activity;
 pub(crate) mod live;
+pub(crate) mod policy_impact;
 
-use crate::{ClientActivity, ControlError, LiveEvent, LiveStreamError, PacketFilter, QueuedMessages, TracedPacket};
+use crate::{
+    ClientActivity, ClusterPolicyImpact, ControlError, LiveEvent, LiveStreamError, PacketFilter, QueuedMessages,
+    TracedPacket,
+};
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
+use rollcall_cluster::ProposedPolicies;
 use rollcall_types::{ClientId, Message, NodeId, QoS};
 use std::sync::Arc;
 
@@ -17,6 +22,9 @@ pub trait Diagnostics: Send + Sync + 'static {
 
     /// Returns up to `limit` of the oldest messages that the client's persistent session holds.
     async fn queued_messages(&self, client_id: &ClientId, limit: usize) -> Result<QueuedMessages, ControlError>;
+
+    /// Counts the clients of all nodes that these policies would affect. Changes nothing.
+    async fn policy_impact(&self, proposed: ProposedPolicies) -> ClusterPolicyImpact;
 
     /// Starts a packet trace on all nodes, and returns once each has started or timed out. Each packet comes with its
     /// node; `None` means the local node.

@@ -198,6 +198,7 @@ impl Call<'_> {
                 _ => access::policies::get(call, request, &name),
             },
             Endpoint::PolicyPosition(name) => access::policies::move_to(call, request, name).await,
+            Endpoint::PolicyChanges => access::policy_changes::change(call, request).await,
             Endpoint::Explain => access::explain::explain(call, request).await,
             Endpoint::BlockRules => access::block_rules::list(call),
             Endpoint::BlockRule(name) => match method {

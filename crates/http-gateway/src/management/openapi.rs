@@ -2,8 +2,8 @@
 
 use super::{
     access::{
-        audit, authenticators, block_rules, certificate_authorities, certificates, explain, policies, policy_import,
-        tokens, user_import, users,
+        audit, authenticators, block_rules, certificate_authorities, certificates, explain, policies, policy_changes,
+        policy_import, tokens, user_import, users,
     },
     alarms, backup, clients, cluster, diagnostics, identities, integration, log_level, members,
     messaging::{interests, messages, retained, sessions, subscriptions, will},
@@ -91,6 +91,7 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         policies::put,
         policies::delete,
         policies::move_to,
+        policy_changes::change,
         explain::explain,
         block_rules::list,
         block_rules::get,

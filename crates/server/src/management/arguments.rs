@@ -290,13 +290,13 @@ pub(crate) enum PoliciesCommand {
     Show(NamedArguments),
     /// Load policies from a file.
     ///
-    /// Each replaces the policy of the same name in place. A new one is added at the end, but before `default_policy`.
-    /// They are set one by one, so an error leaves the earlier ones set.
+    /// The policies are stored in one step, in the order of the file. Policies that the file does not name stay. A new
+    /// policy goes before the file's next stored policy, or else at the end, but before `default_policy`.
     Set(PolicySetArguments),
     /// Change a policy's position; the first matching policy decides.
     Place(PolicyPlaceArguments),
     /// Remove a policy.
-    Remove(NamedArguments),
+    Remove(PolicyRemoveArguments),
     /// Show which rule would allow or deny a request.
     Explain(PolicyExplainArguments),
 }
@@ -306,6 +306,24 @@ pub(crate) struct PolicySetArguments {
     /// JSON file with one policy, an array of policies, or the output of `list --json`; `-` is standard input.
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
+    /// Put the file's policies together at this position, from 0.
+    #[arg(long, value_name = "PLACE")]
+    pub(crate) place: Option<u32>,
+    /// Change nothing; count the affected clients and list unreachable policies.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct PolicyRemoveArguments {
+    /// The policy's name.
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// Change nothing; count the affected clients and list unreachable policies.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }
@@ -318,6 +336,9 @@ pub(crate) struct PolicyPlaceArguments {
     /// New position, from 0; a position past the end moves the policy to the end.
     #[arg(value_name = "PLACE")]
     pub(crate) place: u32,
+    /// Change nothing; count the affected clients and list unreachable policies.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }

@@ -17,6 +17,7 @@ mod listing;
 pub(crate) mod log_level;
 pub(crate) mod membership;
 pub(crate) mod policies;
+mod policy_report;
 pub(crate) mod rebalance;
 pub(crate) mod refusals;
 pub(crate) mod resources;

@@ -4,9 +4,10 @@ use super::{
     Api, Method,
     arguments::{
         ExplainAction, ListArguments, NamedArguments, PoliciesCommand, PolicyExplainArguments, PolicyPlaceArguments,
-        PolicySetArguments,
+        PolicyRemoveArguments, PolicySetArguments,
     },
     json_file,
+    policy_report::{self, CHANGES_PATH, Unreachable},
 };
 use rollcall_client::http::encode_segment;
 use rollcall_terminal::{
@@ -15,14 +16,16 @@ use rollcall_terminal::{
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 const HEADER: [&str; 7] = ["policy", "effect", "actions", "resources", "client", "account", "address"];
 const EFFECTS: &[&str] = &["allow", "deny"];
 const ACTIONS: &[&str] = &["connect", "pub", "sub"];
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct Policies {
+    #[serde(default)]
+    unreachable: Vec<Unreachable>,
     policies: Vec<Value>,
 }
 
@@ -61,12 +64,16 @@ fn show(arguments: &NamedArguments) -> Result<(), Failure> {
 }
 
 fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
-    let PolicyPlaceArguments { name, place, api } = arguments;
+    let PolicyPlaceArguments { name, place, dry_run, api } = arguments;
+    if *dry_run {
+        return policy_report::dry_run(api, json!({ "move": name, "place": place }));
+    }
     let body = json!({ "place": place }).to_string();
     let node = Api::new(api)?;
     node.send(Method::Put, &format!("{}/place", path(name)), &[], &body)?;
     // A position past the end means last, so report where the policy is now.
-    let policies = node.read::<Policies>("policies").map(|list| list.policies).unwrap_or_default();
+    let Policies { policies, unreachable } = node.read("policies").unwrap_or_default();
+    policy_report::warn(&unreachable);
     let sentence = match policies.iter().position(|policy| policy["name"] == name.as_str()) {
         Some(at) => format!("{} is now at position {at} (0 is first, {} is last)", printable(name), policies.len() - 1),
         None => format!("{} is moved", printable(name)),
@@ -74,8 +81,11 @@ fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
     output::print_result(api.json, &json!({ "name": name, "place": place }), sentence)
 }
 
-fn remove(arguments: &NamedArguments) -> Result<(), Failure> {
+fn remove(arguments: &PolicyRemoveArguments) -> Result<(), Failure> {
     let name = &arguments.name;
+    if arguments.dry_run {
+        return policy_report::dry_run(&arguments.api, json!({ "delete": name }));
+    }
     Api::new(&arguments.api)?.delete(&path(name))?;
     let removed = json!({ "name": name, "removed": true });
     output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))?;
@@ -90,10 +100,11 @@ fn remove(arguments: &NamedArguments) -> Result<(), Failure> {
 }
 
 fn list(arguments: &ListArguments) -> Result<(), Failure> {
-    let Policies { policies } = Api::new(&arguments.api)?.read("policies")?;
+    let Policies { policies, unreachable } = Api::new(&arguments.api)?.read("policies")?;
     if arguments.api.json {
         return output::json_list("policies", &policies, arguments.api.json_lines);
     }
+    policy_report::warn(&unreachable);
     let rows: Vec<Vec<String>> = policies.iter().map(row).collect();
     output::print(output::table(&HEADER, &rows, &mut Vec::new(), true))
 }
@@ -111,21 +122,71 @@ fn row(policy: &Value) -> Vec<String> {
 
 fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
-    let policies = read_policies(&arguments.file)?;
-    for policy in &policies {
-        let name = policy["name"].as_str().ok_or_else(|| Failure::new("a policy in the file has no name"))?;
-        check_keywords(name, policy)?;
-        let put = api.send(Method::Put, &path(name), &[], &policy.to_string());
-        put.map_err(|failure| {
-            Failure::from_messages(failure.messages().iter().map(|why| format!("{name}: {why}")).collect())
-        })?;
+    let (names, policies): (Vec<_>, Vec<_>) = by_name(read_policies(&arguments.file)?)?.into_iter().unzip();
+    let change = json!({ "set": policies, "place": arguments.place });
+    if arguments.dry_run {
+        return policy_report::dry_run(&arguments.api, change);
+    }
+    let is_stored = match api.send(Method::Post, CHANGES_PATH, &[], &change.to_string()) {
+        Ok(_) => true,
+        Err(failure) if arguments.place.is_none() && needs_separate_requests(&failure) => false,
+        Err(failure) => return Err(failure),
+    };
+    for (name, policy) in names.iter().zip(&policies) {
+        if !is_stored {
+            api.send(Method::Put, &path(name), &[], &policy.to_string()).map_err(|failure| {
+                Failure::from_messages(failure.messages().iter().map(|why| format!("{name}: {why}")).collect())
+            })?;
+        }
         output::print_result(
             arguments.api.json,
             &json!({ "name": name, "set": true }),
             format_args!("{} is set", printable(name)),
         )?;
     }
+    let stored: Policies = api.read("policies").unwrap_or_default();
+    if let Some((first, second)) = first_out_of_order(&names, &stored.policies) {
+        output::print_stderr(format_args!(
+            "warning: the order differs from the file: {} is evaluated after {}; change that with `rollcall policies place`",
+            printable(first),
+            printable(second)
+        ));
+    }
+    policy_report::warn(&stored.unreachable);
     Ok(())
+}
+
+/// Returns true if the node has an older release, the cluster has not adopted format 8, or the file is too large.
+fn needs_separate_requests(failure: &Failure) -> bool {
+    let has_status =
+        |why: &str| ["404", "409: a node runs an older release", "413"].iter().any(|one| why.starts_with(one));
+    failure.messages().iter().any(|why| has_status(why))
+}
+
+/// Pairs each policy with its name. A repeated name replaces the earlier policy in its position.
+fn by_name(policies: Vec<Value>) -> Result<Vec<(String, Value)>, Failure> {
+    let (mut named, mut positions) = (Vec::<(String, Value)>::new(), BTreeMap::new());
+    for policy in policies {
+        let name = policy["name"].as_str().ok_or_else(|| Failure::new("a policy in the file has no name"))?.to_owned();
+        check_keywords(&name, &policy)?;
+        let position = *positions.entry(name.clone()).or_insert(named.len());
+        if let Some((_, earlier)) = named.get_mut(position) {
+            output::print_stderr(format_args!("warning: the file repeats {}; the last one applies", printable(&name)));
+            *earlier = policy;
+        } else {
+            named.push((name, policy));
+        }
+    }
+    Ok(named)
+}
+
+/// Returns the first two neighbors in the file that are stored in the opposite order.
+fn first_out_of_order<'a>(names: &'a [String], stored: &[Value]) -> Option<(&'a String, &'a String)> {
+    let positions: BTreeMap<_, _> = stored.iter().filter_map(|policy| policy["name"].as_str()).zip(0..).collect();
+    names
+        .iter()
+        .zip(names.iter().skip(1))
+        .find(|(one, next)| positions.get(one.as_str()) > positions.get(next.as_str()))
 }
 
 /// Names an unknown effect or action. The node rejects it too, but its errors about policies never repeat request data.

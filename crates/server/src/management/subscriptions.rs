@@ -114,7 +114,8 @@ pub(crate) fn run(command: &SubscriptionsCommand) -> Result<(), Failure> {
 }
 
 pub(super) fn table(subscriptions: &[Value]) -> String {
-    let fields = ["filter", "qos", "where"];
+    let mut fields = vec!["filter", "qos", "where"];
+    fields.extend(subscriptions.iter().any(|one| one["suspended"].is_string()).then_some("suspended"));
     listing::table(&fields, subscriptions, |subscription| cells(subscription, &fields))
 }
 

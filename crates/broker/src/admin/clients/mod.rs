@@ -4,6 +4,7 @@
 //! This file also contains the handlers for the requests that it sends to other nodes (`peers/wire.rs`).
 
 pub(crate) mod keep_alive;
+mod suspensions;
 
 use crate::{
     client_session::ClientSession,
@@ -21,7 +22,8 @@ use crate::{
 };
 use async_trait::async_trait;
 use rollcall_contracts::{
-    ClientControl, ControlError, LeaseGate, OwnerLinks, PersistentSession, PresenceStore, SessionPage,
+    Admission, ClientControl, ControlError, LeaseGate, OwnerLinks, PersistentSession, PresenceStore, SessionPage,
+    SubscriptionState,
 };
 use rollcall_inbox::{Operation, Outcome, SessionView};
 use rollcall_session::{CloseReason, ReasonCode, SubscribeResult};
@@ -58,6 +60,7 @@ const UNAVAILABLE: ControlError = ControlError::Unavailable { may_have_happened:
 pub struct ClientAdmin {
     store: Arc<dyn PresenceStore>,
     lease: Arc<dyn LeaseGate>,
+    admission: Arc<dyn Admission>,
     owners: Option<Arc<dyn OwnerLinks>>,
     peer_client: PeerClient,
     registry: Arc<Registry>,
@@ -81,6 +84,7 @@ impl ClientAdmin {
         Arc::new(ClientAdmin {
             store: resources.store.clone(),
             lease: resources.lease.clone(),
+            admission: resources.admission.clone(),
             owners: resources.owners.clone(),
             peer_client: resources.peer_client.clone(),
             registry: resources.registry.clone(),
@@ -287,6 +291,14 @@ impl ClientControl for ClientAdmin {
 
     async fn subscriptions_of(&self, client_id: &ClientId) -> Result<Vec<Subscription>, ControlError> {
         Ok(self.find_session(client_id).await?.subscriptions)
+    }
+
+    async fn subscription_states(&self, client_id: &ClientId) -> Result<Vec<SubscriptionState>, ControlError> {
+        let session = self.find_session(client_id).await?;
+        let mut reasons = self.suspensions(client_id, &session).await?;
+        let state =
+            |one: Subscription| SubscriptionState { suspension: reasons.remove(&one.filter), subscription: one };
+        Ok(session.subscriptions.into_iter().map(state).collect())
     }
 
     async fn subscribe_client(

@@ -1,10 +1,11 @@
 //! Implements [`Diagnostics`] for the management API.
 
 mod packet_trace;
+mod policy_preview;
 mod subscription;
 
 use crate::{
-    admin::diagnostics::{packet_trace::TracePoller, subscription::LiveSubscriptions},
+    admin::diagnostics::{packet_trace::TracePoller, policy_preview::PolicyPreview, subscription::LiveSubscriptions},
     connection::registry::Registry,
     diagnostics::{closed_connections::ClosedConnections, packet_traces::PacketTraces},
     inboxes::Inboxes,
@@ -15,12 +16,14 @@ use crate::{
     resources::Resources,
     retained::Retained,
     session_limits::SessionLimits,
+    sessions::Sessions,
 };
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
+use rollcall_cluster::ProposedPolicies;
 use rollcall_contracts::{
-    ClientActivity, ConnectionRecord, ControlError, Diagnostics, LiveEvent, LiveStreamError, PacketFilter,
-    QueuedMessages, TracedPacket,
+    ClientActivity, ClusterPolicyImpact, ConnectionRecord, ControlError, Diagnostics, LiveEvent, LiveStreamError,
+    PacketFilter, QueuedMessages, TracedPacket,
 };
 use rollcall_routing::check_topic_filter;
 use rollcall_session::QueueLimits;
@@ -40,10 +43,16 @@ pub struct ClientDiagnostics {
     packet_traces: Arc<PacketTraces>,
     inboxes: Arc<Inboxes>,
     live_subscriptions: LiveSubscriptions,
+    pub(super) policy_preview: PolicyPreview,
 }
 
 impl ClientDiagnostics {
-    pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>, retained: &Arc<Retained>) -> Arc<Self> {
+    pub(crate) fn new(
+        resources: &Resources,
+        inboxes: &Arc<Inboxes>,
+        sessions: &Arc<Sessions>,
+        retained: &Arc<Retained>,
+    ) -> Arc<Self> {
         Arc::new(ClientDiagnostics {
             session_limits: resources.session_limits.clone(),
             peer_client: resources.peer_client.clone(),
@@ -52,6 +61,7 @@ impl ClientDiagnostics {
             packet_traces: resources.packet_traces.clone(),
             inboxes: inboxes.clone(),
             live_subscriptions: LiveSubscriptions::new(resources, retained),
+            policy_preview: PolicyPreview::new(resources, inboxes, sessions),
         })
     }
 
@@ -97,6 +107,10 @@ impl Diagnostics for ClientDiagnostics {
 
     async fn queued_messages(&self, client_id: &ClientId, limit: usize) -> Result<QueuedMessages, ControlError> {
         self.inboxes.oldest_messages(client_id, limit).await
+    }
+
+    async fn policy_impact(&self, proposed: ProposedPolicies) -> ClusterPolicyImpact {
+        self.policy_preview.cluster_impact(proposed).await
     }
 
     async fn trace_packets(

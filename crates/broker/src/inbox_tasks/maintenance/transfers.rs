@@ -7,6 +7,7 @@ use crate::{
     client_session::inbox_link::GroupLink, inbox_tasks::maintenance::GroupMaintainer, inboxes::with_remaining_expiry,
     metrics::DropReason,
 };
+use futures_util::future::join_all;
 use rollcall_contracts::UnservedGroup;
 use rollcall_inbox::{
     InboxMaintenance, InboxQueryResponse, InboxReadRequest, MemberCapacity, Query, Reader, SharedBacklog, Transfer,
@@ -70,6 +71,10 @@ impl GroupMaintainer {
         if transfer(true).await || !has_parked {
             return;
         }
+        // Suspended members have no route, but the backlog must be there when they resume.
+        if homes.is_empty() && link.log.has_format_8() && may_have_members(link, &filter).await {
+            return;
+        }
         let is_node = |(home, _): &(Destination, bool)| !matches!(home, Destination::Inboxes(_));
         let is_offered =
             (homes.is_empty() || homes.iter().any(is_node)) && self.offer_parked(link, &filter, &homes).await.is_some();
@@ -112,6 +117,17 @@ impl GroupMaintainer {
         dropped.into_iter().for_each(|reason| self.metrics.record_dropped(reason));
         Some(())
     }
+}
+
+/// Returns false only if every inbox group confirms that the shared subscription has no member.
+async fn may_have_members(link: &GroupLink, filter: &Arc<str>) -> bool {
+    let (query, groups) = (Query::HasMembers(filter.clone()), link.log.groups());
+    // Every maintenance pass repeats this check during a suspension, so try the local replicas first.
+    if groups.iter().any(|group| link.log.query_local(*group, &query) == Some(InboxQueryResponse::HasMembers(true))) {
+        return true;
+    }
+    let responses = join_all(groups.into_iter().map(|group| link.log.query(group, query.clone()))).await;
+    !responses.iter().all(|response| matches!(response, Ok((_, InboxQueryResponse::HasMembers(false)))))
 }
 
 /// Returns the free queue capacity of a shared subscription's members in the inbox group `group`, or zero if that group

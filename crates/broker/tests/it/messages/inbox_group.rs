@@ -26,6 +26,7 @@ pub(crate) struct FakeInboxes {
     log: Mutex<Log>,
     applied: watch::Sender<LogIndex>,
     pub(crate) held: watch::Sender<bool>,
+    lacks_format_8: bool,
 }
 
 #[derive(Default)]
@@ -36,6 +37,10 @@ struct Log {
 }
 
 impl FakeInboxes {
+    pub(crate) fn before_format_8() -> Self {
+        FakeInboxes { lacks_format_8: true, ..FakeInboxes::default() }
+    }
+
     pub(crate) fn counts(&self) -> InboxStats {
         self.log.lock().unwrap().state.counts()
     }
@@ -75,7 +80,7 @@ impl InboxLog for FakeInboxes {
     }
 
     fn has_format_8(&self) -> bool {
-        self.has_format_7()
+        self.has_format_7() && !self.lacks_format_8
     }
 
     fn query_local(&self, _: InboxGroup, query: &Query) -> Option<InboxQueryResponse> {

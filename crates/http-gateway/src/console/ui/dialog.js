@@ -58,6 +58,7 @@ export function showDetails(title, content) {
  * @property {Values} [initial]
  * @property {string} [label] of the submit button
  * @property {boolean} [danger]
+ * @property {(values: Values) => Promise<Html>} [review] returns what the user must see before submitting these values
  * @property {(values: Values) => Promise<string | void>} submit returns the text of the toast
  */
 
@@ -67,9 +68,19 @@ export function showForm(options) {
 }
 
 /** @param {FormOptions} props */
-function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, submit }) {
+function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, review, submit }) {
   const [values, setValues] = useState(initial);
+  const [reviewed, setReviewed] = useState(/** @type {{ values: Values, content: Html } | null} */ (null));
+  const isReviewed = JSON.stringify(reviewed?.values) === JSON.stringify(values);
+  const summary = useRef(/** @type {HTMLElement | null} */ (null));
+  useLayoutEffect(() => {
+    if (reviewed) summary.current?.scrollIntoView();
+  }, [reviewed]);
   const form = useSubmit(async () => {
+    if (review && !isReviewed) {
+      setReviewed({ values, content: await review(values) });
+      return;
+    }
     const dialog = current.value;
     const confirmation = await submit(values);
     // `submit` may have opened a dialog with its result.
@@ -85,7 +96,8 @@ function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, 
       ${intro && html`<div class="prose">${intro}</div>`}
       ${group(false)}
       ${all.some((field) => field.advanced) && html`<details><summary>More settings</summary><div class="stack">${group(true)}</div></details>`}
-      <${SubmitRow} ...${form} label=${label} kind=${danger ? "danger" : "primary"}><button type="button" onClick=${close}>Cancel</button><//>
+      ${review && html`<div role="status" ref=${summary}>${isReviewed && reviewed?.content}</div>`}
+      <${SubmitRow} ...${form} label=${review && !isReviewed ? "Review" : label} kind=${danger ? "danger" : "primary"}><button type="button" onClick=${close}>Cancel</button><//>
     </form>`;
 }
 

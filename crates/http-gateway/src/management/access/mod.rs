@@ -7,6 +7,7 @@ pub(crate) mod certificate_authorities;
 pub(crate) mod certificates;
 pub(crate) mod explain;
 pub(crate) mod policies;
+pub(crate) mod policy_changes;
 pub(crate) mod policy_import;
 pub(crate) mod tokens;
 pub(crate) mod user_import;

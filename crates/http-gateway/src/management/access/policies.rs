@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 const BODY_ERROR: &str = "the body must be {\"effect\":\"allow|deny\",\"actions\":[\"connect|pub|sub\"],\"resources\":[…],\"client_id\":…,\"username\":…,\"ip\":…,\"qos\":[0,1,2],\"retain\":1|2|3}, of which only effect and actions are required";
+const DRY_RUN_ERROR: &str =
+    "nothing was changed; for a dry run, POST /api/v1/policy-changes with \"dry_run\":true in the body";
 const POSITION_BODY_ERROR: &str =
     "the body must be {\"place\":0} with a zero-based position; a position beyond the end moves the policy to the end";
 
@@ -20,6 +22,21 @@ const POSITION_BODY_ERROR: &str =
 struct Policies {
     #[schema(value_type = Vec<PolicyShape>)]
     policies: Vec<Policy>,
+    /// Omitted if every policy is reachable.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unreachable: Vec<UnreachablePolicy>,
+}
+
+/// A policy for which earlier policies already decide every client, action and topic.
+#[derive(Serialize, ToSchema)]
+pub(super) struct UnreachablePolicy {
+    name: String,
+    shadowed_by: Vec<String>,
+}
+
+pub(super) fn find_unreachable(policies: &[Policy]) -> Vec<UnreachablePolicy> {
+    let found = rollcall_cluster::unreachable_policies(policies);
+    found.into_iter().map(|one| UnreachablePolicy { name: one.name, shadowed_by: one.shadowed_by }).collect()
 }
 
 /// A policy to create or replace. `name` is required only in an import; otherwise it comes from the path.
@@ -77,7 +94,7 @@ struct GivenPlace {
 )]
 pub(in crate::management) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
     let policies = call.read_state(|state| state.policies().to_vec())?;
-    Ok(json(StatusCode::OK, &Policies { policies }))
+    Ok(json(StatusCode::OK, &Policies { unreachable: find_unreachable(&policies), policies }))
 }
 
 /// Returns one policy.
@@ -115,6 +132,7 @@ pub(in crate::management) async fn put(
     request: &mut Request,
     name: String,
 ) -> Result<Response<Bytes>, Problem> {
+    reject_dry_run_parameter(request)?;
     let only_if = condition::from_request(request)?;
     let given: GivenPolicy = body(request, BODY_ERROR).await?;
     if given.name.as_ref().is_some_and(|other| *other != name) {
@@ -124,6 +142,14 @@ pub(in crate::management) async fn put(
     policy.validate().map_err(|error| {
         with_invalid_value(request, &error, Problem::invalid("invalid_policy", policy_error_detail(&error)))
     })?;
+    check_storable(call, &policy)?;
+    let exists = call.read_state(|state| state.policies().iter().any(|present| present.name == name))?;
+    call.submit_change(only_if, ManagedChange::PutPolicy(Box::new(policy))).await?;
+    object_response(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &name)
+}
+
+/// Checks what [`Policy::validate`] cannot, because it depends on the cluster's state.
+pub(super) fn check_storable(call: &Call<'_>, policy: &Policy) -> Result<(), Problem> {
     // A member of an earlier release would apply such a deny policy to every client.
     if policy.is_for_anonymous_clients()
         && call.read_state(rollcall_cluster::ClusterState::format_version_in_use)?
@@ -134,13 +160,19 @@ pub(in crate::management) async fn put(
     // Reject patterns with Mosquitto variables, unless the identical policy is already stored, so that an exported
     // policy list can still be applied.
     if policy.pattern_with_mosquitto_variable().is_some()
-        && !call.read_state(|state| state.policies().contains(&policy))?
+        && !call.read_state(|state| state.policies().contains(policy))?
     {
         return Err(Problem::invalid("invalid_policy", MOSQUITTO_VARIABLE_HINT));
     }
-    let exists = call.read_state(|state| state.policies().iter().any(|present| present.name == name))?;
-    call.submit_change(only_if, ManagedChange::PutPolicy(Box::new(policy))).await?;
-    object_response(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &name)
+    Ok(())
+}
+
+/// Ignoring the parameter would apply a change that the caller only wanted to try.
+pub(super) fn reject_dry_run_parameter(request: &Request) -> Result<(), Problem> {
+    match request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair.starts_with("dry"))) {
+        true => Err(Problem::invalid("invalid_policy", DRY_RUN_ERROR)),
+        false => Ok(()),
+    }
 }
 
 /// Deletes a policy.
@@ -155,6 +187,7 @@ pub(in crate::management) async fn delete(
     request: &mut Request,
     name: String,
 ) -> Result<Response<Bytes>, Problem> {
+    reject_dry_run_parameter(request)?;
     let only_if = condition::from_request(request)?;
     call.submit_change(only_if, ManagedChange::DeletePolicy { name }).await?;
     Ok(condition::no_content())
@@ -173,6 +206,7 @@ pub(in crate::management) async fn move_to(
     request: &mut Request,
     name: String,
 ) -> Result<Response<Bytes>, Problem> {
+    reject_dry_run_parameter(request)?;
     let only_if = condition::from_request(request)?;
     let GivenPlace { place } = body(request, POSITION_BODY_ERROR).await?;
     call.submit_change(only_if, ManagedChange::MovePolicy { name, to: place }).await?;
@@ -181,11 +215,18 @@ pub(in crate::management) async fn move_to(
 
 /// Adds the invalid value of a policy or block rule to its error.
 pub(in crate::management) fn with_invalid_value(request: &Request, error: &PolicyError, problem: Problem) -> Problem {
+    match invalid_value(error) {
+        Some(value) => with_cause(request, problem, &format!("{value:?} is invalid")),
+        None => problem,
+    }
+}
+
+pub(super) fn invalid_value(error: &PolicyError) -> Option<&str> {
     match error {
         PolicyError::UnknownVariable(value)
         | PolicyError::MisplacedWildcard(value)
-        | PolicyError::InvalidAddress(value) => with_cause(request, problem, &format!("{value:?} is invalid")),
-        _ => problem,
+        | PolicyError::InvalidAddress(value) => Some(value),
+        _ => None,
     }
 }
 

@@ -1,7 +1,7 @@
 //! The endpoint that gathers everything known about one client.
 
 use super::{
-    findings::{Finding, add_disconnect, findings},
+    findings::{Finding, add_disconnect, add_suspensions, findings, is_superseded},
     queue::{self, Queue},
     unix_ms,
 };
@@ -117,7 +117,7 @@ pub(in crate::management) async fn get(call: &Call<'_>, client: &str) -> Result<
         tokio::join!(
             part("presence", deps.queries.presence(id.clone())),
             part("session", deps.clients.persistent_session(&id).map(session_part)),
-            part("subscriptions", deps.clients.subscriptions_of(&id).map(session_part)),
+            part("subscriptions", deps.clients.subscription_states(&id).map(session_part)),
             part("will", deps.queries.will(id.clone())),
             part("queue", deps.diagnostics.queued_messages(&id, queue::LIMIT_DEFAULT).map(session_part)),
             part("refusals", deps.refusals.refusals(&denials).never_error()),
@@ -137,11 +137,13 @@ pub(in crate::management) async fn get(call: &Call<'_>, client: &str) -> Result<
     let names = NodeNames::new(call);
     unavailable.extend(names.missing(refusals.unresponsive_nodes.iter().chain(&activity.unresponsive_nodes)));
 
-    let mut findings =
-        findings(refusals.refusals.iter().map(|(_, record)| record), &activity, session.as_ref(), unix_ms());
+    let records =
+        refusals.refusals.iter().map(|(_, record)| record).filter(|record| !is_superseded(record, &subscriptions));
+    let mut findings = findings(records, &activity, session.as_ref(), unix_ms());
     if let Some(facts) = presence.as_ref().and_then(|presence| Some(&presence.client.as_ref()?.facts)) {
         add_disconnect(&mut findings, facts.ended, facts.since.0);
     }
+    add_suspensions(&mut findings, &subscriptions);
     let open = activity.connections.iter().find(|(_, record)| record.end.is_none());
     let connection = open.map(|(node, record)| OpenConnection::new(names.node_name(*node), record));
     let connections = activity.connections.into_iter();
@@ -150,7 +152,7 @@ pub(in crate::management) async fn get(call: &Call<'_>, client: &str) -> Result<
         presence: presence.as_ref().map(|presence| PresenceResponse::new(&id, presence)),
         connection,
         session: session.map(Session::from),
-        subscriptions: subscriptions.into_iter().map(Subscription::new).collect(),
+        subscriptions: subscriptions.into_iter().map(Subscription::with_state).collect(),
         will: will.map(Will::from),
         queue: queue.map(Queue::from),
         refusals: refusals.refusals.into_iter().map(|record| RefusalResponse::new(record, &names)).collect(),

@@ -1,6 +1,8 @@
 //! Derives what is wrong with a client from its denials, connections and session.
 
-use rollcall_contracts::{ClientActivity, ConnectionRecord, PersistentSession, RefusalRecord, RefusedAction};
+use rollcall_contracts::{
+    ClientActivity, ConnectionRecord, PersistentSession, RefusalRecord, RefusedAction, SubscriptionState,
+};
 use rollcall_types::DisconnectReason;
 use serde::Serialize;
 use std::{cmp::Reverse, collections::BTreeSet};
@@ -61,6 +63,25 @@ pub(super) fn add_disconnect(findings: &mut Vec<Finding>, reason: Option<Disconn
     let message = format!("The client went offline because {cause}, and it has not reconnected.");
     let place = findings.partition_point(|finding| finding.at.is_none_or(|at| at > at_ms));
     findings.insert(place, Finding { cause: reason.name().to_owned(), message, at: Some(at_ms) });
+}
+
+/// Returns true if the record denied a subscription that the session has. Its current state is more accurate.
+pub(super) fn is_superseded(RefusalRecord { detail, .. }: &RefusalRecord, subscriptions: &[SubscriptionState]) -> bool {
+    detail.code == "subscribe_denied"
+        && subscriptions.iter().any(|one| detail.topic.as_ref() == Some(&one.subscription.filter))
+}
+
+/// Adds one finding for all suspended subscriptions.
+pub(super) fn add_suspensions(findings: &mut Vec<Finding>, subscriptions: &[SubscriptionState]) {
+    let mut reasons = subscriptions.iter().filter_map(|one| one.suspension.as_ref());
+    let Some(first) = reasons.next() else { return };
+    let message = match reasons.count() + 1 {
+        1 => format!("A subscription is suspended ({first}). It resumes when the policies allow it again."),
+        count => format!(
+            "{count} subscriptions are suspended (first: {first}). They resume when the policies allow them again."
+        ),
+    };
+    findings.insert(0, Finding { cause: "subscription_suspended".to_owned(), message, at: None });
 }
 
 fn event((cause, message, at_ms): (&String, &String, u64)) -> Finding {

@@ -120,10 +120,13 @@ pub(in crate::management) async fn get(call: &Call<'_>, id: &str) -> Result<Resp
 
 /// Returns the reason that the client's current session gives for a message that no node has sent to it.
 async fn explain(call: &Call<'_>, record: &Record, client_id: &ClientId) -> Result<&'static str, Problem> {
-    let mut subscriptions = match call.deps.clients.subscriptions_of(client_id).await {
+    let states = match call.deps.clients.subscription_states(client_id).await {
         Err(ControlError::NoSession | ControlError::NotConnected) => return Ok("no_session"),
-        subscriptions => subscriptions?,
+        states => states?,
     };
+    let mut subscriptions: Vec<_> = states.iter().map(|state| state.subscription.clone()).collect();
+    let is_active =
+        |one: &Subscription| states.iter().any(|state| state.subscription == *one && state.suspension.is_none());
     let fields = MessageFields::new(&record.message, Some(&record.client_id));
     let topics = |one: &Subscription| {
         filter_matches(split_shared(&one.filter).map_or(&one.filter, |(_, rest)| rest), &record.message.topic)
@@ -131,8 +134,9 @@ async fn explain(call: &Call<'_>, record: &Record, client_id: &ClientId) -> Resu
     let passes = |one: &Subscription| {
         one.condition.as_deref().is_none_or(|text| Condition::parse(text).is_ok_and(|it| it.is_true(&fields)))
     };
-    let checks: [(&str, Check<'_>); 3] = [
+    let checks: [(&str, Check<'_>); 4] = [
         ("no_matching_subscription", &topics),
+        ("subscription_suspended", &is_active),
         ("condition_not_met", &passes),
         ("no_local", &|one| !one.no_local || *client_id != record.client_id),
     ];

@@ -5,7 +5,7 @@ use crate::{error_response::Problem, in_runtime::InRuntime, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::AuditAction;
-use rollcall_contracts::ControlError;
+use rollcall_contracts::{ControlError, SubscriptionState};
 use rollcall_expression::Condition;
 use rollcall_types::{ClientId, QoS, check_topic_filter};
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,9 @@ pub(in crate::management) struct Subscription {
     /// The `$where` condition; omitted if there is none.
     #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
     condition: Option<String>,
+    /// Why the subscription is suspended; omitted while it is active.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    suspended: Option<String>,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -56,7 +59,11 @@ struct GivenSubscription {
 }
 
 impl Subscription {
-    pub(in crate::management) fn new(held: rollcall_types::Subscription) -> Self {
+    pub(in crate::management) fn with_state(state: SubscriptionState) -> Self {
+        Subscription { suspended: state.suspension, ..Subscription::new(state.subscription) }
+    }
+
+    fn new(held: rollcall_types::Subscription) -> Self {
         Subscription {
             filter: held.filter,
             qos: qos_to_number(held.qos),
@@ -64,6 +71,7 @@ impl Subscription {
             retain_as_published: held.retain_as_published,
             subscription_id: held.subscription_id.map(NonZeroU32::get),
             condition: held.condition.as_deref().map(str::to_owned),
+            suspended: None,
         }
     }
 }
@@ -94,9 +102,9 @@ pub(in crate::management) fn qos_from_number(level: u8) -> Option<QoS> {
 )]
 pub(in crate::management) async fn list(call: &Call<'_>, client: &str) -> Result<Response<Bytes>, Problem> {
     let client_id = path_client_id(call, client)?;
-    let future = pin!(call.deps.clients.subscriptions_of(&client_id));
+    let future = pin!(call.deps.clients.subscription_states(&client_id));
     let held = InRuntime { runtime: &call.deps.runtime, future }.await?;
-    Ok(json(StatusCode::OK, &Subscriptions { subscriptions: held.into_iter().map(Subscription::new).collect() }))
+    Ok(json(StatusCode::OK, &Subscriptions { subscriptions: held.into_iter().map(Subscription::with_state).collect() }))
 }
 
 /// Adds a subscription to a client's session, with the topic filter in the body.

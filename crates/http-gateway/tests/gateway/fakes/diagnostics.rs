@@ -6,9 +6,10 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
+use rollcall_cluster::ProposedPolicies;
 use rollcall_contracts::{
-    ClientActivity, ControlError, Diagnostics, LiveEvent, LiveStreamError, PacketFilter, QueuedMessages, RefusalQuery,
-    RefusalSearchResult, Refusals, TracedPacket,
+    ClientActivity, ClusterPolicyImpact, ControlError, Diagnostics, LiveEvent, LiveStreamError, PacketFilter,
+    QueuedMessages, RefusalQuery, RefusalSearchResult, Refusals, TracedPacket,
 };
 use rollcall_types::{ClientId, Message, MessageProperties, NodeId, QoS};
 use std::sync::{Arc, Mutex};
@@ -57,6 +58,10 @@ impl Diagnostics for Fake {
     async fn client_activity(&self, _: &ClientId) -> ClientActivity {
         self.let_go().await;
         self.0.diagnostics.activity.lock().unwrap().clone()
+    }
+
+    async fn policy_impact(&self, _: ProposedPolicies) -> ClusterPolicyImpact {
+        ClusterPolicyImpact::default()
     }
 
     async fn queued_messages(&self, _: &ClientId, limit: usize) -> Result<QueuedMessages, ControlError> {

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use rollcall_contracts::{
     ClientControl, ControlError, DataPlane, HttpPublisher, InterestPage, InterestQuery, Interests, KeepAliveError,
     PersistentSession, PublishAccepted, PublishError, RetainError, RetainedPage, RetainedPosition, RetainedReadError,
-    RetainedStore, SessionPage,
+    RetainedStore, SessionPage, SubscriptionState,
 };
 use rollcall_types::{ClientId, Message, PartitionId, QoS, Subscription};
 use std::{num::NonZeroU32, sync::Arc};
@@ -32,6 +32,11 @@ impl ClientControl for Fake {
         self.0.note(Call::Kick(client_id.as_str().to_owned(), and_session));
         self.let_go().await;
         *self.0.controlled.lock().unwrap()
+    }
+
+    async fn subscription_states(&self, client_id: &ClientId) -> Result<Vec<SubscriptionState>, ControlError> {
+        let active = |subscription| SubscriptionState { subscription, suspension: None };
+        Ok(self.subscriptions_of(client_id).await?.into_iter().map(active).collect())
     }
 
     async fn subscriptions_of(&self, _: &ClientId) -> Result<Vec<Subscription>, ControlError> {

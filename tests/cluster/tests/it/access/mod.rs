@@ -13,6 +13,7 @@ pub(crate) mod quota;
 pub(crate) mod quota_grants;
 pub(crate) mod quota_messages;
 pub(crate) mod slowed;
+pub(crate) mod suspensions;
 
 use crate::common::{account_connect, assert_closed, assert_hears, call, call_as, json_of};
 use crate::presence::events::{next_event, text, watcher};
@@ -24,25 +25,13 @@ use rollcall_test_cluster::{
     mqtt::user_connect,
 };
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(10);
 /// A block rule's time, long enough to be seen at work.
 const BLOCKED_S: u64 = 6;
 const NOT_AUTHORIZED: u8 = 0x87;
 const BANNED: u8 = 0x8A;
-
-/// The next event of this kind about this client; others are passed over.
-fn event_about(events: &mut Connection, kind: &str, client_id: &str) -> Value {
-    let began = Instant::now();
-    loop {
-        let left = SOON.saturating_sub(began.elapsed());
-        let (_, event) = next_event(events, left).unwrap_or_else(|| panic!("no {kind} of {client_id}"));
-        if text(&event, "event") == kind && text(&event, "clientid") == client_id {
-            return event;
-        }
-    }
-}
 
 fn refused(cluster: &Cluster, place: usize, connect: &Connect) -> Refused {
     match Connection::connect(cluster.nodes[place].addresses.mqtt, connect) {
@@ -52,7 +41,6 @@ fn refused(cluster: &Cluster, place: usize, connect: &Connect) -> Refused {
 }
 
 fn a_policy_changed_on_one_node_stops_a_subscription_on_another(cluster: &Cluster) {
-    let mut events = watcher(cluster, 2, "events", "$events/session_unsubscribed", 1);
     let mut reader = cluster.connect(1, "reader");
     reader.subscribe("home/#").unwrap();
     reader.subscribe("other/#").unwrap();
@@ -63,8 +51,7 @@ fn a_policy_changed_on_one_node_stops_a_subscription_on_another(cluster: &Cluste
     // At the end it changes nothing: the policy before it decides. In the first place it does.
     let moved = call(cluster, (0, ADMIN), "PUT", "policies/no-home/place", &json!({"place": 0}));
     assert_eq!(moved.status, 204, "{}", moved.text());
-    let event = event_about(&mut events, "session.unsubscribed", "reader");
-    assert_eq!((text(&event, "topic"), text(&event, "node")), ("home/#", "n2"));
+    suspensions::await_suspended(cluster, "reader", &["home/#"]);
 
     let mut writer = cluster.connect(2, "writer");
     assert_eq!(writer.publish_acknowledged("home/1", b"secret", false).unwrap() & 0x80, 0);

@@ -272,3 +272,13 @@ fn members_with_different_conditions_each_get_a_copy() {
         assert_eq!(script.verdict(), verdict, "{condition:?}");
     }
 }
+
+#[test]
+fn a_denied_subscription_must_deliver_again_after_the_checkpoint() {
+    let mut script = Script::with(&[(READER, "t", 1)]);
+    script.0.apply(Event::Denying("t"));
+    script.publish(1, 2);
+    script.0.apply(Event::Checkpoint(Counters::default()));
+    script.publish(1, 1);
+    assert_eq!(script.verdict(), [(Rule::Lost, 1)]);
+}

@@ -89,7 +89,7 @@ pub(super) enum Event {
         qos: u8,
         retain: bool,
     },
-    /// A policy is about to deny subscriptions that overlap the topic. They are gone by the next checkpoint.
+    /// A policy is about to deny subscriptions that overlap the topic. They resume at the next checkpoint.
     Denying(&'static str),
     /// The tenants' user is about to be deleted.
     DeletingUser,

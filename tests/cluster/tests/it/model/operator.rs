@@ -74,11 +74,11 @@ impl<'a> Operator<'a> {
         self.denied = Some(topic);
     }
 
-    /// Waits until the denied subscriptions are gone, and removes the policy.
+    /// Waits until the denied subscriptions are suspended, removes the policy, and waits until they deliver again.
     pub(super) fn lift_denial(&mut self) {
         let Some(topic) = self.denied.take() else { return };
         self.await_decision(topic, false);
-        until(&format!("subscriptions to {topic} are removed"), STEP_TIMEOUT, || {
+        until(&format!("subscriptions to {topic} are suspended"), STEP_TIMEOUT, || {
             let listed = self.call(self.members[0], "GET", "topics?prefix=data", &Value::Null)?;
             let mut filters =
                 listed["topics"].as_array().into_iter().flatten().filter_map(|one| one["filter"].as_str());
@@ -87,6 +87,22 @@ impl<'a> Operator<'a> {
         });
         self.change("DELETE", POLICY, &Value::Null);
         self.await_decision(topic, true);
+        (0..CLIENTS.len()).for_each(|client| self.await_resumed(&name(client)));
+    }
+
+    fn await_resumed(&self, client: &str) {
+        let path = format!("clients/{client}/subscriptions");
+        // Routes propagate in order, and a new subscription is confirmed once all nodes know its route.
+        let barrier = format!("{path}/barrier-{client}");
+        until(&format!("the subscriptions of {client} resume"), STEP_TIMEOUT, || {
+            let listed = self.call(self.members[0], "GET", &path, &Value::Null)?;
+            match listed["subscriptions"].as_array().map_or(&[][..], Vec::as_slice) {
+                [] => Ok(Value::Null),
+                all if all.iter().any(|one| one["suspended"].is_string()) => Err(listed.to_string()),
+                _ => self.call(self.members[0], "PUT", &barrier, &json!({"qos": 1})),
+            }
+        });
+        self.change("DELETE", &barrier, &Value::Null);
     }
 
     fn await_decision(&self, topic: &str, allowed: bool) {

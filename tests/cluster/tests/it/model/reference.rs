@@ -197,7 +197,7 @@ impl Model {
             session.dropped = counters.sessions.get(&session.client).copied().unwrap_or(0);
             for subscription in &mut session.subscriptions {
                 if self.round.denied.iter().any(|topic| subscription.matches(topic)) {
-                    subscription.may.end = subscription.may.end.min(self.now);
+                    subscription.resume(self.now);
                 }
             }
         }

@@ -45,6 +45,13 @@ impl Subscription {
         matches(filter, topic)
     }
 
+    /// Ends a suspension. A subscription that was granted and not removed must deliver again.
+    pub(super) fn resume(&mut self, now: Time) {
+        if self.may.end == NEVER {
+            self.must = self.must.start.max(now)..NEVER;
+        }
+    }
+
     pub(super) fn may_have_qos_0(&self, during: &Range<Time>) -> bool {
         self.qos_0.iter().any(|span| overlaps(span, during))
     }

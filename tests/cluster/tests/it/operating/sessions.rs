@@ -112,7 +112,7 @@ fn policies_and_the_limit_of_subscriptions_reach_sessions_that_are_away() {
 
     put("policies/no-home", json!({"effect": "deny", "actions": ["sub"], "resources": ["home"]}));
     put("policies/no-home/place", json!({"place": 0}));
-    becomes(json!(["other"]), || filters_of(&cluster, "reader"));
+    crate::access::suspensions::await_suspended(&cluster, "reader", &["home"]);
     assert_eq!(filters_of(&cluster, "of-temp"), json!(["other"]));
     assert_eq!(ask(&cluster, "DELETE", "users/temp").status, 204);
     becomes(json!(["reader"]), || paged(&cluster, "sessions", "client_id"));
@@ -123,14 +123,14 @@ fn policies_and_the_limit_of_subscriptions_reach_sessions_that_are_away() {
     }
     many.disconnect().unwrap();
     becomes(json!(false), || json_of(&ask(&cluster, "GET", "sessions/many"))["connected"].take());
-    // Grants follow within a few heartbeats. From then on the 41 that are away leave room for 19.
+    // Grants follow within a few heartbeats. From then on the 42 offline ones, one of them suspended, leave room for 18.
     let granted_at = |place: usize| {
         let mut client = cluster.connect(place, "greedy");
         let granted = (0..60).take_while(|number| client.subscribe(&format!("u/{number}")).is_ok()).count();
         client.disconnect().unwrap();
         granted
     };
-    becomes(true, || (1..=19).contains(&(0..3).map(granted_at).sum::<usize>()));
+    becomes(true, || (1..=18).contains(&(0..3).map(granted_at).sum::<usize>()));
 }
 
 #[test]

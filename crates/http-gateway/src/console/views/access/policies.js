@@ -1,14 +1,15 @@
 // The ordered list of access policies.
 
-import { CREATE_ONLY, readForUpdate, reload, request, segment } from "../../api/http.js";
+import { CREATE_ONLY, readForUpdate, request, segment } from "../../api/http.js";
 import { useQuery } from "../../api/polling.js";
-import { DeleteButton, showForm } from "../../ui/dialog.js";
+import { showForm } from "../../ui/dialog.js";
 import { splitLines } from "../../ui/fields.js";
 import { words } from "../../ui/format.js";
 import { Button, Card, Page, badge, code, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { ACTIONS, Explain } from "./explain.js";
+import { dryRun, previewSummary } from "./policy_preview.js";
 
 /** @type {Field[]} */
 const FIELDS = [
@@ -22,26 +23,62 @@ const FIELDS = [
   { name: "retain", label: "Publishes", type: "select", options: [["3", "All"], ["1", "Only retained"], ["2", "Only not retained"]], advanced: true },
 ];
 
+/** @param {Values} values */
+function toPolicy({ name, effect, actions, resources, username, client_id, ip, qos, retain }) {
+  const clients = { username: username || null, client_id: client_id || null, ip: ip || null };
+  return { name, effect, actions, resources: splitLines(resources), ...clients, qos: qos.map(Number), retain: Number(retain) };
+}
+
+/** @type {(name: string, place: number) => Promise<void>} */
+const putPlace = (name, place) => request(`policies/${segment(name)}/place`, { method: "PUT", body: { place } });
+
 /** @param {string} [existing] */
 async function edit(existing) {
   const { value, headers } = existing
     ? await readForUpdate(`policies/${segment(existing)}`)
     : { value: { effect: "allow", actions: [], resources: [], qos: [0, 1, 2], retain: 3 }, headers: CREATE_ONLY };
+  /** @type {number | undefined} */
+  let place;
   showForm({
     title: existing ? `Edit policy ${existing}` : "Create policy",
     intro: "The change also applies to connected clients.",
     fields: [{ name: "name", label: "Name", required: true, disabled: Boolean(existing) }, ...FIELDS],
     initial: { ...value, resources: value.resources.join("\n"), qos: value.qos.map(String), retain: String(value.retain) },
-    async submit({ name, effect, actions, resources, username, client_id, ip, qos, retain }) {
-      const conditions = { username: username || null, client_id: client_id || null, ip: ip || null, qos: qos.map(Number), retain: Number(retain) };
-      await request(`policies/${segment(name)}`, { method: "PUT", headers, body: { effect, actions, resources: splitLines(resources), ...conditions } });
-      return `Saved policy ${name}.`;
+    async review(values) {
+      const set = [toPolicy(values)];
+      const preview = await dryRun({ set });
+      const shadowing = existing ? undefined : preview.unreachable.find(({ name }) => name === values.name)?.shadowed_by[0];
+      place = shadowing === undefined ? undefined : preview.order.indexOf(shadowing);
+      if (place === undefined) return previewSummary(preview, values.name);
+      return previewSummary(await dryRun({ set, place }), values.name, `It is saved before ${shadowing}, because it would be unreachable after it.`);
+    },
+    async submit(values) {
+      await request(`policies/${segment(values.name)}`, { method: "PUT", headers, body: toPolicy(values) });
+      // Until this move the policy is unreachable, so clients see only one change.
+      if (place !== undefined) await putPlace(values.name, place);
+      return `Saved policy ${values.name}.`;
     },
   });
 }
 
 /** @type {(name: string, place: number) => Promise<void>} */
-const move = (name, place) => request(`policies/${segment(name)}/place`, { method: "PUT", body: { place } }).then(reload);
+async function move(name, place) {
+  const intro = previewSummary(await dryRun({ move: name, place }), name);
+  showForm({ title: `Move policy ${name}?`, intro, label: "Move", submit: () => putPlace(name, place).then(() => `Moved policy ${name}.`) });
+}
+
+/** @param {string} name */
+async function remove(name) {
+  const intro = previewSummary(await dryRun({ delete: name }), name);
+  const submit = () => request(`policies/${segment(name)}`, { method: "DELETE" }).then(() => `Deleted policy ${name}.`);
+  showForm({ title: `Delete policy ${name}?`, intro, label: "Delete", danger: true, submit });
+}
+
+/** @type {(name: string, unreachable: Api.UnreachablePolicy[]) => Html} */
+function nameCell(name, unreachable) {
+  const earlier = unreachable.find((one) => one.name === name)?.shadowed_by;
+  return html`${name}${earlier && html`<div>${badge("warn", "Unreachable")} after ${earlier.join(", ")}</div>`}`;
+}
 
 /** @param {Api.Policy} policy */
 function conditions({ username, client_id, ip, qos, retain }) {
@@ -51,18 +88,18 @@ function conditions({ username, client_id, ip, qos, retain }) {
 }
 
 export function Policies() {
-  /** @type {Loaded<{ policies: Api.Policy[] }>} */
+  /** @type {Loaded<{ policies: Api.Policy[], unreachable?: Api.UnreachablePolicy[] }>} */
   const loaded = useQuery("policies");
   return html`
     <${Page} title="Policies" intro="The first matching policy decides." actions=${html`<${Button} needs="admin" kind="primary" onClick=${() => edit()}>Create policy<//>`}>
       <${Card}>
-        ${whenLoaded(loaded, ({ policies }) => table(policies, {
+        ${whenLoaded(loaded, ({ policies, unreachable = [] }) => table(policies, {
           label: "Policies",
           empty: "No policies. The configured default effect decides.",
           key: ({ name }) => name,
           columns: [
             ["Order", (_, index) => index + 1],
-            ["Name", ({ name }) => name],
+            ["Name", ({ name }) => nameCell(name, unreachable)],
             ["Effect", ({ effect }) => badge(effect === "allow" ? "good" : "bad", words(effect))],
             ["Operations", ({ actions }) => ACTIONS.filter(([action]) => actions.includes(action)).map(([, label]) => label).join(", ")],
             ["Topics", ({ resources }) => (resources.length ? resources.map((topic) => html`<div>${code(topic)}</div>`) : "All")],
@@ -71,7 +108,7 @@ export function Policies() {
               <${Button} needs="admin" aria-label="Move ${name} up" disabled=${index === 0} onClick=${() => move(name, index - 1)}>↑<//>
               <${Button} needs="admin" aria-label="Move ${name} down" disabled=${index === policies.length - 1} onClick=${() => move(name, index + 1)}>↓<//>
               <${Button} needs="admin" aria-label="Edit policy ${name}" onClick=${() => edit(name)}>Edit<//>
-              <${DeleteButton} path="policies/${segment(name)}" what="policy ${name}" effect="Clients that only this policy allows lose their connections or subscriptions at once." />`, "actions"],
+              <${Button} needs="admin" kind="risky" aria-label="Delete policy ${name}" onClick=${() => remove(name)}>Delete<//>`, "actions"],
           ],
         }))}
       <//>

@@ -5,7 +5,7 @@ import { DeleteButton, showForm } from "../../ui/dialog.js";
 import { QOS_FIELD } from "../../ui/fields.js";
 import { NONE, bytes, duration, number } from "../../ui/format.js";
 import { ViewMessageButton, payloadPreview } from "../../ui/message.js";
-import { Button, Card, Empty, code, facts } from "../../ui/parts.js";
+import { Button, Card, Empty, badge, code, facts } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { DeleteSessionButton, expiry } from "./sessions.js";
@@ -60,6 +60,7 @@ export function subscriptionsCard({ client_id, subscriptions, session, connectio
         columns: [
           ["Topic filter", ({ filter }) => code(filter)],
           ["QoS", ({ qos }) => qos],
+          ["State", ({ suspended }) => (suspended ? html`${badge("bad", "Suspended")}<div>${suspended}</div>` : "Active")],
           ["Condition", ({ where }) => code(where)],
           ["Options", (one) => [one.no_local && "No local", one.retain_as_published && "Retain as published"].filter(Boolean).join(", ") || NONE],
           ["Actions", ({ filter }) => html`

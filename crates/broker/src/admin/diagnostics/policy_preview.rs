@@ -1,0 +1,197 @@
+//! Counts the clients that a policy change would affect. Each node checks its own sessions, and the offline sessions in
+//! the inbox groups that it leads.
+
+use crate::{
+    client_session::SessionIdentity,
+    connection::registry::Registry,
+    inboxes::{Inboxes, queries::sessions_if_leader},
+    peers::{
+        PeerClient,
+        wire::{PeerReply, PeerRequest},
+    },
+    resources::Resources,
+    sessions::{Sessions, store::DetachedSession},
+    subscriptions::Subscriptions,
+};
+use futures_util::future::join_all;
+use rollcall_cluster::{ProposedPolicies, PublishProbe};
+use rollcall_contracts::{Admission, ClusterPolicyImpact, InboxLog, PermissionCheck, PermissionRequest, PolicyImpact};
+use rollcall_types::{ClientId, InboxGroup, Subscription, split_shared};
+use std::{net::IpAddr, sync::Arc, time::Duration};
+use tokio::{task::yield_now, time::timeout};
+
+/// A node that needs longer is left out of the counts.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(6);
+/// Number of clients that are checked before yielding to other tasks.
+const BATCH_SIZE: u16 = 64;
+
+pub(in crate::admin) struct PolicyPreview {
+    filter_at_delivery: bool,
+    admission: Arc<dyn Admission>,
+    peer_client: PeerClient,
+    registry: Arc<Registry>,
+    subscriptions: Arc<Subscriptions>,
+    inboxes: Arc<Inboxes>,
+    sessions: Arc<Sessions>,
+}
+
+/// Compares the current policies with the proposed ones, client by client.
+struct Comparison<'a> {
+    current: &'a dyn Admission,
+    proposed: PermissionCheck<'a>,
+    probes: &'a [PublishProbe],
+    filter_at_delivery: bool,
+    inboxes_can_suspend: bool,
+}
+
+struct Client<'a> {
+    id: &'a ClientId,
+    identity: SessionIdentity,
+    migrated_to: Option<IpAddr>,
+    has_inbox: bool,
+    subscriptions: Vec<Subscription>,
+}
+
+impl PolicyPreview {
+    pub(super) fn new(resources: &Resources, inboxes: &Arc<Inboxes>, sessions: &Arc<Sessions>) -> Self {
+        PolicyPreview {
+            filter_at_delivery: resources.config.filter_at_delivery,
+            admission: resources.admission.clone(),
+            peer_client: resources.peer_client.clone(),
+            registry: resources.registry.clone(),
+            subscriptions: resources.subscriptions.clone(),
+            inboxes: inboxes.clone(),
+            sessions: sessions.clone(),
+        }
+    }
+
+    pub(super) async fn cluster_impact(&self, proposed: ProposedPolicies) -> ClusterPolicyImpact {
+        let peers = self.peer_client.links.as_ref().map(|links| links.live_peers()).unwrap_or_default();
+        let request = PeerRequest::PolicyImpact(proposed.clone());
+        let calls: Vec<_> =
+            peers.iter().map(|node| self.peer_client.request_one(*node, &request, COUNT_TIMEOUT)).collect();
+        let (remote, local) = tokio::join!(join_all(calls), self.local_impact(&proposed));
+        let mut missing_groups = self.inboxes.bootstrapped_log().map(|log| log.groups()).unwrap_or_default();
+        let mut result = ClusterPolicyImpact { is_complete: true, ..ClusterPolicyImpact::default() };
+        for (node, reply) in peers.into_iter().map(Some).zip(remote).chain([(None, Some(local))]) {
+            if let Some(PeerReply::PolicyImpact(impact, groups)) = reply {
+                result.total.merge(impact);
+                missing_groups.retain(|group| !groups.contains(group));
+            } else {
+                result.unresponsive_nodes.extend(node);
+                result.is_complete = false;
+            }
+        }
+        result.is_complete &= missing_groups.is_empty();
+        result
+    }
+
+    pub(in crate::admin) async fn local_impact(&self, proposed: &ProposedPolicies) -> PeerReply {
+        let log = self.inboxes.bootstrapped_log();
+        let comparison = Comparison {
+            current: &*self.admission,
+            proposed: self.admission.with_policies(&proposed.stored),
+            probes: &proposed.probes,
+            filter_at_delivery: self.filter_at_delivery,
+            inboxes_can_suspend: log.is_some_and(|log| log.has_format_8()),
+        };
+        let count = async {
+            let (mut total, mut groups) = (self.count_local_sessions(&comparison).await, Vec::new());
+            if let Some(log) = log {
+                for group in log.groups() {
+                    if let Some(impact) = comparison.count_offline_sessions(&**log, group).await {
+                        total.merge(impact);
+                        groups.push(group);
+                    }
+                }
+            }
+            PeerReply::PolicyImpact(total, groups)
+        };
+        timeout(COUNT_TIMEOUT, count).await.unwrap_or(PeerReply::Unavailable)
+    }
+
+    async fn count_local_sessions(&self, comparison: &Comparison<'_>) -> PolicyImpact {
+        let mut sessions: Vec<_> =
+            self.registry.connections().iter().map(|one| (one.session.clone(), one.migrated_to())).collect();
+        sessions.extend(self.sessions.detached.all().into_iter().map(|DetachedSession(session)| (session, None)));
+        let mut total = PolicyImpact::default();
+        for batch in sessions.chunks(BATCH_SIZE.into()) {
+            for (session, migrated_to) in batch {
+                let Some(identity) = session.identity() else { continue };
+                total.merge(comparison.impact_on(&Client {
+                    id: &session.client_id,
+                    identity,
+                    migrated_to: *migrated_to,
+                    has_inbox: session.has_inbox(),
+                    subscriptions: self.subscriptions.export(session),
+                }));
+            }
+            yield_now().await;
+        }
+        total
+    }
+}
+
+impl Comparison<'_> {
+    /// Returns `None` unless this node leads the group.
+    async fn count_offline_sessions(&self, log: &dyn InboxLog, group: InboxGroup) -> Option<PolicyImpact> {
+        let (mut total, mut after) = (PolicyImpact::default(), None);
+        loop {
+            let page = sessions_if_leader(log, group, after, BATCH_SIZE.into())?;
+            let Some((last, _)) = page.last() else { return Some(total) };
+            after = Some(last.client_id.clone());
+            for (session, _) in page.iter().filter(|(session, _)| session.expires_in_ms.is_some()) {
+                let Some(identity) = SessionIdentity::from_bytes(&session.username, &session.identity) else {
+                    continue;
+                };
+                let subscriptions = session.subscriptions.iter().map(Subscription::from).collect();
+                let client =
+                    Client { id: &session.client_id, identity, migrated_to: None, has_inbox: true, subscriptions };
+                total.merge(self.impact_on(&client));
+            }
+            yield_now().await;
+        }
+    }
+
+    fn impact_on(&self, client: &Client<'_>) -> PolicyImpact {
+        let (id, source) = (client.id.as_str(), client.identity.source);
+        let loses_publish = |probe: &PublishProbe| {
+            let topic = probe.topic_for(id, &client.identity.account.username);
+            let request = PermissionRequest::publish(id, &topic, source);
+            self.new_decision(client, PermissionRequest { qos: probe.qos, retain: probe.retain, ..request })
+                == Some(false)
+        };
+        let loses_connect = self.new_decision(client, PermissionRequest::connect(Some(id), source)) == Some(false);
+        let mut impact = PolicyImpact {
+            clients_losing_connect: loses_connect.into(),
+            clients_losing_publish: self.probes.iter().any(loses_publish).into(),
+            ..PolicyImpact::default()
+        };
+        for Subscription { filter, qos, .. } in &client.subscriptions {
+            let shared = split_shared(filter).map(|(_, topics)| topics);
+            let request = PermissionRequest::subscribe(id, shared.unwrap_or(filter), source);
+            // Filtering at delivery keeps such a subscription, and withholds its messages as a suspension would.
+            let is_kept =
+                !client.has_inbox || self.inboxes_can_suspend || (self.filter_at_delivery && shared.is_none());
+            match self.new_decision(client, PermissionRequest { qos: *qos, ..request }) {
+                Some(true) => impact.subscriptions_resumed += 1,
+                Some(false) if is_kept => impact.subscriptions_suspended += 1,
+                Some(false) => impact.subscriptions_removed += 1,
+                None => {}
+            }
+        }
+        if impact != PolicyImpact::default() {
+            (impact.clients_affected, impact.examples) = (1, vec![client.id.clone()]);
+        }
+        PolicyImpact { clients_checked: 1, ..impact }
+    }
+
+    /// Returns whether the proposed policies allow the request, or `None` if the current ones decide the same.
+    fn new_decision(&self, client: &Client<'_>, request: PermissionRequest<'_>) -> Option<bool> {
+        let account = &client.identity.account;
+        let requests = [Some(request), client.migrated_to.map(|source| PermissionRequest { source, ..request })];
+        let before = requests.iter().flatten().all(|request| self.current.is_action_allowed(account, request));
+        let after = requests.iter().flatten().all(|request| (self.proposed)(account, request));
+        (before != after).then_some(after)
+    }
+}

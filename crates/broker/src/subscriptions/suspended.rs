@@ -1,0 +1,112 @@
+//! Suspends and resumes subscriptions. A suspended subscription still belongs to its session and counts towards the
+//! limits, but it has no route, matches no message, and is not a member of its shared subscription.
+
+use crate::{
+    client_session::ClientSession,
+    subscriptions::{
+        Subscriptions,
+        options::{InboxSwitch, SubscriptionOptions},
+    },
+};
+use rollcall_inbox::{Operation, SuspensionChange};
+use rollcall_types::Subscription;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The suspended subscriptions of this node, keyed by session number and filter.
+#[derive(Debug, Default)]
+pub(super) struct SuspendedSubscriptions(BTreeMap<(u64, String), (Arc<ClientSession>, SubscriptionOptions)>);
+
+impl SuspendedSubscriptions {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Yields a session once for each of its suspended subscriptions.
+    pub(super) fn sessions(&self) -> impl Iterator<Item = &Arc<ClientSession>> {
+        self.0.values().map(|(session, _)| session)
+    }
+
+    pub(super) fn of(&self, session: &ClientSession) -> impl Iterator<Item = (&String, &SubscriptionOptions)> {
+        let range = (session.number, String::new())..(session.number + 1, String::new());
+        self.0.range(range).map(|((_, filter), (_, options))| (filter, options))
+    }
+
+    fn filters_of(&self, session: &ClientSession) -> Vec<String> {
+        self.of(session).map(|(filter, _)| filter.clone()).collect()
+    }
+
+    pub(super) fn get(&self, session: &ClientSession, filter: &str) -> Option<&SubscriptionOptions> {
+        self.0.get(&(session.number, filter.to_owned())).map(|(_, options)| options)
+    }
+
+    pub(super) fn insert(&mut self, session: &Arc<ClientSession>, filter: String, options: SubscriptionOptions) {
+        let options = SubscriptionOptions { inbox_switch: InboxSwitch::NotPending, ..options };
+        self.0.insert((session.number, filter), (session.clone(), options));
+    }
+
+    pub(super) fn remove(&mut self, session: &ClientSession, filter: &str) -> Option<SubscriptionOptions> {
+        self.0.remove(&(session.number, filter.to_owned())).map(|(_, options)| options)
+    }
+
+    pub(super) fn remove_all(&mut self, session: &ClientSession) -> usize {
+        self.filters_of(session).iter().filter_map(|filter| self.remove(session, filter)).count()
+    }
+}
+
+impl Subscriptions {
+    /// Suspends the session's subscriptions that are not allowed and resumes the others, also in its inbox. Returns the
+    /// newly suspended ones. Does nothing unless the session is attached to `connection`, or is offline for `None`.
+    pub(crate) fn update_suspensions(
+        &self,
+        session: &Arc<ClientSession>,
+        connection: Option<u64>,
+        is_allowed: impl Fn(&Subscription) -> bool,
+    ) -> Vec<Subscription> {
+        // Policies are evaluated outside the write lock, which blocks all deliveries.
+        let mut outdated = self.states(session);
+        outdated.retain(|(one, is_suspended)| is_allowed(one) == *is_suspended);
+        if outdated.is_empty() {
+            return Vec::new();
+        }
+        let mut inner = self.inner.write();
+        if !connection.map_or_else(|| !session.is_connected(), |number| session.is_attached_to(number)) {
+            return Vec::new();
+        }
+        let (mut change, mut suspended) = (SuspensionChange::default(), Vec::new());
+        for (one, resumes) in outdated {
+            let filter = one.filter.as_str();
+            let options = if resumes { inner.suspended.get(session, filter) } else { inner.options(session, filter) };
+            // A SUBSCRIBE may have changed the QoS, on which the permission depends.
+            let Some(options) = options.filter(|options| options.qos == one.qos).cloned() else { continue };
+            self.remove_locked(&mut inner, session, filter);
+            if resumes {
+                self.add_locked(&mut inner, session, filter, options);
+                change.resume.push(one.filter);
+            } else {
+                inner.suspended.insert(session, filter.to_owned(), options);
+                change.suspend.push(filter.to_owned());
+                suspended.push(one);
+            }
+        }
+        propose(session, change);
+        suspended
+    }
+
+    /// Call this after proposing subscriptions to the inbox. That resumes them there, even if a concurrent policy change
+    /// has just suspended them.
+    pub(crate) fn repeat_suspensions(&self, session: &ClientSession) {
+        let inner = self.inner.read();
+        propose(session, SuspensionChange { suspend: inner.suspended.filters_of(session), resume: Vec::new() });
+    }
+
+    pub(crate) fn suspended_filters(&self, session: &ClientSession) -> Vec<String> {
+        self.inner.read().suspended.filters_of(session)
+    }
+}
+
+/// The caller holds the table's lock, so that the inbox applies the changes in the same order.
+fn propose(session: &ClientSession, change: SuspensionChange) {
+    if let Some(link) = session.inbox.as_ref().filter(|_| !change.is_empty()) {
+        drop(link.propose(Operation::ChangeSuspensions(link.attachment, change)));
+    }
+}
