@@ -133,7 +133,9 @@ impl Node {
         let gateway = Gateway::start(gateway, probes, Arc::clone(&gateway_dependencies))?;
         let (advertised_hello, calls) =
             (Arc::new(AdvertisedHello::default()), Arc::new(PeerCallDispatcher(Arc::clone(&parts))));
-        let mesh = Arc::new(Mesh::start(settings::mesh(&config)?, calls, advertised_hello.clone())?);
+        let mut mesh = settings::mesh(&config)?;
+        mesh.connections_max = files.mesh_connections_max();
+        let mesh = Arc::new(Mesh::start(mesh, calls, advertised_hello.clone())?);
         readiness.mesh.get_or_init(|| Arc::downgrade(&mesh));
         let mesh_files = config.cluster.tls.as_ref();
         let mesh_certificates =

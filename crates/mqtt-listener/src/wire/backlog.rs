@@ -86,6 +86,7 @@ pub(crate) struct BacklogDecoder<'a> {
     pub(crate) may_respond: bool,
 }
 
+#[derive(Debug)]
 pub(crate) enum Scanned {
     Independent(Packet),
     /// Nothing more can be read: the backlog is full or ends with DISCONNECT, or the next header is invalid.

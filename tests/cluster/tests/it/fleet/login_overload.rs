@@ -137,7 +137,7 @@ fn at_ten_times_the_login_capacity_admissions_and_status_queries_continue() {
     // An average over the whole run could hide a late collapse.
     let quarter = duration / 4;
     let admitted_percent = [0, 1, 2, 3].map(|index| {
-        let admitted = logins.iter().flatten().filter(|at| (quarter * index..quarter * (index + 1)).contains(at));
+        let admitted = logins.iter().flatten().filter(|at| (quarter * index..quarter * (index + 1)).contains(*at));
         100.0 * admitted.count() as f64 / quarter.as_secs_f64() / capacity
     });
     let succeeded = queries.iter().filter(|succeeded| **succeeded).count();
