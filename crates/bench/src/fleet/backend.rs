@@ -12,7 +12,7 @@ use rollcall_client::mqtt::{
     frames::{self, Frame, Frames},
     kind, subscribe,
 };
-use rollcall_terminal::{failure::Failure, output};
+use rollcall_terminal::failure::Failure;
 use std::{
     cell::{Cell, RefCell},
     io,
@@ -41,6 +41,7 @@ pub(super) struct Backend {
     /// When the last message arrived or the last reconnect began.
     pub(super) last_activity: Cell<Instant>,
     pub(super) reconnects: Cell<u64>,
+    rejection: RefCell<Option<String>>,
 }
 
 impl Backend {
@@ -52,7 +53,20 @@ impl Backend {
             received: Cell::new(0),
             last_activity: Cell::new(Instant::now()),
             reconnects: Cell::new(0),
+            rejection: RefCell::new(None),
         }
+    }
+
+    /// Returns the reason why missing messages may be queued instead of lost, if there is one.
+    pub(super) fn backlog_warning(&self) -> Option<String> {
+        let cause = match self.rejection.borrow().as_deref() {
+            Some(error) => format!("has stopped: {error}"),
+            None if self.last_activity.get().elapsed() < self.plan.response_timeout => {
+                "was still receiving or reconnecting; raise --timeout-s".to_owned()
+            }
+            None => return None,
+        };
+        Some(format!("missing messages may still be queued, because the backend {cause}"))
     }
 
     fn login(&self) -> Connect {
@@ -117,7 +131,10 @@ impl Backend {
                 match dial(&self.plan, 0, &self.login().persistent(false)).await {
                     Ok(connection) => break connection,
                     Err(error) if error.is_retryable() => {}
-                    Err(error) => return output::print_stderr(format_args!("the backend has stopped: {error}")),
+                    Err(error) => {
+                        *self.rejection.borrow_mut() = Some(error.to_string());
+                        return;
+                    }
                 }
             };
             self.reconnects.set(self.reconnects.get() + 1);

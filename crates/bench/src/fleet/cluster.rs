@@ -40,7 +40,8 @@ pub(super) async fn check_admin(api: &mut Api, run: &RunId, key: &[u8; 32]) -> R
 
 /// Creates the backend's user last, so a node that accepts the backend knows all devices.
 pub(super) async fn create_users(api: &mut Api, run: &RunId, key: &[u8; 32], devices: u32) -> Result<(), Failure> {
-    let names: Vec<String> = (0..devices).map(|number| run.device_id(number)).chain([run.backend_id()]).collect();
+    let names: Vec<String> =
+        (0..devices).map(|number| run.device_id(number)).chain([run.reader_id(), run.backend_id()]).collect();
     for batch in names.chunks(IMPORT_BATCH) {
         import(api, batch, key, false).await?;
     }

@@ -10,6 +10,7 @@ use super::{
     plan::Plan,
     records::{State, Totals},
     report::Report,
+    retained::read_retained,
     verdict::Verdict,
     workers::Workers,
 };
@@ -61,6 +62,7 @@ impl<'a> Coordinator<'a> {
         let check_started = Instant::now();
         let verdict = self.check(status, check_started + timeout).await?;
         let mut failures = verdict.failures();
+        failures.extend(self.backend.backlog_warning().filter(|_| verdict.has_missing_messages()));
         failures.extend(connect_s.is_none().then(|| "not all devices connected within --timeout-s".to_owned()));
         failures.extend(self.totals.first_rejection.clone());
         Ok(Report {
@@ -122,6 +124,10 @@ impl<'a> Coordinator<'a> {
     async fn check_once(&mut self, status: &mut Api) -> Result<Verdict, Failure> {
         let queried = self.interrupts.guard(query_status(status, &self.plan.run, self.plan.devices)).await?;
         let queried = queried.inspect_err(|failure| failure.messages().iter().for_each(print_stderr));
+        let retained = self.interrupts.guard(read_retained(self.plan)).await?;
+        for (observed, retained) in self.backend.observed.borrow_mut().iter_mut().zip(retained) {
+            observed.retained = retained;
+        }
         let records = self.workers.records().await?;
         Ok(Verdict::new(&records, &self.backend.observed.borrow(), &queried.unwrap_or_default()))
     }

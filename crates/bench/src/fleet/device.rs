@@ -18,6 +18,8 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
+/// A Session Expiry Interval of 18 hours, which outlasts an outage. Only MQTT 5 sends it.
+const SESSION_EXPIRY_PROPERTY: [u8; 5] = [0x11, 0, 1, 0, 0];
 const REMOVALS_IN_FLIGHT_MAX: usize = 128;
 const REMOVAL_ATTEMPTS_MAX: u32 = 6;
 
@@ -128,6 +130,10 @@ impl Device {
     async fn serve(&mut self, link: &mut Link) -> Result<(), LinkError> {
         let shared = Rc::clone(&self.shared);
         let plan = &shared.plan;
+        if self.was_online && !plan.clean_session && !link.session_present {
+            let record = self.record.get();
+            self.record.set(DeviceRecord { sessions_lost: record.sessions_lost + 1, ..record });
+        }
         link.subscribe(&plan.run.topic("command", self.number)).await?;
         link.publish(self.status(ONLINE)).await?;
         self.record_connect();
@@ -202,7 +208,10 @@ impl Device {
 
     fn connect_packet(&self) -> Connect {
         let connect = self.login_with_will(OFFLINE);
-        if self.shared.plan.clean_session { connect } else { connect.persistent(false) }
+        if self.shared.plan.clean_session {
+            return connect;
+        }
+        Connect { clean: false, ..connect.with(&SESSION_EXPIRY_PROPERTY) }
     }
 
     fn login_with_will(&self, payload: &str) -> Connect {

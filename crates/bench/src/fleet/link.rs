@@ -4,7 +4,7 @@ use super::plan::Plan;
 use crate::source_address::loopback_source;
 use rand::seq::SliceRandom as _;
 use rollcall_client::mqtt::{
-    Connect, ConnectError, DISCONNECT, MqttConnection, PINGREQ, Packet, Publish, Version, kind, subscribe,
+    Connect, ConnectError, DISCONNECT, Delivered, MqttConnection, PINGREQ, Packet, Publish, Version, kind, subscribe,
 };
 use std::time::Duration;
 use tokio::{
@@ -15,7 +15,7 @@ use tokio::{
 
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(16);
-/// Devices receive only acknowledgements.
+/// A link receives only acknowledgements and status messages.
 const UNREAD_BYTES_MAX: usize = 64 << 10;
 const FAILURE_CODE_MIN: u8 = 0x80;
 const NOT_AUTHORIZED: u8 = 0x87;
@@ -38,6 +38,10 @@ impl From<ConnectError> for LinkError {
     fn from(error: ConnectError) -> LinkError {
         if error.is_retryable() { LinkError::Temporary(error.name()) } else { LinkError::Permanent(error.to_string()) }
     }
+}
+
+fn timed_out() -> LinkError {
+    LinkError::Temporary("response_timeout".to_owned())
 }
 
 fn connection_lost() -> LinkError {
@@ -68,15 +72,18 @@ pub(super) struct Link {
     version: Version,
     response_timeout: Duration,
     pub(super) last_sent: Instant,
+    pub(super) session_present: bool,
 }
 
 impl Link {
     pub(super) async fn open(plan: &Plan, client: u32, connect: Connect) -> Result<Link, LinkError> {
-        let stream = dial(plan, client, &connect).await?.into_stream();
+        let connection = dial(plan, client, &connect).await?;
+        let session_present = connection.session_present();
+        let stream = connection.into_stream();
         // Dropping the link resets the connection, which leaves no port in TIME_WAIT.
         stream.set_zero_linger().map_err(|_| connection_lost())?;
         let (version, response_timeout) = (connect.version, plan.response_timeout);
-        Ok(Link { stream, unread: Vec::new(), version, response_timeout, last_sent: Instant::now() })
+        Ok(Link { stream, unread: Vec::new(), version, response_timeout, last_sent: Instant::now(), session_present })
     }
 
     /// Publishes at QoS 1 and waits for a successful PUBACK.
@@ -88,6 +95,17 @@ impl Link {
     pub(super) async fn subscribe(&mut self, filter: &str) -> Result<(), LinkError> {
         let response = self.request(&subscribe(self.version, 2, &[(filter, 1)]), kind::SUBACK).await?;
         check_code("suback", response.body.last().copied())
+    }
+
+    /// Receives and acknowledges one message.
+    pub(super) async fn next_message(&mut self) -> Result<Delivered, LinkError> {
+        let exchange = timeout(self.response_timeout, async {
+            let packet = self.receive(kind::PUBLISH).await?;
+            let acknowledgement = packet.answer(self.version).unwrap_or_default();
+            self.stream.write_all(&acknowledgement).await.map_err(|_| connection_lost())?;
+            packet.delivered(self.version).ok_or_else(connection_lost)
+        });
+        exchange.await.map_err(|_| timed_out())?
     }
 
     pub(super) async fn ping(&mut self) -> Result<(), LinkError> {
@@ -110,7 +128,7 @@ impl Link {
             self.stream.write_all(packet).await.map_err(|_| connection_lost())?;
             self.receive(response_kind).await
         });
-        exchange.await.map_err(|_| LinkError::Temporary("response_timeout".to_owned()))?
+        exchange.await.map_err(|_| timed_out())?
     }
 
     async fn receive(&mut self, wanted_kind: u8) -> Result<Packet, LinkError> {

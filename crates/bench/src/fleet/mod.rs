@@ -13,6 +13,7 @@ mod outages;
 mod plan;
 mod records;
 mod report;
+mod retained;
 mod verdict;
 mod workers;
 
@@ -37,6 +38,9 @@ use tokio::{
     time::timeout,
 };
 use workers::Workers;
+
+/// Deleting the users of this many devices displaces a tenth of the audit log. More need the operator's consent.
+const UNCONFIRMED_USERS_MAX: u32 = 100;
 
 pub(crate) fn run(arguments: &FleetArguments) -> Result<(), Failure> {
     let command = async {
@@ -67,6 +71,12 @@ async fn plan(arguments: &FleetArguments) -> Result<Plan, Failure> {
     let account = &arguments.account;
     let credentials = if arguments.shared_user {
         Credentials::Shared { username: account.user.clone(), password: account.read_password()? }
+    } else if arguments.devices > UNCONFIRMED_USERS_MAX && !arguments.overwrite_audit_log {
+        return Err(Failure::new(format!(
+            "deleting the users of {} devices would displace older records from the audit log, which holds 1000; \
+             pass --shared-user or --overwrite-audit-log",
+            arguments.devices
+        )));
     } else if account.user.is_some() {
         Credentials::PerDevice(rand::random())
     } else {

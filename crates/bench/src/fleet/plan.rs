@@ -44,6 +44,11 @@ impl RunId {
         format!("{}backend", self.name_prefix())
     }
 
+    /// Returns the id of the client that reads the retained messages.
+    pub(super) fn reader_id(&self) -> String {
+        format!("{}reader", self.name_prefix())
+    }
+
     pub(super) fn topic(&self, kind: &str, device: u32) -> String {
         format!("{}{kind}/{device}", self.topic_prefix())
     }

@@ -27,6 +27,8 @@ pub(super) struct DeviceRecord {
     pub(super) state: State,
     /// All message numbers below this one are acknowledged.
     pub(super) acknowledged: u64,
+    /// Reconnects that did not find the persistent session.
+    pub(super) sessions_lost: u32,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -11,6 +11,8 @@ const EXAMPLES_MAX: usize = 5;
 pub(super) struct Observed {
     /// The last message on the status topic.
     pub(super) online: Option<bool>,
+    /// The retained message of that topic, as a new subscriber receives it.
+    pub(super) retained: Option<bool>,
     /// One more than the highest number received.
     next: u64,
     /// The missing numbers below `next`.
@@ -68,6 +70,8 @@ pub(super) struct Verdict {
     status_unavailable: Violations,
     wrong_status_query: Violations,
     wrong_status_topic: Violations,
+    wrong_retained_status: Violations,
+    sessions_lost: Violations,
     lost: Violations,
     reordered: Violations,
 }
@@ -81,6 +85,7 @@ impl Verdict {
             verdict.duplicates += observed.duplicates;
             verdict.lost.add(number, observed.missing_below(device.acknowledged));
             verdict.reordered.add(number, observed.reordered);
+            verdict.sessions_lost.add(number, device.sessions_lost);
             let online = match device.state {
                 State::Online | State::FinishedOnline => true,
                 State::FinishedOffline => false,
@@ -93,6 +98,7 @@ impl Verdict {
             verdict.online += u32::from(online);
             verdict.offline += u32::from(!online);
             verdict.wrong_status_topic.add(number, observed.online != Some(online));
+            verdict.wrong_retained_status.add(number, observed.retained != Some(online));
             match queried.get(number as usize) {
                 Some(reported) => verdict.wrong_status_query.add(number, *reported != online),
                 None => verdict.status_unavailable.add(number, true),
@@ -101,12 +107,18 @@ impl Verdict {
         verdict
     }
 
-    pub(super) fn checks(&self) -> [(&'static str, &Violations); 6] {
+    pub(super) fn has_missing_messages(&self) -> bool {
+        self.lost.count > 0 || self.wrong_status_topic.count > 0
+    }
+
+    pub(super) fn checks(&self) -> [(&'static str, &Violations); 8] {
         [
             ("devices not connected", &self.not_connected),
             ("status unavailable", &self.status_unavailable),
             ("wrong status query", &self.wrong_status_query),
             ("wrong status topic", &self.wrong_status_topic),
+            ("wrong retained status", &self.wrong_retained_status),
+            ("sessions lost", &self.sessions_lost),
             ("messages lost", &self.lost),
             ("messages out of order", &self.reordered),
         ]
@@ -125,14 +137,19 @@ mod tests {
     use super::*;
 
     fn of_messages(acknowledged: u64, received: &[u64]) -> Verdict {
-        let mut observed = Observed { online: Some(true), ..Observed::default() };
+        let mut observed = Observed { online: Some(true), retained: Some(true), ..Observed::default() };
         received.iter().for_each(|number| observed.record_number(*number));
-        Verdict::new(&[DeviceRecord { state: State::FinishedOnline, acknowledged }], &[observed], &[true])
+        Verdict::new(
+            &[DeviceRecord { state: State::FinishedOnline, acknowledged, sessions_lost: 0 }],
+            &[observed],
+            &[true],
+        )
     }
 
     fn of_status(state: State, topic: Option<bool>, queried: &[bool]) -> Vec<String> {
-        let observed = Observed { online: topic, next: 1, ..Observed::default() };
-        Verdict::new(&[DeviceRecord { state, acknowledged: 1 }], &[observed], queried).failures()
+        let observed =
+            Observed { online: topic, retained: Some(state == State::FinishedOnline), next: 1, ..Observed::default() };
+        Verdict::new(&[DeviceRecord { state, acknowledged: 1, sessions_lost: 0 }], &[observed], queried).failures()
     }
 
     #[test]
@@ -169,6 +186,16 @@ mod tests {
     fn a_device_that_does_not_return_fails_even_if_it_is_reported_offline() {
         for state in [State::Connecting, State::Reconnecting, State::Rejected] {
             assert_eq!(of_status(state, Some(false), &[false]), ["devices not connected: 1"]);
+        }
+    }
+
+    #[test]
+    fn a_stale_retained_status_and_a_lost_session_fail() {
+        let device = DeviceRecord { state: State::FinishedOnline, acknowledged: 1, sessions_lost: 1 };
+        for retained in [None, Some(false)] {
+            let observed = Observed { online: Some(true), retained, next: 1, ..Observed::default() };
+            let failures = Verdict::new(&[device], &[observed], &[true]).failures();
+            assert_eq!(failures, ["wrong retained status: 1", "sessions lost: 1"]);
         }
     }
 

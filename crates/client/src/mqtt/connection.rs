@@ -106,6 +106,7 @@ fn connack_meaning(code: u8) -> &'static str {
 pub struct MqttConnection {
     stream: TcpStream,
     keep_alive: Duration,
+    session_present: bool,
 }
 
 impl MqttConnection {
@@ -122,10 +123,15 @@ impl MqttConnection {
             return Err(ConnectError::TooLong);
         }
         let packet = connect.bytes();
-        let stream = timeout_at(deadline, handshake(target, source, &packet, connect.version))
+        let (stream, session_present) = timeout_at(deadline, handshake(target, source, &packet, connect.version))
             .await
             .map_err(|_| ConnectError::Timeout)??;
-        Ok(MqttConnection { stream, keep_alive: Duration::from_secs(connect.keep_alive_s.into()) })
+        Ok(MqttConnection { stream, keep_alive: Duration::from_secs(connect.keep_alive_s.into()), session_present })
+    }
+
+    /// Returns the Session Present flag of the CONNACK.
+    pub fn session_present(&self) -> bool {
+        self.session_present
     }
 
     /// Sends an encoded SUBSCRIBE for one filter and waits until the broker grants `qos`, or fails at the deadline.
@@ -210,12 +216,13 @@ impl MqttConnection {
     }
 }
 
+/// Returns the accepted connection and the Session Present flag.
 async fn handshake(
     target: SocketAddr,
     source: Option<IpAddr>,
     packet: &[u8],
     version: Version,
-) -> Result<TcpStream, ConnectError> {
+) -> Result<(TcpStream, bool), ConnectError> {
     let socket = if target.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(ConnectError::Tcp)?;
     if let Some(source) = source {
         socket.bind(SocketAddr::new(source, 0)).map_err(ConnectError::Tcp)?;
@@ -223,17 +230,17 @@ async fn handshake(
     socket.set_nodelay(true).map_err(ConnectError::Tcp)?;
     let mut stream = socket.connect(target).await.map_err(ConnectError::Tcp)?;
     stream.write_all(packet).await.map_err(|_| ConnectError::Closed)?;
-    let code = match version {
+    let flags_and_code = match version {
         Version::V31 | Version::V311 => {
             let mut connack = [0; 4];
             stream.read_exact(&mut connack).await.map_err(|_| ConnectError::Closed)?;
-            matches!(connack, [0x20, 2, 0 | 1, _]).then_some(connack[3])
+            matches!(connack, [0x20, 2, 0 | 1, _]).then_some((connack[2], connack[3]))
         }
-        Version::V5 => connack_code_of_v5(&mut stream).await.map_err(|_| ConnectError::Closed)?,
+        Version::V5 => read_connack_v5(&mut stream).await.map_err(|_| ConnectError::Closed)?,
     };
-    match code {
-        Some(0) => Ok(stream),
-        Some(code) => Err(ConnectError::Refused(code)),
+    match flags_and_code {
+        Some((flags, 0)) => Ok((stream, flags & 1 == 1)),
+        Some((_, code)) => Err(ConnectError::Refused(code)),
         None => Err(ConnectError::Malformed),
     }
 }
@@ -253,8 +260,8 @@ async fn read_packet(stream: &mut TcpStream) -> Option<Packet> {
     (read == length).then_some(Packet { first: header[0], body })
 }
 
-/// Reads exactly one MQTT 5 CONNACK and returns its reason code, or `None` if the packet is not a valid CONNACK.
-async fn connack_code_of_v5(stream: &mut TcpStream) -> io::Result<Option<u8>> {
+/// Reads exactly one MQTT 5 CONNACK and returns its flags and reason code, or `None` if the packet is invalid.
+async fn read_connack_v5(stream: &mut TcpStream) -> io::Result<Option<(u8, u8)>> {
     if stream.read_u8().await? != 0x20 {
         return Ok(None);
     }
@@ -271,7 +278,7 @@ async fn connack_code_of_v5(stream: &mut TcpStream) -> io::Result<Option<u8>> {
     }
     let mut flags_code_and_properties = vec![0; length];
     stream.read_exact(&mut flags_code_and_properties).await?;
-    Ok(Some(flags_code_and_properties[1]))
+    Ok(Some((flags_code_and_properties[0], flags_code_and_properties[1])))
 }
 
 #[cfg(test)]

@@ -41,11 +41,15 @@ fn bench_fleet_detects_lost_messages_and_deletes_only_its_own_data() {
     for bench in [own_users, shared_user] {
         assert_eq!(bench.assert_passes()["online"], 20);
     }
-    for (account, message) in [(USER, "403"), ((ADMIN.0, "wrong"), "401")] {
-        let rejected = Bench::start(&cluster, account, small).finish();
+    for (account, flags, message) in [
+        (USER, small, "403: "),
+        ((ADMIN.0, "wrong"), small, "401: "),
+        (ADMIN, "--devices 101", "--overwrite-audit-log"),
+    ] {
+        let rejected = Bench::start(&cluster, account, flags).finish();
         assert!(rejected.code == Some(1) && rejected.stderr.contains(message), "{}", rejected.stderr);
     }
-    a_deleted_backend_session_fails_the_verdict(&cluster);
+    deleted_sessions_fail_the_verdict(&cluster);
 
     until("only the earlier data remains", READY_WITHIN, || match stored(&cluster) {
         now if now == before => Ok(()),
@@ -53,13 +57,14 @@ fn bench_fleet_detects_lost_messages_and_deletes_only_its_own_data() {
     });
 }
 
-fn a_deleted_backend_session_fails_the_verdict(cluster: &Cluster) {
+fn deleted_sessions_fail_the_verdict(cluster: &Cluster) {
     let mut bench =
-        Bench::start(cluster, ADMIN, "--devices 2 --offline-percent 50 --interval-ms 50 --timeout-s 4 --keep");
+        Bench::start(cluster, ADMIN, "--devices 2 --offline-percent 50 --interval-ms 50 --timeout-s 5 --keep");
     let first_line = bench.wait_for("starting");
     let run = first_line.split(' ').nth(2).unwrap().trim_end_matches(':');
     bench.wait_for(CONNECTED);
     manage(cluster, &["sessions", "delete", &format!("bench-fleet-{run}-backend")]);
+    manage(cluster, &["sessions", "delete", &format!("bench-fleet-{run}-0")]);
     // A device sends a number only after the previous one was acknowledged.
     let mut observer = cluster.connect(0, "observer");
     observer.subscribe_at(&format!("bench-fleet/{run}/data/0"), 0).unwrap();
@@ -69,6 +74,7 @@ fn a_deleted_backend_session_fails_the_verdict(cluster: &Cluster) {
     bench.interrupt();
     let failed = bench.finish();
     assert_eq!((failed.code, failed.report["passed"].as_bool()), (Some(1), Some(false)));
+    assert_eq!(failed.report["sessions_lost"]["count"], 1);
     assert!(failed.report["lost"]["count"].as_u64() > Some(0));
     assert!(failed.report["wrong_status_topic"]["count"].as_u64() > Some(0));
     assert_eq!(Bench::start(cluster, ADMIN, &format!("--clean-up {run}")).finish().code, Some(0));
