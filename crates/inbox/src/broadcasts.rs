@@ -4,6 +4,8 @@
 //! so that devices that never return leave space for those that are offline briefly. Beyond the budget, an offline
 //! device has only its even share.
 
+use rollcall_filters::filter_matches;
+
 use crate::command::InboxLimits;
 use crate::limits::DELIVERY_BYTES;
 use crate::parts::inbox::Inbox;
@@ -35,15 +37,19 @@ impl InboxState {
         self.broadcast_bytes() > self.broadcast_budget() / 2
     }
 
-    /// Returns the allowance for a message that matches `recipients` inboxes. A backend that receives a broadcast
-    /// through a filter of its own, such as `#`, is not restricted.
-    pub(crate) fn allowance(&self, inbox: &Inbox, recipients: usize) -> Allowance {
+    /// Returns the allowance for a message that matches `recipients` inboxes. A backend is not restricted. It is
+    /// recognized by a raised limit, by a queue that mostly holds other messages, or by receiving the broadcast through
+    /// a filter of its own, such as `#`.
+    pub(crate) fn allowance(&self, inbox: &Inbox, topic: &str, recipients: usize) -> Allowance {
         let is_common = |filter: &str| {
             self.filters.subscribers.get(filter).is_some_and(|subscribers| subscribers.all >= BROADCAST_INBOXES_MIN)
         };
+        let mut filters = inbox.subscriptions.iter().filter(|one| !one.is_shared()).map(|one| one.filter());
         let is_restricted = recipients >= BROADCAST_INBOXES_MIN as usize
             && self.restricts_broadcasts()
-            && inbox.subscriptions.iter().any(|one| !one.is_shared() && is_common(one.filter()));
+            && inbox.usage().1 / 2 <= self.needed.broadcasts().0
+            && !self.has_raised_limit(inbox)
+            && filters.all(|filter| !filter_matches(filter, topic) || is_common(filter));
         if is_restricted { Allowance::Restricted } else { Allowance::Normal }
     }
 

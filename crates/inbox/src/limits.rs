@@ -21,6 +21,8 @@ use crate::user_limits::UserLimits;
 /// The bytes of overhead that count toward the group's limit for each inbox that contains a message.
 pub(crate) const DELIVERY_BYTES: u64 = 32;
 const INBOX_BYTES: u64 = 1024;
+/// An inbox with a raised limit gets a share of the reserve as if its group had at most this many inboxes.
+const RAISED_LIMIT_SHARES: u64 = 4;
 /// If a connection has queued messages but acknowledges none for this long, its inbox stops applying backpressure to
 /// publishers.
 const STALLED_AFTER_MS: u64 = 1000;
@@ -73,7 +75,7 @@ impl InboxState {
         let (mut highest, recipients) = (0, self.recipients_if_restricted(topic, &[]));
         let mut visit = |slot: &Slot, options: &Options| {
             if let Some(inbox) = self.stored.inboxes.get(*slot).filter(|_| options.qos != QoS::AtMostOnce) {
-                highest = highest.max(self.pressure_of(*slot, self.allowance(inbox, recipients), now));
+                highest = highest.max(self.pressure_of(*slot, self.allowance(inbox, topic, recipients), now));
             }
         };
         self.filters.plain.for_each_match(topic, &mut visit);
@@ -111,8 +113,14 @@ impl InboxState {
         self.pool_bytes().saturating_sub(self.group_bytes())
     }
 
-    fn even_share(&self) -> u64 {
-        self.reserve_bytes() / self.clients.len().max(1) as u64
+    /// Returns true if the inbox's user has a higher byte limit than the configured one.
+    pub(crate) fn has_raised_limit(&self, inbox: &Inbox) -> bool {
+        self.limits_of(inbox).bytes > self.stored.limits.bytes
+    }
+
+    fn share_of_reserve(&self, inbox: &Inbox) -> u64 {
+        let shares = self.clients.len().max(1) as u64;
+        self.reserve_bytes() / if self.has_raised_limit(inbox) { shares.min(RAISED_LIMIT_SHARES) } else { shares }
     }
 
     pub(crate) fn has_capacity_for_inbox(&self) -> bool {
@@ -164,7 +172,7 @@ impl InboxState {
         let (limits, (messages, bytes)) = (self.limits_of(inbox), inbox.usage());
         let (unreported, bytes_max) = match inbox.connection {
             Some(_) => (UNREPORTED_MAX, limits.bytes),
-            None => (0, limits.bytes.min(self.even_share().max(bytes.saturating_add(self.free_in_pool())))),
+            None => (0, limits.bytes.min(self.share_of_reserve(inbox).max(bytes.saturating_add(self.free_in_pool())))),
         };
         Capacity {
             messages: (u64::from(limits.messages) + unreported).saturating_sub(messages),
@@ -178,7 +186,7 @@ impl InboxState {
             return Capacity::default();
         }
         let (messages, bytes) = inbox.usage();
-        let share = self.even_share().max(bytes.saturating_add(self.free_in_pool()));
+        let share = self.share_of_reserve(inbox).max(bytes.saturating_add(self.free_in_pool()));
         let bytes_max = self.limits_of(inbox).bytes.min(share) / 2;
         Capacity {
             messages: TRANSFER_QUEUE_MAX.saturating_sub(messages),
@@ -203,7 +211,7 @@ impl InboxState {
         let fill_of = |inbox: &Inbox| fill_under(inbox, Allowance::Normal);
         let fullest = |topic: &str, passed: &[ConditionId]| {
             let (mut fullest, recipients) = (FillLevel::Low, self.recipients_if_restricted(topic, passed));
-            let fill_of = |inbox: &Inbox| fill_under(inbox, self.allowance(inbox, recipients));
+            let fill_of = |inbox: &Inbox| fill_under(inbox, self.allowance(inbox, topic, recipients));
             self.filters.for_each_plain_match(topic, passed, self.stored.index, |slot, options| {
                 fullest = fullest.max(self.eligible_inbox(slot, options).map_or(FillLevel::Low, fill_of));
             });
@@ -234,7 +242,7 @@ impl InboxState {
         // up can also receive large messages.
         let (unreported, ahead) = if inbox.connection.is_some() { (UNREPORTED_MAX, 0) } else { (0, cost) };
         let fits_in_pool = cost <= self.free_in_pool() && !self.has_only_even_share(inbox, allowance);
-        let within_share = || bytes + DELIVERY_BYTES * messages + ahead <= self.even_share();
+        let within_share = || bytes + DELIVERY_BYTES * messages + ahead <= self.share_of_reserve(inbox);
         messages < u64::from(limits.messages) + unreported
             && (bytes == 0 || bytes + u64::from(delivery.bytes) <= limits.bytes)
             && (fits_in_pool || within_share() && self.group_has_capacity(delivery))
@@ -248,7 +256,7 @@ impl InboxState {
         let weight = bytes + DELIVERY_BYTES * messages;
         let in_lower_half = messages < u64::from(limits.messages / 2)
             && bytes <= limits.bytes / 2
-            && self.pressure_of_group(weight) == 0;
+            && self.pressure_of_group(inbox, weight) == 0;
         (messages == 0 || in_lower_half) && self.has_capacity(inbox, delivery, Allowance::Normal)
     }
 
@@ -261,13 +269,13 @@ impl InboxState {
         let (limits, (messages, bytes)) = (self.limits_under(inbox, allowance), inbox.usage());
         upper_half_permille(messages, u64::from(limits.messages) + UNREPORTED_MAX)
             .max(upper_half_permille(bytes, limits.bytes))
-            .max(self.pressure_of_group(bytes + DELIVERY_BYTES * messages))
+            .max(self.pressure_of_group(inbox, bytes + DELIVERY_BYTES * messages))
     }
 
     /// Returns the backpressure that the group's byte limit causes for an inbox of `weight` bytes.
-    fn pressure_of_group(&self, weight: u64) -> u32 {
+    fn pressure_of_group(&self, inbox: &Inbox, weight: u64) -> u32 {
         let left = self.free_in_pool();
-        if weight <= left { 0 } else { upper_half_permille(weight, self.even_share().max(weight + left)) }
+        if weight <= left { 0 } else { upper_half_permille(weight, self.share_of_reserve(inbox).max(weight + left)) }
     }
 }
 

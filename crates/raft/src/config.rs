@@ -33,6 +33,8 @@ pub struct GroupsConfig {
     pub retained: RetainedLimits,
     /// Limits of one inbox group. The leader's values apply to all replicas.
     pub inbox_limits: InboxLimits,
+    /// Replaces `inbox_limits` until format 8 is adopted, without which broadcasts could fill the group.
+    pub inbox_limits_before_format_8: Option<InboxLimits>,
     /// The policy for full inboxes in the groups that this node leads.
     pub queue_policy: QueuePolicy,
     /// Whether inbox groups queue QoS 0 messages for offline clients. The leader's value applies to all replicas.
@@ -67,6 +69,7 @@ impl Default for GroupsConfig {
             feed_entries_max: FEED_ENTRIES_MAX_DEFAULT,
             retained: RetainedLimits::default(),
             inbox_limits: INITIAL_INBOX_LIMITS,
+            inbox_limits_before_format_8: None,
             queue_policy: QueuePolicy::default(),
             queue_qos_0: false,
             format_version_max: u8::MAX,

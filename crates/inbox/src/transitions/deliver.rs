@@ -40,7 +40,7 @@ impl InboxState {
     ) {
         let now = self.stored.time;
         let Some(inbox) = self.stored.inboxes.get(slot).filter(|inbox| !inbox.has_expired(now)) else { return };
-        let allowance = self.allowance(inbox, offer.recipients);
+        let allowance = self.allowance(inbox, &offer.message.topic, offer.recipients);
         if self.was_imported(inbox, &delivery, offer.id) {
             queued.inboxes += 1;
         } else if self.has_capacity(inbox, &delivery, allowance)

@@ -50,6 +50,10 @@ impl InboxState {
     pub(super) fn drop_oldest_for(&mut self, slot: Slot, new: &Delivery, allowance: Allowance) -> bool {
         let inbox = self.stored.inboxes.get(slot).filter(|inbox| inbox.import_buffer().is_none());
         let Some(inbox) = inbox.filter(|_| self.group_has_capacity(new)) else { return false };
+        // The queue itself is not full, and its oldest message may not be a broadcast.
+        if allowance == Allowance::Restricted && self.has_capacity(inbox, new, Allowance::Normal) {
+            return false;
+        }
         let (sent, bytes_before) = (inbox.sent_upper_bound(true), inbox.queue.bytes());
         // Prefer to drop messages numbered `sent` or higher. The connection may already have read earlier ones, and
         // would deliver them although they count as dropped.

@@ -125,3 +125,39 @@ fn the_stored_bytes_of_limits_per_user_do_not_change() {
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(8, "user-limits-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
 }
+
+fn raise_limit(world: &mut World, name: &str) {
+    let limit = UserLimit { queue_bytes: Some(NonZeroU64::MAX), ..UserLimit::default() };
+    let limits = UserLimits { by_username: [(name.to_owned(), limit)].into(), ..UserLimits::default() };
+    world.housekeep(InboxMaintenance::SetUserLimits { revision: 1, limits: Arc::new(limits) });
+}
+
+#[test]
+fn a_backend_that_shares_a_filter_with_the_devices_keeps_its_messages() {
+    let mut world = world(1 << 20, 1_000_000).with_policy(QueuePolicy::DropOldest);
+    (0..40).for_each(|number| offline(&mut world, &format!("car-{number}"), "all"));
+    for (name, filter) in [("busy", "telemetry"), ("wildcard", "all/#"), ("device", "command")] {
+        let attachment = world.subscriber(name, filter);
+        world.subscribe(attachment, subscription("all", AtLeastOnce));
+        world.detach(attachment, 0, 10);
+    }
+    offline(&mut world, "raised", "all");
+    raise_limit(&mut world, "raised");
+    world.publish(publish("command", "unlock", AtLeastOnce));
+    world.publish_times(100, sized("telemetry", 1000));
+    world.publish_times(400, sized("all", 100));
+    assert_eq!(["busy", "wildcard", "raised"].map(|name| queued(&world, name)), [500, 400, 400]);
+    assert!(queued(&world, "device") < 200 && world.inbox("device").starts_with("0:unlock "));
+}
+
+#[test]
+fn a_user_with_a_raised_limit_has_a_larger_share_of_a_full_group() {
+    let mut world = world(1 << 20, 320_000);
+    (0..19).for_each(|number| offline(&mut world, &format!("car-{number}"), &format!("command/{number}")));
+    offline(&mut world, "backend", "telemetry");
+    raise_limit(&mut world, "backend");
+    for topic in ["command/0", "command/1", "telemetry"] {
+        world.publish_times(300, sized(topic, 1000 - 32));
+    }
+    assert_eq!(["car-1", "backend"].map(|name| queued(&world, name)), [4, 20]);
+}

@@ -21,13 +21,13 @@ use tokio::{sync::mpsc, time::Instant};
 pub(crate) async fn run(
     hosted: &HostedInboxes,
     term: u64,
-    limits: InboxLimits,
+    limits: impl Fn() -> InboxLimits,
     queue: &mut mpsc::Receiver<PendingProposal>,
 ) {
     let commit_seconds = metrics::histogram!(COMMIT_SECONDS);
     // Every log entry carries this leader's inbox limits until one such entry is committed, so that no message is
     // subject to a previous leader's limits.
-    let mut limits = Some(limits);
+    let mut carries_limits = true;
     let mut in_flight = FuturesUnordered::new();
     let mut waiting: Vec<PendingProposal> = Vec::new();
     loop {
@@ -39,13 +39,13 @@ pub(crate) async fn run(
             if steps.is_empty() {
                 break;
             }
-            in_flight.push(commit(hosted, term, limits, steps));
+            in_flight.push(commit(hosted, term, carries_limits.then(&limits), steps));
         }
         tokio::select! {
             biased;
             Some(committed) = in_flight.next() => if let Some(took) = committed {
                 commit_seconds.record(took);
-                limits = None;
+                carries_limits = false;
             },
             _ = queue.recv_many(&mut waiting, PENDING_STEPS_MAX) => waiting.truncate(PENDING_STEPS_MAX),
         }

@@ -13,7 +13,7 @@ use crate::{
 use futures_util::future::{join_all, join4};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use rollcall_contracts::{ResourceCatalog, ResourceKind as _, UserLimitKind};
-use rollcall_inbox::{InboxMaintenance, InboxStats, USER_LIMITS_FORMAT};
+use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, USER_LIMITS_FORMAT};
 use rollcall_types::InboxGroup;
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -68,7 +68,7 @@ async fn lead(
         return;
     }
     let last_counts = hosted.replica().read().state.state.counts();
-    let entries = entries::run(hosted, term, groups.config().inbox_limits, queue);
+    let entries = entries::run(hosted, term, || current_limits(groups, hosted), queue);
     join4(
         entries,
         relay::run(groups, group, hosted),
@@ -98,11 +98,12 @@ async fn run_maintenance(groups: &Groups, hosted: &HostedInboxes) {
 fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<InboxMaintenance> {
     let mut fences: Vec<_> = groups.cluster().replica.read().state.fences().collect();
     let has_policies = groups.cluster().replica.read().state.format_version_in_use() >= SECTIONS_FORMAT_VERSION;
+    let limits = current_limits(groups, hosted);
     let user_limits = missing_user_limits(groups, hosted);
     let state = &hosted.replica().read().state.state;
     let policy = Some(groups.config().queue_policy).filter(|policy| has_policies && state.policy() != Some(*policy));
     fences.retain(|(node, up_to)| state.fenced_up_to(*node).is_none_or(|fenced| fenced < *up_to));
-    let limits = Some(groups.config().inbox_limits).filter(|limits| *limits != state.limits());
+    let limits = Some(limits).filter(|limits| *limits != state.limits());
     let fences = fences.into_iter().map(|(node, up_to)| InboxMaintenance::Fence { node, up_to });
     let qos_0 = Some(groups.config().queue_qos_0).filter(|is_on| has_policies && *is_on != state.queues_qos_0());
     fences
@@ -111,6 +112,14 @@ fn missing_maintenance_steps(groups: &Groups, hosted: &HostedInboxes) -> Vec<Inb
         .chain(qos_0.map(InboxMaintenance::SetQueueQos0))
         .chain(user_limits)
         .collect()
+}
+
+fn current_limits(groups: &Groups, hosted: &HostedInboxes) -> InboxLimits {
+    let is_adopted = groups.cluster().replica.read().state.format_version_in_use() >= USER_LIMITS_FORMAT;
+    // This node's replica of the cluster group may lag, and a return to the lower limits would drop messages.
+    let is_in_use = hosted.replica().read().state.state.user_limits_revision().is_some();
+    let config = groups.config();
+    config.inbox_limits_before_format_8.filter(|_| !is_adopted && !is_in_use).unwrap_or(config.inbox_limits)
 }
 
 /// Copies the limits per user into the inbox group's log, because all replicas must change them at the same entry.
