@@ -131,6 +131,9 @@ pub struct Attach {
     pub expects_import: bool,
 }
 
+/// Precedes the filter of a subscription that is added as suspended. No filter starts with this character.
+const SUSPENDED_MARK: char = '\0';
+
 /// The stored form of a [`rollcall_types::Subscription`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subscription {
@@ -156,14 +159,38 @@ impl Subscription {
 
     #[must_use]
     pub fn has_condition(&self) -> bool {
-        split_condition(&self.filter).1.is_some()
+        split_condition(self.unmarked_filter()).1.is_some()
+    }
+
+    /// Makes a command add this subscription as suspended, so that it is never active. Needs storage format 8. Outcomes
+    /// and query responses do not carry the mark.
+    pub fn mark_suspended(&mut self) {
+        self.filter = format!("{SUSPENDED_MARK}{}", self.unmarked_filter());
+    }
+
+    #[must_use]
+    pub fn is_marked_suspended(&self) -> bool {
+        self.filter.starts_with(SUSPENDED_MARK)
+    }
+
+    pub(crate) fn unmarked_filter(&self) -> &str {
+        self.filter.strip_prefix(SUSPENDED_MARK).unwrap_or(&self.filter)
+    }
+}
+
+/// Applies [`Subscription::mark_suspended`] to the subscriptions with these filters.
+pub fn mark_suspended(subscriptions: &mut [Subscription], filters: &[String]) {
+    for one in subscriptions {
+        if filters.iter().any(|filter| filter == split_condition(&one.filter).0) {
+            one.mark_suspended();
+        }
     }
 }
 
 impl From<&Subscription> for rollcall_types::Subscription {
     fn from(stored: &Subscription) -> Self {
         let Subscription { qos, no_local, retain_as_published, subscription_id, .. } = *stored;
-        let (filter, condition) = split_condition(&stored.filter);
+        let (filter, condition) = split_condition(stored.unmarked_filter());
         let (filter, condition) = (filter.to_owned(), condition.map(Arc::from));
         Self { filter, qos, no_local, retain_as_published, subscription_id, condition }
     }

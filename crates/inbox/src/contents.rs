@@ -41,7 +41,8 @@ impl Step {
     #[must_use]
     pub fn needs_format_8(&self) -> bool {
         match self {
-            Step::Batch(batch) => batch.operations.iter().any(|one| matches!(one, Operation::ChangeSuspensions(..))),
+            Step::Batch(batch) => batch.operations.iter().any(Operation::needs_format_8),
+            Step::Maintenance(InboxMaintenance::Restore(part)) => part.has_suspensions(),
             Step::Maintenance(step) => {
                 matches!(step, InboxMaintenance::ChangeSuspensions(..) | InboxMaintenance::SetUserLimits { .. })
             }
@@ -83,6 +84,12 @@ impl Step {
 }
 
 impl Restore {
+    /// Returns true if a subscription is suspended, which needs storage format 8.
+    #[must_use]
+    pub fn has_suspensions(&self) -> bool {
+        self.sessions.iter().flat_map(|session| &session.subscriptions).any(Subscription::is_marked_suspended)
+    }
+
     /// Returns true if a subscription has a `$where` condition, which needs storage format 7.
     #[must_use]
     pub fn has_conditions(&self) -> bool {
@@ -91,6 +98,13 @@ impl Restore {
 }
 
 impl Operation {
+    fn needs_format_8(&self) -> bool {
+        match self {
+            Operation::Subscribe(_, subscriptions) => subscriptions.iter().any(Subscription::is_marked_suspended),
+            _ => matches!(self, Operation::ChangeSuspensions(..)),
+        }
+    }
+
     fn needs_format_7(&self) -> bool {
         match self {
             Operation::Publish(publish) => publish.to.needs_format_7(),

@@ -32,7 +32,7 @@ mod user_limits;
 pub use command::{
     Attach, Attachment, Batch, Capacity, Command, DirectMessage, Import, InboxLimits, InboxMaintenance, Ingest,
     IngestSource, OfflineSubscribe, Operation, Progress, Publish, Restore, RestoredDelivery, RestoredSession,
-    RetainedOffset, Step, Subscription, SuspensionChange, Transfer,
+    RetainedOffset, Step, Subscription, SuspensionChange, Transfer, mark_suspended,
 };
 pub use contents::counted_bytes;
 pub use fill_report::{Fill, FillReport, QueueFill};

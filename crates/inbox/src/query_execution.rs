@@ -43,12 +43,6 @@ impl InboxState {
         self.inbox_of(client_id).map(|(_, inbox)| inbox.epoch)
     }
 
-    /// Returns how many parts of a backup the group has restored.
-    #[must_use]
-    pub fn restored_parts(&self) -> u64 {
-        self.stored.restored_parts
-    }
-
     /// Executes a query. Expired sessions are omitted.
     #[must_use]
     pub fn execute_query(&self, query: &Query, now: ClusterTime) -> InboxQueryResponse {

@@ -24,8 +24,6 @@ const BATCH_SIZE: u16 = 64;
 /// Records a permission check of all sessions in an inbox group that left nothing to change.
 struct CompletedPass {
     access_version: u64,
-    /// A backup does not record suspensions, so restored sessions need a new check.
-    restored_parts: u64,
     second_pass_at: Option<Instant>,
 }
 
@@ -38,12 +36,9 @@ impl AccessEnforcer {
             let _woken = tokio::time::timeout(CHECK_INTERVAL, self.changed.notified()).await;
             let Some(log) = self.inboxes.bootstrapped_log() else { continue };
             for group in log.groups() {
-                let (access_version, mut leads, mut restored_parts) = (self.admission.access_version(), false, 0);
-                log.inspect_if_leader(group, &mut |state, _| (leads, restored_parts) = (true, state.restored_parts()));
-                let is_current = |pass: &&CompletedPass| {
-                    (pass.access_version, pass.restored_parts) == (access_version, restored_parts)
-                };
-                let second_pass_at = match passes.get(&group).filter(is_current) {
+                let (access_version, mut leads) = (self.admission.access_version(), false);
+                log.inspect_if_leader(group, &mut |_, _| leads = true);
+                let second_pass_at = match passes.get(&group).filter(|passed| passed.access_version == access_version) {
                     _ if !leads => {
                         passes.remove(&group);
                         continue;
@@ -53,7 +48,7 @@ impl AccessEnforcer {
                     Some(_) => continue,
                 };
                 if self.recheck_group(&**log, group, &catch_up).await {
-                    passes.insert(group, CompletedPass { access_version, restored_parts, second_pass_at });
+                    passes.insert(group, CompletedPass { access_version, second_pass_at });
                 }
             }
             self.limits.refresh_offline_subscriptions();

@@ -228,10 +228,12 @@ impl InboxAttacher {
             connection.request_close(CloseReason::Takeover);
             return;
         };
-        // The client's permissions may have changed.
+        // The client's permissions may have changed. The request of a suspended subscription waits until it resumes.
         for stored in &open.pending_retained {
             let rollcall_types::Subscription { filter, qos, subscription_id, .. } = stored.into();
-            if !connection.may_subscribe(&self.admission, &filter, qos) {
+            if !connection.may_subscribe(&self.admission, &filter, qos)
+                && !self.subscriptions.is_suspended(&open.session, &filter)
+            {
                 continue;
             }
             let RetainedOffset { partition, after } = stored.retained.clone().unwrap_or_default();

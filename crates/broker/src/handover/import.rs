@@ -12,7 +12,7 @@ use crate::{
     sessions::SessionRequest,
 };
 use rollcall_contracts::ClaimGranted;
-use rollcall_inbox::{AttachResult, DirectMessage, Import, Operation, Outcome, SuspensionChange};
+use rollcall_inbox::{AttachResult, DirectMessage, Import, Operation, Outcome, mark_suspended};
 use rollcall_session::{ConnectRefusal, DeliveryMetadata, StoredDelivery};
 use rollcall_types::Epoch;
 use std::{sync::Arc, time::Duration};
@@ -70,16 +70,11 @@ impl Handover {
         suspended: &[String],
         to: Epoch,
     ) -> Option<ExportedSession> {
-        let keeps_suspended = !suspended.is_empty() && link.group.log.has_format_8();
-        let mut kept = self.subscriptions.export(session);
-        kept.retain(|one| keeps_suspended || !suspended.contains(&one.filter));
-        let written =
-            self.inboxes.subscribe(link, kept.iter().map(|one| rollcall_inbox::Subscription::new(one, None)).collect());
-        if keeps_suspended {
-            let change = SuspensionChange { suspend: suspended.to_vec(), resume: Vec::new() };
-            drop(link.propose(Operation::ChangeSuspensions(link.attachment, change)));
-        }
-        timeout(ANNOUNCE_TIMEOUT, written).await.ok().filter(|known| *known)?;
+        let mut subscriptions: Vec<_> =
+            self.subscriptions.export(session).iter().map(|one| rollcall_inbox::Subscription::new(one, None)).collect();
+        mark_suspended(&mut subscriptions, suspended);
+        subscriptions.retain(|one| !one.is_marked_suspended() || link.group.log.has_format_8());
+        timeout(ANNOUNCE_TIMEOUT, self.inboxes.subscribe(link, subscriptions)).await.ok().filter(|known| *known)?;
         if let Some(links) = &self.peer_client.links {
             flush_all(&**links, links.local_node_id()).await.ok()?;
         }

@@ -83,6 +83,8 @@ pub(crate) struct RetainedRequest {
 enum PageOutcome {
     NextPage(Box<RetainedRequest>),
     RetryLater(Box<RetainedRequest>),
+    /// The subscription is suspended. The request waits without blocking the connection's other requests.
+    Paused(Box<RetainedRequest>),
     /// All messages were sent, or the request was cancelled or abandoned.
     Finished(Box<RetainedRequest>),
 }
@@ -96,6 +98,7 @@ struct Scheduler {
     held_back: VecDeque<(Instant, Arc<Connection>)>,
     reading: JoinSet<PageOutcome>,
     backing_off: JoinSet<Box<RetainedRequest>>,
+    paused: JoinSet<Box<RetainedRequest>>,
 }
 
 impl Retained {
@@ -127,10 +130,20 @@ impl Retained {
                         scheduler.backing_off.spawn(self.clone().back_off(request));
                     }
                     Ok(PageOutcome::Finished(request)) => self.finish_request(&mut scheduler, &request),
+                    Ok(PageOutcome::Paused(request)) => {
+                        self.start_next_request(&mut scheduler, &request);
+                        scheduler.paused.spawn(self.clone().wait_while_suspended(request));
+                    }
                     Err(_panicked) => {}
                 },
                 Some(request) = scheduler.backing_off.join_next(), if !scheduler.backing_off.is_empty() => {
                     scheduler.ready.extend(request);
+                }
+                Some(resumed) = scheduler.paused.join_next(), if !scheduler.paused.is_empty() => {
+                    if let Ok(request) = resumed {
+                        self.hold_live_messages(&request.connection);
+                        self.schedule_request(&mut scheduler, request);
+                    }
                 }
                 () = sleep_until_deadline(released_at) => self.release_oldest_session(&mut scheduler, HOLD_BACK_TIMEOUT),
             }
@@ -151,12 +164,16 @@ impl Retained {
         }
     }
 
-    /// Stops holding back newly published messages for the finished request, and starts the connection's next request
-    /// for retained messages.
     fn finish_request(&self, scheduler: &mut Scheduler, served: &RetainedRequest) {
         if let Some(link) = served.connection.session.inbox.as_ref().filter(|_| served.qos > QoS::AtMostOnce) {
             link.end_retained_copy(&served.filter);
         }
+        self.start_next_request(scheduler, served);
+    }
+
+    /// Stops holding back newly published messages for the served request, and starts the connection's next request
+    /// for retained messages.
+    fn start_next_request(&self, scheduler: &mut Scheduler, served: &RetainedRequest) {
         self.release_live_messages(&served.connection);
         let number = served.connection.number;
         match scheduler.waiting_by_connection.get_mut(&number).and_then(VecDeque::pop_front) {
@@ -189,7 +206,7 @@ impl Retained {
         let session = request.connection.session.clone();
         if self.is_cancelled(&request) {
             session.end_retained_read();
-            return PageOutcome::Finished(request);
+            return self.pause_or_finish(request);
         }
         if !self.has_queue_capacity(&request) {
             return self.retry_or_abandon(request);
@@ -238,7 +255,8 @@ impl Retained {
         while let Some((message, kept_ago)) = messages.get(done) {
             // The page may hold messages that were published after the subscription ended.
             if self.is_cancelled(&request) {
-                return PageOutcome::Finished(request);
+                request.advance_past(&messages[..done]);
+                return self.pause_or_finish(request);
             }
             let copies = messages[done..].iter().take_while(|(message, _)| is_copied(message)).count();
             let taken = match copies {
@@ -247,16 +265,17 @@ impl Retained {
             };
             match taken {
                 Ok(0) => {
-                    if let Some((last, _)) = messages[..done].last() {
-                        request.next = RetainedPosition::after_topic(request.next.partition, &last.topic);
-                    }
+                    request.advance_past(&messages[..done]);
                     return if copies > 0 { self.retry_or_abandon(request) } else { PageOutcome::RetryLater(request) };
                 }
                 Ok(taken) => {
                     request.record_progress();
                     done += taken;
                 }
-                Err(SessionClosed) => return PageOutcome::Finished(request),
+                Err(SessionClosed) => {
+                    request.advance_past(&messages[..done]);
+                    return self.pause_or_finish(request);
+                }
             }
         }
         match page.next {
@@ -316,6 +335,24 @@ impl Retained {
             || !self.subscriptions.is_active(&connection.session, filter)
     }
 
+    fn is_suspended(&self, RetainedRequest { connection, filter, .. }: &RetainedRequest) -> bool {
+        connection.session.is_attached_to(connection.number)
+            && self.subscriptions.is_suspended(&connection.session, filter)
+    }
+
+    fn pause_or_finish(&self, request: Box<RetainedRequest>) -> PageOutcome {
+        if self.is_suspended(&request) { PageOutcome::Paused(request) } else { PageOutcome::Finished(request) }
+    }
+
+    /// The wait ends with the connection at the latest, and the request's permit limits the number of waiters.
+    async fn wait_while_suspended(self: Arc<Self>, mut request: Box<RetainedRequest>) -> Box<RetainedRequest> {
+        while self.is_suspended(&request) {
+            sleep(RETRY_DELAY_MAX).await;
+        }
+        request.record_progress();
+        request
+    }
+
     pub(crate) fn has_queue_capacity(&self, request: &RetainedRequest) -> bool {
         let session = &request.connection.session;
         session.has_capacity_for_retained(self.session_limits.memory_queue(&session.username))
@@ -362,6 +399,12 @@ impl RetainedRequest {
             last_progress_at: Instant::now(),
             retry_delay: RETRY_DELAY,
             _permit: permit,
+        }
+    }
+
+    fn advance_past(&mut self, done: &[(Arc<Message>, Option<Duration>)]) {
+        if let Some((last, _)) = done.last() {
+            self.next = RetainedPosition::after_topic(self.next.partition, &last.topic);
         }
     }
 

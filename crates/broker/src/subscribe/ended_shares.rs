@@ -121,6 +121,15 @@ impl ShareCleanup {
         if first.iter().all(|(_, has_parked)| !has_parked) {
             return;
         }
+        // A suspended member has no route, but the subscription has not ended.
+        if log.has_format_8() {
+            let queries: Vec<_> =
+                groups.iter().map(|group| log.query(*group, Query::HasMembers(filter.clone()))).collect();
+            let responses = join_all(queries).await;
+            if responses.iter().any(|response| matches!(response, Ok((_, InboxQueryResponse::HasMembers(true))))) {
+                return;
+            }
+        }
         let dropped = retry(|| async { parked().await.iter().all(|(_, has_parked)| !has_parked).then_some(()) });
         let owned = async {
             // Wait for current routes first, because older ones may still list the member that left.

@@ -38,6 +38,6 @@ impl SubscribeHandler {
         if paths.into_inbox || paths.out_of_inbox {
             return Some(self.subscribe_with_path_change(connection.session.clone(), granted, paths));
         }
-        Some(self.inboxes.subscribe(link, granted))
+        Some(self.subscriptions.with_suspensions(&connection.session, granted, |all| self.inboxes.subscribe(link, all)))
     }
 }

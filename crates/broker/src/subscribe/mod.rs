@@ -232,8 +232,7 @@ impl SubscribeHandler {
         // subscriptions, so check again.
         if self.admission.access_version() != access_version {
             self.access.recheck(connection);
-            // The inbox write above may have overwritten a suspension or a removal.
-            self.subscriptions.repeat_suspensions(&connection.session);
+            // The inbox write above may have overwritten a removal.
             for SubscribeRequest { subscription, .. } in requests {
                 if written.is_some() && !self.subscriptions.contains(&connection.session, &subscription.filter) {
                     self.sessions.unsubscribe(connection, &subscription.filter, &[]);

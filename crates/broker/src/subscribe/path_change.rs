@@ -85,8 +85,8 @@ impl SubscribeHandler {
             // A policy change or an operator may have removed a subscription in the meantime.
             subscriptions.retain(|one| this.subscriptions.contains(&session, split_condition(&one.filter).0));
             let filters: Vec<String> = subscriptions.iter().map(|one| split_condition(&one.filter).0.into()).collect();
-            let written = this.inboxes.subscribe(link, subscriptions);
-            this.subscriptions.repeat_suspensions(&session);
+            let written =
+                this.subscriptions.with_suspensions(&session, subscriptions, |all| this.inboxes.subscribe(link, all));
             let removed: Vec<String> =
                 filters.iter().filter(|filter| !this.subscriptions.contains(&session, filter)).cloned().collect();
             if !removed.is_empty() {

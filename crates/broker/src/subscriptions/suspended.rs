@@ -8,7 +8,7 @@ use crate::{
         options::{InboxSwitch, SubscriptionOptions},
     },
 };
-use rollcall_inbox::{Operation, SuspensionChange};
+use rollcall_inbox::{Operation, SuspensionChange, mark_suspended};
 use rollcall_types::Subscription;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -92,11 +92,21 @@ impl Subscriptions {
         suspended
     }
 
-    /// Call this after proposing subscriptions to the inbox. That resumes them there, even if a concurrent policy change
-    /// has just suspended them.
-    pub(crate) fn repeat_suspensions(&self, session: &ClientSession) {
+    /// Marks the subscriptions that a policy change has suspended since they were granted, and passes all to `write`.
+    /// No suspension changes until `write` has proposed them to the inbox. It must not use the table.
+    pub(crate) fn with_suspensions<R>(
+        &self,
+        session: &ClientSession,
+        mut subscriptions: Vec<rollcall_inbox::Subscription>,
+        write: impl FnOnce(Vec<rollcall_inbox::Subscription>) -> R,
+    ) -> R {
         let inner = self.inner.read();
-        propose(session, SuspensionChange { suspend: inner.suspended.filters_of(session), resume: Vec::new() });
+        mark_suspended(&mut subscriptions, &inner.suspended.filters_of(session));
+        write(subscriptions)
+    }
+
+    pub(crate) fn is_suspended(&self, session: &ClientSession, filter: &str) -> bool {
+        self.inner.read().suspended.get(session, filter).is_some()
     }
 
     pub(crate) fn suspended_filters(&self, session: &ClientSession) -> Vec<String> {

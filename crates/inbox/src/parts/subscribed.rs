@@ -35,19 +35,18 @@ pub(crate) struct RetainedCopyState {
 
 impl StoredSubscription {
     pub(crate) fn new(subscription: &Subscription) -> StoredSubscription {
-        let Subscription { ref filter, qos, no_local, retain_as_published, subscription_id, ref retained } =
-            *subscription;
+        let Subscription { qos, no_local, retain_as_published, subscription_id, ref retained, .. } = *subscription;
         let retained_copy = retained
             .clone()
             .map(|offset| Box::new(RetainedCopyState { offset, superseded_topics: Some(BTreeSet::new()) }));
         StoredSubscription {
-            joined: filter.as_str().into(),
+            joined: subscription.unmarked_filter().into(),
             qos,
             no_local,
             retain_as_published,
             subscription_id,
             retained_copy,
-            is_suspended: false,
+            is_suspended: subscription.is_marked_suspended(),
         }
     }
 

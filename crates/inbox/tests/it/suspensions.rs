@@ -74,3 +74,16 @@ fn the_stored_bytes_of_suspensions_do_not_change() {
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(8, "suspensions-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
 }
+
+#[test]
+fn a_subscription_that_is_added_as_suspended_matches_nothing_until_it_resumes() {
+    let mut world = World::default();
+    let car = world.attach(connection("car", 1)).attachment;
+    let mut added = vec![subscription("t", AtLeastOnce)];
+    mark_suspended(&mut added, &["t".to_owned()]);
+    world.operate_all(vec![Operation::Subscribe(car, added), Operation::Publish(publish("t", "denied", AtLeastOnce))]);
+    assert!(world.log.last().unwrap().steps[0].needs_format_8());
+    world.operate(Operation::ChangeSuspensions(car, resume("t")));
+    world.publish(publish("t", "allowed", AtLeastOnce));
+    assert_eq!(world.inbox("car"), "0:allowed");
+}

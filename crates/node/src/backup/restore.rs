@@ -39,6 +39,8 @@ const STOP_SERVING_TIMEOUT: Duration = Duration::from_secs(60);
 const RESUME_SERVING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a new cluster to bootstrap its inbox groups.
 const INBOX_BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(15);
+/// The stored format that added suspended subscriptions.
+const SUSPENSIONS_FORMAT: u8 = 8;
 /// Timeout for a new cluster to adopt the stored format that the backup's resources need.
 const FORMAT_ADOPTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay before a failed proposal of session data is retried.
@@ -259,6 +261,9 @@ impl RestoreJob {
         }
         let now = self.replication.groups().cluster().replica().real_now();
         let part = decode_blocking(move || decode_sessions_part(&part, now)).await?;
+        if part.has_suspensions() {
+            self.wait_for_format(SUSPENSIONS_FORMAT).await?;
+        }
         totals.sessions += part.sessions.len() as u64;
         totals.queued_messages += part.messages.iter().map(|(_, to)| to.len() as u64).sum::<u64>();
         let (step, until) = (InboxMaintenance::Restore(Box::new(part)), Instant::now() + PART_TIMEOUT);

@@ -3,11 +3,11 @@
 
 use crate::{
     config::RESTORE_PART_BYTES,
-    payload::{self, INBOX_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION},
+    payload::{self, INBOX_FORMAT_VERSION, NEWEST_INBOX_FORMAT_VERSION, PayloadError, SECTIONS_FORMAT_VERSION},
 };
 use rollcall_inbox::{
     InboxQueryResponse, InboxReadRequest, InboxState, Item, LogPosition, Query, Reader, Restore, RestoredDelivery,
-    RestoredSession, SessionView,
+    RestoredSession, SessionView, mark_suspended,
 };
 use rollcall_types::{ClientId, ClusterTime, Message};
 use serde::Serialize;
@@ -64,7 +64,8 @@ impl SessionParts {
     }
 
     fn add_session(&mut self, state: &InboxState, session: SessionView) {
-        let SessionView { client_id, username, identity, epoch, node, expiry_s, subscriptions, .. } = session;
+        let SessionView { client_id, username, identity, epoch, node, expiry_s, mut subscriptions, .. } = session;
+        mark_suspended(&mut subscriptions, &state.suspended_filters(&client_id));
         self.add_messages(state, Reader::Client(client_id.clone()), &client_id);
         // A connected client is treated as if it had disconnected now.
         let expires_in_ms = session.expires_in_ms.unwrap_or(u64::from(expiry_s) * 1000);
@@ -159,7 +160,13 @@ impl SessionParts {
             self.queued.pop_front();
         }
         self.next_part_number += 1;
-        let version = if part.has_conditions() { SECTIONS_FORMAT_VERSION } else { INBOX_FORMAT_VERSION };
+        let version = if part.has_suspensions() {
+            NEWEST_INBOX_FORMAT_VERSION
+        } else if part.has_conditions() {
+            SECTIONS_FORMAT_VERSION
+        } else {
+            INBOX_FORMAT_VERSION
+        };
         payload::encode_as(version, &(self.taken_at, part))
     }
 }
@@ -176,7 +183,7 @@ pub(crate) enum MessageLookup {
 /// `now`.
 pub fn decode_sessions_part(bytes: &[u8], now: ClusterTime) -> Result<Restore, String> {
     let (at, mut part): (ClusterTime, Restore) =
-        payload::decode_up_to(SECTIONS_FORMAT_VERSION, bytes).map_err(|error| error.to_string())?;
+        payload::decode_up_to(NEWEST_INBOX_FORMAT_VERSION, bytes).map_err(|error| error.to_string())?;
     let passed_ms = now.0.saturating_sub(at.0);
     for session in part.sessions.iter_mut().filter(|session| session.expiry_s != NEVER_EXPIRES_S) {
         session.expires_in_ms = session.expires_in_ms.saturating_sub(passed_ms);
@@ -267,6 +274,15 @@ mod tests {
         let written = backed_up(&two_sessions());
         assert_eq!(stored_in(6, "backup-sessions", &[("a part", written[0].clone())]), written);
         assert_eq!(decode_sessions_part(&written[0], AT), Ok(two_sessions()));
+    }
+
+    #[test]
+    fn a_suspension_survives_restore_and_backup() {
+        let mut held = two_sessions();
+        held.sessions[0].subscriptions[0].mark_suspended();
+        let written = backed_up(&held);
+        assert_eq!(stored_in(8, "backup-suspensions", &[("a part", written[0].clone())]), written);
+        assert_eq!(decode_sessions_part(&written[0], AT), Ok(held));
     }
 
     #[test]

@@ -85,7 +85,7 @@ async fn a_client_gets_more_retained_messages_than_its_queue_holds() {
 }
 
 #[tokio::test]
-async fn retained_delivery_stops_when_the_subscription_is_removed() {
+async fn retained_delivery_stops_when_the_subscription_is_removed_and_pauses_while_it_is_suspended() {
     for by_policy in [false, true] {
         let Serving { world, store, .. } =
             &Serving::new(BrokerConfig { client_queue_messages: 2, ..BrokerConfig::default() });
@@ -93,17 +93,23 @@ async fn retained_delivery_stops_when_the_subscription_is_removed() {
         store.kept.lock().unwrap().extend(topics.map(|topic| retained(&topic, QoS::AtMostOnce)));
         let a = world.connect("a").await;
         world.subscribe_for_retained(&a, None, "a/#");
-        arrived(a.connection(), 1).await;
+        let first = arrived(a.connection(), 1).await;
         if by_policy {
             *world.admission.forbidden.lock().unwrap() = Some("a/#".to_owned());
             world.broker.access.recheck_all().await;
         } else {
             world.broker.subscriber.unsubscribe(a.connection(), &["a/#".to_owned()], &[]).unwrap();
         }
-        let _queued_before = crate::world::topics(a.connection());
+        let queued_before = crate::world::topics(a.connection());
         // A connection's subscriptions are served in order, so the rest of `a/#` would come first.
         world.subscribe_for_retained(&a, None, "z");
         assert_eq!(flagged(&arrived(a.connection(), 1).await), [("z", true)], "by policy: {by_policy}");
+        if by_policy {
+            *world.admission.forbidden.lock().unwrap() = None;
+            world.broker.access.recheck_all().await;
+            let rest = arrived(a.connection(), 20 - first.len() - queued_before.len()).await;
+            assert_eq!(rest.last().unwrap().message.topic, "a/19");
+        }
     }
 }
 
