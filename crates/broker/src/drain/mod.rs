@@ -192,7 +192,7 @@ impl Drain<'_> {
 
     /// Keeps the remaining connections and accepts CONNECTs again.
     pub async fn cancel(self) {
-        self.closing.wait().await;
         self.drainer.resume_serving();
+        self.closing.wait().await;
     }
 }

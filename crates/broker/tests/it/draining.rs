@@ -33,7 +33,9 @@ async fn a_drain_continues_as_clients_reconnect_and_keeps_the_rest_if_cancelled(
     let reconnected = clients[..10].iter().map(|(_, held)| (held.connection().client_id().clone(), Epoch(1000)));
     world.store.elsewhere.lock().unwrap().extend(reconnected);
     assert!(timeout(Duration::from_secs(1), moving).await.is_err());
-    drain.cancel().await;
+    let mut cancelling = Box::pin(drain.cancel());
+    let _ = poll(&mut cancelling);
+    assert!(!world.broker.sockets.is_draining(), "CONNECTs do not wait for the closing connections");
     assert_eq!(closing(&clients), 276, "each reconnect frees a slot and adds one");
     world.connect("late").await;
 }
