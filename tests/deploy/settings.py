@@ -67,11 +67,12 @@ def compose_settings_are_understood(program):
     for name, service in composing.services().items():
         if service["image"] != composing.IMAGE:
             continue
+        environment = {key: value for key, value in service["environment"].items() if value is not None}
         ran = subprocess.run(
-            [program, "config", "show"], env=service["environment"], capture_output=True, text=True, check=False
+            [program, "config", "show"], env=environment, capture_output=True, text=True, check=False
         )
         assert ran.returncode == 0, f"service {name}: {ran.stderr}"
-        unknown = [key for key in service["environment"] if "__" in key and key not in ran.stdout]
+        unknown = [key for key in environment if "__" in key and key not in ran.stdout]
         assert not unknown, f"service {name}: nothing is set by {unknown}: {ran.stdout}"
 
 

@@ -16,11 +16,11 @@ OLD, NEW = "cluster-secret", "cluster-secret-2"
 BOTH = {"clusterSecretKey": NEW, "acceptedClusterSecretKey": OLD}
 
 
-def upgrade(running: Rendered, secrets: dict[str, str]) -> Rendered:
+def upgrade(running: Rendered, secrets: dict[str, str], **status: str) -> Rendered:
     """Renders a copy of the chart in which `lookup` finds the objects of `running`, with all pods ready."""
 
     def found(match: re.Match[str]) -> str:
-        document = running.one(match[1]) | {"status": {"readyReplicas": 3}}
+        document = running.one(match[1]) | {"status": {"readyReplicas": 3} | status}
         return f":= fromJson {json.dumps(json.dumps(document))}"
 
     with tempfile.TemporaryDirectory() as folder:
@@ -56,6 +56,12 @@ class Rotation(unittest.TestCase):
     def test_an_upgrade_without_a_common_key_is_rejected(self) -> None:
         with self.assertRaisesRegex(HelmError, "acceptedClusterSecretKey to rotate"):
             upgrade(Rendered(), {"clusterSecretKey": NEW})
+
+    def test_an_unfinished_first_step_can_be_reverted_but_not_followed_by_the_second(self) -> None:
+        first = Rendered({"secrets": BOTH})
+        upgrade(first, {}, currentRevision="1", updateRevision="2")
+        with self.assertRaisesRegex(HelmError, "until the rollout has finished"):
+            upgrade(first, {"clusterSecretKey": NEW}, currentRevision="1", updateRevision="2")
 
     def test_the_preflight_job_reads_both_keys_of_an_existing_secret(self) -> None:
         job = Rendered({"secrets": BOTH | {"existingSecret": "own"}}).job("check-settings")

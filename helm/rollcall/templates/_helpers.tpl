@@ -104,10 +104,10 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{ .Values.secrets.clusterSecretKey | default "cluster-secret" }}
 {{- end -}}
 
-{{- /* Fails if restarted pods would share no cluster secret with the running ones. Arguments: `root` and their `volumes`. */ -}}
+{{- /* Fails if restarted pods would share no cluster secret with the running ones. Arguments: `root` and the `running` StatefulSet. */ -}}
 {{- define "rollcall.checkSecretRotation" -}}
 {{- $keys := list -}}
-{{- range .volumes -}}
+{{- range dig "spec" "template" "spec" "volumes" (list) .running -}}
 {{- range dig "projected" "sources" (list) . -}}
 {{- range dig "secret" "items" (list) . -}}
 {{- if hasSuffix "cluster-secret" .path -}}
@@ -117,7 +117,13 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{- end -}}
 {{- end -}}
 {{- $accepted := .root.Values.secrets.acceptedClusterSecretKey | default "" -}}
-{{- if and $keys (not (has (include "rollcall.clusterSecretKey" .root) $keys)) (not (has $accepted $keys)) -}}
+{{- $used := include "rollcall.clusterSecretKey" .root -}}
+{{- $isRolling := ne (dig "status" "currentRevision" "" .running) (dig "status" "updateRevision" "" .running) -}}
+{{- $isReady := eq (int (dig "status" "readyReplicas" 0 .running)) (int (dig "spec" "replicas" 0 .running)) -}}
+{{- if and $isRolling (eq (len $keys) 2) (not $accepted) (ne $used (last $keys)) -}}
+{{- fail "some pods may know only the previous cluster secret: keep secrets.acceptedClusterSecretKey until the rollout has finished" -}}
+{{- end -}}
+{{- if and $isReady $keys (not (has $used $keys)) (not (has $accepted $keys)) -}}
 {{- fail (printf "the running nodes use the cluster secret under the key %s: set secrets.clusterSecretKey to it, or secrets.acceptedClusterSecretKey to rotate it" (first $keys)) -}}
 {{- end -}}
 {{- end -}}
@@ -231,8 +237,8 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{- end -}}
 {{- /* If all pods are ready, their configured cluster name matches the name in their data. */ -}}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "rollcall.fullname" .) -}}
+{{- include "rollcall.checkSecretRotation" (dict "root" . "running" $running) -}}
 {{- if eq (int (dig "status" "readyReplicas" 0 $running)) (int (dig "spec" "replicas" 0 $running) | default -1) -}}
-{{- include "rollcall.checkSecretRotation" (dict "root" . "volumes" $running.spec.template.spec.volumes) -}}
 {{- $names := list -}}
 {{- range (first $running.spec.template.spec.containers).env -}}
 {{- if eq .name "ROLLCALL_CLUSTER__NAME" -}}
