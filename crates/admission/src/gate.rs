@@ -158,8 +158,9 @@ impl Admission {
     pub(crate) async fn verify(&self, login: Login<'_>, class: Class) -> Result<AuthenticationResult, AuthError> {
         let Login { key, username, password, source } = login;
         if let Some(account) = self.passwords.cached(&key) {
-            // The upgrade after the first login may have been dropped.
-            if let Some(hash) = self.passwords.cache.foreign_hash(&key) {
+            // The verifier or upgrade after the first login may have been dropped.
+            if let Some(hash) = self.passwords.cache.password_hash(&key) {
+                self.passwords.verifiers.offer_if_missing(username, password, &hash);
                 self.passwords.upgrades.offer(username, password, &hash);
             }
             return Ok(AuthenticationResult::Accepted(account));

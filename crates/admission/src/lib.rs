@@ -16,6 +16,7 @@ mod credentials;
 mod failure_limit;
 mod gate;
 mod hashing;
+mod keyed_limit;
 mod last_second;
 mod metrics;
 mod rate;

@@ -8,16 +8,22 @@ use crate::{
         verified_cache::{CacheKey, CacheLookup, VerifiedCache, VerifiedCredential},
     },
     failure_limit::FailureLimit,
+    keyed_limit::KeyedLimit,
     metrics::AdmissionMetrics,
 };
+use governor::Quota;
 use rollcall_cluster::User;
 use rollcall_contracts::{Account, AuthenticationResult, SourceAddress};
 use rollcall_passwords::HashCost;
 use rollcall_types::ClusterTime;
+use std::num::NonZeroU32;
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
 };
+
+/// Wrong passwords may take a tenth of a core from the async threads. Beyond that, cheap hashes are queued too.
+const INLINE_MISSES_PER_SECOND: u32 = 100;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Login<'a> {
@@ -49,6 +55,7 @@ pub(crate) struct StoredPasswords {
     pub(crate) upgrades: UpgradeQueue,
     pub(crate) failures: FailureLimit,
     metrics: AdmissionMetrics,
+    inline_misses: KeyedLimit<()>,
     hashes: AtomicU64,
     dummy_hash: String,
 }
@@ -61,6 +68,7 @@ impl StoredPasswords {
             upgrades: UpgradeQueue::new(Arc::clone(&users), Arc::clone(&verifiers), config.scram),
             failures: FailureLimit::new(config.auth_failures_per_minute),
             metrics: AdmissionMetrics::new(),
+            inline_misses: KeyedLimit::new(NonZeroU32::new(INLINE_MISSES_PER_SECOND).map(Quota::per_second)),
             hashes: AtomicU64::new(0),
             dummy_hash: password::dummy_hash(),
             verifiers,
@@ -117,9 +125,13 @@ impl StoredPasswords {
         }
         let hash = &stored.user.password_hash;
         let cheap = password::parse_foreign(hash).filter(|hash| hash.cost() == HashCost::Negligible);
+        let cheap = cheap.filter(|_| self.inline_misses.retry_after_s(|| ()).is_none());
         if cheap.as_ref().is_some_and(|hash| hash.verify(password)) {
             self.verifiers.offer(&stored.user, password);
             return FastCheck::Correct(self.accept(login, stored));
+        }
+        if cheap.is_some() {
+            self.inline_misses.charge(());
         }
         if cheap.is_some() || verified.is_some() {
             self.failures.record_fast_check_miss(source, username);

@@ -57,7 +57,7 @@ impl UpgradeQueue {
 
     /// Queues a password that matched `verified_hash`, if the user needs an upgrade.
     pub(crate) fn offer(&self, username: &str, password: &[u8], verified_hash: &str) {
-        let Some(upgrade) = self.plan(username, password, verified_hash) else { return };
+        let Some(upgrade) = self.plan(username, password, verified_hash, true) else { return };
         let mut waiting = self.waiting.lock();
         if waiting.upgrades.len() < QUEUED_UPGRADES_MAX && waiting.usernames.insert(username.to_owned()) {
             waiting.upgrades.push_back(upgrade);
@@ -65,11 +65,11 @@ impl UpgradeQueue {
         }
     }
 
-    fn plan(&self, username: &str, password: &[u8], verified_hash: &str) -> Option<PendingUpgrade> {
+    fn plan(&self, username: &str, password: &[u8], verified_hash: &str, has_key: bool) -> Option<PendingUpgrade> {
         let foreign = parse_foreign(verified_hash)
             .filter(|hash| password.len() <= PASSWORD_BYTES_MAX && hash.identifies(password))?;
         let user = self.users.user(username).filter(|user| user.password_hash == verified_hash)?;
-        let with_verifier = self.verifiers.applies_to(&user);
+        let with_verifier = has_key && self.verifiers.applies_to(&user);
         let is_affordable = with_verifier || foreign.cost() == HashCost::High || user.role != Role::Client;
         let rehash = is_affordable && !has_native_parameters(verified_hash);
         let needs_keys =
@@ -86,23 +86,37 @@ impl UpgradeQueue {
     /// Removes the oldest upgrade that is still needed.
     #[must_use]
     pub fn try_next(&self) -> Option<PendingUpgrade> {
+        self.pop_needed(self.verifiers.key().is_some())
+    }
+
+    /// Without a key, this drops the upgrades that need a verifier. A later login queues them again.
+    fn pop_needed(&self, has_key: bool) -> Option<PendingUpgrade> {
         let pop = || {
             let mut waiting = self.waiting.lock();
             let upgrade = waiting.upgrades.pop_front()?;
             waiting.usernames.remove(&upgrade.username);
             Some(upgrade)
         };
-        std::iter::from_fn(pop).find_map(|queued| self.plan(&queued.username, &queued.password, &queued.verified_hash))
+        std::iter::from_fn(pop)
+            .find_map(|queued| self.plan(&queued.username, &queued.password, &queued.verified_hash, has_key))
     }
 
     /// Waits for upgrades, computes them while no login needs the pool, and returns the change that stores them.
     pub(crate) async fn next_batch(&self, pool: &HashPool) -> ClusterChange {
+        loop {
+            if let Some(change) = self.compute_batch(pool).await {
+                return change;
+            }
+        }
+    }
+
+    async fn compute_batch(&self, pool: &HashPool) -> Option<ClusterChange> {
         while self.waiting.lock().upgrades.is_empty() {
             self.added.notified().await;
         }
         let (key, with_scram) = (self.verifiers.wait_for_key().await, self.with_scram);
         let (mut upgrades, mut verifiers) = (Vec::new(), Vec::new());
-        for pending in std::iter::from_fn(|| self.try_next()).take(BATCH_MAX) {
+        for pending in std::iter::from_fn(|| self.pop_needed(key.is_some())).take(BATCH_MAX) {
             let (started, key) = (Instant::now(), key.filter(|_| pending.with_verifier));
             let computed = pool.run(Class::Background, move || pending.compute(with_scram)).await;
             let Some((upgrade, digest)) = computed.flatten() else { continue };
@@ -112,10 +126,13 @@ impl UpgradeQueue {
             // Upgrades use at most half a core.
             sleep(started.elapsed().min(PAUSE_MAX)).await;
         }
-        match key {
+        if upgrades.is_empty() {
+            return None;
+        }
+        Some(match key {
             Some(key) => ClusterChange::Verifiers(VerifierChange::Put { key: key.id, upgrades, verifiers }),
             None => ClusterChange::UpgradeHashes(upgrades),
-        }
+        })
     }
 }
 

@@ -109,11 +109,9 @@ impl VerifiedCache {
         CacheLookup::Stale(entry.verified.clone())
     }
 
-    /// Returns the hash that a cached credential was verified against, if it is a foreign one.
-    pub(crate) fn foreign_hash(&self, key: &CacheKey) -> Option<Arc<str>> {
-        let shard = self.shard(key).read();
-        let hash = &shard.entries.get(key)?.verified.password_hash;
-        rollcall_cluster::foreign_hash(hash).map(|_| Arc::clone(hash))
+    /// Returns the hash that a cached credential was verified against.
+    pub(crate) fn password_hash(&self, key: &CacheKey) -> Option<Arc<str>> {
+        self.shard(key).read().entries.get(key).map(|entry| Arc::clone(&entry.verified.password_hash))
     }
 
     pub(crate) fn insert(&self, key: CacheKey, verified: VerifiedCredential) {

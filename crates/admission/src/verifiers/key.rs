@@ -39,6 +39,12 @@ impl VerifierKey {
         VerifierKey { id: truncate(hmac(&bytes, KEY_ID_LABEL)), bytes }
     }
 
+    fn wrap(&self, pads: &[[u8; 32]]) -> WrappedVerifierKey {
+        let mut copies: Vec<_> = pads.iter().map(|pad| xor(&self.bytes, pad)).collect();
+        copies.sort_unstable();
+        WrappedVerifierKey { id: self.id, copies }
+    }
+
     pub(crate) fn verifier(&self, digest: PasswordDigest) -> PasswordVerifier {
         PasswordVerifier(truncate(hmac(&self.bytes, &digest.0)))
     }
@@ -61,31 +67,26 @@ pub struct VerifierKeyPlan {
 }
 
 impl VerifierSecrets {
-    /// Appends a copy for the primary secret if there is none, and drops the older copies that no secret of this node
-    /// unwraps. Newer copies belong to nodes that are ahead in a rotation. A key that no secret unwraps is replaced.
+    /// Wraps the stored key under exactly this node's secrets. A key that none of them unwraps is replaced.
     ///
     /// This computes one hash per secret, so do not call it on an async thread. Returns `None` if hashing fails.
     #[must_use]
     pub fn plan(&self, stored: Option<&WrappedVerifierKey>) -> Option<VerifierKeyPlan> {
         if let Some(WrappedVerifierKey { id, copies }) = stored {
-            let secrets = std::iter::once(&self.primary).chain(&self.accepted);
-            let pads = secrets.map(|secret| wrapping_pad(secret, id)).collect::<Option<Vec<_>>>()?;
+            let pads = self.pads(id)?;
             let unwrap =
                 |copy: &[u8; 32]| pads.iter().map(|pad| VerifierKey::new(xor(copy, pad))).find(|key| key.id == *id);
             if let Some(key) = copies.iter().find_map(unwrap) {
-                let own = xor(&key.bytes, pads.first()?);
-                let older = copies.iter().take_while(|copy| **copy != own).filter(|copy| unwrap(copy).is_some());
-                let newer = copies.iter().skip_while(|copy| **copy != own).skip(1);
-                let copies = older.chain([&own]).chain(newer).copied().collect();
-                return Some(VerifierKeyPlan {
-                    unwrapped: Some(key),
-                    desired: Some(WrappedVerifierKey { id: *id, copies }),
-                });
+                return Some(VerifierKeyPlan { unwrapped: Some(key), desired: Some(key.wrap(&pads)) });
             }
         }
-        let VerifierKey { id, bytes } = VerifierKey::new(rand::random());
-        let copies = vec![xor(&bytes, &wrapping_pad(&self.primary, &id)?)];
-        Some(VerifierKeyPlan { unwrapped: None, desired: Some(WrappedVerifierKey { id, copies }) })
+        let key = VerifierKey::new(rand::random());
+        Some(VerifierKeyPlan { unwrapped: None, desired: Some(key.wrap(&self.pads(&key.id)?)) })
+    }
+
+    fn pads(&self, id: &VerifierKeyId) -> Option<Vec<[u8; 32]>> {
+        let accepted = self.accepted.iter().filter(|secret| secret.len() >= VERIFIER_SECRET_BYTES_MIN);
+        accepted.chain([&self.primary]).map(|secret| wrapping_pad(secret, id)).collect()
     }
 }
 
@@ -117,14 +118,14 @@ mod tests {
 
     #[test]
     fn a_rotation_keeps_the_key_and_ends_without_the_old_secret() {
-        let before = desired(&["old"], None);
-        let during = desired(&["new", "old"], Some(&before));
-        for secrets in [&["old"][..], &["old", "new"], &["new", "old"]] {
-            assert_eq!(desired(secrets, Some(&during)), during, "the nodes agree");
-        }
-        let after = desired(&["new"], Some(&during));
+        let (old, new) = ("the old cluster secret", "the new cluster secret");
+        let before = desired(&[old], None);
+        let during = desired(&[new, old], Some(&before));
+        assert_eq!(desired(&[old, new, "weak"], Some(&during)), during, "the nodes agree");
+        let after = desired(&[new], Some(&during));
         assert_eq!((after.id, after.copies.len()), (before.id, 1));
-        assert_ne!(desired(&["old"], Some(&after)).id, after.id, "a key that cannot be unwrapped is replaced");
+        assert_eq!(desired(&[old], Some(&desired(&[new, old], Some(&after)))), before, "a rollback");
+        assert_ne!(desired(&[old], Some(&after)).id, after.id, "a key that cannot be unwrapped is replaced");
     }
 
     /// The expected values were computed with Python's `hmac` and `hashlib`.

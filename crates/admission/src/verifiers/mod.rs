@@ -9,9 +9,10 @@ use rollcall_cluster::{PasswordHash, Role, USERS_MAX_FORMAT_7, User, UserVerifie
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
+    time::{Duration, Instant},
 };
 use subtle::ConstantTimeEq as _;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::timeout};
 
 /// The maximum number of verifiers in one log entry.
 const BATCH_MAX: usize = 512;
@@ -19,10 +20,13 @@ const BATCH_MAX: usize = 512;
 const PENDING_MAX: usize = USERS_MAX_FORMAT_7;
 /// The maximum number of new passwords that wait for their user to be stored. The oldest is dropped first.
 const NEW_PASSWORDS_MAX: usize = 1024;
+/// A cluster that has no key by then probably stays at an older format.
+const KEY_STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// This node's access to the cluster's password verifiers.
 pub struct Verifiers {
     enabled: bool,
+    started: Instant,
     users: Arc<dyn UserSource>,
     key: RwLock<Option<VerifierKey>>,
     /// Verified passwords that have no stored verifier yet, by user name.
@@ -34,7 +38,7 @@ pub struct Verifiers {
 impl Verifiers {
     pub(crate) fn new(enabled: bool, users: Arc<dyn UserSource>) -> Self {
         let (key, pending, new_passwords, changed) = Default::default();
-        Verifiers { enabled, users, key, pending, new_passwords, changed }
+        Verifiers { enabled, started: Instant::now(), users, key, pending, new_passwords, changed }
     }
 
     pub fn set_key(&self, key: Option<VerifierKey>) {
@@ -46,9 +50,10 @@ impl Verifiers {
         *self.key.read()
     }
 
-    /// Waits until the key is set. Returns `None` at once if verifiers are disabled.
+    /// Returns the key, and waits for it if this node has just started.
     pub(crate) async fn wait_for_key(&self) -> Option<VerifierKey> {
-        if self.enabled { Some(self.wait_for(Self::key).await) } else { None }
+        let remaining = KEY_STARTUP_TIMEOUT.saturating_sub(self.started.elapsed());
+        if self.enabled { timeout(remaining, self.wait_for(Self::key)).await.ok() } else { None }
     }
 
     pub(crate) fn applies_to(&self, user: &User) -> bool {
@@ -67,6 +72,17 @@ impl Verifiers {
         if self.applies_to(user) {
             let digest = PasswordDigest::new(password, &user.password_hash);
             self.enqueue(&user.username, (PasswordHash(user.password_hash.clone()), digest));
+        }
+    }
+
+    /// Queues a verifier for a password that once matched `verified_hash`, if the user has that hash and no verifier.
+    pub(crate) fn offer_if_missing(&self, username: &str, password: &[u8], verified_hash: &str) {
+        if let Some(key) = self.key()
+            && let Some(user) = self.users.user(username)
+            && user.password_hash == verified_hash
+            && self.users.verifier(&key.id, &user).is_none()
+        {
+            self.offer(&user, password);
         }
     }
 

@@ -65,9 +65,10 @@ async fn a_user_that_did_not_fit_into_the_queue_is_queued_at_its_next_login() {
     assert_eq!(queued(), 1);
 }
 
-#[tokio::test]
-async fn without_verifiers_a_cheap_hash_is_kept_and_only_gets_scram_keys() {
-    let (users, admission) = admission(AdmissionConfig { scram: true, ..AdmissionConfig::default() });
+#[tokio::test(start_paused = true)]
+async fn without_a_verifier_key_a_cheap_hash_is_kept_and_only_gets_scram_keys() {
+    let (users, admission) =
+        admission(AdmissionConfig { scram: true, password_verifiers: true, ..AdmissionConfig::default() });
     import(&users, "dev");
     assert!(logs_in(&admission, "dev", PASSWORD).await);
     let ClusterChange::UpgradeHashes(upgrades) = admission.next_hash_upgrades().await else { panic!("a verifier") };

@@ -43,3 +43,13 @@ async fn a_known_device_passes_a_blocked_address_unless_its_own_password_is_bein
     }
     assert_eq!(login(&node, "user0", "secret0").await, Ok(()));
 }
+
+#[tokio::test]
+async fn a_cached_login_replaces_a_lost_verifier() {
+    let (_, [node]) = nodes(AdmissionConfig::default());
+    for _ in 0..2 {
+        login(&node, "user0", "secret0").await.unwrap();
+        assert!(node.verifiers().try_next_batch().is_some());
+    }
+    assert_eq!(node.password_hashes(), 1);
+}

@@ -19,7 +19,7 @@ pub type VerifierKeyId = [u8; 16];
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WrappedVerifierKey {
     pub id: VerifierKeyId,
-    /// The key, encrypted once under each cluster secret that is in use, oldest first.
+    /// The key, encrypted once under each cluster secret that is in use.
     pub copies: Vec<[u8; 32]>,
 }
 

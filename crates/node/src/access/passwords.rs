@@ -4,7 +4,7 @@
 use crate::{config::Config, settings::verifier_secrets};
 use rollcall_admission::{Admission, VERIFIER_SECRET_BYTES_MIN, VerifierKeyPlan, VerifierSecrets};
 use rollcall_cluster::{
-    ClusterChange, ClusterOutcome, ClusterRefusal, VERIFIERS_FORMAT, VerifierChange, WrappedVerifierKey,
+    ClusterChange, ClusterOutcome, ClusterRefusal, VERIFIERS_FORMAT, VerifierChange, VerifierKeyId, WrappedVerifierKey,
 };
 use rollcall_raft::Replication;
 use std::{sync::Arc, time::Duration};
@@ -13,7 +13,7 @@ use tokio::{task::spawn_blocking, time::sleep};
 const VERIFIERS: &str = "rollcall_password_verifiers";
 const KEY_CURRENT: &str = "rollcall_password_verifier_key_current";
 
-/// Outlasts elections and short outages. Users of a batch that is lost anyway are queued again by their next hash.
+/// Outlasts elections and short outages. Users of a batch that is lost anyway are queued again at their next login.
 const BATCH_COMMIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The pause after a batch of verifiers, in which the next one fills.
 const BATCH_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,10 +31,10 @@ pub(crate) struct PasswordReplicator {
 impl PasswordReplicator {
     pub(crate) fn new(config: &Config, admission: Arc<Admission>, replication: Arc<Replication>) -> Self {
         metrics::describe_gauge!(VERIFIERS, "users with a password verifier, whose logins need no password hash");
-        metrics::describe_gauge!(KEY_CURRENT, "1 if the stored verifier key matches this node's cluster secrets");
+        metrics::describe_gauge!(KEY_CURRENT, "1 once the verifier key is stored under this node's cluster secrets");
         let secrets = verifier_secrets(config);
-        if config.auth.password_verifiers && secrets.is_none() {
-            tracing::info!(
+        if config.auth.password_verifiers && config.cluster.secret.is_some() && secrets.is_none() {
+            tracing::warn!(
                 "password verifiers are off: they need a cluster.secret of at least {VERIFIER_SECRET_BYTES_MIN} bytes"
             );
         }
@@ -60,10 +60,13 @@ impl PasswordReplicator {
         }
     }
 
+    /// A process wraps each key under its secrets once, so the node that started last decides. The next one to start
+    /// shares a secret with that node, or it could not join.
     async fn maintain_key(&self) {
         let replica = self.replication.groups().cluster().replica();
         let (mut watch, count) = (replica.watch(), metrics::gauge!(VERIFIERS));
         let key_current = metrics::gauge!(KEY_CURRENT);
+        let mut settled: Option<VerifierKeyId> = None;
         let (mut loaded, mut change, mut writes) = (None, None, 0);
         loop {
             let (stored, is_restoring) = {
@@ -71,10 +74,22 @@ impl PasswordReplicator {
                 count.set(state.verifiers().count() as f64);
                 (state.verifiers().key().cloned(), state.is_restoring())
             };
-            if loaded.as_ref() != Some(&stored) {
+            let id = stored.as_ref().map(|key| key.id);
+            settled = settled.filter(|settled| Some(*settled) == id);
+            if settled.is_none() && loaded.as_ref() != Some(&stored) {
                 change = self.load_key(stored.clone()).await;
-                key_current.set(u8::from(stored.is_some() && change.is_none()));
+                key_current.set(0.0);
                 loaded = Some(stored);
+                continue;
+            }
+            if settled != id && change.is_none() {
+                // After a restart, this replica may still show an older state of the key.
+                if self.replication.state_reads().catch_up_with_cluster().await.is_err() {
+                    sleep(KEY_RETRY_DELAY).await;
+                } else if replica.read().state.verifiers().key() == stored.as_ref() {
+                    settled = id;
+                    key_current.set(1.0);
+                }
                 continue;
             }
             let can_write = !is_restoring && self.replication.groups().can_write_format(VERIFIERS_FORMAT);

@@ -51,7 +51,10 @@ impl CounterWatch {
 fn alarm(series: &str, Streak { began, last_increase, count }: &Streak) -> Option<Alarm> {
     if let Some(resource) = series.strip_prefix(SHED_SERIES).and_then(|rest| rest.split('"').next()) {
         let advice = match resource {
-            "password_hashing" => "CPU for password hashes is short; add cores, or check auth.password_verifiers",
+            "password_hashing" => {
+                "CPU for password hashes is short; known devices need none with auth.password_verifiers \
+                 and a cluster.secret of at least 16 bytes"
+            }
             _ => "the authentication service is too slow; scale it, or raise auth.http.requests_max",
         };
         return Some(Alarm::about(
