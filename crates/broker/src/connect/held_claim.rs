@@ -23,7 +23,7 @@ pub struct HeldClaim {
     connection: Arc<Connection>,
     session_present: bool,
     released: bool,
-    late_wills: Option<Box<PreviousWills>>,
+    late_wills: Option<Arc<PreviousWills>>,
 }
 
 impl Connector {
@@ -88,16 +88,16 @@ impl HeldClaim {
         HeldClaim { connector, connection, session_present, released: false, late_wills: None }
     }
 
-    pub(super) fn with_late_wills(mut self, wills: Option<Box<PreviousWills>>) -> Self {
+    pub(super) fn with_late_wills(mut self, wills: Option<Arc<PreviousWills>>) -> Self {
         self.late_wills = wills;
         self
     }
 
-    /// Returns a future, once, if the will of a previous connection may not be published yet. The caller must await it
-    /// before it publishes the client's first message, and must close the connection if the result is false.
-    pub fn take_will_wait(&mut self) -> Option<BoxFuture<'static, bool>> {
-        let wills = self.late_wills.take()?;
-        Some(Box::pin(self.connector.wills.clone().wait_before_publish(*wills)))
+    /// Returns a future if the will of a previous connection may not be published yet. The caller must await it
+    /// before it publishes a message on this topic, and must close the connection if the result is false.
+    #[must_use]
+    pub fn will_wait(&self, topic: &str) -> Option<BoxFuture<'static, bool>> {
+        self.connector.wills.wait_before_publish(self.late_wills.as_ref()?, topic)
     }
 
     #[must_use]

@@ -52,7 +52,10 @@ use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout_at},
+};
 use tracing::Instrument as _;
 
 /// Runs the CONNECT path, and releases the claim when the connection ends.
@@ -238,15 +241,17 @@ impl Connector {
         let (account, _in_flight) = self.authorizer.admit(&request, from, proved, rejection).await?;
         let client_id = request.client_id.clone();
         let authorized = AuthorizedConnect { request, account, peer, incarnation, access_version };
+        let committed = Notify::new();
         // The large future is allocated only in its turn, so that a waiting CONNECT stays small.
-        let claim = async { Box::pin(self.claim_and_register(authorized, rejection)).await };
-        self.overload.admit(&client_id, deadline, claim).await
+        let claim = async { Box::pin(self.claim_and_register(authorized, rejection, &committed)).await };
+        self.overload.admit(&client_id, deadline, committed.notified(), claim).await
     }
 
     async fn claim_and_register(
         self: &Arc<Self>,
         authorized: AuthorizedConnect,
         rejection: &RejectionReason,
+        committed: &Notify,
     ) -> Result<HeldClaim, ConnectRefusal> {
         let AuthorizedConnect { request, account, peer, incarnation, access_version } = authorized;
         let turn = self.registry.acquire_connect_lock(&request.client_id, self.config.client_connects_waiting).await;
@@ -293,6 +298,8 @@ impl Connector {
                 (turn, None)
             }
         };
+        // Waiting for a will uses no CPU, so the next CONNECT may start.
+        committed.notify_one();
         let late_wills = self.wills.wait_before_connack(previous_wills, &granted).await;
         fresh.mark_attached();
         // There is no await from here on, so dropping the future cannot leak the claim.

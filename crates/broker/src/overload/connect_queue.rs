@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 use tokio::{
     sync::Semaphore,
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 /// New CONNECTs are rejected before authentication while one has waited this long.
@@ -32,8 +32,14 @@ impl ConnectQueue {
         self.waiting.lock().first_key_value().is_some_and(|(_, since)| since.elapsed() >= CONGESTION_DELAY)
     }
 
-    /// Runs `work` in a slot. Returns `None` without starting it if no slot is free by `latest_start`.
-    pub(super) async fn run<T>(&self, latest_start: Instant, work: impl Future<Output = T>) -> Option<T> {
+    /// Runs `work` in a slot. Returns `None` without starting it if no slot is free by `latest_start`. The slot is
+    /// freed early when `idle` resolves.
+    pub(super) async fn run<T>(
+        &self,
+        latest_start: Instant,
+        idle: impl Future<Output = ()>,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         let slot = match self.slots.try_acquire() {
             Ok(slot) => slot,
             Err(_) => {
@@ -42,8 +48,11 @@ impl ConnectQueue {
             }
         };
         let mut work = pin!(work);
-        if let Ok(result) = timeout(SLOT_TIMEOUT, &mut work).await {
-            return Some(result);
+        tokio::select! {
+            biased;
+            result = &mut work => return Some(result),
+            () = idle => {}
+            () = sleep(SLOT_TIMEOUT) => {}
         }
         drop(slot);
         Some(work.await)
@@ -67,12 +76,13 @@ impl Drop for Waiter<'_> {
 mod tests {
     use super::*;
     use futures_util::future::join_all;
-    use tokio::time::sleep;
+    use std::future::{pending, ready};
 
     #[tokio::test(start_paused = true)]
     async fn the_slots_stay_busy_and_the_excess_is_never_started() {
         let (queue, latest_start) = (ConnectQueue::new(2), Instant::now() + Duration::from_millis(4750));
-        let storm = join_all((0..30).map(|_| queue.run(latest_start, async { sleep(SLOT_TIMEOUT / 2).await })));
+        let storm =
+            join_all((0..30).map(|_| queue.run(latest_start, pending(), async { sleep(SLOT_TIMEOUT / 2).await })));
         let (results, congested) = tokio::join!(storm, async {
             let at_first = queue.is_congested();
             sleep(CONGESTION_DELAY).await;
@@ -83,10 +93,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn an_idle_connect_frees_its_slot_at_once() {
+        let (queue, start) = (ConnectQueue::new(1), Instant::now());
+        let idle = queue.run(start, ready(()), sleep(SLOT_TIMEOUT));
+        let next = queue.run(start + SLOT_TIMEOUT, pending(), async { start.elapsed() });
+        assert_eq!(tokio::join!(idle, next), (Some(()), Some(Duration::ZERO)));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_stalled_connect_frees_its_slot_and_still_completes() {
         let (queue, start) = (ConnectQueue::new(1), Instant::now());
-        let stalled = queue.run(start, sleep(9 * SLOT_TIMEOUT));
-        let next = queue.run(start + 5 * SLOT_TIMEOUT, async { start.elapsed() });
+        let stalled = queue.run(start, pending(), sleep(9 * SLOT_TIMEOUT));
+        let next = queue.run(start + 5 * SLOT_TIMEOUT, pending(), async { start.elapsed() });
         assert_eq!(tokio::join!(stalled, next), (Some(()), Some(SLOT_TIMEOUT)));
     }
 }

@@ -80,6 +80,7 @@ impl OverloadControl {
         &self,
         client_id: &ClientId,
         deadline: Instant,
+        idle: impl Future<Output = ()>,
         claim: impl Future<Output = Result<T, ConnectRefusal>>,
     ) -> Result<T, ConnectRefusal> {
         let checked = async {
@@ -88,7 +89,7 @@ impl OverloadControl {
             claim.await
         };
         let latest_start = deadline.checked_sub(CLAIM_ALLOWANCE).unwrap_or(deadline);
-        self.queue.run(latest_start, checked).await.unwrap_or_else(|| Err(self.record_busy()))
+        self.queue.run(latest_start, idle, checked).await.unwrap_or_else(|| Err(self.record_busy()))
     }
 
     fn check_capacity(&self, client_id: &ClientId, claiming: usize) -> Result<(), ConnectRefusal> {

@@ -3,22 +3,33 @@
 //!
 //! The will of a connection that was taken over is published by the new connection's node, like any message. Each node
 //! delivers all other due wills to its own subscribers (`wills/mod.rs`), and inbox groups copy them from the feed. The
-//! CONNACK waits briefly for all of these, and then the first PUBLISH does. No timeout lets a message pass.
+//! CONNACK waits briefly for all of these, and then the client's publishes do. No timeout lets a message on the will's
+//! topic pass.
 
 use crate::{
     publish::origin::ConnectionlessOrigin,
     wills::{Wills, pending::DueWill, progress::FLUSH_TIMEOUT},
 };
+use futures_util::future::BoxFuture;
 use rollcall_contracts::ClaimGranted;
 use rollcall_presence::FeedEntry;
 use rollcall_routing::IgnoreConditions;
 use rollcall_types::{ClientId, Epoch, FeedPosition, Incarnation, Message, PartitionId, QoS, Will};
-use std::{sync::Arc, time::Duration};
-use tokio::time::timeout;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The maximum delay of a CONNACK. Rejecting the client instead would make yet another will due.
 const CONNACK_DELAY_MAX: Duration = Duration::from_secs(2);
-/// The connection is closed if its first PUBLISH has waited this long.
+/// How long after the claim messages on other topics wait. It outlasts a failed node's default lease, but a group without
+/// a quorum must not stop messages that do not need it.
+const OTHER_TOPICS_DELAY_MAX: Duration = Duration::from_secs(10);
+/// The connection is closed if a PUBLISH on the will's topic has waited this long.
 const PUBLISH_DELAY_MAX: Duration = Duration::from_secs(30);
 /// How long a request about a single will waits. It is short, because few such requests run at one time.
 const SINGLE_FLUSH_TIMEOUT: Duration = Duration::from_millis(250);
@@ -30,12 +41,20 @@ pub(crate) struct PreviousWills {
     epoch: Epoch,
     /// The topic and QoS of the new connection's will.
     own_will: Option<(Arc<str>, QoS)>,
+    claimed_at: Instant,
+    are_published: AtomicBool,
 }
 
 impl PreviousWills {
     pub(crate) fn new(client_id: &ClientId, epoch: Epoch, own_will: Option<&Will>) -> Self {
         let own_will = own_will.map(|will| (will.message.topic.as_str().into(), will.message.qos));
-        PreviousWills { client_id: client_id.clone(), epoch, own_will }
+        PreviousWills {
+            client_id: client_id.clone(),
+            epoch,
+            own_will,
+            claimed_at: Instant::now(),
+            are_published: AtomicBool::new(false),
+        }
     }
 }
 
@@ -126,7 +145,7 @@ impl Wills {
         &self,
         wills: PreviousWills,
         granted: &ClaimGranted,
-    ) -> Option<Box<PreviousWills>> {
+    ) -> Option<Arc<PreviousWills>> {
         // Only the feed shows whether a closed connection had a will. A client without one does not wait to find out.
         let may_be_due = wills.own_will.is_some()
             || granted.displaced.is_some()
@@ -135,15 +154,36 @@ impl Wills {
         // Boxed, because most CONNECTs do not need this future.
         let is_late =
             may_be_due && timeout(CONNACK_DELAY_MAX, Box::pin(self.wait_until_published(&wills))).await.is_err();
-        is_late.then(|| Box::new(wills))
+        is_late.then(|| Arc::new(wills))
     }
 
-    /// Returns false if the wills are still not published, so that the connection must close.
-    pub(crate) async fn wait_before_publish(self: Arc<Self>, wills: PreviousWills) -> bool {
-        timeout(PUBLISH_DELAY_MAX, self.wait_until_published(&wills)).await.is_ok()
+    /// Returns a future if a message on this topic must wait. Its result is false if the connection must close.
+    pub(crate) fn wait_before_publish(
+        self: &Arc<Self>,
+        wills: &Arc<PreviousWills>,
+        topic: &str,
+    ) -> Option<BoxFuture<'static, bool>> {
+        if wills.are_published.load(Ordering::Relaxed) {
+            return None;
+        }
+        let is_will_topic = wills.own_will.as_ref().is_some_and(|(own, _)| &**own == topic)
+            || [&self.pending, &self.remote_takeovers]
+                .iter()
+                .any(|due| due.latest(&wills.client_id).is_some_and(|will| &*will.topic == topic));
+        let now = Instant::now();
+        let deadline = if is_will_topic { now + PUBLISH_DELAY_MAX } else { wills.claimed_at + OTHER_TOPICS_DELAY_MAX };
+        if deadline <= now {
+            return None;
+        }
+        let (this, wills) = (Arc::clone(self), Arc::clone(wills));
+        Some(Box::pin(async move {
+            let are_published = timeout_at(deadline, this.wait_until_published(&wills)).await.is_ok();
+            wills.are_published.store(are_published, Ordering::Relaxed);
+            are_published || !is_will_topic
+        }))
     }
 
-    async fn wait_until_published(&self, PreviousWills { client_id, epoch, own_will }: &PreviousWills) {
+    async fn wait_until_published(&self, PreviousWills { client_id, epoch, own_will, .. }: &PreviousWills) {
         let partition = self.store.local_claim_info(client_id, *epoch).map(|claim| claim.partition);
         // The feed delivers the previous connection's will before the new claim, so wait for the claim first.
         if let Some(partition) = partition {

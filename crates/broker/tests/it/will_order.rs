@@ -66,8 +66,8 @@ fn entry(epoch: u64) -> FeedEntry {
 async fn the_first_publish_waits_for_a_node_that_lags_and_no_timeout_lets_it_pass() {
     let (pair, _held) = Pair::with(&[], false).await;
     pair.new.broker.wills.record_remote_takeover(PartitionId(0), &entry(1), &message_at("offline", QoS::AtLeastOnce));
-    assert!(!pair.new.connect("plug").await.take_will_wait().unwrap().await);
-    let mut wait = pair.new.connect("plug").await.take_will_wait().unwrap();
+    assert!(!pair.new.connect("plug").await.will_wait("offline").unwrap().await);
+    let mut wait = pair.new.connect("plug").await.will_wait("offline").unwrap();
     assert!(timeout(Duration::from_secs(10), &mut wait).await.is_err());
     pair.old.broker.wills.record_progress(PartitionId(0), FeedPosition::end_of_entry(POSITION.index));
     assert!(wait.await);
@@ -81,8 +81,10 @@ async fn a_will_from_before_the_start_is_awaited_until_a_silent_node_is_fenced()
     pair.new.broker.claims.observe_claim(PartitionId(0), &entry(1000));
     let will = Will { message: (*message_at("offline", QoS::AtLeastOnce)).clone(), delay_s: 0 };
     let request = ConnectRequest { will: Some(will), ..request("plug") };
-    let mut held = pair.new.broker.connector.connect(request, SocketAddr::from(([127, 0, 0, 1], 1))).await.unwrap();
-    let mut wait = held.take_will_wait().unwrap();
+    let held = pair.new.broker.connector.connect(request, SocketAddr::from(([127, 0, 0, 1], 1))).await.unwrap();
+    assert!(held.will_wait("telemetry").unwrap().await);
+    assert!(held.will_wait("telemetry").is_none(), "other topics wait only once");
+    let mut wait = held.will_wait("offline").unwrap();
     assert!(timeout(Duration::from_secs(10), &mut wait).await.is_err());
     pair.links.fenced.store(true, Ordering::SeqCst);
     assert!(wait.await);

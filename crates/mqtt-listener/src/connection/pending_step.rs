@@ -20,7 +20,7 @@ use std::{
 pub(crate) enum PendingStep {
     /// A publish that needs a commit or a remote lookup before it is dispatched.
     Publish { message: Arc<Message>, receipt: Option<Receipt>, steps: PreDispatchFuture },
-    /// The first publish, which must follow the will of the client's previous connection.
+    /// A publish that must follow the will of the client's previous connection.
     PreviousWill { message: Arc<Message>, receipt: Option<Receipt>, published: Pin<Box<dyn Future<Output = bool>>> },
     /// A SUBSCRIBE that is being announced to the other nodes.
     Subscribe {

@@ -42,7 +42,7 @@ impl Throttled {
 
 impl Engine {
     pub(crate) fn publish(&mut self, message: &Arc<Message>, receipt: Option<Receipt>) -> Option<Event> {
-        if let Some(published) = self.claim.as_mut()?.take_will_wait() {
+        if let Some(published) = self.claim.as_ref()?.will_wait(&message.topic) {
             self.pending_step =
                 Some(Box::new(PendingStep::PreviousWill { message: message.clone(), receipt, published }));
             return None;
