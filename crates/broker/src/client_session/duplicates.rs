@@ -29,6 +29,10 @@ impl DuplicateFilter {
         self.0.take_if(|sent| sent.until <= now);
         let Some(sent) = self.0.as_mut().filter(|_| delivery.group.is_none()) else { return false };
         let Some(id) = delivery.message.properties.trace_id() else { return false };
+        // The retained store keeps the ids of the message history, and every SUBSCRIBE gets its own copy.
+        if delivery.retain && id.unix_ms() > 0 {
+            return false;
+        }
         let is_direct = delivery.qos == QoS::AtMostOnce;
         if let Some(was_direct) = sent.was_direct.remove(&id) {
             return was_direct != is_direct;
@@ -41,5 +45,27 @@ impl DuplicateFilter {
         sent.was_direct.insert(id, is_direct);
         sent.oldest_first.push_back(id);
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_types::{Message, MessageProperties};
+    use std::sync::Arc;
+
+    #[test]
+    fn the_second_path_is_a_duplicate_unless_the_retained_store_sends_it() {
+        for (unix_ms, retain, expected) in [(0, false, true), (0, true, true), (1, false, true), (1, true, false)] {
+            let (mut filter, mut properties, now) =
+                (DuplicateFilter::default(), MessageProperties::default(), BootTime(0));
+            properties.set_trace_id(MessageId::new(unix_ms, 0, 1));
+            let message =
+                Arc::new(Message { topic: "t".into(), payload: Vec::new(), qos: QoS::AtLeastOnce, retain, properties });
+            let delivery = |qos| Delivery { retain, ..Delivery::new(message.clone(), qos, now) };
+            filter.start(now);
+            assert!(!filter.is_duplicate(&delivery(QoS::AtLeastOnce), now));
+            assert_eq!(filter.is_duplicate(&delivery(QoS::AtMostOnce), now), expected);
+        }
     }
 }
