@@ -96,6 +96,8 @@ pub(crate) enum DropReason {
     RetainedLimit,
     /// No member of the shared subscription could accept the message.
     NoMember,
+    /// The publisher's connection ended while the message waited under backpressure.
+    PublisherGone,
     /// The queue of session events is full.
     EventQueueFull,
 }
@@ -125,6 +127,7 @@ pub(crate) struct Metrics {
     retained_unavailable: Counter,
     retained_limit: Counter,
     no_member: Counter,
+    publisher_gone: Counter,
     event_queue_full: Counter,
     /// Totals for `$SYS`, since metric handles cannot be read.
     pub(crate) totals: MessageTotals,
@@ -167,6 +170,7 @@ impl Metrics {
             retained_unavailable: counter!(MESSAGES_DROPPED, "reason" => "retained_unavailable"),
             retained_limit: counter!(MESSAGES_DROPPED, "reason" => "retained_limit"),
             no_member: counter!(MESSAGES_DROPPED, "reason" => "no_member"),
+            publisher_gone: counter!(MESSAGES_DROPPED, "reason" => "publisher_gone"),
             event_queue_full: counter!(MESSAGES_DROPPED, "reason" => "events_full"),
             totals: MessageTotals::default(),
         }
@@ -241,6 +245,7 @@ impl Metrics {
             DropReason::RetainedLimit => self.retained_limit.increment(1),
             DropReason::EventQueueFull => self.event_queue_full.increment(1),
             DropReason::NoMember => self.no_member.increment(1),
+            DropReason::PublisherGone => self.publisher_gone.increment(1),
         }
     }
 }

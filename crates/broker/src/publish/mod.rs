@@ -335,6 +335,11 @@ impl Publisher {
         self.metrics.record_limit_hit(limit.name());
     }
 
+    /// Counts the publishes that were still waiting when their connection ended.
+    pub fn count_unprocessed(&self, publishes: u64) {
+        (0..publishes).for_each(|_| self.metrics.record_dropped(DropReason::PublisherGone));
+    }
+
     /// Counts a message that was dropped because it exceeds the subscriber's maximum packet size.
     pub fn count_dropped_too_large(&self) {
         self.metrics.record_dropped(DropReason::TooLarge);

@@ -24,6 +24,10 @@ impl Engine {
     /// sent DISCONNECT. Outcomes of QoS 2 publishes that arrive later are stored for the client's next connection.
     pub(crate) async fn finish(mut self, ending: DisconnectPlan) {
         let was_open = !self.outbound.io.is_closed();
+        let is_waiting = matches!(self.pending_step.as_deref(), Some(PendingStep::PreviousWill { .. }))
+            || self.throttled.as_ref().is_some_and(|throttled| throttled.receipt().is_some());
+        let unprocessed = self.read_ahead.take().map_or(0, |ahead| ahead.unprocessed_publishes());
+        self.broker.publisher.count_unprocessed(unprocessed + u64::from(is_waiting));
         // Fail the publish that waits for a retry or a will, because others may be queued behind it. It reached no
         // subscriber, so a retransmission counts as a new message.
         let waiting =

@@ -159,6 +159,7 @@ impl Engine {
     /// Processes one event and its effects. During a SUBSCRIBE, live messages are held back until the retained messages
     /// are sent.
     fn step(&mut self, event: Event) -> Step {
+        let event = self.prefer_disconnect(event);
         if matches!(event, Event::Packet(Packet::Subscribe(_))) {
             self.live_message_hold =
                 self.outbound.connection().map(|connection| LiveMessageHold::new(&self.broker, connection));

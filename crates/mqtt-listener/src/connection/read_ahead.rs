@@ -29,6 +29,9 @@ const STALL_TIMEOUT_MS: u64 = 10_000;
 /// The packets of a client that has left are processed for this long, and one of them may wait this long.
 const DRAIN_TIMEOUT_MS: u64 = 5_000;
 const DRAIN_STALL_TIMEOUT_MS: u64 = 2_000;
+/// The same for a client that is not throttled and may have sent DISCONNECT. It will not send its messages again, so
+/// one of them may wait for [`STALL_TIMEOUT_MS`].
+const ORDERLY_DRAIN_TIMEOUT_MS: u64 = 30_000;
 /// How long the remaining packets are then searched for a DISCONNECT.
 const DISCARD_TIMEOUT_MS: u64 = 500;
 
@@ -48,6 +51,8 @@ struct Deadlines {
     blocked_at: BootTime,
     /// When the node saw the client's DISCONNECT or close.
     left_at: Option<BootTime>,
+    /// See [`ORDERLY_DRAIN_TIMEOUT_MS`].
+    is_orderly: bool,
     discarding_since: Option<BootTime>,
 }
 
@@ -62,11 +67,13 @@ enum Action {
 impl Deadlines {
     fn action(&self, is_blocked: bool, now: BootTime) -> Action {
         let stalled_ms = now.since(self.progress_at);
+        let (drain_ms, drain_stall_ms) = match self.is_orderly {
+            true => (ORDERLY_DRAIN_TIMEOUT_MS, STALL_TIMEOUT_MS),
+            false => (DRAIN_TIMEOUT_MS, DRAIN_STALL_TIMEOUT_MS),
+        };
         match (self.discarding_since, self.left_at) {
             (Some(since), _) if now.since(since) >= DISCARD_TIMEOUT_MS => Action::CloseLost,
-            (None, Some(at)) if now.since(at) >= DRAIN_TIMEOUT_MS || stalled_ms >= DRAIN_STALL_TIMEOUT_MS => {
-                Action::Discard
-            }
+            (None, Some(at)) if now.since(at) >= drain_ms || stalled_ms >= drain_stall_ms => Action::Discard,
             (None, None) if is_blocked && stalled_ms >= STALL_TIMEOUT_MS => Action::CloseStalled,
             _ => Action::Wait,
         }
@@ -74,6 +81,10 @@ impl Deadlines {
 }
 
 impl ReadAhead {
+    pub(crate) fn unprocessed_publishes(&self) -> u64 {
+        self.backlog.unprocessed_publishes
+    }
+
     pub(crate) fn is_discarding(&self) -> bool {
         self.deadlines.discarding_since.is_some()
     }
@@ -138,6 +149,7 @@ impl Engine {
         };
         if is_closed || backlog.has_disconnect() {
             deadlines.left_at.get_or_insert(now);
+            deadlines.is_orderly = self.throttled.is_none() && (backlog.has_disconnect() || blocked.is_some());
         }
         let is_discarding = deadlines.discarding_since.is_some();
         let action = match deadlines.action(blocked.is_some(), now) {
@@ -166,6 +178,17 @@ impl Engine {
             self.timer.arm_by(now.plus_ms(CHECK_INTERVAL_MS), now);
         }
         self.timer.poll_expired(cx).map(|()| Wakeup::Event(Event::Tick))
+    }
+
+    /// Replaces an event that ends the connection with the client's waiting DISCONNECT, which discards the will.
+    pub(super) fn prefer_disconnect(&mut self, event: Event) -> Event {
+        if matches!(event, Event::Close(_) | Event::ConnectionLost)
+            && let Some(ahead) = self.read_ahead.as_mut().filter(|ahead| ahead.backlog.has_disconnect())
+        {
+            ahead.backlog.discard();
+            return self.next_from_backlog().unwrap_or(event);
+        }
+        event
     }
 
     /// Decodes the oldest packet that was read ahead.
@@ -208,6 +231,13 @@ mod tests {
         assert_eq!(deadlines.action(true, BootTime(69_999)), Action::Wait);
         assert_eq!(deadlines.action(true, BootTime(70_000)), Action::CloseStalled);
         assert_eq!(deadlines.action(false, BootTime(900_000)), Action::Wait);
+    }
+
+    #[test]
+    fn the_messages_before_a_disconnect_outlast_a_failover() {
+        let deadlines = Deadlines { left_at: Some(BootTime(0)), is_orderly: true, ..Deadlines::default() };
+        assert_eq!(deadlines.action(true, BootTime(9_999)), Action::Wait);
+        assert_eq!(deadlines.action(true, BootTime(10_000)), Action::Discard);
     }
 
     #[test]

@@ -16,8 +16,8 @@ use tokio::{
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Idle time before the kernel sends the first TCP keepalive probe.
-const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+pub(super) const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of unanswered probes after which the kernel drops the connection.
 const TCP_KEEPALIVE_PROBES: u32 = 3;
 /// How long sent bytes may stay unacknowledged before the kernel drops the connection.

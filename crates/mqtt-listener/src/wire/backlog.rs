@@ -15,9 +15,12 @@ const BYTES_MAX: usize = 1 << 20;
 const WORKER_BYTES_MAX: usize = 32 << 20;
 const FIXED_HEADER_BYTES_MAX: usize = 5;
 
+const PUBLISH: u8 = 3;
+const PUBACK: u8 = 4;
+const PUBCOMP: u8 = 7;
 const DISCONNECT: u8 = 14;
 /// The packet types that do not depend on the client's earlier packets: PUBACK, PUBREC, PUBCOMP, PINGREQ and AUTH.
-const INDEPENDENT_TYPES: [u8; 5] = [4, 5, 7, 12, 15];
+const INDEPENDENT_TYPES: [u8; 5] = [PUBACK, 5, PUBCOMP, 12, 15];
 
 thread_local! {
     static WORKER_BYTES: Cell<usize> = const { Cell::new(0) };
@@ -30,6 +33,8 @@ pub(crate) struct Backlog {
     /// The last packet, if it is a DISCONNECT.
     disconnect: Option<BytesMut>,
     is_discarding: bool,
+    /// The number of PUBLISH packets that are waiting or were discarded.
+    pub(crate) unprocessed_publishes: u64,
 }
 
 impl Backlog {
@@ -46,6 +51,7 @@ impl Backlog {
     }
 
     fn push(&mut self, packet_type: u8, packet: &[u8]) {
+        self.unprocessed_publishes += u64::from(packet_type == PUBLISH);
         if packet_type == DISCONNECT {
             self.disconnect = Some(BytesMut::copy_from_slice(packet));
         } else if !self.is_discarding {
@@ -58,6 +64,7 @@ impl Backlog {
         let header: Vec<u8> = self.bytes.iter().take(FIXED_HEADER_BYTES_MAX).copied().collect();
         let Ok(Some(frame)) = frame::peek(&header, u32::MAX) else { return self.disconnect.take() };
         let packet: Vec<u8> = self.bytes.drain(..frame.len()).collect();
+        self.unprocessed_publishes -= u64::from(packet.first().is_some_and(|first| first >> 4 == PUBLISH));
         WORKER_BYTES.set(WORKER_BYTES.get() - packet.len());
         if self.bytes.len() < self.bytes.capacity() / 4 {
             self.bytes.shrink_to_fit();
@@ -82,14 +89,14 @@ impl Drop for Backlog {
 pub(crate) struct BacklogDecoder<'a> {
     pub(crate) wire: &'a WireCodec,
     pub(crate) backlog: RefCell<&'a mut Backlog>,
-    /// False while the client does not read its responses. All packets then wait.
+    /// False while the client does not read its responses.
     pub(crate) may_respond: bool,
 }
 
 #[derive(Debug)]
 pub(crate) enum Scanned {
     Independent(Packet),
-    /// Nothing more can be read: the backlog is full or ends with DISCONNECT, or the next header is invalid.
+    /// Nothing more can be read: the backlog is full or ends with DISCONNECT, or no response can be sent.
     Blocked,
 }
 
@@ -101,12 +108,16 @@ impl Decoder for BacklogDecoder<'_> {
         let mut backlog = self.backlog.borrow_mut();
         while !backlog.has_disconnect() {
             let Some(packet_type) = src.first().map(|first| first >> 4) else { return Ok(None) };
-            if self.may_respond && INDEPENDENT_TYPES.contains(&packet_type) {
+            if INDEPENDENT_TYPES.contains(&packet_type) && !backlog.is_discarding {
+                if !self.may_respond && !matches!(packet_type, PUBACK | PUBCOMP) {
+                    break;
+                }
                 return Ok(self.wire.decode(src)?.map(Scanned::Independent));
             }
             match frame::peek(src, self.wire.packet_bytes_max) {
+                // The codec reports the fault.
+                Err(_) => return self.wire.decode(src).map(|_| Some(Scanned::Blocked)),
                 _ if backlog.is_full() && packet_type != DISCONNECT => break,
-                Err(_) => break,
                 Ok(Some(frame)) if frame.len() <= src.len() => {
                     backlog.push(packet_type, &src[..frame.len()]);
                     src.advance_to(frame.len());
@@ -136,6 +147,8 @@ mod tests {
         assert!(large.iter().all(|backlog| backlog.bytes.len() == BYTES_MAX));
         assert_eq!(filled().bytes.len(), GUARANTEED_BYTES);
         assert_eq!(large[0].pop().as_deref(), Some(&packet[..]));
+        large[0].discard();
+        assert_eq!(large[0].unprocessed_publishes, 1023);
         drop(large);
         assert_eq!(WORKER_BYTES.get(), 0);
     }

@@ -117,3 +117,11 @@ async fn the_backlog_of_a_hung_client_does_not_extend_its_keep_alive() {
     raw.send(&kilobytes(500)).await;
     assert_released_soon(&world, DisconnectReason::KeepaliveTimeout).await;
 }
+
+#[tokio::test]
+async fn an_invalid_header_behind_a_waiting_publish_is_a_protocol_error() {
+    let world = over_quota().await;
+    let mut raw = world.connect(&v311("a", 0)).await;
+    raw.send(&[kilobytes(2), vec![0x30, 0x80, 0]].concat()).await;
+    assert_released_soon(&world, DisconnectReason::ProtocolError).await;
+}
