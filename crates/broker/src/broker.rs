@@ -127,7 +127,7 @@ impl Broker {
         let session_events = SessionEvents::new(&resources);
         let inboxes = Inboxes::new(&resources, &session_events, inbox_log);
         let limits = InstanceLimits::new(&resources, &inboxes);
-        let overload = OverloadControl::new(&resources, files, memory);
+        let overload = OverloadControl::new(&resources, &inboxes, files, memory);
         let delivery = LocalDelivery::new(&resources, &session_events, &inboxes);
         let shared = SharedDispatcher::new(&resources, &inboxes, &delivery);
         let sessions = Sessions::new(&resources, &session_events, &inboxes, &limits, &shared, detached);

@@ -1,7 +1,7 @@
-//! Counts HTTP connections in the node's budget of open files, and closes those that exceed it.
+//! Counts HTTP connections in the node's budget of open files, and closes those that exceed it. A listener with TLS
+//! never does, because it accepts no more than its reserve.
 
 use actix_http::Extensions;
-use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::rt::net::TcpStream;
 use rollcall_quota::{FileBudget, SocketKind};
 use rustix::net::{RecvFlags, SendFlags, Shutdown};
@@ -26,14 +26,8 @@ pub(crate) fn admit(files: &Arc<FileBudget>, kind: SocketKind, connection: &dyn 
             REJECTION_BODY.len()
         );
         let _ = rustix::net::send(socket, response.as_bytes(), SendFlags::empty());
-        close(socket);
-    } else if let Some(stream) = connection.downcast_ref::<TlsStream<TcpStream>>() {
-        close(stream.get_ref().0);
+        let _ = rustix::net::shutdown(socket, Shutdown::Both);
+        // A request that has already arrived must not be executed after the rejection.
+        let _ = rustix::net::recv(socket, &mut [0; DISCARDED_BYTES_MAX], RecvFlags::empty());
     }
-}
-
-fn close(socket: &TcpStream) {
-    let _ = rustix::net::shutdown(socket, Shutdown::Both);
-    // A request that has already arrived must not be executed after the rejection.
-    let _ = rustix::net::recv(socket, &mut [0; DISCARDED_BYTES_MAX], RecvFlags::empty());
 }

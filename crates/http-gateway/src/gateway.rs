@@ -192,6 +192,7 @@ fn open(
         };
         let certificates = https.as_ref().map(|(_, certificates)| Arc::clone(certificates));
         let files = config.files.clone();
+        let connections_max = config.connections_max.min(files.listener_max(SocketKind::Http, https.is_some()));
         let mut server = HttpServer::new(move || factory.clone())
             .workers(workers)
             .on_connect(move |connection, of_connection| {
@@ -201,7 +202,7 @@ fn open(
                     client_certificate::store_for_connection(certificates, connection, of_connection);
                 }
             })
-            .max_connections(config.connections_max.min(config.files.capacity()).div_ceil(workers).max(1))
+            .max_connections((connections_max / workers).max(1))
             .keep_alive(config.keep_alive)
             .client_request_timeout(config.request_head_timeout)
             .client_disconnect_timeout(DISCONNECT_TIMEOUT)
@@ -224,12 +225,13 @@ fn open(
     if let Some((listener, _)) = admin {
         let factory = AdminFactory { data_plane, probes };
         let files = config.files.clone();
+        let connections_max = files.listener_max(SocketKind::Admin, config.admin_tls.is_some());
         let server = HttpServer::new(move || factory.clone())
             .workers(1)
             .on_connect(move |connection, of_connection| {
                 connection_limit::admit(&files, SocketKind::Admin, connection, of_connection);
             })
-            .max_connections(ADMIN_CONNECTIONS_MAX)
+            .max_connections(connections_max.min(ADMIN_CONNECTIONS_MAX))
             .keep_alive(config.keep_alive)
             .client_request_timeout(config.request_head_timeout)
             .client_disconnect_timeout(DISCONNECT_TIMEOUT)

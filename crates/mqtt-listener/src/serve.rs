@@ -24,6 +24,10 @@ use std::{
 };
 use tokio::sync::OwnedSemaphorePermit;
 
+/// Extra time for a TLS handshake that is selected for eviction. The node has already paid for its signature, and a
+/// device on a cellular link needs more than the usual grace period.
+const TLS_EVICTION_DELAY: Duration = Duration::from_secs(2);
+
 /// A new connection, before any handshake.
 pub(crate) enum Accepted {
     Tcp(TcpStream, Transport),
@@ -50,17 +54,25 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext) {
         limit_ms => Duration::from_millis(limit_ms.saturating_sub(shared.broker.lease.now().since(accepted_at))),
     };
     let has_filters = matches!(connection, Accepted::Tcp(_, transport) if transport != Transport::Tcp);
+    let is_tls = matches!(connection, Accepted::Tcp(_, transport) if transport.is_secure());
     let is_quic = !matches!(connection, Accepted::Tcp(..));
     let layers: Pin<Box<dyn Future<Output = _>>> = match connection {
         Accepted::Tcp(tcp, transport) => Box::pin(layers::open(tcp, peer, transport, limit, &shared, gate.clone())),
         Accepted::Quic(incoming) => Box::pin(quic::open(*incoming, peer, &shared, gate.clone())),
     };
     let not = |cause| ConnectFailure { cause, detail: String::new(), address: peer };
+    let evicted = async {
+        wait_for_eviction(&mut socket, &gate, &shared.broker).await;
+        if is_tls && gate.reads() > 0 {
+            socket.end_client_wait();
+            tokio::time::sleep(TLS_EVICTION_DELAY).await;
+        }
+    };
     let result = tokio::select! {
         biased;
         () = closing.wait() => Err(not(ConnectFailureCause::Closing)),
         result = tokio::time::timeout(limit, layers) => result.unwrap_or_else(|_| Err(not(ConnectFailureCause::ConnectTimeout))),
-        () = wait_for_eviction(&mut socket, &gate, &shared.broker) => Err(not(ConnectFailureCause::Evicted)),
+        () = evicted => Err(not(ConnectFailureCause::Evicted)),
     };
     socket.end_client_wait();
     let MqttStream { io, closed, peer } = match result {

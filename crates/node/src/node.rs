@@ -127,7 +127,7 @@ impl Node {
         });
         let alarm_sources =
             AlarmSources { readiness: readiness.clone(), metrics: metrics.clone(), certificates: certificates.clone() };
-        let files = open_files::budget();
+        let files = open_files::budget(config.listeners.https.is_some());
         let gateway = GatewayConfig { files: files.clone(), ..settings::gateway(&config, certificates.clone()) };
         let probes = Probes { readiness: readiness.clone(), metrics };
         let gateway = Gateway::start(gateway, probes, Arc::clone(&gateway_dependencies))?;

@@ -17,6 +17,8 @@ const LOW_LIMIT_UNIT_DIVISOR: usize = 16;
 const INTERNAL_UNITS: usize = 2;
 /// For inbound mesh connections.
 const MESH_UNITS: usize = 1;
+/// With HTTPS, the data port's reserve grows by the pool divided by this number.
+const HTTPS_DIVISOR: usize = 8;
 
 /// The use of an accepted socket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +51,8 @@ pub struct FileBudget {
     limit: usize,
     unit: usize,
     pool: usize,
+    /// The files that [`FileBudget::with_https`] has moved from the pool to the data port.
+    https_files: usize,
     open: [AtomicUsize; SocketKind::ALL.len()],
 }
 
@@ -71,7 +75,21 @@ impl FileBudget {
     pub fn new(limit: usize) -> Self {
         let unit = (limit / UNIT_DIVISOR).clamp(UNIT_MIN, UNIT_MAX).min(limit / LOW_LIMIT_UNIT_DIVISOR).max(1);
         let units = INTERNAL_UNITS + MESH_UNITS + SocketKind::ALL.map(SocketKind::reserved_units).iter().sum::<usize>();
-        FileBudget { limit, unit, pool: limit.saturating_sub(units * unit), open: Default::default() }
+        FileBudget { limit, unit, pool: limit.saturating_sub(units * unit), https_files: 0, open: Default::default() }
+    }
+
+    /// Enlarges the data port's reserve, because a listener with TLS cannot use the pool.
+    #[must_use]
+    pub fn with_https(self) -> Self {
+        let https_files = self.pool / HTTPS_DIVISOR;
+        FileBudget { pool: self.pool - https_files, https_files, ..self }
+    }
+
+    /// Returns the limit of an HTTP listener. With TLS, a socket is counted only after its handshake, so the listener
+    /// must stay within its reserve. Otherwise it may also use half of the pool.
+    #[must_use]
+    pub fn listener_max(&self, kind: SocketKind, has_tls: bool) -> usize {
+        self.reserve(kind) + if has_tls { 0 } else { self.pool / 2 }
     }
 
     #[must_use]
@@ -98,8 +116,13 @@ impl FileBudget {
     /// Returns how many more clients fit. Handshakes do not count, because they become clients or are evicted.
     #[must_use]
     pub fn available(&self) -> usize {
-        let used = [SocketKind::Client, SocketKind::Http, SocketKind::Admin].map(|kind| self.beyond_reserve(kind));
-        self.pool.saturating_sub(used.iter().sum())
+        self.pool.saturating_sub(self.used())
+    }
+
+    /// Returns how many files of the pool are in use, apart from handshakes.
+    #[must_use]
+    pub fn used(&self) -> usize {
+        [SocketKind::Client, SocketKind::Http, SocketKind::Admin].map(|kind| self.beyond_reserve(kind)).iter().sum()
     }
 
     /// Returns the current limit of handshakes. They get only half of the free pool, so that a flood of idle sockets
@@ -125,7 +148,7 @@ impl FileBudget {
     }
 
     fn reserve(&self, kind: SocketKind) -> usize {
-        kind.reserved_units() * self.unit
+        kind.reserved_units() * self.unit + if kind == SocketKind::Http { self.https_files } else { 0 }
     }
 
     fn beyond_reserve(&self, kind: SocketKind) -> usize {
@@ -151,6 +174,13 @@ mod tests {
     fn the_reserves_follow_the_limit() {
         let capacities = [256, 1024, 20_000, 1 << 20].map(|limit| FileBudget::new(limit).capacity());
         assert_eq!(capacities, [128, 768, 18_752, 1_040_384]);
+    }
+
+    #[test]
+    fn a_listener_with_tls_has_files_of_its_own() {
+        let budget = FileBudget::new(20_000).with_https();
+        let limits = [SocketKind::Http, SocketKind::Admin].map(|kind| budget.listener_max(kind, true));
+        assert_eq!((budget.capacity(), limits), (16_408, [2656, 156]));
     }
 
     #[test]

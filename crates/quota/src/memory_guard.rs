@@ -4,7 +4,7 @@
 const SHORT_PERCENT: u64 = 85;
 /// Lower than [`SHORT_PERCENT`], so that the state does not flap.
 const RECOVERED_PERCENT: u64 = 80;
-/// A node always accepts this many clients: the backend that would empty its queues must be able to connect.
+/// A node always accepts this many clients, even if its stored data alone fills the memory.
 const CLIENTS_MIN: usize = 256;
 
 /// The memory of a process, in bytes.

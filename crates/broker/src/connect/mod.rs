@@ -206,14 +206,7 @@ impl Connector {
         });
         let deadline = Instant::now() + Duration::from_millis(self.config.connect_deadline_ms);
         let admitted = self.admit_and_claim(request, &peer, proved, rejection, deadline).instrument(span.clone());
-        let result = match timeout_at(deadline, admitted).await {
-            Ok(Ok(held)) => {
-                let subscribed = timeout_at(deadline, self.auto_subscriber.subscribe(held.connection())).await;
-                subscribed.unwrap_or(Err(ConnectRefusal::Unavailable)).map(|()| held)
-            }
-            Ok(Err(refusal)) => Err(refusal),
-            Err(_elapsed) => Err(ConnectRefusal::Unavailable),
-        };
+        let result = timeout_at(deadline, admitted).await.unwrap_or(Err(ConnectRefusal::Unavailable));
         span.record("result", result.as_ref().map_or_else(|refusal| refusal.name(), |_| "accepted"));
         match &result {
             Ok(_) => self.metrics.connects_accepted.increment(1),
@@ -236,15 +229,18 @@ impl Connector {
             return Err(ConnectRefusal::ShuttingDown);
         }
         let incarnation = self.lease.serving().ok_or(ConnectRefusal::NotServing)?;
-        self.overload.check(&request.client_id)?;
+        let capacity = self.overload.check(&request, from).await?;
         let access_version = self.admission.access_version();
-        let (account, _in_flight) = self.authorizer.admit(&request, from, proved, rejection).await?;
-        let client_id = request.client_id.clone();
+        let login = Box::pin(self.authorizer.admit(&request, from, proved, rejection));
+        let (account, _in_flight) = self.overload.authenticate(login).await?;
         let authorized = AuthorizedConnect { request, account, peer, incarnation, access_version };
         let committed = Notify::new();
         // The large future is allocated only in its turn, so that a waiting CONNECT stays small.
-        let claim = async { Box::pin(self.claim_and_register(authorized, rejection, &committed)).await };
-        self.overload.admit(&client_id, deadline, committed.notified(), claim).await
+        let claim = async {
+            let held = Box::pin(self.claim_and_register(authorized, rejection, &committed)).await?;
+            Box::pin(self.auto_subscriber.subscribe(held.connection())).await.map(|()| held)
+        };
+        self.overload.admit(&capacity, deadline, committed.notified(), claim).await
     }
 
     async fn claim_and_register(

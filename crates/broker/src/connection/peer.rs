@@ -10,10 +10,12 @@ pub struct Peer {
     pub address: SocketAddr,
     /// The client certificate for the authenticators, if one was requested and presented.
     pub certificate: Option<Arc<ClientCertificate>>,
+    /// False for QUIC, whose connections share one socket.
+    pub uses_file: bool,
 }
 
 impl From<SocketAddr> for Peer {
     fn from(address: SocketAddr) -> Self {
-        Peer { address, certificate: None }
+        Peer { address, certificate: None, uses_file: true }
     }
 }

@@ -2,12 +2,16 @@
 
 mod connect_queue;
 
-use crate::{connection::registry::Registry, resources::Resources};
+use crate::{
+    connection::{peer::Peer, registry::Registry},
+    inboxes::Inboxes,
+    resources::Resources,
+};
 use connect_queue::ConnectQueue;
 use parking_lot::Mutex;
 use rollcall_contracts::{Alarm, AlarmKind};
 use rollcall_quota::{FileBudget, MemoryGuard, MemoryUsage, SocketKind};
-use rollcall_session::ConnectRefusal;
+use rollcall_session::{ConnectRefusal, ConnectRequest};
 use rollcall_types::ClientId;
 use std::{
     sync::{
@@ -16,10 +20,16 @@ use std::{
     },
     time::Duration,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// A waiting CONNECT is rejected this long before its deadline, because its client would time out before the CONNACK.
 const CLAIM_ALLOWANCE: Duration = Duration::from_secs(3);
+/// A full node accepts this many more clients that have a backlog. Such a client is usually a backend, and rejecting it
+/// would lose the messages of many devices.
+const BACKLOG_HEADROOM: usize = 8;
+const BACKLOG_MESSAGES_MIN: u32 = 1000;
+/// The timeout of an authentication while slow ones occupy half of the sockets before CONNACK.
+const CONGESTED_AUTHENTICATION_TIMEOUT: Duration = Duration::from_millis(50);
 /// The limit of sockets before CONNACK while memory is short.
 const LOW_MEMORY_HANDSHAKES_MAX: usize = 256;
 /// The alarm about open files is raised when less than the capacity divided by this number is free.
@@ -34,31 +44,44 @@ pub trait MemoryProbe: Send + Sync + 'static {
 
 pub struct OverloadControl {
     registry: Arc<Registry>,
+    inboxes: Arc<Inboxes>,
     files: Arc<FileBudget>,
     memory: Option<Arc<dyn MemoryProbe>>,
     memory_guard: Mutex<MemoryGuard>,
     queue: ConnectQueue,
     /// CONNECTs that have passed all checks, and will become clients unless their claim fails.
     claiming: AtomicUsize,
+    authenticating: AtomicUsize,
     last_busy: Mutex<Option<Instant>>,
 }
 
-/// Decrements [`OverloadControl::claiming`] when it is dropped.
-struct Claiming<'a>(&'a AtomicUsize);
+/// What a CONNECT needs from the node's capacity.
+pub(crate) struct CapacityRequest {
+    client_id: ClientId,
+    uses_file: bool,
+    /// By how many clients it may exceed the capacity.
+    headroom: usize,
+}
+
+/// Decrements a counter when it is dropped.
+struct Counted<'a>(&'a AtomicUsize);
 
 impl OverloadControl {
     pub(crate) fn new(
         resources: &Resources,
+        inboxes: &Arc<Inboxes>,
         files: Arc<FileBudget>,
         memory: Option<Arc<dyn MemoryProbe>>,
     ) -> Arc<Self> {
         Arc::new(OverloadControl {
             registry: resources.registry.clone(),
+            inboxes: inboxes.clone(),
             files,
             memory,
             memory_guard: Mutex::default(),
             queue: ConnectQueue::new(resources.config.connect_concurrency),
             claiming: AtomicUsize::default(),
+            authenticating: AtomicUsize::default(),
             last_busy: Mutex::default(),
         })
     }
@@ -70,38 +93,68 @@ impl OverloadControl {
     }
 
     /// Rejects a CONNECT before its credentials cost anything.
-    pub(crate) fn check(&self, client_id: &ClientId) -> Result<(), ConnectRefusal> {
-        self.check_capacity(client_id, self.claiming.load(SeqCst))?;
-        if self.queue.is_congested() { Err(self.record_busy()) } else { Ok(()) }
+    pub(crate) async fn check(&self, connect: &ConnectRequest, peer: &Peer) -> Result<CapacityRequest, ConnectRefusal> {
+        if self.queue.is_congested() {
+            return Err(self.record_busy());
+        }
+        let mut request =
+            CapacityRequest { client_id: connect.client_id.clone(), uses_file: peer.uses_file, headroom: 0 };
+        let claiming = self.claiming.load(SeqCst);
+        let Err(refusal) = self.check_capacity(&request, claiming) else { return Ok(request) };
+        request.headroom = BACKLOG_HEADROOM;
+        self.check_capacity(&request, claiming)?;
+        if !connect.clean_start && Box::pin(self.has_backlog(&connect.client_id)).await {
+            Ok(request)
+        } else {
+            Err(refusal)
+        }
+    }
+
+    async fn has_backlog(&self, client_id: &ClientId) -> bool {
+        matches!(self.inboxes.find_session(client_id).await, Ok(Some(session)) if session.messages >= BACKLOG_MESSAGES_MIN)
+    }
+
+    /// Runs an authentication. Those that wait for a hash or a service cannot be evicted, so they must leave sockets
+    /// for known devices.
+    pub(crate) async fn authenticate<T>(
+        &self,
+        login: impl Future<Output = Result<T, ConnectRefusal>>,
+    ) -> Result<T, ConnectRefusal> {
+        let (others, _counted) = (self.authenticating.fetch_add(1, SeqCst), Counted(&self.authenticating));
+        if others < self.handshakes_max() / 2 {
+            return login.await;
+        }
+        timeout(CONGESTED_AUTHENTICATION_TIMEOUT, login).await.unwrap_or_else(|_| Err(self.record_busy()))
     }
 
     /// Runs the claim of an authorized CONNECT in its turn, if it can finish by `deadline` and the client still fits.
     pub(crate) async fn admit<T>(
         &self,
-        client_id: &ClientId,
+        request: &CapacityRequest,
         deadline: Instant,
         idle: impl Future<Output = ()>,
         claim: impl Future<Output = Result<T, ConnectRefusal>>,
     ) -> Result<T, ConnectRefusal> {
         let checked = async {
-            let (others, _claiming) = (self.claiming.fetch_add(1, SeqCst), Claiming(&self.claiming));
-            self.check_capacity(client_id, others)?;
+            let (others, _claiming) = (self.claiming.fetch_add(1, SeqCst), Counted(&self.claiming));
+            self.check_capacity(request, others)?;
             claim.await
         };
         let latest_start = deadline.checked_sub(CLAIM_ALLOWANCE).unwrap_or(deadline);
         self.queue.run(latest_start, idle, checked).await.unwrap_or_else(|| Err(self.record_busy()))
     }
 
-    fn check_capacity(&self, client_id: &ClientId, claiming: usize) -> Result<(), ConnectRefusal> {
-        let refusal = if self.files.available() <= claiming {
+    fn check_capacity(&self, request: &CapacityRequest, claiming: usize) -> Result<(), ConnectRefusal> {
+        let is_full = |used: usize, max: usize| used + claiming >= max + request.headroom;
+        let refusal = if request.uses_file && is_full(self.files.used(), self.files.capacity()) {
             ConnectRefusal::OutOfFiles
-        } else if self.memory_shortage().is_some_and(|(_, max)| self.registry.online_count() + claiming >= max) {
+        } else if self.memory_shortage().is_some_and(|(_, max)| is_full(self.registry.online_count(), max)) {
             ConnectRefusal::OutOfMemory
         } else {
             return Ok(());
         };
         // A takeover on this node frees as much as it uses.
-        if self.registry.connection_of(client_id).is_some() { Ok(()) } else { Err(refusal) }
+        if self.registry.connection_of(&request.client_id).is_some() { Ok(()) } else { Err(refusal) }
     }
 
     /// Returns the usage and the limit of clients while memory is short.
@@ -133,7 +186,7 @@ impl OverloadControl {
             format!("the node uses {used} of {limit} MiB and accepts at most {max} clients; add memory or nodes")
         });
         let connects = self.last_busy.lock().filter(|last| last.elapsed() < QUIET_PERIOD).map(|_| {
-            "CONNECTs arrive faster than the cluster commits them, and the excess is rejected; check CPU and disk latency"
+            "CONNECTs arrive faster than the node completes them, and the excess is rejected; check CPU and disk latency"
                 .to_owned()
         });
         [("open_files", files), ("memory", memory), ("connects", connects)]
@@ -143,7 +196,7 @@ impl OverloadControl {
     }
 }
 
-impl Drop for Claiming<'_> {
+impl Drop for Counted<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, SeqCst);
     }

@@ -1,7 +1,7 @@
 //! A node that is short of files or memory rejects new clients before it claims their ids.
 
-use crate::world::World;
-use rollcall_broker::{Extensions, MemoryProbe};
+use crate::world::{World, peer, request};
+use rollcall_broker::{Extensions, MemoryProbe, Peer};
 use rollcall_quota::{FileBudget, MemoryUsage, SocketKind};
 use rollcall_session::ConnectRefusal;
 use rollcall_types::DisconnectReason;
@@ -12,7 +12,7 @@ fn shortages(world: &World) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_node_without_files_accepts_only_takeovers() {
+async fn a_node_without_files_accepts_only_takeovers_and_quic() {
     let files = Arc::new(FileBudget::new(256));
     let world = World::with(Extensions { files: files.clone(), ..Extensions::default() });
     let _old = world.connect("a").await;
@@ -20,6 +20,7 @@ async fn a_node_without_files_accepts_only_takeovers() {
     assert_eq!(world.refused("b").await, ConnectRefusal::OutOfFiles);
     assert_eq!((shortages(&world), world.store.asked()), (vec!["open_files".to_owned()], 1));
     let _new = world.connect("a").await;
+    let _quic = world.broker.connector.connect(request("q"), Peer { uses_file: false, ..peer().into() }).await.unwrap();
     drop(others);
     let _b = world.connect("b").await;
     assert!(shortages(&world).is_empty());

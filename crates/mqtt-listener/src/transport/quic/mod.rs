@@ -60,5 +60,5 @@ fn admit(connection: &Connection, address: SocketAddr, shared: &ListenerContext)
     let server_name = connection.handshake_data()?.downcast::<HandshakeData>().ok()?.server_name;
     let chain = connection.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
     let admitted = shared.certificates.as_ref()?.admit(server_name.as_deref(), chain.as_deref().map(Vec::as_slice));
-    Some(Peer { address, certificate: admitted.ok()?.certificate })
+    Some(Peer { address, certificate: admitted.ok()?.certificate, uses_file: false })
 }

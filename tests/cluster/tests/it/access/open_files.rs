@@ -1,7 +1,7 @@
 //! More devices and HTTP connections than a node's limit of open files allows.
 
 use crate::{common::total, rules::api};
-use rollcall_test_cluster::mqtt::{Connection, Refused, Version, user_connect};
+use rollcall_test_cluster::mqtt::{Connect, Connection, Refused, Version, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
 use serde_json::Value;
 use std::{io::Read, net::TcpStream, time::Duration};
@@ -17,6 +17,14 @@ fn a_node_at_its_file_limit_rejects_the_excess_and_serves_peers_and_queries() {
     cluster.start_all();
     let (mqtt, http) = (cluster.nodes[0].addresses.mqtt, cluster.nodes[0].addresses.http);
     let capacity = total(&cluster, 0, "rollcall_connections_capacity", "") as usize;
+    let backend = Connect { clean: false, ..user_connect(Version::V311, "backend") };
+    let mut subscriber = cluster.connect_as(1, &backend);
+    subscriber.subscribe_at("t", 1).unwrap();
+    subscriber.disconnect().unwrap();
+    let mut publisher = cluster.connect(1, "publisher");
+    for id in 1..=1000 {
+        publisher.send_publish("t", b"", 1, id).unwrap();
+    }
     let mut devices: Vec<_> = (0..capacity).map(|number| cluster.connect(0, &format!("d{number}"))).collect();
     let _idle: Vec<_> = (0..300).map(|_| TcpStream::connect(mqtt).unwrap()).collect();
 
@@ -25,6 +33,11 @@ fn a_node_at_its_file_limit_rejects_the_excess_and_serves_peers_and_queries() {
     cluster.assert_online(&[0, 1], "d0", true);
     let alarms = api(&cluster, 0, "GET", "alarms", &Value::Null).text();
     assert!(alarms.contains("the limit of 640 open files allows 0 more clients"), "{alarms}");
+
+    let (with_backlog, _) = deadline::until("the full node accepts the backend", TIMEOUT, || {
+        Connection::connect(mqtt, &backend).map_err(|refused| format!("{refused:?}"))
+    });
+    drop(with_backlog);
 
     let mut requests: Vec<_> = (0..70).map(|_| TcpStream::connect(http).unwrap()).collect();
     let (last, mut response) = (requests.last_mut().unwrap(), String::new());
