@@ -122,13 +122,16 @@ impl<'a> Coordinator<'a> {
     }
 
     async fn check_once(&mut self, status: &mut Api) -> Result<Verdict, Failure> {
+        let before = self.workers.records().await?;
         let queried = self.interrupts.guard(query_status(status, &self.plan.run, self.plan.devices)).await?;
         let queried = queried.inspect_err(|failure| failure.messages().iter().for_each(print_stderr));
         let retained = self.interrupts.guard(read_retained(self.plan)).await?;
         for (observed, retained) in self.backend.observed.borrow_mut().iter_mut().zip(retained) {
             observed.retained = retained;
         }
-        let records = self.workers.records().await?;
+        let after = self.workers.records().await?;
+        let records: Vec<_> =
+            after.into_iter().zip(before).map(|(after, before)| after.compared_with(before)).collect();
         Ok(Verdict::new(&records, &self.backend.observed.borrow(), &queried.unwrap_or_default()))
     }
 

@@ -227,6 +227,8 @@ impl Device {
 
     fn record_connect(&mut self) {
         self.set_state(State::Online);
+        let record = self.record.get();
+        self.record.set(DeviceRecord { connects: record.connects + 1, ..record });
         let mut totals = self.shared.totals.borrow_mut();
         totals.connects += 1;
         totals.started += u32::from(!self.was_online);

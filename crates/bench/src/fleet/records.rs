@@ -29,6 +29,19 @@ pub(super) struct DeviceRecord {
     pub(super) acknowledged: u64,
     /// Reconnects that did not find the persistent session.
     pub(super) sessions_lost: u32,
+    pub(super) connects: u64,
+}
+
+impl DeviceRecord {
+    /// Marks the device as reconnecting if its connection has changed since `before`. A status that was read in between
+    /// can have either value.
+    pub(super) fn compared_with(self, before: DeviceRecord) -> DeviceRecord {
+        let went_offline = self.state == State::FinishedOffline && before.state != State::FinishedOffline;
+        if went_offline || self.connects != before.connects {
+            return DeviceRecord { state: State::Reconnecting, ..self };
+        }
+        self
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -68,5 +81,19 @@ impl Totals {
             *self.errors.entry(name).or_default() += count;
         }
         self.first_rejection = self.first_rejection.take().or(other.first_rejection);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_device_whose_connection_changes_during_a_check_has_no_expected_status() {
+        let record = |state, connects| DeviceRecord { state, connects, ..DeviceRecord::default() };
+        let before = record(State::Online, 1);
+        assert_eq!(record(State::FinishedOnline, 1).compared_with(before).state, State::FinishedOnline);
+        assert_eq!(record(State::FinishedOnline, 2).compared_with(before).state, State::Reconnecting);
+        assert_eq!(record(State::FinishedOffline, 1).compared_with(before).state, State::Reconnecting);
     }
 }

@@ -140,7 +140,7 @@ mod tests {
         let mut observed = Observed { online: Some(true), retained: Some(true), ..Observed::default() };
         received.iter().for_each(|number| observed.record_number(*number));
         Verdict::new(
-            &[DeviceRecord { state: State::FinishedOnline, acknowledged, sessions_lost: 0 }],
+            &[DeviceRecord { state: State::FinishedOnline, acknowledged, ..DeviceRecord::default() }],
             &[observed],
             &[true],
         )
@@ -149,7 +149,8 @@ mod tests {
     fn of_status(state: State, topic: Option<bool>, queried: &[bool]) -> Vec<String> {
         let observed =
             Observed { online: topic, retained: Some(state == State::FinishedOnline), next: 1, ..Observed::default() };
-        Verdict::new(&[DeviceRecord { state, acknowledged: 1, sessions_lost: 0 }], &[observed], queried).failures()
+        Verdict::new(&[DeviceRecord { state, acknowledged: 1, ..DeviceRecord::default() }], &[observed], queried)
+            .failures()
     }
 
     #[test]
@@ -191,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_stale_retained_status_and_a_lost_session_fail() {
-        let device = DeviceRecord { state: State::FinishedOnline, acknowledged: 1, sessions_lost: 1 };
+        let device = DeviceRecord { state: State::FinishedOnline, acknowledged: 1, sessions_lost: 1, connects: 2 };
         for retained in [None, Some(false)] {
             let observed = Observed { online: Some(true), retained, next: 1, ..Observed::default() };
             let failures = Verdict::new(&[device], &[observed], &[true]).failures();
