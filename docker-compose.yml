@@ -25,6 +25,7 @@ x-settings: &settings
   ROLLCALL_CLUSTER__NAME: compose
   ROLLCALL_CLUSTER__SEEDS: n1:7400,n2:7400,n3:7400
   ROLLCALL_CLUSTER__EXPECT_NODES: "3"
+  # Password verifiers, which make logins cheap, need a secret of at least 16 bytes.
   ROLLCALL_CLUSTER__SECRET: ${ROLLCALL_SECRET:-change-me}
   # Passed on only if it is set, during a rotation of the secret.
   ROLLCALL_CLUSTER__ACCEPTED_SECRETS:
