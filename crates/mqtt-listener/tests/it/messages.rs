@@ -115,15 +115,15 @@ async fn over_quota_mqtt_5_is_told_qos_0_is_dropped_and_mqtt_3_waits() {
     assert_eq!(five.packet().await, b"\x40\x03\x00\x07\x97");
     five.send(&packet(0x34, &[&text("t")[..], b"\x00\x08\x00"].concat())).await;
     assert_eq!(five.packet().await, b"\x50\x03\x00\x08\x97");
-    // Its pings wait behind the message, and it is not cut off for that although its keep-alive is a second.
+    // Its pings are answered while the message waits, so it outlasts its keep-alive of a second.
     three.send(&packet(0x32, &[&text("t")[..], b"\x00\x09"].concat())).await;
-    three.send(b"\xc0\x00").await;
-    let mut byte = [0];
-    let early = tokio::time::timeout(Duration::from_millis(2500), three.0.peek(&mut byte)).await;
-    assert!(early.is_err(), "neither acknowledged nor closed");
+    for _ in 0..5 {
+        let early = tokio::time::timeout(Duration::from_millis(500), three.0.peek(&mut [0])).await.is_ok();
+        assert!(!early, "neither acknowledged nor closed");
+        three.is_alive().await;
+    }
     world.admission.over_quota.store(false, Ordering::SeqCst);
     assert_eq!(three.packet().await, b"\x40\x02\x00\x09");
-    assert_eq!(three.exactly(2).await, b"\xd0\x00");
 }
 
 #[tokio::test]
