@@ -175,7 +175,8 @@ mod tests {
     #[test]
     fn no_class_of_logins_starves_another() {
         let results = simulate([Http, Mqtt, Suspect].map(|class| (class, Needed, 10, 1)));
-        assert_eq!(results.map(|(hashes, _)| hashes * 10 / CAPACITY), [6, 3, 1]);
+        // Rounded percentages: a class misses a turn when its whole first burst expires.
+        assert_eq!(results.map(|(hashes, _)| (hashes * 100 + CAPACITY / 2) / CAPACITY), [60, 30, 10]);
     }
 
     #[test]
