@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use std::{sync::Arc, time::Duration};
 
-/// A later `expire_at` (after the year 5000) is taken for milliseconds, and would never take effect.
+/// A later `expire_at` (after the year 5000) is taken for milliseconds.
 const EXPIRE_AT_MAX_S: f64 = 1e11;
 
 /// The restrictions are parsed late, so that an invalid one rejects the client. An invalid response would count as an
@@ -24,7 +24,9 @@ impl Grant {
     /// Accepts the client under the user name from CONNECT, which the service is trusted to have checked. `now` is
     /// the time since the Unix epoch.
     pub(crate) fn apply(self, presented: &PresentedCredentials<'_>, now: Duration) -> AuthenticationResult {
-        match (self.acl.map(parse_acl).transpose(), self.expire_at.map(parse_expiry).transpose()) {
+        // Services that serialize all fields send 0 for no expiry.
+        let expire_at = self.expire_at.filter(|at| at.as_u64() != Some(0));
+        match (self.acl.map(parse_acl).transpose(), expire_at.map(parse_expiry).transpose()) {
             (Err(problem), _) => {
                 presented.refuse(format!("the authentication service returned an invalid acl: {problem}"))
             }
@@ -45,7 +47,8 @@ impl Grant {
 }
 
 fn parse_expiry(value: Value) -> Result<u64, &'static str> {
-    let seconds = value.as_f64().filter(|at| (0.0..EXPIRE_AT_MAX_S).contains(at));
+    let seconds = value.as_f64().map(|at| if at < EXPIRE_AT_MAX_S { at } else { at / 1000.0 });
+    let seconds = seconds.filter(|at| (0.0..EXPIRE_AT_MAX_S).contains(at));
     seconds.map(|at| at as u64).ok_or("the authentication service's expire_at is not a Unix time in seconds")
 }
 

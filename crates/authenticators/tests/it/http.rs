@@ -237,7 +237,11 @@ async fn restrictions_apply_or_the_client_is_rejected() {
     for acl in [deny("eq a/#"), json!({"pub": ["a"]}), json!([{}])] {
         assert_eq!(login(acl, Value::Null).await, AuthenticationResult::Refused);
     }
-    for expire_at in [json!("soon"), json!(-1), json!(1.9e12)] {
+    for (expire_at, expected) in [(0, None), (9_000_000_000_000_u64, Some(9_000_000_000_000))] {
+        let result = login(Value::Null, json!(expire_at)).await;
+        assert!(matches!(result, AuthenticationResult::Accepted(account) if account.expires_at_ms == expected));
+    }
+    for expire_at in [json!("soon"), json!(-1), json!(1.9e15)] {
         assert_eq!(login(Value::Null, expire_at).await, AuthenticationResult::Refused);
     }
 }
