@@ -201,8 +201,8 @@ impl From<RestoreError> for Problem {
                  nodes, without `keep_way_back` in [cluster]",
             ),
             RestoreError::FormatNotAdopted => Problem::OLDER_MEMBERS.with_detail(
-                "the backup contains resources in a stored format that this cluster does not use yet, so nothing \
-                 was restored; run this release on all nodes, without cluster.keep_way_back, and send the backup again",
+                "the backup contains data in a stored format that this cluster does not use yet; \
+                 run this release on all nodes, without cluster.keep_way_back, and send the backup again",
             ),
             RestoreError::NotEmpty => conflict(
                 "not_empty",
