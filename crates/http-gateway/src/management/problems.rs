@@ -201,7 +201,7 @@ impl From<RestoreError> for Problem {
                  nodes, without `keep_way_back` in [cluster]",
             ),
             RestoreError::FormatNotAdopted => Problem::OLDER_MEMBERS.with_detail(
-                "the backup contains data in a stored format that this cluster does not use yet; \
+                "the backup contains resources in a stored format that this cluster does not use yet, or other such data; \
                  run this release on all nodes, without cluster.keep_way_back, and send the backup again",
             ),
             RestoreError::NotEmpty => conflict(
