@@ -1,10 +1,11 @@
 //! Limits the CONNECTs that write to the Raft groups at one time. The others wait at no cost, so a connect storm cannot
 //! put thousands of tasks ahead of heartbeats, status queries and messages.
 
+use super::slots::Slots;
 use parking_lot::Mutex;
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 use tokio::{
-    sync::Semaphore,
+    sync::Notify,
     time::{Instant, sleep, timeout_at},
 };
 
@@ -13,9 +14,22 @@ const CONGESTION_DELAY: Duration = Duration::from_secs(3);
 /// A CONNECT that takes this long is waiting for an election or a peer, and uses no CPU. It gives up its slot, so that
 /// one unavailable partition does not block the others.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of slots after an idle period.
+const SLOTS_INITIAL: usize = 32;
+const SLOTS_MIN: usize = 4;
+const PROBE_INTERVAL: Duration = Duration::from_millis(20);
+/// The slots are halved when a timer fires this late. A leader must get its responses within 250 ms, and each passes
+/// through several tasks on two nodes.
+const SCHEDULING_DELAY_MAX: Duration = Duration::from_millis(30);
+/// Otherwise they grow by their number divided by this, while CONNECTs wait.
+const GROWTH_DIVISOR: usize = 8;
+/// Probing stops after this many probes without a waiting CONNECT, if few slots are in use.
+const IDLE_PROBES: u32 = 50;
 
 pub(super) struct ConnectQueue {
-    slots: Semaphore,
+    slots: Slots,
+    slots_max: usize,
+    has_waiter: Notify,
     /// When each waiting CONNECT arrived, oldest first.
     waiting: Mutex<BTreeMap<u64, Instant>>,
 }
@@ -25,7 +39,34 @@ struct Waiter<'a>(&'a ConnectQueue, u64);
 
 impl ConnectQueue {
     pub(super) fn new(concurrency: usize) -> Self {
-        ConnectQueue { slots: Semaphore::new(concurrency), waiting: Mutex::default() }
+        ConnectQueue {
+            slots: Slots::new(concurrency),
+            slots_max: concurrency,
+            has_waiter: Notify::new(),
+            waiting: Mutex::default(),
+        }
+    }
+
+    /// Adapts the number of slots to the scheduling delay of the runtime that polls this future. Commit latency would
+    /// not do as a signal, because a slow link or disk needs more slots and not fewer.
+    pub(super) async fn adapt(&self) {
+        loop {
+            let (mut limit, mut idle_probes) = (SLOTS_INITIAL.min(self.slots_max), 0);
+            self.slots.set_limit(limit);
+            self.has_waiter.notified().await;
+            while idle_probes < IDLE_PROBES {
+                let due = Instant::now() + PROBE_INTERVAL;
+                sleep(PROBE_INTERVAL).await;
+                let has_waiter = !self.waiting.lock().is_empty();
+                if due.elapsed() > SCHEDULING_DELAY_MAX {
+                    limit = (limit / 2).max(SLOTS_MIN).min(limit);
+                } else if has_waiter {
+                    limit = (limit + limit.div_ceil(GROWTH_DIVISOR)).min(self.slots_max);
+                }
+                self.slots.set_limit(limit);
+                idle_probes = if has_waiter || self.slots.in_use() > SLOTS_INITIAL { 0 } else { idle_probes + 1 };
+            }
+        }
     }
 
     pub(super) fn is_congested(&self) -> bool {
@@ -41,10 +82,10 @@ impl ConnectQueue {
         work: impl Future<Output = T>,
     ) -> Option<T> {
         let slot = match self.slots.try_acquire() {
-            Ok(slot) => slot,
-            Err(_) => {
+            Some(slot) => slot,
+            None => {
                 let _waiter = self.enqueue();
-                timeout_at(latest_start, self.slots.acquire()).await.ok()?.ok()?
+                timeout_at(latest_start, self.slots.acquire()).await.ok()??
             }
         };
         let mut work = pin!(work);
@@ -62,6 +103,7 @@ impl ConnectQueue {
         let mut waiting = self.waiting.lock();
         let position = waiting.last_key_value().map_or(0, |(last, _)| last + 1);
         waiting.insert(position, Instant::now());
+        self.has_waiter.notify_one();
         Waiter(self, position)
     }
 }
@@ -77,6 +119,26 @@ mod tests {
     use super::*;
     use futures_util::future::join_all;
     use std::future::{pending, ready};
+
+    #[tokio::test(start_paused = true)]
+    async fn the_slots_grow_under_demand_and_shrink_while_timers_are_late() {
+        let (queue, latest_start) = (std::sync::Arc::new(ConnectQueue::new(64)), Instant::now() + 60 * SLOT_TIMEOUT);
+        let (mut tasks, adapted) = (tokio::task::JoinSet::new(), queue.clone());
+        tasks.spawn(async move { adapted.adapt().await });
+        for queue in vec![queue.clone(); 2000] {
+            tasks.spawn(async move {
+                queue.run(latest_start, std::future::pending(), async { sleep(5 * PROBE_INTERVAL).await }).await;
+            });
+        }
+        sleep(PROBE_INTERVAL / 2).await;
+        assert_eq!(queue.slots.in_use(), SLOTS_INITIAL);
+        sleep(20 * PROBE_INTERVAL).await;
+        assert_eq!(queue.slots.in_use(), 64);
+        for _ in 0..30 {
+            tokio::time::advance(PROBE_INTERVAL + 2 * SCHEDULING_DELAY_MAX).await;
+        }
+        assert_eq!(queue.slots.in_use(), SLOTS_MIN);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn the_slots_stay_busy_and_the_excess_is_never_started() {

@@ -1,6 +1,7 @@
 //! Rejects new clients while the node is short of open files, memory or CPU, and reports what is short.
 
 mod connect_queue;
+mod slots;
 
 use crate::{
     connection::{peer::Peer, registry::Registry},
@@ -23,7 +24,7 @@ use std::{
 use tokio::time::{Instant, timeout};
 
 /// A waiting CONNECT is rejected this long before its deadline, because its client would time out before the CONNACK.
-const CLAIM_ALLOWANCE: Duration = Duration::from_secs(3);
+const CLAIM_ALLOWANCE: Duration = Duration::from_secs(4);
 /// A full node accepts this many more clients that have a backlog. Such a client is usually a backend, and rejecting it
 /// would lose the messages of many devices.
 const BACKLOG_HEADROOM: usize = 8;
@@ -84,6 +85,11 @@ impl OverloadControl {
             authenticating: AtomicUsize::default(),
             last_busy: Mutex::default(),
         })
+    }
+
+    /// Admits fewer CONNECTs at a time while the calling runtime is short of CPU. Run it on the runtime of Raft.
+    pub async fn protect_runtime(self: Arc<Self>) {
+        self.queue.adapt().await;
     }
 
     /// Returns how many sockets may be open before CONNACK now.
