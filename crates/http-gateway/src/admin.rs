@@ -10,15 +10,17 @@ use crate::{
     request::proxies::apply_forwarded_for,
     response::{json, uncached_response},
 };
-use actix_http::{Method, Request, Response, StatusCode};
+use actix_http::{ConnectionType, Method, Request, Response, StatusCode};
 use actix_web::dev::{AppConfig, Service, ServiceFactory};
 use bytes::Bytes;
 use rollcall_contracts::ReadinessReport;
+use rollcall_quota::{FileBudget, SocketKind};
 use serde::Serialize;
 use std::{
     future::{Future, Ready, ready},
     pin::Pin,
     rc::Rc,
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -30,6 +32,7 @@ pub(crate) struct AdminFactory {
     /// The management API reuses the data plane's query handlers and shares their concurrency limits.
     pub(crate) data_plane: WorkerFactory,
     pub(crate) probes: Probes,
+    pub(crate) files: Arc<FileBudget>,
 }
 
 impl ServiceFactory<Request> for AdminFactory {
@@ -41,7 +44,11 @@ impl ServiceFactory<Request> for AdminFactory {
     type Future = Ready<Result<AdminService, ()>>;
 
     fn new_service(&self, _: AppConfig) -> Self::Future {
-        ready(Ok(AdminService { worker: Rc::new(WorkerThread::new(&self.data_plane)), probes: self.probes.clone() }))
+        ready(Ok(AdminService {
+            worker: Rc::new(WorkerThread::new(&self.data_plane)),
+            probes: self.probes.clone(),
+            files: self.files.clone(),
+        }))
     }
 }
 
@@ -49,6 +56,7 @@ impl ServiceFactory<Request> for AdminFactory {
 pub(crate) struct AdminService {
     worker: Rc<WorkerThread>,
     probes: Probes,
+    files: Arc<FileBudget>,
 }
 
 impl Service<Request> for AdminService {
@@ -60,7 +68,22 @@ impl Service<Request> for AdminService {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&self, mut request: Request) -> Self::Future {
+    fn call(&self, request: Request) -> Self::Future {
+        // Idle keep-alive connections must leave files for the probes of a full node.
+        let must_close = self.files.count(SocketKind::Admin) > self.files.reserve(SocketKind::Admin) / 2;
+        let response = self.route(request);
+        Box::pin(async move {
+            let mut response = response.await?;
+            if must_close {
+                response.head_mut().set_connection_type(ConnectionType::Close);
+            }
+            Ok(response)
+        })
+    }
+}
+
+impl AdminService {
+    fn route(&self, mut request: Request) -> <Self as Service<Request>>::Future {
         apply_forwarded_for(&mut request, &self.worker.factory.proxies);
         if request.path().starts_with(management::PREFIX) {
             let worker = Rc::clone(&self.worker);
@@ -73,15 +96,7 @@ impl Service<Request> for AdminService {
         let response = console::respond(&request).unwrap_or_else(|| self.respond(request.method(), request.path()));
         Box::pin(ready(Ok(into_buffered(response))))
     }
-}
 
-#[derive(Serialize)]
-struct ReadyBody<'a> {
-    ready: bool,
-    reasons: &'a [String],
-}
-
-impl AdminService {
     fn respond(&self, method: &Method, path: &str) -> Response<Bytes> {
         let page: fn(&Probes) -> Response<Bytes> = match path {
             "/healthz" => |_| uncached_response(StatusCode::OK, TEXT, Bytes::from_static(b"ok")),
@@ -96,6 +111,12 @@ impl AdminService {
             _ => Problem::method_not_allowed(READ_METHODS).response(),
         }
     }
+}
+
+#[derive(Serialize)]
+struct ReadyBody<'a> {
+    ready: bool,
+    reasons: &'a [String],
 }
 
 fn readiness(report: &ReadinessReport) -> Response<Bytes> {

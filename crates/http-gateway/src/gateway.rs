@@ -223,7 +223,7 @@ fn open(
 
     let mut admin_server = None;
     if let Some((listener, _)) = admin {
-        let factory = AdminFactory { data_plane, probes };
+        let factory = AdminFactory { data_plane, probes, files: config.files.clone() };
         let files = config.files.clone();
         let connections_max = files.listener_max(SocketKind::Admin, config.admin_tls.is_some());
         let server = HttpServer::new(move || factory.clone())

@@ -147,7 +147,9 @@ impl FileBudget {
         fits.then(|| self.charge(kind))
     }
 
-    fn reserve(&self, kind: SocketKind) -> usize {
+    /// Returns the number of files that only this kind of socket can use.
+    #[must_use]
+    pub fn reserve(&self, kind: SocketKind) -> usize {
         kind.reserved_units() * self.unit + if kind == SocketKind::Http { self.https_files } else { 0 }
     }
 

@@ -4,7 +4,11 @@ use crate::{common::total, rules::api};
 use rollcall_test_cluster::mqtt::{Connect, Connection, Refused, Version, user_connect};
 use rollcall_test_cluster::{Cluster, deadline};
 use serde_json::Value;
-use std::{io::Read, net::TcpStream, time::Duration};
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    time::Duration,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const SERVER_BUSY: u8 = 0x89;
@@ -38,6 +42,17 @@ fn a_node_at_its_file_limit_rejects_the_excess_and_serves_peers_and_queries() {
         Connection::connect(mqtt, &backend).map_err(|refused| format!("{refused:?}"))
     });
     drop(with_backlog);
+
+    let probe = |_| {
+        let (mut socket, mut response) = (TcpStream::connect(cluster.nodes[0].addresses.admin).unwrap(), [0; 1024]);
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        socket.write_all(b"GET /healthz HTTP/1.1\r\nHost: n1\r\n\r\n").unwrap();
+        let length = socket.read(&mut response).unwrap();
+        let response = String::from_utf8_lossy(&response[..length]);
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        (!response.contains("connection: close")).then_some(socket)
+    };
+    let _kept_alive: Vec<_> = (0..40).map(probe).collect();
 
     let mut requests: Vec<_> = (0..70).map(|_| TcpStream::connect(http).unwrap()).collect();
     let (last, mut response) = (requests.last_mut().unwrap(), String::new());
