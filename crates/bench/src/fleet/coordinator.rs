@@ -126,8 +126,9 @@ impl<'a> Coordinator<'a> {
         let queried = self.interrupts.guard(query_status(status, &self.plan.run, self.plan.devices)).await?;
         let queried = queried.inspect_err(|failure| failure.messages().iter().for_each(print_stderr));
         let retained = self.interrupts.guard(read_retained(self.plan)).await?;
-        for (observed, retained) in self.backend.observed.borrow_mut().iter_mut().zip(retained) {
-            observed.retained = retained;
+        for (device, observed) in self.backend.observed.borrow_mut().iter_mut().enumerate() {
+            observed.retained = retained.get(device).copied().flatten();
+            observed.retained_unavailable = retained.is_empty();
         }
         let after = self.workers.records().await?;
         let records: Vec<_> =

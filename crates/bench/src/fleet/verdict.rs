@@ -13,6 +13,7 @@ pub(super) struct Observed {
     pub(super) online: Option<bool>,
     /// The retained message of that topic, as a new subscriber receives it.
     pub(super) retained: Option<bool>,
+    pub(super) retained_unavailable: bool,
     /// One more than the highest number received.
     next: u64,
     /// The missing numbers below `next`.
@@ -98,11 +99,12 @@ impl Verdict {
             verdict.online += u32::from(online);
             verdict.offline += u32::from(!online);
             verdict.wrong_status_topic.add(number, observed.online != Some(online));
-            verdict.wrong_retained_status.add(number, observed.retained != Some(online));
-            match queried.get(number as usize) {
-                Some(reported) => verdict.wrong_status_query.add(number, *reported != online),
-                None => verdict.status_unavailable.add(number, true),
-            }
+            verdict
+                .wrong_retained_status
+                .add(number, !observed.retained_unavailable && observed.retained != Some(online));
+            let reported = queried.get(number as usize);
+            verdict.wrong_status_query.add(number, reported == Some(&!online));
+            verdict.status_unavailable.add(number, reported.is_none() || observed.retained_unavailable);
         }
         verdict
     }
@@ -188,6 +190,13 @@ mod tests {
         for state in [State::Connecting, State::Reconnecting, State::Rejected] {
             assert_eq!(of_status(state, Some(false), &[false]), ["devices not connected: 1"]);
         }
+    }
+
+    #[test]
+    fn a_retained_status_that_was_not_read_is_unavailable_and_not_wrong() {
+        let device = DeviceRecord { state: State::FinishedOnline, acknowledged: 1, sessions_lost: 0, connects: 1 };
+        let observed = Observed { online: Some(true), retained_unavailable: true, next: 1, ..Observed::default() };
+        assert_eq!(Verdict::new(&[device], &[observed], &[true]).failures(), ["status unavailable: 1"]);
     }
 
     #[test]
