@@ -146,11 +146,22 @@ fn drain_result(name: &str, undo: bool, is_leaving: bool) -> String {
 }
 
 /// Returns the `Authorization` value for `--as-node`, derived from the cluster secret in this configuration file.
-fn node_authorization(file: &Path) -> Result<String, Failure> {
+fn node_authorization(file: &Path, url: &str) -> Result<String, Failure> {
     let config = configuration::load(Some(file))?.config;
-    let secret = config.cluster.secret.ok_or_else(|| {
+    let secret = config.cluster.secret.as_ref().ok_or_else(|| {
         Failure::new(format!("{}: cluster.secret is not set, but --as-node needs it to authenticate", file.display()))
     })?;
+    // During a rotation, the file can have a new secret that the running node does not know yet.
+    if !config.cluster.accepted_secrets.is_empty() {
+        let (agent, target) =
+            (web_client::agent(url, REQUEST_TIMEOUT)?, format!("{}/api/v1/cluster", url.trim_end_matches('/')));
+        for proof in config.cluster.secrets().map(rollcall_node::prove_secret) {
+            if !agent.get(&target).header("Authorization", &proof).call().is_ok_and(|response| response.status() == 401)
+            {
+                return Ok(proof);
+            }
+        }
+    }
     Ok(rollcall_node::prove_secret(secret.reveal()))
 }
 
@@ -187,7 +198,10 @@ impl Api {
         let given = arguments.url.as_deref();
         let (url, authorization) = match &arguments.as_node {
             // The context is ignored: it may point to another machine, which must not receive this proof.
-            Some(file) => (given.unwrap_or(Port::Admin.default_url()).to_owned(), Some(node_authorization(file)?)),
+            Some(file) => {
+                let url = given.unwrap_or(Port::Admin.default_url());
+                (url.to_owned(), Some(node_authorization(file, url)?))
+            }
             None => {
                 let target = arguments.login.target(Port::Admin, given)?;
                 (target.url.clone(), target.authorization())

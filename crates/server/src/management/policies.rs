@@ -169,6 +169,13 @@ fn by_name(policies: Vec<Value>) -> Result<Vec<(String, Value)>, Failure> {
     for policy in policies {
         let name = policy["name"].as_str().ok_or_else(|| Failure::new("a policy in the file has no name"))?.to_owned();
         check_keywords(&name, &policy)?;
+        let mut resources = policy["resources"].as_array().into_iter().flatten().filter_map(|topic| topic.as_str());
+        if resources.any(|topic| topic.starts_with("$share/")) {
+            output::print_stderr(format_args!(
+                "warning: {} has a resource that never matches; remove its prefix $share/GROUP/",
+                printable(&name)
+            ));
+        }
         let position = *positions.entry(name.clone()).or_insert(named.len());
         if let Some((_, earlier)) = named.get_mut(position) {
             output::print_stderr(format_args!("warning: the file repeats {}; the last one applies", printable(&name)));

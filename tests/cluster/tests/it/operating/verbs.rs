@@ -140,6 +140,12 @@ fn accounts_and_policies_are_changed_and_moved(cluster: &Cluster) {
     let added = nobody.says(&["users", "add", "again", "--role", "admin", "--as-node", node.to_str().unwrap()]);
     assert_eq!(added, "again is added with role admin\n");
     admin.says(&["users", "remove", "again"]);
+    std::fs::write(
+        &other,
+        "[cluster]\nsecret = \"the next secret\"\naccepted_secrets = [\"a secret of the scenarios\"]\n",
+    )
+    .unwrap();
+    assert!(nobody.says(&["users", "list", "--as-node", other.to_str().unwrap()]).contains(USER.0));
 
     let file = folder.path().join("policies.json");
     std::fs::write(&file, r#"[{"name":"no-home","effect":"deny","actions":["sub"],"resources":["home/#"]}]"#).unwrap();
