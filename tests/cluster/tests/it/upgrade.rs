@@ -149,6 +149,7 @@ fn one_node_after_the_other_gets_another_program_and_nothing_acknowledged_is_los
         Some(before) => &[(None, true), (Some(before), false), (None, false)],
         None => &[(None, false)],
     };
+    let had_format_7 = format_gate::has_format_7(&cluster);
     let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.addresses).collect();
     let load = Load::new(&addresses, cluster.offline_within());
     let mut kept = Kept { step: 0, retained: BTreeMap::new() };
@@ -164,7 +165,10 @@ fn one_node_after_the_other_gets_another_program_and_nothing_acknowledged_is_los
                 running.still_goes_on();
                 let is_mixed = before.is_some() && place + 1 < cluster.nodes.len();
                 if program.is_none() && (is_mixed || *keep_way_back) {
-                    format_gate::assert_refused(&cluster, place);
+                    format_gate::assert_format_8_refused(&cluster, place);
+                    if !had_format_7 {
+                        format_gate::assert_refused(&cluster, place);
+                    }
                 }
                 // Asked of the newest, while the last one still runs the earlier program.
                 if program.is_none() && place + 2 == cluster.nodes.len() {

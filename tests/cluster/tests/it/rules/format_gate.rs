@@ -1,8 +1,8 @@
-//! Checks of the features that need stored format 7, for the scenarios in which a cluster adopts it.
+//! Checks of the features that need stored format 7 or 8, for the scenarios in which a cluster adopts it.
 
 use super::client::{Client, reading};
 use super::{HOT, IMPLEMENTATION_SPECIFIC_ERROR, add_subscription, api, assert_error, await_format_7, put_rule};
-use rollcall_test_cluster::Cluster;
+use rollcall_test_cluster::{Cluster, deadline, http::Response};
 use serde_json::{Value, json};
 
 /// Every refusal names the setting that can keep a cluster from adopting the format.
@@ -21,7 +21,24 @@ fn rules() -> [(&'static str, Value); 2] {
     ]
 }
 
-/// Asserts that this node refuses each feature and explains why.
+/// Returns true if the cluster's release has format 7, and then waits for its adoption.
+pub(crate) fn has_format_7(cluster: &Cluster) -> bool {
+    let is_known = api(cluster, 0, "GET", "enhancement-rules", &Value::Null).status == 200;
+    if is_known {
+        await_format_7(cluster);
+    }
+    is_known
+}
+
+fn put_user_limits(cluster: &Cluster, place: usize) -> Response {
+    api(cluster, place, "PUT", "user-limits/gate", &json!({"username": "gate", "queue_messages": 1}))
+}
+
+pub(crate) fn assert_format_8_refused(cluster: &Cluster, place: usize) {
+    assert_error(&put_user_limits(cluster, place), 409, HINT);
+}
+
+/// Asserts that this node refuses each feature of format 7 and explains why.
 pub(crate) fn assert_refused(cluster: &Cluster, place: usize) {
     let mut client = Client::persistent(cluster, place, "gate-refused");
     let (code, reason) = client.try_subscribe("gate/data", 1, &[HOT]);
@@ -43,6 +60,10 @@ pub(crate) fn assert_available(cluster: &Cluster) {
     for (path, rule) in rules() {
         put_rule(cluster, path, &rule);
     }
+    deadline::until("format 8 is adopted", super::WITHIN, || {
+        let response = put_user_limits(cluster, 0);
+        if matches!(response.status, 200 | 201) { Ok(()) } else { Err(response.text()) }
+    });
     put_rule(cluster, "device-identities/gate", &json!({}));
     let mut automatic = Client::clean(cluster, 0, "gate-auto");
     let mut conditional = Client::persistent(cluster, 1, "gate-conditional").subscribed("gate/data", 1, &[HOT]);
