@@ -61,6 +61,7 @@ impl PeerServer {
         match decode(request)? {
             PeerRequest::Reserved0 | PeerRequest::Reserved2 => Err("unsupported session request".to_owned()),
             PeerRequest::Flush { to } => {
+                self.inboxes.routing.wait().await;
                 if let Some(links) = self.peer_client.links.as_ref() {
                     links.flush(to).await;
                 }
@@ -68,6 +69,7 @@ impl PeerServer {
             }
             PeerRequest::TagMessages { filters, to } => {
                 self.inboxes.tagger.start(&filters);
+                self.inboxes.routing.wait().await;
                 if let Some(links) = self.peer_client.links.as_ref() {
                     links.flush(to).await;
                 }

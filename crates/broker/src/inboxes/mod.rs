@@ -4,12 +4,13 @@
 pub(crate) mod pressure;
 pub(crate) mod queries;
 pub(crate) mod readers;
+pub(crate) mod routing_barrier;
 pub(crate) mod tagging;
 pub(crate) mod write;
 
 use crate::{
     client_session::inbox_link::GroupLink,
-    inboxes::{readers::GroupReaders, tagging::MessageTagger},
+    inboxes::{readers::GroupReaders, routing_barrier::RoutingBarrier, tagging::MessageTagger},
     resources::Resources,
     session_events::SessionEvents,
     subscriptions::Subscriptions,
@@ -24,6 +25,7 @@ pub(crate) struct Inboxes {
     lease: Arc<dyn LeaseGate>,
     subscriptions: Arc<Subscriptions>,
     session_events: Arc<SessionEvents>,
+    pub(crate) routing: RoutingBarrier,
     pub(crate) tagger: MessageTagger,
     pub(crate) log: Option<Arc<dyn InboxLog>>,
     pub(crate) groups: BTreeMap<InboxGroup, Arc<GroupReaders>>,
@@ -41,6 +43,7 @@ impl Inboxes {
             lease: resources.lease.clone(),
             subscriptions: resources.subscriptions.clone(),
             session_events: session_events.clone(),
+            routing: RoutingBarrier::new(),
             tagger: MessageTagger::new(),
             log: inbox_log,
             groups,

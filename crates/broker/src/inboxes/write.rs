@@ -20,6 +20,7 @@ impl Inboxes {
     /// Waits until the messages that this node has accepted so far are in their inbox groups, or until
     /// [`FLUSH_TIMEOUT`] passes.
     pub(crate) async fn flush_writes(&self) {
+        self.routing.wait().await;
         if let Some(log) = self.bootstrapped_log() {
             let _ = timeout(FLUSH_TIMEOUT, log.flush()).await;
         }

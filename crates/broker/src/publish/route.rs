@@ -44,6 +44,7 @@ impl Publisher {
     /// Step 6: Routes the message to all subscribers. If it must wait for expensive conditions first, it does so in the
     /// background, so that the client's connection is still read.
     pub(super) fn route<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PublishProgress {
+        let _routing = self.inboxes.routing.enter();
         let tagged = self.inboxes.tagger.tag(message);
         let message = tagged.as_ref().unwrap_or(message);
         let (publisher, unrouted) = (Some(from.client_id()), &self.delivery.unrouted);
@@ -84,7 +85,12 @@ impl Publisher {
     fn route_in_turn<O: Origin>(self: &Arc<Self>, from: &O, message: &Arc<Message>) -> PreDispatchFuture {
         let (this, from, message) = (self.clone(), from.clone(), message.clone());
         PreDispatchFuture(Box::pin(async move {
-            this.evaluator.run(&message, Some(from.client_id()), |fields| this.try_route(&from, fields)).await
+            this.evaluator
+                .run(&message, Some(from.client_id()), |fields| {
+                    let _routing = this.inboxes.routing.enter();
+                    this.try_route(&from, fields)
+                })
+                .await
         }))
     }
 

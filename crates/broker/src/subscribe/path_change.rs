@@ -95,6 +95,7 @@ impl SubscribeHandler {
             let is_known = written.await;
             if paths.into_inbox {
                 this.peer_client.broadcast(|me| PeerRequest::Flush { to: me }, FLUSH_TIMEOUT).await;
+                this.inboxes.routing.wait().await;
                 this.subscriptions.finish_switch_to_inbox(&session, &filters);
             }
             Some(is_known)
