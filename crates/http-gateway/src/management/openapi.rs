@@ -203,7 +203,7 @@ fn error_statuses(method: &Method, operation: &Operation) -> Vec<StatusCode> {
     }
     // The history may be off, and a time range may be invalid.
     let searches_history = parameters().any(|parameter| parameter.name == "to");
-    if names_something || searches_history {
+    if names_something || searches_history || operation.responses.responses.contains_key("404") {
         statuses.push(StatusCode::NOT_FOUND);
     }
     if changes {

@@ -73,7 +73,10 @@ struct PolicyImpact {
     post,
     path = "/api/v1/policy-changes",
     request_body = GivenPolicyChange,
-    responses((status = 200, description = "success", body = PolicyChangeResult)),
+    responses(
+        (status = 200, description = "success", body = PolicyChangeResult),
+        (status = 404, description = "no such policy"),
+    ),
 )]
 pub(in crate::management) async fn change(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     reject_dry_run_parameter(request)?;
