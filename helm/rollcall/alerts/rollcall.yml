@@ -119,7 +119,7 @@ groups:
           summary: "The limit {{ $labels.kind }} has been exceeded for ten minutes"
           description: Traffic above the limit is rejected, throttled or dropped. See the limits in the configuration reference.
       - alert: RollcallMessagesDropped
-        expr: sum by (cluster, node, reason) (rate(rollcall_messages_dropped_total{reason=~"queue_full|peer_queue_full|peer_item_unreadable|no_member|retained_unavailable|retained_limit|events_full"}[5m])) > 0
+        expr: sum by (cluster, node, reason) (rate(rollcall_messages_dropped_total{reason=~"queue_full|peer_queue_full|peer_item_unreadable|no_member|retained_unavailable|retained_limit|events_full|publisher_gone"}[5m])) > 0
         for: 10m
         labels:
           severity: warning
