@@ -11,7 +11,7 @@ use crate::{
     response::{json, uncached_response},
 };
 use actix_http::{ConnectionType, Method, Request, Response, StatusCode};
-use actix_web::dev::{AppConfig, Service, ServiceFactory};
+use actix_web::dev::{Service, ServiceFactory};
 use bytes::Bytes;
 use rollcall_contracts::ReadinessReport;
 use rollcall_quota::{FileBudget, SocketKind};
@@ -38,12 +38,12 @@ pub(crate) struct AdminFactory {
 impl ServiceFactory<Request> for AdminFactory {
     type Response = Response<Body>;
     type Error = actix_web::Error;
-    type Config = AppConfig;
+    type Config = ();
     type Service = AdminService;
     type InitError = ();
     type Future = Ready<Result<AdminService, ()>>;
 
-    fn new_service(&self, _: AppConfig) -> Self::Future {
+    fn new_service(&self, (): ()) -> Self::Future {
         ready(Ok(AdminService {
             worker: Rc::new(WorkerThread::new(&self.data_plane)),
             probes: self.probes.clone(),

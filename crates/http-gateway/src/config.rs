@@ -51,9 +51,9 @@ pub struct GatewayConfig {
     /// data plane does not fail the health probes.
     pub workers: usize,
     /// Maximum number of data plane connections, divided evenly among the workers. Further connections wait in the
-    /// listen backlog.
+    /// listen backlog until an idle one is evicted.
     pub connections_max: usize,
-    /// The open files that the gateway shares with the broker. A connection beyond them gets 503.
+    /// The open files that the gateway shares with the broker. A connection beyond them evicts an idle one, or gets 503.
     pub files: Arc<FileBudget>,
     /// Timeout for the head of a connection's first request. The client gets 408 when it expires.
     pub request_head_timeout: Duration,

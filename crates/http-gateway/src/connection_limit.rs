@@ -1,33 +1,234 @@
-//! Counts HTTP connections in the node's budget of open files, and closes those that exceed it. A listener with TLS
-//! never does, because it accepts no more than its reserve.
+//! Limits the connections of one port. A full port evicts the connection that has been idle the longest.
 
-use actix_http::Extensions;
-use actix_web::rt::net::TcpStream;
-use rollcall_quota::{FileBudget, SocketKind};
-use rustix::net::{RecvFlags, SendFlags, Shutdown};
-use std::{any::Any, sync::Arc};
+use parking_lot::Mutex;
+use rollcall_quota::{FileBudget, FileCharge, SocketKind};
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    rc::Rc,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::sync::Notify;
 
-const REJECTION_BODY: &str = concat!(
-    r#"{"type":"about:blank","title":"Service Unavailable","status":503,"#,
-    r#""detail":"this node has reached its limit of open files; retry later or use another node","code":"busy"}"#,
-);
-/// How much of a rejected connection's request is discarded. The rest does not parse as a request.
-const DISCARDED_BYTES_MAX: usize = 16 * 1024;
+/// How long a client of a full port has to send its first byte.
+const SILENT_GRACE: Duration = Duration::from_millis(50);
+/// How long a client of a full port has to send a request. Without it, active clients would evict each other.
+const REQUEST_GRACE: Duration = Duration::from_millis(500);
+const EVICTION_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Counts a new connection until it closes, or rejects it. actix cannot refuse a connection, but drops one whose socket
-/// is shut down. Socket errors are ignored, because they mean that the connection is closed already.
-pub(crate) fn admit(files: &Arc<FileBudget>, kind: SocketKind, connection: &dyn Any, of_connection: &mut Extensions) {
-    if let Some(charge) = files.try_charge(kind) {
-        of_connection.insert(charge);
-    } else if let Some(socket) = connection.downcast_ref::<TcpStream>() {
-        let response = format!(
-            "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 1\r\n\
-             content-type: application/problem+json\r\ncontent-length: {}\r\n\r\n{REJECTION_BODY}",
-            REJECTION_BODY.len()
-        );
-        let _ = rustix::net::send(socket, response.as_bytes(), SendFlags::empty());
-        let _ = rustix::net::shutdown(socket, Shutdown::Both);
-        // A request that has already arrived must not be executed after the rejection.
-        let _ = rustix::net::recv(socket, &mut [0; DISCARDED_BYTES_MAX], RecvFlags::empty());
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Silent,
+    /// In the TLS handshake or the head of the first request.
+    Starting,
+    KeepAlive,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shortage {
+    /// The listener has stopped accepting. New connections can wait in the backlog.
+    Slots,
+    /// An accepted socket exceeds the budget, so it cannot wait.
+    Files,
+}
+
+impl Phase {
+    fn grace(self, shortage: Shortage) -> Duration {
+        match (self, shortage) {
+            (Phase::Silent | Phase::KeepAlive, Shortage::Files) => Duration::ZERO,
+            (Phase::Silent, Shortage::Slots) => SILENT_GRACE,
+            (Phase::Starting, _) | (Phase::KeepAlive, Shortage::Slots) => REQUEST_GRACE,
+        }
+    }
+}
+
+/// Shared by the workers of a port.
+pub(crate) struct ConnectionLimit {
+    files: Arc<FileBudget>,
+    kind: SocketKind,
+    /// The number of connections at which the listener stops accepting.
+    slots: usize,
+    state: Mutex<State>,
+}
+
+/// When a connection became idle, and its id.
+type IdleKey = (Instant, u64);
+
+#[derive(Default)]
+struct State {
+    open: usize,
+    last_id: u64,
+    idle: BTreeMap<IdleKey, (Phase, Arc<Notify>)>,
+}
+
+impl State {
+    /// Asks the longest-idle connection to close. Returns false if none may be evicted.
+    fn evict(&mut self, shortage: Shortage) -> bool {
+        let now = Instant::now();
+        let oldest = self.idle.iter().find(|((since, _), (phase, _))| *since + phase.grace(shortage) <= now);
+        let key = oldest.map(|(key, _)| *key);
+        let Some((_, eviction)) = key.and_then(|key| self.idle.remove(&key)) else { return false };
+        eviction.notify_one();
+        true
+    }
+}
+
+impl ConnectionLimit {
+    pub(crate) fn new(files: Arc<FileBudget>, kind: SocketKind, slots: usize) -> Self {
+        ConnectionLimit { files, kind, slots, state: Mutex::default() }
+    }
+
+    /// Counts a new connection. Returns `None` if no file is free and no connection may be evicted.
+    pub(crate) fn admit(self: &Arc<Self>) -> Option<Rc<Connection>> {
+        let mut state = self.state.lock();
+        let charge = match self.files.try_charge(self.kind) {
+            Some(charge) => charge,
+            None if state.evict(Shortage::Files) => self.files.charge(self.kind),
+            None => return None,
+        };
+        state.open += 1;
+        state.last_id += 1;
+        let connection = Connection {
+            limit: Arc::clone(self),
+            id: state.last_id,
+            phase: Cell::new(Phase::Silent),
+            idle_since: Cell::new(Instant::now()),
+            busy_guards: Cell::new(0),
+            eviction: Arc::default(),
+            _charge: charge,
+        };
+        drop(state);
+        connection.mark_idle();
+        Some(Rc::new(connection))
+    }
+}
+
+/// One connection, counted until it is dropped.
+pub(crate) struct Connection {
+    limit: Arc<ConnectionLimit>,
+    id: u64,
+    phase: Cell<Phase>,
+    idle_since: Cell<Instant>,
+    busy_guards: Cell<usize>,
+    eviction: Arc<Notify>,
+    _charge: FileCharge,
+}
+
+/// Protects a connection from eviction until it is dropped.
+pub(crate) struct BusyGuard(Rc<Connection>);
+
+impl Connection {
+    /// Only the first byte counts, so that a client cannot avoid eviction by sending slowly.
+    pub(crate) fn record_input(&self) {
+        if self.phase.get() == Phase::Silent {
+            self.phase.set(Phase::Starting);
+            self.mark_idle();
+        }
+    }
+
+    pub(crate) fn mark_busy(self: &Rc<Self>) -> BusyGuard {
+        self.phase.set(Phase::KeepAlive);
+        if self.busy_guards.replace(self.busy_guards.get() + 1) == 0 {
+            self.limit.state.lock().idle.remove(&self.key());
+        }
+        BusyGuard(Rc::clone(self))
+    }
+
+    /// Completes when the caller must close the connection.
+    pub(crate) async fn evicted(&self) {
+        loop {
+            self.eviction.notified().await;
+            let mut state = self.limit.state.lock();
+            if self.busy_guards.get() == 0 && !state.idle.contains_key(&self.key()) {
+                return;
+            }
+            // The client became active after it was chosen.
+            state.evict(Shortage::Files);
+        }
+    }
+
+    /// If this connection took the listener's last slot, frees one for the next client. Never completes.
+    pub(crate) async fn free_a_slot(&self) {
+        while self.evict_if_in_last_slot() {
+            tokio::time::sleep(EVICTION_RETRY_INTERVAL).await;
+        }
+        std::future::pending::<()>().await;
+    }
+
+    fn evict_if_in_last_slot(&self) -> bool {
+        let mut state = self.limit.state.lock();
+        let is_in_last_slot = state.last_id == self.id && state.open >= self.limit.slots;
+        if is_in_last_slot {
+            state.evict(Shortage::Slots);
+        }
+        is_in_last_slot
+    }
+
+    fn mark_idle(&self) {
+        self.limit.state.lock().idle.insert(self.key(), (self.phase.get(), Arc::clone(&self.eviction)));
+    }
+
+    fn key(&self) -> IdleKey {
+        (self.idle_since.get(), self.id)
+    }
+}
+
+impl Drop for BusyGuard {
+    fn drop(&mut self) {
+        let connection = &self.0;
+        if connection.busy_guards.replace(connection.busy_guards.get() - 1) == 1 {
+            connection.idle_since.set(Instant::now());
+            connection.mark_idle();
+        }
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let mut state = self.limit.state.lock();
+        state.open -= 1;
+        state.idle.remove(&self.key());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    /// Returns a port that has no free file, and its connections.
+    fn full_port() -> (Arc<ConnectionLimit>, [Rc<Connection>; 2]) {
+        let limit = Arc::new(ConnectionLimit::new(Arc::new(FileBudget::new(8)), SocketKind::Http, 100));
+        let connections = [limit.admit().unwrap(), limit.admit().unwrap()];
+        (limit, connections)
+    }
+
+    fn evicted(connections: &[Rc<Connection>; 2]) -> [bool; 2] {
+        connections.each_ref().map(|connection| connection.evicted().now_or_never().is_some())
+    }
+
+    #[test]
+    fn the_longest_idle_connection_is_evicted() {
+        let (limit, connections) = full_port();
+        drop(connections[0].mark_busy());
+        assert!(limit.admit().is_some());
+        assert_eq!(evicted(&connections), [false, true]);
+    }
+
+    #[test]
+    fn a_new_connection_is_rejected_while_all_others_are_busy() {
+        let (limit, connections) = full_port();
+        let _requests = connections.each_ref().map(Connection::mark_busy);
+        drop(connections[0].mark_busy());
+        assert!(limit.admit().is_none());
+    }
+
+    #[test]
+    fn a_request_that_arrives_during_an_eviction_passes_it_to_the_next_connection() {
+        let (limit, connections) = full_port();
+        let _new = limit.admit().unwrap();
+        let _request = connections[0].mark_busy();
+        assert_eq!(evicted(&connections), [false, true]);
     }
 }

@@ -4,13 +4,11 @@
 use crate::{
     admin::AdminFactory,
     config::{Dependencies, GatewayConfig, Listen, Probes},
-    connection_limit,
     data_plane::worker::WorkerFactory,
     error::GatewayError,
-    request::{client_certificate, connection_number},
+    server::{self, Listener, PortSettings},
 };
 use actix_web::{
-    HttpServer,
     dev::{Server, ServerHandle},
     rt::System,
 };
@@ -22,15 +20,12 @@ use std::{
     net::{SocketAddr, TcpListener},
     sync::{Arc, OnceLock, mpsc},
     thread::{self, JoinHandle},
-    time::Duration,
 };
 
 /// The listen backlog: the number of connections that the kernel queues until they are accepted.
 const BACKLOG: u32 = 4096;
 /// A small limit suffices, because the admin listener mainly serves probes and metric scrapes.
 const ADMIN_CONNECTIONS_MAX: usize = 1024;
-/// How long to wait for a client to close its side of a connection before dropping the connection.
-const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The addresses on which a running gateway listens.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -173,7 +168,6 @@ fn open(
 ) -> Result<StartedServers, GatewayError> {
     let factory = WorkerFactory::new(&config, parts);
     let data_plane = factory.clone();
-    // Do all fallible work first, because starting a server cannot be undone.
     let http = config.http.map(open_listener).transpose()?;
     let https = config.https.map(|(listen, tls)| Ok::<_, GatewayError>((open_listener(listen)?, tls))).transpose()?;
     let admin = config.admin.map(open_listener).transpose()?;
@@ -182,71 +176,31 @@ fn open(
         https: https.as_ref().map(|((_, address), _)| *address),
         admin: admin.as_ref().map(|(_, address)| *address),
     };
-    let shutdown_s = config.shutdown_timeout.as_secs().max(1);
-    let mut status_server = None;
-
-    if http.is_some() || https.is_some() {
-        let workers = match config.workers {
+    let settings = PortSettings {
+        kind: SocketKind::Http,
+        workers: match config.workers {
             0 => thread::available_parallelism().map_or(1, usize::from).div_ceil(2),
             workers => workers,
-        };
-        let certificates = https.as_ref().map(|(_, certificates)| Arc::clone(certificates));
-        let files = config.files.clone();
-        let connections_max = config.connections_max.min(files.listener_max(SocketKind::Http, https.is_some()));
-        let mut server = HttpServer::new(move || factory.clone())
-            .workers(workers)
-            .on_connect(move |connection, of_connection| {
-                connection_limit::admit(&files, SocketKind::Http, connection, of_connection);
-                connection_number::assign(of_connection);
-                if let Some(certificates) = &certificates {
-                    client_certificate::store_for_connection(certificates, connection, of_connection);
-                }
-            })
-            .max_connections((connections_max / workers).max(1))
-            .keep_alive(config.keep_alive)
-            .client_request_timeout(config.request_head_timeout)
-            .client_disconnect_timeout(DISCONNECT_TIMEOUT)
-            .tls_handshake_timeout(config.request_head_timeout)
-            .tcp_nodelay(true)
-            .shutdown_timeout(shutdown_s)
-            .disable_signals();
-        if let Some((listener, _)) = http {
-            server = server.listen(listener).map_err(GatewayError::Listener)?;
-        }
-        if let Some(((listener, _), certificates)) = https {
-            // Actix adds its ALPN protocols (`h2`, `http/1.1`) to this copy of the configuration.
-            let tls = certificates.server_config().as_ref().clone();
-            server = server.listen_rustls_0_23(listener, tls).map_err(GatewayError::Listener)?;
-        }
-        status_server = Some(server);
+        },
+        connections_max: config.connections_max,
+        keep_alive: config.keep_alive,
+        request_head_timeout: config.request_head_timeout,
+        shutdown_timeout: config.shutdown_timeout,
+    };
+    let http: Option<Listener> = http.map(|(listener, _)| (listener, None));
+    let https: Option<Listener> = https.map(|((listener, _), certificates)| (listener, Some(certificates)));
+    let listeners: Vec<Listener> = http.into_iter().chain(https).collect();
+    let mut servers = Vec::new();
+    if !listeners.is_empty() {
+        servers.push(server::build(settings, &config.files, listeners, factory).map_err(GatewayError::Listener)?);
     }
-
-    let mut admin_server = None;
     if let Some((listener, _)) = admin {
         let factory = AdminFactory { data_plane, probes, files: config.files.clone() };
-        let files = config.files.clone();
-        let connections_max = files.listener_max(SocketKind::Admin, config.admin_tls.is_some());
-        let server = HttpServer::new(move || factory.clone())
-            .workers(1)
-            .on_connect(move |connection, of_connection| {
-                connection_limit::admit(&files, SocketKind::Admin, connection, of_connection);
-            })
-            .max_connections(connections_max.min(ADMIN_CONNECTIONS_MAX))
-            .keep_alive(config.keep_alive)
-            .client_request_timeout(config.request_head_timeout)
-            .client_disconnect_timeout(DISCONNECT_TIMEOUT)
-            .tls_handshake_timeout(config.request_head_timeout)
-            .shutdown_timeout(shutdown_s)
-            .disable_signals();
-        let server = match config.admin_tls {
-            Some(certificates) => {
-                server.listen_rustls_0_23(listener, certificates.server_config_without_client_auth().as_ref().clone())
-            }
-            None => server.listen(listener),
-        };
-        admin_server = Some(server.map_err(GatewayError::Listener)?);
+        let settings =
+            PortSettings { kind: SocketKind::Admin, workers: 1, connections_max: ADMIN_CONNECTIONS_MAX, ..settings };
+        let listeners = vec![(listener, config.admin_tls)];
+        servers.push(server::build(settings, &config.files, listeners, factory).map_err(GatewayError::Listener)?);
     }
-    let servers = status_server.map(HttpServer::run).into_iter().chain(admin_server.map(HttpServer::run)).collect();
     Ok(StartedServers { addresses, servers })
 }
 

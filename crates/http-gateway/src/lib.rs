@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod activity;
 mod admin;
 mod body;
 mod config;
@@ -28,6 +29,7 @@ mod permits;
 mod reference_test;
 mod request;
 mod response;
+mod server;
 
 pub use config::{Dependencies, GatewayConfig, Listen, Probes, PublishLimits, RenderMetrics};
 pub use error::GatewayError;

@@ -85,8 +85,8 @@ impl FileBudget {
         FileBudget { pool: self.pool - https_files, https_files, ..self }
     }
 
-    /// Returns the limit of an HTTP listener. With TLS, a socket is counted only after its handshake, so the listener
-    /// must stay within its reserve. Otherwise it may also use half of the pool.
+    /// Returns the limit of an HTTP listener. A socket is counted only when a worker receives it. TLS handshakes delay
+    /// the workers, so such a listener must stay within its reserve. Others may also use half of the pool.
     #[must_use]
     pub fn listener_max(&self, kind: SocketKind, has_tls: bool) -> usize {
         self.reserve(kind) + if has_tls { 0 } else { self.pool / 2 }

@@ -28,7 +28,7 @@ use crate::{
     },
 };
 use actix_http::{ConnectionType, Method, Request, Response};
-use actix_web::dev::{AppConfig, Service, ServiceFactory};
+use actix_web::dev::{Service, ServiceFactory};
 use bytes::Bytes;
 use rollcall_cluster::Network;
 use rollcall_contracts::{Account, ConnectPermission, StatusError, trace};
@@ -124,12 +124,12 @@ impl WriteLimits {
 impl ServiceFactory<Request> for WorkerFactory {
     type Response = Response<Body>;
     type Error = actix_web::Error;
-    type Config = AppConfig;
+    type Config = ();
     type Service = DataPlaneService;
     type InitError = ();
     type Future = Ready<Result<DataPlaneService, ()>>;
 
-    fn new_service(&self, _: AppConfig) -> Self::Future {
+    fn new_service(&self, (): ()) -> Self::Future {
         ready(Ok(DataPlaneService(Rc::new(WorkerThread::new(self)))))
     }
 }

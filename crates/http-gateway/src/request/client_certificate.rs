@@ -3,14 +3,12 @@
 
 use crate::{config::Dependencies, in_runtime::InRuntime};
 use actix_http::Extensions;
-use actix_tls::accept::rustls_0_23::TlsStream;
-use actix_web::rt::net::TcpStream;
 use parking_lot::Mutex;
 use rollcall_contracts::{Account, AccountOrigin, AuthError, ClientCertificate, PresentedCredentials, SourceAddress};
 use rollcall_tls::Certificates;
 use rollcall_types::ClientId;
+use rustls::ServerConnection;
 use std::{
-    any::Any,
     pin::pin,
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
@@ -33,9 +31,11 @@ struct CachedAccount {
 }
 
 /// Stores the client certificate in the connection's extensions after the TLS handshake.
-pub(crate) fn store_for_connection(certificates: &Certificates, connection: &dyn Any, of_connection: &mut Extensions) {
-    let Some(stream) = connection.downcast_ref::<TlsStream<TcpStream>>() else { return };
-    let (_, session) = stream.get_ref();
+pub(crate) fn store_for_connection(
+    certificates: &Certificates,
+    session: &ServerConnection,
+    of_connection: &mut Extensions,
+) {
     let certificate = match certificates.admit(session.server_name(), session.peer_certificates()) {
         Ok(admitted) if admitted.certificate.is_none() => return,
         Ok(admitted) => admitted.certificate,

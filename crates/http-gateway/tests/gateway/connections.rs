@@ -207,3 +207,27 @@ fn a_starting_node_answers_probes_and_refuses_queries_until_its_parts_are_there(
     assert_eq!(http.ask("GET", PATH, GOOD).status(), 200, "on the same connection");
     runtime.block_on(gateway.stop());
 }
+
+#[test]
+fn a_full_port_evicts_idle_connections_but_not_a_stream() {
+    let long = Duration::from_secs(600);
+    let running = start_with(GatewayConfig {
+        connections_max: 4,
+        keep_alive: long,
+        request_head_timeout: long,
+        ..GatewayConfig::default()
+    });
+    let mut stream = running.connect();
+    stream.send(format!("GET /presence/events HTTP/1.1\r\nHost: x\r\n{GOOD}\r\n"));
+    assert_eq!(stream.head().status(), 200);
+    let mut silent: Vec<_> = (0..8).map(|_| running.connect()).collect();
+    let mut kept_alive = Vec::new();
+    for _ in 0..5 {
+        let mut connection = running.connect();
+        assert_eq!(connection.ask("GET", PATH, GOOD).status(), 200);
+        kept_alive.push(connection);
+    }
+    assert!(silent[0].ends() && kept_alive[0].ends());
+    running.world.feeds.apply(0, &[("late-device", None)]);
+    stream.read_past("late-device");
+}

@@ -30,6 +30,10 @@ struct Secured {
 }
 
 fn start() -> Secured {
+    start_with(GatewayConfig::default())
+}
+
+fn start_with(config: GatewayConfig) -> Secured {
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let (cert_file, key_file) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
@@ -41,7 +45,7 @@ fn start() -> Secured {
     let world = World::new();
     *world.otherwise.lock().unwrap() = Ok(online());
     let https = loopback().map(|listen| (listen, tls));
-    let config = GatewayConfig { https, workers: 1, ..GatewayConfig::default() };
+    let config = GatewayConfig { https, workers: 1, ..config };
     let gateway = launch(config, &world, &runtime).unwrap();
     Secured { world, gateway, runtime, certificate: issued.cert.der().clone(), folder }
 }
@@ -195,4 +199,18 @@ fn a_changed_certificate_is_shown_without_a_restart() {
         assert!(asked.elapsed() < DEADLINE, "the new certificate is not shown");
         std::thread::sleep(Duration::from_millis(20));
     }
+}
+
+#[test]
+fn sockets_that_start_no_handshake_do_not_block_a_query() {
+    let secured = start_with(GatewayConfig {
+        connections_max: 4,
+        request_head_timeout: DEADLINE * 2,
+        ..GatewayConfig::default()
+    });
+    let _silent: Vec<_> = (0..12).map(|_| TcpStream::connect(address(&secured)).unwrap()).collect();
+    let session = ClientConnection::new(client(&secured, &rustls::version::TLS13, &[]), localhost()).unwrap();
+    let socket = TcpStream::connect(address(&secured)).unwrap();
+    socket.set_read_timeout(Some(DEADLINE)).unwrap();
+    assert_eq!(Connection::over(StreamOwned::new(session, socket)).ask("GET", PATH, GOOD).status(), 200);
 }

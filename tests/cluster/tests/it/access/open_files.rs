@@ -52,13 +52,19 @@ fn a_node_at_its_file_limit_rejects_the_excess_and_serves_peers_and_queries() {
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         (!response.contains("connection: close")).then_some(socket)
     };
+    let _silent: Vec<_> = (0..40).map(|_| TcpStream::connect(cluster.nodes[0].addresses.admin).unwrap()).collect();
     let _kept_alive: Vec<_> = (0..40).map(probe).collect();
 
-    let mut requests: Vec<_> = (0..70).map(|_| TcpStream::connect(http).unwrap()).collect();
-    let (last, mut response) = (requests.last_mut().unwrap(), String::new());
-    last.set_read_timeout(Some(TIMEOUT)).unwrap();
-    last.read_to_string(&mut response).unwrap();
-    assert!(response.starts_with("HTTP/1.1 503") && response.contains("open files"), "{response}");
+    let silent: Vec<_> = (0..70).map(|_| TcpStream::connect(http).unwrap()).collect();
+    silent.iter().for_each(|socket| socket.set_nonblocking(true).unwrap());
+    deadline::until("a silent connection is evicted", TIMEOUT, || {
+        silent
+            .iter()
+            .any(|socket| matches!(socket.peek(&mut [0]), Ok(0)))
+            .then_some(())
+            .ok_or("all are open".to_owned())
+    });
+    cluster.assert_online(&[0], "d0", true);
     assert_eq!(total(&cluster, 0, "rollcall_accept_failures_total", "") as u64, 0);
 
     devices.pop().unwrap().disconnect().unwrap();

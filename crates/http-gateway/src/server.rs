@@ -1,0 +1,237 @@
+//! Builds the actix server of one port. actix-web's `HttpServer` does not fit, because it hides a socket until its TLS
+//! handshake has finished and cannot close a chosen connection.
+
+use crate::{
+    activity::{TrackedBody, TrackedSocket},
+    body::Body,
+    connection_limit::{Connection, ConnectionLimit},
+    request::{client_certificate, connection_number},
+};
+use actix_http::{Extensions, HttpService, Protocol, Request, Response};
+use actix_web::dev::{Server, Service, ServiceFactory, fn_factory, fn_service};
+use futures_util::{FutureExt, TryFutureExt, future::LocalBoxFuture};
+use rollcall_quota::{FileBudget, SocketKind};
+use rollcall_tls::Certificates;
+use rustix::net::{RecvFlags, SendFlags, Shutdown};
+use rustls::ServerConnection;
+use std::{
+    io,
+    net::{SocketAddr, TcpListener},
+    rc::Rc,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+    time::timeout,
+};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+
+/// How long to wait for a client to close its side of a connection before dropping the connection.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const ALPN_HTTP_2: &[u8] = b"h2";
+const ALPN_HTTP_1: &[u8] = b"http/1.1";
+const REJECTION_BODY: &str = concat!(
+    r#"{"type":"about:blank","title":"Service Unavailable","status":503,"#,
+    r#""detail":"this node has reached its limit of open files; retry later or use another node","code":"busy"}"#,
+);
+/// How much of a rejected connection's request is read. Closing a socket with unread data resets the connection.
+const DISCARDED_BYTES_MAX: usize = 16 * 1024;
+
+/// A listening socket, with its certificates if it uses TLS.
+pub(crate) type Listener = (TcpListener, Option<Arc<Certificates>>);
+
+#[derive(Clone, Copy)]
+pub(crate) struct PortSettings {
+    pub(crate) kind: SocketKind,
+    pub(crate) workers: usize,
+    pub(crate) connections_max: usize,
+    pub(crate) keep_alive: Duration,
+    pub(crate) request_head_timeout: Duration,
+    pub(crate) shutdown_timeout: Duration,
+}
+
+/// Returns a server that starts when it is first polled.
+pub(crate) fn build<F>(
+    settings: PortSettings,
+    files: &Arc<FileBudget>,
+    listeners: Vec<Listener>,
+    handlers: F,
+) -> io::Result<Server>
+where
+    F: ServiceFactory<Request, Config = (), Response = Response<Body>, Error = actix_web::Error, InitError = ()>
+        + Clone
+        + Send
+        + 'static,
+{
+    let PortSettings { kind, workers, .. } = settings;
+    let has_tls = listeners.iter().any(|(_, certificates)| certificates.is_some());
+    let slots_per_worker = (settings.connections_max.min(files.listener_max(kind, has_tls)) / workers).max(1);
+    let limit = Arc::new(ConnectionLimit::new(Arc::clone(files), kind, slots_per_worker * workers));
+    let mut builder = Server::build()
+        .workers(workers)
+        .max_concurrent_connections(slots_per_worker)
+        .shutdown_timeout(settings.shutdown_timeout.as_secs().max(1))
+        .disable_signals();
+    for (listener, certificates) in listeners {
+        let (limit, handlers, signal) = (Arc::clone(&limit), handlers.clone(), builder.graceful_shutdown_signal());
+        let start_worker = move || {
+            let signal = signal.clone();
+            let shutdown: ShutdownSignal = Box::new(move || {
+                let signal = signal.clone();
+                async move { signal.notified().await }.boxed_local()
+            });
+            Acceptor::start(settings, Arc::clone(&limit), certificates.clone(), handlers.clone(), shutdown)
+        };
+        let name = listener.local_addr()?.to_string();
+        builder = builder
+            .listen(name, listener, move || fn_factory::<_, (), Acceptor, TcpStream, _, ()>(start_worker.clone()))?;
+    }
+    Ok(builder.run())
+}
+
+trait Transport: AsyncRead + AsyncWrite + Unpin {
+    fn parts(&self) -> (&TrackedSocket, Option<&ServerConnection>);
+}
+
+impl Transport for TrackedSocket {
+    fn parts(&self) -> (&TrackedSocket, Option<&ServerConnection>) {
+        (self, None)
+    }
+}
+
+impl Transport for TlsStream<TrackedSocket> {
+    fn parts(&self) -> (&TrackedSocket, Option<&ServerConnection>) {
+        let (socket, session) = self.get_ref();
+        (socket, Some(session))
+    }
+}
+
+type Stream = Box<dyn Transport>;
+type Established = (Stream, Protocol, Option<SocketAddr>);
+type ShutdownSignal = Box<dyn Fn() -> LocalBoxFuture<'static, ()>>;
+type ServeHttp = Rc<dyn Fn(Established) -> LocalBoxFuture<'static, ()>>;
+
+/// Serves the connections of one listener on one worker.
+#[derive(Clone)]
+struct Acceptor {
+    limit: Arc<ConnectionLimit>,
+    tls: Option<TlsAcceptor>,
+    handshake_timeout: Duration,
+    serve_http: ServeHttp,
+}
+
+impl Acceptor {
+    async fn start<F>(
+        settings: PortSettings,
+        limit: Arc<ConnectionLimit>,
+        certificates: Option<Arc<Certificates>>,
+        handlers: F,
+        shutdown: ShutdownSignal,
+    ) -> Result<Acceptor, ()>
+    where
+        F: ServiceFactory<Request, Config = (), Response = Response<Body>, Error = actix_web::Error, InitError = ()>
+            + 'static,
+    {
+        let tls = certificates.as_deref().map(|certificates| tls_acceptor(certificates, settings.kind));
+        let handler = Rc::new(handlers.new_service(()).await?);
+        let respond = move |request: Request| {
+            let busy = request.conn_data::<Rc<Connection>>().map(Connection::mark_busy);
+            let track = move |response: Response<Body>| response.map_body(|_, body| TrackedBody::new(body, busy));
+            Service::<Request>::call(&*handler, request).map_ok(track)
+        };
+        let factory = HttpService::<Stream, _, TrackedBody>::build()
+            .graceful_shutdown_signal(shutdown)
+            .keep_alive(settings.keep_alive)
+            .client_request_timeout(settings.request_head_timeout)
+            .client_disconnect_timeout(DISCONNECT_TIMEOUT)
+            .on_connect_ext(move |stream: &Stream, extensions: &mut Extensions| {
+                let (socket, session) = stream.parts();
+                extensions.insert(Rc::clone(&socket.connection));
+                if settings.kind == SocketKind::Http {
+                    connection_number::assign(extensions);
+                    if let (Some(certificates), Some(session)) = (&certificates, session) {
+                        client_certificate::store_for_connection(certificates, session, extensions);
+                    }
+                }
+            })
+            .finish::<_, TrackedBody>(fn_service::<_, _, Request, Response<TrackedBody>, actix_web::Error, ()>(
+                respond,
+            ));
+        let http = ServiceFactory::<Established>::new_service(&factory, ()).await?;
+        let serve_http: ServeHttp = Rc::new(move |established: Established| {
+            Service::<Established>::call(&http, established).map(drop).boxed_local()
+        });
+        Ok(Acceptor { limit, tls, handshake_timeout: settings.request_head_timeout, serve_http })
+    }
+
+    async fn accept(self, stream: TcpStream) {
+        let Some(connection) = self.limit.admit() else {
+            if self.tls.is_none() {
+                reject(&stream);
+            }
+            return;
+        };
+        // Biased, so that a request that has just arrived prevents the eviction.
+        tokio::select! {
+            biased;
+            () = self.serve(stream, Rc::clone(&connection)) => {}
+            () = connection.evicted() => {}
+            () = connection.free_a_slot() => {}
+        }
+    }
+
+    async fn serve(&self, stream: TcpStream, connection: Rc<Connection>) {
+        let _ = stream.set_nodelay(true);
+        let peer = stream.peer_addr().ok();
+        let socket = TrackedSocket::new(stream, connection);
+        let stream: Stream = match &self.tls {
+            Some(tls) => {
+                let Ok(Ok(stream)) = timeout(self.handshake_timeout, tls.accept(socket)).await else { return };
+                Box::new(stream)
+            }
+            None => Box::new(socket),
+        };
+        let is_http_2 = stream.parts().1.is_some_and(|session| session.alpn_protocol() == Some(ALPN_HTTP_2));
+        let protocol = if is_http_2 { Protocol::Http2 } else { Protocol::Http1 };
+        (self.serve_http)((stream, protocol, peer)).await;
+    }
+}
+
+impl Service<TcpStream> for Acceptor {
+    type Response = ();
+    type Error = ();
+    type Future = LocalBoxFuture<'static, Result<(), ()>>;
+
+    fn poll_ready(&self, _: &mut Context<'_>) -> Poll<Result<(), ()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&self, stream: TcpStream) -> Self::Future {
+        self.clone().accept(stream).unit_error().boxed_local()
+    }
+}
+
+fn tls_acceptor(certificates: &Certificates, kind: SocketKind) -> TlsAcceptor {
+    let mut config = match kind {
+        SocketKind::Admin => certificates.server_config_without_client_auth().as_ref().clone(),
+        _ => certificates.server_config().as_ref().clone(),
+    };
+    config.alpn_protocols.insert(0, ALPN_HTTP_2.to_vec());
+    config.alpn_protocols.insert(1, ALPN_HTTP_1.to_vec());
+    TlsAcceptor::from(Arc::new(config))
+}
+
+/// Sends 503 without waiting. Socket errors are ignored, because they mean that the connection is closed already.
+fn reject(socket: &TcpStream) {
+    let response = format!(
+        "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 1\r\n\
+         content-type: application/problem+json\r\ncontent-length: {}\r\n\r\n{REJECTION_BODY}",
+        REJECTION_BODY.len()
+    );
+    let _ = rustix::net::send(socket, response.as_bytes(), SendFlags::empty());
+    let _ = rustix::net::shutdown(socket, Shutdown::Both);
+    let _ = rustix::net::recv(socket, &mut [0; DISCARDED_BYTES_MAX], RecvFlags::empty());
+}
