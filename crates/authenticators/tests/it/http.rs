@@ -232,9 +232,15 @@ async fn restrictions_apply_or_the_client_is_rejected() {
     let AuthenticationResult::Accepted(account) = login(deny("eq a/b"), json!(9e9)).await else { panic!("rejected") };
     assert_eq!(account.own_rules.as_ref().unwrap().subscription_policies()[0].resources, ["a/b"]);
     assert_eq!(account.expires_at_ms, Some(9_000_000_000_000));
-    assert!(matches!(login(json!([]), Value::Null).await, AuthenticationResult::Accepted(_)));
+    let result = login(json!([]), json!("")).await;
+    assert!(matches!(result, AuthenticationResult::Accepted(account) if account.own_rules.is_none()));
+    let quoted = json!([{"permission": "allow", "action": "pub", "topic": "a", "qos": "0,1", "retain": "all"}]);
+    for acl in [deny("eq #"), json!({"pub": ["a"], "sub": null}), quoted] {
+        let result = login(acl, json!("9000000000")).await;
+        assert!(matches!(result, AuthenticationResult::Accepted(account) if account.own_rules.is_some()));
+    }
     assert_eq!(login(Value::Null, json!(1)).await, AuthenticationResult::Expired);
-    for acl in [deny("eq a/#"), json!({"pub": ["a"]}), json!([{}])] {
+    for acl in [json!({"deny": ["a"]}), json!({"pub": 1}), json!([{}])] {
         assert_eq!(login(acl, Value::Null).await, AuthenticationResult::Refused);
     }
     for (expire_at, expected) in [(0, None), (9_000_000_000_000_u64, Some(9_000_000_000_000))] {

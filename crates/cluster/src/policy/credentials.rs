@@ -1,7 +1,7 @@
 //! The ACL rules that credentials can carry.
 
-use super::rule::Rule;
-use super::{Action, Effect, Policy, PolicyError, RetainCondition};
+use super::rule::{LITERAL_PREFIX, Rule};
+use super::{Action, Effect, Policy, PolicyError, RESOURCES_MAX, RetainCondition};
 use serde::Deserialize;
 
 /// The compiled rules that came with a user's credentials. They are evaluated before the cluster's policies.
@@ -16,7 +16,7 @@ impl CredentialRules {
     ///
     /// Returns the first error. The caller must then reject the credentials instead of ignoring the invalid rule.
     pub fn compile(policies: &[Policy]) -> Result<Self, PolicyError> {
-        let rules = policies.iter().map(Rule::compile).collect::<Result<_, _>>()?;
+        let rules = policies.iter().map(Rule::compile_with_literals).collect::<Result<_, _>>()?;
         let subscription_policies =
             policies.iter().filter(|policy| policy.actions.contains(&Action::Sub)).cloned().collect();
         Ok(CredentialRules { rules, subscription_policies })
@@ -37,6 +37,36 @@ impl CredentialRules {
         }
         let policies: Vec<Policy> = claims.iter().enumerate().map(|(place, claim)| claim.to_policy(place)).collect();
         CredentialRules::compile(&policies)
+    }
+
+    /// Compiles rules that allow the listed topics and deny all others. Fails like [`CredentialRules::compile`].
+    pub fn allow_only(publish: &[String], subscribe: &[String], both: &[String]) -> Result<Self, PolicyError> {
+        let claim = |permission: Effect, action: AclAction, topics: &[String]| AclClaim {
+            permission,
+            action,
+            topics: OneOrMany::Many(topics.to_vec()),
+            qos: OneOrMany::default(),
+            retain: None,
+        };
+        let mut claims: Vec<AclClaim> = Vec::new();
+        for (action, topics) in
+            [(AclAction::Publish, publish), (AclAction::Subscribe, subscribe), (AclAction::All, both)]
+        {
+            claims.extend(topics.chunks(RESOURCES_MAX).map(|topics| claim(Effect::Allow, action, topics)));
+        }
+        claims.push(claim(Effect::Deny, AclAction::All, &[]));
+        let policies: Vec<Policy> = claims.iter().enumerate().map(|(place, claim)| claim.to_policy(place)).collect();
+        CredentialRules::compile(&policies)
+    }
+}
+
+/// Turns a literal without special characters into a pattern, so that a deny rule also covers wildcard subscriptions.
+fn strip_needless_prefix(topic: String) -> String {
+    match topic.strip_prefix(LITERAL_PREFIX) {
+        Some(plain) if !plain.contains(['+', '#', '*', '?', '{']) && !plain.starts_with(LITERAL_PREFIX) => {
+            plain.to_owned()
+        }
+        _ => topic,
     }
 }
 
@@ -101,7 +131,7 @@ impl AclClaim {
                 AclAction::Subscribe => vec![Action::Sub],
                 AclAction::All => vec![Action::Pub, Action::Sub],
             },
-            resources: self.topics.to_vec(),
+            resources: self.topics.to_vec().into_iter().map(strip_needless_prefix).collect(),
             client_id: None,
             username: None,
             ip: None,

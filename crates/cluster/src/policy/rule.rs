@@ -6,6 +6,9 @@ use super::{Action, Effect, PATTERN_BYTES_MAX, Policy, PolicyError, RESOURCES_MA
 use rollcall_expression::{ClientInfo, TextPattern, TopicPattern};
 use std::net::IpAddr;
 
+/// EMQX's marker of a topic in which wildcards and placeholders are plain text.
+pub(super) const LITERAL_PREFIX: &str = "eq ";
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Rule {
     pub(super) name: Box<str>,
@@ -20,8 +23,10 @@ pub(super) struct Rule {
     pub(super) network: Option<Network>,
     qos: [bool; 3],
     retain: RetainCondition,
-    /// The topic patterns that the rule applies to. An empty list matches every topic.
+    /// The topic patterns that the rule applies to. A rule without patterns and literals matches every topic.
     pub(super) resources: Vec<TopicPattern>,
+    /// Topics and filters that must match exactly. Only the rules of credentials have them.
+    literals: Vec<String>,
 }
 
 impl Rule {
@@ -55,7 +60,19 @@ impl Rule {
             qos,
             retain: policy.retain,
             resources: policy.resources.iter().map(|r| TopicPattern::parse(r)).collect::<Result<_, _>>()?,
+            literals: Vec::new(),
         })
+    }
+
+    /// Like [`Rule::compile`], but also understands [`LITERAL_PREFIX`].
+    pub(super) fn compile_with_literals(policy: &Policy) -> Result<Self, PolicyError> {
+        if policy.resources.len() > RESOURCES_MAX {
+            return Err(PolicyError::TooManyResources);
+        }
+        let literals = policy.resources.iter().filter_map(|topic| topic.strip_prefix(LITERAL_PREFIX));
+        let mut patterns = policy.clone();
+        patterns.resources.retain(|topic| !topic.starts_with(LITERAL_PREFIX));
+        Ok(Rule { literals: literals.map(str::to_owned).collect(), ..Rule::compile(&patterns)? })
     }
 
     pub(super) fn deny_all(policy: &Policy) -> Self {
@@ -71,6 +88,7 @@ impl Rule {
             qos: [true; 3],
             retain: RetainCondition::Both,
             resources: Vec::new(),
+            literals: Vec::new(),
         }
     }
 
@@ -90,8 +108,10 @@ impl Rule {
         self.qos[request.qos as usize]
             && (request.action == Action::Sub || self.retain.matches(request.retain))
             && match self.resources.as_slice() {
-                [] => self.is_default || self.effect == Effect::Deny || !topic.starts_with('$'),
-                patterns => patterns.iter().any(for_topic),
+                [] if self.literals.is_empty() => {
+                    self.is_default || self.effect == Effect::Deny || !topic.starts_with('$')
+                }
+                patterns => patterns.iter().any(for_topic) || self.literals.iter().any(|literal| literal == topic),
             }
     }
 

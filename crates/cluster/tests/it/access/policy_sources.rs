@@ -197,3 +197,28 @@ fn variables_stand_for_what_the_request_has() {
     let unknown = rule("r", Effect::Allow, &[Action::Pub], &["${Certificate.Issuer}"]);
     assert!(matches!(unknown.validate(), Err(PolicyError::UnknownVariable(_))));
 }
+
+#[test]
+fn eq_matches_only_the_same_text_and_an_allow_list_denies_the_rest() {
+    let policies = CompiledPolicies::new(&[], Effect::Allow);
+    let allow_list = CredentialRules::allow_only(&["up".into()], &["eq t/#".into()], &["both/+".into()]).unwrap();
+    let deny_literal = claims(
+        r#"[{"permission":"deny","action":"sub","topic":"eq t/+"},
+            {"permission":"allow","action":"sub","topic":"t/+"}]"#,
+    )
+    .unwrap();
+    for (rules, filter, allowed) in [
+        (&allow_list, "t/#", true),
+        (&allow_list, "both/a", true),
+        (&allow_list, "t/a", false),
+        (&allow_list, "up", false),
+        (&allow_list, "$SYS/a", false),
+        (&deny_literal, "t/+", false),
+        (&deny_literal, "t/a", true),
+    ] {
+        let stored = CredentialRules::compile(rules.subscription_policies()).unwrap();
+        let decision =
+            policies.decide(&AccessRequest { credential_rules: Some(&stored), ..request(Action::Sub, filter) });
+        assert_eq!((decision.allowed, decision.by), (allowed, DecidedBy::CredentialRules), "{filter}");
+    }
+}
