@@ -104,7 +104,7 @@ declare namespace Api {
   }
   interface UnreachablePolicy { name: string; shadowed_by: string[] }
   interface PolicyPreview {
-    order: string[]; unreachable: UnreachablePolicy[];
+    order: string[]; unreachable: UnreachablePolicy[]; with_share_prefix: string[];
     impact: {
       clients_checked: number; clients_affected: number; clients_losing_connect: number; clients_losing_publish: number;
       subscriptions_suspended: number; subscriptions_removed: number; subscriptions_resumed: number;

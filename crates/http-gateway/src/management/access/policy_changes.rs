@@ -14,7 +14,7 @@ use crate::{
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_cluster::{Condition, ManagedChange, PolicyChange, PolicyError, PolicySet, ProposedPolicies};
+use rollcall_cluster::{Condition, ManagedChange, Policy, PolicyChange, PolicyError, PolicySet, ProposedPolicies};
 use rollcall_contracts::ClusterPolicyImpact;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -44,6 +44,8 @@ struct PolicyChangeResult {
     /// The names of all policies after the change, in evaluation order.
     order: Vec<String>,
     unreachable: Vec<UnreachablePolicy>,
+    /// The policies with a resource that starts with `$share/`. Subscriptions are checked without that prefix.
+    with_share_prefix: Vec<String>,
     /// Null except in a dry run.
     impact: Option<PolicyImpact>,
 }
@@ -125,10 +127,16 @@ async fn apply(call: &Call<'_>, change: ManagedChange) -> Result<PolicyChangeRes
     let policies = call.read_state(|state| state.policies().to_vec())?;
     let unreachable = find_unreachable(&policies);
     Ok(PolicyChangeResult {
+        with_share_prefix: find_share_prefixes(&policies),
         order: policies.into_iter().map(|policy| policy.name).collect(),
         unreachable,
         impact: None,
     })
+}
+
+fn find_share_prefixes(policies: &[Policy]) -> Vec<String> {
+    let found = policies.iter().filter(|policy| policy.resources.iter().any(|topic| topic.starts_with("$share/")));
+    found.map(|policy| policy.name.clone()).collect()
 }
 
 async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<PolicyChangeResult, Problem> {
@@ -137,6 +145,7 @@ async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<PolicyChangeR
         call.read_state(|state| (state.stored_policies().to_vec(), state.policies_after(change)))?;
     let proposed = ProposedPolicies::new(&current, changed.map_err(|refusal| refusal_problem(&refusal))?);
     let (order, unreachable) = (proposed.names().map(str::to_owned).collect(), find_unreachable(&proposed.stored));
+    let with_share_prefix = find_share_prefixes(&proposed.stored);
     let ClusterPolicyImpact { total, unresponsive_nodes, is_complete } =
         call.in_runtime(call.deps.diagnostics.policy_impact(proposed)).await;
     let impact = PolicyImpact {
@@ -151,5 +160,5 @@ async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<PolicyChangeR
         complete: is_complete,
         unanswered: NodeNames::new(call).missing(&unresponsive_nodes),
     };
-    Ok(PolicyChangeResult { order, unreachable, impact: Some(impact) })
+    Ok(PolicyChangeResult { order, unreachable, with_share_prefix, impact: Some(impact) })
 }

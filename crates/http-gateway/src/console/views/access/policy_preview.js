@@ -15,7 +15,7 @@ export const dryRun = (change) => request("policy-changes", { method: "POST", bo
  * @param {string} name of the changed policy
  * @param {string} [note]
  */
-export function previewSummary({ order, unreachable, impact }, name, note) {
+export function previewSummary({ order, unreachable, with_share_prefix: withSharePrefix, impact }, name, note) {
   const count = (/** @type {number} */ value) => (value ? number(value) : null);
   const isHarmful = impact.clients_losing_connect + impact.clients_losing_publish + impact.subscriptions_suspended + impact.subscriptions_removed > 0;
   return html`
@@ -23,6 +23,7 @@ export function previewSummary({ order, unreachable, impact }, name, note) {
       <${Notice} tone=${isHarmful ? "warn" : "plain"}>Affected clients: ${number(impact.clients_affected)} of ${number(impact.clients_checked)}.<//>
       ${!impact.complete && html`<${Notice} tone="warn">Some clients could not be checked, so the counts may be too low.<//>`}
       ${note && html`<${Notice} tone="warn">${note}<//>`}
+      ${withSharePrefix.includes(name) && html`<${Notice} tone="warn">A resource never matches. Remove its prefix ${code("$share/GROUP/")}.<//>`}
       ${facts([
         ["Position", order.includes(name) ? `${order.indexOf(name) + 1} of ${order.length}` : null],
         ["May no longer connect", count(impact.clients_losing_connect)],
