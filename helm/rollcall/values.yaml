@@ -42,7 +42,7 @@ cluster:
 secrets:
   # -- Existing Secret with the keys `cluster-secret` and `admin-password`. If empty, the chart generates one at the first installation and keeps it. Required if you render the chart without cluster access (`helm template`, GitOps), because each rendering would generate new values. `admin-password` must be the current password of `admin`, because the hooks authenticate with it.
   existingSecret: ""
-  # -- Key of the Secret with the cluster secret in use. It must start with `cluster-secret`. The chart generates a missing key in its own Secret; see [Rotate the cluster secret](../../docs/operating/rotate-secret.md).
+  # -- Key of the Secret with the cluster secret in use. It must start with `cluster-secret`. Without `existingSecret`, the chart generates each additional key in a separate Secret; see [Rotate the cluster secret](../../docs/operating/rotate-secret.md).
   clusterSecretKey: cluster-secret
   # -- Key of the previous cluster secret, which the nodes also accept during a rotation.
   acceptedClusterSecretKey: ""

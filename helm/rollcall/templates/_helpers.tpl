@@ -104,6 +104,14 @@ externalTrafficPolicy: {{ .externalTrafficPolicy | default (ternary "Local" "Clu
 {{ .Values.secrets.clusterSecretKey | default "cluster-secret" }}
 {{- end -}}
 
+{{- /* The Secret that holds a cluster secret. Arguments: `root` and `key`. A key that is not valid in a name is hashed. */ -}}
+{{- define "rollcall.clusterSecretName" -}}
+{{- include "rollcall.secretName" .root -}}
+{{- if and (not .root.Values.secrets.existingSecret) (ne .key "cluster-secret") -}}
+-{{ regexFind "^[-a-z0-9]{1,62}[a-z0-9]$" .key | default (printf "cluster-secret-%.10s" (sha256sum .key)) }}
+{{- end -}}
+{{- end -}}
+
 {{- /* Fails if restarted pods would share no cluster secret with the running ones. Arguments: `root` and the `running` StatefulSet. */ -}}
 {{- define "rollcall.checkSecretRotation" -}}
 {{- $keys := list -}}

@@ -163,14 +163,16 @@
           optional: {{ $optional }}
           name: {{ include "rollcall.secretName" . }}
           items:
-            - key: {{ $standIn | default (include "rollcall.clusterSecretKey" .) }}
-              path: cluster-secret
-            {{- with .Values.secrets.acceptedClusterSecretKey }}
-            - key: {{ $standIn | default . }}
-              path: accepted-cluster-secret
-            {{- end }}
             - key: admin-password
               path: admin-password
+      {{- range $index, $key := list (include "rollcall.clusterSecretKey" .) .Values.secrets.acceptedClusterSecretKey | compact }}
+      - secret:
+          optional: {{ $optional }}
+          name: {{ if $standIn }}{{ include "rollcall.secretName" $ }}{{ else }}{{ include "rollcall.clusterSecretName" (dict "root" $ "key" $key) }}{{ end }}
+          items:
+            - key: {{ $standIn | default $key }}
+              path: {{ if $index }}accepted-{{ end }}cluster-secret
+      {{- end }}
       {{- range $place, $user := .Values.users }}
       - secret:
           optional: {{ $optional }}

@@ -18,8 +18,8 @@ metadata:
     helm.sh/resource-policy: keep
 type: Opaque
 data:
-  {{- /* Earlier cluster secrets stay, because pods that have not restarted yet still mount them. */}}
-  {{- range concat (keys $kept) (list (include "rollcall.clusterSecretKey" .) .Values.secrets.acceptedClusterSecretKey) | compact | uniq | sortAlpha }}
+  {{- /* Other cluster secrets found here stay, because pods that have not restarted yet may mount them. */}}
+  {{- range append (keys $kept) "cluster-secret" | uniq | sortAlpha }}
   {{- if hasPrefix "cluster-secret" . }}
   {{ . }}: {{ index $kept . | default (randAlphaNum 48 | b64enc) | quote }}
   {{- end }}
