@@ -44,6 +44,8 @@ pub struct RebalanceProgress {
 pub struct NodeConnections {
     pub node: String,
     pub connections: usize,
+    /// How many more clients the limit of open files allows.
+    pub available: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -131,7 +131,7 @@ impl Components {
                     .collect(),
                 resources: resources.catalog(),
                 identities: Some(replication.identities().clone()),
-                files,
+                files: files.clone(),
                 memory: Some(Arc::new(ProcessMemory::default())),
             },
         );
@@ -158,7 +158,7 @@ impl Components {
         member.replication.follow_feeds(&[member.feed_reader()]);
         let join_readiness = Arc::new(JoinReadiness::new(member.replication.groups().clone(), directory.clone())?);
         Ok(Components {
-            rebalancer: Arc::new(ConnectionRebalancer::new(member.clone(), config.node.name.clone())),
+            rebalancer: Arc::new(ConnectionRebalancer::new(member.clone(), config.node.name.clone(), files)),
             statistics: Arc::new(LoadSampler::new(member.clone(), alarm_sources.metrics.clone())),
             alarms: Arc::new(AlarmMonitor::new(config, alarm_sources, member.clone(), integration.clone())),
             store,

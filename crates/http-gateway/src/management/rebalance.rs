@@ -40,6 +40,8 @@ struct RebalanceResponse {
 struct RebalanceNode {
     node: String,
     connections: usize,
+    /// How many more clients the node's limit of open files allows.
+    available: usize,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -115,8 +117,11 @@ fn respond(code: StatusCode, status: RebalanceStatus) -> Response<Bytes> {
         disconnected: progress.disconnected,
         reconnected: progress.reconnected,
     });
-    let nodes =
-        status.nodes.into_iter().map(|NodeConnections { node, connections }| RebalanceNode { node, connections });
+    let nodes = status.nodes.into_iter().map(|NodeConnections { node, connections, available }| RebalanceNode {
+        node,
+        connections,
+        available,
+    });
     json(code, &RebalanceResponse { rebalance, nodes: nodes.collect(), unanswered: status.unanswered })
 }
 

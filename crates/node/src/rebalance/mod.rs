@@ -14,6 +14,7 @@ use participant::{Participant, is_running};
 use rollcall_contracts::{
     RebalanceError, RebalanceOptions, RebalanceProgress, RebalanceState, RebalanceStatus, Rebalancer,
 };
+use rollcall_quota::FileBudget;
 use rollcall_serving::Member;
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -26,8 +27,8 @@ pub(crate) struct ConnectionRebalancer {
 }
 
 impl ConnectionRebalancer {
-    pub(crate) fn new(member: Arc<Member>, name: String) -> Self {
-        let local = Participant { member, name, progress: Mutex::default() };
+    pub(crate) fn new(member: Arc<Member>, name: String, files: Arc<FileBudget>) -> Self {
+        let local = Participant { member, name, files, progress: Mutex::default() };
         ConnectionRebalancer { local, next: Mutex::default(), started: Notify::new() }
     }
 

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use rollcall_broker::Shed;
 use rollcall_contracts::{LeaseGate as _, NodeConnections, RebalanceProgress, RebalanceState, RebalanceStatus};
 use rollcall_proto::Kind;
+use rollcall_quota::FileBudget;
 use rollcall_serving::{Member, server_reference};
 use rollcall_types::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -35,6 +36,8 @@ pub(super) struct Report {
     /// `None` unless the node accepts clients.
     pub(super) serving: Option<Incarnation>,
     pub(super) connections: usize,
+    /// How many more clients the limit of open files allows.
+    available: usize,
     /// Separates the node's current connections from later ones.
     pub(super) cutoff: u64,
     rebalance: Option<RebalanceProgress>,
@@ -50,6 +53,7 @@ pub(super) struct ClusterReport {
 pub(super) struct Participant {
     pub(super) member: Arc<Member>,
     pub(super) name: String,
+    pub(super) files: Arc<FileBudget>,
     /// The last rebalance that this node coordinated.
     pub(super) progress: Mutex<Option<RebalanceProgress>>,
 }
@@ -76,6 +80,7 @@ impl Participant {
         Report {
             serving: self.member.gate.serving().filter(|_| self.member.accepts_clients()),
             connections: self.member.broker.shedder.connections(),
+            available: self.files.available(),
             cutoff: self.member.broker.shedder.cutoff(),
             rebalance: progress.clone(),
         }
@@ -94,7 +99,11 @@ impl Participant {
             };
             rebalances.extend(report.rebalance.take());
             if report.serving.is_some() {
-                all.status.nodes.push(NodeConnections { node: member.name.0, connections: report.connections });
+                all.status.nodes.push(NodeConnections {
+                    node: member.name.0,
+                    connections: report.connections,
+                    available: report.available,
+                });
                 all.serving.insert(node, report);
             }
         }

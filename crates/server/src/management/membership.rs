@@ -68,6 +68,7 @@ pub(crate) fn join(arguments: &JoinArguments) -> Result<(), Failure> {
 pub(crate) fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
     let api = Api::new(&arguments.api)?;
     let name = &arguments.name;
+    super::capacity::warn_of_shortfall(&api, name);
     api.delete(&format!("nodes/{name}"))?;
     if let Ok(cluster) = api.read("cluster") {
         leave_warnings(name, &cluster)

@@ -6,6 +6,7 @@ pub(crate) mod arguments;
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod block_rules;
+mod capacity;
 mod client_details;
 pub(crate) mod clients;
 pub(crate) mod devices;
@@ -121,6 +122,7 @@ pub(crate) fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     let name = &arguments.name;
     let path = format!("nodes/{name}/drain");
     let api = Api::new(&arguments.api)?;
+    let shortfall = if arguments.undo { None } else { capacity::warn_of_shortfall(&api, name) };
     if arguments.undo {
         api.delete(&path)?;
     } else {
@@ -128,8 +130,13 @@ pub(crate) fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
     }
     let members = api.read::<Nodes>("nodes").map(|list| list.nodes).unwrap_or_default();
     let is_leaving = members.iter().any(|node| node.name == *name && node.leaving);
-    let sentence = drain_result(name, arguments.undo, is_leaving);
-    output::print_result(arguments.api.json, &json!({ "name": name, "draining": !arguments.undo }), sentence)
+    let mut sentence = drain_result(name, arguments.undo, is_leaving);
+    let mut result = json!({ "name": name, "draining": !arguments.undo });
+    if let Some(clients) = shortfall {
+        sentence = format!("{sentence}\nabout {clients} of its clients will stay offline until a node has capacity");
+        result["clients_without_capacity"] = json!(clients);
+    }
+    output::print_result(arguments.api.json, &result, sentence)
 }
 
 fn drain_result(name: &str, undo: bool, is_leaving: bool) -> String {

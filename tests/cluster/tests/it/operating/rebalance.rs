@@ -1,6 +1,6 @@
 //! `rollcall rebalance`, and a drain that waits for its clients to reconnect.
 
-use crate::common::{assert_hears, cli};
+use crate::common::{assert_hears, cli, total};
 use rollcall_test_cluster::{
     Cluster,
     config::OPERATOR,
@@ -77,4 +77,19 @@ fn a_drain_that_is_undone_keeps_the_clients_that_it_has_not_moved() {
     cluster.wait_ready();
     clients[259].ping().unwrap();
     cluster.connect(0, "late").ping().unwrap();
+}
+
+#[test]
+fn a_drain_warns_if_the_other_nodes_lack_open_files() {
+    let mut cluster = Cluster::beside_others();
+    cluster.nodes[2].kill();
+    cluster.nodes[2].limit_open_files(640);
+    cluster.start_all();
+    let count = total(&cluster, 2, "rollcall_connections_capacity", "") as usize + 3;
+    let _clients: Vec<_> = (0..count).map(|n| cluster.connect(1, &format!("device-{n}"))).collect();
+    let (code, text) = run(&cluster, 2, &["drain", "n1"]);
+    assert!(code == Some(0) && !text.contains("open files"), "{text}");
+    wait_for_status(&cluster, &format!("connections: n2 {count}, n3 0"));
+    let (code, text) = run(&cluster, 2, &["drain", "n2"]);
+    assert!(code == Some(0) && text.contains("open files for only") && text.contains("about 3 of its"), "{text}");
 }
