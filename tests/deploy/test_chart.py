@@ -49,6 +49,7 @@ class Takes(unittest.TestCase):
 
     def test_every_document_is_valid_for_three_versions_of_kubernetes(self):
         kinds = set()
+        validated = []
         for name, values in value_sets().items():
             for document in Rendered(values).documents:
                 kind = document["kind"]
@@ -60,6 +61,10 @@ class Takes(unittest.TestCase):
                         if inner and key in document["spec"]:
                             self.assertLessEqual(set(document["spec"][key]), inner, (name, kind))
                     continue
+                # Validation is slow, and most documents are the same for several sets of values.
+                if document in validated:
+                    continue
+                validated.append(document)
                 for version in KUBERNETES:
                     validate(copy.deepcopy(document), version, strict=True)
         self.assertGreaterEqual(kinds, {"StatefulSet", "Job", "Pod", "Service", "ConfigMap", "NetworkPolicy", *FOREIGN})

@@ -130,6 +130,8 @@ pub(crate) fn ci() -> Vec<Step> {
     let mut steps = verify();
     let tests = steps.pop();
     let build = steps.pop();
+    // The static checks use one core at most, so the build starts beside them. The second call waits for cargo's lock.
+    steps.insert(0, Step { name: "early build", background: true, ..build_binaries() });
     steps.push(build_binaries());
     steps.extend(build.map(|build| Step { background: true, ..build }));
     // CI uses a fixed random seed; `cargo xtask campaign` tries new ones.

@@ -16,7 +16,7 @@ pub const PATIENCE: Duration = Duration::from_secs(5);
 /// that a statement asks for.
 pub const PATIENCE_WITH_THE_BROKEN: Duration = Duration::from_millis(2_500);
 /// Tests at the same time: most of them wait for most of their time.
-const AT_ONCE: usize = 8;
+const AT_ONCE: usize = 16;
 
 /// How a statement's test ended.
 #[derive(Debug)]
