@@ -110,9 +110,10 @@ pub(crate) fn with_timings(mut steps: Vec<Step>) -> Vec<Step> {
     steps
 }
 
-/// Tests that take minutes each. CI skips them, and runs the same faults against Kafka or a smaller cluster; `verify`
-/// and the campaign run them.
-const LONG_TESTS: [&str; 4] = [
+/// Tests that take minutes each. CI skips them, and runs the same faults against Kafka, on a smaller cluster or with
+/// fewer seeds; `verify` and the campaign run them.
+const LONG_TESTS: [&str; 5] = [
+    "seeds::no_seed_breaks_a_promise",
     "a_large_cluster_loses_four_nodes",
     "rocketmq_loses_nothing_through_outages",
     "an_mqtt_bridge_loses_nothing_through_outages",
@@ -139,7 +140,9 @@ pub(crate) fn ci() -> Vec<Step> {
     steps.push(Step { timeout: StepTimeout::Total(DRILL_TIMEOUT), ..chaos });
     steps.push(chart_drill());
     steps.push(console_drill());
-    steps.push(openapi_drill());
+    // The fuzzing phase takes minutes; the campaign runs it.
+    let environment = vec![("ROLLCALL_OPENAPI_PHASES", "examples,coverage".to_owned())];
+    steps.push(Step { environment, ..openapi_drill() });
     steps.extend(tests.map(|mut tests| {
         tests.arguments.push("--".to_owned());
         tests.arguments.extend(LONG_TESTS.map(|name| format!("--skip={name}")));

@@ -4,6 +4,15 @@ use rollcall_test_simulation::{Plan, Weather, campaign, rolling_restart, run, sc
 
 /// Seeds of the short campaign.
 const SEEDS: u64 = 24;
+/// CI runs only this many of them.
+const CI_SEEDS: u64 = 8;
+
+#[test]
+fn the_first_seeds_violate_no_invariant() {
+    let summary = campaign(0, CI_SEEDS);
+    assert!(summary.failures.is_empty(), "{}\n{}", summary.failures.join("\n\n"), summary.report());
+    assert!(summary.figures.answers > 100 * CI_SEEDS, "{}", summary.report());
+}
 
 #[test]
 fn no_seed_breaks_a_promise() {
