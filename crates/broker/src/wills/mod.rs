@@ -31,7 +31,7 @@ use crate::{
     },
 };
 use rollcall_contracts::{
-    Admission, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, UnservedGroup,
+    Admission, FanOut, LeaseGate, MessageFields, NodeDelivery, PeerPublisher, PresenceStore, UnservedGroup,
 };
 use rollcall_inbox::{Publish, counted_bytes};
 use rollcall_routing::hash_of_client;
@@ -149,7 +149,18 @@ impl Wills {
         let peers = spread.peers.into_iter().filter(|(_, part)| !part.groups.is_empty());
         if message.qos == QoS::AtMostOnce {
             let shared = peers.map(|(node, part)| (node, NodeDelivery { plain: false, except: None, ..part }));
-            self.peers.publish_to_peers(message.clone(), shared.collect());
+            let peers: Vec<_> = shared.collect();
+            if !peers.is_empty() {
+                // The client's next connection may be on a third node, so it must wait until the members have the will.
+                let local = NodeDelivery { id, publisher: Some(client_id.clone()), ..NodeDelivery::none() };
+                let to_members = FanOut { local, peers, inboxes: Vec::new(), routes_version: None };
+                let in_flight = self.in_flight.begin(client_id);
+                let queued = self.peers.clone().publish(message.clone(), to_members);
+                self.publish_tasks.spawn(async move {
+                    queued.await.acks.await;
+                    drop(in_flight);
+                });
+            }
             return Some(());
         }
         let in_inboxes = spread.inboxes.into_iter().flat_map(|(_, recipients)| recipients.shared);

@@ -4,6 +4,7 @@ use crate::{
     pair::Pair,
     world::{World, id, message_at, request},
 };
+use rollcall_contracts::{FanOut, NodeDelivery};
 use rollcall_presence::{FeedEntry, ReplacedClaim, Transition};
 use rollcall_session::ConnectRequest;
 use rollcall_types::{ClusterTime, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId, QoS, Will};
@@ -88,4 +89,18 @@ async fn a_will_from_before_the_start_is_awaited_until_a_silent_node_is_fenced()
     assert!(timeout(Duration::from_secs(10), &mut wait).await.is_err());
     pair.links.fenced.store(true, Ordering::SeqCst);
     assert!(wait.await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reconnect_waits_until_a_shared_subscription_on_another_node_has_a_qos_0_will() {
+    let world = World::default();
+    let member = NodeDelivery { groups: vec!["$share/g/offline".into()], ..NodeDelivery::none() };
+    *world.peers.spread.lock().unwrap() = Some(FanOut { peers: vec![(NodeId(2), member)], ..FanOut::local_only() });
+    let (acknowledge, acknowledged) = tokio::sync::oneshot::channel();
+    *world.peers.answer.lock().unwrap() = Some(acknowledged);
+    world.broker.wills.deliver_due(&id("plug"), &message_at("offline", QoS::AtMostOnce), true);
+    let mut connect = pin!(world.connect("plug"));
+    assert!(timeout(Duration::from_millis(100), &mut connect).await.is_err(), "accepted before the will");
+    drop(acknowledge);
+    assert!(timeout(FEED_OUTAGE, connect).await.is_ok());
 }
