@@ -68,7 +68,7 @@ impl PeerServer {
                 encode(&PeerReply::Flushed)
             }
             PeerRequest::TagMessages { filters, to } => {
-                self.inboxes.tagger.start(&filters);
+                self.inboxes.tagger.start(&filters, self.inboxes.tagging_period());
                 self.inboxes.routing.wait().await;
                 if let Some(links) = self.peer_client.links.as_ref() {
                     links.flush(to).await;
@@ -76,8 +76,8 @@ impl PeerServer {
                 encode(&PeerReply::Flushed)
             }
             PeerRequest::FlushInboxWrites => {
-                self.inboxes.flush_writes().await;
-                encode(&PeerReply::Flushed)
+                let flushed = tokio::time::timeout(self.inboxes.change_timeout(), self.inboxes.flush_writes());
+                encode_flushed(flushed.await.is_ok())
             }
             PeerRequest::FlushWills { partition, through } => {
                 encode_flushed(self.wills.flush(partition, through).await)

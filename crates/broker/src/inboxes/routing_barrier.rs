@@ -3,12 +3,11 @@
 //! A thread can be preempted between reading the routes and queueing its message. A flush does not see that message, so
 //! a subscription could close its old delivery path before the message takes it.
 
-use crate::inboxes::write::FLUSH_TIMEOUT;
 use std::{
     sync::atomic::{AtomicUsize, Ordering::SeqCst},
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// Threads rarely share a counter, so each one is often zero, even under constant traffic.
 const COUNTERS: usize = 64;
@@ -38,11 +37,10 @@ impl RoutingBarrier {
         RoutingGuard(counter)
     }
 
-    /// Waits until every guard that exists now is dropped, for at most [`FLUSH_TIMEOUT`].
+    /// Waits until every guard that exists now is dropped. No guard outlasts the routing of one message.
     pub(crate) async fn wait(&self) {
-        let deadline = Instant::now() + FLUSH_TIMEOUT;
         for Counter(counter) in &self.0 {
-            while counter.load(SeqCst) > 0 && Instant::now() < deadline {
+            while counter.load(SeqCst) > 0 {
                 sleep(POLL_INTERVAL).await;
             }
         }

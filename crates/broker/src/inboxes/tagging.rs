@@ -14,8 +14,6 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// Longer than all waits of one change together.
-const TAGGING_PERIOD: Duration = Duration::from_secs(10);
 /// Beyond this many filters, all messages are tagged.
 const FILTERS_MAX: usize = 16;
 
@@ -35,8 +33,8 @@ impl MessageTagger {
         MessageTagger { is_active: AtomicBool::new(false), state: Mutex::new((VecDeque::new(), last_id)) }
     }
 
-    pub(crate) fn start(&self, new: &[String]) {
-        let ((filters, _), until) = (&mut *self.state.lock(), Instant::now() + TAGGING_PERIOD);
+    pub(crate) fn start(&self, new: &[String], period: Duration) {
+        let ((filters, _), until) = (&mut *self.state.lock(), Instant::now() + period);
         if filters.len() + new.len() > FILTERS_MAX {
             *filters = [(None, until)].into();
         } else {
@@ -87,13 +85,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn matching_topics_get_distinct_ids_for_a_limited_time() {
-        let tagger = MessageTagger::new();
-        tagger.start(&["a/+/#".to_owned()]);
+        let (tagger, period) = (MessageTagger::new(), Duration::from_secs(10));
+        tagger.start(&["a/+/#".to_owned()], period);
         assert_ne!(tagger.next_id("a/b"), tagger.next_id("a/b"));
         assert_eq!([tagger.next_id("a"), tagger.next_id("b/b")], [None, None]);
-        tagger.start(&vec!["c".to_owned(); FILTERS_MAX]);
+        tagger.start(&vec!["c".to_owned(); FILTERS_MAX], period);
         assert!(tagger.next_id("b/b").is_some());
-        tokio::time::advance(TAGGING_PERIOD).await;
+        tokio::time::advance(period).await;
         assert_eq!(tagger.next_id("a/b"), None);
     }
 }

@@ -8,21 +8,31 @@ use rollcall_types::{InboxGroup, Incarnation, Message};
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
-/// Maximum wait for in-flight messages when a subscription switches between direct delivery and the inbox. These
-/// messages have QoS 0 either before or after the switch and may be lost, so the switch need not wait for an
-/// unresponsive node.
-pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long each phase of a subscription change waits for the other nodes, as a multiple of the lease duration. An
+/// unresponsive node is fenced sooner than that.
+const CHANGE_TIMEOUT_LEASES: u64 = 3;
+/// A path change first has the messages tagged, and then switches the path.
+const PATH_CHANGE_PHASES: u32 = 2;
 
 /// Maximum time that a message waits for capacity in the proposal queue of an inbox group.
 pub(crate) const CAPACITY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Inboxes {
-    /// Waits until the messages that this node has accepted so far are in their inbox groups, or until
-    /// [`FLUSH_TIMEOUT`] passes.
+    /// Returns the timeout for one phase of a subscription change.
+    pub(crate) fn change_timeout(&self) -> Duration {
+        Duration::from_millis(self.lease.lease_ms().saturating_mul(CHANGE_TIMEOUT_LEASES))
+    }
+
+    /// Returns the maximum duration of a path change.
+    pub(crate) fn tagging_period(&self) -> Duration {
+        self.change_timeout() * PATH_CHANGE_PHASES
+    }
+
+    /// Waits until the messages that this node has accepted so far are in their inbox groups. The caller sets a timeout.
     pub(crate) async fn flush_writes(&self) {
         self.routing.wait().await;
         if let Some(log) = self.bootstrapped_log() {
-            let _ = timeout(FLUSH_TIMEOUT, log.flush()).await;
+            log.flush().await;
         }
     }
 

@@ -78,11 +78,4 @@ impl PeerClient {
             PeerCallResult::Refused | PeerCallResult::NoReply => None,
         }
     }
-
-    /// Builds a request from this node's id and sends it to all other nodes. Waits for the replies and discards them.
-    pub(crate) async fn broadcast(&self, request: impl FnOnce(NodeId) -> PeerRequest, timeout: Duration) {
-        let Some(links) = self.links.as_deref() else { return };
-        let request = request(links.local_node_id());
-        join_all(links.live_peers().into_iter().map(|node| call_peer(links, node, &request, timeout))).await;
-    }
 }

@@ -12,12 +12,7 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
-    time::Duration,
 };
-
-/// How long a SUBSCRIBE waits for the other nodes to learn of it, as a multiple of the lease duration. An unresponsive
-/// node is fenced sooner than that.
-const ANNOUNCE_TIMEOUT_LEASES: u64 = 3;
 
 /// The immediate or pending result of a SUBSCRIBE.
 #[derive(Debug)]
@@ -60,7 +55,7 @@ impl SubscribeHandler {
             (Some(known), None) | (None, Some(known)) => known,
             (Some(known), Some(written)) => Box::pin(async move { written.await && known.await }),
         };
-        let within = Duration::from_millis(self.lease.lease_ms().saturating_mul(ANNOUNCE_TIMEOUT_LEASES));
+        let within = self.inboxes.change_timeout();
         let (this, connection) = (self.clone(), connection.clone());
         let filters: Vec<String> = requests.iter().map(|request| request.subscription.filter.clone()).collect();
         SubscribeProgress::Later(PendingSubscribeResults(Box::pin(async move {

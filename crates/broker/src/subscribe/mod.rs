@@ -3,6 +3,7 @@
 
 pub(crate) mod announce;
 pub(crate) mod ended_shares;
+mod flush;
 pub(crate) mod inbox;
 pub(crate) mod offline;
 pub(crate) mod path_change;
@@ -29,6 +30,7 @@ use crate::{
     subscribe::{
         announce::{PendingSubscribeResults, SubscribeProgress},
         ended_shares::ShareCleanup,
+        flush::{CONCURRENT_FLUSHES_MAX, Flusher},
         request::{SubscribeRequest, share_key_of},
     },
     subscriptions::{
@@ -66,6 +68,7 @@ pub struct SubscribeHandler {
     refusals: Arc<RefusalLog>,
     /// Queues the MQTT 3 clients whose UNSUBSCRIBE waits for quota.
     rate_waiters: tokio::sync::Mutex<()>,
+    flush_permits: tokio::sync::Semaphore,
 }
 
 impl SubscribeHandler {
@@ -94,7 +97,17 @@ impl SubscribeHandler {
             share_cleanup: share_cleanup.clone(),
             refusals: resources.refusals.clone(),
             rate_waiters: tokio::sync::Mutex::default(),
+            flush_permits: tokio::sync::Semaphore::new(CONCURRENT_FLUSHES_MAX),
         })
+    }
+
+    fn flusher(&self) -> Flusher<'_> {
+        Flusher {
+            inboxes: &self.inboxes,
+            subscriptions: &self.subscriptions,
+            peer_client: &self.peer_client,
+            permits: &self.flush_permits,
+        }
     }
 
     /// Waits for quota and charges it, for an UNSUBSCRIBE that [`SubscribeHandler::unsubscribe`] refused. The caller
@@ -148,9 +161,11 @@ impl SubscribeHandler {
                 request.refusal.or_else(|| self.check_condition(request.subscription.condition.as_ref()?));
         }
         let joined = self.shares_to_join(connection, &requests);
-        let changes = requests.iter().map(|one| (one.subscription.filter.as_str(), Some(one.subscription.qos)));
-        let prepared = self.prepare_path_change(&connection.session, changes);
-        if joined.is_empty() && prepared.is_none() {
+        let changes = requests.iter().map(|one| (one.subscription.filter.as_str(), Some(&one.subscription)));
+        let path_change = self.prepare_path_change(&connection.session, changes);
+        let steps: Vec<_> =
+            self.prepare_condition_change(connection, &requests).into_iter().chain(path_change).collect();
+        if joined.is_empty() && steps.is_empty() {
             return self.add_subscriptions(connection, user, &requests);
         }
         let (this, connection, user) = (self.clone(), connection.clone(), user.to_vec());
@@ -158,8 +173,11 @@ impl SubscribeHandler {
             if !joined.is_empty() {
                 this.share_cleanup.wait_until_done(&connection, &joined).await;
             }
-            if let Some(prepared) = prepared {
-                prepared.await;
+            for step in steps {
+                if !step.await {
+                    tracing::warn!("refused a SUBSCRIBE because not every node confirmed its messages in flight");
+                    return vec![SubscribeResult::Refused(ReasonCode::UnspecifiedError); requests.len()];
+                }
             }
             this.add_subscriptions(&connection, &user, &requests).results().await
         })))
@@ -274,7 +292,7 @@ impl SubscribeHandler {
             None => UnsubscribeResult::NotSubscribed,
         };
         let answers = filters.iter().map(remove).collect();
-        self.write_unsubscribe(&connection.session, filters.to_vec(), out_of_inbox);
+        self.write_unsubscribe(connection, filters.to_vec(), out_of_inbox);
         self.limits.update_subscription_gauge();
         answers
     }

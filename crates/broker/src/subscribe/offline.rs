@@ -3,11 +3,12 @@
 use crate::{
     client_session::SessionIdentity,
     permissions::Permissions,
-    subscribe::{SubscribeHandler, request::share_key_of},
+    subscribe::{SubscribeHandler, inbox::replaces_condition, request::share_key_of},
 };
 use rollcall_contracts::{CapacityLimit, ControlError};
 use rollcall_inbox::{InboxMaintenance, OfflineSubscribe, Outcome, RetainedOffset, SessionView};
 use rollcall_types::{QoS, Subscription, split_shared};
+use tokio::time::timeout;
 
 impl SubscribeHandler {
     /// Returns whether the subscription is new, or `None` if the session has changed since it was read. The permissions
@@ -35,6 +36,13 @@ impl SubscribeHandler {
         let joins = previous.as_ref().is_none_or(|previous| previous.condition != *condition);
         if let Some(key) = share_key_of(subscription).filter(|_| joins) {
             self.share_cleanup.wait_for_offline_member(&session.username, key).await;
+        }
+        let old_condition = previous.as_ref().and_then(|previous| previous.condition.as_deref());
+        if old_condition.is_some_and(|old| replaces_condition(subscription, old)) {
+            // The inbox is about to forget the condition before the old one, which messages in flight may still need.
+            timeout(self.inboxes.change_timeout(), self.flusher().flush_inbox(log.group_of(&session.client_id)))
+                .await
+                .map_err(|_| ControlError::Unavailable { may_have_happened: false })?;
         }
         let retained = (*qos > QoS::AtMostOnce && split_shared(filter).is_none()).then(RetainedOffset::default);
         let step = InboxMaintenance::Subscribe(Box::new(OfflineSubscribe {

@@ -3,68 +3,79 @@
 //! A QoS 1 or 2 message goes through the inbox, unless only QoS 0 subscriptions match it. In that case the session's
 //! node delivers it directly. A change opens the new path, waits for the messages in flight on the old path, and then
 //! closes the old path. No message is lost, and one that arrives on both paths is recognized by its id and sent once.
+//! If a wait times out, the change is refused or the connection is closed.
 
 use crate::{
-    client_session::ClientSession,
-    connection::Connection,
-    inboxes::{tagging::may_overlap, write::FLUSH_TIMEOUT},
-    peers::wire::PeerRequest,
-    subscribe::SubscribeHandler,
-    subscriptions::PathChange,
+    client_session::ClientSession, connection::Connection, inboxes::tagging::may_overlap, peers::wire::PeerRequest,
+    subscribe::SubscribeHandler, subscriptions::PathChange,
 };
-use futures_util::future::{BoxFuture, OptionFuture, join_all};
-use rollcall_contracts::{InboxLog, RoutePropagation};
-use rollcall_inbox::{InboxQueryResponse, Operation, Query, Reader, Subscription};
-use rollcall_types::{InboxGroup, QoS, split_condition, split_shared};
-use std::{sync::Arc, time::Duration};
-use tokio::time::{sleep, timeout};
+use futures_util::future::BoxFuture;
+use rollcall_contracts::RoutePropagation;
+use rollcall_inbox::{Operation, Subscription};
+use rollcall_session::CloseReason;
+use rollcall_types::{QoS, split_condition, split_shared};
+use std::sync::Arc;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Delay between two checks of whether an inbox group has relayed its QoS 2 messages to another group.
-const RELAY_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// A request that needs more comparisons of filters is assumed to change paths.
 const COMPARISONS_MAX: usize = 4096;
+
+/// A filter and its new subscription. `None` unsubscribes.
+type Change<'a> = (&'a str, Option<&'a rollcall_types::Subscription>);
 
 impl SubscribeHandler {
     /// Returns a future that must finish before these filters are unsubscribed, if that may change a delivery path.
     pub fn prepare_unsubscribe(
         self: &Arc<Self>,
-        connection: &Connection,
+        connection: &Arc<Connection>,
         filters: &[String],
     ) -> Option<BoxFuture<'static, ()>> {
-        self.prepare_path_change(&connection.session, filters.iter().map(|filter| (filter.as_str(), None)))
+        let prepared =
+            self.prepare_path_change(&connection.session, filters.iter().map(|filter| (filter.as_str(), None)))?;
+        let connection = connection.clone();
+        Some(Box::pin(async move {
+            // MQTT 3 cannot refuse an UNSUBSCRIBE.
+            if !prepared.await {
+                close_after_timeout(&connection);
+            }
+        }))
     }
 
-    /// If subscribing at these QoS levels (`None` unsubscribes) may change a delivery path, returns a future that
-    /// resolves once all affected messages that are still in flight have an id.
+    /// If these changes may switch a delivery path, returns a future that yields true once all affected messages that
+    /// are still in flight have an id, or false on timeout.
     pub(super) fn prepare_path_change<'a>(
         self: &Arc<Self>,
         session: &Arc<ClientSession>,
-        changes: impl Iterator<Item = (&'a str, Option<QoS>)>,
-    ) -> Option<BoxFuture<'static, ()>> {
+        changes: impl Iterator<Item = Change<'a>>,
+    ) -> Option<BoxFuture<'static, bool>> {
         let link = session.inbox.as_deref().filter(|link| link.group.log.has_format_8())?;
-        let is_candidate = |(filter, qos): &(&str, Option<QoS>)| match qos {
+        let is_candidate = |(filter, new): &Change<'_>| match new.map(|new| new.qos) {
             Some(QoS::AtMostOnce) => split_shared(filter).is_none() && self.subscriptions.contains(session, filter),
             _ => session.may_overlap_qos_0(filter),
         };
         let mut changes: Vec<_> = changes.filter(is_candidate).collect();
         let present = if changes.is_empty() { Vec::new() } else { self.subscriptions.export(session) };
         if changes.len() * present.len() <= COMPARISONS_MAX {
-            changes.retain(|(filter, qos)| changes_path(&present, filter, *qos));
+            changes.retain(|change| changes_path(&present, *change));
         }
         if changes.is_empty() {
             return None;
         }
         let filters: Vec<String> = changes.into_iter().map(|(filter, _)| filter.to_owned()).collect();
-        link.duplicates.lock().start(self.lease.now());
-        self.inboxes.tagger.start(&filters);
-        let (this, group) = (self.clone(), link.group.id);
+        let (this, session, group) = (self.clone(), session.clone(), link.group.id);
         Some(Box::pin(async move {
+            let period = this.inboxes.tagging_period();
+            if let Some(link) = &session.inbox {
+                let latest_end = this.lease.now().plus_ms(u64::try_from(period.as_millis()).unwrap_or(u64::MAX));
+                link.duplicates.lock().start(latest_end);
+            }
+            this.inboxes.tagger.start(&filters, period);
             let tagged = async {
-                this.peer_client.broadcast(|to| PeerRequest::TagMessages { filters, to }, FLUSH_TIMEOUT).await;
-                this.flush_path_to_inbox(group).await;
+                this.flusher().flush_peers(|to| PeerRequest::TagMessages { filters, to }).await;
+                this.flusher().flush_inbox(group).await;
             };
-            let _ = timeout(FLUSH_TIMEOUT, tagged).await;
+            timeout(this.inboxes.change_timeout(), tagged).await.is_ok()
         }))
     }
 
@@ -72,15 +83,15 @@ impl SubscribeHandler {
     /// node's subscription table and the inbox end up consistent even if the caller drops the future.
     pub(super) fn subscribe_with_path_change(
         self: &Arc<Self>,
-        session: Arc<ClientSession>,
+        connection: Arc<Connection>,
         mut subscriptions: Vec<Subscription>,
         paths: PathChange,
     ) -> RoutePropagation {
-        let this = self.clone();
-        let task = self.session_tasks.spawn(async move {
+        let (this, session) = (self.clone(), connection.session.clone());
+        let switch = async move {
             let link = session.inbox.as_deref()?;
             if paths.out_of_inbox {
-                this.flush_path_to_inbox(link.group.id).await;
+                this.flusher().flush_inbox(link.group.id).await;
             }
             // A policy change or an operator may have removed a subscription in the meantime.
             subscriptions.retain(|one| this.subscriptions.contains(&session, split_condition(&one.filter).0));
@@ -94,11 +105,15 @@ impl SubscribeHandler {
             }
             let is_known = written.await;
             if paths.into_inbox {
-                this.peer_client.broadcast(|me| PeerRequest::Flush { to: me }, FLUSH_TIMEOUT).await;
+                this.flusher().flush_peers(|to| PeerRequest::Flush { to }).await;
                 this.inboxes.routing.wait().await;
                 this.subscriptions.finish_switch_to_inbox(&session, &filters);
             }
             Some(is_known)
+        };
+        let limit = self.inboxes.change_timeout();
+        let task = self.session_tasks.spawn(async move {
+            timeout(limit, switch).await.inspect_err(|_| close_after_timeout(&connection)).ok().flatten()
         });
         Box::pin(async move { matches!(task.await, Ok(Some(true))) })
     }
@@ -107,62 +122,43 @@ impl SubscribeHandler {
     /// from now on.
     pub(super) fn write_unsubscribe(
         self: &Arc<Self>,
-        session: &Arc<ClientSession>,
+        connection: &Arc<Connection>,
         mut filters: Vec<String>,
         out_of_inbox: bool,
     ) {
-        let Some(link) = &session.inbox else { return };
+        let Some(link) = &connection.session.inbox else { return };
         if !out_of_inbox {
             return drop(link.propose(Operation::Unsubscribe(link.attachment, filters)));
         }
         let proposed = link.unsubscribe_proposed.lock().insert(CancellationToken::new()).clone().drop_guard();
-        let (this, session) = (self.clone(), session.clone());
+        let (this, session, connection) = (self.clone(), connection.session.clone(), connection.clone());
         self.session_tasks.spawn(async move {
             let Some(link) = &session.inbox else { return };
-            this.flush_path_to_inbox(link.group.id).await;
+            if timeout(this.inboxes.change_timeout(), this.flusher().flush_inbox(link.group.id)).await.is_err() {
+                close_after_timeout(&connection);
+            }
             filters.retain(|filter| !this.subscriptions.contains(&session, filter));
             drop(link.propose(Operation::Unsubscribe(link.attachment, filters)));
             drop(proposed);
         });
     }
+}
 
-    /// Waits until all nodes know this node's current routes, and the messages that they accepted earlier are committed
-    /// in the inbox group `group`.
-    async fn flush_path_to_inbox(&self, group: InboxGroup) {
-        let flushed = async {
-            OptionFuture::from(self.subscriptions.announce()).await;
-            tokio::join!(
-                self.inboxes.flush_writes(),
-                self.peer_client.broadcast(|_| PeerRequest::FlushInboxWrites, FLUSH_TIMEOUT)
-            );
-            let log = self.inboxes.bootstrapped_log().filter(|log| log.has_format_7())?.as_ref();
-            Some(join_all(log.groups().into_iter().map(|source| flush_relay(log, source, group))).await)
-        };
-        let _ = timeout(FLUSH_TIMEOUT, flushed).await;
+/// Ends a change that can be neither finished nor refused. The next connection loads its subscriptions from the inbox.
+fn close_after_timeout(connection: &Connection) {
+    if connection.request_close(CloseReason::QuotaExceeded) {
+        tracing::warn!("closed a connection because not every node confirmed its subscription change in time");
     }
 }
 
-fn changes_path(present: &[rollcall_types::Subscription], filter: &str, qos: Option<QoS>) -> bool {
+fn changes_path(present: &[rollcall_types::Subscription], (filter, new): Change<'_>) -> bool {
     let in_inbox = present.iter().find(|one| one.filter == filter && one.qos > QoS::AtMostOnce);
     let overlaps_direct = || present.iter().any(|one| one.qos == QoS::AtMostOnce && may_overlap(&one.filter, filter));
-    match qos {
-        Some(QoS::AtMostOnce) => in_inbox.is_some(),
-        Some(_) => in_inbox.is_none_or(|one| one.condition.is_some()) && overlaps_direct(),
+    match new {
+        Some(new) if new.qos == QoS::AtMostOnce => in_inbox.is_some(),
+        Some(new) => {
+            in_inbox.is_none_or(|one| one.condition.is_some() && one.condition != new.condition) && overlaps_direct()
+        }
         None => in_inbox.is_some() && overlaps_direct(),
     }
-}
-
-/// Waits until the inbox group `target` has copied the QoS 2 messages that the inbox group `source` currently holds for
-/// it.
-async fn flush_relay(log: &dyn InboxLog, source: InboxGroup, target: InboxGroup) -> Option<()> {
-    let waiting = async || match log.query(source, Query::NumberRanges(vec![Reader::Group(target)])).await {
-        Ok((_, InboxQueryResponse::NumberRanges(mut numbers))) => numbers.pop(),
-        _ => None,
-    };
-    let mut numbers = waiting().await?;
-    while !numbers.is_empty() {
-        sleep(RELAY_POLL_INTERVAL).await;
-        numbers.start = waiting().await?.start;
-    }
-    Some(())
 }

@@ -11,6 +11,7 @@ pub(crate) mod queued_qos_0;
 pub(crate) mod retained;
 pub(crate) mod sharing;
 pub(crate) mod slow_consumers;
+pub(crate) mod subscription_changes;
 pub(crate) mod suspensions;
 pub(crate) mod system_topics;
 

@@ -1,0 +1,106 @@
+//! Waits for the messages that are in flight during a subscription change.
+//!
+//! A slow node still delivers its messages later, so a wait ends only when every node has confirmed it or is no longer
+//! live. Callers bound the waits with [`Inboxes::change_timeout`], and must treat that timeout as a failure.
+
+use crate::{
+    inboxes::Inboxes,
+    peers::{
+        PeerCallResult, PeerClient, call_peer,
+        wire::{PeerReply, PeerRequest},
+    },
+    subscriptions::Subscriptions,
+};
+use futures_util::future::join_all;
+use rollcall_contracts::{InboxError, InboxLog, SessionLinks};
+use rollcall_inbox::{InboxQueryResponse, Query, Reader};
+use rollcall_types::{InboxGroup, NodeId};
+use std::{ops::Range, time::Duration};
+use tokio::{sync::Semaphore, time::sleep};
+
+/// Requests that wait at a slow node must leave most of a link's calls to Raft and leases.
+pub(super) const CONCURRENT_FLUSHES_MAX: usize = 2048;
+/// Doubles with each attempt, so that a node with a long backlog can still reply.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// Delay between two checks of whether an inbox group has relayed its QoS 2 messages to another group.
+const RELAY_POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+pub(super) struct Flusher<'a> {
+    pub(super) inboxes: &'a Inboxes,
+    pub(super) subscriptions: &'a Subscriptions,
+    pub(super) peer_client: &'a PeerClient,
+    pub(super) permits: &'a Semaphore,
+}
+
+impl Flusher<'_> {
+    /// Waits until all nodes know this node's current routes, and the messages that they accepted earlier are committed
+    /// in the inbox group `group`.
+    pub(super) async fn flush_inbox(&self, group: InboxGroup) {
+        while let Some(known) = self.subscriptions.announce()
+            && !known.await
+        {
+            sleep(RETRY_DELAY).await;
+        }
+        tokio::join!(self.inboxes.flush_writes(), self.flush_peers(|_| PeerRequest::FlushInboxWrites));
+        let Some(log) = self.inboxes.bootstrapped_log().filter(|log| log.has_format_7()) else { return };
+        let log = log.as_ref();
+        join_all(log.groups().into_iter().map(|source| flush_relay(log, source, group))).await;
+    }
+
+    /// Builds a request from this node's id, and waits until all other live nodes have confirmed it.
+    pub(super) async fn flush_peers(&self, request: impl FnOnce(NodeId) -> PeerRequest) {
+        let Some(links) = self.peer_client.links.as_deref() else { return };
+        let request = request(links.local_node_id());
+        let _permit = self.permits.acquire().await;
+        join_all(links.live_peers().into_iter().map(|node| self.flush_peer(links, node, &request))).await;
+    }
+
+    async fn flush_peer(&self, links: &dyn SessionLinks, node: NodeId, request: &PeerRequest) {
+        let has_format_8 = self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_8());
+        let confirmed = async {
+            let mut request_timeout = FIRST_REQUEST_TIMEOUT;
+            loop {
+                match call_peer(links, node, request, request_timeout).await {
+                    PeerCallResult::Replied(PeerReply::Flushed) => break,
+                    // A node of an earlier release may not know the request.
+                    PeerCallResult::Refused if !has_format_8 => break,
+                    _ => request_timeout = (request_timeout * 2).min(self.inboxes.change_timeout()),
+                }
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        let fenced = async {
+            while links.live_peers().contains(&node) {
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        tokio::select! {
+            () = confirmed => {}
+            () = fenced => {}
+        }
+    }
+}
+
+/// Waits until the inbox group `target` has copied the QoS 2 messages that the inbox group `source` currently holds for
+/// it.
+async fn flush_relay(log: &dyn InboxLog, source: InboxGroup, target: InboxGroup) -> Option<()> {
+    let mut numbers = unrelayed(log, source, target).await?;
+    while !numbers.is_empty() {
+        sleep(RELAY_POLL_INTERVAL).await;
+        // A queue that no longer exists has the range 0..0.
+        numbers.start = unrelayed(log, source, target).await.filter(|rest| !rest.is_empty())?.start;
+    }
+    Some(())
+}
+
+async fn unrelayed(log: &dyn InboxLog, source: InboxGroup, target: InboxGroup) -> Option<Range<u64>> {
+    loop {
+        match log.query(source, Query::NumberRanges(vec![Reader::Group(target)])).await {
+            Ok((_, InboxQueryResponse::NumberRanges(mut numbers))) => return numbers.pop(),
+            Err(InboxError::Unavailable) => {}
+            Ok(_) | Err(InboxError::NotServing) => return None,
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
