@@ -194,7 +194,6 @@ async fn one_node_finds_members_for_a_will_and_all_serve_their_plain_subscribers
     assert_eq!(dispatched(&world), [2]);
     assert_eq!((topics(member.connection()).len(), topics(plain.connection()).len()), (0, 1));
     assert_eq!(world.peers.published.lock().unwrap().len(), 0, "the other nodes' plain subscribers have their own");
-    world.peers.dispatched.lock().unwrap().clear();
     world.broker.wills.deliver_due(&ClientId::new("w").unwrap(), &message("s"), true);
     assert_eq!(dispatched(&world), [2], "at QoS 0 the member's node gets it once");
 }
