@@ -3,8 +3,13 @@
 use crate::{
     ListenerConfig,
     config::{ListenerContext, Transport},
+    metrics::ConnectFailureCause,
+    refused::{self, ConnectFailure},
     serve::{Accepted, AcceptedSocket},
-    transport::{accept::Listener, quic::listener::QuicListener},
+    transport::{
+        accept::{Listener, set_socket_options},
+        quic::listener::QuicListener,
+    },
     workers::Workers,
 };
 use rollcall_broker::Broker;
@@ -267,10 +272,25 @@ impl Acceptor {
         (Accepted::Quic(Box::new(incoming)), SocketAddr::new(peer.ip().to_canonical(), peer.port()))
     }
 
+    /// Accepts the next socket that the node can afford to serve. This method is cancel-safe.
+    async fn accept_or_shed(&self) -> (Accepted, SocketAddr) {
+        loop {
+            let (connection, address) = self.accept().await;
+            let cause = match &connection {
+                _ if self.broker.overload.sheds_socket() => ConnectFailureCause::Overloaded,
+                Accepted::Tcp(tcp, _) if set_socket_options(tcp).is_err() => ConnectFailureCause::PeerGone,
+                _ => return (connection, address),
+            };
+            drop(connection);
+            refused::record(&self.broker, ConnectFailure { cause, detail: String::new(), address }, None, None);
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
     /// Accepts and counts a socket once a worker can take it. This method is cancel-safe.
     async fn next_socket(&self) -> Option<AcceptedSocket> {
         let dispatch_permit = self.dispatch_permits.clone().acquire_owned().await.ok()?;
-        let (connection, peer) = self.accept().await;
+        let (connection, peer) = self.accept_or_shed().await;
         // Subscribe to the close signal before adding the socket to the count of open sockets. Every counted socket
         // then receives the signal, even if no worker has picked it up yet.
         let closing = self.broker.sockets.closing_signal();

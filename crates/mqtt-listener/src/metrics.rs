@@ -35,6 +35,8 @@ pub(crate) enum ConnectFailureCause {
     Tls,
     /// The broker rejected the connection.
     Refused,
+    /// The node has no CPU to spare for a handshake.
+    Overloaded,
     /// The node is closing its client sockets.
     Closing,
 }
@@ -49,6 +51,7 @@ impl ConnectFailureCause {
             ConnectFailureCause::ProxyHeader => "proxy_header",
             ConnectFailureCause::Tls => "tls",
             ConnectFailureCause::Refused => "refused",
+            ConnectFailureCause::Overloaded => "overloaded",
             ConnectFailureCause::Closing => "closing",
         }
     }
@@ -67,6 +70,7 @@ impl ConnectFailureCause {
             }
             ConnectFailureCause::Tls => "the TLS handshake failed",
             ConnectFailureCause::Refused => "the connection was refused",
+            ConnectFailureCause::Overloaded => "closed before any handshake because the node is short of CPU",
             ConnectFailureCause::Closing => "the node is closing its connections",
         }
     }

@@ -1,16 +1,14 @@
 //! Limits the CONNECTs that write to the Raft groups at one time. The others wait at no cost, so a connect storm cannot
 //! put thousands of tasks ahead of heartbeats, status queries and messages.
 
-use super::slots::Slots;
+use super::{slots::Slots, waiters::Waiters};
 use parking_lot::Mutex;
-use std::{collections::BTreeMap, pin::pin, time::Duration};
+use std::{pin::pin, time::Duration};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout_at},
 };
 
-/// New CONNECTs are rejected before authentication while one has waited this long.
-const CONGESTION_DELAY: Duration = Duration::from_secs(3);
 /// A CONNECT that takes this long is waiting for an election or a peer, and uses no CPU. It gives up its slot, so that
 /// one unavailable partition does not block the others.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,6 +21,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 const SCHEDULING_DELAY_MAX: Duration = Duration::from_millis(30);
 /// Otherwise they grow by their number divided by this, while CONNECTs wait.
 const GROWTH_DIVISOR: usize = 8;
+/// The node counts as short of CPU for this long after a late timer.
+const CPU_SHORTAGE_PERIOD: Duration = Duration::from_secs(2);
 /// Probing stops after this many probes without a waiting CONNECT, if few slots are in use.
 const IDLE_PROBES: u32 = 50;
 
@@ -30,8 +30,8 @@ pub(super) struct ConnectQueue {
     slots: Slots,
     slots_max: usize,
     has_waiter: Notify,
-    /// When each waiting CONNECT arrived, oldest first.
-    waiting: Mutex<BTreeMap<u64, Instant>>,
+    waiting: Mutex<Waiters>,
+    last_late_timer: Mutex<Option<Instant>>,
 }
 
 /// Removes an entry of [`ConnectQueue::waiting`] when it is dropped.
@@ -44,6 +44,7 @@ impl ConnectQueue {
             slots_max: concurrency,
             has_waiter: Notify::new(),
             waiting: Mutex::default(),
+            last_late_timer: Mutex::default(),
         }
     }
 
@@ -60,6 +61,7 @@ impl ConnectQueue {
                 let has_waiter = !self.waiting.lock().is_empty();
                 if due.elapsed() > SCHEDULING_DELAY_MAX {
                     limit = (limit / 2).max(SLOTS_MIN).min(limit);
+                    *self.last_late_timer.lock() = Some(Instant::now());
                 } else if has_waiter {
                     limit = (limit + limit.div_ceil(GROWTH_DIVISOR)).min(self.slots_max);
                 }
@@ -70,7 +72,11 @@ impl ConnectQueue {
     }
 
     pub(super) fn is_congested(&self) -> bool {
-        self.waiting.lock().first_key_value().is_some_and(|(_, since)| since.elapsed() >= CONGESTION_DELAY)
+        self.waiting.lock().is_congested(Instant::now())
+    }
+
+    pub(super) fn is_short_of_cpu(&self) -> bool {
+        self.last_late_timer.lock().is_some_and(|last| last.elapsed() < CPU_SHORTAGE_PERIOD)
     }
 
     /// Runs `work` in a slot. Returns `None` without starting it if no slot is free by `latest_start`. The slot is
@@ -85,7 +91,9 @@ impl ConnectQueue {
             Some(slot) => slot,
             None => {
                 let _waiter = self.enqueue();
-                timeout_at(latest_start, self.slots.acquire()).await.ok()??
+                let slot = timeout_at(latest_start, self.slots.acquire()).await.ok()??;
+                self.waiting.lock().record_start(Instant::now());
+                slot
             }
         };
         let mut work = pin!(work);
@@ -100,9 +108,7 @@ impl ConnectQueue {
     }
 
     fn enqueue(&self) -> Waiter<'_> {
-        let mut waiting = self.waiting.lock();
-        let position = waiting.last_key_value().map_or(0, |(last, _)| last + 1);
-        waiting.insert(position, Instant::now());
+        let position = self.waiting.lock().add(Instant::now());
         self.has_waiter.notify_one();
         Waiter(self, position)
     }
@@ -110,13 +116,14 @@ impl ConnectQueue {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.0.waiting.lock().remove(&self.1);
+        self.0.waiting.lock().remove(self.1);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::overload::waiters::CONGESTION_DELAY;
     use futures_util::future::join_all;
     use std::future::{pending, ready};
 
@@ -134,10 +141,14 @@ mod tests {
         assert_eq!(queue.slots.in_use(), SLOTS_INITIAL);
         sleep(20 * PROBE_INTERVAL).await;
         assert_eq!(queue.slots.in_use(), 64);
+        assert!(!queue.is_short_of_cpu());
         for _ in 0..30 {
             tokio::time::advance(PROBE_INTERVAL + 2 * SCHEDULING_DELAY_MAX).await;
         }
         assert_eq!(queue.slots.in_use(), SLOTS_MIN);
+        assert!(queue.is_short_of_cpu());
+        sleep(2 * CPU_SHORTAGE_PERIOD).await;
+        assert!(!queue.is_short_of_cpu());
     }
 
     #[tokio::test(start_paused = true)]

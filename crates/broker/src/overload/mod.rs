@@ -2,6 +2,7 @@
 
 mod connect_queue;
 mod slots;
+mod waiters;
 
 use crate::{
     connection::{peer::Peer, registry::Registry},
@@ -96,6 +97,17 @@ impl OverloadControl {
     #[must_use]
     pub fn handshakes_max(&self) -> usize {
         self.files.handshakes_max().min(self.memory_shortage().map_or(usize::MAX, |_| LOW_MEMORY_HANDSHAKES_MAX))
+    }
+
+    /// Returns true if a new socket must be closed before any handshake. Its CONNECT would be rejected anyway, and a
+    /// fleet's retries would take the CPU that Raft and the leases need.
+    #[must_use]
+    pub fn sheds_socket(&self) -> bool {
+        let sheds = self.queue.is_short_of_cpu() && self.queue.is_congested();
+        if sheds {
+            self.record_busy();
+        }
+        sheds
     }
 
     /// Rejects a CONNECT before its credentials cost anything.

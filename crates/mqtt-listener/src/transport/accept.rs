@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    net::{TcpListener, TcpSocket, TcpStream as TokioStream},
+    net::{TcpListener, TcpSocket},
     time::sleep,
 };
 
@@ -63,8 +63,6 @@ impl Listener {
 
     async fn try_accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let (tcp, peer) = self.socket.accept().await?;
-        tcp.set_nodelay(true)?;
-        enable_half_open_detection(&tcp)?;
         // A dual-stack socket reports IPv4 clients as `::ffff:…`; convert those to IPv4 addresses.
         Ok((tcp.into_std()?, SocketAddr::new(peer.ip().to_canonical(), peer.port())))
     }
@@ -72,7 +70,8 @@ impl Listener {
 
 /// Makes the kernel detect half-open connections, independently of the MQTT keep-alive: through unacknowledged bytes
 /// while there is data to send, and through keepalive probes otherwise.
-fn enable_half_open_detection(tcp: &TokioStream) -> io::Result<()> {
+pub(crate) fn set_socket_options(tcp: &TcpStream) -> io::Result<()> {
+    tcp.set_nodelay(true)?;
     sockopt::set_socket_keepalive(tcp, true)?;
     sockopt::set_tcp_keepidle(tcp, TCP_KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(tcp, TCP_KEEPALIVE_INTERVAL)?;
@@ -90,6 +89,7 @@ mod tests {
         let listener = Listener::open("127.0.0.1:0".parse().unwrap(), 8).unwrap();
         let _client = tokio::net::TcpStream::connect(listener.address).await.unwrap();
         let (tcp, _) = listener.accept().await;
+        set_socket_options(&tcp).unwrap();
         assert!(sockopt::socket_keepalive(&tcp).unwrap() && tcp.nodelay().unwrap());
         assert_eq!(sockopt::tcp_keepidle(&tcp).unwrap(), TCP_KEEPALIVE_IDLE);
         assert_eq!(sockopt::tcp_keepintvl(&tcp).unwrap(), TCP_KEEPALIVE_INTERVAL);
