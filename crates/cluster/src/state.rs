@@ -198,10 +198,16 @@ impl ClusterState {
         Ok(self.bump_access_revision())
     }
 
-    pub(crate) fn delete_user(&mut self, username: &str) -> Result<ClusterOutcome, ClusterRefusal> {
-        self.users.remove(username).ok_or(ClusterRefusal::UnknownUser)?;
+    /// Removes a user and its credentials. The caller records the deletion.
+    pub(crate) fn remove_user(&mut self, username: &str) -> Option<User> {
+        let user = self.users.remove(username)?;
         self.remove_scram_keys(username);
         self.verifiers.by_user.remove(username);
+        Some(user)
+    }
+
+    pub(crate) fn delete_user(&mut self, username: &str) -> Result<ClusterOutcome, ClusterRefusal> {
+        self.remove_user(username).ok_or(ClusterRefusal::UnknownUser)?;
         // Record the deletion only once the cluster has adopted a format version. Earlier releases do not record
         // deletions, but they never apply a log entry after that point, so the replicas stay identical.
         if self.adopted_format.is_some() {

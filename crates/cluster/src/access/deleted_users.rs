@@ -4,7 +4,7 @@
 use crate::{ClusterState, state::USERS_MAX};
 use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of names to retain; the oldest deletion is dropped first. All replicas must use the same value.
 const DELETED_USERS_MAX: usize = USERS_MAX;
@@ -23,6 +23,24 @@ impl DeletedUsers {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Frees the space for all names in one pass. At the limit, `record` alone would scan the map for each name.
+    pub(crate) fn record_all(&mut self, names: &BTreeSet<String>, now: ClusterTime) {
+        let added = names.iter().filter(|name| self.last_deletion(name).is_none()).count();
+        let excess = (self.0.len() + added).saturating_sub(DELETED_USERS_MAX);
+        if excess > 0 {
+            let mut others: Vec<(ClusterTime, &String)> =
+                self.0.iter().filter(|(name, _)| !names.contains(*name)).map(|(name, at)| (*at, name)).collect();
+            others.sort_by_key(|(at, _)| *at);
+            let oldest: Vec<String> = others.into_iter().take(excess).map(|(_, name)| name.clone()).collect();
+            for name in &oldest {
+                self.0.remove(name);
+            }
+        }
+        for name in names {
+            self.record(name, now);
+        }
     }
 
     pub(crate) fn record(&mut self, username: &str, now: ClusterTime) {
@@ -66,5 +84,9 @@ mod tests {
             deleted.record(&number.to_string(), ClusterTime(number));
         }
         assert_eq!((deleted.0.len(), deleted.last_deletion("0")), (DELETED_USERS_MAX, None));
+
+        deleted.record_all(&["1", "a", "b"].map(String::from).into(), ClusterTime(0));
+        let times = ["1", "2", "3", "4", "a", "b"].map(|name| deleted.last_deletion(name).map(|at| at.0));
+        assert_eq!(times, [Some(2), None, None, Some(4), Some(0), Some(0)]);
     }
 }

@@ -1,11 +1,13 @@
 //! Changes requested through the management API. Each has an actor and a precondition, and is written to the audit log.
 
+use super::user_deletion::USER_DELETION_FORMAT;
 use crate::{
     Actor, ApiToken, Authority, BlockRule, CertificateState, DeviceCertificate, IMPORT_FORMAT, Policy, PolicyImport,
     PolicySet, RESOURCES_FORMAT, ResourceBatch, ResourceKey, ResourcePut, Role, ScramKeys, User, UserImport,
 };
 use rollcall_types::NodeId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 pub const CONDITION_TAGS_MAX: usize = 16;
 
@@ -139,6 +141,8 @@ pub enum ManagedChange {
     ImportPolicies(PolicyImport),
     /// Added in format version 8.
     SetPolicies(PolicySet),
+    /// Deletes those of the named users that exist, atomically and with one audit record.
+    DeleteUsers(BTreeSet<String>),
 }
 
 /// An operator action that is audited here but carried out elsewhere. This type is stored: add variants only at the
@@ -231,6 +235,7 @@ impl ManagedChange {
             ManagedChange::ChangeResources(batch) => batch.format_version(),
             ManagedChange::ImportUsers(_) | ManagedChange::ImportPolicies(_) => IMPORT_FORMAT,
             ManagedChange::SetPolicies(_) => PolicySet::FORMAT,
+            ManagedChange::DeleteUsers(_) => USER_DELETION_FORMAT,
             _ => 2,
         }
     }
@@ -272,6 +277,7 @@ impl ManagedChange {
             ManagedChange::ImportUsers(_) => "import_users",
             ManagedChange::ImportPolicies(_) => "import_policies",
             ManagedChange::SetPolicies(_) => "set_policies",
+            ManagedChange::DeleteUsers(_) => "delete_users",
         }
     }
 
@@ -306,6 +312,9 @@ impl ManagedChange {
                 import.users.first().map(|user| user.username.clone()).unwrap_or_default()
             }
             ManagedChange::ImportPolicies(import) => truncate_note(&import.prefix),
+            ManagedChange::DeleteUsers(names) => {
+                truncate_note(&names.iter().map(String::as_str).collect::<Vec<_>>().join(", "))
+            }
             ManagedChange::SetPolicies(set) => {
                 truncate_note(&set.policies.iter().map(|policy| policy.name.as_str()).collect::<Vec<_>>().join(", "))
             }
@@ -342,6 +351,7 @@ impl ManagedChange {
             }
             ManagedChange::ImportPolicies(import) => format!("{} policies", import.policies.len()),
             ManagedChange::SetPolicies(set) => format!("{} policies", set.policies.len()),
+            ManagedChange::DeleteUsers(names) => format!("{} users", names.len()),
             ManagedChange::PutResource(_)
             | ManagedChange::DeleteResource(_)
             | ManagedChange::DeleteAuthority { .. }

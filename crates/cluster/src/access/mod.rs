@@ -11,6 +11,7 @@ pub(crate) mod policy_set;
 pub(crate) mod scram_keys;
 mod tags;
 pub(crate) mod user;
+mod user_deletion;
 pub(crate) mod user_import;
 pub(crate) mod verifiers;
 
@@ -155,6 +156,7 @@ impl ClusterState {
             ManagedChange::Note { .. }
             | ManagedChange::ChangeResources(_)
             | ManagedChange::ImportUsers(_)
+            | ManagedChange::DeleteUsers(_)
             | ManagedChange::SetPolicies(_)
             | ManagedChange::ImportPolicies(_) => None,
             ManagedChange::PutResource(put) => self.resources.get(&put.key).map(|stored| stored.tag),
@@ -222,6 +224,7 @@ impl ClusterState {
             ManagedChange::ImportUsers(import) => self.import_users(import),
             ManagedChange::ImportPolicies(import) => self.import_policies(import),
             ManagedChange::SetPolicies(set) => self.set_policies(&set),
+            ManagedChange::DeleteUsers(names) => self.delete_users(names),
         }
     }
 

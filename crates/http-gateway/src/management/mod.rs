@@ -183,6 +183,7 @@ impl Call<'_> {
             },
             Endpoint::Node(name) => members::leave(call, &name).await,
             Endpoint::Users if method == Method::POST => access::user_import::import(call, request).await,
+            Endpoint::UserDeletions => access::user_deletion::delete(call, request).await,
             Endpoint::Users => access::users::list(call),
             Endpoint::User(name) => match method {
                 Method::PUT => access::users::put(call, request, name).await,

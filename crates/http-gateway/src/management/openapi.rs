@@ -3,7 +3,7 @@
 use super::{
     access::{
         audit, authenticators, block_rules, certificate_authorities, certificates, explain, policies, policy_changes,
-        policy_import, tokens, user_import, users,
+        policy_import, tokens, user_deletion, user_import, users,
     },
     alarms, backup, clients, cluster, diagnostics, identities, integration, log_level, members,
     messaging::{interests, messages, retained, sessions, subscriptions, will},
@@ -81,6 +81,7 @@ const VIEWER_HTML: &str = include_str!("openapi.html");
         integration::status::delete_dead_letters,
         users::list,
         user_import::import,
+        user_deletion::delete,
         users::get,
         users::put,
         users::set_password,

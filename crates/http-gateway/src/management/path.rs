@@ -52,6 +52,7 @@ pub(super) enum Endpoint {
     Users,
     User(String),
     UserPassword(String),
+    UserDeletions,
     Policies,
     Policy(String),
     PolicyPosition(String),
@@ -179,6 +180,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("users", GET_POST_METHODS, Role::Admin, |_, _| Endpoint::Users),
     route("users/{username}", GET_PUT_DELETE_METHODS, Role::Admin, |name, _| Endpoint::User(name)),
     route("users/{username}/password", PUT_METHODS, Role::Admin, |name, _| Endpoint::UserPassword(name)),
+    route("user-deletions", POST_METHODS, Role::Admin, |_, _| Endpoint::UserDeletions),
     route("policies", GET_POST_METHODS, Role::Admin, |_, _| Endpoint::Policies),
     // This POST is read-only, so role `viewer` is enough.
     route("policies/explain", POST_METHODS, Role::Viewer, |_, _| Endpoint::Explain),
@@ -349,6 +351,7 @@ mod tests {
             (Method::PUT, "block-rules/b", Role::Operator),
             (Method::DELETE, "block-rules/b", Role::Operator),
             (Method::POST, "users", Role::Admin),
+            (Method::POST, "user-deletions", Role::Admin),
             (Method::POST, "policies", Role::Admin),
             (Method::PUT, "users/a", Role::Admin),
             (Method::DELETE, "users/a", Role::Admin),

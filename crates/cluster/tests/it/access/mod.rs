@@ -6,6 +6,7 @@ pub(crate) mod policies;
 pub(crate) mod policy_cost;
 pub(crate) mod policy_sources;
 pub(crate) mod topics;
+mod user_deletion;
 mod verifiers;
 
 use crate::{

@@ -1,0 +1,24 @@
+//! Deletes several users in one change.
+
+use crate::{ClusterOutcome, ClusterRefusal, ClusterState, Role, User};
+use std::collections::BTreeSet;
+
+pub(super) const USER_DELETION_FORMAT: u8 = 8;
+
+impl ClusterState {
+    /// Skips unknown names, so that a request can be repeated.
+    pub(super) fn delete_users(&mut self, mut names: BTreeSet<String>) -> Result<ClusterOutcome, ClusterRefusal> {
+        self.ensure_format_adopted(USER_DELETION_FORMAT)?;
+        let is_admin = |user: &User| user.role == Role::Admin;
+        let deletes_admin = names.iter().any(|name| self.users.get(name).is_some_and(is_admin));
+        if deletes_admin && !self.users.values().any(|user| is_admin(user) && !names.contains(&user.username)) {
+            return Err(ClusterRefusal::LastAdmin);
+        }
+        names.retain(|name| self.remove_user(name).is_some());
+        if names.is_empty() {
+            return Ok(ClusterOutcome::Unchanged);
+        }
+        self.deleted_users.record_all(&names, self.real_now());
+        Ok(self.bump_access_revision())
+    }
+}
