@@ -21,9 +21,6 @@ pub(crate) struct FleetArguments {
     /// Create no users: all devices log in as `--user`, which then does not need the role admin.
     #[arg(long)]
     pub(super) shared_user: bool,
-    /// Allow users for more than 100 devices. Deleting each takes one of the audit log's 1000 records.
-    #[arg(long, conflicts_with = "shared_user")]
-    pub(super) overwrite_audit_log: bool,
     /// Number of devices.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = value_parser!(u32).range(1..=1_000_000))]
     pub(super) devices: u32,

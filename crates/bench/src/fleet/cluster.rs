@@ -12,6 +12,11 @@ use tokio::task::JoinSet;
 /// Far below the API's limit, because a batch must fit into one node's share of the message quota.
 const STATUS_BATCH: u32 = 100;
 const IMPORT_BATCH: usize = 1_000;
+const USER_DELETION_BATCH: usize = 2_000;
+/// The users of 100 devices and two other clients. Deleting them one by one takes a tenth of the audit log.
+const SINGLE_USER_DELETIONS_MAX: usize = 100 + OTHER_USERS;
+/// The backend and the reader.
+const OTHER_USERS: usize = 2;
 const PAGE_SIZE: usize = 500;
 const DELETES_IN_FLIGHT_MAX: usize = 16;
 
@@ -33,9 +38,16 @@ pub(super) async fn query_status(api: &mut Api, run: &RunId, devices: u32) -> Re
     Ok(online)
 }
 
-/// Checks that the caller may create users, and changes nothing.
-pub(super) async fn check_admin(api: &mut Api, run: &RunId, key: &[u8; 32]) -> Result<(), Failure> {
-    import(api, &[run.backend_id()], key, true).await
+/// Checks that the caller can create and delete the run's users, and changes nothing.
+pub(super) async fn check_admin(api: &mut Api, run: &RunId, key: &[u8; 32], devices: u32) -> Result<(), Failure> {
+    import(api, &[run.backend_id()], key, true).await?;
+    if devices as usize + OTHER_USERS <= SINGLE_USER_DELETIONS_MAX {
+        return Ok(());
+    }
+    delete_user_batch(api, &[]).await.map_err(|failure| {
+        let cause = failure.messages().join("; ");
+        Failure::new(format!("{cause}; users for more than 100 devices need stored format 8, or pass --shared-user"))
+    })
 }
 
 /// Creates the backend's user last, so a node that accepts the backend knows all devices.
@@ -66,23 +78,41 @@ async fn import(api: &mut Api, names: &[String], key: &[u8; 32], dry_run: bool) 
 /// Deletes the run's sessions, users and retained messages, and returns their number.
 pub(super) async fn delete_run(api: &mut Api, run: &RunId) -> Result<usize, Failure> {
     let names = run.name_prefix();
-    let sessions = delete_sorted(api, "sessions", "client_id", &names).await?;
-    let users = delete_sorted(api, "users", "username", &names).await?;
+    let sessions = list_sorted(api, "sessions", "client_id", &names).await?;
+    let sessions = delete_all(api, "sessions", &sessions).await?;
+    let users = list_sorted(api, "users", "username", &names).await?;
+    let users = delete_users(api, &users).await?;
     // Last, because deleting a session can publish its will.
     Ok(sessions + users + delete_retained(api, &run.topic_prefix()).await?)
 }
 
-/// Deletes the items whose `key` has the prefix, from a collection that is sorted by that key.
-async fn delete_sorted(api: &mut Api, collection: &str, key: &str, prefix: &str) -> Result<usize, Failure> {
-    let (mut after, mut deleted) = (prefix.to_owned(), 0);
+async fn delete_users(api: &mut Api, names: &[String]) -> Result<usize, Failure> {
+    for batch in names.chunks(USER_DELETION_BATCH) {
+        let result = delete_user_batch(api, batch).await;
+        // A cluster cannot delete a batch before it adopts format 8.
+        if result.is_err() && names.len() <= SINGLE_USER_DELETIONS_MAX {
+            return delete_all(api, "users", names).await;
+        }
+        result?;
+    }
+    Ok(names.len())
+}
+
+async fn delete_user_batch(api: &mut Api, names: &[String]) -> Result<(), Failure> {
+    api.call("POST", "/api/v1/user-deletions", &json!({ "usernames": names }).to_string()).await.map(drop)
+}
+
+/// Returns the values of `key` that have the prefix, from a collection that is sorted by that key.
+async fn list_sorted(api: &mut Api, collection: &str, key: &str, prefix: &str) -> Result<Vec<String>, Failure> {
+    let (mut after, mut found) = (prefix.to_owned(), Vec::new());
     loop {
         let path = format!("/api/v1/{collection}?limit={PAGE_SIZE}&after={}", encode_segment(&after));
         let page = api.call("GET", &path, "").await?;
         let names = names_with_prefix(&page[collection], key, prefix).ok_or_else(|| unexpected(&path))?;
-        deleted += delete_all(api, collection, &names).await?;
+        found.extend(names.into_iter().map(str::to_owned));
         match page["next"].as_str() {
             Some(next) if next.starts_with(prefix) && next > after.as_str() => next.clone_into(&mut after),
-            _ => return Ok(deleted),
+            _ => return Ok(found),
         }
     }
 }
@@ -110,10 +140,11 @@ fn names_with_prefix<'a>(items: &'a Value, key: &str, prefix: &str) -> Option<Ve
     )
 }
 
-async fn delete_all(api: &Api, collection: &str, names: &[&str]) -> Result<usize, Failure> {
+async fn delete_all(api: &Api, collection: &str, names: &[impl AsRef<str>]) -> Result<usize, Failure> {
     let mut tasks = JoinSet::new();
     for share in names.chunks(names.len().div_ceil(DELETES_IN_FLIGHT_MAX).max(1)) {
-        let paths: Vec<_> = share.iter().map(|name| format!("/api/v1/{collection}/{}", encode_segment(name))).collect();
+        let paths: Vec<_> =
+            share.iter().map(|name| format!("/api/v1/{collection}/{}", encode_segment(name.as_ref()))).collect();
         let mut api = api.fork();
         tasks.spawn_local(async move {
             for path in paths {

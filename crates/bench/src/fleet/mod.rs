@@ -39,9 +39,6 @@ use tokio::{
 };
 use workers::Workers;
 
-/// Deleting the users of this many devices displaces a tenth of the audit log. More need the operator's consent.
-const UNCONFIRMED_USERS_MAX: u32 = 100;
-
 pub(crate) fn run(arguments: &FleetArguments) -> Result<(), Failure> {
     let command = async {
         match &arguments.clean_up {
@@ -71,12 +68,6 @@ async fn plan(arguments: &FleetArguments) -> Result<Plan, Failure> {
     let account = &arguments.account;
     let credentials = if arguments.shared_user {
         Credentials::Shared { username: account.user.clone(), password: account.read_password()? }
-    } else if arguments.devices > UNCONFIRMED_USERS_MAX && !arguments.overwrite_audit_log {
-        return Err(Failure::new(format!(
-            "deleting the users of {} devices would displace older records from the audit log, which holds 1000; \
-             pass --shared-user or --overwrite-audit-log",
-            arguments.devices
-        )));
     } else if account.user.is_some() {
         Credentials::PerDevice(rand::random())
     } else {
@@ -138,7 +129,7 @@ impl<'a> Run<'a> {
         }
         cluster::query_status(&mut status, &plan.run, 1).await?;
         if let Credentials::PerDevice(key) = &plan.credentials {
-            cluster::check_admin(&mut admin, &plan.run, key).await?;
+            cluster::check_admin(&mut admin, &plan.run, key, plan.devices).await?;
         }
         Ok(Run { arguments, plan, processes, status, admin, interrupts: Interrupts::listen()?, has_stored_data: false })
     }

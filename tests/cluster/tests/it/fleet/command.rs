@@ -41,11 +41,9 @@ fn bench_fleet_detects_lost_messages_and_deletes_only_its_own_data() {
     for bench in [own_users, shared_user] {
         assert_eq!(bench.assert_passes()["online"], 20);
     }
-    for (account, flags, message) in [
-        (USER, small, "403: "),
-        ((ADMIN.0, "wrong"), small, "401: "),
-        (ADMIN, "--devices 101", "--overwrite-audit-log"),
-    ] {
+    let audit = call(&cluster, (0, ADMIN), "GET", "audit", &Value::Null).text();
+    assert_eq!(audit.matches("delete_user").count(), 1, "{audit}");
+    for (account, flags, message) in [(USER, small, "403: "), ((ADMIN.0, "wrong"), small, "401: ")] {
         let rejected = Bench::start(&cluster, account, flags).finish();
         assert!(rejected.code == Some(1) && rejected.stderr.contains(message), "{}", rejected.stderr);
     }

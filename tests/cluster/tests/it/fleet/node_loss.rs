@@ -23,7 +23,7 @@ fn after_a_node_is_killed_every_status_is_right_and_every_acknowledged_message_a
     let (connect_rate, timeout_s) = (scale("CONNECT_RATE").unwrap_or(400), 90 + devices / 200);
     let flags = format!(
         "--devices {devices} --interval-ms {interval_ms} --connect-rate {connect_rate} --keep-alive 120 \
-         --duration-s {timeout_s} --timeout-s {timeout_s} --keep --overwrite-audit-log"
+         --duration-s {timeout_s} --timeout-s {timeout_s} --keep"
     );
     let mut bench = Bench::start(&cluster, ADMIN, &flags);
     bench.wait_for(CONNECTED);

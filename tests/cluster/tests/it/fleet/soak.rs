@@ -69,7 +69,7 @@ fn under_churn_and_messages_memory_disk_and_open_files_level_off() {
         let (churn_s, interval_ms) = (devices * seconds / RECONNECTS, devices * seconds * 1_000 / MESSAGES);
         format!(
             "--devices {devices} --connect-rate 50 --duration-s {seconds} --churn-s {churn_s} \
-             --interval-ms {interval_ms} --payload-bytes {PAYLOAD_BYTES} --offline-percent 1 --overwrite-audit-log"
+             --interval-ms {interval_ms} --payload-bytes {PAYLOAD_BYTES} --offline-percent 1"
         )
     });
     let cluster = Cluster::start(Options { variables: &[FEED_LIMIT], ..Options::server_defaults() });
