@@ -97,6 +97,13 @@ impl Backend {
         self.subscribe(self.dial_with_retries(&self.login().persistent(false)).await?).await
     }
 
+    /// Makes one attempt to delete the session, and returns true on success.
+    pub(super) async fn try_delete_session(&self) -> bool {
+        let Ok(connection) = dial(&self.plan, 0, &self.login()).await else { return false };
+        connection.disconnect().await;
+        true
+    }
+
     pub(super) async fn delete_session(&self) -> Result<(), Failure> {
         self.dial_with_retries(&self.login()).await?.disconnect().await;
         Ok(())

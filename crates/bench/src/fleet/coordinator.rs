@@ -139,16 +139,30 @@ impl<'a> Coordinator<'a> {
     /// Deletes the sessions and retained messages over MQTT, which needs no role and writes no audit records.
     pub(super) async fn remove_clients(&mut self) -> Result<(), Failure> {
         // The backend goes first, so that the devices' last messages are not queued for it.
-        self.interrupts.guard(self.backend.delete_session()).await??;
+        let is_backend_deleted = self.interrupts.guard(self.backend.try_delete_session()).await?;
+        let (devices, mut left) = (self.remove_devices().await?, Vec::new());
+        if devices > 0 {
+            left.push(format!("{devices} devices could not delete their sessions and retained messages"));
+        }
+        // A full node accepts the backend only after the devices have disconnected.
+        if !is_backend_deleted && let Err(failure) = self.interrupts.guard(self.backend.delete_session()).await? {
+            let (id, cause) = (self.plan.run.backend_id(), failure.messages().join("; "));
+            left.push(format!("cannot delete the session {id}: {cause}"));
+        }
+        if left.is_empty() { Ok(()) } else { Err(Failure::from_messages(left)) }
+    }
+
+    /// Returns the number of devices that could not delete their data.
+    async fn remove_devices(&mut self) -> Result<u32, Failure> {
         let (mut remaining_before, mut last_change) = (self.plan.devices, Instant::now());
         loop {
             let remaining = self.plan.devices - self.workers.poll(Phase::CleaningUp).await?.count(&[State::Removed]);
             if remaining == 0 {
-                return Ok(());
+                return Ok(0);
             } else if remaining < remaining_before {
                 (remaining_before, last_change) = (remaining, Instant::now());
             } else if last_change.elapsed() >= IDLE_TIMEOUT {
-                return Err(Failure::new(format!("{remaining} devices could not delete their sessions")));
+                return Ok(remaining);
             }
             if self.is_progress_due() {
                 print_stderr(format_args!("{remaining} sessions left to delete"));

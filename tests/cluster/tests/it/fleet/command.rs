@@ -55,6 +55,22 @@ fn bench_fleet_detects_lost_messages_and_deletes_only_its_own_data() {
     });
 }
 
+#[test]
+fn a_fleet_that_exceeds_the_capacity_of_a_node_leaves_no_data() {
+    let mut cluster = default_cluster(1);
+    cluster.nodes[0].kill();
+    cluster.nodes[0].limit_open_files(512);
+    cluster.start_all();
+    let before = stored(&cluster);
+    let failed = Bench::start(&cluster, USER, "--devices 400 --shared-user --offline-percent 0 --timeout-s 1").finish();
+    assert!(failed.report["not_connected"]["count"].as_u64() > Some(0));
+    assert!(!failed.stderr.contains("--clean-up"), "{}", failed.stderr);
+    until("only the earlier data remains", READY_WITHIN, || match stored(&cluster) {
+        now if now == before => Ok(()),
+        now => Err(format!("{now:?}")),
+    });
+}
+
 fn deleted_sessions_fail_the_verdict(cluster: &Cluster) {
     let mut bench =
         Bench::start(cluster, ADMIN, "--devices 2 --offline-percent 50 --interval-ms 50 --timeout-s 5 --keep");
