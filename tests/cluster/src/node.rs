@@ -28,6 +28,7 @@ pub struct Node {
     reads_log: bool,
     clock_offset_s: Option<u64>,
     open_files_max: Option<u64>,
+    memory_kib: Option<u64>,
     program: Option<PathBuf>,
     child: Option<Child>,
 }
@@ -47,6 +48,7 @@ impl Node {
             reads_log: true,
             clock_offset_s: None,
             open_files_max: None,
+            memory_kib: None,
             program: None,
             child: None,
         }
@@ -72,6 +74,11 @@ impl Node {
         self.open_files_max = Some(max);
     }
 
+    /// Makes later starts see a machine with this much memory, in a private mount namespace. Nothing enforces the size.
+    pub fn fake_memory_size(&mut self, kib: u64) {
+        self.memory_kib = Some(kib);
+    }
+
     /// From the next start on, the node runs this program, or the one under test.
     pub fn set_program(&mut self, program: Option<&Path>) {
         self.program = program.map(Path::to_owned);
@@ -94,6 +101,13 @@ impl Node {
         if let Some(seconds) = self.clock_offset_s {
             let seconds = seconds.to_string();
             line.extend(["unshare", "-T", "--monotonic", &seconds, "--boottime", &seconds].map(OsString::from));
+        }
+        if let Some(kib) = self.memory_kib {
+            let meminfo = self.config.with_extension("meminfo");
+            std::fs::write(&meminfo, format!("MemTotal: {kib} kB\n")).expect("the node's directory is writable");
+            let script = r#"mount --bind "$0" /proc/meminfo && exec "$@""#;
+            line.extend(["unshare", "--mount", "sh", "-c", script].map(OsString::from));
+            line.push(meminfo.into());
         }
         if let Some(max) = self.open_files_max {
             line.extend(["sh", "-c", &format!("ulimit -n {max} && exec \"$@\""), "sh"].map(OsString::from));

@@ -4,6 +4,7 @@
 mod bench;
 mod command;
 mod login_overload;
+mod low_memory;
 mod node_loss;
 mod soak;
 mod usage;
