@@ -41,16 +41,17 @@ impl InboxState {
     /// recognized by a raised limit, by a queue that mostly holds other messages, or by receiving the broadcast through
     /// a filter of its own, such as `#`.
     pub(crate) fn allowance(&self, inbox: &Inbox, topic: &str, recipients: usize) -> Allowance {
-        let is_common = |filter: &str| {
-            self.filters.subscribers.get(filter).is_some_and(|subscribers| subscribers.all >= BROADCAST_INBOXES_MIN)
-        };
         let mut filters = inbox.subscriptions.iter().filter(|one| !one.is_shared()).map(|one| one.filter());
         let is_restricted = recipients >= BROADCAST_INBOXES_MIN as usize
             && self.restricts_broadcasts()
             && inbox.usage().1 / 2 <= self.needed.broadcasts().0
             && !self.has_raised_limit(inbox)
-            && filters.all(|filter| !filter_matches(filter, topic) || is_common(filter));
+            && filters.all(|filter| !filter_matches(filter, topic) || self.is_common_filter(filter));
         if is_restricted { Allowance::Restricted } else { Allowance::Normal }
+    }
+
+    pub(crate) fn is_common_filter(&self, filter: &str) -> bool {
+        self.filters.subscribers.get(filter).is_some_and(|subscribers| subscribers.all >= BROADCAST_INBOXES_MIN)
     }
 
     pub(crate) fn limits_under(&self, inbox: &Inbox, allowance: Allowance) -> InboxLimits {

@@ -11,6 +11,7 @@
 //! Start reading at `command.rs`, then `state.rs`.
 #![forbid(unsafe_code)]
 
+mod abandoned;
 mod broadcasts;
 mod command;
 mod contents;
@@ -29,6 +30,7 @@ mod state;
 mod transitions;
 mod user_limits;
 
+pub use abandoned::DEFAULT_QUEUE_BYTES;
 pub use command::{
     Attach, Attachment, Batch, Capacity, Command, DirectMessage, Import, InboxLimits, InboxMaintenance, Ingest,
     IngestSource, OfflineSubscribe, Operation, Progress, Publish, Restore, RestoredDelivery, RestoredSession,

@@ -2,7 +2,7 @@
 //!
 //! Any inbox may use the pool, which is three quarters of its group's byte limit, first come, first served. The rest is
 //! a reserve that is divided evenly among the inboxes, so that unread inboxes cannot starve the others. Before storage
-//! format 8, each is half of the limit.
+//! format 8, each is half of the limit. `broadcasts.rs` and `abandoned.rs` restrict the use of the pool.
 
 use std::sync::Arc;
 
@@ -113,6 +113,10 @@ impl InboxState {
         self.pool_bytes().saturating_sub(self.group_bytes())
     }
 
+    fn free_in_pool_for(&self, inbox: &Inbox) -> u64 {
+        self.pool_bytes_for(inbox).saturating_sub(self.group_bytes())
+    }
+
     /// Returns true if the inbox's user has a higher byte limit than the configured one.
     pub(crate) fn has_raised_limit(&self, inbox: &Inbox) -> bool {
         self.limits_of(inbox).bytes > self.stored.limits.bytes
@@ -197,7 +201,7 @@ impl InboxState {
     fn is_far_from_full(&self, inbox: &Inbox, delivery: &Delivery) -> bool {
         let (free, (messages, bytes)) = (self.transfer_capacity(inbox), inbox.usage());
         let bytes = bytes + u64::from(delivery.bytes);
-        free.messages > messages.min(HEADROOM_MESSAGES) && free.bytes > bytes && self.free_in_pool() > bytes
+        free.messages > messages.min(HEADROOM_MESSAGES) && free.bytes > bytes && self.free_in_pool_for(inbox) > bytes
     }
 
     pub(crate) fn fill_level(&self, query: &FillQuery, now: ClusterTime) -> FillLevel {
@@ -241,7 +245,7 @@ impl InboxState {
         // A connected client may exceed its share of the group's byte limit by one message, so that a client that keeps
         // up can also receive large messages.
         let (unreported, ahead) = if inbox.connection.is_some() { (UNREPORTED_MAX, 0) } else { (0, cost) };
-        let fits_in_pool = cost <= self.free_in_pool() && !self.has_only_even_share(inbox, allowance);
+        let fits_in_pool = cost <= self.free_in_pool_for(inbox) && !self.has_only_even_share(inbox, allowance);
         let within_share = || bytes + DELIVERY_BYTES * messages + ahead <= self.share_of_reserve(inbox);
         messages < u64::from(limits.messages) + unreported
             && (bytes == 0 || bytes + u64::from(delivery.bytes) <= limits.bytes)

@@ -446,7 +446,7 @@ mod tests {
         let mut config = Config::default();
         assert_eq!(
             inbox_limits(&config, 4),
-            InboxLimits { messages: u32::MAX, bytes: 256 << 20, group_bytes: 1 << 30 }
+            InboxLimits { messages: u32::MAX, bytes: rollcall_inbox::DEFAULT_QUEUE_BYTES, group_bytes: 1 << 30 }
         );
         assert_eq!(inbox_limits(&config, 64).group_bytes, 256 << 20);
         (config.limits.inbox_bytes, config.limits.client_queue_messages) = (0, Some(1000));

@@ -161,3 +161,36 @@ fn a_user_with_a_raised_limit_has_a_larger_share_of_a_full_group() {
     }
     assert_eq!(["car-1", "backend"].map(|name| queued(&world, name)), [4, 20]);
 }
+
+/// Sends 1 MB of commands to ten devices that have been offline for `offline_ms`, and then 330 messages to a backend.
+/// Returns the queue lengths of a device and of the backend.
+fn after_commands(mut world: World, offline_ms: u64) -> [usize; 2] {
+    let cars = (0..10).map(|number| (format!("car-{number}"), format!("command/car-{number}/#")));
+    for (name, filter) in cars.chain([("backend".to_owned(), "telemetry/#".to_owned())]) {
+        let attachment = world.attach(Attach { username: name.as_str().into(), ..connection(&name, 1) }).attachment;
+        world.subscribe(attachment, subscription(&filter, AtLeastOnce));
+        world.detach(attachment, 0, 86_400);
+    }
+    world.now = world.now.plus_ms(offline_ms);
+    for number in 0..100 {
+        world.publish(sized(&format!("command/car-{}", number % 10), 10_000 - 32));
+    }
+    world.publish_times(330, sized("telemetry", 1000 - 32));
+    ["car-0", "backend"].map(|name| queued(&world, name))
+}
+
+#[test]
+fn commands_to_abandoned_devices_leave_space_for_a_backend() {
+    assert_eq!(after_commands(world(rollcall_inbox::DEFAULT_QUEUE_BYTES, 1_000_000), 3_600_000), [4, 330]);
+}
+
+#[test]
+fn a_device_uses_the_whole_pool_if_it_was_online_recently_or_has_a_configured_limit_or_before_format_8() {
+    let bytes = rollcall_inbox::DEFAULT_QUEUE_BYTES;
+    assert_eq!(after_commands(world(bytes, 1_000_000), 3_599_999)[0], 8);
+    assert_eq!(after_commands(world(1 << 20, 1_000_000), 3_600_000)[0], 8);
+    assert_eq!(after_commands(World::limited(u32::MAX, bytes, 1_000_000), 3_600_000)[0], 5);
+    let mut raised = world(bytes, 1_000_000);
+    raise_limit(&mut raised, "car-0");
+    assert_eq!(after_commands(raised, 3_600_000)[0], 10);
+}
