@@ -1,4 +1,4 @@
-//! A long offline queue, split into compressed chunks. Each chunk has a summary, so that reading a page, expiring
+//! A long queue, split into compressed chunks. Each chunk has a summary, so that reading a page, expiring
 //! messages or moving them to another member decodes only the chunks concerned. Chunk boundaries differ between
 //! replicas, and no result depends on them.
 
@@ -95,6 +95,20 @@ impl ChunkedQueue {
         self.chunks.pop_front_if(|chunk| chunk.messages.len() == 0);
         self.len -= 1;
         Some(first)
+    }
+
+    pub(super) fn pop_chunk(&mut self) -> Option<DenseQueue> {
+        let chunk = self.chunks.pop_front()?;
+        self.len -= chunk.messages.len();
+        Some(chunk.messages)
+    }
+
+    /// Inserts messages whose numbers are below all others.
+    pub(super) fn prepend(&mut self, deliveries: impl Iterator<Item = Delivery>) {
+        let mut front = ChunkedQueue::default();
+        deliveries.for_each(|delivery| front.push(&delivery));
+        self.len += front.len;
+        front.chunks.into_iter().rev().for_each(|chunk| self.chunks.push_front(chunk));
     }
 
     pub(super) fn iter_from(&self, number: u64) -> impl Iterator<Item = Delivery> {

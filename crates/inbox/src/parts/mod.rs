@@ -18,4 +18,5 @@ pub(crate) mod queue;
 pub(crate) mod recent;
 pub(crate) mod sorted;
 pub(crate) mod subscribed;
+mod unpacked;
 pub(crate) mod window;

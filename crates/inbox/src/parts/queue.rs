@@ -10,9 +10,8 @@ use super::chunked::{CHUNK_MESSAGES, ChunkedQueue};
 use super::delivery::Delivery;
 use super::dense::DenseQueue;
 use super::packed::PackedDeliveries;
+use super::unpacked::UnpackedQueue;
 
-/// The capacity that an empty queue retains. It is small, so that an idle session holds little memory after a burst.
-const IDLE_CAPACITY: usize = 4;
 /// Message numbers that differ by a multiple of this value have the same packet id.
 const PACKET_IDS: u64 = 65_535;
 
@@ -25,7 +24,7 @@ pub(crate) struct Queue {
 
 #[derive(Clone, Debug)]
 enum Storage {
-    Unpacked(VecDeque<Delivery>),
+    Unpacked(UnpackedQueue),
     Dense(DenseQueue),
     Chunked(ChunkedQueue),
 }
@@ -58,9 +57,7 @@ impl Queue {
 
     pub(crate) fn iter_from(&self, number: u64) -> impl Iterator<Item = Delivery> {
         match &self.storage {
-            Storage::Unpacked(open) => {
-                Iter::Unpacked(open.range(open.partition_point(|one| one.number < number)..).cloned())
-            }
+            Storage::Unpacked(open) => Iter::Unpacked(open.iter_from(number)),
             Storage::Dense(dense) => Iter::Dense(dense.iter().skip_while(move |one| one.number < number)),
             Storage::Chunked(chunks) => Iter::Chunked(chunks.iter_from(number)),
         }
@@ -70,7 +67,7 @@ impl Queue {
     /// each shared subscription.
     pub(crate) fn representatives(&self, sent: u64) -> impl Iterator<Item = Delivery> {
         let some = match &self.storage {
-            Storage::Unpacked(open) => Iter::Unpacked(open.iter().cloned()),
+            Storage::Unpacked(open) => Iter::Unpacked(open.representatives(sent)),
             Storage::Dense(dense) => Iter::Dense(dense.iter().take(if dense.is_plain() { 0 } else { usize::MAX })),
             Storage::Chunked(chunks) => Iter::Chunked(chunks.representatives(sent)),
         };
@@ -80,7 +77,7 @@ impl Queue {
     /// Counts the messages of a shared subscription.
     pub(crate) fn count_shared(&self, filter: &Arc<str>) -> usize {
         match &self.storage {
-            Storage::Unpacked(open) => open.iter().filter(|one| one.shared() == Some(filter)).count(),
+            Storage::Unpacked(open) => open.count_shared(filter),
             Storage::Dense(dense) => dense.iter().filter(|one| one.shared() == Some(filter)).count(),
             Storage::Chunked(chunks) => chunks.count_shared(filter),
         }
@@ -89,8 +86,10 @@ impl Queue {
     /// Returns the number of the message at this position, or [`Self::next`] past the end.
     pub(crate) fn number_at(&self, position: usize) -> u64 {
         let number = match &self.storage {
-            Storage::Unpacked(open) => open.get(position).map(|one| one.number),
-            Storage::Dense(_) | Storage::Chunked(_) => self.iter_from(0).nth(position).map(|one| one.number),
+            Storage::Unpacked(open) if open.tail.is_none() || position < open.head.len() => {
+                open.head.get(position).map(|one| one.number)
+            }
+            _ => self.iter_from(0).nth(position).map(|one| one.number),
         };
         number.unwrap_or(self.next)
     }
@@ -118,7 +117,10 @@ impl Queue {
 
     /// Removes the oldest message with this number or a higher one. The queue must not be compressed.
     pub(crate) fn remove_first_from(&mut self, number: u64) -> Option<Delivery> {
-        self.remove_with(|open| open.remove(open.partition_point(|one| one.number < number)))
+        self.remove_with(
+            |one| one.number >= number,
+            |open| open.remove(open.partition_point(|one| one.number < number)),
+        )
     }
 
     /// Removes the oldest message, skipping QoS 2 messages with a number below `sent`, which may have been sent.
@@ -134,7 +136,10 @@ impl Queue {
             return Some(first);
         }
         self.unpack();
-        self.remove_with(|open| open.remove(open.iter().position(|one| !one.is_pinned(sent))?))
+        self.remove_with(
+            |one| !one.is_pinned(sent),
+            |open| open.remove(open.iter().position(|one| !one.is_pinned(sent))?),
+        )
     }
 
     /// Appends the delivery with the next number.
@@ -146,46 +151,64 @@ impl Queue {
     }
 
     pub(crate) fn unpack(&mut self) {
-        if !matches!(self.storage, Storage::Unpacked(_)) {
-            let mut open = VecDeque::with_capacity(self.len() as usize);
-            open.extend(self.iter_from(0));
-            self.storage = Storage::Unpacked(open);
-        }
+        let open = match &mut self.storage {
+            Storage::Unpacked(_) => return,
+            Storage::Dense(dense) => {
+                let mut head = VecDeque::with_capacity(dense.len());
+                head.extend(dense.iter());
+                UnpackedQueue { head, tail: None }
+            }
+            Storage::Chunked(chunks) => UnpackedQueue::from_chunks(std::mem::take(chunks)),
+        };
+        self.storage = Storage::Unpacked(open);
     }
 
     pub(crate) fn pack(&mut self) {
-        if let Storage::Unpacked(open) = &mut self.storage {
-            self.storage = Storage::compressed(open.drain(..));
-        }
+        let Storage::Unpacked(open) = &mut self.storage else { return };
+        let (head, tail) = (std::mem::take(&mut open.head).into_iter(), open.tail.take());
+        self.storage = match tail {
+            Some(mut chunks) => {
+                chunks.prepend(head);
+                Storage::Chunked(*chunks)
+            }
+            None => Storage::compressed(head),
+        };
     }
 
     /// Removes the first message if its number is below `number`. The queue must not be compressed.
     pub(crate) fn pop_below(&mut self, number: u64) -> Option<Delivery> {
-        self.remove_with(|open| open.pop_front_if(|first| first.number < number))
+        self.remove_with(|_| true, |open| open.pop_front_if(|first| first.number < number))
     }
 
     /// Removes the message with this number. The queue must not be compressed.
     pub(crate) fn remove(&mut self, number: u64) -> Option<Delivery> {
-        self.remove_with(|open| open.remove(open.binary_search_by_key(&number, |one| one.number).ok()?))
+        self.remove_with(
+            |one| one.number >= number,
+            |open| open.remove(open.binary_search_by_key(&number, |one| one.number).ok()?),
+        )
     }
 
     /// Replaces a QoS 2 message with a placeholder for its pending PUBREL, and returns the message. The queue must not
     /// be compressed.
     pub(crate) fn mark_received(&mut self, number: u64) -> Option<Delivery> {
-        self.remove_with(|open| {
-            let at = open.binary_search_by_key(&number, |one| one.number).ok()?;
-            let delivery = open.get_mut(at).filter(|one| one.exactly_once && one.log_position().is_some())?;
-            Some(std::mem::replace(delivery, Delivery::pubrel_pending(number)))
-        })
+        self.remove_with(
+            |one| one.number >= number,
+            |open| {
+                let at = open.binary_search_by_key(&number, |one| one.number).ok()?;
+                let delivery = open.get_mut(at).filter(|one| one.exactly_once && one.log_position().is_some())?;
+                Some(std::mem::replace(delivery, Delivery::pubrel_pending(number)))
+            },
+        )
     }
 
-    fn remove_with(&mut self, pick: impl FnOnce(&mut VecDeque<Delivery>) -> Option<Delivery>) -> Option<Delivery> {
+    fn remove_with(
+        &mut self,
+        is_wanted: impl Fn(&Delivery) -> bool,
+        pick: impl FnOnce(&mut VecDeque<Delivery>) -> Option<Delivery>,
+    ) -> Option<Delivery> {
         let Storage::Unpacked(open) = &mut self.storage else { return None };
-        let taken = pick(open)?;
+        let taken = open.remove_with(is_wanted, pick)?;
         self.bytes -= u64::from(taken.bytes);
-        if open.capacity() > IDLE_CAPACITY.max(open.len() * 16) {
-            open.shrink_to(IDLE_CAPACITY.max(open.len() * 2));
-        }
         Some(taken)
     }
 
@@ -220,7 +243,7 @@ impl Storage {
 
     fn push(&mut self, delivery: Delivery) {
         match self {
-            Storage::Unpacked(open) => open.push_back(delivery),
+            Storage::Unpacked(open) => open.push(delivery),
             Storage::Dense(dense) if dense.len() < CHUNK_MESSAGES => dense.push(&delivery),
             Storage::Dense(dense) => {
                 let mut chunks = ChunkedQueue::default();
@@ -271,7 +294,7 @@ impl Default for Storage {
 impl Serialize for Storage {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Storage::Unpacked(open) => open.iter().cloned().collect::<PackedDeliveries>().serialize(serializer),
+            Storage::Unpacked(open) => open.iter_from(0).collect::<PackedDeliveries>().serialize(serializer),
             Storage::Dense(dense) => dense.iter().collect::<PackedDeliveries>().serialize(serializer),
             Storage::Chunked(chunks) => chunks.iter_from(0).collect::<PackedDeliveries>().serialize(serializer),
         }
