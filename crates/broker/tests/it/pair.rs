@@ -31,6 +31,8 @@ pub(crate) struct Direct {
     pub(crate) arrives: Mutex<Vec<(Arc<Broker>, &'static str, QoS)>>,
     /// Nothing gets there.
     pub(crate) silent: AtomicBool,
+    /// Every request is refused with this reason.
+    pub(crate) refusal: Mutex<Option<&'static str>>,
     /// It is counted out.
     pub(crate) fenced: AtomicBool,
     /// The old node is counted out while its messages are waited for.
@@ -50,6 +52,10 @@ impl SessionLinks for Direct {
     }
 
     async fn send_request(&self, node: NodeId, request: Bytes, _: Duration) -> Result<Bytes, CallError> {
+        let refusal = *self.refusal.lock().unwrap();
+        if let Some(reason) = refusal {
+            return Err(CallError::Refused(reason.to_owned()));
+        }
         let silence = Err(CallError::Unknown("no answer".to_owned()));
         if self.silent.load(Ordering::SeqCst) {
             return silence;
@@ -112,6 +118,7 @@ impl Pair {
             old: old.broker.clone(),
             arrives: Mutex::default(),
             silent: AtomicBool::new(silent),
+            refusal: Mutex::default(),
             fenced: AtomicBool::new(false),
             at_flush: Mutex::default(),
             lost: Mutex::default(),

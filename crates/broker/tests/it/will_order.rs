@@ -104,3 +104,13 @@ async fn a_reconnect_waits_until_a_shared_subscription_on_another_node_has_a_qos
     drop(acknowledge);
     assert!(timeout(FEED_OUTAGE, connect).await.is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reconnect_waits_for_an_overloaded_node_but_not_for_a_starting_one() {
+    for (reason, waits) in [("too many calls are in flight", true), ("this node is starting", false)] {
+        let (pair, _held) = Pair::of_two().await;
+        *pair.links.refusal.lock().unwrap() = Some(reason);
+        pair.new.broker.wills.record_due(PartitionId(0), &entry(1), &message_at("offline", QoS::AtLeastOnce));
+        assert_eq!(pair.new.connect("plug").await.will_wait("offline").is_some(), waits, "{reason}");
+    }
+}
