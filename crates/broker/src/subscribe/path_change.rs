@@ -14,11 +14,11 @@ use rollcall_contracts::RoutePropagation;
 use rollcall_inbox::{Operation, Subscription};
 use rollcall_session::CloseReason;
 use rollcall_types::{QoS, split_condition, split_shared};
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// A request that needs more comparisons of filters is assumed to change paths.
+/// A request that needs more comparisons of filters is assumed to overlap a QoS 0 subscription.
 const COMPARISONS_MAX: usize = 4096;
 
 /// A filter and its new subscription. `None` unsubscribes.
@@ -56,9 +56,8 @@ impl SubscribeHandler {
         };
         let mut changes: Vec<_> = changes.filter(is_candidate).collect();
         let present = if changes.is_empty() { Vec::new() } else { self.subscriptions.export(session) };
-        if changes.len() * present.len() <= COMPARISONS_MAX {
-            changes.retain(|change| changes_path(&present, *change));
-        }
+        let paths = CurrentPaths::new(&present, changes.len());
+        changes.retain(|change| paths.is_changed_by(*change));
         if changes.is_empty() {
             return None;
         }
@@ -127,7 +126,10 @@ impl SubscribeHandler {
         out_of_inbox: bool,
     ) {
         let Some(link) = &connection.session.inbox else { return };
-        if !out_of_inbox {
+        // The flush needs a quorum in every inbox group, so it runs only if the filters really overlap.
+        let present = if out_of_inbox { self.subscriptions.export(&connection.session) } else { Vec::new() };
+        let paths = CurrentPaths::new(&present, filters.len());
+        if !filters.iter().any(|filter| paths.overlaps_direct(filter)) {
             return drop(link.propose(Operation::Unsubscribe(link.attachment, filters)));
         }
         let proposed = link.unsubscribe_proposed.lock().insert(CancellationToken::new()).clone().drop_guard();
@@ -151,14 +153,35 @@ fn close_after_timeout(connection: &Connection) {
     }
 }
 
-fn changes_path(present: &[rollcall_types::Subscription], (filter, new): Change<'_>) -> bool {
-    let in_inbox = present.iter().find(|one| one.filter == filter && one.qos > QoS::AtMostOnce);
-    let overlaps_direct = || present.iter().any(|one| one.qos == QoS::AtMostOnce && may_overlap(&one.filter, filter));
-    match new {
-        Some(new) if new.qos == QoS::AtMostOnce => in_inbox.is_some(),
-        Some(new) => {
-            in_inbox.is_none_or(|one| one.condition.is_some() && one.condition != new.condition) && overlaps_direct()
+/// A session's subscriptions, by delivery path.
+struct CurrentPaths<'a> {
+    in_inbox: HashMap<&'a str, &'a rollcall_types::Subscription>,
+    direct: Vec<&'a str>,
+    assumes_overlap: bool,
+}
+
+impl<'a> CurrentPaths<'a> {
+    fn new(present: &'a [rollcall_types::Subscription], change_count: usize) -> Self {
+        let in_inbox = present.iter().filter(|one| one.qos > QoS::AtMostOnce).map(|one| (one.filter.as_str(), one));
+        let direct: Vec<_> =
+            present.iter().filter(|one| one.qos == QoS::AtMostOnce).map(|one| one.filter.as_str()).collect();
+        let assumes_overlap = change_count * direct.len() > COMPARISONS_MAX;
+        CurrentPaths { in_inbox: in_inbox.collect(), direct, assumes_overlap }
+    }
+
+    fn overlaps_direct(&self, filter: &str) -> bool {
+        self.assumes_overlap || self.direct.iter().any(|direct| may_overlap(direct, filter))
+    }
+
+    fn is_changed_by(&self, (filter, new): Change<'_>) -> bool {
+        let in_inbox = self.in_inbox.get(filter);
+        match new {
+            Some(new) if new.qos == QoS::AtMostOnce => in_inbox.is_some(),
+            Some(new) => {
+                in_inbox.is_none_or(|one| one.condition.is_some() && one.condition != new.condition)
+                    && self.overlaps_direct(filter)
+            }
+            None => in_inbox.is_some() && self.overlaps_direct(filter),
         }
-        None => in_inbox.is_some() && overlaps_direct(),
     }
 }

@@ -109,3 +109,21 @@ async fn a_path_change_that_has_begun_and_cannot_finish_closes_the_connection() 
     connection.wait_committed().unwrap().await;
     assert_eq!(connection.close_reason(), Some(CloseReason::QuotaExceeded));
 }
+
+#[tokio::test(start_paused = true)]
+async fn requests_that_change_no_path_do_not_wait_for_a_slow_node() {
+    let (world, reader, _peer, _tasks) = subscriber_with_slow_peer().await;
+    let connection = reader.connection();
+    // Too many to compare in pairs.
+    let filters: Vec<_> = (0..65).map(|number| (requested(&format!("other/{number}")), None)).collect();
+    for is_new in [true, false] {
+        let results = match world.broker.subscriber.subscribe(connection, None, &[], &filters) {
+            SubscribeProgress::Now(results) => results,
+            SubscribeProgress::Later(results) => results.await,
+        };
+        assert_eq!(results, [SubscribeResult::Granted { qos: QoS::AtMostOnce, is_new }; 65]);
+    }
+    world.broker.subscriber.unsubscribe(connection, &["t".to_owned()], &[]).unwrap();
+    assert!(connection.wait_committed().unwrap().await);
+    assert_eq!(connection.close_reason(), None);
+}
