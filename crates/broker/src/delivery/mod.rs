@@ -114,6 +114,12 @@ impl LocalDelivery {
             for one in wanted.iter().filter(|one| one.session.reads_from_inbox(one.qos.min(marker.qos))) {
                 one.session.place_barrier();
             }
+            if marker.qos > QoS::AtMostOnce {
+                // Only the inbox group knows which member has the will.
+                for member in self.subscriptions.members_with_inbox(&marker.topic) {
+                    member.place_barrier();
+                }
+            }
         }
     }
 

@@ -141,6 +141,17 @@ impl Subscriptions {
         conditions.iter().for_each(|condition| _ = check.try_evaluate(condition));
     }
 
+    /// Returns the members that have an inbox, of all shared subscriptions that match the topic.
+    pub(crate) fn members_with_inbox(&self, topic: &str) -> Vec<Arc<ClientSession>> {
+        let (inner, mut members) = (self.inner.read(), Vec::new());
+        inner.shared.for_each_match(topic, |group, ()| {
+            if let Some(name) = inner.groups.name(*group) {
+                members.extend(inner.groups.sessions_of(name).filter(|member| member.has_inbox()).cloned());
+            }
+        });
+        members
+    }
+
     /// Returns true if any local subscription matches the topic.
     pub(crate) fn has_match(&self, topic: &str) -> bool {
         let inner = self.inner.read();

@@ -7,7 +7,7 @@
 use crate::wills::Wills;
 use rollcall_contracts::{FanOut, NodeDelivery};
 use rollcall_routing::IgnoreConditions;
-use rollcall_types::{ClientId, Message, MessageProperties, QoS};
+use rollcall_types::{ClientId, Destination, Message, MessageProperties, QoS};
 use std::sync::Arc;
 
 impl Wills {
@@ -20,13 +20,47 @@ impl Wills {
         {
             return;
         }
-        let properties = MessageProperties::default();
-        let marker = Message { topic: topic.to_owned(), payload: Vec::new(), qos, retain: false, properties };
+        let marker = marker_for(topic, qos);
         self.delivery.place_barriers(&marker);
         let subscribed = self.peers.plan_fan_out(topic, QoS::AtMostOnce, 0, &IgnoreConditions).peers;
         let nodes = subscribed.into_iter().filter(|(_, part)| part.plain);
         let peers = nodes.map(|(node, _)| (node, NodeDelivery::none())).collect();
         let spread = FanOut { local: NodeDelivery::none(), peers, inboxes: Vec::new(), routes_version: None };
         self.peers.clone().publish(Arc::new(marker), spread).await.acks.await;
+    }
+
+    /// Like [`Self::send_ordering_marker`], for a will that may be in the inbox of a shared subscription's member. That
+    /// member may be connected to any node.
+    pub(super) async fn send_marker_to_members(&self, client_id: &ClientId, topic: &str, qos: QoS) {
+        if qos == QoS::AtMostOnce || !self.has_members_with_inbox(client_id, topic) {
+            return;
+        }
+        let marker = marker_for(topic, qos);
+        self.delivery.place_barriers(&marker);
+        let nodes = self.peer_client.links.as_ref().map(|links| links.live_peers()).unwrap_or_default();
+        let peers = nodes.into_iter().map(|node| (node, NodeDelivery::none())).collect();
+        let spread = FanOut { local: NodeDelivery::none(), peers, inboxes: Vec::new(), routes_version: None };
+        // The streams keep the order. Waiting for acknowledgements would let any failed node delay the CONNACK.
+        drop(self.peers.clone().publish(Arc::new(marker), spread).await);
+    }
+
+    fn has_members_with_inbox(&self, client_id: &ClientId, topic: &str) -> bool {
+        let FanOut { local, peers, inboxes, .. } = self.peers.plan_event_fan_out(topic, client_id, &IgnoreConditions);
+        // The will may have gone to another member than this plan selects.
+        let on_nodes = peers.iter().flat_map(|(_, part)| &part.groups).chain(&local.groups);
+        inboxes.iter().any(|(_, to)| !to.shared.is_empty())
+            || on_nodes
+                .flat_map(|group| self.peers.member_destinations(group))
+                .any(|(destination, _)| matches!(destination, Destination::Inboxes(_)))
+    }
+}
+
+fn marker_for(topic: &str, qos: QoS) -> Message {
+    Message {
+        topic: topic.to_owned(),
+        payload: Vec::new(),
+        qos,
+        retain: false,
+        properties: MessageProperties::default(),
     }
 }

@@ -76,6 +76,7 @@ impl Wills {
             let from = ConnectionlessOrigin { incarnation, client_id: client_id.clone() };
             let verdict = this.publisher.dispatch(&from, &will, true).outcome().await;
             this.send_ordering_marker(&client_id, &will.topic, will.qos).await;
+            this.send_marker_to_members(&client_id, &will.topic, will.qos).await;
             tracing::debug!(%client_id, ?verdict, "published the will of a connection that was taken over");
             drop(in_flight);
         });
@@ -196,13 +197,19 @@ impl Wills {
             topic,
             qos,
         });
-        if let Some(will) = self.remote_takeovers.latest_possible(client_id, assumed.as_ref()) {
-            self.progress.wait_for_peers(client_id, &will).await;
+        let taken_over = self.remote_takeovers.latest_possible(client_id, assumed.as_ref());
+        if let Some(will) = &taken_over {
+            self.progress.wait_for_peers(client_id, will).await;
         }
-        if let Some(will) = self.pending.latest_possible(client_id, assumed.as_ref()) {
-            tokio::join!(self.progress.wait_for_peers(client_id, &will), self.wait_for_inboxes(client_id, &will));
+        let due = self.pending.latest_possible(client_id, assumed.as_ref());
+        if let Some(will) = &due {
+            tokio::join!(self.progress.wait_for_peers(client_id, will), self.wait_for_inboxes(client_id, will));
         }
         self.in_flight.wait_for(client_id).await;
+        // Only now has the responsible node dispatched the wills to the shared subscriptions.
+        for will in taken_over.into_iter().chain(due) {
+            self.send_marker_to_members(client_id, &will.topic, will.qos).await;
+        }
     }
 
     async fn wait_for_inboxes(&self, client_id: &ClientId, will: &DueWill) {

@@ -1,14 +1,25 @@
 //! A CONNACK follows the previous connection's will, which the node learns of from the feed.
 
 use crate::{
+    messages::inbox_group::{FakeInboxes, node_with, subscribe_in_inbox},
     pair::Pair,
-    world::{World, id, message_at, request},
+    world::{World, arrived, id, message_at, request},
 };
-use rollcall_contracts::{FanOut, NodeDelivery};
+use rollcall_broker::BrokerConfig;
+use rollcall_contracts::{DeliveryTarget, FanOut, InboxLog, LeaseGate, NodeDelivery};
+use rollcall_inbox::{Operation, Publish, Recipients};
 use rollcall_presence::{FeedEntry, ReplacedClaim, Transition};
 use rollcall_session::ConnectRequest;
-use rollcall_types::{ClusterTime, Epoch, FeedPosition, Incarnation, LogIndex, NodeId, Owner, PartitionId, QoS, Will};
-use std::{net::SocketAddr, pin::pin, sync::atomic::Ordering, time::Duration};
+use rollcall_types::{
+    ClusterTime, Destination, Epoch, FeedPosition, InboxGroup, Incarnation, LogIndex, NodeId, Owner, PartitionId, QoS,
+    Will,
+};
+use std::{
+    net::SocketAddr,
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::time::timeout;
 
 /// The timeout of a feed read from a node that hangs.
@@ -113,4 +124,24 @@ async fn a_reconnect_waits_for_an_overloaded_node_but_not_for_a_starting_one() {
         pair.new.broker.wills.record_due(PartitionId(0), &entry(1), &message_at("offline", QoS::AtLeastOnce));
         assert_eq!(pair.new.connect("plug").await.will_wait("offline").is_some(), waits, "{reason}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_qos_0_message_does_not_overtake_a_will_in_a_shared_members_inbox() {
+    let (log, filter) = (Arc::new(FakeInboxes::default()), "$share/g/+");
+    let (world, _tasks) = node_with(BrokerConfig::default(), &log).await;
+    let member = world.connect_for("member", false, 60).await;
+    subscribe_in_inbox(&world, &member, filter).await;
+    let local = NodeDelivery { groups: vec![filter.into()], ..NodeDelivery::none() };
+    *world.peers.spread.lock().unwrap() = Some(FanOut { local, ..FanOut::local_only() });
+    *world.peers.homes.lock().unwrap() = vec![(Destination::Inboxes(InboxGroup(0)), true)];
+    let message = message_at("offline", QoS::AtLeastOnce);
+    world.broker.wills.record_due(PartitionId(0), &entry(1), &message);
+    let to = Recipients { shared: vec![filter.into()], ..Recipients::default() };
+    let will = Operation::Publish(Publish { message, publisher: None, id: 0, to });
+    log.propose(InboxGroup(0), world.lease.serving().unwrap(), will).await.unwrap();
+    *world.store.session.lock().unwrap() = None;
+    let _plug = world.connect("plug").await;
+    world.broker.delivery.deliver_local(message_at("online", QoS::AtMostOnce));
+    assert_eq!(arrived(member.connection(), 2).await[0].message.topic, "offline");
 }
