@@ -1,13 +1,12 @@
 //! Validates the claims of a JWT whose signature is verified, and derives the user and its ACL rules. The caller
 //! supplies the current time.
 
+use crate::acl::{ACL_ENTRIES_MAX, Star, parse_acl};
 use crate::{SetupError, Template};
-use rollcall_cluster::{AclClaim, CredentialRules};
+use rollcall_cluster::CredentialRules;
 use rollcall_contracts::{Account, PresentedCredentials, Role};
 use serde_json::{Map, Value};
 use std::{collections::BTreeMap, sync::Arc};
-
-pub(crate) const ACL_ENTRIES_MAX: usize = 64;
 
 /// The minimum number of seconds by which a token's issue time (`iat`) may lie in the future.
 const IAT_LEEWAY_MIN_S: u64 = 60;
@@ -127,10 +126,9 @@ impl ClaimRules {
         if acl.as_array().is_some_and(|entries| entries.len() > ACL_ENTRIES_MAX) {
             return Err("the token's ACL has too many entries");
         }
-        let entries: Vec<AclClaim> =
-            serde_json::from_value(acl.clone()).map_err(|_| "the token's ACL has an unknown format")?;
-        let rules = CredentialRules::from_claims(&entries).map_err(|_| "the token's ACL contains an invalid rule")?;
-        Ok(Some(Arc::new(rules)))
+        parse_acl(acl.clone(), Star::Wildcard)
+            .map(Some)
+            .map_err(|_| "the token's ACL has an unknown format or contains an invalid rule")
     }
 }
 
@@ -277,5 +275,13 @@ mod tests {
         assert!(new(TokenField::Username, &[("n", "${Username}")], "sub").is_err());
         assert!(new(TokenField::Password, &[("n", "${Nobody}")], "sub").unwrap_err().to_string().contains("claims.n"));
         assert!(new(TokenField::Username, &[("n", "${ClientId}")], "sub").is_ok());
+    }
+
+    #[test]
+    fn the_other_acl_forms_of_emqx_are_accepted() {
+        let rule = json!({"permission": "allow", "action": "publish", "topic": "a", "qos": "0,1", "retain": "all"});
+        for acl in [json!({"pub": ["a"]}), json!([rule])] {
+            assert!(account(&rules(&[], "sub"), json!({"sub": "a", "acl": acl})).unwrap().own_rules.is_some());
+        }
     }
 }

@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod acl;
 mod claims;
 mod device_secret;
 mod device_token;
