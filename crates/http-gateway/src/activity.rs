@@ -24,15 +24,31 @@ pub(crate) struct TrackedSocket {
     pub(crate) connection: Rc<Connection>,
     /// actix drops a body once it is buffered, which can be long before a slow client has read it.
     blocked_write: Option<BusyGuard>,
+    /// Tells the client that no file is free.
+    reject: fn(&TcpStream),
+}
+
+impl Drop for TrackedSocket {
+    fn drop(&mut self) {
+        if self.connection.needs_rejection() {
+            (self.reject)(&self.stream);
+        }
+    }
 }
 
 impl TrackedSocket {
-    pub(crate) fn new(stream: TcpStream, connection: Rc<Connection>) -> Self {
+    pub(crate) fn new(stream: TcpStream, connection: Rc<Connection>, reject: fn(&TcpStream)) -> Self {
         // The runtime reports a new socket as readable only in its next turn.
         if rustix::net::recv(&stream, &mut [0_u8; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT).is_ok() {
             connection.record_input();
         }
-        TrackedSocket { stream, connection, blocked_write: None }
+        TrackedSocket { stream, connection, blocked_write: None, reject }
+    }
+
+    pub(crate) async fn wait_for_input(&self) -> io::Result<()> {
+        self.stream.peek(&mut [0_u8; 1]).await?;
+        self.connection.record_input();
+        Ok(())
     }
 
     fn record_write(&mut self, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {

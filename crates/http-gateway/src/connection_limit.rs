@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use rollcall_quota::{FileBudget, FileCharge, SocketKind};
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     collections::BTreeMap,
     rc::Rc,
     sync::Arc,
@@ -34,11 +34,12 @@ enum Shortage {
 }
 
 impl Phase {
-    fn grace(self, shortage: Shortage) -> Duration {
+    /// The newest connection gets the longer grace, because there may be no client waiting behind it.
+    fn grace(self, shortage: Shortage, is_newest: bool) -> Duration {
         match (self, shortage) {
             (Phase::Silent | Phase::KeepAlive, Shortage::Files) => Duration::ZERO,
-            (Phase::Silent, Shortage::Slots) => SILENT_GRACE,
-            (Phase::Starting, _) | (Phase::KeepAlive, Shortage::Slots) => REQUEST_GRACE,
+            (Phase::Silent, Shortage::Slots) if !is_newest => SILENT_GRACE,
+            (Phase::Starting, _) | (_, Shortage::Slots) => REQUEST_GRACE,
         }
     }
 }
@@ -59,17 +60,27 @@ type IdleKey = (Instant, u64);
 struct State {
     open: usize,
     last_id: u64,
-    idle: BTreeMap<IdleKey, (Phase, Arc<Notify>)>,
+    idle: BTreeMap<IdleKey, (Phase, Arc<Eviction>)>,
+}
+
+#[derive(Default)]
+struct Eviction {
+    requested: Notify,
+    cause: Mutex<Option<Shortage>>,
 }
 
 impl State {
     /// Asks the longest-idle connection to close. Returns false if none may be evicted.
     fn evict(&mut self, shortage: Shortage) -> bool {
         let now = Instant::now();
-        let oldest = self.idle.iter().find(|((since, _), (phase, _))| *since + phase.grace(shortage) <= now);
+        let oldest = self
+            .idle
+            .iter()
+            .find(|((since, id), (phase, _))| *since + phase.grace(shortage, *id == self.last_id) <= now);
         let key = oldest.map(|(key, _)| *key);
         let Some((_, eviction)) = key.and_then(|key| self.idle.remove(&key)) else { return false };
-        eviction.notify_one();
+        *eviction.cause.lock() = Some(shortage);
+        eviction.requested.notify_one();
         true
     }
 }
@@ -96,7 +107,7 @@ impl ConnectionLimit {
             idle_since: Cell::new(Instant::now()),
             busy_guards: Cell::new(0),
             eviction: Arc::default(),
-            _charge: charge,
+            charge: RefCell::new(Some(charge)),
         };
         drop(state);
         connection.mark_idle();
@@ -104,15 +115,16 @@ impl ConnectionLimit {
     }
 }
 
-/// One connection, counted until it is dropped.
+/// One connection, counted until it is released or dropped.
 pub(crate) struct Connection {
     limit: Arc<ConnectionLimit>,
     id: u64,
     phase: Cell<Phase>,
     idle_since: Cell<Instant>,
     busy_guards: Cell<usize>,
-    eviction: Arc<Notify>,
-    _charge: FileCharge,
+    eviction: Arc<Eviction>,
+    /// `None` once the connection is released.
+    charge: RefCell<Option<FileCharge>>,
 }
 
 /// Protects a connection from eviction until it is dropped.
@@ -138,13 +150,30 @@ impl Connection {
     /// Completes when the caller must close the connection.
     pub(crate) async fn evicted(&self) {
         loop {
-            self.eviction.notified().await;
+            self.eviction.requested.notified().await;
             let mut state = self.limit.state.lock();
             if self.busy_guards.get() == 0 && !state.idle.contains_key(&self.key()) {
                 return;
             }
             // The client became active after it was chosen.
-            state.evict(Shortage::Files);
+            let cause = self.eviction.cause.lock().take();
+            if let Some(shortage) = cause {
+                state.evict(shortage);
+            }
+        }
+    }
+
+    /// Returns true if the connection lost its file before its first byte. Its request may be on the way.
+    pub(crate) fn needs_rejection(&self) -> bool {
+        self.phase.get() == Phase::Silent && *self.eviction.cause.lock() == Some(Shortage::Files)
+    }
+
+    /// Frees the slot and the file. An HTTP/2 response task can hold the connection long after its socket has closed.
+    pub(crate) fn release(&self) {
+        if self.charge.take().is_some() {
+            let mut state = self.limit.state.lock();
+            state.open -= 1;
+            state.idle.remove(&self.key());
         }
     }
 
@@ -166,6 +195,9 @@ impl Connection {
     }
 
     fn mark_idle(&self) {
+        if self.charge.borrow().is_none() {
+            return;
+        }
         self.limit.state.lock().idle.insert(self.key(), (self.phase.get(), Arc::clone(&self.eviction)));
     }
 
@@ -186,9 +218,7 @@ impl Drop for BusyGuard {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let mut state = self.limit.state.lock();
-        state.open -= 1;
-        state.idle.remove(&self.key());
+        self.release();
     }
 }
 
@@ -230,5 +260,30 @@ mod tests {
         let _new = limit.admit().unwrap();
         let _request = connections[0].mark_busy();
         assert_eq!(evicted(&connections), [false, true]);
+    }
+
+    #[test]
+    fn a_silent_connection_that_loses_its_file_is_rejected() {
+        let (limit, connections) = full_port();
+        let _new = limit.admit().unwrap();
+        assert_eq!(evicted(&connections), [true, false]);
+        assert!(connections[0].needs_rejection() && !connections[1].needs_rejection());
+    }
+
+    #[test]
+    fn the_newest_connection_has_time_for_its_request() {
+        assert_eq!(Phase::Silent.grace(Shortage::Slots, true), REQUEST_GRACE);
+        assert_eq!(Phase::Silent.grace(Shortage::Slots, false), SILENT_GRACE);
+    }
+
+    #[test]
+    fn a_response_that_outlives_its_socket_holds_no_slot_or_file() {
+        let (limit, connections) = full_port();
+        let responses = connections.each_ref().map(Connection::mark_busy);
+        connections[0].release();
+        assert!(limit.admit().is_some());
+        drop(responses);
+        assert_eq!(limit.state.lock().open, 1);
+        assert_eq!(limit.state.lock().idle.len(), 1);
     }
 }

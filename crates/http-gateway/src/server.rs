@@ -25,12 +25,15 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
+    sync::Semaphore,
     time::timeout,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 /// How long to wait for a client to close its side of a connection before dropping the connection.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The limit of concurrent TLS handshakes for each listener and worker.
+const HANDSHAKES_MAX: usize = 256;
 const ALPN_HTTP_2: &[u8] = b"h2";
 const ALPN_HTTP_1: &[u8] = b"http/1.1";
 const REJECTION_BODY: &str = concat!(
@@ -119,6 +122,7 @@ type ServeHttp = Rc<dyn Fn(Established) -> LocalBoxFuture<'static, ()>>;
 struct Acceptor {
     limit: Arc<ConnectionLimit>,
     tls: Option<TlsAcceptor>,
+    handshakes: Rc<Semaphore>,
     handshake_timeout: Duration,
     serve_http: ServeHttp,
 }
@@ -164,7 +168,8 @@ impl Acceptor {
         let serve_http: ServeHttp = Rc::new(move |established: Established| {
             Service::<Established>::call(&http, established).map(drop).boxed_local()
         });
-        Ok(Acceptor { limit, tls, handshake_timeout: settings.request_head_timeout, serve_http })
+        let handshakes = Rc::new(Semaphore::new(HANDSHAKES_MAX));
+        Ok(Acceptor { limit, tls, handshakes, handshake_timeout: settings.request_head_timeout, serve_http })
     }
 
     async fn accept(self, stream: TcpStream) {
@@ -181,16 +186,26 @@ impl Acceptor {
             () = connection.evicted() => {}
             () = connection.free_a_slot() => {}
         }
+        connection.release();
+    }
+
+    async fn handshake(&self, tls: &TlsAcceptor, socket: TrackedSocket) -> io::Result<Stream> {
+        // Silent sockets must not use up the permits.
+        socket.wait_for_input().await?;
+        let _permit = self.handshakes.acquire().await.map_err(io::Error::other)?;
+        let stream: Stream = Box::new(tls.accept(socket).await?);
+        Ok(stream)
     }
 
     async fn serve(&self, stream: TcpStream, connection: Rc<Connection>) {
         let _ = stream.set_nodelay(true);
         let peer = stream.peer_addr().ok();
-        let socket = TrackedSocket::new(stream, connection);
+        let rejection: fn(&TcpStream) = if self.tls.is_none() { reject } else { |_| {} };
+        let socket = TrackedSocket::new(stream, connection, rejection);
         let stream: Stream = match &self.tls {
             Some(tls) => {
-                let Ok(Ok(stream)) = timeout(self.handshake_timeout, tls.accept(socket)).await else { return };
-                Box::new(stream)
+                let Ok(Ok(stream)) = timeout(self.handshake_timeout, self.handshake(tls, socket)).await else { return };
+                stream
             }
             None => Box::new(socket),
         };
