@@ -49,13 +49,16 @@ impl MemoryProbe for ProcessMemory {
 }
 
 #[derive(Default)]
-struct CachedReading(Mutex<Option<(Instant, Option<u64>)>>);
+struct CachedReading(Mutex<Option<(Instant, u64)>>);
 
 impl CachedReading {
+    /// A read fails when no file is free. The previous value then stays, and the next call reads again.
     fn get(&self, age_max: Duration, read: impl FnOnce() -> Option<u64>) -> Option<u64> {
         let mut cached = self.0.lock();
-        cached.take_if(|(at, _)| at.elapsed() > age_max);
-        cached.get_or_insert_with(|| (Instant::now(), read())).1
+        if cached.is_none_or(|(at, _)| at.elapsed() >= age_max) {
+            *cached = read().map(|value| (Instant::now(), value)).or(*cached);
+        }
+        cached.map(|(_, value)| value)
     }
 }
 
@@ -116,5 +119,14 @@ mod tests {
         assert_eq!(parse_limit("max\n"), None);
         assert_eq!(parse_limit("MemTotal:        2048 kB\nMemFree:            1 kB\n"), Some(2_097_152));
         assert_eq!(parse_limit(""), None);
+    }
+
+    #[test]
+    fn a_failed_read_is_not_cached() {
+        let reading = CachedReading::default();
+        assert_eq!(reading.get(Duration::MAX, || None), None);
+        assert_eq!(reading.get(Duration::MAX, || Some(1)), Some(1));
+        assert_eq!(reading.get(Duration::ZERO, || None), Some(1));
+        assert_eq!(reading.get(Duration::ZERO, || Some(2)), Some(2));
     }
 }
