@@ -99,6 +99,16 @@ fn denied_subscriptions_deliver_nothing_and_resume_when_the_policy_is_undone() {
     publish(&cluster, 2, "jobs", 1, 6..7);
     assert_gets(&mut member, 6..7);
     invalid_changes_are_rejected_whole(&cluster);
+    a_resource_with_a_share_prefix_is_reported(&cluster);
+}
+
+fn a_resource_with_a_share_prefix_is_reported(cluster: &Cluster) {
+    let policy = json!({"name": "prefixed", "effect": "deny", "actions": ["sub"], "resources": [JOBS]});
+    for dry_run in [true, false] {
+        let change = json!({"set": [policy], "dry_run": dry_run});
+        let result = json_of(&call(cluster, (0, ADMIN), "POST", "policy-changes", &change));
+        assert_eq!(result["with_share_prefix"], json!(["prefixed"]), "{result}");
+    }
 }
 
 fn invalid_changes_are_rejected_whole(cluster: &Cluster) {
