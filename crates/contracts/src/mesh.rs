@@ -85,3 +85,8 @@ pub enum CallError {
     #[error("the link's send queue is full")]
     Full,
 }
+
+impl CallError {
+    /// The reason with which a peer refuses a call under overload. The protocol has no code for it, so it must not change.
+    pub const OVERLOADED: &'static str = "too many calls are in flight";
+}

@@ -11,9 +11,6 @@ use std::{sync::Arc, time::Duration};
 /// Timeout for one request to another node's broker.
 pub(crate) const PEER_REQUEST_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The mesh's reason for rejecting a call under overload. The protocol has no code for it.
-const OVERLOAD_REFUSAL: &str = "too many calls are in flight";
-
 pub(crate) enum PeerCallResult {
     Replied(PeerReply),
     /// The request or reply could not be encoded or decoded, or the peer has only just started.
@@ -33,7 +30,7 @@ pub(crate) async fn call_peer(
     let answer = match links.send_request(node, request, within).await {
         Ok(answer) => decode(&answer),
         // Callers take a refusal to mean that the peer has no wills or sessions, but an overloaded peer may have some.
-        Err(CallError::Refused(why)) if why != OVERLOAD_REFUSAL => Err(why),
+        Err(CallError::Refused(why)) if why != CallError::OVERLOADED => Err(why),
         Err(error) => {
             tracing::debug!(%node, %error, "session request to a peer failed or timed out");
             return PeerCallResult::NoReply;

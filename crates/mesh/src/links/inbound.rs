@@ -157,7 +157,7 @@ impl Inbound {
         let job = Job { number, call, deadline, span };
         if lane == 0 {
             if self.is_full() {
-                return self.refuse(number, "too many calls are in flight");
+                return self.refuse(number, rollcall_contracts::CallError::OVERLOADED);
             }
             let (handler, replies) = (Arc::clone(&self.links.local.handler), self.replies.clone());
             self.tasks.spawn(async move { handle_job(&*handler, &replies, job).await });
@@ -178,7 +178,8 @@ impl Inbound {
     fn relay(&mut self, number: u64, request: Request, now: Instant) {
         let until = now + Duration::from_millis(u64::from(request.deadline_ms));
         if self.is_full() {
-            return self.reply(number, reply::Result::NotPassedOn("too many calls are in flight".to_owned()));
+            return self
+                .reply(number, reply::Result::NotPassedOn(rollcall_contracts::CallError::OVERLOADED.to_owned()));
         }
         match self.relay_budget.forward(&self.links, self.from, request) {
             Ok(passed_on) => {
