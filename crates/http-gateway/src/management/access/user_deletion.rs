@@ -34,9 +34,9 @@ pub(in crate::management) async fn delete(call: &Call<'_>, request: &mut Request
     if usernames.len() > NAMES_MAX {
         return Err(Problem::invalid("invalid_user", "a request may delete at most 2000 users"));
     }
-    for name in &usernames {
+    for (position, name) in usernames.iter().enumerate() {
         let user = User { username: name.clone(), password_hash: "$".to_owned(), role: Role::Client };
-        user.validate().map_err(user_problem)?;
+        user.validate().map_err(|error| user_problem(error).with_position(position))?;
     }
     let change = ManagedChange::DeleteUsers(usernames.into_iter().collect());
     if call.read_state(|state| state.format_version_in_use() < change.format_version())? {
