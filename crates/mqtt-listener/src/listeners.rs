@@ -26,6 +26,8 @@ const COMMAND_QUEUE_CAPACITY: usize = 4;
 /// Maximum accepted sockets per worker that wait for their first turn. A busy worker therefore serves its connected
 /// clients between small batches of handshakes, and the other new sockets wait in the kernel.
 const DISPATCHED_PER_WORKER_MAX: usize = 64;
+/// A TLS handshake counts as this many sockets, because an RSA signature takes milliseconds.
+const TLS_DISPATCH_WEIGHT: u32 = 16;
 
 /// The bound addresses, with their actual ports. They do not change when the listeners are closed and reopened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -272,12 +274,22 @@ impl Acceptor {
         (Accepted::Quic(Box::new(incoming)), SocketAddr::new(peer.ip().to_canonical(), peer.port()))
     }
 
+    fn is_behind(&self, transport: Transport) -> bool {
+        let mut listeners = TRANSPORTS.into_iter().zip(&self.listeners);
+        listeners.any(|(its, listener)| its == transport && listener.as_ref().is_some_and(Listener::is_behind))
+    }
+
     /// Accepts the next socket that the node can afford to serve. This method is cancel-safe.
     async fn accept_or_shed(&self) -> (Accepted, SocketAddr) {
         loop {
             let (connection, address) = self.accept().await;
             let cause = match &connection {
                 _ if self.broker.overload.sheds_socket() => ConnectFailureCause::Overloaded,
+                // Otherwise all of the CPU would go to handshakes with clients that have given up.
+                Accepted::Tcp(_, transport) if transport.is_secure() && self.is_behind(*transport) => {
+                    self.broker.overload.record_shed_socket();
+                    ConnectFailureCause::Overloaded
+                }
                 Accepted::Tcp(tcp, _) if set_socket_options(tcp).is_err() => ConnectFailureCause::PeerGone,
                 _ => return (connection, address),
             };
@@ -289,8 +301,9 @@ impl Acceptor {
 
     /// Accepts and counts a socket once a worker can take it. This method is cancel-safe.
     async fn next_socket(&self) -> Option<AcceptedSocket> {
-        let dispatch_permit = self.dispatch_permits.clone().acquire_owned().await.ok()?;
+        let mut permits = self.dispatch_permits.clone().acquire_many_owned(TLS_DISPATCH_WEIGHT).await.ok()?;
         let (connection, peer) = self.accept_or_shed().await;
+        let dispatch_permit = if connection.is_secure() { permits } else { permits.split(1)? };
         // Subscribe to the close signal before adding the socket to the count of open sockets. Every counted socket
         // then receives the signal, even if no worker has picked it up yet.
         let closing = self.broker.sockets.closing_signal();

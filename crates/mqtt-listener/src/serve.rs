@@ -27,11 +27,20 @@ use tokio::sync::OwnedSemaphorePermit;
 /// Extra time for a TLS handshake that is selected for eviction. The node has already paid for its signature, and a
 /// device on a cellular link needs more than the usual grace period.
 const TLS_EVICTION_DELAY: Duration = Duration::from_secs(2);
+/// How long a TLS handshake keeps its dispatch permit. The timer fires only after the worker has polled its sockets,
+/// and thus answered a hello that was already waiting.
+const TLS_DISPATCH_DELAY: Duration = Duration::from_millis(1);
 
 /// A new connection, before any handshake.
 pub(crate) enum Accepted {
     Tcp(TcpStream, Transport),
     Quic(Box<quinn::Incoming>),
+}
+
+impl Accepted {
+    pub(crate) fn is_secure(&self) -> bool {
+        !matches!(self, Accepted::Tcp(_, transport) if !transport.is_secure())
+    }
 }
 
 pub(crate) struct AcceptedSocket {
@@ -48,7 +57,7 @@ pub(crate) struct AcceptedSocket {
 pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext) {
     let gate = Rc::new(Gate::default());
     let AcceptedSocket { connection, peer, accepted_at, mut socket, mut closing, dispatch_permit } = accepted;
-    drop(dispatch_permit);
+    let dispatch_permit = connection.is_secure().then_some(dispatch_permit);
     let limit = match shared.limits.connect_timeout_ms {
         0 => Duration::MAX,
         limit_ms => Duration::from_millis(limit_ms.saturating_sub(shared.broker.lease.now().since(accepted_at))),
@@ -62,6 +71,9 @@ pub(crate) async fn serve(accepted: AcceptedSocket, shared: ListenerContext) {
     };
     let not = |cause| ConnectFailure { cause, detail: String::new(), address: peer };
     let evicted = async {
+        if let Some(_permit) = dispatch_permit {
+            tokio::time::sleep(TLS_DISPATCH_DELAY).await;
+        }
         wait_for_eviction(&mut socket, &gate, &shared.broker).await;
         if is_tls && gate.reads() > 0 {
             socket.end_client_wait();

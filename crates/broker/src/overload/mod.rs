@@ -110,6 +110,11 @@ impl OverloadControl {
         sheds
     }
 
+    /// Raises the alarm for a socket that a listener closed because its handshakes are behind.
+    pub fn record_shed_socket(&self) {
+        self.record_busy();
+    }
+
     /// Rejects a CONNECT before its credentials cost anything.
     pub(crate) async fn check(&self, connect: &ConnectRequest, peer: &Peer) -> Result<CapacityRequest, ConnectRefusal> {
         if self.queue.is_congested() {

@@ -3,17 +3,23 @@
 use crate::metrics::count_accept_failure;
 use rustix::net::sockopt;
 use std::{
+    cell::Cell,
+    future::poll_fn,
     io,
     net::{SocketAddr, TcpStream},
     time::Duration,
 };
 use tokio::{
     net::{TcpListener, TcpSocket},
-    time::sleep,
+    task::coop::unconstrained,
+    time::{Instant, sleep},
 };
 
 /// Delay after a failed accept, so that a node that is out of file descriptors does not spin.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// A backlog that has not been empty for this long holds clients that may time out before their turn.
+const BACKLOG_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// Idle time before the kernel sends the first TCP keepalive probe.
 pub(super) const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
@@ -27,6 +33,8 @@ pub(super) const TCP_USER_TIMEOUT_MS: u32 = 60_000;
 pub(crate) struct Listener {
     socket: TcpListener,
     pub(crate) address: SocketAddr,
+    /// The first accept since the backlog was last empty.
+    busy_since: Cell<Option<Instant>>,
 }
 
 impl Listener {
@@ -42,7 +50,12 @@ impl Listener {
     pub(crate) fn open(address: SocketAddr, backlog: u32) -> io::Result<Self> {
         let socket = Listener::bind(address)?.listen(backlog)?;
         let address = socket.local_addr()?;
-        Ok(Listener { socket, address })
+        Ok(Listener { socket, address, busy_since: Cell::default() })
+    }
+
+    /// Returns true from when the backlog has lasted too long until it is empty.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.busy_since.get().is_some_and(|since| since.elapsed() >= BACKLOG_DELAY_MAX)
     }
 
     /// Accepts the next socket, in a form that can move to another thread. This method is cancel-safe.
@@ -62,7 +75,13 @@ impl Listener {
     }
 
     async fn try_accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let (tcp, peer) = self.socket.accept().await?;
+        let accept = poll_fn(|context| {
+            let accepted = self.socket.poll_accept(context);
+            self.busy_since.set(accepted.is_ready().then(|| self.busy_since.get().unwrap_or_else(Instant::now)));
+            accepted
+        });
+        // A forced yield would look like an empty backlog.
+        let (tcp, peer) = unconstrained(accept).await?;
         // A dual-stack socket reports IPv4 clients as `::ffff:…`; convert those to IPv4 addresses.
         Ok((tcp.into_std()?, SocketAddr::new(peer.ip().to_canonical(), peer.port())))
     }
@@ -83,6 +102,19 @@ pub(crate) fn set_socket_options(tcp: &TcpStream) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_listener_is_behind_until_a_lasting_backlog_is_empty() {
+        let listener = Listener::open("127.0.0.1:0".parse().unwrap(), 8).unwrap();
+        let _clients = [(); 2].map(|()| TcpStream::connect(listener.address).unwrap());
+        listener.accept().await;
+        assert!(!listener.is_behind());
+        listener.busy_since.set(listener.busy_since.get().map(|since| since - BACKLOG_DELAY_MAX));
+        listener.accept().await;
+        assert!(listener.is_behind());
+        assert!(tokio::time::timeout(Duration::ZERO, listener.accept()).await.is_err());
+        assert!(!listener.is_behind());
+    }
 
     #[tokio::test]
     async fn an_accepted_socket_finds_out_that_its_client_is_gone() {
