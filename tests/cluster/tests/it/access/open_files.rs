@@ -57,13 +57,14 @@ fn a_node_at_its_file_limit_rejects_the_excess_and_serves_peers_and_queries() {
 
     let silent: Vec<_> = (0..70).map(|_| TcpStream::connect(http).unwrap()).collect();
     silent.iter().for_each(|socket| socket.set_nonblocking(true).unwrap());
-    deadline::until("a silent connection is evicted", TIMEOUT, || {
-        silent
-            .iter()
-            .any(|socket| matches!(socket.peek(&mut [0]), Ok(0)))
-            .then_some(())
-            .ok_or("all are open".to_owned())
+    let mut evicted = deadline::until("a silent connection is evicted", TIMEOUT, || {
+        silent.iter().find(|socket| socket.peek(&mut [0]).is_ok()).ok_or("all are open".to_owned())
     });
+    evicted.set_nonblocking(false).unwrap();
+    evicted.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut response = String::new();
+    evicted.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 503") && response.contains("open files"), "{response}");
     cluster.assert_online(&[0], "d0", true);
     assert_eq!(total(&cluster, 0, "rollcall_accept_failures_total", "") as u64, 0);
 
