@@ -24,16 +24,22 @@ use crate::{
     sessions::{SessionRequest, Sessions, claim_updates::ClaimTracker},
     subscriptions::Subscriptions,
 };
-use rollcall_contracts::{Admission, ClaimGranted, EventProgress, LeaseGate, PresenceStore};
+use rollcall_contracts::{Admission, ClaimGranted, EventProgress, LeaseGate, OnlineStatus, PresenceStore, StatusError};
 use rollcall_session::ConnectRefusal;
 use rollcall_types::{ClientId, Epoch, PartitionId};
-use std::{pin::pin, sync::Arc};
-use tokio::sync::Notify;
+use std::{pin::pin, sync::Arc, time::Duration};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 use tokio_util::task::TaskTracker;
 
 /// While this many background session tasks are running, a clean start does not ask another node to discard the
 /// client's old session.
 const HANDOVERS_MAX: usize = 4096;
+/// How long a CONNECT retries its status query. It covers an election with a split vote, and leaves time for the claim.
+const STATUS_RETRY_PERIOD: Duration = Duration::from_secs(3);
+const STATUS_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A session on this node, with the epoch of its last connection. The client may resume it unless another node has a
 /// newer one.
@@ -110,8 +116,7 @@ impl Handover {
         if session_request.clean_start || (local_session.is_none() && !self.peer_client.has_peers()) {
             return Ok(PreClaimState { local_session, previous_epoch: None, partition: PartitionId::default() });
         }
-        let on_record =
-            self.store.status(session_request.client_id.clone()).await.map_err(|_| ConnectRefusal::Unavailable)?;
+        let on_record = self.status_with_retry(&session_request.client_id).await?;
         let (last, partition) = (on_record.epoch, on_record.partition);
         let is_elsewhere = last > local_session.as_ref().map(|(_, served_under)| *served_under);
         let is_kept = session_request.attach_params.session_expiry_s > 0;
@@ -123,6 +128,17 @@ impl Handover {
             return Err(ConnectRefusal::SessionsUnavailable);
         }
         Ok(PreClaimState { local_session, previous_epoch: last, partition })
+    }
+
+    /// Retries while the partition has no quorum, because an election can outlast the timeout of one status query.
+    async fn status_with_retry(&self, client_id: &ClientId) -> Result<OnlineStatus, ConnectRefusal> {
+        let retry_until = Instant::now() + STATUS_RETRY_PERIOD;
+        loop {
+            match self.store.status(client_id.clone()).await {
+                Err(StatusError::NoQuorum) if Instant::now() < retry_until => sleep(STATUS_RETRY_DELAY).await,
+                result => return result.map_err(|_| ConnectRefusal::Unavailable),
+            }
+        }
     }
 
     /// Returns the local session that a CONNECT may resume.

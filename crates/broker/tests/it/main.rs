@@ -6,6 +6,7 @@ mod connecting;
 mod controlling;
 mod counting;
 mod draining;
+mod elections;
 mod expiring;
 mod fakes;
 mod keeping;
