@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 pub(crate) const ACL_ENTRIES_MAX: usize = 64;
 
-/// What `*` means in a list of rules. In EMQX it is plain text, but issued tokens rely on the wildcard.
+/// Where an ACL comes from, which determines the meaning of a list of rules.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Star {
-    Literal,
-    Wildcard,
+pub(crate) enum AclSource {
+    /// As in EMQX, `*` is plain text, and the list does not affect the topics that it does not match.
+    Service,
+    /// Issued tokens rely on `*` as a wildcard, and on the default policy denying all other topics.
+    Token,
 }
 
 /// Reads a number or boolean that was sent as a string.
@@ -29,24 +31,43 @@ struct AllowedTopics {
     all: Option<Vec<String>>,
 }
 
-pub(crate) fn parse_acl(mut acl: Value, star: Star) -> Result<Arc<CredentialRules>, String> {
+pub(crate) fn parse_acl(mut acl: Value, source: AclSource) -> Result<Arc<CredentialRules>, String> {
     let rules = if acl.is_object() {
         escape_stars(&mut acl)?;
         let topics: AllowedTopics =
             serde_json::from_value(acl).map_err(|_| "expected only the topic lists pub, sub and all")?;
         let [publish, subscribe, both] = [topics.publish, topics.sub, topics.all].map(Option::unwrap_or_default);
-        CredentialRules::allow_only(&publish, &subscribe, &both)
+        CredentialRules::allow_only(&publish, &subscribe, &both).map_err(|error| error.to_string())?
     } else {
         let entries = acl.as_array_mut().filter(|entries| entries.len() <= ACL_ENTRIES_MAX);
         let entries = entries.ok_or_else(|| format!("expected a list of at most {ACL_ENTRIES_MAX} rules"))?;
-        entries.iter_mut().filter_map(Value::as_object_mut).for_each(normalize_rule);
-        if star == Star::Literal {
-            entries.iter_mut().filter(|rule| allows_topics(rule)).try_for_each(escape_stars)?;
+        let mut claims = Vec::with_capacity(entries.len());
+        for (index, entry) in entries.iter_mut().enumerate() {
+            claims.push(parse_rule(entry.take(), source).map_err(|problem| format!("acl[{index}]: {problem}"))?);
         }
-        let entries: Vec<AclClaim> = serde_json::from_value(acl).map_err(|_| "a rule has an unknown format")?;
-        CredentialRules::from_claims(&entries)
+        let rules = CredentialRules::from_claims(&claims)
+            .map_err(|error| describe_invalid_rule(&claims).unwrap_or_else(|| error.to_string()))?;
+        if source == AclSource::Service { rules.with_fall_through() } else { rules }
     };
-    rules.map(Arc::new).map_err(|error| error.to_string())
+    Ok(Arc::new(rules))
+}
+
+fn parse_rule(mut rule: Value, source: AclSource) -> Result<AclClaim, &'static str> {
+    if let Some(fields) = rule.as_object_mut() {
+        normalize_rule(fields);
+    }
+    if source == AclSource::Service && allows_topics(&rule) {
+        escape_stars(&mut rule)?;
+    }
+    serde_json::from_value(rule).map_err(|_| "the rule has a missing, unknown or invalid field")
+}
+
+/// Returns the name and the error of the first rule that does not compile.
+fn describe_invalid_rule(claims: &[AclClaim]) -> Option<String> {
+    claims.iter().enumerate().find_map(|(index, claim)| {
+        let error = CredentialRules::from_claims(std::slice::from_ref(claim)).err()?;
+        Some(format!("acl[{index}]: {error}"))
+    })
 }
 
 /// Rewrites the other spellings that EMQX accepts, such as `"qos": "0,1"` and `"retain": "all"`.
@@ -97,13 +118,21 @@ mod tests {
 
     #[test]
     fn a_star_allows_only_itself_except_in_the_rule_list_of_a_token() {
-        let list = |topic: &str, star: Star| {
-            parse_acl(json!([{"permission": "allow", "action": "all", "topic": topic}]), star)
+        let list = |topic: &str, source: AclSource| {
+            parse_acl(json!([{"permission": "allow", "action": "all", "topic": topic}]), source)
         };
-        assert_eq!(list("a/*", Star::Literal).unwrap(), list("eq a/*", Star::Literal).unwrap());
-        assert_ne!(list("a/*", Star::Wildcard).unwrap(), list("eq a/*", Star::Wildcard).unwrap());
-        assert!(list("*/#", Star::Literal).is_err());
-        let object = |topic: &str| parse_acl(json!({"pub": [topic]}), Star::Wildcard).unwrap();
+        assert_eq!(list("a/*", AclSource::Service).unwrap(), list("eq a/*", AclSource::Service).unwrap());
+        assert_ne!(list("a/*", AclSource::Token).unwrap(), list("eq a/*", AclSource::Token).unwrap());
+        assert!(list("*/#", AclSource::Service).is_err());
+        let object = |topic: &str| parse_acl(json!({"pub": [topic]}), AclSource::Token).unwrap();
         assert_eq!(object("*"), object("eq *"));
+    }
+
+    #[test]
+    fn only_the_rule_list_of_a_service_falls_through() {
+        let list = json!([{"permission": "deny", "action": "all", "topic": "a"}]);
+        assert!(parse_acl(list.clone(), AclSource::Service).unwrap().falls_through());
+        assert!(!parse_acl(list, AclSource::Token).unwrap().falls_through());
+        assert!(!parse_acl(json!({"pub": ["a"]}), AclSource::Service).unwrap().falls_through());
     }
 }

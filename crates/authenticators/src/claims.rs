@@ -1,7 +1,7 @@
 //! Validates the claims of a JWT whose signature is verified, and derives the user and its ACL rules. The caller
 //! supplies the current time.
 
-use crate::acl::{ACL_ENTRIES_MAX, Star, parse_acl};
+use crate::acl::{ACL_ENTRIES_MAX, AclSource, parse_acl};
 use crate::{SetupError, Template};
 use rollcall_cluster::CredentialRules;
 use rollcall_contracts::{Account, PresentedCredentials, Role};
@@ -72,27 +72,27 @@ impl ClaimRules {
         claims: &Map<String, Value>,
         presented: &PresentedCredentials<'_>,
         now_s: u64,
-    ) -> Result<Account, &'static str> {
+    ) -> Result<Account, String> {
         let expires_at = numeric_date(claims, "exp")?.map(|at| at.saturating_add(self.leeway_s));
         if expires_at.is_some_and(|at| now_s >= at) {
-            return Err(EXPIRED);
+            return Err(EXPIRED.into());
         }
         if numeric_date(claims, "nbf")?.is_some_and(|at| now_s.saturating_add(self.leeway_s) < at) {
-            return Err("the token is not valid yet");
+            return Err("the token is not valid yet".into());
         }
         if numeric_date(claims, "iat")?.is_some_and(|at| now_s.saturating_add(self.leeway_s.max(IAT_LEEWAY_MIN_S)) < at)
         {
-            return Err("the token was issued in the future");
+            return Err("the token was issued in the future".into());
         }
         // A token with an audience must be rejected unless the recipient identifies itself with it (RFC 7519, 4.1.3).
         if claims.contains_key("aud") && !self.required.iter().any(|(name, _)| name == "aud") {
-            return Err("the token has an `aud` claim but no audience is configured: add `aud=…` to claims");
+            return Err("the token has an `aud` claim but no audience is configured: add `aud=…` to claims".into());
         }
         for (name, value) in &self.required {
             let wanted =
                 value.render(presented).ok_or("a required claim refers to a value that the client did not send")?;
             if !claims.get(name).is_some_and(|claim| claim_matches(claim, &wanted)) {
-                return Err("a required claim is missing or has the wrong value");
+                return Err("a required claim is missing or has the wrong value".into());
             }
         }
         let name = self.resolve_username(claims, presented)?;
@@ -121,14 +121,14 @@ impl ClaimRules {
         }
     }
 
-    fn acl_rules(&self, claims: &Map<String, Value>) -> Result<Option<Arc<CredentialRules>>, &'static str> {
+    fn acl_rules(&self, claims: &Map<String, Value>) -> Result<Option<Arc<CredentialRules>>, String> {
         let Some(acl) = claims.get(&self.acl_claim).filter(|acl| !acl.is_null()) else { return Ok(None) };
         if acl.as_array().is_some_and(|entries| entries.len() > ACL_ENTRIES_MAX) {
-            return Err("the token's ACL has too many entries");
+            return Err("the token's ACL has too many entries".into());
         }
-        parse_acl(acl.clone(), Star::Wildcard)
+        parse_acl(acl.clone(), AclSource::Token)
             .map(Some)
-            .map_err(|_| "the token's ACL has an unknown format or contains an invalid rule")
+            .map_err(|problem| format!("the token's ACL is invalid: {problem}"))
     }
 }
 
@@ -182,7 +182,7 @@ mod tests {
         }
     }
 
-    fn account(rules: &ClaimRules, claims: Value) -> Result<Account, &'static str> {
+    fn account(rules: &ClaimRules, claims: Value) -> Result<Account, String> {
         rules.validate(claims.as_object().unwrap(), &client(), NOW)
     }
 
@@ -263,6 +263,15 @@ mod tests {
             assert!(account(&rules, json!({"sub": "a", "acl": wrong})).is_err(), "{wrong}");
         }
         assert!(account(&rules, json!({"sub": "a", "acl": null})).unwrap().own_rules.is_none());
+    }
+
+    #[test]
+    fn an_invalid_acl_is_reported_with_its_faulty_rule() {
+        let allow = |topic: &str| json!({"permission": "allow", "action": "publish", "topic": topic});
+        for (wrong, cause) in [(allow("b+"), "b+"), (json!({}), "field")] {
+            let error = account(&rules(&[], "sub"), json!({"sub": "a", "acl": [allow("a"), wrong]})).unwrap_err();
+            assert!(error.contains("acl[1]: ") && error.contains(cause), "{error}");
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The permissions and restrictions with which an HTTP service allows a login.
 
-use crate::acl::{Star, parse_acl, unquote};
+use crate::acl::{AclSource, parse_acl, unquote};
 use rollcall_contracts::{Account, AuthenticationResult, PresentedCredentials, Role};
 use serde::Deserialize;
 use serde_json::Value;
@@ -25,7 +25,7 @@ impl Grant {
     pub(crate) fn apply(self, presented: &PresentedCredentials<'_>, now: Duration) -> AuthenticationResult {
         let acl = self.acl.filter(is_set);
         let expire_at = self.expire_at.map(unquote).filter(is_set);
-        match (acl.map(|acl| parse_acl(acl, Star::Literal)).transpose(), expire_at.map(parse_expiry).transpose()) {
+        match (acl.map(|acl| parse_acl(acl, AclSource::Service)).transpose(), expire_at.map(parse_expiry).transpose()) {
             (Err(problem), _) => {
                 presented.refuse(format!("the authentication service returned an invalid acl: {problem}"))
             }

@@ -97,14 +97,14 @@ impl Authenticator for Jwt {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         match self.rules.validate(&claims, presented, now_s) {
             Ok(account) => Ok(AuthenticationResult::Accepted(Arc::new(account))),
-            Err(EXPIRED) => {
+            Err(reason) if reason == EXPIRED => {
                 let expired_at_s = claims.get("exp").and_then(Value::as_f64).unwrap_or_default();
                 Ok(presented.expired(now_s.saturating_sub(expired_at_s as u64)))
             }
             Err(reason) => {
                 tracing::debug!(
                     authenticator = self.name,
-                    reason,
+                    reason = reason.as_str(),
                     "rejected a correctly signed token because of its claims"
                 );
                 Ok(presented.refuse(reason))

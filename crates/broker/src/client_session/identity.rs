@@ -4,11 +4,16 @@
 use crate::client_session::SessionIdentity;
 use rollcall_cluster::{CertificateFields, CredentialRules, Policy};
 use rollcall_contracts::{Account, AccountOrigin, FINGERPRINT_BYTES, Role};
+use rollcall_types::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::{net::IpAddr, sync::Arc};
 
 /// The format version, stored as the first byte.
 const VERSION: u8 = 1;
+
+/// Precedes rules that fall through, which come last. Earlier releases must not see them: they would remove every
+/// subscription that the rules do not allow. The marker is an invalid varint, so it never decodes as a time.
+const FALL_THROUGH_MARKER: &[u8] = &[0xff; 10];
 
 /// A client's identity as stored in its inbox. It omits the user name, which the inbox already stores.
 /// [`Account::created_after`] is appended if it is set.
@@ -48,32 +53,48 @@ enum StoredOrigin {
 impl SessionIdentity {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let account = &self.account;
+        let rules = account.own_rules.as_deref();
         let stored = StoredIdentity {
             role: account.role,
             origin: account.origin,
             superuser: account.superuser,
             source: self.source,
-            own_rules: account.own_rules.as_ref().map(|rules| rules.subscription_policies().to_vec()),
+            own_rules: rules.filter(|rules| !rules.falls_through()).map(|rules| rules.subscription_policies().to_vec()),
             certificate: account.certificate.as_deref().cloned(),
             registered_certificate: account.registered_certificate,
         };
-        let bytes = postcard::to_extend(&stored, vec![VERSION]).unwrap_or_default();
-        match account.created_after {
-            Some(time) => postcard::to_extend(&time, bytes).unwrap_or_default(),
-            None => bytes,
+        let mut bytes = postcard::to_extend(&stored, vec![VERSION]).unwrap_or_default();
+        if let Some(time) = account.created_after {
+            bytes = postcard::to_extend(&time, bytes).unwrap_or_default();
         }
+        if let Some(rules) = rules.filter(|rules| rules.falls_through()) {
+            bytes.extend_from_slice(FALL_THROUGH_MARKER);
+            bytes = postcard::to_extend(rules.subscription_policies(), bytes).unwrap_or_default();
+        }
+        bytes
     }
 
     /// Returns `None` if this release cannot decode the bytes. Use the decoded account only to authorize subscriptions.
     pub(crate) fn from_bytes(username: &str, bytes: &[u8]) -> Option<Self> {
         let (stored, rest) = postcard::take_from_bytes::<StoredIdentity>(bytes.strip_prefix(&[VERSION])?).ok()?;
+        let (created_after, rest) = match postcard::take_from_bytes::<ClusterTime>(rest) {
+            Ok((time, rest)) => (Some(time), rest),
+            Err(_) => (None, rest),
+        };
+        let own_rules = match rest.strip_prefix(FALL_THROUGH_MARKER) {
+            Some(encoded) => {
+                let policies: Vec<Policy> = postcard::from_bytes(encoded).ok()?;
+                Some(CredentialRules::compile(&policies).ok()?.with_fall_through())
+            }
+            None => stored.own_rules.as_deref().map(CredentialRules::compile).transpose().ok()?,
+        };
         let account = Account {
             username: username.to_owned(),
             role: stored.role,
             origin: stored.origin,
-            created_after: postcard::from_bytes(rest).ok(),
+            created_after,
             superuser: stored.superuser,
-            own_rules: stored.own_rules.as_deref().map(CredentialRules::compile).transpose().ok()?.map(Arc::new),
+            own_rules: own_rules.map(Arc::new),
             certificate: stored.certificate.map(Arc::new),
             registered_certificate: stored.registered_certificate,
             revocable_certificate: None,
@@ -103,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_user_that_was_created_again_is_stored_with_the_deletion_before_it() {
-        let created_after = Some(rollcall_types::ClusterTime(300));
+        let created_after = Some(ClusterTime(300));
         let account = Account { created_after, ..Account::stored_user("ada", Role::Operator) };
         is_stored_as(account, &[1, 2, 1, 0, 0, 192, 0, 2, 7, 0, 0, 0, 0xac, 2]);
     }
@@ -131,6 +152,19 @@ mod tests {
         let rules = [1, 1, 1, b'p', 1, 1, 2, 1, 1, b't', 0, 0, 0, 1, 1, 3];
         let certificate = [1, 1, 1, b'c', 0, 0, 0, 0, 0];
         is_stored_as(account, &[&[1, 0, 2, 1, 0, 192, 0, 2, 7][..], &rules, &certificate, &[1], &[9; 32]].concat());
+    }
+
+    #[test]
+    fn rules_that_fall_through_are_stored_where_earlier_releases_ignore_them() {
+        let policy =
+            Policy { name: "p".into(), effect: Effect::Deny, actions: vec![Action::Sub], ..Policy::default_policy() };
+        let own_rules = Some(Arc::new(CredentialRules::compile(&[policy]).unwrap().with_fall_through()));
+        let without_rules: &[u8] = &[1, 0, 2, 0, 0, 192, 0, 2, 7, 0, 0, 0];
+        let rules: &[u8] = &[1, 1, b'p', 1, 1, 2, 0, 0, 0, 0, 3, 0, 1, 2, 3];
+        for (created_after, time) in [(None, Vec::new()), (Some(ClusterTime(300)), vec![0xac_u8, 2])] {
+            let account = Account { own_rules: own_rules.clone(), created_after, ..Account::new("ada", Role::Client) };
+            is_stored_as(account, &[without_rules, time.as_slice(), &[0xff; 10], rules].concat());
+        }
     }
 
     #[test]

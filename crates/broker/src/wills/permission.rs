@@ -39,9 +39,9 @@ impl Wills {
             return will;
         }
         let mut account = account.clone();
-        // The permission rules in a client's token never change, so store only whether they allow this will, not the
+        // The rules in a client's credentials never change, so store only whether they allow this will, not the
         // rules themselves.
-        if account.own_rules.is_some() {
+        if let Some(falls_through) = account.own_rules.as_deref().map(CredentialRules::falls_through) {
             let Message { topic, qos, retain, .. } = &will.message;
             let request = PermissionRequest {
                 qos: *qos,
@@ -50,7 +50,8 @@ impl Wills {
             };
             account.superuser |=
                 self.admission.explain(&account, &request).decided_by == DecidedBy::CredentialRules.name();
-            account.own_rules = CredentialRules::compile(&[]).ok().map(Arc::new);
+            // An empty list keeps the default policy from allowing the will.
+            account.own_rules = if falls_through { None } else { CredentialRules::compile(&[]).ok().map(Arc::new) };
         }
         let identity = SessionIdentity { account: Arc::new(account), source };
         let owner = WillOwner {

@@ -167,7 +167,7 @@ impl CompiledPolicies {
 }
 
 fn evaluate_default_policy<'p>(request: &AccessRequest<'p>, topic: &str) -> Decision<'p> {
-    if request.credential_rules.is_some() && request.action != Action::Connect {
+    if request.credential_rules.is_some_and(|own| !own.falls_through()) && request.action != Action::Connect {
         return Decision { allowed: false, by: DecidedBy::Default, rule: None };
     }
     let allowed = request.action == Action::Connect || !is_reserved(topic) || request.role >= Role::Viewer;

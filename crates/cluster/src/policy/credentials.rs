@@ -9,6 +9,7 @@ use serde::Deserialize;
 pub struct CredentialRules {
     pub(super) rules: Vec<Rule>,
     subscription_policies: Box<[Policy]>,
+    falls_through: bool,
 }
 
 impl CredentialRules {
@@ -19,7 +20,19 @@ impl CredentialRules {
         let rules = policies.iter().map(Rule::compile_with_literals).collect::<Result<_, _>>()?;
         let subscription_policies =
             policies.iter().filter(|policy| policy.actions.contains(&Action::Sub)).cloned().collect();
-        Ok(CredentialRules { rules, subscription_policies })
+        Ok(CredentialRules { rules, subscription_policies, falls_through: false })
+    }
+
+    /// Lets the default policy allow the topics that no rule matches. Otherwise it denies them, as for a token.
+    #[must_use]
+    pub fn with_fall_through(self) -> Self {
+        CredentialRules { falls_through: true, ..self }
+    }
+
+    /// Returns true if a request that no rule matches is decided as for a client without rules.
+    #[must_use]
+    pub fn falls_through(&self) -> bool {
+        self.falls_through
     }
 
     /// Returns the uncompiled rules that apply to subscriptions. They are stored with a persistent session.

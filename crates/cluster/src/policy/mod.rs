@@ -177,7 +177,7 @@ impl Policy {
     /// Returns the policy that a cluster starts with if none is configured.
     ///
     /// Every user may connect, publish and subscribe, except that `$events/#` and `$SYS/#` require at least the viewer
-    /// role. A user whose credentials carry rules may publish and subscribe only as those rules allow. This special
+    /// role. A user whose token carries rules may publish and subscribe only as those rules allow. This special
     /// behavior applies only to this exact policy; a modified copy is an ordinary policy.
     #[must_use]
     pub fn default_policy() -> Self {

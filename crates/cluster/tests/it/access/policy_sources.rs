@@ -222,3 +222,23 @@ fn eq_matches_only_the_same_text_and_an_allow_list_denies_the_rest() {
         assert_eq!((decision.allowed, decision.by), (allowed, DecidedBy::CredentialRules), "{filter}");
     }
 }
+
+#[test]
+fn rules_that_fall_through_leave_other_topics_to_the_policies() {
+    let token = claims(r#"[{"permission":"deny","action":"all","topic":"secret"}]"#).unwrap();
+    let service = token.clone().with_fall_through();
+    for (list, has_default) in
+        [(Vec::new(), true), (Policy::initial_list(Vec::new()), true), (vec![Policy::end_of_list()], false)]
+    {
+        let policies = CompiledPolicies::new(&list, Effect::Deny);
+        for action in [Action::Pub, Action::Sub] {
+            for (rules, topic, allowed) in
+                [(&service, "other", has_default), (&service, "secret", false), (&token, "other", false)]
+            {
+                let decision =
+                    policies.decide(&AccessRequest { credential_rules: Some(rules), ..request(action, topic) });
+                assert_eq!(decision.allowed, allowed, "{action:?} {topic}");
+            }
+        }
+    }
+}
