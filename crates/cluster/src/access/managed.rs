@@ -350,7 +350,10 @@ impl ManagedChange {
                 format!("{} users{mode}", import.users.len())
             }
             ManagedChange::ImportPolicies(import) => format!("{} policies", import.policies.len()),
+            // The text is replicated state, so the changes of earlier formats keep their plural.
+            ManagedChange::SetPolicies(set) if set.policies.len() == 1 => "1 policy".to_owned(),
             ManagedChange::SetPolicies(set) => format!("{} policies", set.policies.len()),
+            ManagedChange::DeleteUsers(names) if names.len() == 1 => "1 user".to_owned(),
             ManagedChange::DeleteUsers(names) => format!("{} users", names.len()),
             ManagedChange::PutResource(_)
             | ManagedChange::DeleteResource(_)

@@ -33,3 +33,9 @@ fn users_are_deleted_atomically_with_one_audit_record_and_an_administrator_remai
 fn a_deletion_of_users_keeps_its_bytes() {
     hold_in(8, "user-deletion", &[("two users", delete("b a"))]);
 }
+
+#[test]
+fn the_audit_detail_counts_the_users() {
+    assert_eq!(delete("a").detail(), "1 user");
+    assert_eq!(delete("a b").detail(), "2 users");
+}
