@@ -141,6 +141,9 @@ fn reason_string(cause: DisconnectCause) -> &'static str {
             CloseReason::NotAuthorized => "a permission was revoked",
             CloseReason::AuthenticationExpired => "the credentials have expired",
             CloseReason::QuotaExceeded => "a quota or limit was exceeded",
+            CloseReason::SubscriptionChangeTimedOut => {
+                "a subscription change timed out: a node is slow or an inbox group has no quorum"
+            }
         },
     }
 }
@@ -202,6 +205,10 @@ fn reason_for_close(order: CloseReason) -> (DisconnectReason, Option<ReasonCode>
             (DisconnectReason::AuthenticationExpired, Some(ReasonCode::NotAuthorized))
         }
         CloseReason::QuotaExceeded => (DisconnectReason::QuotaExceeded, Some(ReasonCode::QuotaExceeded)),
+        // MQTT does not allow Server Unavailable in a DISCONNECT.
+        CloseReason::SubscriptionChangeTimedOut => {
+            (DisconnectReason::ConnectionLost, Some(ReasonCode::UnspecifiedError))
+        }
     }
 }
 

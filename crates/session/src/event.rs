@@ -127,6 +127,8 @@ pub enum CloseReason {
     AuthenticationExpired,
     /// A quota or limit was exceeded.
     QuotaExceeded,
+    /// A node or an inbox group did not confirm a subscription change in time.
+    SubscriptionChangeTimedOut,
 }
 
 /// Identifies the PUBLISH that an acknowledgement refers to.

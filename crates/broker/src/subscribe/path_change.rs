@@ -148,7 +148,7 @@ impl SubscribeHandler {
 
 /// Ends a change that can be neither finished nor refused. The next connection loads its subscriptions from the inbox.
 fn close_after_timeout(connection: &Connection) {
-    if connection.request_close(CloseReason::QuotaExceeded) {
+    if connection.request_close(CloseReason::SubscriptionChangeTimedOut) {
         tracing::warn!("closed a connection because not every node confirmed its subscription change in time");
     }
 }

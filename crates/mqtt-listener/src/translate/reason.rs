@@ -53,7 +53,7 @@ fn for_subscribe_code(code: ReasonCode) -> Option<&'static str> {
         ReasonCode::NotAuthorized => "not authorized to subscribe to a filter",
         ReasonCode::QuotaExceeded => "the subscription limit or the subscribe rate limit was reached",
         ReasonCode::TopicFilterInvalid => "a filter is too long or has too many levels",
-        ReasonCode::UnspecifiedError => "a filter was rejected",
+        ReasonCode::UnspecifiedError => "the cluster did not confirm the subscription; try again",
         ReasonCode::ImplementationSpecificError => {
             "$where needs stored format 7: upgrade all nodes and turn off cluster.keep_way_back"
         }

@@ -95,6 +95,13 @@ const OPEN_ENDINGS: &[(&str, Drive, Reason, Option<ReasonCode>, bool)] = &[
         true,
     ),
     (
+        "subscription change",
+        |p| event(p, CloseReason::SubscriptionChangeTimedOut.into()),
+        Reason::ConnectionLost,
+        Some(ReasonCode::UnspecifiedError),
+        true,
+    ),
+    (
         "limit",
         |p| event(p, CloseReason::QuotaExceeded.into()),
         Reason::QuotaExceeded,

@@ -107,7 +107,7 @@ async fn a_path_change_that_has_begun_and_cannot_finish_closes_the_connection() 
     world.broker.subscriber.subscribe(connection, None, &[], &[(requested("#"), None)]);
     world.broker.subscriber.unsubscribe(connection, &["t".to_owned()], &[]).unwrap();
     connection.wait_committed().unwrap().await;
-    assert_eq!(connection.close_reason(), Some(CloseReason::QuotaExceeded));
+    assert_eq!(connection.close_reason(), Some(CloseReason::SubscriptionChangeTimedOut));
 }
 
 #[tokio::test(start_paused = true)]
