@@ -350,6 +350,13 @@ impl rollcall_contracts::Admission for Admission {
         self.messages.charge(n).inspect_err(|_| self.metrics.limited_messages.increment(1))
     }
 
+    fn charge_low_priority(&self) -> Result<(), QuotaRefusal> {
+        if self.lease.as_ref().is_some_and(|lease| self.messages.is_limited() && lease.serving().is_none()) {
+            return Err(QuotaRefusal::NoGrant);
+        }
+        self.messages.charge_low_priority()
+    }
+
     fn max_single_charge(&self) -> u32 {
         self.messages.max_charge()
     }

@@ -20,6 +20,17 @@ use std::{
 /// quota.
 const WINDOW_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Low-priority work pauses when this fraction of the burst is used, until the bucket has refilled.
+const LOW_PRIORITY_BURST_DIVISOR: u32 = 8;
+/// Low-priority work fills the node's share up to this level. It then asks for less than the share, which lets the
+/// leader move quota to the nodes that deliver its messages.
+const LOW_PRIORITY_FILL_PERCENT: u64 = 80;
+/// Above that level, it gets one of this many tokens, and at least one per second.
+const LOW_PRIORITY_FLOOR_DIVISOR: u32 = 50;
+/// After a refusal it waits this many times as long as other work, so that a large fan-out rarely blocks the node.
+const LOW_PRIORITY_WAIT_FACTOR: u32 = 5;
+const LOW_PRIORITY_PAUSE_MAX: Duration = Duration::from_secs(30);
+
 /// This node's share of a cluster-wide rate limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Share {
@@ -44,6 +55,8 @@ pub(crate) struct ShareLimiter {
     started_at: Instant,
     requested: AtomicU64,
     spent: SlidingWindow,
+    /// Low-priority work is refused before this time, in nanoseconds since `started_at`.
+    low_priority_from: AtomicU64,
 }
 
 enum State {
@@ -75,6 +88,7 @@ impl ShareLimiter {
             started_at: Instant::now(),
             requested: AtomicU64::new(0),
             spent: SlidingWindow::new(),
+            low_priority_from: AtomicU64::new(0),
         }
     }
 
@@ -161,6 +175,25 @@ impl ShareLimiter {
         }
     }
 
+    /// Takes one token, at a pace that keeps the bucket nearly full. Never waits.
+    pub(crate) fn charge_low_priority(&self) -> Result<(), QuotaRefusal> {
+        let state = self.state.load();
+        let State::Limited(bucket) = &**state else { return self.charge(1) };
+        let refusal = |wait| QuotaRefusal::OverQuota { retry_after_ms: whole_milliseconds(wait) };
+        let (now, from) = (self.now(), self.low_priority_from.load(Ordering::Relaxed));
+        if now < from {
+            return Err(refusal(Duration::from_nanos(from - now)));
+        }
+        self.requested.fetch_add(1, Ordering::Relaxed);
+        let take = |()| bucket.limiter.check().map_err(|not_until| not_until.wait_time_from(self.clock.now()));
+        let remaining = bucket.settle_debt(now).and_then(take).map(|left| left.remaining_burst_capacity());
+        let pause = bucket.low_priority_pause(remaining, self.spent.spent()).min(LOW_PRIORITY_PAUSE_MAX);
+        self.low_priority_from.store(now.saturating_add(pause.as_nanos() as u64), Ordering::Relaxed);
+        remaining.map_err(|_| refusal(pause))?;
+        self.spent.add(1);
+        Ok(())
+    }
+
     fn charge_bucket(&self, bucket: &Bucket, n: NonZeroU32) -> Result<(), Duration> {
         if bucket.has_debt() {
             bucket.settle_debt(self.now())?;
@@ -201,6 +234,19 @@ impl State {
 }
 
 impl Bucket {
+    /// Returns the pause after an attempt that left `remaining` tokens, or was refused with a delay.
+    fn low_priority_pause(&self, remaining: Result<u32, Duration>, spent_last_second: u64) -> Duration {
+        let (rate, burst) = (self.per_second.get(), self.burst.get());
+        let refill_time = |tokens: u32| Duration::from_secs(tokens.into()) / rate;
+        let used = match remaining {
+            Ok(remaining) => burst.saturating_sub(remaining),
+            Err(wait) => return wait.saturating_mul(LOW_PRIORITY_WAIT_FACTOR).max(refill_time(burst)),
+        };
+        let is_busy = 100 * spent_last_second >= LOW_PRIORITY_FILL_PERCENT * u64::from(rate);
+        let spacing = if is_busy { LOW_PRIORITY_FLOOR_DIVISOR.min(rate) } else { 0 };
+        refill_time(spacing.max(if used > burst / LOW_PRIORITY_BURST_DIVISOR { used } else { 0 }))
+    }
+
     /// Returns the per-second rate plus the burst.
     fn max_charge(&self) -> u32 {
         self.per_second.get().saturating_add(self.burst.get())
@@ -275,4 +321,25 @@ fn whole_milliseconds(wait: Duration) -> u64 {
 pub(crate) fn whole_seconds(wait: Duration) -> u32 {
     let seconds = wait.as_secs() + u64::from(wait.subsec_nanos() > 0);
     u32::try_from(seconds).unwrap_or(u32::MAX).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn low_priority_work_leaves_most_of_the_burst() {
+        let limiter = ShareLimiter::new(Share::from_limit(80), 100);
+        let admitted = (0..1_000).filter(|_| limiter.charge_low_priority().is_ok()).count();
+        assert!(admitted >= 10, "{admitted}");
+        assert_eq!(limiter.charge(60), Ok(()));
+    }
+
+    #[test]
+    fn low_priority_work_slows_down_on_a_busy_node_but_does_not_stop() {
+        let State::Limited(bucket) = State::new(Share::from_limit(1_000), 10) else { panic!("no limit") };
+        let pause_ms = |remaining, spent| bucket.low_priority_pause(remaining, spent).as_millis();
+        assert_eq!([pause_ms(Ok(99), 799), pause_ms(Ok(80), 799), pause_ms(Ok(99), 800)], [0, 20, 50]);
+        assert_eq!(pause_ms(Err(Duration::from_secs(1)), 0), 5_000);
+    }
 }

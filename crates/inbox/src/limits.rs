@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use rollcall_types::{ClusterTime, ConditionId, QoS};
+use rollcall_types::{ClientId, ClusterTime, ConditionId, QoS};
 
 use crate::broadcasts::Allowance;
 use crate::command::{Capacity, InboxLimits};
@@ -14,7 +14,7 @@ use crate::outcome::UNREPORTED_MAX;
 use crate::parts::delivery::Delivery;
 use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
-use crate::query::{FillLevel, FillQuery, FillTarget};
+use crate::query::{Audience, FillLevel, FillQuery, FillTarget};
 use crate::state::InboxState;
 use crate::user_limits::UserLimits;
 
@@ -72,10 +72,37 @@ impl InboxState {
     /// Returns the highest backpressure among the topic's subscribers, in the unit of [`crate::EnqueueResult::pressure`].
     #[must_use]
     pub fn pressure(&self, topic: &str, now: ClusterTime) -> u32 {
-        let (mut highest, recipients) = (0, self.recipients_if_restricted(topic, &[]));
+        let mut highest = 0;
+        self.for_each_subscriber(topic, |inbox, allowance| {
+            highest = highest.max(self.pressure_unless_stalled(inbox, allowance, now, STALLED_AFTER_MS));
+        });
+        highest
+    }
+
+    pub(crate) fn slow_subscriber(&self, audience: &Audience, now: ClusterTime) -> Option<ClientId> {
+        let is_slow = |inbox: &Inbox, allowance| {
+            self.pressure_unless_stalled(inbox, allowance, now, audience.stalled_after_ms) > 0
+        };
+        let is_slow_client =
+            |id: &&ClientId| self.inbox_of(id).is_some_and(|(_, inbox)| is_slow(inbox, Allowance::Normal));
+        let of_topic = |topic: &String| {
+            let mut found = None;
+            self.for_each_subscriber(topic, |inbox, allowance| {
+                if found.is_none() && is_slow(inbox, allowance) {
+                    found = Some(inbox.client_id.clone());
+                }
+            });
+            found
+        };
+        audience.clients.iter().find(is_slow_client).cloned().or_else(|| audience.topics.iter().find_map(of_topic))
+    }
+
+    /// Visits the inboxes with a matching QoS 1 or 2 subscription, except offline members of shared subscriptions.
+    fn for_each_subscriber(&self, topic: &str, mut on_inbox: impl FnMut(&Inbox, Allowance)) {
+        let recipients = self.recipients_if_restricted(topic, &[]);
         let mut visit = |slot: &Slot, options: &Options| {
             if let Some(inbox) = self.stored.inboxes.get(*slot).filter(|_| options.qos != QoS::AtMostOnce) {
-                highest = highest.max(self.pressure_of(*slot, self.allowance(inbox, topic, recipients), now));
+                on_inbox(inbox, self.allowance(inbox, topic, recipients));
             }
         };
         self.filters.plain.for_each_match(topic, &mut visit);
@@ -84,7 +111,6 @@ impl InboxState {
             let connected = self.filters.members(filter).into_iter().flat_map(|members| &members.connected);
             connected.for_each(|(slot, options)| visit(slot, options));
         });
-        highest
     }
 
     /// Counts the non-shared subscriptions that match. Returns 0 while the count affects no limit.
@@ -266,7 +292,17 @@ impl InboxState {
 
     pub(crate) fn pressure_of(&self, slot: Slot, allowance: Allowance, now: ClusterTime) -> u32 {
         let Some(inbox) = self.stored.inboxes.get(slot) else { return 0 };
-        if inbox.connection.as_ref().is_none_or(|connection| now.since(connection.last_progress_at) >= STALLED_AFTER_MS)
+        self.pressure_unless_stalled(inbox, allowance, now, STALLED_AFTER_MS)
+    }
+
+    fn pressure_unless_stalled(
+        &self,
+        inbox: &Inbox,
+        allowance: Allowance,
+        now: ClusterTime,
+        stalled_after_ms: u64,
+    ) -> u32 {
+        if inbox.connection.as_ref().is_none_or(|connection| now.since(connection.last_progress_at) >= stalled_after_ms)
         {
             return 0;
         }

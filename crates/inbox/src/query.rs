@@ -148,6 +148,17 @@ pub enum Query {
     SuspendedFilters(ClientId),
     /// Returns whether a shared subscription has a QoS 1 or 2 member, even a suspended one. Added in storage format 8.
     HasMembers(Arc<str>),
+    /// Returns a connected client that is consuming but has a congested queue. Added in storage format 8.
+    SlowSubscriber(Box<Audience>),
+}
+
+/// The recipients of some messages: the subscribers of their topics, and the clients that they address directly.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Audience {
+    pub topics: Vec<String>,
+    pub clients: Vec<ClientId>,
+    /// Leaves out the clients that have consumed nothing for this long.
+    pub stalled_after_ms: u64,
 }
 
 /// Describes a message that is about to be published, without its payload.
@@ -235,6 +246,7 @@ pub enum InboxQueryResponse {
     },
     SuspendedFilters(Vec<String>),
     HasMembers(bool),
+    SlowSubscriber(Option<ClientId>),
 }
 
 /// The details of a session that are shown to operators.

@@ -510,6 +510,8 @@ pub enum Kind {
     Statistics = 83,
     /// Reports connections, moves clients or cancels a rebalance. Encoding: JSON.
     Rebalance = 84,
+    /// Returns the disk space that the receiver has for spools. The request is empty. Encoding of the response: JSON.
+    SpoolSpace = 90,
 }
 impl Kind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -555,6 +557,7 @@ impl Kind {
             Self::Alarms => "KIND_ALARMS",
             Self::Statistics => "KIND_STATISTICS",
             Self::Rebalance => "KIND_REBALANCE",
+            Self::SpoolSpace => "KIND_SPOOL_SPACE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -597,6 +600,7 @@ impl Kind {
             "KIND_ALARMS" => Some(Self::Alarms),
             "KIND_STATISTICS" => Some(Self::Statistics),
             "KIND_REBALANCE" => Some(Self::Rebalance),
+            "KIND_SPOOL_SPACE" => Some(Self::SpoolSpace),
             _ => None,
         }
     }

@@ -218,6 +218,11 @@ pub trait Admission: Send + Sync + 'static {
     /// blocks.
     fn charge(&self, n: u32) -> Result<(), QuotaRefusal>;
 
+    /// Counts one operation that can wait without loss. It is refused early enough to leave quota for the others.
+    fn charge_low_priority(&self) -> Result<(), QuotaRefusal> {
+        self.charge(1)
+    }
+
     /// Returns the largest `n` that one call of `charge` can currently accept. A larger value exceeds one second's
     /// quota and would never succeed.
     fn max_single_charge(&self) -> u32 {

@@ -124,10 +124,45 @@ pub struct SourceRecord {
     pub offset: Option<(i32, i64)>,
 }
 
+/// What the source loop knows from earlier connections.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SourceOptions {
+    /// The source has received before, on any node and possibly with other settings.
+    pub has_started: bool,
+    /// The maximum size of one fetch, which is lowered after a timeout. A single record may be larger.
+    pub fetch_bytes_max: usize,
+}
+
+impl Default for SourceOptions {
+    fn default() -> Self {
+        SourceOptions { has_started: false, fetch_bytes_max: 1 << 20 }
+    }
+}
+
+/// The failures that do not stop a source.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct SourceReport {
+    /// Why a part of the source, such as one topic, cannot be read. It is repeated for as long as it applies.
+    pub problem: Option<String>,
+    /// The number of records that the external system removed before they were read, since the last report.
+    pub lost: u64,
+}
+
 /// A consumer of an external system. After an error or a cancelled call it is dropped. A new one, possibly on another
 /// node, then receives everything that was not acknowledged.
 #[async_trait]
 pub trait Source: Send {
+    /// Tests the settings without side effects: it joins no group, commits nothing and takes over no session.
+    async fn check(&mut self) -> Result<(), ConnectorError>;
+
+    /// Called once, before the first receive.
+    fn configure(&mut self, _options: SourceOptions) {}
+
+    /// Called after every receive, even a failed one.
+    fn take_report(&mut self) -> SourceReport {
+        SourceReport::default()
+    }
+
     /// Returns the next records, in order. Connects first if necessary. Returns an empty batch after a few seconds
     /// without a record, but only if the connection works.
     async fn receive(&mut self) -> Result<Vec<SourceRecord>, ConnectorError>;

@@ -15,7 +15,9 @@ pub use admin::{
     ConnectionHistory, DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces, NodeTrace,
     Page, SinkStatus, SourceStatus, TraceEvent, TraceStep,
 };
-pub use connector::{BatchOutcome, ConnectorError, Sink, SinkRecord, Source, SourceRecord, VIA_PROPERTY};
+pub use connector::{
+    BatchOutcome, ConnectorError, Sink, SinkRecord, Source, SourceOptions, SourceRecord, SourceReport, VIA_PROPERTY,
+};
 pub use credentials::{Secret, TlsSettings};
 pub use record::{DeadLetter, decode_record, encode_record};
 pub use record_fields::RecordFields;

@@ -7,3 +7,4 @@ pub(crate) mod publish;
 pub(crate) mod retained_store;
 pub(crate) mod routes;
 pub(crate) mod session_links;
+pub(crate) mod size;

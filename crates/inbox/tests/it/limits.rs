@@ -77,3 +77,28 @@ fn only_a_reader_that_makes_progress_presses_publishers() {
     world.detach(car, 0, 10);
     assert_eq!(world.publish(sized("t", 100)).pressure, 0);
 }
+
+#[test]
+fn a_congested_subscriber_is_slow_until_it_stalls_or_disconnects() {
+    let is_slow = |world: &mut World, topic: &str, client_id: &str| {
+        let (topics, clients) = (vec![topic.to_owned()], vec![client(client_id)]);
+        let audience = rollcall_inbox::Audience { topics, clients, stalled_after_ms: 10_000 };
+        world.answer(Query::SlowSubscriber(Box::new(audience)))
+            == InboxQueryResponse::SlowSubscriber(Some(client("car")))
+    };
+    let mut world = World::limited(1000, 2000, u64::MAX);
+    let car = world.subscriber("car", "t");
+    world.now = ClusterTime(5000);
+    world.publish_times(10, sized("t", 100));
+    assert!(!is_slow(&mut world, "t", "car"));
+    world.publish_times(2, sized("t", 100));
+    world.now = ClusterTime(14_999);
+    assert!(is_slow(&mut world, "t", "other") && is_slow(&mut world, "other", "car"));
+    assert!(!is_slow(&mut world, "other", "other"));
+    world.now = ClusterTime(15_000);
+    assert!(!is_slow(&mut world, "t", "car"));
+    world.report(below(car, 1));
+    assert!(is_slow(&mut world, "t", "car"));
+    world.detach(car, 0, 10);
+    assert!(!is_slow(&mut world, "t", "car"));
+}

@@ -72,6 +72,7 @@ fn kinds() -> Vec<Kind> {
             | Kind::IdentityRead
             | Kind::Alarms
             | Kind::Statistics
+            | Kind::SpoolSpace
             | Kind::Rebalance => {}
         }
     }

@@ -11,9 +11,6 @@ use std::{io, time::Duration};
 /// How often a replica checks whether to take a snapshot or to reclaim the disk space of purged log entries.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A snapshot is due once the log has grown by this many bytes, regardless of the number of entries.
-const SNAPSHOT_AFTER_BYTES: u64 = 32 << 20;
-
 /// The log must grow by this multiple of the last snapshot's size before the next snapshot, so that snapshots remain a
 /// small share of disk writes.
 const LOG_TO_SNAPSHOT_RATIO: u64 = 8;
@@ -28,13 +25,13 @@ const SWEEP_WRITE_BYTES: usize = 1 << 20;
 /// The maximum disk space that an excerpt uses beyond the bytes that the state machine counts for its messages.
 const EXCERPT_OVERHEAD_BYTES: u64 = 128;
 
-fn is_snapshot_due(growth: LogGrowth, snapshot_every: u64) -> bool {
-    (growth.bytes >= SNAPSHOT_AFTER_BYTES || growth.entries >= snapshot_every)
+fn is_snapshot_due(growth: LogGrowth, (entries, bytes): (u64, u64)) -> bool {
+    (growth.bytes >= bytes || growth.entries >= entries)
         && growth.bytes >= LOG_TO_SNAPSHOT_RATIO * growth.snapshot_bytes
 }
 
-/// Takes snapshots and purges the log until Raft shuts down.
-pub(super) async fn take_snapshots(handle: &GroupHandle, messages: &MessageStore, snapshot_every: u64) {
+/// Takes snapshots and purges the log until Raft shuts down. `snapshot_every` is in entries and in bytes.
+pub(super) async fn take_snapshots(handle: &GroupHandle, messages: &MessageStore, snapshot_every: (u64, u64)) {
     let newest = || handle.raft.data_metrics().borrow_watched().snapshot.map_or(0, |last| last.index);
     let mut before = newest();
     loop {
@@ -156,7 +153,9 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_due_by_bytes_or_by_entries_but_a_large_state_waits_for_more_log() {
-        let due = |entries, bytes, snapshot_bytes| is_snapshot_due(LogGrowth { entries, bytes, snapshot_bytes }, 5000);
+        let due = |entries, bytes, snapshot_bytes| {
+            is_snapshot_due(LogGrowth { entries, bytes, snapshot_bytes }, (5000, 32 << 20))
+        };
         assert!(!due(4999, 31 << 20, 0));
         assert!(due(5000, 80_000, 10_000));
         assert!(due(32, 32 << 20, 10_000));

@@ -36,8 +36,11 @@ pub(crate) async fn start(
     let group = Group::start(id, me, inboxes, clock, store, mesh, config).await?;
     let messages = Arc::new(MessageStore::new(Arc::clone(&group.replica), archive));
     maintenance::release_unneeded(&messages);
-    let (handle, kept, snapshot_every) =
-        (Arc::clone(&group.handle), Arc::clone(&messages), config.entries_per_snapshot);
+    let (handle, kept, snapshot_every) = (
+        Arc::clone(&group.handle),
+        Arc::clone(&messages),
+        (config.entries_per_snapshot, config.inbox_bytes_per_snapshot),
+    );
     let upkeep = async move {
         tokio::join!(
             maintenance::take_snapshots(&handle, &kept, snapshot_every),
