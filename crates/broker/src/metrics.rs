@@ -21,6 +21,7 @@ const ACKNOWLEDGEMENTS_DELAYED: &str = "rollcall_acknowledgements_delayed_total"
 const SESSIONS_STUCK: &str = "rollcall_sessions_stuck_total";
 const HISTORY_SKIPPED: &str = "rollcall_history_skipped_total";
 const RULE_FAILURES: &str = "rollcall_rule_failures_total";
+const RULE_MESSAGES: &str = "rollcall_rule_messages_total";
 const SUBSCRIPTIONS: &str = "rollcall_subscriptions";
 /// Counts hits of per-client limits, labelled with the limit's key. The `admission` crate counts instance limits.
 const QUOTA_LIMITED: &str = "rollcall_quota_limited_total";
@@ -38,6 +39,7 @@ pub fn describe_metrics() {
     describe_counter!(MESSAGES_DROPPED, Unit::Count, "messages dropped, by reason");
     describe_counter!(MESSAGES_ENHANCED, Unit::Count, "messages and wills that an enhancement rule matched");
     describe_counter!(HISTORY_SKIPPED, Unit::Count, "messages that the history skipped so as not to delay them");
+    describe_counter!(RULE_MESSAGES, Unit::Count, "messages on a rule's topics by result: matched, filtered or failed");
     describe_counter!(RULE_FAILURES, Unit::Count, "messages that a rule skipped because of the work limit, by rule");
     describe_counter!(AUTO_SUBSCRIPTIONS, Unit::Count, "subscriptions from auto-subscription rules, by result");
     describe_counter!(
@@ -192,6 +194,10 @@ impl Metrics {
     #[allow(clippy::unused_self)] // callers need not know that rarely used handles are not cached
     pub(crate) fn record_history_skipped() {
         counter!(HISTORY_SKIPPED).increment(1);
+    }
+
+    pub(crate) fn rule_counter(rule: &str, result: &'static str) -> Counter {
+        counter!(RULE_MESSAGES, "rule" => rule.to_owned(), "result" => result)
     }
 
     pub(crate) fn record_rule_failure(rule: &str) {

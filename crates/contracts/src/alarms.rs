@@ -28,12 +28,19 @@ pub enum AlarmKind {
     InboxGroupFilling,
     QueueDropping,
     SinkLagging,
+    SinkFailing,
+    SinkDeadLetters,
+    SinkFull,
+    SourceFailing,
+    SourceDropping,
+    RuleFailing,
+    EventExportStalled,
     DiskAlmostFull,
     CertificateExpiring,
 }
 
 impl AlarmKind {
-    pub const ALL: [AlarmKind; 22] = [
+    pub const ALL: [AlarmKind; 29] = [
         AlarmKind::Starting,
         AlarmKind::Joining,
         AlarmKind::Paused,
@@ -54,6 +61,13 @@ impl AlarmKind {
         AlarmKind::InboxGroupFilling,
         AlarmKind::QueueDropping,
         AlarmKind::SinkLagging,
+        AlarmKind::SinkFailing,
+        AlarmKind::SinkDeadLetters,
+        AlarmKind::SinkFull,
+        AlarmKind::SourceFailing,
+        AlarmKind::SourceDropping,
+        AlarmKind::RuleFailing,
+        AlarmKind::EventExportStalled,
         AlarmKind::DiskAlmostFull,
         AlarmKind::CertificateExpiring,
     ];
@@ -82,6 +96,13 @@ impl AlarmKind {
             AlarmKind::InboxGroupFilling => "inbox_group_filling",
             AlarmKind::QueueDropping => "queue_dropping",
             AlarmKind::SinkLagging => "sink_lagging",
+            AlarmKind::SinkFailing => "sink_failing",
+            AlarmKind::SinkDeadLetters => "sink_dead_letters",
+            AlarmKind::SinkFull => "sink_full",
+            AlarmKind::SourceFailing => "source_failing",
+            AlarmKind::SourceDropping => "source_dropping",
+            AlarmKind::RuleFailing => "rule_failing",
+            AlarmKind::EventExportStalled => "event_export_stalled",
             AlarmKind::DiskAlmostFull => "disk_almost_full",
             AlarmKind::CertificateExpiring => "certificate_expiring",
         }
@@ -100,6 +121,13 @@ impl AlarmKind {
                 | K::InboxGroupFilling
                 | K::QueueDropping
                 | K::SinkLagging
+                | K::SinkFailing
+                | K::SinkDeadLetters
+                | K::SinkFull
+                | K::SourceFailing
+                | K::SourceDropping
+                | K::RuleFailing
+                | K::EventExportStalled
                 | K::DiskAlmostFull
                 | K::CertificateExpiring
         )
@@ -108,7 +136,17 @@ impl AlarmKind {
     /// Returns true if the alarm is about the cluster, so that every node detects the same one.
     #[must_use]
     pub fn is_cluster_wide(self) -> bool {
-        matches!(self, AlarmKind::NodeDown | AlarmKind::SinkLagging)
+        use AlarmKind as K;
+        matches!(
+            self,
+            K::NodeDown
+                | K::SinkLagging
+                | K::SinkFailing
+                | K::SinkDeadLetters
+                | K::SinkFull
+                | K::SourceFailing
+                | K::SourceDropping
+        )
     }
 
     #[must_use]
@@ -125,7 +163,7 @@ impl AlarmKind {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Alarm {
     pub kind: AlarmKind,
-    /// The sink, limit, node or certificate concerned; empty if the kind says it all.
+    /// The sink, source, rule, partition, limit, node or certificate concerned; empty if the kind says it all.
     pub subject: String,
     pub message: String,
 }

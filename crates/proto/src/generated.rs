@@ -510,6 +510,8 @@ pub enum Kind {
     Statistics = 83,
     /// Reports connections, moves clients or cancels a rebalance. Encoding: JSON.
     Rebalance = 84,
+    /// Returns the receiver's counters of each rule. The request is empty. Encoding of the response: JSON.
+    RuleCounts = 85,
     /// Returns the disk space that the receiver has for spools. The request is empty. Encoding of the response: JSON.
     SpoolSpace = 90,
 }
@@ -557,6 +559,7 @@ impl Kind {
             Self::Alarms => "KIND_ALARMS",
             Self::Statistics => "KIND_STATISTICS",
             Self::Rebalance => "KIND_REBALANCE",
+            Self::RuleCounts => "KIND_RULE_COUNTS",
             Self::SpoolSpace => "KIND_SPOOL_SPACE",
         }
     }
@@ -600,6 +603,7 @@ impl Kind {
             "KIND_ALARMS" => Some(Self::Alarms),
             "KIND_STATISTICS" => Some(Self::Statistics),
             "KIND_REBALANCE" => Some(Self::Rebalance),
+            "KIND_RULE_COUNTS" => Some(Self::RuleCounts),
             "KIND_SPOOL_SPACE" => Some(Self::SpoolSpace),
             _ => None,
         }

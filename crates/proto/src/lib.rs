@@ -80,6 +80,7 @@ mod tests {
             (82, Kind::Alarms),
             (83, Kind::Statistics),
             (84, Kind::Rebalance),
+            (85, Kind::RuleCounts),
             (90, Kind::SpoolSpace),
         ];
         for (number, kind) in known {

@@ -1,10 +1,14 @@
 //! Applies the rules and the history settings to messages, wills and events, and writes the resulting records to the
 //! spools of the client's inbox group.
 
+mod rule_counters;
 mod usage;
+
+pub use rule_counters::RuleCounters;
 
 use crate::{
     config::BrokerConfig,
+    export::rule_counters::RuleResult,
     export::usage::SpoolUsage,
     metrics::{DropReason, Metrics},
 };
@@ -65,6 +69,7 @@ pub struct Exporter {
     history: CompiledResource<HistoryKind>,
     usage: Mutex<SpoolUsage>,
     rule_failures: AtomicU64,
+    pub rule_counters: RuleCounters,
     no_record: Arc<EncodedRecord>,
 }
 
@@ -79,7 +84,19 @@ impl Exporter {
         let (rules, sinks, history) = (catalog.watch(), catalog.watch(), catalog.watch());
         let (usage, rule_failures) = Default::default();
         let no_record = Arc::new(EncodedRecord(Vec::new()));
-        Exporter { config, metrics, admission, log, rules, sinks, history, usage, rule_failures, no_record }
+        Exporter {
+            config,
+            metrics,
+            admission,
+            log,
+            rules,
+            sinks,
+            history,
+            usage,
+            rule_failures,
+            rule_counters: RuleCounters::default(),
+            no_record,
+        }
     }
 
     /// Returns true if a rule or the history may select a message on this topic.
@@ -120,8 +137,11 @@ impl Exporter {
         };
         // All `SELECT *` rules and the history share one copy.
         let (mut unchanged, mut exports) = (empty.clone(), Vec::new());
-        for rule in self.rules.load().iter().filter(|rule| rule.statement.matches_topic(&record.message.topic)) {
-            let export = match rule.statement.evaluate(&fields) {
+        let (rules, mut results) = (self.rules.load(), Vec::new());
+        for rule in rules.iter().filter(|rule| rule.statement.matches_topic(&record.message.topic)) {
+            let output = rule.statement.evaluate(&fields);
+            results.push((&rule.name, RuleResult::of(&output)));
+            let export = match output {
                 Ok(RuleOutput::Filtered) => continue,
                 Ok(RuleOutput::Unchanged) => &mut unchanged,
                 Ok(RuleOutput::Json(output)) => {
@@ -150,6 +170,10 @@ impl Exporter {
                     true => export.dropped.push(id),
                 }
             }
+        }
+        // Counted only now, because a message that is rejected for a full spool is evaluated again.
+        for (rule, result) in results {
+            self.rule_counters.record(rule, result);
         }
         for history in self.histories(&record.message.topic) {
             match if_full != IfFull::Overdraw && log.wait_for_capacity(group).is_some() {

@@ -1,10 +1,10 @@
 //! The interface through which operators inspect sinks, sources and the history from any node.
 
-use super::{DeadLetter, Health};
+use super::{CompiledSink, CompiledSource, ConnectorError, DeadLetter, Health};
 use async_trait::async_trait;
 use rollcall_types::{ClientId, MessageId, NodeId, Record};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{collections::BTreeMap, ops::AddAssign, sync::Arc};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum IntegrationError {
@@ -16,6 +16,14 @@ pub enum IntegrationError {
     InvalidCursor,
     #[error("an inbox group did not respond")]
     Unavailable,
+    #[error("no blocking record has this position")]
+    NotBlocking,
+    #[error("too many connection tests are in progress")]
+    TooManyTests,
+    #[error("no rules send both connects and disconnects to this sink")]
+    NoStatusRule,
+    #[error("the cluster does not use the required stored format yet")]
+    FormatNotAdopted,
 }
 
 /// A sink's state, summed over all inbox groups. `accepted` is the sum of all other counts of records.
@@ -34,6 +42,7 @@ pub struct SinkStatus {
     pub spool_bytes: u64,
     pub spool_bytes_max: u64,
     pub is_full: bool,
+    /// `None` if nothing is pending, or if the age is unknown.
     pub oldest_pending_age_ms: Option<u64>,
 }
 
@@ -44,6 +53,48 @@ pub struct SourceStatus {
     pub health: Health,
     pub published: u64,
     pub dropped: u64,
+}
+
+/// The oldest pending record of one inbox group, while it fails or waits.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BlockingRecord {
+    /// The record's stream and sequence number. No other record of the sink ever has the same position.
+    pub position: String,
+    /// The target's last answer, or why the target cannot be reached.
+    pub error: Option<String>,
+    /// The pending records of the group, including this one.
+    pub pending: u64,
+    /// `None` if the record cannot be decoded.
+    pub record: Option<Record>,
+}
+
+/// The settings for a connection test.
+pub enum ConnectorSettings {
+    Sink(Arc<CompiledSink>),
+    Source(Arc<CompiledSource>),
+}
+
+/// What a rule did with the messages on its topics. Nodes exchange it as JSON.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct RuleCounts {
+    pub matched: u64,
+    pub filtered: u64,
+    pub failed: u64,
+}
+
+impl AddAssign for RuleCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.matched += other.matched;
+        self.filtered += other.filtered;
+        self.failed += other.failed;
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ClusterRuleCounts {
+    pub rules: BTreeMap<String, RuleCounts>,
+    /// The names of the members whose counts are missing.
+    pub unanswered: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,6 +133,24 @@ pub trait IntegrationAdmin: Send + Sync + 'static {
     async fn sink_status(&self, name: &str) -> Result<SinkStatus, IntegrationError>;
 
     async fn source_status(&self, name: &str) -> Result<SourceStatus, IntegrationError>;
+
+    /// Sums what each member has counted since it started, for every stored rule.
+    async fn rule_counts(&self) -> ClusterRuleCounts;
+
+    /// Connects from this node without sending or consuming a record. The inner result is that of the test.
+    async fn test_connection(
+        &self,
+        name: &str,
+        settings: ConnectorSettings,
+    ) -> Result<Result<(), ConnectorError>, IntegrationError>;
+
+    async fn blocking_records(&self, sink: &str) -> Result<Vec<BlockingRecord>, IntegrationError>;
+
+    /// Moves a record to the dead letters, if it is still the oldest pending record of its group.
+    async fn skip_record(&self, sink: &str, position: &str) -> Result<(), IntegrationError>;
+
+    /// Starts exporting the current status of these clients to a sink, or that of all clients if the list is empty.
+    async fn resync(&self, sink: &str, client_ids: Vec<ClientId>) -> Result<(), IntegrationError>;
 
     async fn dead_letters(
         &self,

@@ -12,8 +12,9 @@ mod targets;
 mod template;
 
 pub use admin::{
-    ConnectionHistory, DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces, NodeTrace,
-    Page, SinkStatus, SourceStatus, TraceEvent, TraceStep,
+    BlockingRecord, ClusterRuleCounts, ConnectionHistory, ConnectorSettings, DeadLetterAction, HistoryQuery,
+    IntegrationAdmin, IntegrationError, MessageTraces, NodeTrace, Page, RuleCounts, SinkStatus, SourceStatus,
+    TraceEvent, TraceStep,
 };
 pub use connector::{
     BatchOutcome, ConnectorError, Sink, SinkRecord, Source, SourceOptions, SourceRecord, SourceReport, VIA_PROPERTY,

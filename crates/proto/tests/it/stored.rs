@@ -73,7 +73,8 @@ fn kinds() -> Vec<Kind> {
             | Kind::Alarms
             | Kind::Statistics
             | Kind::SpoolSpace
-            | Kind::Rebalance => {}
+            | Kind::Rebalance
+            | Kind::RuleCounts => {}
         }
     }
     all

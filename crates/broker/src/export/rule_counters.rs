@@ -1,0 +1,94 @@
+//! Counts what each rule does with the messages on its topics, on this node.
+
+use crate::metrics::Metrics;
+use metrics::Counter;
+use parking_lot::RwLock;
+use rollcall_contracts::integration::{RuleCounts, RuleOutput};
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+#[derive(Clone, Copy)]
+pub(super) enum RuleResult {
+    Matched,
+    Filtered,
+    Failed,
+}
+
+impl RuleResult {
+    pub(super) fn of<E>(output: &Result<RuleOutput, E>) -> Self {
+        match output {
+            Ok(RuleOutput::Filtered) => RuleResult::Filtered,
+            Ok(_) => RuleResult::Matched,
+            Err(_) => RuleResult::Failed,
+        }
+    }
+}
+
+/// A count and its metric for each [`RuleResult`]. A metric can be neither read nor reset.
+struct Counters([(AtomicU64, Counter); 3]);
+
+impl Counters {
+    fn new(rule: &str) -> Self {
+        Counters(
+            ["matched", "filtered", "failed"].map(|result| (AtomicU64::new(0), Metrics::rule_counter(rule, result))),
+        )
+    }
+
+    fn increment(&self, result: RuleResult) {
+        let (count, metric) = &self.0[result as usize];
+        count.fetch_add(1, Ordering::Relaxed);
+        metric.increment(1);
+    }
+
+    fn counts(&self) -> RuleCounts {
+        let [matched, filtered, failed] = self.0.each_ref().map(|(count, _)| count.load(Ordering::Relaxed));
+        RuleCounts { matched, filtered, failed }
+    }
+}
+
+/// The counters are kept by name, because a change of one rule compiles all rules again.
+#[derive(Default)]
+pub struct RuleCounters(RwLock<BTreeMap<String, Counters>>);
+
+impl RuleCounters {
+    /// Takes the exclusive lock only for a rule's first message.
+    pub(super) fn record(&self, rule: &str, result: RuleResult) {
+        if let Some(counters) = self.0.read().get(rule) {
+            counters.increment(result);
+            return;
+        }
+        self.0.write().entry(rule.to_owned()).or_insert_with(|| Counters::new(rule)).increment(result);
+    }
+
+    #[must_use]
+    pub fn counts(&self) -> BTreeMap<String, RuleCounts> {
+        self.0.read().iter().map(|(rule, counters)| (rule.clone(), counters.counts())).collect()
+    }
+
+    /// Removes the counters of deleted rules, so that a new rule with the same name starts at 0.
+    pub fn retain(&self, exists: impl Fn(&str) -> bool) {
+        let all_exist = self.0.read().keys().all(|rule| exists(rule));
+        if !all_exist {
+            self.0.write().retain(|rule, _| exists(rule));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_rule_has_its_own_counts_until_it_is_deleted() {
+        let counters = RuleCounters::default();
+        for (output, times) in [(Ok(RuleOutput::Unchanged), 3), (Ok(RuleOutput::Filtered), 2), (Err(()), 1)] {
+            (0..times).for_each(|_| counters.record("hot", RuleResult::of(&output)));
+        }
+        counters.record("deleted", RuleResult::Matched);
+        counters.retain(|rule| rule == "hot");
+        let expected = BTreeMap::from([("hot".to_owned(), RuleCounts { matched: 3, filtered: 2, failed: 1 })]);
+        assert_eq!(counters.counts(), expected);
+    }
+}
