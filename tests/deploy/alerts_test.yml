@@ -168,6 +168,10 @@ tests:
       - { series: 'rollcall_sink_records_total{cluster="c",node="n1",sink="out",result="dropped"}', values: "0+5x60" }
       - { series: 'rollcall_source_records_total{cluster="c",node="n1",source="in",result="dropped"}', values: "0+5x60" }
       - { series: 'rollcall_rule_failures_total{cluster="c",node="n1",rule="all"}', values: "0+5x60" }
+      - { series: 'rollcall_sink_failing{cluster="c",node="n1",sink="out",group="inboxes-0"}', values: "1x20 0x40" }
+      - { series: 'rollcall_sink_failing{cluster="c",node="n2",sink="out",group="inboxes-0"}', values: "_x22 1x40" }
+      - { series: 'rollcall_sink_failing{cluster="c",node="n2",sink="healthy",group="inboxes-0"}', values: "_x21 1 0x40" }
+      - { series: 'rollcall_event_export_stalled{cluster="c",node="n1",partition="2"}', values: "1x20 0x40" }
     alert_rule_test:
       - { eval_time: 5m, alertname: RollcallSinkLagging }
       - eval_time: 11m
@@ -181,6 +185,13 @@ tests:
         alertname: RollcallSinkDeadLetters
         exp_alerts: [{ exp_labels: { severity: warning, cluster: c, sink: out } }]
       - { eval_time: 20m, alertname: RollcallSinkDeadLetters }
+      - eval_time: 11m
+        alertname: RollcallSinkFailing
+        exp_alerts: [{ exp_labels: { severity: warning, cluster: c, sink: out } }]
+      - eval_time: 3m
+        alertname: RollcallEventExportStalled
+        exp_alerts: [{ exp_labels: { severity: critical, cluster: c, partition: "2" } }]
+      - { eval_time: 13m, alertname: RollcallEventExportStalled }
       - { eval_time: 4m, alertname: RollcallSourceFailing }
       - eval_time: 11m
         alertname: RollcallSourceFailing

@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod alarms;
 mod backoff;
 mod feeds;
 mod group;
@@ -18,6 +19,7 @@ mod sink;
 mod source;
 mod supervisor;
 
+pub use alarms::IntegrationAlarms;
 pub use supervisor::{CatchUp, Integration, IntegrationConfig};
 
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -4,12 +4,13 @@ use crate::{leader::GroupLeader, unix_ms};
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use rollcall_contracts::integration::decode_record;
 use rollcall_inbox::{Health, Spool, SpoolId};
+use rollcall_types::PartitionId;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const SINK_RECORDS: &str = "rollcall_sink_records_total";
 const SINK_PENDING: &str = "rollcall_sink_pending_records";
@@ -20,6 +21,7 @@ const SINK_LAG: &str = "rollcall_sink_lag_seconds";
 const SINK_FAILING: &str = "rollcall_sink_failing";
 const SOURCE_RECORDS: &str = "rollcall_source_records_total";
 const SOURCE_FAILING: &str = "rollcall_source_failing";
+const EXPORT_STALLED: &str = "rollcall_event_export_stalled";
 const HISTORY_BYTES: &str = "rollcall_history_bytes";
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,6 +40,7 @@ pub(crate) fn describe() {
     describe_gauge!(SINK_FAILING, Unit::Count, "1 while a sink cannot deliver, by inbox group");
     describe_counter!(SOURCE_RECORDS, Unit::Count, "records by source and result: published or dropped");
     describe_gauge!(SOURCE_FAILING, Unit::Count, "1 while a source cannot consume or publish");
+    describe_gauge!(EXPORT_STALLED, Unit::Count, "1 while the export of a partition's wills and events is stalled");
     describe_gauge!(HISTORY_BYTES, Unit::Bytes, "size of the message or connection history, by inbox group");
 }
 
@@ -51,6 +54,10 @@ pub(crate) fn count_consumed(source: &Arc<str>, published: u64, dropped: u64) {
     for (result, count) in [("published", published), ("dropped", dropped)] {
         counter!(SOURCE_RECORDS, "source" => source.clone(), "result" => result).increment(count);
     }
+}
+
+pub(crate) fn set_export_stalled(partition: PartitionId, is_stalled: bool) {
+    gauge!(EXPORT_STALLED, "partition" => partition.to_string()).set(f64::from(is_stalled));
 }
 
 /// A gauge's name, and its label besides the group.
@@ -83,21 +90,31 @@ pub(crate) async fn report(leader: &GroupLeader) {
     let group = rollcall_types::GroupId::inbox_group(leader.group).to_string();
     let mut gauges = Gauges { group, reported: BTreeSet::new() };
     let mut before = leader.inspect(|spools| spools.all().clone());
+    let mut oldest_ms: BTreeMap<SpoolId, u64> = BTreeMap::new();
     loop {
         let (spools, mut values) = (leader.inspect(|spools| spools.all().clone()), BTreeMap::new());
+        oldest_ms.retain(|id, _| spools.contains_key(id));
         for (id, spool) in &spools {
             let is_failing = u64::from(matches!(spool.health, Health::Failing(_)));
             let mut set = |name, label, of: &str, value| values.insert((name, (label, Arc::from(of))), value);
             match id {
                 SpoolId::Sink(name) => {
                     let dead = spools.get(&SpoolId::DeadLetters(name.clone())).cloned().unwrap_or_default();
-                    let limit = leader.node.sinks.load().get(name).map_or(0, |sink| sink.spool_bytes_max);
+                    let limit = leader
+                        .node
+                        .sinks
+                        .load()
+                        .get(name)
+                        .map_or(0, |sink| leader.node.broker.exporter.spool_limit(name, sink));
                     set(SINK_PENDING, "sink", name, spool.pending_records());
                     set(SINK_DEAD_LETTERS, "sink", name, dead.pending_records());
                     set(SINK_SPOOL_BYTES, "sink", name, spool.pending_bytes() + dead.pending_bytes());
-                    set(SINK_SPOOL_LIMIT, "sink", name, limit.min(leader.node.config.spool_bytes));
+                    set(SINK_SPOOL_LIMIT, "sink", name, limit);
                     set(SINK_FAILING, "sink", name, is_failing);
-                    set(SINK_LAG, "sink", name, lag_s(leader, spool).await.unwrap_or(0));
+                    // While the oldest record cannot be read, the lag grows from its last known value.
+                    let oldest = oldest_ms.entry(id.clone()).or_insert_with(unix_ms);
+                    *oldest = oldest_pending_ms(leader, spool).await.unwrap_or(*oldest);
+                    set(SINK_LAG, "sink", name, unix_ms().saturating_sub(*oldest) / 1_000);
                     let dropped = spool.dropped.saturating_sub(before.get(id).map_or(0, |before| before.dropped));
                     counter!(SINK_RECORDS, "sink" => name.clone(), "result" => "dropped").increment(dropped);
                     count_settled(name, 0, 0);
@@ -114,8 +131,11 @@ pub(crate) async fn report(leader: &GroupLeader) {
     }
 }
 
-async fn lag_s(leader: &GroupLeader, spool: &Spool) -> Option<u64> {
-    (spool.head != spool.tail).then_some(())?;
-    let oldest = decode_record(leader.read(spool, spool.head.offset, 0).await.ok()?.first()?)?;
-    Some(unix_ms().saturating_sub(oldest.id.unix_ms()) / 1_000)
+/// Returns the Unix time of the oldest pending record, or the current time if there is none.
+async fn oldest_pending_ms(leader: &GroupLeader, spool: &Spool) -> Option<u64> {
+    if spool.head == spool.tail {
+        return Some(unix_ms());
+    }
+    let records = timeout(REPORT_INTERVAL, leader.read(spool, spool.head.offset, 0)).await.ok()?.ok()?;
+    Some(decode_record(records.first()?)?.id.unix_ms())
 }

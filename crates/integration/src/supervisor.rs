@@ -17,6 +17,7 @@ use std::{
 };
 use tokio::{
     runtime::{Builder, Runtime},
+    sync::Semaphore,
     task::JoinSet,
     time::sleep,
 };
@@ -24,6 +25,8 @@ use tokio::{
 /// How often leaderships, settings and the sizes of the spools are checked.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const THREADS_MAX: usize = 4;
+/// The limit for concurrent connection tests. Each may start a thread.
+const CONNECTION_TESTS_MAX: usize = 4;
 
 #[derive(Clone, Debug)]
 pub struct IntegrationConfig {
@@ -52,6 +55,7 @@ pub struct Integration {
     pub(crate) sources: CompiledResource<SourceKind>,
     pub(crate) history: CompiledResource<HistoryKind>,
     rules: CompiledResource<RuleKind>,
+    pub(crate) connection_tests: Semaphore,
     /// For each partition, the end of its feed shortly before it had anything to export.
     feed_starts: Mutex<BTreeMap<PartitionId, FeedPosition>>,
 }
@@ -97,6 +101,7 @@ impl Integration {
             sources,
             history,
             rules,
+            connection_tests: Semaphore::new(CONNECTION_TESTS_MAX),
             feed_starts: Mutex::default(),
         }
     }
@@ -113,6 +118,7 @@ impl Integration {
         let mut sampled = BTreeMap::new();
         loop {
             self.sample_feeds(&mut sampled);
+            self.remove_counters_of_deleted_rules();
             running.retain(|_, (leader, _)| leader.is_current());
             for group in self.replication.groups().inbox_groups() {
                 let Some(leader) = GroupLeader::of(self, group).filter(|_| !running.contains_key(&group)) else {

@@ -197,6 +197,22 @@ groups:
         annotations:
           summary: "The sink {{ $labels.sink }} has {{ $value }} dead letters"
           description: The target rejected these records permanently. They use spool space until you retry or delete them. `rollcall sinks dead-letters {{ $labels.sink }}` lists them.
+      - alert: RollcallSinkFailing
+        expr: max by (cluster, sink) (max_over_time(rollcall_sink_failing[1m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The sink {{ $labels.sink }} cannot deliver"
+          description: The sink keeps retrying. `rollcall sinks status` shows the last error, and `rollcall sinks blocking {{ $labels.sink }}` the records that fail.
+      - alert: RollcallEventExportStalled
+        expr: max by (cluster, partition) (max_over_time(rollcall_event_export_stalled[1m])) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The wills and events of partition {{ $labels.partition }} do not reach rules or the history"
+          description: Exported device statuses are out of date, and events are lost once they expire. `rollcall alarms` names the node; read its log.
       - alert: RollcallSourceFailing
         expr: max by (cluster, source) (max_over_time(rollcall_source_failing[1m])) > 0
         for: 5m

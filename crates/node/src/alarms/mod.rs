@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_contracts::{ActiveAlarm, Alarm, AlarmKind, Alarms, ClusterAlarms, LeaseGate as _};
 use rollcall_http_gateway::RenderMetrics;
-use rollcall_integration::Integration;
+use rollcall_integration::{Integration, IntegrationAlarms};
 use rollcall_proto::Kind;
 use rollcall_serving::Member;
 use rollcall_tls::Certificates;
@@ -32,8 +32,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval of the checks that read files, metrics or other nodes.
 const SLOW_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const PEER_TIMEOUT: Duration = Duration::from_millis(1500);
-/// A sink lags if its oldest pending record is older than this.
-const SINK_LAG_MAX: Duration = Duration::from_secs(60);
 
 /// The sources of alarms that exist before the node has joined its cluster.
 pub(crate) struct AlarmSources {
@@ -57,7 +55,7 @@ pub(crate) struct AlarmMonitor {
 struct Sampled {
     counters: Vec<Alarm>,
     files: Vec<Alarm>,
-    sinks: Vec<Alarm>,
+    integration: Vec<Alarm>,
     queues: Vec<Alarm>,
 }
 
@@ -87,7 +85,7 @@ impl AlarmMonitor {
             self.announce_changes(),
             self.watch_counters(),
             self.watch_files(),
-            self.watch_sinks(),
+            self.watch_integration(),
             self.watch_queues()
         );
     }
@@ -138,12 +136,11 @@ impl AlarmMonitor {
         }
     }
 
-    /// Keeps the last result while an inbox group does not respond.
-    async fn watch_sinks(&self) {
+    async fn watch_integration(&self) {
+        let mut watch = IntegrationAlarms::start(Arc::clone(&self.integration)).await;
         loop {
-            if let Ok(lagging) = self.integration.lagging_sinks(SINK_LAG_MAX).await {
-                self.sampled.lock().sinks = lagging;
-            }
+            let alarms = watch.check().await;
+            self.sampled.lock().integration = alarms;
             sleep(SLOW_CHECK_INTERVAL).await;
         }
     }
@@ -154,7 +151,7 @@ impl AlarmMonitor {
         alarms.extend(self.member.broker.overload.alarms());
         let sampled = self.sampled.lock();
         alarms.extend(
-            [&sampled.counters, &sampled.files, &sampled.sinks, &sampled.queues].into_iter().flatten().cloned(),
+            [&sampled.counters, &sampled.files, &sampled.integration, &sampled.queues].into_iter().flatten().cloned(),
         );
         alarms
     }

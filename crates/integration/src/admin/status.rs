@@ -1,0 +1,88 @@
+//! Computes the status of a sink or source from the spools of the inbox groups.
+
+use super::GroupSpools;
+use crate::{Integration, unix_ms};
+use futures_util::future::join_all;
+use rollcall_contracts::integration::{CompiledSink, CompiledSource, SinkStatus, SourceStatus, decode_record};
+use rollcall_inbox::{Health, Spool, SpoolId};
+use rollcall_raft::{SpoolPage, read_spool};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The lag is unknown if the oldest pending record cannot be read in this time.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) async fn of_sink(node: &Integration, name: &str, sink: &CompiledSink, groups: &[GroupSpools]) -> SinkStatus {
+    let (id, dead_id) = (SpoolId::Sink(name.into()), SpoolId::DeadLetters(name.into()));
+    let mut status = SinkStatus {
+        is_enabled: sink.enabled,
+        endpoint: sink.endpoint.clone(),
+        health: Health::Connected,
+        spool_bytes_max: node.broker.exporter.spool_limit(name, sink),
+        ..SinkStatus::default()
+    };
+    let mut lags = Vec::new();
+    for group in groups {
+        let (spool, dead) = (group.get(&id), group.get(&dead_id));
+        status.accepted += spool.tail.sequence - dead.moved + spool.dropped;
+        status.delivered += spool.head.sequence - spool.moved;
+        status.pending += spool.pending_records();
+        status.dead += dead.pending_records();
+        status.dropped_spool_full += spool.dropped;
+        status.dropped_deleted += dead.head.sequence - dead.moved;
+        status.spool_bytes += spool.pending_bytes() + dead.pending_bytes();
+        if spool.pending_records() > 0 {
+            lags.push(timeout(READ_TIMEOUT, lag_ms(node, group, &id)));
+        }
+        status.health = worse(status.health, spool.health);
+    }
+    status.oldest_pending_age_ms = longest(join_all(lags).await.into_iter().map(|lag| lag.ok().flatten()));
+    status.is_full = status.spool_bytes >= status.spool_bytes_max || node.broker.exporter.is_full(name, sink, false);
+    status
+}
+
+pub(crate) fn of_source(name: &str, source: &CompiledSource, group: &GroupSpools) -> SourceStatus {
+    let Spool { health, moved: published, dropped, .. } = group.get(&SpoolId::Source(name.into()));
+    SourceStatus { is_enabled: source.enabled, endpoint: source.endpoint(), health, published, dropped }
+}
+
+/// Returns `None` if the oldest pending record cannot be read.
+async fn lag_ms(node: &Integration, group: &GroupSpools, id: &SpoolId) -> Option<u64> {
+    let mut read = group.pending(id, 0);
+    while !read.offsets.is_empty() {
+        match read_spool(node.replication.groups(), &read).await.ok()? {
+            SpoolPage::Records(records) => {
+                return Some(unix_ms().saturating_sub(decode_record(records.first()?)?.id.unix_ms()));
+            }
+            // The head has advanced since the query.
+            SpoolPage::RemovedBefore(head) if head > read.offsets.start => read.offsets.start = head,
+            SpoolPage::RemovedBefore(_) => return None,
+        }
+    }
+    Some(0)
+}
+
+/// The longest lag is unknown if any lag is.
+fn longest(lags: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
+    lags.into_iter().collect::<Option<Vec<_>>>()?.into_iter().max()
+}
+
+/// Returns the worse of two states.
+fn worse(one: Health, other: Health) -> Health {
+    match (one, other) {
+        (failing @ Health::Failing(_), _) | (_, failing @ Health::Failing(_)) => failing,
+        (Health::Connected, Health::Connected) => Health::Connected,
+        _ => Health::Connecting,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_current_group_does_not_hide_one_with_an_unknown_lag() {
+        assert_eq!(longest([Some(0), Some(7)]), Some(7));
+        assert_eq!(longest([Some(0), None]), None);
+    }
+}
