@@ -1,5 +1,22 @@
-"""Lets Schemathesis send the body of an identity import, which the description declares as bytes."""
+"""Adapts the requests that Schemathesis generates."""
+
+import os
 
 import schemathesis
 
+from loopback import confine
+
+# The node's own HTTP port: the only address that a generated sink or source may name.
+TARGET_PORT = int(os.environ["CONNECTOR_TARGET_PORT"])
+
+# The description declares the body of an identity import as bytes.
 schemathesis.serializer.alias("application/x-ndjson", "application/octet-stream")
+
+
+@schemathesis.hook
+def before_call(_context: schemathesis.HookContext, case: schemathesis.Case, _kwargs: dict[str, object]) -> None:
+    """Runs for every request of every phase, unlike the hooks that change generated values."""
+    takes_settings = case.path.startswith(("/api/v1/sinks", "/api/v1/sources")) and not case.path.endswith("/resync")
+    if takes_settings and case.operation.body:
+        case.body = confine(case.body, TARGET_PORT)
+        case.media_type = "application/json"

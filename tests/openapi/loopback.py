@@ -1,0 +1,31 @@
+"""Replaces the address in a generated sink or source, because a node connects to what it saves or tests."""
+
+# For each type: the field with the address, and a function from `host:port` to that field's value.
+ADDRESS_FIELDS = {
+    "http": ("url", lambda address: f"http://{address}/"),
+    "mqtt": ("url", lambda address: f"mqtt://{address}"),
+    "kafka": ("bootstrap_servers", lambda address: [address]),
+    "rocketmq": ("endpoint", lambda address: address),
+}
+
+
+def confine(body: object, port: int) -> dict[str, object]:
+    """Returns a body that is either invalid or names only this loopback port.
+
+    >>> confine({"type": "kafka", "bootstrap_servers": ["a.invalid:1", "b.invalid:1"], "topic": "t"}, 7)
+    {'type': 'kafka', 'bootstrap_servers': ['127.0.0.1:7'], 'topic': 't'}
+
+    A type that the table lacks is made invalid, and so are raw bytes, which could be any JSON:
+
+    >>> confine({"type": "new", "host": "a.invalid"}, 7)
+    {'type': 'invalid', 'host': 'a.invalid'}
+    >>> confine(b'{"type": "http", "url": "http://a.invalid/"}', 7)
+    {}
+    """
+    if not isinstance(body, dict):
+        return {}
+    known = ADDRESS_FIELDS.get(str(body.get("type")))
+    if known is None:
+        return {**body, "type": "invalid"}
+    field, value_for = known
+    return {**body, field: value_for(f"127.0.0.1:{port}")}
