@@ -10,6 +10,7 @@ import urllib.request
 from selenium.webdriver.common.keys import Keys
 
 import kafka
+import webhook
 from devices import Device
 from nodes import PASSWORD, PAYLOAD_BYTES, QUEUE_MESSAGES
 from waiting import WITHIN_S, awaited
@@ -233,6 +234,45 @@ def manages_device_identities(t):
     t.browser.shows("table", "Disabled")
 
 
+def repairs_a_stuck_sink(t) -> None:
+    browser = t.browser
+    with webhook.serve() as url:
+        browser.go("sinks")
+        browser.click("Create sink")
+        browser.fill("dialog", name="billing", type="http", url=url.replace("http:", "https:"))
+        browser.click("Test connection", "dialog")
+        browser.one("dialog [role=status] .bad")
+        browser.fill("dialog", url=url)
+        browser.click("Test connection", "dialog")
+        browser.shows("dialog", "Connected to")
+        assert not t.call("GET", "sinks")["items"]
+        t.checks.view("connection-test")
+        browser.submit("Save")
+
+        t.call("PUT", "rules/bills", {"sql": 'SELECT * FROM "bills" WHERE payload.amount > 0', "sinks": ["billing"]})
+        for payload in (webhook.FAILING_PAYLOAD, '{"amount":0}', '{"amount":1}'):
+            t.fleet[0].publish("bills", payload)
+        browser.click("billing")
+        browser.shows("#blocking td.wide", "500")
+        t.checks.view("blocking-records")
+        browser.click("Skip", "#blocking")
+        browser.submit("Skip")
+        browser.shows(".figures", "Delivered\n1\nDead letters\n1\n")
+        browser.shows("#dead-letters", "skipped by an operator")
+
+        misspelt = "SELECT * FROM \"$events/client_disconnected\" WHERE raeson = 'kicked'"
+        warning = t.call("PUT", "rules/misspelt", {"sql": misspelt, "sinks": ["billing"]})["warnings"][0]
+        browser.go("rules")
+        browser.shows("table", warning["message"])
+        browser.shows("[data-label=Matched]", "2")
+        browser.shows("[data-label=Filtered]", "1")
+        t.checks.view("rule-counters")
+        browser.go("overview")
+        browser.shows("#alarms", "sink billing has 1 dead letters")
+        for path in ("rules/bills", "rules/misspelt", "sinks/billing"):
+            t.call("DELETE", path)
+
+
 def watches_the_lag_of_a_kafka_sink(t):
     if not kafka.installed():
         assert not os.environ.get("ROLLCALL_SCENARIOS_ALL"), "Kafka is missing, and ROLLCALL_SCENARIOS_ALL is set"
@@ -367,6 +407,7 @@ ALL = (
     follows_a_recorded_message,
     manages_access_and_resources,
     manages_device_identities,
+    repairs_a_stuck_sink,
     watches_the_lag_of_a_kafka_sink,
     shows_every_view,
     drains_a_node,

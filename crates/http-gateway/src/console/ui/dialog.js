@@ -58,6 +58,7 @@ export function showDetails(title, content) {
  * @property {Values} [initial]
  * @property {string} [label] of the submit button
  * @property {boolean} [danger]
+ * @property {(values: Values) => Html} [footer] shown below the fields
  * @property {(values: Values) => Promise<Html>} [review] returns what the user must see before submitting these values
  * @property {(values: Values) => Promise<string | void>} submit returns the text of the toast
  */
@@ -68,7 +69,7 @@ export function showForm(options) {
 }
 
 /** @param {FormOptions} props */
-function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, review, submit }) {
+function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, footer, review, submit }) {
   const [values, setValues] = useState(initial);
   const [reviewed, setReviewed] = useState(/** @type {{ values: Values, content: Html } | null} */ (null));
   const isReviewed = JSON.stringify(reviewed?.values) === JSON.stringify(values);
@@ -96,6 +97,7 @@ function DialogForm({ intro, fields = [], initial = {}, label = "Save", danger, 
       ${intro && html`<div class="prose">${intro}</div>`}
       ${group(false)}
       ${all.some((field) => field.advanced) && html`<details><summary>More settings</summary><div class="stack">${group(true)}</div></details>`}
+      ${footer?.(values)}
       ${review && html`<div role="status" ref=${summary}>${isReviewed && reviewed?.content}</div>`}
       <${SubmitRow} ...${form} label=${review && !isReviewed ? "Review" : label} kind=${danger ? "danger" : "primary"}><button type="button" onClick=${close}>Cancel</button><//>
     </form>`;

@@ -9,11 +9,15 @@ import { Button, Card, Page, badge, code, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { editResource, typeName } from "./resource_form.js";
+import { warningNotices } from "./warnings.js";
 
 /** @type {Record<string, Tone>} */
 const TONES = { connected: "good", failing: "bad", disabled: "plain" };
 
 export const stateBadge = (state = "unknown") => badge(TONES[state] ?? "warn", words(state));
+
+/** @type {(status: Values) => string} */
+export const lag = ({ pending, oldest_pending_age_ms: age }) => (pending === 0 || typeof age === "number" ? duration(age ?? 0) : "Unknown");
 
 /** @type {(kind: "sink" | "source", name: string) => Html} */
 export const connectorActions = (kind, name) => html`
@@ -40,7 +44,7 @@ function Connectors({ kind, intro, counters }) {
           columns: [
             ["Name", ({ name }) => (kind === "sink" ? html`<a href=${href("sinks", name)}>${name}</a>` : name)],
             ["Endpoint", ({ type, endpoint }) => html`${typeName(type)} ${code(endpoint)}`],
-            ["State", ({ state, error }) => html`${stateBadge(state)}${error && html`<div class="soft">${error}</div>`}`],
+            ["State", ({ state, error, warnings }) => html`${stateBadge(state)}${error && html`<div class="soft">${error}</div>`}${warningNotices(warnings)}`],
             ...counters,
             ["Actions", ({ name }) => connectorActions(kind, name), "actions"],
           ],
@@ -52,7 +56,7 @@ function Connectors({ kind, intro, counters }) {
 export const Sinks = () => html`
   <${Connectors} kind="sink" intro="Sinks deliver what rules select. Lag is the age of the oldest pending record." counters=${[
     ["Pending", (/** @type {Values} */ sink) => number(sink.pending), "number"],
-    ["Lag", (/** @type {Values} */ sink) => duration(sink.oldest_pending_age_ms), "number"],
+    ["Lag", (/** @type {Values} */ sink) => lag(sink), "number"],
     ["Delivered", (/** @type {Values} */ sink) => number(sink.delivered), "number"],
     ["Dead letters", (/** @type {Values} */ sink) => number(sink.dead), "number"],
   ]} />`;

@@ -2,7 +2,10 @@
 
 import { CREATE_ONLY, readForUpdate, request, segment } from "../../api/http.js";
 import { showForm } from "../../ui/dialog.js";
+import { html } from "../../ui/preact.js";
+import { ConnectionTest } from "./connection_test.js";
 import { activeFields, schemaFields, toResource, toValues } from "./schema_fields.js";
+import { showSavedWarnings } from "./warnings.js";
 
 /** The settings of sinks and sources that are shown first, in this order. */
 const MAIN = ["url", "bootstrap_servers", "endpoint", "filters", "topics", "consumer_group", "topic", "username", "password", "access_key", "secret_key", "enabled"];
@@ -45,14 +48,17 @@ export async function editResource(kindName, existing) {
     ];
     return all.filter((field) => field !== false);
   };
+  const toBody = (/** @type {Values} */ values) => ({ type: values.type, ...toResource(fieldsOf(values.type), values) });
+  const canTest = `/api/v1/${kindName}/{name}/test` in openapi.paths;
   showForm({
     title: existing ? `Edit ${kind.singular} ${existing}` : `Create ${kind.singular}`,
     intro: kind.description,
     fields,
     initial: { ...defaults, ...toValues(fieldsOf(type), value), type, name: existing ?? (kind.count_max === 1 ? "default" : "") },
+    footer: (values) => canTest && html`<${ConnectionTest} kind=${kindName} values=${values} toBody=${toBody} />`,
     async submit(values) {
-      const body = { type: values.type, ...toResource(fieldsOf(values.type), values) };
-      await request(`${kindName}/${segment(values.name)}`, { method: "PUT", headers, body });
+      const { warnings } = await request(`${kindName}/${segment(values.name)}`, { method: "PUT", headers, body: toBody(values) });
+      showSavedWarnings(`${kind.singular} ${values.name}`, warnings);
       return `Saved ${kind.singular} ${values.name}.`;
     },
   });

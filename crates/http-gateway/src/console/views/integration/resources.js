@@ -9,13 +9,14 @@ import { Button, Card, Page, code, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
 import { editResource } from "./resource_form.js";
+import { warningNotices } from "./warnings.js";
 
 const WITH_OWN_PAGE = ["rules", "sinks", "sources"];
 const SUMMARY_CHARS_MAX = 300;
 
 /** @param {Values} resource */
 function summary(resource) {
-  const text = JSON.stringify({ ...resource, name: undefined, revision: undefined });
+  const text = JSON.stringify({ ...resource, name: undefined, revision: undefined, warnings: undefined });
   return code(text.length > SUMMARY_CHARS_MAX ? `${text.slice(0, SUMMARY_CHARS_MAX)}…` : text);
 }
 
@@ -34,7 +35,7 @@ function Kind({ kind, singular, description, write_role, count, count_max }) {
         key: ({ name }) => name,
         columns: [
           ["Name", ({ name }) => name],
-          ["Settings", summary, "wide"],
+          ["Settings", (item) => [summary(item), warningNotices(item.warnings)], "wide"],
           ["Actions", ({ name }) => html`
             <${Button} needs=${write_role} aria-label="Edit ${singular} ${name}" onClick=${() => editResource(kind, name)}>Edit<//>
             <${DeleteButton} needs=${write_role} path="${kind}/${segment(name)}" what="${singular} ${name}" effect=${effect} />`, "actions"],

@@ -10,6 +10,7 @@ import { html, useState } from "../../ui/preact.js";
 import { toast } from "../../ui/toast.js";
 import { parseProperties } from "../messages/publish_form.js";
 import { editResource } from "./resource_form.js";
+import { warningNotices } from "./warnings.js";
 
 const NEW_RULE = { value: { sql: 'SELECT * FROM "sensors/#"', sinks: [], enabled: true }, headers: CREATE_ONLY };
 
@@ -28,8 +29,9 @@ function Editor({ existing, stored }) {
   /** @type {Loaded<{ items: Values[] }>} */
   const { data: sinks } = useQuery("sinks");
   const form = useSubmit(async () => {
-    await request(`rules/${segment(values.name)}`, { method: "PUT", headers, body: values });
-    toast(`Saved rule ${values.name}.`);
+    const { warnings } = await request(`rules/${segment(values.name)}`, { method: "PUT", headers, body: values });
+    // The list shows the warnings.
+    toast(`Saved rule ${values.name}${warnings?.length ? " with warnings" : ""}.`);
     navigate(href("rules"));
   });
   /** @type {Field[]} */
@@ -45,6 +47,7 @@ function Editor({ existing, stored }) {
       <${Card} title="Rule" id="rule" actions=${html`<${Button} needs="admin" onClick=${() => editResource("sinks")}>Create sink<//>`}>
         <form class="stack" onSubmit=${form.submit}>
           <${Fields} fields=${fields} values=${values} onChange=${setValues} />
+          ${values.sql === stored.value.sql && warningNotices(stored.value.warnings)}
           <${SubmitRow} ...${form} label="Save" needs="admin" />
         </form>
       <//>

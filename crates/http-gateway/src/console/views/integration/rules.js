@@ -1,20 +1,28 @@
-// The list of rules.
+// The list of rules, with their counters and warnings.
 
 import { segment } from "../../api/http.js";
 import { useQuery } from "../../api/polling.js";
 import { href, navigate } from "../../router.js";
 import { DeleteButton } from "../../ui/dialog.js";
-import { Button, Card, Page, badge, code, whenLoaded } from "../../ui/parts.js";
+import { number } from "../../ui/format.js";
+import { Button, Card, ErrorNotice, Page, badge, code, unansweredNotice, whenLoaded } from "../../ui/parts.js";
 import { html } from "../../ui/preact.js";
 import { table } from "../../ui/table.js";
+import { warningNotices } from "./warnings.js";
 
 export function Rules() {
-  /** @type {Loaded<{ items: { name: string, sql: string, sinks: string[], enabled: boolean }[] }>} */
+  /** @type {Loaded<{ items: { name: string, sql: string, sinks: string[], enabled: boolean, warnings?: Values[] }[] }>} */
   const loaded = useQuery("rules");
+  /** @type {Loaded<{ rules: Values[], unanswered: string[] }>} */
+  const counters = useQuery("rule-counters");
+  /** @type {(field: string) => (rule: { name: string }) => string} */
+  const count = (field) => (rule) => number(counters.data?.rules.find(({ name }) => name === rule.name)?.[field]);
   const create = html`<${Button} needs="admin" kind="primary" onClick=${() => navigate(href("rules", "", { new: 1 }))}>Create rule<//>`;
   return html`
-    <${Page} title="Rules" intro="A rule selects messages and events with SQL, and sends them to sinks." actions=${create}>
+    <${Page} title="Rules" intro="A rule selects messages and events with SQL, and sends them to sinks. Each node counts from its last start." actions=${create}>
       <${Card}>
+        <${ErrorNotice} error=${counters.error} />
+        ${unansweredNotice(counters.data?.unanswered)}
         ${whenLoaded(loaded, ({ items }) => table(items, {
           label: "Rules",
           empty: "No rules.",
@@ -22,8 +30,11 @@ export function Rules() {
           columns: [
             ["Name", ({ name }) => html`<a href=${href("rules", name)}>${name}</a>`],
             ["State", ({ enabled }) => (enabled ? badge("good", "Enabled") : badge("plain", "Disabled"))],
-            ["Statement", ({ sql }) => code(sql), "wide"],
+            ["Statement", ({ sql, warnings }) => [code(sql), warningNotices(warnings)], "wide"],
             ["Sinks", ({ sinks }) => sinks.map((sink) => html`<div><a href=${href("sinks", sink)}>${sink}</a></div>`)],
+            ["Matched", count("matched"), "number"],
+            ["Filtered", count("filtered"), "number"],
+            ["Failed", count("failed"), "number"],
             ["Actions", ({ name }) => html`
               <a class="button" aria-label="Open rule ${name}" href=${href("rules", name)}>Open</a>
               <${DeleteButton} path="rules/${segment(name)}" what="rule ${name}" effect="It selects no more messages. Pending records are still delivered." />`, "actions"],

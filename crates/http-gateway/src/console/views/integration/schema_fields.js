@@ -18,7 +18,7 @@ const LABELS = { url: "URL", tls: "Use TLS", "tls.ca": "TLS CA", "tls.certificat
 export function schemaFields(schema, secrets, prefix = "") {
   return Object.entries(/** @type {Values} */ (schema.properties ?? {})).flatMap(([key, property]) => {
     const name = prefix + key;
-    if (["name", "revision", "type"].includes(name)) return [];
+    if (["name", "revision", "type"].includes(name) || property.readOnly) return [];
     const types = [property.type].flat();
     const hint = (property.description ?? "").replaceAll("`", "");
     const base = { name, label: LABELS[name] ?? words(name), hint, secret: secrets.includes(name), fallback: property.default };

@@ -1,16 +1,18 @@
-// One sink: its counters, its lag since the page opened, and its dead letters.
+// One sink: its counters, its lag since the page opened, its blocking records and its dead letters.
 
 import { request, segment } from "../../api/http.js";
 import { useList } from "../../api/paging.js";
-import { FAST_MS, useQuery } from "../../api/polling.js";
+import { FAST_MS, ONCE, useQuery } from "../../api/polling.js";
 import { Chart } from "../../ui/chart.js";
 import { showForm } from "../../ui/dialog.js";
-import { bytes, duration, number, plural, time } from "../../ui/format.js";
+import { bytes, number, plural, time } from "../../ui/format.js";
 import { ViewMessageButton } from "../../ui/message.js";
 import { Button, Card, Notice, Page, clientLink, code, figures, whenLoaded } from "../../ui/parts.js";
 import { html, useEffect, useState } from "../../ui/preact.js";
 import { pagedTable } from "../../ui/table.js";
-import { connectorActions, stateBadge } from "./connectors.js";
+import { BlockingRecords } from "./blocking_records.js";
+import { connectorActions, lag, stateBadge } from "./connectors.js";
+import { warningNotices } from "./warnings.js";
 
 const CHART_SPAN_MS = 5 * 60_000;
 
@@ -19,9 +21,11 @@ export function Sink({ name }) {
   const path = `sinks/${segment(name)}`;
   const loaded = useQuery(`${path}/status`, FAST_MS);
   const status = loaded.data;
+  const settings = useQuery(path, ONCE).data;
   const [points, setPoints] = useState(/** @type {Record<string, number>[]} */ ([]));
   useEffect(() => {
-    if (!status) return;
+    // An unknown lag leaves a gap.
+    if (!status || (status.pending > 0 && status.oldest_pending_age_ms === null)) return;
     const point = { at: Date.now(), pending: status.pending, lag: (status.oldest_pending_age_ms ?? 0) / 1000 };
     setPoints((last) => [...last.filter(({ at }) => at > point.at - CHART_SPAN_MS), point]);
   }, [status]);
@@ -44,16 +48,18 @@ export function Sink({ name }) {
       ${whenLoaded(loaded, () => html`
         ${status.error && html`<${Notice} tone="bad">${status.error}<//>`}
         ${status.spool_full && html`<${Notice} tone="bad">The spool is full (limit: ${bytes(status.spool_bytes_max)}).<//>`}
+        ${warningNotices(settings?.warnings)}
         ${figures([
           { label: "Pending", value: number(status.pending) },
-          { label: "Lag", value: duration(status.oldest_pending_age_ms ?? 0) },
+          { label: "Lag", value: lag(status) },
           { label: "Delivered", value: number(status.delivered) },
           { label: "Dead letters", value: number(status.dead), tone: status.dead > 0 && "warn" },
           { label: "Dropped", value: number(status.dropped.spool_full + status.dropped.deleted) },
           { label: "Spool", value: bytes(status.spool_bytes) },
         ])}
         <div class="columns">${chart("Pending records", ["pending", "Pending"])}${chart("Lag in seconds", ["lag", "Lag"])}</div>`)}
-      <${Card} title="Dead letters" actions=${[
+      <${BlockingRecords} sink=${name} />
+      <${Card} title="Dead letters" id="dead-letters" actions=${[
         deadLetterAction("Retry all", "They are queued again as new records. Those that fail again return here.", "POST", "/retry"),
         deadLetterAction("Delete all", "They are deleted permanently, and never delivered.", "DELETE", ""),
       ]}>

@@ -1,0 +1,27 @@
+// Tests the connection of a sink or source with the values in its form.
+
+import { request, segment } from "../../api/http.js";
+import { useSubmit } from "../../ui/form.js";
+import { ErrorNotice, Notice } from "../../ui/parts.js";
+import { html, useState } from "../../ui/preact.js";
+
+/** @param {{ kind: string, values: Values, toBody: (values: Values) => Values }} props */
+export function ConnectionTest({ kind, values, toBody }) {
+  const [result, setResult] = useState(/** @type {Values | null} */ (null));
+  const current = JSON.stringify(values);
+  const { busy, error, submit } = useSubmit(async () => {
+    setResult(null);
+    if (!values.name) throw new Error("Enter a name first.");
+    const response = await request(`${kind}/${segment(values.name)}/test`, { method: "POST", body: toBody(values) });
+    setResult({ ...response, tested: current });
+  });
+  return html`
+    <div class="row">
+      <button type="button" aria-busy=${busy} onClick=${submit}>Test connection</button>
+      <span class="soft">${values.type === "http" ? "Sends no request, so the path and the credentials are not tested." : "Nothing is saved, sent or consumed."}</span>
+    </div>
+    <${ErrorNotice} error=${error} />
+    <div role="status">
+      ${result?.tested === current && html`<${Notice} tone=${result.connected ? "good" : "bad"}>${result.error ?? `Connected to ${result.endpoint}.`}<//>`}
+    </div>`;
+}
