@@ -140,13 +140,13 @@ pub(crate) enum Command {
     /// List, show, create and delete resources, such as rules, sinks and sources.
     #[command(subcommand)]
     Resources(ResourcesCommand),
-    /// Test the statement of a rule.
+    /// Show the counters of rules, and test a statement.
     #[command(subcommand)]
     Rules(RulesCommand),
-    /// Show the state of sinks, and handle their dead letters.
+    /// Show the state of sinks, test them, and handle their blocking records and dead letters.
     #[command(subcommand)]
     Sinks(SinksCommand),
-    /// Show the state of sources.
+    /// Show the state of sources, and test them.
     #[command(subcommand)]
     Sources(SourcesCommand),
     /// Search recorded messages and connections.

@@ -166,6 +166,10 @@ pub enum AuditAction {
     ReadDeviceKeys,
     StartRebalance,
     CancelRebalance,
+    TestConnection,
+    /// Moves a sink's blocking record to its dead letters.
+    SkipRecord,
+    ResyncSink,
 }
 
 impl AuditAction {
@@ -188,6 +192,9 @@ impl AuditAction {
             AuditAction::ReadDeviceKeys => "read_device_keys",
             AuditAction::StartRebalance => "start_rebalance",
             AuditAction::CancelRebalance => "cancel_rebalance",
+            AuditAction::TestConnection => "test_connection",
+            AuditAction::SkipRecord => "skip_record",
+            AuditAction::ResyncSink => "resync_sink",
         }
     }
 
@@ -202,7 +209,7 @@ impl AuditAction {
             | A::DeleteDeviceIdentity
             | A::ImportDeviceIdentities
             | A::ReadDeviceKeys => RESOURCES_FORMAT,
-            A::StartRebalance | A::CancelRebalance => 8,
+            A::StartRebalance | A::CancelRebalance | A::TestConnection | A::SkipRecord | A::ResyncSink => 8,
         }
     }
 }

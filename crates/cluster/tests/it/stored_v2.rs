@@ -125,6 +125,9 @@ fn every_note_of_what_is_done_elsewhere_is_read_and_written_as_ever() {
     hold_in(7, "note-dead-letters", &actions.map(|(what, action)| managed((what, note(action, "out", "")))));
     let actions = [("start", AuditAction::StartRebalance), ("cancel", AuditAction::CancelRebalance)];
     hold_in(8, "note-rebalance", &actions.map(|(what, action)| managed((what, note(action, "", "")))));
+    let actions =
+        [("test", AuditAction::TestConnection), ("skip", AuditAction::SkipRecord), ("resync", AuditAction::ResyncSink)];
+    hold_in(8, "note-sinks", &actions.map(|(what, action)| managed((what, note(action, "out", "")))));
 }
 
 #[test]

@@ -22,7 +22,7 @@ struct Alarms {
 struct AlarmShape {
     /// The condition, such as `sink_lagging`.
     name: String,
-    /// The sink, limit, node or certificate concerned; may be empty.
+    /// The sink, source, rule, partition, limit, node or certificate concerned; may be empty.
     subject: String,
     /// The node that has the condition; null for an alarm about the cluster.
     node: Option<String>,

@@ -165,6 +165,7 @@ pub(super) const ROUTES: &[Route] = &[
         Endpoint::Integration(IntegrationEndpoint::Connections(id))
     }),
     route(RULE_TEST_PATH, POST_METHODS, Role::Viewer, |_, _| Endpoint::Integration(IntegrationEndpoint::RuleTest)),
+    route("rule-counters", READ_METHODS, Role::Admin, |_, _| Endpoint::Integration(IntegrationEndpoint::RuleCounters)),
     route("sinks/{name}/status", READ_METHODS, Role::Admin, |name, _| {
         Endpoint::Integration(IntegrationEndpoint::SinkStatus(name))
     }),
@@ -173,6 +174,22 @@ pub(super) const ROUTES: &[Route] = &[
     }),
     route("sinks/{name}/dead-letters/retry", POST_METHODS, Role::Operator, |name, _| {
         Endpoint::Integration(IntegrationEndpoint::RetryDeadLetters(name))
+    }),
+    route("sinks/{name}/blocking-records", READ_METHODS, Role::Admin, |name, _| {
+        Endpoint::Integration(IntegrationEndpoint::BlockingRecords(name))
+    }),
+    route("sinks/{name}/blocking-records/{position}/skip", POST_METHODS, Role::Operator, |name, position| {
+        Endpoint::Integration(IntegrationEndpoint::SkipRecord(name, position))
+    }),
+    route("sinks/{name}/resync", POST_METHODS, Role::Operator, |name, _| {
+        Endpoint::Integration(IntegrationEndpoint::Resync(name))
+    }),
+    // A test connects to any address and uses stored secrets, so it needs the role that may save the settings.
+    route("sinks/{name}/test", POST_METHODS, Role::Admin, |name, _| {
+        Endpoint::Integration(IntegrationEndpoint::SinkTest(name))
+    }),
+    route("sources/{name}/test", POST_METHODS, Role::Admin, |name, _| {
+        Endpoint::Integration(IntegrationEndpoint::SourceTest(name))
     }),
     route("sources/{name}/status", READ_METHODS, Role::Admin, |name, _| {
         Endpoint::Integration(IntegrationEndpoint::SourceStatus(name))
@@ -328,6 +345,8 @@ mod tests {
             "certificates/c",
             "log-level",
             "resource-kinds",
+            "rule-counters",
+            "sinks/s/blocking-records",
         ];
         for path in get {
             let (route, _) = Route::from_path(&format!("{PREFIX}{path}")).unwrap();
@@ -350,6 +369,10 @@ mod tests {
             (Method::GET, "subscribe", Role::Operator),
             (Method::PUT, "block-rules/b", Role::Operator),
             (Method::DELETE, "block-rules/b", Role::Operator),
+            (Method::POST, "sinks/s/blocking-records/p/skip", Role::Operator),
+            (Method::POST, "sinks/s/resync", Role::Operator),
+            (Method::POST, "sinks/s/test", Role::Admin),
+            (Method::POST, "sources/s/test", Role::Admin),
             (Method::POST, "users", Role::Admin),
             (Method::POST, "user-deletions", Role::Admin),
             (Method::POST, "policies", Role::Admin),

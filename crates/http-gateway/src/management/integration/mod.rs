@@ -1,14 +1,17 @@
 //! The endpoints of data integration, apart from the settings, which are resources.
 
+pub(super) mod blocking;
 pub(super) mod history;
+pub(super) mod resync;
 pub(super) mod rules;
 pub(super) mod status;
 pub(super) mod trace;
 
-use super::{Call, messaging::message::MessageResponse};
+use super::{Call, messaging::message::MessageResponse, resources::connection_test};
 use crate::{error_response::Problem, in_runtime::InRuntime, request::parameters::Parameters};
 use actix_http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
+use rollcall_cluster::{AuditAction, ClusterState};
 use rollcall_contracts::integration::IntegrationError;
 use rollcall_types::{Message, Record};
 use serde::Serialize;
@@ -17,10 +20,18 @@ use utoipa::ToSchema;
 
 const LIMIT_DEFAULT: u64 = 100;
 const LIMIT_MAX: u64 = 1_000;
+const AUDIT_FORMAT: u8 = 8;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum IntegrationEndpoint {
     RuleTest,
+    RuleCounters,
+    SinkTest(String),
+    SourceTest(String),
+    BlockingRecords(String),
+    /// The sink and the record's position.
+    SkipRecord(String, String),
+    Resync(String),
     SinkStatus(String),
     SourceStatus(String),
     DeadLetters(String),
@@ -38,6 +49,12 @@ pub(super) async fn dispatch(
 ) -> Result<Response<Bytes>, Problem> {
     match endpoint {
         IntegrationEndpoint::RuleTest => rules::test(call, request).await,
+        IntegrationEndpoint::RuleCounters => rules::counters(call).await,
+        IntegrationEndpoint::SinkTest(name) => Ok(connection_test::sink(call, request, &name).await),
+        IntegrationEndpoint::SourceTest(name) => Ok(connection_test::source(call, request, &name).await),
+        IntegrationEndpoint::BlockingRecords(name) => blocking::list(call, &name).await,
+        IntegrationEndpoint::SkipRecord(name, position) => blocking::skip(call, &name, &position).await,
+        IntegrationEndpoint::Resync(name) => resync::start(call, request, &name).await,
         IntegrationEndpoint::SinkStatus(name) => status::sink(call, &name).await,
         IntegrationEndpoint::SourceStatus(name) => status::source(call, &name).await,
         IntegrationEndpoint::DeadLetters(name) if method == Method::DELETE => {
@@ -84,6 +101,15 @@ fn limit(parameters: &Parameters<'_>) -> Result<usize, Problem> {
     Ok(limit.unwrap_or(LIMIT_DEFAULT) as usize)
 }
 
+/// Records an action whose audit record needs format 8. A leader of an earlier release could not decode it, so the
+/// request would time out instead of failing.
+pub(super) async fn audit(call: &Call<'_>, action: AuditAction, object: &str, detail: &str) -> Result<(), Problem> {
+    if call.read_state(ClusterState::format_version_in_use)? < AUDIT_FORMAT {
+        return Err(Problem::OLDER_MEMBERS);
+    }
+    call.record_audit(action, object, detail).await
+}
+
 /// Runs a request that queries the inbox groups and may read spools.
 pub(super) async fn run<T>(
     call: &Call<'_>,
@@ -101,6 +127,16 @@ pub(super) async fn run<T>(
             "this history is not recorded; switch it on with PUT /api/v1/history/default",
         ),
         IntegrationError::InvalidCursor => Problem::BAD_CURSOR,
+        IntegrationError::NotBlocking => blocking::NOT_BLOCKING,
+        IntegrationError::TooManyTests => {
+            Problem::unavailable("busy", "too many connection tests are in progress; retry")
+        }
+        IntegrationError::NoStatusRule => Problem::new(
+            StatusCode::CONFLICT,
+            "no_status_rule",
+            "no enabled rules send both $events/client_connected and $events/client_disconnected to this sink",
+        ),
+        IntegrationError::FormatNotAdopted => Problem::OLDER_MEMBERS,
         IntegrationError::Unavailable => {
             Problem::unavailable("no_quorum", "an inbox group did not respond in time; retry")
         }

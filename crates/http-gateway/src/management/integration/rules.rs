@@ -1,4 +1,4 @@
-//! Runs a rule's statement on a sample message.
+//! Runs a rule's statement on a sample message, and lists the counters of all rules.
 
 use crate::{
     data_plane::publish::{new_message_id, validate_topic},
@@ -9,7 +9,7 @@ use crate::{
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::integration::{RecordFields, RuleOutput, RuleStatement};
+use rollcall_contracts::integration::{ClusterRuleCounts, RecordFields, RuleCounts, RuleOutput, RuleStatement};
 use rollcall_types::Record;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -67,4 +67,35 @@ pub(in crate::management) async fn test(call: &Call<'_>, request: &mut Request) 
         Some(RuleOutput::Json(fields)) => (None, Some(fields.into())),
     };
     Ok(json(StatusCode::OK, &RuleTestResult { matched: rejected_by.is_none(), rejected_by, output }))
+}
+
+#[derive(Serialize, ToSchema)]
+struct RuleCounterList {
+    rules: Vec<RuleCounters>,
+    /// Members that did not respond. Their counts are missing from the sums.
+    unanswered: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct RuleCounters {
+    name: String,
+    /// Messages that passed `FROM` and `WHERE`.
+    matched: u64,
+    /// Messages that passed `FROM` but not `WHERE`.
+    filtered: u64,
+    /// Messages for which the statement exceeded its work limit.
+    failed: u64,
+}
+
+/// Lists the counters of all rules, summed over the nodes. Each node counts from its last start.
+#[utoipa::path(
+    get,
+    path = "/api/v1/rule-counters",
+    responses((status = 200, description = "success", body = RuleCounterList)),
+)]
+pub(in crate::management) async fn counters(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let ClusterRuleCounts { rules, unanswered } = call.in_runtime(call.deps.integration.rule_counts()).await;
+    let shown = |(name, RuleCounts { matched, filtered, failed })| RuleCounters { name, matched, filtered, failed };
+    Ok(json(StatusCode::OK, &RuleCounterList { rules: rules.into_iter().map(shown).collect(), unanswered }))
 }

@@ -18,7 +18,7 @@ struct SinkStatus<'a> {
     state: &'static str,
     /// Why the sink is failing.
     error: Option<String>,
-    /// The age of the oldest pending record; null if there is none.
+    /// The age of the oldest pending record; null if there is none, or if it cannot be read.
     oldest_pending_age_ms: Option<u64>,
     accepted: u64,
     delivered: u64,
@@ -28,7 +28,7 @@ struct SinkStatus<'a> {
     /// The size of the pending records and the dead letters.
     spool_bytes: u64,
     spool_bytes_max: u64,
-    /// True if this spool, or all spools together, have reached their limit.
+    /// True if the spool has reached the limit that is in effect.
     spool_full: bool,
 }
 

@@ -1,5 +1,6 @@
 //! The HTTP endpoints of replicated resources. One set of handlers serves every kind; `operations` has the rules.
 
+pub(super) mod connection_test;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
 mod new_kind_test;

@@ -81,6 +81,11 @@ impl ResourceOperations<'_> {
         self.prepare_put(name, body, only_if).map(drop)
     }
 
+    /// Returns what [`Self::put`] would store, including the secrets that it would keep.
+    pub(super) fn preview_put(&self, name: &str, body: Value) -> Result<ResourceContent, ResourceError> {
+        self.prepare_put(name, body, Condition::Always).map(|prepared| prepared.put.content)
+    }
+
     fn prepare_put(&self, name: &str, body: Value, mut only_if: Condition) -> Result<PreparedPut, ResourceError> {
         self.require(self.kind.write_role)?;
         validate_resource_name(name).map_err(ResourceError::Invalid)?;

@@ -10,7 +10,7 @@ use rollcall_contracts::DynResourceKind;
 /// The maximum length of a detail, which may quote a name or a field of the request.
 const DETAIL_BYTES_MAX: usize = 1024;
 
-const INVALID_RESOURCE: Problem = Problem::invalid("invalid_resource", "the resource is invalid");
+pub(super) const INVALID_RESOURCE: Problem = Problem::invalid("invalid_resource", "the resource is invalid");
 const UNKNOWN_RESOURCE: Problem =
     Problem::new(StatusCode::NOT_FOUND, "unknown_resource", "there is no resource with this name");
 const RESOURCE_IN_USE: Problem =

@@ -2,8 +2,9 @@
 
 use async_trait::async_trait;
 use rollcall_contracts::integration::{
-    ConnectionHistory, DeadLetter, DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces,
-    NodeTrace, Page, SinkStatus, SourceStatus,
+    BlockingRecord, ClusterRuleCounts, ConnectionHistory, ConnectorError, ConnectorSettings, DeadLetter,
+    DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces, NodeTrace, Page, SinkStatus,
+    SourceStatus,
 };
 use rollcall_contracts::{Alarms, ClusterAlarms, DeviceIdentities, IdentitiesUnavailable};
 use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
@@ -18,6 +19,30 @@ impl IntegrationAdmin for Unconfigured {
     }
 
     async fn source_status(&self, _: &str) -> Result<SourceStatus, IntegrationError> {
+        Err(IntegrationError::NotFound)
+    }
+
+    async fn rule_counts(&self) -> ClusterRuleCounts {
+        ClusterRuleCounts::default()
+    }
+
+    async fn test_connection(
+        &self,
+        _: &str,
+        _: ConnectorSettings,
+    ) -> Result<Result<(), ConnectorError>, IntegrationError> {
+        Ok(Err(ConnectorError::new("connection refused")))
+    }
+
+    async fn blocking_records(&self, _: &str) -> Result<Vec<BlockingRecord>, IntegrationError> {
+        Err(IntegrationError::NotFound)
+    }
+
+    async fn skip_record(&self, _: &str, _: &str) -> Result<(), IntegrationError> {
+        Err(IntegrationError::NotFound)
+    }
+
+    async fn resync(&self, _: &str, _: Vec<ClientId>) -> Result<(), IntegrationError> {
         Err(IntegrationError::NotFound)
     }
 

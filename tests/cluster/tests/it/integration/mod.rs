@@ -7,6 +7,7 @@ mod publishers;
 mod rules;
 mod spools;
 mod systems;
+mod troubleshooting;
 
 use crate::common::json_of;
 use crate::inboxes::devices::WITHIN;
