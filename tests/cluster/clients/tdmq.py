@@ -1,12 +1,13 @@
 """Calls every action of Tencent Cloud's MQTT SDK, which is unchanged except for its endpoint.
 
-    tdmq.py ADMIN_ADDRESS SECRET_KEY MQTT_PORT USER PASSWORD
+    tdmq.py ADMIN_ADDRESS SECRET_KEY MQTT_PORT USER PASSWORD [RELAY_COMMAND...]
 
 The access keys `admin` and `viewer` must exist, and the history must record `fleet/#`.
 """
 
 import base64
 import datetime
+import functools
 import json
 import queue
 import sys
@@ -21,6 +22,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
+from tdmq_relay import Relay
 from tencentcloud.common.credential import Credential
 from tencentcloud.common.exception.tencent_cloud_sdk_exception import TencentCloudSDKException
 from tencentcloud.common.profile.client_profile import ClientProfile
@@ -32,15 +34,19 @@ TIMEOUT_S = 20
 EXISTS = "UnsupportedOperation.ResourceAlreadyExists"
 KEY = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="
 
-endpoint, secret_key, mqtt_port, user, password = sys.argv[1:]
+endpoint, secret_key, mqtt_port, user, password, *relay_command = sys.argv[1:]
+relay = Relay([*relay_command, endpoint]) if relay_command else None
 # The SDK warns of fields that its models do not have, in requests and in responses.
 warnings.filterwarnings("error", message=".*useless.*")
 succeeded, instance = set(), {}
 
 
-def sdk(secret_id="admin", key=secret_key):
+def sdk(secret_id="admin", key=secret_key, via=relay):
     profile = ClientProfile(httpProfile=HttpProfile(protocol="http", endpoint=endpoint))
-    return MqttClient(Credential(secret_id, key), "ap-guangzhou", profile)
+    client = MqttClient(Credential(secret_id, key), "ap-guangzhou", profile)
+    if via:
+        client.call = functools.partial(via.call, secret_id, key)
+    return client
 
 
 admin = sdk()
@@ -97,7 +103,7 @@ def check_signatures_and_roles():
     fails("AuthFailure.SignatureFailure", "DescribeInstance", sdk(key="wrong"))
     fails("AuthFailure.SecretIdNotFound", "DescribeInstance", sdk("unknown"))
     with mock.patch("time.time", return_value=time.time() - 600):
-        fails("AuthFailure.SignatureExpire", "DescribeInstance")
+        fails("AuthFailure.SignatureExpire", "DescribeInstance", sdk(via=None))
     call("DescribeUserList", sdk("viewer"))
     fails("UnauthorizedOperation", "CreateUser", sdk("viewer"), Username="no", Password="a password")
     fails("UnauthorizedOperation", "KickOutClient", sdk("viewer"), ClientId="any")

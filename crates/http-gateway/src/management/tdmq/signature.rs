@@ -7,6 +7,7 @@ use time::OffsetDateTime;
 
 const ALGORITHM: &str = "TC3-HMAC-SHA256";
 const SERVICE: &str = "mqtt";
+const TENCENT_DOMAIN: &str = ".tencentcloudapi.";
 const TERMINATOR: &str = "tc3_request";
 const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 /// How far a request's timestamp may differ from this node's clock.
@@ -59,14 +60,24 @@ impl<'r> SignedRequest<'r> {
     pub(super) fn verify(&self, secret_key: &str, headers: Headers<'_, 'r>, body: &[u8]) -> Result<(), ApiError> {
         let failure = |message| Err(ApiError::new("AuthFailure.SignatureFailure", message));
         let time = i64::try_from(self.timestamp_s).ok().and_then(|at| OffsetDateTime::from_unix_timestamp(at).ok());
-        if self.service != SERVICE || time.is_none_or(|time| time.date().to_string() != self.date) {
+        let host = headers("host").unwrap_or_default().trim();
+        // The SDKs for Java and Node.js take the service from the endpoint's name. A request to another service of
+        // Tencent Cloud is still rejected, so that it cannot be replayed here if a user has kept the same key.
+        let is_other_service = self.service != SERVICE && host.to_ascii_lowercase().contains(TENCENT_DOMAIN);
+        if is_other_service || time.is_none_or(|time| time.date().to_string() != self.date) {
             return failure("the credential scope must be the UTC date of X-TC-Timestamp and the service mqtt");
         }
         let is_unsigned = headers("x-tc-content-sha256") == Some(UNSIGNED_PAYLOAD);
         let payload_hash = Sha256::digest(if is_unsigned { UNSIGNED_PAYLOAD.as_bytes() } else { body });
-        let line = |name| format!("{name}:{}\n", headers(name).unwrap_or_default().trim());
-        let as_sent: String = self.signed_headers.split(';').map(line).collect();
-        let scope = [self.date, SERVICE, TERMINATOR];
+        let lines_with = |host: &str| -> String {
+            let value = |name: &str| if name == "host" { host } else { headers(name).unwrap_or_default().trim() };
+            self.signed_headers.split(';').map(|name| format!("{name}:{}\n", value(name))).collect()
+        };
+        // The SDK for Node.js signs the host without its port.
+        let host_name =
+            host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |pair| pair.0);
+        let (as_sent, without_port) = (lines_with(host), lines_with(host_name));
+        let scope = [self.date, self.service, TERMINATOR];
         let key = scope.iter().try_fold(format!("TC3{secret_key}").into_bytes(), |key, part| {
             Some(mac(&key, part)?.finalize().into_bytes().to_vec())
         });
@@ -76,7 +87,7 @@ impl<'r> SignedRequest<'r> {
             key.as_ref().and_then(|key| mac(key, &text)).is_some_and(|mac| mac.verify_slice(&self.signature).is_ok())
         };
         // The scheme signs header values in lower case, but some SDKs sign them as they are.
-        match [as_sent.to_ascii_lowercase(), as_sent].iter().any(matches) {
+        match [as_sent.to_ascii_lowercase(), as_sent, without_port.to_ascii_lowercase()].iter().any(matches) {
             true => Ok(()),
             false => {
                 failure("the signature does not match; check the SecretKey, and that no proxy changes the Host header")
@@ -138,6 +149,16 @@ mod tests {
         assert_eq!(check(&valid, "broker:8081", "{ }", 1_900_000_000), failure);
         assert_eq!(check(&valid[..valid.len() - 2], "broker:8081", "{}", 1_900_000_000), failure);
         assert_eq!(check(&valid.replace(";host", ""), "broker:8081", "{}", 0), Err("AuthFailure.InvalidAuthorization"));
+    }
+
+    #[test]
+    fn the_service_may_follow_the_endpoint_unless_it_is_another_of_tencent_cloud() {
+        let signed = |service, signature| authorization().replace("mqtt", service).replace(SIGNATURE, signature);
+        let without_port = signed("127", "814757ec6fc8705919cd554f04aaa782e25776634499bcb4f42831c450c93b14");
+        assert_eq!(check(&without_port, "127.0.0.1:8081", "{}", 1_900_000_000), Ok(()));
+        assert!(check(&without_port, "127.0.0.2:8081", "{}", 1_900_000_000).is_err());
+        let other = signed("cvm", "9d6df5d5918da01de1979c07dcde0e60b6a12b76d806cee6478fcb77efdd90a8");
+        assert!(check(&other, "cvm.tencentcloudapi.com", "{}", 1_900_000_000).is_err());
     }
 
     #[test]

@@ -1,0 +1,5 @@
+module relay
+
+go 1.19
+
+require github.com/tencentcloud/tencentcloud-sdk-go/tencentcloud/common v1.3.235

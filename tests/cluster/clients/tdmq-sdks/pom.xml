@@ -1,0 +1,13 @@
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>rollcall</groupId>
+  <artifactId>tdmq-relay</artifactId>
+  <version>1</version>
+  <dependencies>
+    <dependency>
+      <groupId>com.tencentcloudapi</groupId>
+      <artifactId>tencentcloud-sdk-java</artifactId>
+      <version>3.1.1436</version>
+    </dependency>
+  </dependencies>
+</project>
