@@ -62,6 +62,9 @@ pub(crate) struct FeedReadLimits {
     pub(crate) max_wait: Duration,
 }
 
+/// The size of a reply to a peer. The entry that reaches it is still included.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+
 const FOLLOWER_LIMITS: FeedReadLimits =
     FeedReadLimits { max_entries: FEED_ENTRIES_PER_REPLY, max_wait: FEED_POLL_TIMEOUT };
 
@@ -210,13 +213,27 @@ pub(crate) async fn handle_peer_request(
     let read = read_local(groups, partition, cursor, patience, FEED_LINGER)
         .await
         .ok_or_else(|| format!("partition {partition} has no replica on this node"))?;
-    let entries = read
-        .entries
-        .iter()
-        .map(|entry| encode_entry(entry, request.format).map(Bytes::from))
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|e| e.to_string())?;
-    Ok(ReadFeedReply { entries, gap: read.gap, last_index: read.last.index.0, last_ordinal: read.last.ordinal })
+    encode_reply(&read, request.format).map_err(|e| e.to_string())
+}
+
+/// Ends the reply early if its entries are large. A reply above the limit of calls between nodes would fail on every retry.
+fn encode_reply(read: &FeedRead, format: u32) -> Result<ReadFeedReply, PayloadError> {
+    let (mut entries, mut bytes, mut last) = (Vec::new(), 0, read.last);
+    for entry in &read.entries {
+        let encoded = encode_entry(entry, format)?;
+        bytes += encoded.len();
+        entries.push(Bytes::from(encoded));
+        // A reader processes a will together with the next entry, which may be the claim that triggered it.
+        let is_will = matches!(entry.transition, Transition::WillDue(_));
+        let next = read.entries.get(entries.len());
+        let may_end =
+            entries.len() > 1 && next.is_some_and(|next| !is_will || next.transition != Transition::Connected);
+        if bytes >= REPLY_BYTES_MAX && may_end {
+            last = entry.position;
+            break;
+        }
+    }
+    Ok(ReadFeedReply { entries, gap: read.gap, last_index: last.index.0, last_ordinal: last.ordinal })
 }
 
 /// Encodes an entry for a reader that supports format versions up to `reads_up_to`. A reader that reports no version
@@ -241,7 +258,9 @@ mod tests {
 
     use super::*;
     use rollcall_presence::{Batch, Operation, PartitionCommand, PartitionLimits};
-    use rollcall_types::{ClientId, ClusterTime, Incarnation, NodeId, OperationNumber, Owner};
+    use rollcall_types::{
+        ClientId, ClusterTime, Epoch, Incarnation, MessageProperties, NodeId, OperationNumber, Owner, QoS, Will,
+    };
 
     #[test]
     fn behind_a_gap_a_reader_goes_on_with_all_that_is_still_kept() {
@@ -269,5 +288,27 @@ mod tests {
             cursor = read.last;
         }
         assert!(epochs.iter().copied().eq(21..=30), "{epochs:?}");
+    }
+
+    #[test]
+    fn a_reply_with_large_wills_ends_early_and_has_at_least_two_entries() {
+        let (payload, properties) = (vec![0; REPLY_BYTES_MAX], MessageProperties::default());
+        let message =
+            rollcall_types::Message { topic: "t".into(), payload, qos: QoS::AtLeastOnce, retain: false, properties };
+        let entry = |ordinal| FeedEntry {
+            position: FeedPosition { index: LogIndex(1), ordinal },
+            at: ClusterTime(1),
+            client_id: ClientId::new("c").unwrap(),
+            epoch: Epoch(1),
+            owner: Owner { node: NodeId(1), incarnation: Incarnation(1) },
+            transition: Transition::WillDue(Box::new(Will { message: message.clone(), delay_s: 0 })),
+            facts: None,
+        };
+        let last = FeedPosition::end_of_entry(LogIndex(1));
+        for (count, last_ordinal) in [(2, last.ordinal), (4, 1)] {
+            let read = FeedRead { entries: (0..count).map(entry).map(Arc::new).collect(), gap: false, last };
+            let reply = encode_reply(&read, u32::from(FEED_FORMAT_VERSION)).unwrap();
+            assert_eq!((reply.entries.len(), reply.last_ordinal), (2, last_ordinal));
+        }
     }
 }
