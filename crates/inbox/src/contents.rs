@@ -43,6 +43,7 @@ impl Step {
         match self {
             Step::Batch(batch) => batch.operations.iter().any(Operation::needs_format_8),
             Step::Maintenance(InboxMaintenance::Restore(part)) => part.has_suspensions(),
+            Step::Maintenance(InboxMaintenance::Spool(change)) => change.needs_format_8(),
             Step::Maintenance(step) => {
                 matches!(step, InboxMaintenance::ChangeSuspensions(..) | InboxMaintenance::SetUserLimits { .. })
             }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Attachment, Capacity, Subscription};
 use crate::recipients::Recipients;
-use crate::spool::{Spool, SpoolId};
+use crate::spool::{Spool, SpoolId, coverage::Coverage};
 
 /// The position of a message in the group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -148,6 +148,8 @@ pub enum Query {
     SuspendedFilters(ClientId),
     /// Returns whether a shared subscription has a QoS 1 or 2 member, even a suspended one. Added in storage format 8.
     HasMembers(Arc<str>),
+    /// Returns the gaps of the connection history. Added in storage format 8.
+    Coverage,
     /// Returns a connected client that is consuming but has a congested queue. Added in storage format 8.
     SlowSubscriber(Box<Audience>),
 }
@@ -246,6 +248,7 @@ pub enum InboxQueryResponse {
     },
     SuspendedFilters(Vec<String>),
     HasMembers(bool),
+    Coverage(Coverage),
     SlowSubscriber(Option<ClientId>),
 }
 

@@ -16,7 +16,7 @@ use crate::parts::drops::Drops;
 use crate::parts::inbox::{Slot, Slots};
 use crate::parts::recent::RecentMap;
 use crate::recipients::Recipients;
-use crate::spool::Spools;
+use crate::spool::{Spools, coverage::Coverage, resync::Resyncs};
 use crate::user_limits::UserLimits;
 
 /// A group's state at one log entry, without its in-memory indexes. It serializes to the same bytes as the full state.
@@ -91,13 +91,20 @@ enum Section {
     QueueQos0(BTreeMap<Slot, LogIndex>),
     Suspended(Vec<(Slot, u32)>),
     UserLimits((u64, Arc<UserLimits>)),
+    Resyncs(Resyncs),
+    Coverage(Coverage),
 }
 
 impl Sections {
     /// Returns true if releases older than storage format 8 cannot decode the sections.
     #[must_use]
     pub fn needs_format_8(&self) -> bool {
-        self.0.iter().any(|section| matches!(section, Section::Suspended(_) | Section::UserLimits(_)))
+        self.0.iter().any(|section| {
+            matches!(
+                section,
+                Section::Suspended(_) | Section::UserLimits(_) | Section::Resyncs(_) | Section::Coverage(_)
+            )
+        })
     }
 }
 
@@ -124,6 +131,12 @@ impl Snapshot {
             sections.push(Section::Suspended(suspended));
         }
         sections.extend(self.user_limits.clone().map(Section::UserLimits));
+        if self.spools.resyncs != Resyncs::default() {
+            sections.push(Section::Resyncs(self.spools.resyncs.clone()));
+        }
+        if self.spools.coverage != Coverage::default() {
+            sections.push(Section::Coverage(self.spools.coverage.clone()));
+        }
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -142,6 +155,8 @@ impl Snapshot {
                 Section::ReadChecks => self.requires_read_checks = true,
                 Section::QueueQos0(detached_at) => self.detached_at = Some(detached_at),
                 Section::UserLimits(limits) => self.user_limits = Some(limits),
+                Section::Resyncs(resyncs) => self.spools.resyncs = resyncs,
+                Section::Coverage(coverage) => self.spools.coverage = coverage,
             }
         }
         self

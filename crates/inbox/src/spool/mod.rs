@@ -3,6 +3,8 @@
 //! The state has no entry per record. It assigns each record an offset, and the replica writes the record there in its
 //! spool files. These types are stored, so add no fields, and add enum variants only at the end.
 
+pub(crate) mod coverage;
+pub(crate) mod resync;
 mod transitions;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,6 +15,8 @@ use rollcall_types::{ClientId, EncodedRecord, Epoch, FeedPosition, PartitionId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::Operation;
+use coverage::{Coverage, CoverageChange};
+use resync::{ResyncUpdate, Resyncs};
 
 /// A block of a history ends after this many bytes or this much time, whichever comes first.
 const BLOCK_BYTES: u64 = 1 << 20;
@@ -161,6 +165,25 @@ pub enum SpoolChange {
         through: Option<FeedPosition>,
         exports: Vec<Export>,
     },
+    /// Applies the updates atomically with another change, if that succeeds. Without one, it fails if a list of clients
+    /// does not fit. This variant and the next were added in storage format 8.
+    Resync {
+        with: Option<Box<SpoolChange>>,
+        updates: Vec<ResyncUpdate>,
+    },
+    Coverage(CoverageChange),
+}
+
+impl SpoolChange {
+    /// Adds the updates to this change. Without any, the result does not need storage format 8.
+    #[must_use]
+    pub fn with_resyncs(self, updates: Vec<ResyncUpdate>) -> Self {
+        if updates.is_empty() { self } else { SpoolChange::Resync { with: Some(Box::new(self)), updates } }
+    }
+
+    pub(crate) fn needs_format_8(&self) -> bool {
+        matches!(self, SpoolChange::Resync { .. } | SpoolChange::Coverage(_))
+    }
 }
 
 /// A record that the replica must write to its spool files.
@@ -180,9 +203,24 @@ pub struct Spools {
     last_number: u64,
     /// How far the wills and events of each partition have been exported.
     feed_offsets: BTreeMap<PartitionId, FeedPosition>,
+    /// Snapshots store this field and the next in sections of their own.
+    #[serde(skip)]
+    pub(crate) resyncs: Resyncs,
+    #[serde(skip)]
+    pub(crate) coverage: Coverage,
 }
 
 impl Spools {
+    #[must_use]
+    pub fn resyncs(&self) -> &Resyncs {
+        &self.resyncs
+    }
+
+    #[must_use]
+    pub fn coverage(&self) -> &Coverage {
+        &self.coverage
+    }
+
     #[must_use]
     pub fn all(&self) -> &BTreeMap<SpoolId, Spool> {
         &self.by_id
@@ -220,6 +258,12 @@ impl Spools {
     #[must_use]
     pub fn earliest_ms(&self, id: &SpoolId) -> Option<u64> {
         self.blocks.get(id)?.front().map(|block| block.earliest_ms)
+    }
+
+    /// Returns the latest Unix time in a history's newest block.
+    #[must_use]
+    pub fn latest_ms(&self, id: &SpoolId) -> Option<u64> {
+        self.blocks.get(id)?.back().map(|block| block.latest_ms)
     }
 
     /// Returns the command that removes the oldest blocks of a history until it fits these limits, if there are any.

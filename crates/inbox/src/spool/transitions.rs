@@ -59,6 +59,9 @@ impl InboxState {
                     spools.by_id.remove(id);
                     spools.blocks.remove(id);
                 }
+                if let SpoolId::Sink(name) = id {
+                    spools.resyncs.remove_sink(name);
+                }
             }
             SpoolChange::Report { spool, health, published, dropped } => {
                 let spool = spools.get_or_create(spool);
@@ -74,6 +77,15 @@ impl InboxState {
                 };
                 exports.iter().for_each(|export| spools.export(export, appends));
             }
+            SpoolChange::Resync { with, updates } => {
+                let is_accepted = match with {
+                    Some(change) => self.change_spool(change).is_some(),
+                    None => updates.iter().all(|update| spools.resyncs.fits(update)),
+                };
+                is_accepted.then_some(())?;
+                updates.iter().for_each(|update| self.stored.spools.resyncs.apply(update));
+            }
+            SpoolChange::Coverage(change) => spools.coverage.apply(*change),
         }
         Some(Outcome::Done)
     }

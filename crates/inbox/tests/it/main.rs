@@ -10,6 +10,7 @@ mod overflow;
 mod properties;
 mod qos_0;
 mod questions;
+mod resyncs;
 mod sessions;
 mod shared;
 mod spools;

@@ -6,6 +6,7 @@
 mod exhaustive;
 mod feed;
 mod forgetting;
+mod last_transitions;
 mod memory;
 mod naive;
 mod notation;

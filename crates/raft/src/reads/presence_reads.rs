@@ -18,7 +18,8 @@ use crate::{
 use bytes::Bytes;
 use rollcall_contracts::StatusError;
 use rollcall_presence::{
-    ClientFilter, ClientPage, ClientPageLimits, ClientSummary, Offline, PageCursor, PartitionState, PendingWill, Status,
+    ClientFilter, ClientPage, ClientPageLimits, ClientSelection, ClientSummary, LastTransitions, Offline, PageCursor,
+    PartitionState, PendingWill, Status,
 };
 use rollcall_proto::Kind;
 use rollcall_types::{ClientId, Epoch, GroupId, LogIndex, NodeId, PartitionId};
@@ -39,6 +40,8 @@ pub(crate) enum PartitionQuery {
     Will(ClientId),
     /// The record of one client, and how its most recently closed connection ended.
     Client(ClientId),
+    /// The last connect or disconnect of the selected clients. Since format version 8.
+    LastTransitions(ClientSelection),
 }
 
 /// A partition's response to a query.
@@ -57,6 +60,7 @@ pub(crate) enum PartitionQueryResult {
     Page(ClientPage),
     Will(Option<PendingWill>),
     Client(Option<(ClientSummary, Option<Offline>)>),
+    LastTransitions(LastTransitions),
 }
 
 impl PartitionQueryResult {
@@ -67,7 +71,7 @@ impl PartitionQueryResult {
             PartitionQueryResult::Facts(facts) => (&[][..], facts.as_ref(), &[][..]),
             PartitionQueryResult::Client(client) => (&[][..], client.as_ref().map(|(facts, _)| facts), &[][..]),
             PartitionQueryResult::Page(page) => (&[][..], None, &page.clients[..]),
-            PartitionQueryResult::Will(_) => (&[][..], None, &[][..]),
+            PartitionQueryResult::Will(_) | PartitionQueryResult::LastTransitions(_) => (&[][..], None, &[][..]),
         };
         let of_statuses = statuses.iter().filter_map(|status| status.node);
         of_statuses.chain(one.into_iter().chain(page).filter_map(|facts| facts.node))
@@ -231,6 +235,9 @@ pub(crate) fn query_state(state: &PartitionState, look: &PartitionQuery) -> Part
         PartitionQuery::Facts(id) => PartitionQueryResult::Facts(state.client_summary(id)),
         PartitionQuery::Client(id) => {
             PartitionQueryResult::Client(state.client_summary(id).map(|facts| (facts, state.last_disconnect(id))))
+        }
+        PartitionQuery::LastTransitions(selection) => {
+            PartitionQueryResult::LastTransitions(state.last_transitions(selection))
         }
         PartitionQuery::Will(id) => PartitionQueryResult::Will(state.will_of(id.as_str())),
         PartitionQuery::Page { filter, from, limit } => {

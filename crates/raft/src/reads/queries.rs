@@ -17,7 +17,9 @@ use rollcall_contracts::{
     ClientListQuery, ClientsPage, KnownClient, ListedClient, OnlineStatus, PresenceQueries, PresenceQueryResult,
     StatusError,
 };
-use rollcall_presence::{ClientFilter, ClientPage, ClientSummary, Offline, PendingWill};
+use rollcall_presence::{
+    ClientFilter, ClientPage, ClientSelection, ClientSummary, LastTransitions, Offline, PendingWill,
+};
 use rollcall_types::{ClientId, NodeId, NodeName, PartitionId, partition_of};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};
@@ -61,6 +63,18 @@ impl Queries {
 
     fn node_named(&self, name: &NodeName) -> Option<NodeId> {
         self.groups.topology().names.iter().find(|(_, known)| *known == name).map(|(node, _)| *node)
+    }
+
+    /// Returns the last connect or disconnect of some clients of one partition. The cluster must have adopted format 8.
+    pub async fn last_transitions(
+        &self,
+        partition: PartitionId,
+        selection: ClientSelection,
+    ) -> Result<LastTransitions, StatusError> {
+        match self.reads.query(partition, PartitionQuery::LastTransitions(selection)).await?.result {
+            PartitionQueryResult::LastTransitions(found) => Ok(found),
+            _ => Err(StatusError::NoQuorum),
+        }
     }
 
     /// Returns a page of clients. It also works while the node waits for a backup to be restored.

@@ -1,0 +1,103 @@
+//! Tracks the clients whose current status must be exported to a sink again. These types are stored since format 8.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rollcall_types::{ClientId, PartitionId};
+use serde::{Deserialize, Serialize};
+
+/// The format version that introduced resyncs.
+pub const RESYNC_FORMAT: u8 = 8;
+/// Once the listed client ids of one resync have this size, a further list starts a scan of all clients instead.
+const LISTED_BYTES_MAX: usize = 128 << 10;
+
+/// The remaining work for one sink and one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resync {
+    pub clients: BTreeSet<ClientId>,
+    pub scan: Option<ResyncScan>,
+}
+
+/// A pass over all client records, in the order of their ids.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResyncScan {
+    /// The last client that was exported.
+    pub after: Option<ClientId>,
+    /// Another pass follows. A new request does not restart this one, because it might then never reach the last clients.
+    repeats: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResyncUpdate {
+    pub partition: PartitionId,
+    pub sink: Arc<str>,
+    pub action: ResyncAction,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ResyncAction {
+    RequestAll,
+    Request(Vec<ClientId>),
+    Exported(Vec<ClientId>),
+    /// Moves the scan to `next`, or ends its pass, if it is still at `after`.
+    Scanned {
+        after: Option<ClientId>,
+        next: Option<ClientId>,
+    },
+    Cancel,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resyncs(BTreeMap<(PartitionId, Arc<str>), Resync>);
+
+impl Resyncs {
+    /// Returns the unfinished resyncs of a partition, with the names of their sinks.
+    pub fn of(&self, partition: PartitionId) -> impl Iterator<Item = (&Arc<str>, &Resync)> {
+        self.0.iter().filter(move |(key, _)| key.0 == partition).map(|((_, sink), resync)| (sink, resync))
+    }
+
+    /// Returns false if the update lists clients and would start a scan instead.
+    pub(super) fn fits(&self, ResyncUpdate { partition, sink, action }: &ResyncUpdate) -> bool {
+        !matches!(action, ResyncAction::Request(_))
+            || self.0.get(&(*partition, sink.clone())).is_none_or(Resync::has_capacity)
+    }
+
+    pub(super) fn remove_sink(&mut self, name: &str) {
+        self.0.retain(|(_, sink), _| **sink != *name);
+    }
+
+    pub(super) fn apply(&mut self, ResyncUpdate { partition, sink, action }: &ResyncUpdate) {
+        let key = (*partition, sink.clone());
+        let mut resync = self.0.remove(&key).unwrap_or_default();
+        match action {
+            ResyncAction::Request(clients) if resync.has_capacity() => resync.clients.extend(clients.iter().cloned()),
+            ResyncAction::Request(_) | ResyncAction::RequestAll => {
+                let scan = resync.scan.get_or_insert_default();
+                scan.repeats = scan.after.is_some();
+            }
+            ResyncAction::Exported(clients) => {
+                for client_id in clients {
+                    resync.clients.remove(client_id);
+                }
+            }
+            ResyncAction::Scanned { after, next } => {
+                if let Some(scan) = resync.scan.take_if(|scan| scan.after == *after) {
+                    resync.scan = match next {
+                        Some(_) => Some(ResyncScan { after: next.clone(), ..scan }),
+                        None => scan.repeats.then(ResyncScan::default),
+                    };
+                }
+            }
+            ResyncAction::Cancel => return,
+        }
+        if resync != Resync::default() {
+            self.0.insert(key, resync);
+        }
+    }
+}
+
+impl Resync {
+    fn has_capacity(&self) -> bool {
+        self.clients.iter().map(|id| id.as_str().len()).sum::<usize>() < LISTED_BYTES_MAX
+    }
+}

@@ -1,0 +1,89 @@
+//! The resyncs of sinks and the coverage of the connection history, and their stored bytes.
+
+use rollcall_test_stored_bytes::{hold_in, stored_in};
+
+use crate::world::*;
+
+const PARTITION: PartitionId = PartitionId(2);
+
+fn world() -> World {
+    World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::default())
+}
+
+fn change(world: &mut World, change: SpoolChange) -> bool {
+    world.housekeep(InboxMaintenance::Spool(change.into())) == Outcome::Done
+}
+
+fn update(world: &mut World, with: Option<SpoolChange>, action: ResyncAction) -> bool {
+    let updates = vec![ResyncUpdate { partition: PARTITION, sink: "out".into(), action }];
+    change(world, SpoolChange::Resync { with: with.map(Box::new), updates })
+}
+
+fn first_feed_change() -> SpoolChange {
+    SpoolChange::Feed { partition: PARTITION, after: None, through: Some(FIRST_READ), exports: Vec::new() }
+}
+
+fn scanned(after: Option<&str>, next: Option<&str>) -> ResyncAction {
+    ResyncAction::Scanned { after: after.map(client), next: next.map(client) }
+}
+
+fn pending(world: &World) -> Option<Resync> {
+    world.state.spools().resyncs().of(PARTITION).next().map(|(_, resync)| resync.clone())
+}
+
+#[test]
+fn a_request_during_a_scan_adds_one_more_pass() {
+    let mut world = world();
+    for action in [ResyncAction::RequestAll, scanned(None, Some("m")), ResyncAction::RequestAll, scanned(None, None)] {
+        assert!(update(&mut world, None, action));
+    }
+    assert_eq!(pending(&world).unwrap().scan.unwrap().after, Some(client("m")));
+    update(&mut world, None, scanned(Some("m"), None));
+    assert_eq!(pending(&world).unwrap().scan.unwrap().after, None);
+    update(&mut world, None, scanned(None, None));
+    assert_eq!(pending(&world), None);
+}
+
+#[test]
+fn a_full_list_rejects_an_operators_request_and_turns_others_into_a_scan() {
+    let mut world = world();
+    let many: Vec<_> = (0..1_400).map(|number| client(&format!("{number:0100}"))).collect();
+    assert!(update(&mut world, None, ResyncAction::Request(many.clone())));
+    assert!(!update(&mut world, None, ResyncAction::Request(vec![client("car")])));
+    assert!(update(&mut world, Some(first_feed_change()), ResyncAction::Request(vec![client("car")])));
+    assert!(!update(&mut world, Some(first_feed_change()), ResyncAction::Cancel), "the feed offset has moved");
+    update(&mut world, None, ResyncAction::Exported(many));
+    assert_eq!(pending(&world), Some(Resync { scan: Some(ResyncScan::default()), ..Resync::default() }));
+}
+
+#[test]
+fn missing_heartbeats_are_an_outage_only_while_connections_are_recorded() {
+    let mut coverage = Coverage::default();
+    for (at_s, is_recording) in [(100, true), (109, true), (160, true), (162, false), (300, true)] {
+        coverage.apply(CoverageChange::Heartbeat { at_ms: at_s * 1_000, is_recording });
+    }
+    let gaps: Vec<_> = coverage.gaps.iter().map(|gap| (gap.from_ms, gap.to_ms, gap.is_outage)).collect();
+    assert_eq!(gaps, [(114_000, 160_000, true), (162_000, 300_000, false)]);
+    for minute in 6..1_000 {
+        coverage.apply(CoverageChange::Heartbeat { at_ms: minute * 60_000, is_recording: true });
+    }
+    assert_eq!((coverage.gaps.len(), coverage.gaps[0].from_ms, coverage.gaps[0].is_outage), (256, 114_000, false));
+}
+
+#[test]
+fn resyncs_and_the_coverage_keep_their_bytes_and_need_format_8() {
+    let mut world = world();
+    update(&mut world, Some(first_feed_change()), ResyncAction::Cancel);
+    update(&mut world, None, ResyncAction::Request(vec![client("car"), client("van")]));
+    for action in [ResyncAction::Exported(vec![client("car")]), ResyncAction::RequestAll, scanned(None, Some("m"))] {
+        update(&mut world, None, action);
+    }
+    change(&mut world, SpoolChange::Coverage(CoverageChange::Heartbeat { at_ms: 300, is_recording: true }));
+    change(&mut world, SpoolChange::Coverage(CoverageChange::Missed { from_ms: 100, to_ms: 200 }));
+    assert!(world.log.iter().rev().take(7).all(|entry| entry.steps[0].needs_format_8()));
+    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
+
+    hold_in(8, "resyncs-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
+    let snapshot = stored_bytes(&world.state);
+    assert_eq!(stored_in(8, "resyncs-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
+}

@@ -1,0 +1,77 @@
+//! Rebuilds the last connect or disconnect of clients from their records, for a consumer that has missed feed entries.
+
+use crate::{FeedEntry, PartitionState, Record, Transition};
+use rollcall_types::{ClientId, FeedPosition};
+use serde::{Deserialize, Serialize};
+use std::{ops::Bound, sync::Arc};
+
+/// The maximum number of clients in one result.
+pub const LAST_TRANSITIONS_MAX: usize = 256;
+/// A result ends once its client ids and user names reach this size.
+const BYTES_MAX: usize = 256 << 10;
+
+/// This enum is sent between nodes, so add variants only at the end.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ClientSelection {
+    Listed(Vec<ClientId>),
+    /// All clients with a greater id, or all clients.
+    After(Option<ClientId>),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LastTransitions {
+    /// The first selected clients. One without a record has no transition. The position of a transition is the index
+    /// at which it was read, and its times are wall-clock times.
+    pub clients: Vec<(ClientId, Option<Arc<FeedEntry>>)>,
+    /// True if the selection has no further clients.
+    pub is_complete: bool,
+    /// The last feed entry that the result reflects.
+    pub feed_end: Option<FeedPosition>,
+}
+
+impl PartitionState {
+    #[must_use]
+    pub fn last_transitions(&self, selection: &ClientSelection) -> LastTransitions {
+        match selection {
+            ClientSelection::Listed(ids) => {
+                self.collect_transitions(ids.iter().map(|id| (id, self.record(id.as_str()))))
+            }
+            ClientSelection::After(after) => {
+                let start = after.as_ref().map_or(Bound::Unbounded, |id| Bound::Excluded(id.as_str()));
+                self.collect_transitions(self.clients_from(start).map(|(id, record)| (id, Some(record))))
+            }
+        }
+    }
+
+    fn collect_transitions<'a>(
+        &self,
+        mut selected: impl Iterator<Item = (&'a ClientId, Option<&'a Record>)>,
+    ) -> LastTransitions {
+        let (mut clients, mut bytes) = (Vec::new(), 0);
+        while clients.len() < LAST_TRANSITIONS_MAX
+            && bytes < BYTES_MAX
+            && let Some((client_id, record)) = selected.next()
+        {
+            bytes += client_id.as_str().len() + record.map_or(0, |record| record.username().len());
+            clients.push((client_id.clone(), record.map(|record| self.last_transition(client_id, record))));
+        }
+        LastTransitions { clients, is_complete: selected.next().is_none(), feed_end: self.feed().last_position() }
+    }
+
+    fn last_transition(&self, client_id: &ClientId, record: &Record) -> Arc<FeedEntry> {
+        let (at, transition) = match record.offline() {
+            Some(offline) => (offline.at, Transition::Disconnected(offline.reason)),
+            None => (record.connected_at(), Transition::Connected),
+        };
+        let entry = FeedEntry {
+            position: FeedPosition { index: self.applied_index(), ordinal: 0 },
+            at,
+            client_id: client_id.clone(),
+            epoch: record.epoch,
+            owner: record.owner,
+            transition,
+            facts: Some(record.facts.clone()),
+        };
+        Arc::new(entry).in_real_time(&self.real_time)
+    }
+}
