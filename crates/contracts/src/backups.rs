@@ -24,8 +24,19 @@ pub trait Backups: Send + Sync + 'static {
 
     /// Restores a backup into this cluster, which must be empty. Returns once the cluster serves the restored data. An
     /// interrupted restore resumes when the same backup is sent again; until then, no node serves clients.
-    async fn restore(&self, file: Box<dyn ChunkStream>, by: &str, source: &str)
-    -> Result<RestoreSummary, RestoreError>;
+    async fn restore(
+        &self,
+        file: Box<dyn ChunkStream>,
+        options: RestoreOptions,
+        by: &str,
+        source: &str,
+    ) -> Result<RestoreSummary, RestoreError>;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RestoreOptions {
+    /// Restores all sinks and sources as disabled, so that a copy does not reach the systems of the original.
+    pub disable_integrations: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -47,7 +47,7 @@ pub use access::{
     RateLimitedPacket, SourceAddress, attempted_name,
 };
 pub use alarms::{ActiveAlarm, Alarm, AlarmKind, Alarms, ClusterAlarms};
-pub use backups::{BackupError, Backups, ChunkStream, RestoreError, RestoreSummary, StreamTruncated};
+pub use backups::{BackupError, Backups, ChunkStream, RestoreError, RestoreOptions, RestoreSummary, StreamTruncated};
 pub use client_control::{ClientControl, ControlError, PersistentSession, SessionPage, SubscriptionState};
 pub use data_plane::{DataPlane, HttpPublisher, KeepAliveError, PublishAccepted, PublishError};
 pub use diagnostics::Diagnostics;

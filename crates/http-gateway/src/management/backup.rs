@@ -7,7 +7,10 @@ use crate::{
     data_plane::worker::{Worker, into_buffered},
     error_response::Problem,
     in_runtime::InRuntime,
-    request::body,
+    request::{
+        body,
+        parameters::{BadParameter, Parameters},
+    },
     response::{json, uncached_response},
 };
 use actix_http::{
@@ -19,7 +22,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use rollcall_cluster::AuditAction;
-use rollcall_contracts::{ChunkStream, RestoreError, StreamTruncated};
+use rollcall_contracts::{ChunkStream, RestoreError, RestoreOptions, StreamTruncated};
 use serde::Serialize;
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::sync::mpsc;
@@ -66,7 +69,7 @@ pub(super) async fn respond(
     request: &mut Request,
     method: &Method,
 ) -> Result<Response<Body>, Problem> {
-    let call = Call { worker, deps: &worker.deps, caller, query: None };
+    let call = Call { worker, deps: &worker.deps, caller, query: request.uri().query().map(str::to_owned) };
     if *method == Method::POST {
         return restore(&call, request).await.map(into_buffered);
     }
@@ -119,23 +122,32 @@ pub(super) async fn take(call: &Call<'_>) -> Result<Response<Body>, Problem> {
 #[utoipa::path(
     post,
     path = "/api/v1/backup",
+    params(("disable_integrations" = Option<bool>, Query, description = "restores all sinks and sources as disabled")),
     request_body(content = Backup, content_type = "application/octet-stream"),
     responses((status = 200, description = "restored; the users from the backup apply from now on", body = Restored)),
 )]
 pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
     let mut payload = request.take_payload();
+    let options = match restore_options(call.query.as_deref()) {
+        Ok(options) => options,
+        Err(error) => {
+            discard_upload(&mut payload).await;
+            return Err(error.into());
+        }
+    };
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let backups = Arc::clone(&call.deps.backups);
     let (by, source) = (call.caller.name().to_owned(), call.caller.source().to_owned());
-    let restoring =
-        call.deps.runtime.spawn(async move { backups.restore(Box::new(UploadStream(receiver)), &by, &source).await });
+    let restoring = call
+        .deps
+        .runtime
+        .spawn(async move { backups.restore(Box::new(UploadStream(receiver)), options, &by, &source).await });
     forward_upload(&mut payload, sender).await;
     let done = restoring.await.map_err(|_| Problem::from(RestoreError::Unavailable))?;
     let restored = match done {
         Ok(restored) => restored,
         Err(error) => {
-            let forgotten = async { while let Some(Ok(_)) = payload.next().await {} };
-            let _rest = timeout(DISCARD_TIMEOUT, forgotten).await;
+            discard_upload(&mut payload).await;
             return Err(error.into());
         }
     };
@@ -153,6 +165,20 @@ pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Re
         StatusCode::OK,
         &Restored { backup, cluster, accounts, clients, messages, sessions, queued_messages, device_identities },
     ))
+}
+
+/// Other parameters are ignored, unless they look like a misspelling of the option.
+fn restore_options(query: Option<&str>) -> Result<RestoreOptions, BadParameter> {
+    let invalid = BadParameter::Invalid("the only query parameter is disable_integrations, which is true or false");
+    let is_similar = |name: &str| name.contains("disable") || name.contains("integration");
+    let parameters = Parameters::parse_with(query, &["disable_integrations"], is_similar).map_err(|_| invalid)?;
+    let value = parameters.get("disable_integrations").unwrap_or("false");
+    Ok(RestoreOptions { disable_integrations: value.parse().map_err(|_| invalid)? })
+}
+
+async fn discard_upload(payload: &mut Payload) {
+    let discarded = async { while let Some(Ok(_)) = payload.next().await {} };
+    let _rest = timeout(DISCARD_TIMEOUT, discarded).await;
 }
 
 /// Forwards the request body to the restore task until the body ends or fails, or the task stops reading.

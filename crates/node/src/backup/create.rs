@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rand::Rng as _;
 use rollcall_backup::{BackupHeader, BackupWriter};
 use rollcall_contracts::{
-    BackupError, Backups, ChunkStream, RestoreError, RestoreSummary, StatusError, StreamTruncated,
+    BackupError, Backups, ChunkStream, RestoreError, RestoreOptions, RestoreSummary, StatusError, StreamTruncated,
 };
 use rollcall_raft::{Replication, SessionBackupReader};
 use rollcall_types::{BackupId, GroupId, InboxGroup, LogIndex};
@@ -81,6 +81,7 @@ impl Backups for ReplicatedBackups {
     async fn restore(
         &self,
         file: Box<dyn ChunkStream>,
+        options: RestoreOptions,
         by: &str,
         source: &str,
     ) -> Result<RestoreSummary, RestoreError> {
@@ -88,7 +89,7 @@ impl Backups for ReplicatedBackups {
         let _room = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| RestoreError::Busy)?;
         let by =
             rollcall_cluster::Actor { name: by.to_owned(), source: source.to_owned(), node: self.node_name.clone() };
-        let restored = RestoreJob::new(Arc::clone(replication), by).restore(file).await;
+        let restored = RestoreJob::new(Arc::clone(replication), by).restore(file, options).await;
         match &restored {
             Ok(RestoreSummary { backup, cluster, clients, sessions, queued_messages, .. }) => {
                 tracing::info!(backup, cluster, clients, sessions, queued_messages, "backup restored");

@@ -2,4 +2,5 @@
 
 pub(crate) mod create;
 mod in_transit;
+mod integrations;
 pub(crate) mod restore;

@@ -10,6 +10,7 @@
 //!
 //! Uploading the same file again resumes an aborted restore.
 
+use crate::backup::integrations;
 use bytes::Bytes;
 use rand::Rng as _;
 use rollcall_backup::{BackupFileError, BackupHeader, BackupPart, BackupReader};
@@ -18,11 +19,11 @@ use rollcall_cluster::{
     RestoreStep,
 };
 use rollcall_contracts::{
-    ChunkStream, ClientListQuery, DeviceIdentities as _, InboxLog as _, RestoreError, RestoreSummary, RetainedPosition,
-    RetainedStore as _,
+    ChunkStream, ClientListQuery, DeviceIdentities as _, InboxLog as _, RestoreError, RestoreOptions, RestoreSummary,
+    RetainedPosition, RetainedStore as _,
 };
 use rollcall_identities::{IDENTITIES_FORMAT, IdentityPageQuery, IdentityState};
-use rollcall_inbox::{InboxMaintenance, Outcome};
+use rollcall_inbox::{InboxMaintenance, Outcome, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SpoolChange};
 use rollcall_raft::{
     Replication, RestoreOutcome, RestorePart, RestoreProposal, account_steps, decode_sessions_part, partition_parts,
 };
@@ -71,7 +72,11 @@ impl RestoreJob {
         RestoreJob { replication, actor }
     }
 
-    pub(crate) async fn restore(self, file: Box<dyn ChunkStream>) -> Result<RestoreSummary, RestoreError> {
+    pub(crate) async fn restore(
+        self,
+        file: Box<dyn ChunkStream>,
+        options: RestoreOptions,
+    ) -> Result<RestoreSummary, RestoreError> {
         let mut parts = PartStream { file, reader: BackupReader::default() };
         let Some(BackupPart::Header(head)) = parts.next().await? else { return Err(RestoreError::Damaged) };
         // The cluster group's state comes first. Decode it before any node stops serving, to learn which format it needs.
@@ -85,7 +90,15 @@ impl RestoreJob {
             cluster: head.cluster_name.clone(),
             ..RestoreSummary::default()
         };
+        let sinks = integrations::sink_names(&steps);
+        // An interrupted attempt may have begun to disable them. This one then finishes that.
+        let disables = options.disable_integrations || begun.next_access_part as usize > steps.len();
+        let disabling = if disables { integrations::disabling_steps(head.id, &steps)? } else { Vec::new() };
         self.restore_access_data(&mut begun, steps, &mut restored).await?;
+        for step in disabling {
+            self.commit_step(step).await?;
+            begun.next_access_part += 1;
+        }
         while let Some(part) = parts.next().await? {
             match part {
                 BackupPart::Header(_) | BackupPart::End => {}
@@ -96,6 +109,7 @@ impl RestoreJob {
                 }
             }
         }
+        self.request_resyncs(&sinks, head.partitions).await?;
         self.complete(&begun).await?;
         Ok(restored)
     }
@@ -266,7 +280,32 @@ impl RestoreJob {
         }
         totals.sessions += part.sessions.len() as u64;
         totals.queued_messages += part.messages.iter().map(|(_, to)| to.len() as u64).sum::<u64>();
-        let (step, until) = (InboxMaintenance::Restore(Box::new(part)), Instant::now() + PART_TIMEOUT);
+        self.propose_to_inboxes(group, InboxMaintenance::Restore(Box::new(part))).await
+    }
+
+    /// Has the status of every client exported again. This includes those that were offline in the backup: they may have
+    /// connected afterwards, or their disconnect may have been lost with a spool.
+    async fn request_resyncs(&self, sinks: &[Arc<str>], partitions: u16) -> Result<(), RestoreError> {
+        if sinks.is_empty() {
+            return Ok(());
+        }
+        if self.wait_for_format(RESYNC_FORMAT).await.is_err() {
+            tracing::warn!(
+                "sinks keep the old status of clients; run `rollcall sinks resync` once format 8 is adopted"
+            );
+            return Ok(());
+        }
+        for partition in (0..partitions).map(PartitionId) {
+            let request = |sink| ResyncUpdate { partition, sink, action: ResyncAction::RequestAll };
+            let change = SpoolChange::Resync { with: None, updates: sinks.iter().cloned().map(request).collect() };
+            self.propose_to_inboxes(InboxGroup::for_partition(partition), InboxMaintenance::Spool(Box::new(change)))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn propose_to_inboxes(&self, group: InboxGroup, step: InboxMaintenance) -> Result<(), RestoreError> {
+        let (log, until) = (self.replication.inboxes(), Instant::now() + PART_TIMEOUT);
         while Instant::now() < until {
             match log.propose_maintenance(group, step.clone()).await {
                 Ok(Outcome::Done) => return Ok(()),

@@ -181,6 +181,9 @@ pub(crate) struct RestoreArguments {
     /// Only verify that the file is a complete backup; contacts no node.
     #[arg(long)]
     pub(crate) check: bool,
+    /// Restore all sinks and sources as disabled. Use this for a copy that runs next to the original.
+    #[arg(long)]
+    pub(crate) disable_integrations: bool,
     #[command(flatten)]
     pub(crate) api: ManagementArguments,
 }

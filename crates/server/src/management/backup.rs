@@ -137,9 +137,10 @@ pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
         return output::print_result(arguments.api.json, &checked.to_json(Some(path)), sentence);
     }
     let api = Api::streaming(&arguments.api, IDLE_TIMEOUT)?;
+    let target = restore_target(&api, arguments.disable_integrations)?;
     let progress = progress_bar(checked.bytes, "{bar:40} {bytes}/{total_bytes}  restoring");
     let body = progress.wrap_read(open()?);
-    let answer = api.post_file("backup", checked.bytes, SendBody::from_owned_reader(body));
+    let answer = api.post_file(target, checked.bytes, SendBody::from_owned_reader(body));
     progress.finish_and_clear();
     let restored: RestoreSummary = serde_json::from_slice(&answer?)
         .map_err(|_| Failure::new("unexpected response; check that --url is a node's admin address"))?;
@@ -147,12 +148,24 @@ pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
         &restored;
     let identities =
         if *device_identities > 0 { format!(", {device_identities} device identities") } else { String::new() };
+    let disabled = if arguments.disable_integrations { " Its sinks and sources are disabled." } else { "" };
     let sentence = format!(
         "restored backup {backup} of cluster {cluster:?}: {accounts} users, policies and records, {clients} clients \
          (all offline), {messages} retained messages, {sessions} sessions with {queued_messages} queued messages{identities}\n\
-         The cluster now has the users from the backup."
+         The cluster now has the users from the backup.{disabled}"
     );
     output::print_result(arguments.api.json, &json!(restored), sentence)
+}
+
+fn restore_target(api: &Api, disable_integrations: bool) -> Result<&'static str, Failure> {
+    if !disable_integrations {
+        return Ok("backup");
+    }
+    // An older release would ignore the parameter and start the sinks.
+    if !String::from_utf8_lossy(&api.get("openapi.json")?).contains("disable_integrations") {
+        return Err(Failure::new("the node does not support --disable-integrations; upgrade it. Nothing was restored"));
+    }
+    Ok("backup?disable_integrations=true")
 }
 
 /// Creates a progress bar that is drawn only if standard error is a terminal.

@@ -3,7 +3,9 @@
 use crate::fakes::{GOOD, Running, start};
 use async_trait::async_trait;
 use bytes::Bytes;
-use rollcall_contracts::{BackupError, Backups, ChunkStream, RestoreError, RestoreSummary, Role, StreamTruncated};
+use rollcall_contracts::{
+    BackupError, Backups, ChunkStream, RestoreError, RestoreOptions, RestoreSummary, Role, StreamTruncated,
+};
 use std::{collections::VecDeque, sync::Mutex};
 
 type Piece = Result<Bytes, StreamTruncated>;
@@ -14,6 +16,7 @@ pub(crate) struct FakeBackups {
     pieces: Mutex<VecDeque<Piece>>,
     refusal: Mutex<Option<BackupError>>,
     restore_refusal: Mutex<Option<RestoreError>>,
+    options: Mutex<Vec<RestoreOptions>>,
     /// What was sent, and by whom.
     taken: Mutex<Vec<(Vec<u8>, bool, String)>>,
 }
@@ -36,7 +39,14 @@ impl Backups for FakeBackups {
         }
     }
 
-    async fn restore(&self, mut file: Box<dyn ChunkStream>, by: &str, _: &str) -> Result<RestoreSummary, RestoreError> {
+    async fn restore(
+        &self,
+        mut file: Box<dyn ChunkStream>,
+        options: RestoreOptions,
+        by: &str,
+        _: &str,
+    ) -> Result<RestoreSummary, RestoreError> {
+        self.options.lock().unwrap().push(options);
         let refusal = *self.restore_refusal.lock().unwrap();
         if let Some(refusal) = refusal {
             return Err(refusal);
@@ -167,4 +177,19 @@ fn a_file_that_is_not_taken_over_is_read_to_its_end_and_its_sender_hears_why() {
         let answer = running.connect_admin().post(PATH, GOOD, &"x".repeat(2_000_000));
         assert_eq!((answer.status(), answer.problem_code().as_str()), (status, code));
     }
+}
+
+#[test]
+fn a_restore_can_disable_integrations_and_a_misspelt_option_restores_nothing() {
+    let running = admin();
+    for (query, status) in [
+        ("", 200),
+        ("?disable_integrations=true", 200),
+        ("?disable_integrations=yes", 400),
+        ("?disable-integrations=true", 400),
+    ] {
+        assert_eq!(running.connect_admin().post(&format!("{PATH}{query}"), GOOD, "x").status(), status, "{query}");
+    }
+    let expected = [false, true].map(|disable_integrations| RestoreOptions { disable_integrations });
+    assert_eq!(*running.world.backups.options.lock().unwrap(), expected);
 }

@@ -1,0 +1,67 @@
+//! The parts of a restore that concern sinks and sources.
+
+use rollcall_cluster::{ResourceBody, ResourceKey, RestoreStep, RestoredItem, StoredResource};
+use rollcall_contracts::{ResourceKind as _, RestoreError, SinkKind, SourceKind};
+use rollcall_types::BackupId;
+use serde_json::{Map, Value};
+use std::sync::Arc;
+
+fn resources(steps: &[RestoreStep]) -> impl Iterator<Item = (&ResourceKey, &StoredResource)> {
+    let items = steps.iter().flat_map(|step| match step {
+        RestoreStep::Accounts { items, .. } => items.as_slice(),
+        _ => &[],
+    });
+    items.filter_map(|item| match item {
+        RestoredItem::Resource(key, resource) => Some((key, resource)),
+        _ => None,
+    })
+}
+
+pub(super) fn sink_names(steps: &[RestoreStep]) -> Vec<Arc<str>> {
+    resources(steps).filter(|(key, _)| key.kind == SinkKind::PATH).map(|(key, _)| key.name.as_str().into()).collect()
+}
+
+/// Returns further steps that replace each sink and source with a disabled one. The backup's own steps stay as they
+/// are, because an interrupted restore may already have staged them.
+pub(super) fn disabling_steps(backup: BackupId, steps: &[RestoreStep]) -> Result<Vec<RestoreStep>, RestoreError> {
+    let connectors = resources(steps).filter(|(key, _)| key.kind == SinkKind::PATH || key.kind == SourceKind::PATH);
+    let mut added = Vec::new();
+    for ((key, resource), number) in connectors.zip(steps.len() as u32..) {
+        let mut body: Map<String, Value> =
+            serde_json::from_str(&resource.content.body.0).map_err(|_| RestoreError::Damaged)?;
+        body.insert("enabled".to_owned(), false.into());
+        let mut resource = resource.clone();
+        resource.content.body = ResourceBody(Value::Object(body).to_string().into());
+        added.push(RestoreStep::Accounts {
+            backup,
+            number,
+            items: vec![RestoredItem::Resource(key.clone(), resource)],
+        });
+    }
+    Ok(added)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_cluster::ResourceContent;
+    use std::collections::BTreeSet;
+
+    const BACKUP: BackupId = BackupId([7; 16]);
+
+    fn step(number: u32, kind: &str, body: &str) -> RestoreStep {
+        let content = ResourceContent { body: ResourceBody(body.into()), uses: BTreeSet::new(), format: 7 };
+        let item = RestoredItem::Resource(ResourceKey::new(kind, "a"), StoredResource { content, tag: 1, revision: 1 });
+        RestoreStep::Accounts { backup: BACKUP, number, items: vec![item] }
+    }
+
+    #[test]
+    fn only_sinks_and_sources_are_disabled_and_they_keep_their_secrets() {
+        let steps =
+            [step(0, "rules", "{}"), step(1, "sinks", r#"{"enabled":true,"token":"t"}"#), step(2, "sources", "{}")];
+        let expected =
+            [step(3, "sinks", r#"{"enabled":false,"token":"t"}"#), step(4, "sources", r#"{"enabled":false}"#)];
+        assert_eq!(disabling_steps(BACKUP, &steps).unwrap(), expected);
+        assert_eq!(sink_names(&steps).len(), 1);
+    }
+}
