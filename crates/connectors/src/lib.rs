@@ -14,3 +14,16 @@ mod progress;
 pub mod rocketmq;
 
 pub use context::Context;
+
+use rollcall_contracts::integration::{Sink, SinkTarget};
+
+/// Creates the connector for a target. It connects when it is first used.
+#[must_use]
+pub fn sink(target: &SinkTarget, context: Context) -> Box<dyn Sink> {
+    match target {
+        SinkTarget::Http(settings) => http::sink(settings, context),
+        SinkTarget::Kafka(settings) => kafka::sink(settings, context),
+        SinkTarget::Mqtt(settings) => mqtt::sink(settings, context),
+        SinkTarget::RocketMq(settings) => rocketmq::sink(settings, context),
+    }
+}

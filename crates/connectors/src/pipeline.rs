@@ -1,23 +1,13 @@
-//! Decides which records of a batch may be in flight together, and turns their results into a settled prefix.
+//! Decides which records of a batch may be in flight together, and collects their outcomes.
 
-use rollcall_contracts::integration::{BatchOutcome, ConnectorError, SinkRecord};
+use rollcall_contracts::integration::{BatchOutcome, ConnectorError, RecordOutcome, SinkRecord};
 use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
+    collections::{BTreeSet, HashMap, HashSet},
     time::Duration,
 };
 
 /// After this time a call of `send` starts no more records, so that the caller can store its progress.
 pub(crate) const SEND_TIME_MAX: Duration = Duration::from_secs(10);
-
-#[derive(Clone, Debug)]
-pub(crate) enum Verdict {
-    Delivered,
-    Rejected(String),
-}
-
-/// The verdicts behind the settled prefix of the previous batch, by stream and sequence. These records are not resent.
-pub(crate) type Unreported = HashMap<(Arc<str>, u64), Verdict>;
 
 /// What two records must have in common for the later one to wait until the earlier one is settled.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,11 +19,11 @@ pub(crate) enum Exclusive {
 
 #[derive(Clone, Default)]
 struct Slot {
-    verdict: Option<Verdict>,
+    outcome: RecordOutcome,
     /// The number of links from earlier records that still hold this one back.
     blockers: u8,
     after_start: Option<usize>,
-    after_verdict: Option<usize>,
+    after_settled: Option<usize>,
 }
 
 /// Records with the same key always start in order.
@@ -41,18 +31,21 @@ pub(crate) struct Pipeline<'a> {
     batch: &'a [SinkRecord],
     slots: Vec<Slot>,
     ready: BTreeSet<usize>,
+    /// The topics and keys of the records that have failed.
+    failed: HashSet<(&'a str, &'a str)>,
 }
 
 impl<'a> Pipeline<'a> {
-    pub(crate) fn new(batch: &'a [SinkRecord], exclusive: Exclusive, mut known: Unreported) -> Self {
-        let mut pipeline = Pipeline { batch, slots: vec![Slot::default(); batch.len()], ready: BTreeSet::new() };
+    pub(crate) fn new(batch: &'a [SinkRecord], exclusive: Exclusive) -> Self {
+        let mut pipeline = Pipeline {
+            batch,
+            slots: vec![Slot::default(); batch.len()],
+            ready: BTreeSet::new(),
+            failed: HashSet::new(),
+        };
         let (mut last_of_key, mut last_exclusive) = (HashMap::new(), HashMap::new());
         for (index, record) in batch.iter().enumerate() {
             let slots = &mut pipeline.slots;
-            slots[index].verdict = known.remove(&(record.stream.clone(), record.sequence));
-            if slots[index].verdict.is_some() {
-                continue;
-            }
             if let Some(previous) = last_of_key.insert(&record.key, index) {
                 slots[previous].after_start = Some(index);
                 slots[index].blockers += 1;
@@ -61,7 +54,7 @@ impl<'a> Pipeline<'a> {
             if exclusive != Exclusive::Nothing
                 && let Some(previous) = last_exclusive.insert((topic, &record.key), index)
             {
-                slots[previous].after_verdict = Some(index);
+                slots[previous].after_settled = Some(index);
                 slots[index].blockers += 1;
             }
             if slots[index].blockers == 0 {
@@ -73,14 +66,22 @@ impl<'a> Pipeline<'a> {
 
     /// Returns the earliest record that may be sent now, so that the prefix grows first.
     pub(crate) fn start(&mut self) -> Option<(usize, &'a SinkRecord)> {
-        let index = self.ready.pop_first()?;
+        let batch = self.batch;
+        let index = std::iter::from_fn(|| self.ready.pop_first())
+            .find(|index| !self.failed.contains(&(batch[*index].topic.as_str(), batch[*index].key.as_str())))?;
         self.unblock(self.slots[index].after_start);
-        Some((index, &self.batch[index]))
+        Some((index, &batch[index]))
     }
 
-    pub(crate) fn settle(&mut self, index: usize, verdict: Verdict) {
-        self.slots[index].verdict = Some(verdict);
-        self.unblock(self.slots[index].after_verdict);
+    /// After a failure, no later record with the same topic and key starts.
+    pub(crate) fn settle(&mut self, index: usize, outcome: RecordOutcome) {
+        if outcome.is_settled() {
+            self.unblock(self.slots[index].after_settled);
+        } else {
+            let record = &self.batch[index];
+            self.failed.insert((record.topic.as_str(), record.key.as_str()));
+        }
+        self.slots[index].outcome = outcome;
     }
 
     fn unblock(&mut self, index: Option<usize>) {
@@ -91,18 +92,9 @@ impl<'a> Pipeline<'a> {
         }
     }
 
-    pub(crate) fn finish(self, error: Option<ConnectorError>) -> (BatchOutcome, Unreported) {
-        let settled = self.slots.iter().take_while(|slot| slot.verdict.is_some()).count();
-        let (mut rejected, mut unreported) = (Vec::new(), Unreported::new());
-        for (index, (slot, record)) in self.slots.into_iter().zip(self.batch).enumerate() {
-            match slot.verdict {
-                Some(verdict) if index >= settled => {
-                    unreported.insert((record.stream.clone(), record.sequence), verdict);
-                }
-                Some(Verdict::Rejected(reason)) => rejected.push((index, reason)),
-                _ => {}
-            }
-        }
-        (BatchOutcome { settled, rejected, error: error.filter(|_| settled < self.batch.len()) }, unreported)
+    pub(crate) fn finish(self, error: Option<ConnectorError>) -> BatchOutcome {
+        let records: Vec<_> = self.slots.into_iter().map(|slot| slot.outcome).collect();
+        let error = error.filter(|_| !records.iter().all(RecordOutcome::is_settled));
+        BatchOutcome { records, error }
     }
 }

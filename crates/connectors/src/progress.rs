@@ -1,35 +1,37 @@
 //! Tracks a batch whose records are settled out of order, because they go to different partitions or queues.
 
-use rollcall_contracts::integration::{BatchOutcome, ConnectorError};
+use rollcall_contracts::integration::{BatchOutcome, ConnectorError, RecordOutcome};
 
 /// A rejection quotes at most this many characters of a name that a client controls.
 const QUOTED_CHARS_MAX: usize = 100;
 
 pub(crate) struct Progress {
-    is_settled: Vec<bool>,
-    rejected: Vec<(usize, String)>,
+    records: Vec<RecordOutcome>,
 }
 
 impl Progress {
     pub(crate) fn new(records: usize) -> Self {
-        Progress { is_settled: vec![false; records], rejected: Vec::new() }
+        Progress { records: vec![RecordOutcome::Unsettled; records] }
     }
 
     pub(crate) fn deliver(&mut self, position: usize) {
-        self.is_settled[position] = true;
+        self.records[position] = RecordOutcome::Delivered;
     }
 
     pub(crate) fn reject(&mut self, position: usize, reason: String) {
-        self.is_settled[position] = true;
-        self.rejected.push((position, reason));
+        self.records[position] = RecordOutcome::Rejected(reason);
     }
 
-    /// Reports the settled prefix. Records after it are sent again even if they were delivered.
-    pub(crate) fn finish(mut self, error: Option<ConnectorError>) -> BatchOutcome {
-        let settled = self.is_settled.iter().take_while(|is_settled| **is_settled).count();
-        self.rejected.retain(|(position, _)| *position < settled);
-        self.rejected.sort_unstable();
-        BatchOutcome { settled, rejected: self.rejected, error }
+    pub(crate) fn refuse(&mut self, position: usize, reason: String) {
+        self.records[position] = RecordOutcome::Refused(reason);
+    }
+
+    pub(crate) fn unavailable(&mut self, position: usize, reason: String) {
+        self.records[position] = RecordOutcome::Unavailable(reason);
+    }
+
+    pub(crate) fn finish(self, error: Option<ConnectorError>) -> BatchOutcome {
+        BatchOutcome { records: self.records, error }
     }
 }
 

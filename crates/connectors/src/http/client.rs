@@ -4,7 +4,6 @@ use super::{dates::parse_http_date, event::Request};
 use crate::{
     context::Context,
     dial::{CONNECT_TIMEOUT_MAX, connect_error, explain},
-    pipeline::Verdict,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use reqwest::{
@@ -12,7 +11,7 @@ use reqwest::{
     header::{AUTHORIZATION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER},
     redirect::Policy,
 };
-use rollcall_contracts::integration::{ConnectorError, HttpSinkSettings, TargetUrl};
+use rollcall_contracts::integration::{ConnectorError, HttpSinkSettings, RecordOutcome, TargetUrl, transfer_timeout};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A response body is read only so that its connection can be reused. Beyond these limits the connection is closed.
@@ -41,7 +40,6 @@ impl Client {
             .user_agent(concat!("rollcall/", env!("CARGO_PKG_VERSION")))
             .default_headers(configured_headers(settings, context)?)
             .connect_timeout(timeout.min(CONNECT_TIMEOUT_MAX))
-            .timeout(timeout)
             .pool_idle_timeout(POOL_IDLE_TIMEOUT);
         if target.tls {
             builder = builder.use_preconfigured_tls(context.tls_config(&settings.tls.clone().unwrap_or_default())?);
@@ -51,15 +49,23 @@ impl Client {
     }
 
     /// Reasons quote neither the body nor the headers of the response, which may repeat the credentials.
-    pub(super) async fn post(&self, request: Request) -> Result<Verdict, ConnectorError> {
+    pub(super) async fn post(
+        &self,
+        request: Request,
+        largest_record_bytes: usize,
+    ) -> Result<RecordOutcome, ConnectorError> {
         // The library omits the length of an empty body, which many servers require for a POST.
         let post = self.http.post(self.url.clone()).headers(request.headers).header(CONTENT_LENGTH, request.body.len());
-        let sent = post.body(request.body).send().await;
-        let response = sent.map_err(|error| self.transport_error(&error))?;
+        let timeout = transfer_timeout(self.timeout, largest_record_bytes);
+        let response = match post.body(request.body).timeout(timeout).send().await {
+            Ok(response) => response,
+            Err(error) if error.is_connect() => return Err(self.transport_error(&error, timeout)),
+            Err(error) => return Ok(RecordOutcome::Unavailable(self.transport_error(&error, timeout).message)),
+        };
         let (status, retry_after) = (response.status(), retry_after(response.headers()));
         drop(tokio::time::timeout(DRAIN_TIMEOUT, drain(response)).await);
         let advice = match status.as_u16() {
-            200..=299 => return Ok(Verdict::Delivered),
+            200..=299 => return Ok(RecordOutcome::Delivered),
             300..=399 => "; redirects are not followed, so set url to the final address",
             401 | 403 => "; check username, password, token and headers",
             404 | 405 | 410 => "; check the path in url",
@@ -67,21 +73,24 @@ impl Client {
         };
         let (code, phrase) = (status.as_u16(), status.canonical_reason().unwrap_or("(unknown status)"));
         let message = format!("{} returned {code} {phrase}{advice}", self.target.address());
-        // These codes are about the sink's settings or the server's load, which are the same for every record.
-        if status.is_client_error() && !matches!(code, 401 | 403..=405 | 407 | 408 | 410 | 425 | 429) {
-            return Ok(Verdict::Rejected(message));
+        match code {
+            // These codes are about the sink's settings or the server's load, which are the same for every record.
+            ..=399 | 401 | 405 | 407 | 425 | 429 => Err(ConnectorError { message, retry_after }),
+            403 | 404 | 408 | 410 | 500.. if retry_after.is_some() => Err(ConnectorError { message, retry_after }),
+            408 | 502..=504 => Ok(RecordOutcome::Unavailable(message)),
+            403 | 404 | 410 | 500.. => Ok(RecordOutcome::Refused(message)),
+            _ => Ok(RecordOutcome::Rejected(message)),
         }
-        Err(ConnectorError { message, retry_after })
     }
 
-    fn transport_error(&self, error: &reqwest::Error) -> ConnectorError {
+    fn transport_error(&self, error: &reqwest::Error, timeout: Duration) -> ConnectorError {
         let address = self.target.address();
         match (error.is_connect(), error.is_timeout()) {
             (true, true) => {
                 ConnectorError::new(format!("cannot connect to {address}: timed out; check the address and the scheme"))
             }
             (true, false) => connect_error(&self.target, error),
-            (false, true) => ConnectorError::new(format!("no response from {address} within {:?}", self.timeout)),
+            (false, true) => ConnectorError::new(format!("no response from {address} within {timeout:?}")),
             (false, false) => {
                 let advice = if self.target.tls { "" } else { "; if this port uses TLS, use https://" };
                 ConnectorError::new(format!("the request to {address} failed: {}{advice}", explain(error)))

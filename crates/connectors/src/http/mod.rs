@@ -7,13 +7,15 @@ mod event;
 use crate::{
     context::Context,
     dial::dial,
-    pipeline::{Exclusive, Pipeline, SEND_TIME_MAX, Unreported, Verdict},
+    pipeline::{Exclusive, Pipeline, SEND_TIME_MAX},
 };
 use async_trait::async_trait;
 use client::Client;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rollcall_contracts::integration::{BatchOutcome, ConnectorError, HttpMode, HttpSinkSettings, Sink, SinkRecord};
-use std::mem;
+use rollcall_contracts::integration::{
+    BatchOutcome, ConnectorError, HttpMode, HttpSinkSettings, RecordOutcome, Sink, SinkRecord,
+};
+use std::collections::VecDeque;
 use tokio::{io::AsyncWriteExt as _, time::Instant};
 
 #[must_use]
@@ -23,7 +25,6 @@ pub fn sink(settings: &HttpSinkSettings, context: Context) -> Box<dyn Sink> {
         source: event::source(&context),
         context,
         client: None,
-        unreported: Unreported::new(),
         events_per_request: usize::MAX,
     })
 }
@@ -35,7 +36,6 @@ struct HttpSink {
     source: String,
     /// Dropped after an error, so that the next attempt reads the secret files again.
     client: Option<Client>,
-    unreported: Unreported,
     /// The limit in batch mode. A rejection halves it, which isolates the bad record; a success doubles it.
     events_per_request: usize,
 }
@@ -43,7 +43,7 @@ struct HttpSink {
 impl HttpSink {
     async fn send_singly(&mut self, client: &Client, batch: &[SinkRecord]) -> BatchOutcome {
         let deadline = Instant::now() + SEND_TIME_MAX;
-        let mut pipeline = Pipeline::new(batch, Exclusive::Key, mem::take(&mut self.unreported));
+        let mut pipeline = Pipeline::new(batch, Exclusive::Key);
         let mut in_flight = FuturesUnordered::new();
         let mut error: Option<ConnectorError> = None;
         loop {
@@ -57,45 +57,62 @@ impl HttpSink {
                     HttpMode::Structured | HttpMode::Batch => Ok(event::structured(&self.source, record)),
                 };
                 match request {
-                    Ok(request) => in_flight.push(async move { (index, client.post(request).await) }),
-                    Err(reason) => pipeline.settle(index, Verdict::Rejected(reason)),
+                    Ok(request) => in_flight.push(async move { (index, client.post(request, record.size()).await) }),
+                    Err(reason) => pipeline.settle(index, RecordOutcome::Rejected(reason)),
                 }
             }
-            match in_flight.next().await {
-                Some((index, Ok(verdict))) => pipeline.settle(index, verdict),
+            let Some((index, result)) = in_flight.next().await else { break };
+            if let Some(new) = possible_outage(&result) {
                 // The longest Retry-After wins.
-                Some((_, Err(new))) => error = error.filter(|old| old.retry_after >= new.retry_after).or(Some(new)),
-                None => break,
+                error = error.filter(|old| old.retry_after >= new.retry_after).or(Some(new));
             }
+            pipeline.settle(index, result.unwrap_or_default());
         }
-        let (outcome, unreported) = pipeline.finish(error);
-        self.unreported = unreported;
-        outcome
+        pipeline.finish(error)
     }
 
     async fn send_batched(&mut self, client: &Client, batch: &[SinkRecord]) -> BatchOutcome {
         let deadline = Instant::now() + SEND_TIME_MAX;
-        let mut outcome = BatchOutcome::default();
-        while outcome.settled < batch.len() && outcome.error.is_none() && Instant::now() < deadline {
-            let (request, count) =
-                event::batch(&self.source, batch[outcome.settled..].iter().take(self.events_per_request));
-            match client.post(request).await {
-                Ok(Verdict::Delivered) => {
-                    outcome.settled += count;
+        let (mut records, mut error) = (vec![RecordOutcome::Unsettled; batch.len()], None);
+        let mut remaining: VecDeque<_> = batch.iter().enumerate().collect();
+        while let Some(&(position, first)) = remaining.front()
+            && error.is_none()
+            && Instant::now() < deadline
+        {
+            let next: Vec<_> = remaining.iter().take(self.events_per_request).map(|(_, record)| *record).collect();
+            let (request, count) = event::batch(&self.source, next.iter().copied());
+            let largest = next.into_iter().take(count).map(SinkRecord::size).max().unwrap_or_default();
+            let result = client.post(request, largest).await;
+            error = possible_outage(&result);
+            match result.unwrap_or_default() {
+                RecordOutcome::Delivered => {
+                    remaining.drain(..count).for_each(|(position, _)| records[position] = RecordOutcome::Delivered);
                     self.events_per_request = self.events_per_request.saturating_mul(2);
                 }
-                Ok(Verdict::Rejected(_)) if count > 1 => self.events_per_request = count / 2,
-                Ok(Verdict::Rejected(reason)) => {
-                    outcome.rejected.push((outcome.settled, reason));
-                    outcome.settled += 1;
+                RecordOutcome::Unsettled => {}
+                _ if count > 1 => self.events_per_request = count / 2,
+                outcome => {
+                    remaining.pop_front();
+                    if !outcome.is_settled() {
+                        remaining.retain(|(_, record)| record.key != first.key);
+                    }
+                    records[position] = outcome;
                 }
-                Err(error) => outcome.error = Some(error),
             }
         }
-        if outcome.settled == 0 && outcome.error.is_none() {
-            outcome.error = Some(ConnectorError::new("the endpoint rejected a batch; retrying with smaller batches"));
+        if remaining.len() == batch.len() && error.is_none() {
+            error = Some(ConnectorError::new("the endpoint rejected a batch; retrying with smaller batches"));
         }
-        outcome
+        BatchOutcome { records, error }
+    }
+}
+
+/// A timeout or a gateway error may be due to the record or to the endpoint, so it counts against both.
+fn possible_outage(result: &Result<RecordOutcome, ConnectorError>) -> Option<ConnectorError> {
+    match result {
+        Ok(RecordOutcome::Unavailable(reason)) => Some(ConnectorError::new(reason.clone())),
+        Ok(_) => None,
+        Err(error) => Some(error.clone()),
     }
 }
 
@@ -119,7 +136,8 @@ impl Sink for HttpSink {
             HttpMode::Binary | HttpMode::Structured => self.send_singly(&client, batch).await,
             HttpMode::Batch => self.send_batched(&client, batch).await,
         };
-        self.client = outcome.error.is_none().then_some(client);
+        let is_working = outcome.error.is_none() && outcome.records.iter().any(RecordOutcome::is_settled);
+        self.client = is_working.then_some(client);
         outcome
     }
 }

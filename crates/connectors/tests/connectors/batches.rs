@@ -1,7 +1,9 @@
 //! What the tests of Kafka and RocketMQ share: records, and the retry loops of a sink's or source's caller.
 
 use rollcall_connectors::Context;
-use rollcall_contracts::integration::{Sink, SinkRecord, Source, SourceRecord, TargetSettings};
+use rollcall_contracts::integration::{
+    BatchOutcome, RecordOutcome, Sink, SinkRecord, Source, SourceRecord, TargetSettings,
+};
 use rollcall_test_servers::{PASSWORD, StoredRecord, TlsIdentity};
 use rollcall_types::{ClientId, Message, MessageId, MessageProperties, QoS, Record};
 use serde_json::Value;
@@ -100,24 +102,35 @@ pub(crate) fn values(stored: &[StoredRecord]) -> Vec<String> {
     stored.iter().map(|record| String::from_utf8_lossy(record.value.as_ref().unwrap()).into_owned()).collect()
 }
 
+/// Returns the error of the batch, or else that of the first record that must be retried.
+pub(crate) fn failure(outcome: &BatchOutcome) -> Option<&str> {
+    let of_record = outcome.records.iter().find_map(|record| match record {
+        RecordOutcome::Refused(reason) | RecordOutcome::Unavailable(reason) => Some(reason),
+        _ => None,
+    });
+    outcome.error.as_ref().map(|error| &error.message).or(of_record).map(String::as_str)
+}
+
 /// Sends a batch that must be settled by a single call, and returns the rejections.
 pub(crate) async fn send(sink: &mut dyn Sink, batch: &[SinkRecord]) -> Vec<(usize, String)> {
     let outcome = sink.send(batch).await;
-    assert_eq!((outcome.settled, outcome.error), (batch.len(), None));
-    outcome.rejected
+    assert_eq!((outcome.settled(), failure(&outcome)), (batch.len(), None));
+    outcome.rejected()
 }
 
 /// Retries until a batch is settled, and returns the rejections.
 pub(crate) async fn send_with_retries(sink: &mut dyn Sink, batch: &[SinkRecord]) -> Vec<(usize, String)> {
-    let (began, mut settled, mut rejected) = (Instant::now(), 0, Vec::new());
+    let (began, mut total) = (Instant::now(), BatchOutcome::default());
+    total.records.resize(batch.len(), RecordOutcome::Unsettled);
     loop {
-        let outcome = sink.send(&batch[settled..]).await;
-        rejected.extend(outcome.rejected.into_iter().map(|(position, reason)| (settled + position, reason)));
-        settled += outcome.settled;
-        if settled == batch.len() {
-            return rejected;
+        let (positions, unsettled): (Vec<usize>, Vec<_>) =
+            batch.iter().cloned().enumerate().filter(|(position, _)| !total.records[*position].is_settled()).unzip();
+        let outcome = sink.send(&unsettled).await;
+        positions.into_iter().zip(&outcome.records).for_each(|(position, one)| total.records[position] = one.clone());
+        if total.settled() == batch.len() {
+            return total.rejected();
         }
-        assert!(began.elapsed() < DEADLINE, "{:?}", outcome.error);
+        assert!(began.elapsed() < DEADLINE, "{:?}", failure(&outcome));
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }
@@ -132,8 +145,8 @@ pub(crate) fn assert_rejected(rejected: &[(usize, String)], expected: &[(usize, 
 /// Asserts that sending fails promptly without settling anything.
 pub(crate) async fn assert_outage(sink: &mut dyn Sink, batch: &[SinkRecord], phrase: &str) {
     let outcome = tokio::time::timeout(PROMPTLY, sink.send(batch)).await.unwrap();
-    assert_eq!((outcome.settled, &outcome.rejected), (0, &Vec::new()), "expected {phrase}");
-    assert_message(&outcome.error.unwrap().message, phrase);
+    assert_eq!((outcome.settled(), outcome.rejected()), (0, Vec::new()), "expected {phrase}");
+    assert_message(failure(&outcome).unwrap(), phrase);
 }
 
 /// Asserts that both calls of a sink explain why it cannot connect.

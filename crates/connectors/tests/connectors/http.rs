@@ -7,7 +7,7 @@ use fixtures::{
     Certificates, assert_waits, closed_port, context, delivered, invalid, message, numbered, record, rejected, settings,
 };
 use rollcall_connectors::{Context, http};
-use rollcall_contracts::integration::{HttpSinkSettings, Sink, TargetSettings as _};
+use rollcall_contracts::integration::{HttpSinkSettings, RecordOutcome, Sink, TargetSettings as _};
 use serde_json::{Value, json};
 use server::{Request, SILENCE, Server};
 use std::{
@@ -93,7 +93,7 @@ async fn a_client_cannot_inject_headers_or_attributes() {
     message(&mut batch[1]).properties.content_type = Some("application/CloudEvents+json".into());
     message(&mut batch[2]).properties.user = vec![("large".into(), "x".repeat(40_000))];
     let outcome = sink(&server, json!({})).send(&batch).await;
-    assert_eq!((outcome.settled, rejected(&outcome)), (3, vec![2]));
+    assert_eq!((outcome.settled(), rejected(&outcome)), (3, vec![2]));
     let requests = server.take_requests();
     assert_eq!(requests[0].headers["ce-subject"], "%C3%A9%20%25%0D%0Ax-injected:%201");
     for request in requests {
@@ -134,7 +134,9 @@ async fn temporary_statuses_make_records_wait_in_every_mode() {
         let server = responding(status).await;
         for mode in ["binary", "batch"] {
             assert_waits(&sink(&server, json!({"mode": mode})).send(&numbered("", 3)).await, reason);
-            assert_eq!(server.take_requests().len(), 1);
+            // A response that may be about one record is followed by a request with the first record alone.
+            let is_split = mode == "batch" && matches!(status, "403 X" | "404 X" | "500 X");
+            assert_eq!(server.take_requests().len(), 1 + usize::from(is_split));
         }
     }
 }
@@ -164,8 +166,8 @@ async fn retry_after_is_read_as_seconds_or_as_a_date() {
 async fn a_client_error_rejects_only_its_record() {
     let server = Server::start(|request| if request.body == b"1" { "400 X" } else { "200 OK" }.to_owned()).await;
     let outcome = sink(&server, json!({})).send(&numbered("", 3)).await;
-    assert_eq!((outcome.settled, rejected(&outcome), &outcome.error), (3, vec![1], &None));
-    assert!(outcome.rejected[0].1.ends_with("returned 400 Bad Request"));
+    assert_eq!((outcome.settled(), rejected(&outcome), &outcome.error), (3, vec![1], &None));
+    assert!(outcome.rejected()[0].1.ends_with("returned 400 Bad Request"));
     assert_eq!(server.take_bodies(), ["0", "1", "2"]);
 }
 
@@ -181,7 +183,7 @@ async fn a_rejected_batch_is_split_until_the_bad_records_are_alone() {
     };
     let server = Server::start(move |request| status(request).to_owned()).await;
     let outcome = sink(&server, json!({"mode": "batch"})).send(&numbered("", 100)).await;
-    assert_eq!((outcome.settled, rejected(&outcome), &outcome.error), (100, vec![0, 37], &None));
+    assert_eq!((outcome.settled(), rejected(&outcome), &outcome.error), (100, vec![0, 37], &None));
     let requests = server.take_requests();
     let accepted: Vec<u64> = requests.iter().filter(|request| status(request) == "200 OK").flat_map(numbers).collect();
     assert_eq!(accepted, (1..100).filter(|number| *number != 37).collect::<Vec<_>>());
@@ -199,12 +201,28 @@ async fn a_stalled_key_keeps_its_order_and_other_keys_are_not_sent_twice() {
     let batch: Vec<_> = payloads.map(|(number, payload)| record(number, "", &payload[..1], payload)).collect();
     let mut sink = sink(&server, json!({"timeout_ms": 1500}));
     let outcome = sink.send(&batch).await;
-    assert!(outcome.settled == 1 && outcome.error.unwrap().message.starts_with("no response"));
+    assert!(outcome.settled() == 1 && outcome.error.unwrap().message.starts_with("no response"));
     let mut bodies = server.take_bodies();
     bodies.sort();
     assert_eq!(bodies, ["a0", "a1", "b0", "b1"]);
-    assert_eq!(sink.send(&batch[1..]).await, delivered(4));
+    assert!(matches!(outcome.records[1], RecordOutcome::Unavailable(_)));
+    assert_eq!(outcome.records[2..], [RecordOutcome::Delivered, RecordOutcome::Unsettled, RecordOutcome::Delivered]);
+    assert_eq!(sink.send(&[batch[1].clone(), batch[3].clone()]).await, delivered(2));
     assert_eq!(server.take_bodies(), ["a1", "a2"]);
+}
+
+#[tokio::test]
+async fn a_server_error_for_one_record_stops_only_its_key_in_every_mode() {
+    use RecordOutcome::{Delivered, Refused, Unsettled};
+    let server =
+        Server::start(|request| if request.text().contains("a!") { "500 X" } else { "200 OK" }.to_owned()).await;
+    let payloads = (0..).zip(["a0", "a!", "b0", "a2", "b1"]);
+    let batch: Vec<_> = payloads.map(|(number, payload)| record(number, "", &payload[..1], payload)).collect();
+    for mode in ["binary", "structured", "batch"] {
+        let outcome = sink(&server, json!({"mode": mode})).send(&batch).await;
+        assert!(matches!(outcome.records[..], [Delivered, Refused(_), Delivered, Unsettled, Delivered]), "{outcome:?}");
+        assert_eq!(outcome.error, None);
+    }
 }
 
 #[tokio::test]

@@ -11,6 +11,18 @@ pub const VIA_PROPERTY: &str = "rollcall-via";
 /// The prefixes of the headers that describe a record. A user property with such a name is renamed.
 const RESERVED_PREFIXES: [&str; 2] = ["mqtt-", "rollcall-"];
 
+/// The typical size of the headers that describe a record.
+const ENVELOPE_BYTES: usize = 256;
+/// The lowest rate at which a record of any size is sent without a timeout.
+const BYTES_PER_SECOND_MIN: usize = 4 << 10;
+
+/// Returns the timeout for a wait that includes a transfer. It allows for the largest record only: a batch that takes
+/// too long can be split, but a record cannot.
+#[must_use]
+pub fn transfer_timeout(base: Duration, largest_record_bytes: usize) -> Duration {
+    base + Duration::from_secs((largest_record_bytes / BYTES_PER_SECOND_MIN) as u64)
+}
+
 /// Why an external system cannot be used at the moment. The caller retries with backoff.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message}")]
@@ -43,6 +55,17 @@ pub struct SinkRecord {
 }
 
 impl SinkRecord {
+    /// Estimates the number of bytes that sending the record takes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        let (message, properties) = (&self.record.message, &self.record.message.properties);
+        let user = properties.user.iter().flat_map(|(name, value)| [name, value]);
+        let optional = properties.content_type.iter().chain(&properties.response_topic);
+        let texts = [&self.topic, &self.key, &message.topic].into_iter().chain(user).chain(optional);
+        let binary = message.payload.len() + properties.correlation_data.as_ref().map_or(0, Vec::len);
+        ENVELOPE_BYTES + binary + texts.map(String::len).sum::<usize>()
+    }
+
     /// Returns the fields of the envelope, followed by the user properties and this sink's [`VIA_PROPERTY`]. Names may
     /// repeat. Clients control the values, and the names of user properties.
     #[must_use]
@@ -76,19 +99,62 @@ impl SinkRecord {
     }
 }
 
-/// The result of sending a batch.
+/// The result of sending one record. The texts are for operators, and must not contain a secret.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum RecordOutcome {
+    /// It was not sent, or has no response. It is sent again.
+    #[default]
+    Unsettled,
+    Delivered,
+    /// No retry can deliver it. It becomes a dead letter.
+    Rejected(String),
+    /// The target responded to this record with an error that may pass. Only the records with its topic and key wait.
+    /// It becomes a dead letter if it keeps failing while the target accepts others.
+    Refused(String),
+    /// A part of the target is down, such as the record's partition. Only the records with its topic and key wait. It
+    /// never becomes a dead letter.
+    Unavailable(String),
+}
+
+impl RecordOutcome {
+    /// Returns true if the record is not sent again.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        matches!(self, RecordOutcome::Delivered | RecordOutcome::Rejected(_))
+    }
+}
+
+/// The result of sending a batch. It must have an error, or an outcome for at least one record.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct BatchOutcome {
-    /// The number of records at the start of the batch that the target has either acknowledged or rejected permanently.
-    /// The others are sent again.
-    pub settled: usize,
-    /// The positions below `settled` of the records that can never be delivered, ascending, with the reason.
-    pub rejected: Vec<(usize, String)>,
-    /// Why the rest was not settled. If it is `None`, the rest is sent again at once, and `settled` must not be 0.
+    /// By position in the batch. Records beyond its end are unsettled.
+    pub records: Vec<RecordOutcome>,
+    /// Set if the whole target failed or timed out. The caller backs off, and sends a smaller batch next.
     pub error: Option<ConnectorError>,
 }
 
 impl BatchOutcome {
+    #[must_use]
+    pub fn delivered(count: usize) -> Self {
+        BatchOutcome { records: vec![RecordOutcome::Delivered; count], error: None }
+    }
+
+    /// Returns the number of settled records at the start of the batch.
+    #[must_use]
+    pub fn settled(&self) -> usize {
+        self.records.iter().take_while(|outcome| outcome.is_settled()).count()
+    }
+
+    /// Returns the positions of the rejected records, with the reasons.
+    #[must_use]
+    pub fn rejected(&self) -> Vec<(usize, String)> {
+        let rejected = self.records.iter().enumerate().filter_map(|(position, outcome)| match outcome {
+            RecordOutcome::Rejected(reason) => Some((position, reason.clone())),
+            _ => None,
+        });
+        rejected.collect()
+    }
+
     /// Returns the outcome of a batch of which nothing was settled.
     #[must_use]
     pub fn failed(error: ConnectorError) -> Self {

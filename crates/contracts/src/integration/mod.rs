@@ -17,7 +17,8 @@ pub use admin::{
     TraceEvent, TraceStep,
 };
 pub use connector::{
-    BatchOutcome, ConnectorError, Sink, SinkRecord, Source, SourceOptions, SourceRecord, SourceReport, VIA_PROPERTY,
+    BatchOutcome, ConnectorError, RecordOutcome, Sink, SinkRecord, Source, SourceOptions, SourceRecord, SourceReport,
+    VIA_PROPERTY, transfer_timeout,
 };
 pub use credentials::{Secret, TlsSettings};
 pub use record::{DeadLetter, decode_record, encode_record};

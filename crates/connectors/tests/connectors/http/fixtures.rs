@@ -63,18 +63,18 @@ pub(crate) fn message(record: &mut SinkRecord) -> &mut Message {
 }
 
 pub(crate) fn delivered(settled: usize) -> BatchOutcome {
-    BatchOutcome { settled, ..BatchOutcome::default() }
+    BatchOutcome::delivered(settled)
 }
 
 pub(crate) fn rejected(outcome: &BatchOutcome) -> Vec<usize> {
-    outcome.rejected.iter().map(|(index, _)| *index).collect()
+    outcome.rejected().iter().map(|(index, _)| *index).collect()
 }
 
 /// Asserts that all records must wait, for the given reason.
 #[track_caller]
 pub(crate) fn assert_waits(outcome: &BatchOutcome, reason: &str) {
-    let message = outcome.error.as_ref().map_or("", |error| &error.message);
-    assert!(outcome.settled == 0 && outcome.rejected.is_empty() && message.contains(reason), "{outcome:?}");
+    let message = crate::batches::failure(outcome).unwrap_or_default();
+    assert!(outcome.settled() == 0 && outcome.rejected().is_empty() && message.contains(reason), "{outcome:?}");
     assert!(!message.contains("hunter2"), "{message}");
 }
 
