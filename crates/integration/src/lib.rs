@@ -3,13 +3,14 @@
 //! The leader of an inbox group does this work for that group, once per Raft term and on threads of its own. All progress
 //! is in the group's replicated state, so the next leader continues from there. The broker fills the spools.
 //!
-//! Start reading at [`Integration`], then `sink.rs`.
+//! Start reading at [`Integration`], then `sink/mod.rs`.
 
 #![forbid(unsafe_code)]
 
 mod admin;
 mod alarms;
 mod backoff;
+mod clock;
 mod feeds;
 mod group;
 mod leader;
@@ -20,6 +21,8 @@ mod source;
 mod supervisor;
 
 pub use alarms::IntegrationAlarms;
+pub use clock::Clock;
+pub use sink::{MemoryLog, SinkLog, deliver};
 pub use supervisor::{CatchUp, Integration, IntegrationConfig};
 
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,0 +1,92 @@
+//! What the sink loop needs from its inbox group, and the implementation on Raft.
+
+use crate::leader::GroupLeader;
+use async_trait::async_trait;
+use rollcall_inbox::{Advance, Health, Spool, SpoolChange, SpoolId};
+use rollcall_raft::AppliedPosition;
+use rollcall_types::{EncodedRecord, InboxGroup};
+use std::{io, time::Duration};
+use tokio::{sync::watch, time::Instant};
+
+/// After this time without a commit, the leadership is confirmed before a send. A node that was paused or cut off thus
+/// does not send old records after its successor's newer ones.
+const CONFIRMATION_VALIDITY: Duration = Duration::from_secs(1);
+
+/// One sink's spool in one inbox group, during one term of its leader. After the term, a call may never return.
+#[async_trait]
+pub trait SinkLog: Send {
+    /// Returns the cluster id and the group.
+    fn origin(&self) -> (&str, InboxGroup);
+
+    /// Returns the current state of the spool.
+    fn observe(&mut self) -> Spool;
+
+    /// Returns when the state may differ from the one last observed. Safe to cancel.
+    async fn changed(&mut self);
+
+    /// Reads at least one record from an offset before the tail, unless the records were removed meanwhile.
+    async fn read(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>>;
+
+    /// Returns only if this node still leads the group.
+    async fn confirm(&mut self);
+
+    /// Returns when the change is applied. It has no effect if the head has moved.
+    async fn advance(&mut self, advance: Advance);
+
+    /// Stores the health if it has changed.
+    async fn report(&mut self, health: Health);
+}
+
+pub(crate) struct ReplicatedLog {
+    leader: GroupLeader,
+    id: SpoolId,
+    changes: watch::Receiver<AppliedPosition>,
+    confirmed_at: Instant,
+}
+
+impl ReplicatedLog {
+    pub(crate) fn new(leader: GroupLeader, id: SpoolId) -> Self {
+        ReplicatedLog { changes: leader.watch(), leader, id, confirmed_at: Instant::now() }
+    }
+}
+
+#[async_trait]
+impl SinkLog for ReplicatedLog {
+    fn origin(&self) -> (&str, InboxGroup) {
+        (&self.leader.node.config.cluster_id, self.leader.group)
+    }
+
+    fn observe(&mut self) -> Spool {
+        self.changes.mark_unchanged();
+        self.leader.spool(&self.id)
+    }
+
+    async fn changed(&mut self) {
+        if self.changes.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    async fn read(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>> {
+        self.leader.read(spool, offset, bytes_max).await
+    }
+
+    async fn confirm(&mut self) {
+        if self.confirmed_at.elapsed() > CONFIRMATION_VALIDITY {
+            let began = Instant::now();
+            self.leader.confirm().await;
+            self.confirmed_at = began;
+        }
+        self.leader.stop_if_deposed().await;
+    }
+
+    async fn advance(&mut self, advance: Advance) {
+        let began = Instant::now();
+        self.leader.change(SpoolChange::Advance(advance)).await;
+        self.confirmed_at = began;
+    }
+
+    async fn report(&mut self, health: Health) {
+        self.leader.report(&self.id, health).await;
+    }
+}

@@ -1,0 +1,119 @@
+//! A sink's spool in memory, on the inbox state machine. Simulations and tests of connectors run the sink loop on it.
+
+use super::log::SinkLog;
+use async_trait::async_trait;
+use rollcall_contracts::integration::{DeadLetter, encode_record};
+use rollcall_inbox::{
+    Advance, Command, Export, Health, InboxMaintenance, InboxState, Spool, SpoolChange, SpoolId, Step,
+};
+use rollcall_types::{ClusterTime, EncodedRecord, InboxGroup, LogIndex, PartitionId, Record};
+use std::{collections::BTreeMap, io, sync::Arc};
+use tokio::sync::watch;
+
+#[derive(Default)]
+struct Replica {
+    state: InboxState,
+    index: u64,
+    /// By spool number and offset.
+    records: BTreeMap<(u64, u64), Arc<EncodedRecord>>,
+}
+
+impl Replica {
+    fn spool(&self, id: &SpoolId) -> Spool {
+        self.state.spools().all().get(id).cloned().unwrap_or_default()
+    }
+
+    fn read(&self, spool: &Spool, offset: u64, bytes_max: usize) -> Vec<EncodedRecord> {
+        let end = spool.tail.offset.min(offset.saturating_add(bytes_max.max(1) as u64));
+        let records = self.records.range((spool.number, offset)..(spool.number, end));
+        records.map(|(_, record)| EncodedRecord::clone(record)).collect()
+    }
+}
+
+/// Clones share the spool.
+#[derive(Clone)]
+pub struct MemoryLog {
+    name: Arc<str>,
+    replica: watch::Sender<Replica>,
+    changes: watch::Receiver<Replica>,
+}
+
+impl MemoryLog {
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        let (replica, changes) = watch::channel(Replica::default());
+        MemoryLog { name: name.into(), replica, changes }
+    }
+
+    pub fn append(&self, record: &Record) {
+        let (unix_ms, record) = (record.id.unix_ms(), Arc::new(encode_record(record)));
+        let exports = vec![Export { record, unix_ms, spools: vec![self.id()], dropped: Vec::new() }];
+        self.apply(SpoolChange::Feed { partition: PartitionId(0), after: None, through: None, exports });
+    }
+
+    #[must_use]
+    pub fn spool(&self) -> Spool {
+        self.replica.borrow().spool(&self.id())
+    }
+
+    #[must_use]
+    pub fn dead_letters(&self) -> Vec<DeadLetter> {
+        let replica = self.replica.borrow();
+        let spool = replica.spool(&SpoolId::DeadLetters(self.name.clone()));
+        replica.read(&spool, spool.head.offset, usize::MAX).iter().filter_map(DeadLetter::decode).collect()
+    }
+
+    /// Returns when no record is pending.
+    pub async fn drained(&self) {
+        let mut log = self.clone();
+        while log.observe().pending_records() > 0 {
+            log.changed().await;
+        }
+    }
+
+    fn id(&self) -> SpoolId {
+        SpoolId::Sink(self.name.clone())
+    }
+
+    fn apply(&self, change: SpoolChange) {
+        let steps = vec![Step::Maintenance(InboxMaintenance::Spool(Box::new(change)))];
+        self.replica.send_modify(|Replica { state, index, records }| {
+            *index += 1;
+            drop(state.apply(LogIndex(*index), &Command { now: ClusterTime::default(), steps }));
+            records.extend(state.spool_appends().iter().map(|one| ((one.number, one.offset), one.record.clone())));
+        });
+    }
+}
+
+#[async_trait]
+impl SinkLog for MemoryLog {
+    fn origin(&self) -> (&str, InboxGroup) {
+        ("cluster", InboxGroup(0))
+    }
+
+    fn observe(&mut self) -> Spool {
+        self.changes.mark_unchanged();
+        self.spool()
+    }
+
+    async fn changed(&mut self) {
+        // It cannot fail, because `self` holds a sender.
+        let _ = self.changes.changed().await;
+    }
+
+    async fn read(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>> {
+        Ok(self.replica.borrow().read(spool, offset, bytes_max))
+    }
+
+    async fn confirm(&mut self) {}
+
+    async fn advance(&mut self, advance: Advance) {
+        self.apply(SpoolChange::Advance(advance));
+    }
+
+    async fn report(&mut self, health: Health) {
+        if self.spool().health != health {
+            self.apply(SpoolChange::Report { spool: self.id(), health, published: 0, dropped: 0 });
+        }
+    }
+}
