@@ -1,5 +1,6 @@
 //! Rules, sinks, sources and the history.
 
+mod conformance;
 mod history;
 mod outages;
 mod proxy;

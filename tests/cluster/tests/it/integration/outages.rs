@@ -102,7 +102,7 @@ fn run_sink(cluster: &mut Cluster, target: &mut dyn Target) {
 fn assert_complete_and_ordered(stored: Vec<Stored>, resends: &BTreeMap<String, Resends>, per_key: u64) {
     let (total, mut by_identity) = (stored.len(), HashMap::new());
     let mut seen: BTreeMap<String, (BTreeSet<u64>, u64)> = BTreeMap::new();
-    for Stored { key, number, identity } in stored {
+    for Stored { key, number, identity, .. } in stored {
         if let Some(first) = by_identity.insert(identity, (key.clone(), number)) {
             assert_eq!(first, (key, number), "two records have the same sequence number");
             continue;

@@ -1,16 +1,39 @@
-//! A TCP proxy that can silently discard everything, as a network that drops packets does.
+//! A TCP proxy that can limit the bandwidth, or silently discard everything, as a network that drops packets does.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::{Duration, Instant};
+
+/// On a limited link, connections take turns with this many bytes.
+const CHUNK_BYTES: usize = 4_096;
 
 #[derive(Default)]
 struct Shared {
     is_silent: AtomicBool,
     is_stopped: AtomicBool,
     streams: Mutex<Vec<TcpStream>>,
+    bytes_per_second: AtomicU64,
+    transferred: AtomicU64,
+    /// For each direction, when the link is free again.
+    busy_until: [Mutex<Option<Instant>>; 2],
+}
+
+impl Shared {
+    /// Waits for as long as the link needs to carry these bytes.
+    fn carry(&self, direction: usize, bytes: u64) {
+        self.transferred.fetch_add(bytes, Ordering::SeqCst);
+        let Some(micros) = (bytes * 1_000_000).checked_div(self.bytes_per_second.load(Ordering::SeqCst)) else {
+            return;
+        };
+        let (mut busy_until, now) = (self.busy_until[direction].lock().unwrap(), Instant::now());
+        let end = busy_until.unwrap_or(now).max(now) + Duration::from_micros(micros);
+        *busy_until = Some(end);
+        drop(busy_until);
+        thread::sleep(end - now);
+    }
 }
 
 pub(super) struct Proxy {
@@ -25,14 +48,24 @@ impl Proxy {
         thread::spawn(move || {
             for client in listener.incoming().flatten().take_while(|_| !shared.is_stopped.load(Ordering::SeqCst)) {
                 let Ok(server) = TcpStream::connect(&target) else { continue };
-                for (from, to) in [(&client, &server), (&server, &client)] {
+                for (direction, from, to) in [(0, &client, &server), (1, &server, &client)] {
                     let (from, to, shared) = (from.try_clone().unwrap(), to.try_clone().unwrap(), shared.clone());
-                    thread::spawn(move || copy(from, to, &shared));
+                    thread::spawn(move || copy(from, to, direction, &shared));
                 }
                 shared.streams.lock().unwrap().extend([client, server]);
             }
         });
         proxy
+    }
+
+    /// Limits each direction, for all connections together. 0 is no limit.
+    pub(super) fn set_rate(&self, bytes_per_second: u64) {
+        self.shared.bytes_per_second.store(bytes_per_second, Ordering::SeqCst);
+    }
+
+    /// Returns the bytes that were forwarded in both directions.
+    pub(super) fn transferred(&self) -> u64 {
+        self.shared.transferred.load(Ordering::SeqCst)
     }
 
     /// The end of a silence closes all connections, because bytes are missing from them.
@@ -52,12 +85,16 @@ impl Drop for Proxy {
     }
 }
 
-fn copy(mut from: TcpStream, mut to: TcpStream, shared: &Shared) {
+fn copy(mut from: TcpStream, mut to: TcpStream, direction: usize, shared: &Shared) {
     let (mut buffer, mut has_lost_bytes) = (vec![0; 64 << 10], false);
     let _ = to.set_nodelay(true);
     while let Ok(length @ 1..) = from.read(&mut buffer) {
         has_lost_bytes |= shared.is_silent.load(Ordering::SeqCst);
-        if !has_lost_bytes && to.write_all(&buffer[..length]).is_err() {
+        let forward = |chunk: &[u8]| {
+            shared.carry(direction, chunk.len() as u64);
+            to.write_all(chunk)
+        };
+        if !has_lost_bytes && buffer[..length].chunks(CHUNK_BYTES).try_for_each(forward).is_err() {
             break;
         }
     }

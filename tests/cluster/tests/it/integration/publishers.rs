@@ -15,8 +15,8 @@ pub(super) fn payload(key: &str, number: u64) -> Vec<u8> {
 }
 
 pub(super) fn parse(payload: &[u8]) -> (String, u64) {
-    let (key, number) = str::from_utf8(payload).unwrap().trim_end().split_once(' ').unwrap();
-    (key.to_owned(), number.parse().unwrap())
+    let mut words = payload.split(|byte| *byte == b' ').map(|word| str::from_utf8(word).unwrap());
+    (words.next().unwrap().to_owned(), words.next().unwrap().parse().unwrap())
 }
 
 /// Lets a test pace its publishers, so that each fault happens while they publish.

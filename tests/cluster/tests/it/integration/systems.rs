@@ -11,29 +11,47 @@ use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command};
 use tempfile::TempDir;
 
+/// Every system rejects a larger record.
+pub(super) const RECORD_BYTES_MAX: usize = 2_200_000;
+
 /// A record as the target stored it.
 pub(super) struct Stored {
     pub(super) key: String,
     pub(super) number: u64,
     /// The stream and the sequence number, by which a consumer recognises a duplicate.
     pub(super) identity: String,
+    /// The publisher that the headers name, if the connector sends it.
+    pub(super) client_id: Option<String>,
 }
 
 impl Stored {
-    fn new(payload: &[u8], stream: &str, sequence: &str) -> Self {
+    fn new(payload: &[u8], stream: &str, sequence: &str, client_id: Option<&str>) -> Self {
         let (key, number) = publishers::parse(payload);
-        Stored { key, number, identity: format!("{stream}/{sequence}") }
+        Stored { key, number, identity: format!("{stream}/{sequence}"), client_id: client_id.map(str::to_owned) }
     }
 
     fn from_record(record: &StoredRecord) -> Self {
         let header = |name| record.header(name).unwrap();
-        Stored::new(record.value.as_ref().unwrap(), header("rollcall-stream"), header("rollcall-sequence"))
+        Stored::new(
+            record.value.as_ref().unwrap(),
+            header("rollcall-stream"),
+            header("rollcall-sequence"),
+            Some(header("mqtt-client-id")),
+        )
     }
 }
 
 pub(super) trait Target {
     fn sink(&self) -> Value;
-    fn set_silent(&mut self, is_silent: bool);
+    /// Returns a sink whose records [`Self::read`] returns whatever their MQTT topic is.
+    fn event_sink(&self) -> Value {
+        self.sink()
+    }
+    /// Returns the link through which sinks and sources connect.
+    fn link(&self) -> &Proxy;
+    fn set_silent(&mut self, is_silent: bool) {
+        self.link().set_silent(is_silent);
+    }
     fn restart(&mut self);
     /// Returns all records of the sink. Those with the same key are in the order in which they were stored.
     fn read(&mut self) -> Vec<Stored>;
@@ -42,15 +60,28 @@ pub(super) trait Target {
 pub(super) trait Origin: Target {
     fn source(&self) -> Value;
     /// Writes numbered messages for the source.
-    fn produce(&mut self, messages: &[(String, u64)]);
+    fn produce(&mut self, messages: &[(String, u64)]) {
+        let payloads = messages.iter().map(|(key, number)| (key.clone(), publishers::payload(key, *number)));
+        self.produce_keyed(&payloads.collect::<Vec<_>>());
+    }
+    /// Returns a source that publishes the messages of [`Self::produce_keyed`] to `in/KEY`.
+    fn keyed_source(&self) -> Value {
+        with_field(self.source(), "topic", json!("in/${key}"))
+    }
+    fn produce_keyed(&mut self, messages: &[(String, Vec<u8>)]);
+}
+
+fn with_field(mut settings: Value, name: &str, value: Value) -> Value {
+    settings[name] = value;
+    settings
 }
 
 fn loopback() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").unwrap()
 }
 
-fn records(messages: &[(String, u64)]) -> Vec<StoredRecord> {
-    messages.iter().map(|(key, number)| StoredRecord::new(key.as_str(), publishers::payload(key, *number))).collect()
+fn records(messages: &[(String, Vec<u8>)]) -> Vec<StoredRecord> {
+    messages.iter().map(|(key, payload)| StoredRecord::new(key.as_str(), payload.clone())).collect()
 }
 
 pub(super) struct ProxiedKafka {
@@ -75,8 +106,8 @@ impl Target for ProxiedKafka {
         json!({"type": "kafka", "bootstrap_servers": [self.proxy.address], "topic": "out"})
     }
 
-    fn set_silent(&mut self, is_silent: bool) {
-        self.proxy.set_silent(is_silent);
+    fn link(&self) -> &Proxy {
+        &self.proxy
     }
 
     fn restart(&mut self) {
@@ -95,7 +126,7 @@ impl Origin for ProxiedKafka {
         json!({"type": "kafka", "bootstrap_servers": [self.proxy.address], "topics": ["in"]})
     }
 
-    fn produce(&mut self, messages: &[(String, u64)]) {
+    fn produce_keyed(&mut self, messages: &[(String, Vec<u8>)]) {
         self.server.produce("in", &records(messages));
     }
 }
@@ -119,8 +150,8 @@ impl Target for ProxiedRocketMq {
         json!({"type": "rocketmq", "endpoint": self.proxy.address, "topic": "out"})
     }
 
-    fn set_silent(&mut self, is_silent: bool) {
-        self.proxy.set_silent(is_silent);
+    fn link(&self) -> &Proxy {
+        &self.proxy
     }
 
     fn restart(&mut self) {
@@ -137,38 +168,54 @@ impl Origin for ProxiedRocketMq {
         json!({"type": "rocketmq", "endpoint": self.proxy.address, "topics": ["in"], "consumer_group": "rollcall"})
     }
 
-    fn produce(&mut self, messages: &[(String, u64)]) {
+    fn produce_keyed(&mut self, messages: &[(String, Vec<u8>)]) {
         self.server.produce("in", &records(messages));
     }
 }
 
-pub(super) struct Endpoint(HttpTarget);
+pub(super) struct Endpoint {
+    proxy: Proxy,
+    server: HttpTarget,
+}
 
 impl Endpoint {
     pub(super) fn start() -> Self {
-        Endpoint(http_target())
+        let server = http_target();
+        server.respond_with(|request| Some(if request.body.len() > RECORD_BYTES_MAX { 413 } else { 200 }));
+        Endpoint { proxy: Proxy::start(loopback(), server.address.to_string()), server }
     }
 }
 
 impl Target for Endpoint {
     fn sink(&self) -> Value {
-        json!({"type": "http", "url": self.0.url(), "timeout_ms": 2_000})
+        json!({"type": "http", "url": format!("http://{}/", self.proxy.address), "timeout_ms": 2_000})
+    }
+
+    fn link(&self) -> &Proxy {
+        &self.proxy
     }
 
     fn set_silent(&mut self, is_silent: bool) {
-        self.0.respond_with(move |_| (!is_silent).then_some(200));
+        self.server.respond_with(move |_| (!is_silent).then_some(200));
     }
 
     /// Fails for a while, as a service behind a load balancer does.
     fn restart(&mut self) {
         let mut statuses = [500, 200, 500, 429, 200, 429, 500].into_iter();
-        self.0.respond_with(move |_| statuses.next().or(Some(200)));
+        self.server.respond_with(move |_| statuses.next().or(Some(200)));
     }
 
     fn read(&mut self) -> Vec<Stored> {
-        let all = self.0.take_accepted().into_iter();
-        all.map(|one| Stored::new(&one.body, &one.headers["ce-rollcallstream"], &one.headers["ce-rollcallsequence"]))
-            .collect()
+        let all = self.server.take_accepted().into_iter();
+        all.map(|one| {
+            Stored::new(
+                &one.body,
+                &one.headers["ce-rollcallstream"],
+                &one.headers["ce-rollcallsequence"],
+                Some(&one.headers["ce-mqttclientid"]),
+            )
+        })
+        .collect()
     }
 }
 
@@ -185,7 +232,7 @@ impl Mosquitto {
         let (folder, address) = (tempfile::tempdir().unwrap(), SocketAddr::from(([127, 0, 0, 1], ports::free())));
         let config = format!(
             "listener {} 127.0.0.1\nallow_anonymous true\nlog_type error\nuser root\nset_tcp_nodelay true\nmax_queued_messages 0\n\
-             persistence true\npersistence_location {}/\n",
+             max_packet_size {RECORD_BYTES_MAX}\npersistence true\npersistence_location {}/\n",
             address.port(),
             folder.path().display()
         );
@@ -222,8 +269,12 @@ impl Target for Mosquitto {
         json!({"type": "mqtt", "url": format!("mqtt://{}", self.proxy.address), "timeout_ms": 2_000})
     }
 
-    fn set_silent(&mut self, is_silent: bool) {
-        self.proxy.set_silent(is_silent);
+    fn link(&self) -> &Proxy {
+        &self.proxy
+    }
+
+    fn event_sink(&self) -> Value {
+        with_field(self.sink(), "topic", json!("out"))
     }
 
     /// Mosquitto stores its queues only when it stops in order.
@@ -243,11 +294,12 @@ impl Target for Mosquitto {
             collector.answer(&packet).unwrap();
             let message = Publish::read(Version::V5, packet.first, &packet.body).unwrap();
             if message.payload.is_empty() {
+                collector.disconnect().unwrap();
                 return all;
             }
             let user = properties::user_pairs(&message.properties);
             let property = |name| user.iter().find(|(key, _)| *key == name).unwrap().1;
-            all.push(Stored::new(&message.payload, property("rollcall-stream"), property("rollcall-sequence")));
+            all.push(Stored::new(&message.payload, property("rollcall-stream"), property("rollcall-sequence"), None));
         }
     }
 }
@@ -255,6 +307,17 @@ impl Target for Mosquitto {
 impl Origin for Mosquitto {
     fn source(&self) -> Value {
         json!({"type": "mqtt", "url": format!("mqtt://{}", self.proxy.address), "filters": ["in"], "timeout_ms": 2_000})
+    }
+
+    fn keyed_source(&self) -> Value {
+        with_field(self.source(), "filters", json!(["in/#"]))
+    }
+
+    fn produce_keyed(&mut self, messages: &[(String, Vec<u8>)]) {
+        let mut producer = self.connect("producer");
+        for (key, payload) in messages {
+            assert_eq!(producer.publish_acknowledged(&format!("in/{key}"), payload, false), Ok(0));
+        }
     }
 
     fn produce(&mut self, messages: &[(String, u64)]) {
