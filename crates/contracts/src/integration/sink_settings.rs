@@ -132,7 +132,12 @@ impl SinkSettings {
     }
 
     pub(crate) fn compile(&self) -> Result<CompiledSink, InvalidResource> {
-        let (target, endpoint) = self.decode_target()?;
+        let (mut target, endpoint) = self.decode_target()?;
+        if let SinkTarget::Kafka(KafkaSinkSettings { fixed_topic, .. })
+        | SinkTarget::RocketMq(RocketMqSinkSettings { fixed_topic, .. }) = &mut target
+        {
+            *fixed_topic = self.topic.clone().filter(|topic| !topic.contains("${"));
+        }
         super::validate_remark(&self.remark)?;
         if self.spool_bytes_max < SPOOL_BYTES_MIN {
             return Err(InvalidResource::new("spool_bytes_max", format_args!("must be at least {SPOOL_BYTES_MIN}")));

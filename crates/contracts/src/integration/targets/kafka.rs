@@ -33,7 +33,7 @@ pub enum KafkaCompression {
     Lz4,
 }
 
-/// Where a consumer group starts in a partition for which it has no offset.
+/// Where a source starts in a topic that it reads for the first time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum KafkaStartFrom {
@@ -56,6 +56,11 @@ pub struct KafkaSinkSettings {
     pub sasl_mechanism: KafkaSaslMechanism,
     #[serde(default)]
     pub compression: KafkaCompression,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_partitions: Option<u32>,
+    /// The sink's topic if it has no variables. Set when the sink is compiled.
+    #[serde(skip)]
+    pub fixed_topic: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -151,10 +156,17 @@ impl TargetSettings for KafkaSinkSettings {
             "description": "The compression of record batches.",
             "type": "string", "enum": ["none", "gzip", "snappy", "lz4"], "default": "none",
         });
+        schema["key_partitions"] = json!({
+            "description": "Spreads the keys over only this many partitions, so that added partitions move no key.",
+            "type": ["integer", "null"], "minimum": 1,
+        });
         schema
     }
 
     fn validate(&self) -> Result<(), InvalidResource> {
+        if self.key_partitions == Some(0) {
+            return Err(InvalidResource::new("key_partitions", "must be at least 1"));
+        }
         self.connection().validate()
     }
 
@@ -188,7 +200,7 @@ impl TargetSettings for KafkaSourceSettings {
             "type": ["string", "null"],
         });
         schema["start_from"] = json!({
-            "description": "Where to start in a partition for which the group has no offset.",
+            "description": "Where to start in a topic that the source reads for the first time.",
             "type": "string", "enum": ["earliest", "latest"], "default": "earliest",
         });
         schema

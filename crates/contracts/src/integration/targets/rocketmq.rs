@@ -24,6 +24,11 @@ pub struct RocketMqSinkSettings {
     pub secret_key: Option<Secret>,
     #[serde(default)]
     pub namespace: String,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub batch_requests: bool,
+    /// The sink's topic if it has no variables. Set when the sink is compiled.
+    #[serde(skip)]
+    pub fixed_topic: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -113,7 +118,12 @@ impl RocketMqSinkSettings {
 
 impl TargetSettings for RocketMqSinkSettings {
     fn schema() -> Value {
-        RocketMqConnectionSettings::schema()
+        let mut schema = RocketMqConnectionSettings::schema();
+        schema["batch_requests"] = json!({
+            "description": "Sends several messages per request to a normal topic. All brokers must be newer than 5.3.3.",
+            "type": "boolean", "default": false,
+        });
+        schema
     }
 
     fn validate(&self) -> Result<(), InvalidResource> {
