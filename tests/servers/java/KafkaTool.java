@@ -47,6 +47,14 @@ class KafkaTool extends Tool {
                 admin.createTopics(List.of(new NewTopic(command.get(1), partitions, (short) 1).configs(configs))).all().get();
                 awaitLeader(admin, command.get(1), partitions - 1);
             }
+            case "delete-topic" -> {
+                admin.deleteTopics(List.of(command.get(1))).all().get();
+                await(() -> !admin.listTopics().names().get().contains(command.get(1)));
+            }
+            case "delete-records" -> {
+                var partition = new TopicPartition(command.get(1), Integer.parseInt(command.get(2)));
+                admin.deleteRecords(Map.of(partition, RecordsToDelete.beforeOffset(Long.parseLong(command.get(3))))).all().get();
+            }
             case "add-partitions" -> {
                 int partitions = Integer.parseInt(command.get(2));
                 admin.createPartitions(Map.of(command.get(1), NewPartitions.increaseTo(partitions))).all().get();

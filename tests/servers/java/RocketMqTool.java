@@ -46,6 +46,10 @@ class RocketMqTool extends Tool {
                 admin.createAndUpdateTopicConfig(broker, topic);
                 await(() -> admin.examineTopicRouteInfo(command.get(1)) != null);
             }
+            case "delete-topic" -> {
+                admin.deleteTopicInBroker(Set.of(broker), command.get(1));
+                admin.deleteTopicInNameServer(Set.of(admin.getNamesrvAddr()), command.get(1));
+            }
             case "create-group" -> {
                 SubscriptionGroupConfig group = new SubscriptionGroupConfig();
                 group.setGroupName(command.get(1));

@@ -104,6 +104,15 @@ impl Kafka {
         self.tool.run(&[&["create-topic", topic, &partitions.to_string()], configs].concat());
     }
 
+    pub fn delete_topic(&self, topic: &str) {
+        self.tool.run(&["delete-topic", topic]);
+    }
+
+    /// Deletes the records below an offset, as retention does.
+    pub fn delete_records(&self, topic: &str, partition: u32, before: u64) {
+        self.tool.run(&["delete-records", topic, &partition.to_string(), &before.to_string()]);
+    }
+
     /// Increases the number of a topic's partitions to `total`.
     pub fn add_partitions(&self, topic: &str, total: u32) {
         self.tool.run(&["add-partitions", topic, &total.to_string()]);

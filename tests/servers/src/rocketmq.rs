@@ -88,6 +88,10 @@ impl RocketMq {
         self.tool.run(&["create-topic", topic, &queues.to_string(), message_type]);
     }
 
+    pub fn delete_topic(&self, topic: &str) {
+        self.tool.run(&["delete-topic", topic]);
+    }
+
     pub fn create_group(&self, group: &str, is_fifo: bool) {
         self.tool.run(&["create-group", group, &is_fifo.to_string()]);
     }
