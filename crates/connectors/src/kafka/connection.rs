@@ -4,26 +4,42 @@ use crate::{Context, dial::CA_AS_SERVER_CERTIFICATE};
 use futures_util::future::{join_all, select_ok};
 use krafka::{
     BrokerInfo, Kafka, KrafkaError,
+    admin::{DescribeTopicsOptions, TopicDescription},
     auth::{AuthConfig, TlsConfig},
     consumer::Consumer,
     error::ErrorCode,
 };
 use rollcall_contracts::integration::{ConnectorError, KafkaConnectionSettings, KafkaSaslMechanism};
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// For an operation with all of the client's own retries.
-pub(super) const OPERATION_TIMEOUT: Duration = Duration::from_secs(11);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(11);
 /// For the connection attempt that explains a failure.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const METADATA_MAX_AGE: Duration = Duration::from_secs(30);
+/// The bits in a topic's authorized operations.
+pub(super) const READ_OPERATION: i32 = 1 << 3;
+pub(super) const WRITE_OPERATION: i32 = 1 << 4;
+
+/// The client's settings that cannot change after it has connected.
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    pub(super) creates_topics: bool,
+    /// Includes the transfer of the request and its response.
+    pub(super) request_timeout: Duration,
+}
+
+impl Options {
+    pub(super) const LOOKUPS: Options = Options { creates_topics: false, request_timeout: REQUEST_TIMEOUT };
+}
 
 pub(super) struct Connection {
     pub(super) kafka: Kafka,
     /// The brokers that the cluster advertised when this connected.
-    brokers: Vec<BrokerInfo>,
+    pub(super) brokers: Vec<BrokerInfo>,
     /// Only a consumer exposes the client's metadata cache. This one is closed, which does not affect that.
     metadata: Consumer,
 }
@@ -32,7 +48,7 @@ impl Connection {
     pub(super) async fn open(
         settings: KafkaConnectionSettings<'_>,
         context: &Context,
-        auto_create_topics: bool,
+        options: Options,
     ) -> Result<Self, ConnectorError> {
         let security = security(settings, context)?;
         let bootstrap = |servers: &[String]| {
@@ -40,9 +56,9 @@ impl Connection {
                 .client_id(format!("rollcall-{}-{}", context.name, context.instance))
                 .security(security.clone())
                 .connect_timeout(CONNECT_TIMEOUT)
-                .request_timeout(REQUEST_TIMEOUT)
+                .request_timeout(options.request_timeout)
                 .metadata_max_age(METADATA_MAX_AGE)
-                .allow_auto_create_topics(auto_create_topics);
+                .allow_auto_create_topics(options.creates_topics);
             bounded(async {
                 let kafka = builder.connect().await?;
                 let metadata = kafka.consumer_without_group().metrics_push(false).build().await?;
@@ -70,6 +86,32 @@ impl Connection {
     /// Fetches a topic's partitions if they are stale. A producer alone never notices added partitions.
     pub(super) async fn refresh(&self, topic: &str) -> krafka::Result<()> {
         bounded(self.metadata.fetch_metadata(Some(topic))).await.map(drop)
+    }
+
+    /// Returns a broker's response for each topic.
+    pub(super) async fn describe(
+        &self,
+        topics: Vec<String>,
+    ) -> Result<HashMap<String, krafka::Result<TopicDescription>>, ConnectorError> {
+        const ACTION: &str = "look up Kafka topics";
+        let options = DescribeTopicsOptions::default().timeout(REQUEST_TIMEOUT);
+        let results = self.run(ACTION, self.kafka.admin().describe_topics(topics, options)).await?;
+        let failure = results.values().find_map(|result| result.as_ref().err().filter(|error| code(error).is_none()));
+        if let Some(error) = failure {
+            return Err(self.failure(ACTION, error).await);
+        }
+        Ok(results)
+    }
+
+    /// Returns the reason for each broker that accepts no connection while another one does.
+    pub(super) async fn unreachable_brokers(&self) -> HashMap<i32, String> {
+        // This reads the client's cache.
+        let brokers = self.metadata.fetch_metadata(None).await.map(|metadata| metadata.brokers).unwrap_or_default();
+        let results = if brokers.len() > 1 { join_all(brokers.iter().map(probe)).await } else { Vec::new() };
+        if results.iter().all(Result::is_err) {
+            return HashMap::new();
+        }
+        brokers.iter().zip(results).filter_map(|(broker, result)| Some((broker.id(), result.err()?))).collect()
     }
 
     /// Runs an operation with a timeout. `action` completes "cannot …".
@@ -112,6 +154,10 @@ pub(super) fn code(error: &KrafkaError) -> Option<ErrorCode> {
         KrafkaError::Broker { code, .. } => Some(*code),
         _ => None,
     }
+}
+
+pub(super) fn is_denied(topic: &TopicDescription, operation: i32) -> bool {
+    topic.authorized_operations.is_some_and(|bits| bits > 0 && bits & operation == 0)
 }
 
 async fn bounded<T>(operation: impl Future<Output = krafka::Result<T>>) -> krafka::Result<T> {

@@ -1,209 +1,274 @@
 //! The Kafka source: a member of a consumer group that commits only what was acknowledged.
 
 use super::{
-    connection::{Connection, REQUEST_TIMEOUT, code},
+    connection::{Connection, Options, REQUEST_TIMEOUT},
+    monitor::{Monitor, Snapshot},
+    offsets::{GroupHistory, Offsets},
     runtime::ClientRuntime,
 };
 use crate::Context;
 use async_trait::async_trait;
 use krafka::{
-    ConsumerRecord,
-    admin::{DescribeTopicsOptions, ListConsumerGroupOffsetsOptions},
-    consumer::{AutoOffsetReset, Consumer, IsolationLevel, OffsetAndMetadata, TopicPartition},
-    error::ErrorCode,
+    ConsumerRecord, KrafkaError,
+    consumer::{AutoOffsetReset, Consumer, IsolationLevel, TopicPartition},
 };
-use rollcall_contracts::integration::{ConnectorError, KafkaSourceSettings, KafkaStartFrom, Source, SourceRecord};
+use rollcall_contracts::integration::{
+    ConnectorError, KafkaSourceSettings, Source, SourceOptions, SourceRecord, SourceReport,
+};
 use rollcall_types::MessageProperties;
 use std::{
-    collections::HashSet,
+    collections::HashMap,
     time::{Duration, Instant},
 };
+use tokio::time::timeout;
 
 /// A successor gets the partitions this long after the last heartbeat. Brokers require at least 6 s by default.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(8);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// The consumer leaves its group if publishing a batch takes longer.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(30 * 60);
-const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_TIME: Duration = Duration::from_millis(500);
 const BATCH_RECORDS_MAX: i32 = 500;
-const FETCH_BYTES_MAX: i32 = 8 << 20;
-/// How often the topics and the partition leaders are checked while records arrive.
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// The timestamp that stands for the end of a partition in an offset query.
-const LATEST: i64 = -1;
-/// The bit for `READ` in a topic's authorized operations.
-const READ_OPERATION: i32 = 1 << 3;
+/// The client discards the records of a response beyond this number, and fetches them again.
+const BUFFERED_RECORDS_MAX: i32 = 200_000;
+/// These apply only while the brokers respond to the monitor.
+const FETCH_TIMEOUT_MIN: Duration = Duration::from_secs(30);
+const FETCH_TIMEOUT_MAX: Duration = Duration::from_secs(300);
+/// How long polls may be empty while there are unread records, or no assigned partitions.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+const UNDECODABLE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 pub(super) struct KafkaSource {
     settings: KafkaSourceSettings,
     context: Context,
+    group: String,
+    options: SourceOptions,
+    report: SourceReport,
     client: Option<(ClientRuntime, Client)>,
 }
 
 impl KafkaSource {
     pub(super) fn new(settings: KafkaSourceSettings, context: Context) -> Self {
-        KafkaSource { settings, context, client: None }
+        let group =
+            settings.group_id.clone().unwrap_or_else(|| format!("rollcall-{}-{}", context.cluster_id, context.name));
+        let (options, report) = (SourceOptions::default(), SourceReport::default());
+        KafkaSource { settings, context, group, options, report, client: None }
     }
+
+    /// Reads the state of the topics and the group, without joining it.
+    async fn inspect(&self) -> Result<(Connection, Snapshot, GroupHistory), ConnectorError> {
+        let connection = Connection::open(self.settings.connection(), &self.context, Options::LOOKUPS).await?;
+        let snapshot = Snapshot::take(&connection, &self.settings.topics).await?;
+        let action = format!("read the offsets of the Kafka group {}", self.group);
+        let history = connection.run(&action, GroupHistory::read(&connection, &self.group)).await?;
+        Ok((connection, snapshot, history))
+    }
+
+    async fn connect(&self) -> Result<Client, ConnectorError> {
+        let (lookups, snapshot, history) = self.inspect().await?;
+        let fetch_bytes = i32::try_from(self.options.fetch_bytes_max).unwrap_or(i32::MAX);
+        let fetch_timeout = fetch_timeout(self.options.fetch_bytes_max);
+        // The client would hide its own timeout, so that one is longer.
+        let options = Options { creates_topics: false, request_timeout: fetch_timeout + REQUEST_TIMEOUT };
+        let connection = Connection::open(self.settings.connection(), &self.context, options).await?;
+        let action = format!("consume from Kafka in the group {}", self.group);
+        let builder = connection
+            .kafka
+            .consumer(self.group.clone())
+            .enable_auto_commit(false)
+            .metrics_push(false)
+            .isolation_level(IsolationLevel::ReadCommitted)
+            .auto_offset_reset(AutoOffsetReset::None)
+            .session_timeout(SESSION_TIMEOUT)
+            .heartbeat_interval(HEARTBEAT_INTERVAL)
+            .max_poll_interval(POLL_INTERVAL_MAX)
+            .max_poll_records(BATCH_RECORDS_MAX)
+            .max_buffered_records(BUFFERED_RECORDS_MAX)
+            .max_partition_fetch_bytes(fetch_bytes)
+            .fetch_max_bytes(fetch_bytes);
+        let consumer = connection.run(&action, builder.build()).await?;
+        let topics: Vec<_> = snapshot.layout.topics.keys().cloned().collect();
+        connection.run(&action, consumer.subscribe(topics)).await?;
+        Ok(Client {
+            connection,
+            consumer,
+            action,
+            fetch_timeout,
+            offsets: Offsets::new(self.settings.start_from, self.options.has_started, &history, &snapshot),
+            monitor: Monitor::start(lookups, self.settings.topics.clone(), snapshot),
+            undecodable: HashMap::new(),
+            is_acknowledged: true,
+            is_unassigned: false,
+        })
+    }
+}
+
+/// The caller lowers the fetch size after a timeout. Kafka still returns whole record batches, so the time grows as well.
+fn fetch_timeout(fetch_bytes: usize) -> Duration {
+    let factor = u32::try_from(SourceOptions::default().fetch_bytes_max / fetch_bytes.max(1)).unwrap_or(u32::MAX);
+    FETCH_TIMEOUT_MIN.saturating_mul(factor).clamp(FETCH_TIMEOUT_MIN, FETCH_TIMEOUT_MAX)
 }
 
 #[async_trait]
 impl Source for KafkaSource {
+    async fn check(&mut self) -> Result<(), ConnectorError> {
+        let runtime = ClientRuntime::new()?;
+        let (_, snapshot, _) = runtime.run(self.inspect()).await?;
+        snapshot.problem.map_or(Ok(()), |problem| Err(ConnectorError::new(problem)))
+    }
+
+    fn configure(&mut self, options: SourceOptions) {
+        self.options = options;
+    }
+
     async fn receive(&mut self) -> Result<Vec<SourceRecord>, ConnectorError> {
-        let (runtime, client) = match &mut self.client {
+        let (runtime, mut client) = match self.client.take() {
             Some(client) => client,
             None => {
                 let runtime = ClientRuntime::new()?;
-                let client = runtime.run(Client::connect(&self.settings, &self.context)).await?;
-                self.client.insert((runtime, client))
+                let client = runtime.run(Box::pin(self.connect())).await?;
+                (runtime, client)
             }
         };
-        runtime.run(client.receive(&self.settings)).await
+        let result = runtime.run(Box::pin(client.receive())).await;
+        self.report.lost += std::mem::take(&mut client.offsets.lost);
+        self.report.problem = client.problem();
+        let Some(records) = result? else {
+            // Leaving the group spares the next consumer the session timeout.
+            drop(timeout(LEAVE_TIMEOUT, runtime.run(client.consumer.close())).await);
+            return Ok(Vec::new());
+        };
+        self.options.has_started = true;
+        self.client = Some((runtime, client));
+        Ok(records.into_iter().map(decode).collect())
     }
 
     async fn acknowledge(&mut self) -> Result<(), ConnectorError> {
-        let Some((runtime, client)) = &self.client else { return Ok(()) };
-        runtime.run(client.connection.run("commit Kafka offsets", client.consumer.commit())).await
+        let Some((runtime, client)) = &mut self.client else { return Ok(()) };
+        client.is_acknowledged = true;
+        runtime.run(client.commit()).await
+    }
+
+    fn take_report(&mut self) -> SourceReport {
+        SourceReport { problem: self.report.problem.clone(), lost: std::mem::take(&mut self.report.lost) }
     }
 }
 
+/// A consumer for one layout of topics and leaders.
 struct Client {
     connection: Connection,
     consumer: Consumer,
     /// The action for error messages.
     action: String,
-    /// The number of partitions of all topics when this joined the group.
-    partitions: usize,
-    /// The partitions whose starting offset is committed.
-    anchored: HashSet<(String, i32)>,
-    checked_at: Instant,
+    fetch_timeout: Duration,
+    offsets: Offsets,
+    monitor: Monitor,
+    /// The partitions whose next record batch cannot be decoded, with its offset and the time of the next attempt.
+    undecodable: HashMap<TopicPartition, (i64, Instant)>,
+    is_acknowledged: bool,
+    is_unassigned: bool,
 }
 
 impl Client {
-    async fn connect(settings: &KafkaSourceSettings, context: &Context) -> Result<Self, ConnectorError> {
-        let connection = Connection::open(settings.connection(), context, false).await?;
-        let partitions = count_partitions(&connection, &settings.topics).await?;
-        let group =
-            settings.group_id.clone().unwrap_or_else(|| format!("rollcall-{}-{}", context.cluster_id, context.name));
-        let action = format!("consume from Kafka in the group {group}");
-        let reset = connection.run(&action, offset_reset(&connection, settings, &group)).await?;
-        let builder = connection
-            .kafka
-            .consumer(group)
-            .enable_auto_commit(false)
-            .metrics_push(false)
-            .isolation_level(IsolationLevel::ReadCommitted)
-            .auto_offset_reset(reset)
-            .session_timeout(SESSION_TIMEOUT)
-            .heartbeat_interval(HEARTBEAT_INTERVAL)
-            .max_poll_interval(POLL_INTERVAL_MAX)
-            .max_poll_records(BATCH_RECORDS_MAX)
-            .fetch_max_bytes(FETCH_BYTES_MAX);
-        let consumer = connection.run(&action, builder.build()).await?;
-        connection.run(&action, consumer.subscribe(settings.topics.clone())).await?;
-        Ok(Client { connection, consumer, action, partitions, anchored: HashSet::new(), checked_at: Instant::now() })
-    }
-
-    async fn receive(&mut self, settings: &KafkaSourceSettings) -> Result<Vec<SourceRecord>, ConnectorError> {
-        if self.checked_at.elapsed() > CHECK_INTERVAL {
-            self.check(settings).await?;
-        }
-        let records = self.connection.run(&self.action, self.consumer.poll(POLL_TIMEOUT)).await?;
-        if records.is_empty() {
-            self.check(settings).await?;
-        }
-        if settings.start_from == KafkaStartFrom::Latest {
-            self.anchor(&records).await?;
-        }
-        Ok(records.into_iter().map(decode).collect())
-    }
-
-    /// Verifies that the topics exist and their leaders respond. A poll hides failed fetches.
-    async fn check(&mut self, settings: &KafkaSourceSettings) -> Result<(), ConnectorError> {
-        if count_partitions(&self.connection, &settings.topics).await? != self.partitions {
-            return Err(ConnectorError::new("the number of Kafka partitions has changed; joining the group again"));
-        }
-        let assigned = self.assigned().await;
-        let assigned: Vec<_> = assigned.iter().map(|(topic, partition)| (topic.as_str(), *partition)).collect();
-        let query = async {
-            let offsets = self.consumer.offsets_for_times(&assigned, LATEST).await;
-            offsets.into_values().try_for_each(|offset| offset.map(drop))
-        };
-        self.connection.run(&self.action, query).await?;
-        self.checked_at = Instant::now();
-        Ok(())
-    }
-
-    /// Commits the offset at which each new partition starts. Without it, a successor would start at the end again and
-    /// skip what was not acknowledged.
-    async fn anchor(&mut self, records: &[ConsumerRecord]) -> Result<(), ConnectorError> {
-        let mut partitions = self.assigned().await;
-        partitions.retain(|partition| !self.anchored.contains(partition));
-        let commit = async {
-            let mut offsets = Vec::new();
-            for (topic, partition) in partitions {
-                let first = records.iter().find(|record| *record.topic == *topic && record.partition == partition);
-                let start = match first {
-                    Some(record) => Some(record.offset),
-                    None => self.consumer.position(&topic, partition).await,
-                };
-                offsets
-                    .extend(start.map(|start| (TopicPartition::new(topic, partition), OffsetAndMetadata::new(start))));
+    /// Returns `None` if the layout has changed.
+    async fn receive(&mut self) -> Result<Option<Vec<ConsumerRecord>>, ConnectorError> {
+        let began = Instant::now();
+        self.is_unassigned = false;
+        loop {
+            self.pause_unreadable().await;
+            let polled = tokio::select! {
+                biased;
+                changed = self.monitor.changed() => return changed.map(|()| None),
+                polled = timeout(self.fetch_timeout, self.consumer.poll(POLL_TIME)) => polled,
+            };
+            match polled.unwrap_or_else(|_| Err(KrafkaError::timeout("a fetch has not completed. Check the link"))) {
+                Ok(records) if !records.is_empty() => {
+                    self.offsets.note_received(&records);
+                    self.is_acknowledged = false;
+                    return Ok(Some(records));
+                }
+                // Transaction markers advance a position without a record.
+                Ok(_) if self.is_acknowledged => self.commit().await?,
+                Ok(_) => {}
+                Err(KrafkaError::NoOffset { partitions }) => {
+                    let reset = self.offsets.reset(&self.consumer, &self.monitor.first, &partitions);
+                    self.connection.run(&self.action, reset).await?;
+                }
+                Err(error) => self.isolate(error).await?,
             }
-            self.consumer.commit_offsets(offsets.clone()).await.map(|()| offsets)
-        };
-        let committed = self.connection.run("commit Kafka offsets", commit).await?;
-        self.anchored.extend(committed.into_iter().map(|(key, _)| (key.topic, key.partition)));
-        Ok(())
-    }
-
-    async fn assigned(&self) -> Vec<(String, i32)> {
-        let mut assigned = Vec::new();
-        for (topic, partitions) in self.consumer.assignment().await {
-            assigned.extend(partitions.into_iter().map(|partition| (topic.clone(), partition)));
-        }
-        assigned
-    }
-}
-
-/// Returns where a partition without a committed offset starts. `latest` applies only until the group has read from each
-/// topic, because all records of a partition that is added later are new.
-async fn offset_reset(
-    connection: &Connection,
-    settings: &KafkaSourceSettings,
-    group: &str,
-) -> krafka::Result<AutoOffsetReset> {
-    if settings.start_from == KafkaStartFrom::Earliest {
-        return Ok(AutoOffsetReset::Earliest);
-    }
-    let options = ListConsumerGroupOffsetsOptions::default().timeout(REQUEST_TIMEOUT);
-    let mut started = HashSet::new();
-    for (partition, committed) in connection.kafka.admin().list_consumer_group_offsets(group, options).await? {
-        started.extend(committed?.offset.map(|_| partition.topic));
-    }
-    let has_started = settings.topics.iter().all(|topic| started.contains(topic));
-    Ok(if has_started { AutoOffsetReset::Earliest } else { AutoOffsetReset::Latest })
-}
-
-/// Fails unless all topics exist and are readable.
-async fn count_partitions(connection: &Connection, topics: &[String]) -> Result<usize, ConnectorError> {
-    let admin = connection.kafka.admin();
-    let options = DescribeTopicsOptions::default().timeout(REQUEST_TIMEOUT);
-    let mut partitions = 0;
-    for (name, result) in connection.run("look up Kafka topics", admin.describe_topics(topics, options)).await? {
-        match result {
-            // The client retries a denied fetch without reporting it.
-            Ok(topic) if topic.authorized_operations.is_some_and(|bits| bits >= 0 && bits & READ_OPERATION == 0) => {
-                let message = format!("the user is not authorized to read the Kafka topic {name}. Check its ACLs");
-                return Err(ConnectorError::new(message));
+            let (snapshot, positions) = (self.monitor.latest()?, self.positions().await);
+            let is_behind = positions.iter().any(|(key, position)| {
+                *position < snapshot.ends.get(key).copied() && !self.undecodable.contains_key(key)
+            });
+            if !is_behind && !positions.is_empty() && snapshot.started_at >= began {
+                return Ok(Some(Vec::new()));
             }
-            Ok(topic) => partitions += topic.partitions.len(),
-            Err(error) if code(&error) == Some(ErrorCode::UnknownTopicOrPartition) => {
-                return Err(ConnectorError::new(format!("the Kafka topic {name} does not exist. Check topics")));
+            if began.elapsed() > STALL_TIMEOUT {
+                self.is_unassigned = positions.is_empty();
+                let stalled = ConnectorError::new(format!("cannot {}: fetches return no records", self.action));
+                return if is_behind { Err(stalled) } else { Ok(Some(Vec::new())) };
             }
-            Err(error) => return Err(connection.failure(&format!("look up the Kafka topic {name}"), &error).await),
         }
     }
-    Ok(partitions)
+
+    /// Has an entry for each assigned partition.
+    async fn positions(&self) -> HashMap<TopicPartition, Option<i64>> {
+        self.consumer.lag().await.into_iter().map(|(key, lag)| (key, lag.position)).collect()
+    }
+
+    /// A poll waits for all brokers, so one unreadable partition would delay the others.
+    async fn pause_unreadable(&mut self) {
+        let positions = self.positions().await;
+        self.undecodable.retain(|key, (offset, _)| positions.get(key) == Some(&Some(*offset)));
+        for key in positions.keys() {
+            let retry_at = self.undecodable.get(key).map(|(_, retry_at)| *retry_at);
+            if !self.monitor.first.ends.contains_key(key) || retry_at.is_some_and(|at| Instant::now() < at) {
+                self.consumer.pause(&key.topic, &[key.partition]).await;
+            } else if retry_at.is_some() {
+                self.consumer.resume(&key.topic, &[key.partition]).await;
+            }
+        }
+    }
+
+    /// Suspends the partition that has caused an error, or else fails. The client names the partition only in its text.
+    async fn isolate(&mut self, error: KrafkaError) -> Result<(), ConnectorError> {
+        let text = error.to_string();
+        for (key, position) in self.positions().await {
+            if let Some(offset) = position
+                && text.contains(&format!("undecodable record batch at {}-{} offset", key.topic, key.partition))
+            {
+                self.undecodable.insert(key, (offset, Instant::now() + UNDECODABLE_RETRY_DELAY));
+                return Ok(());
+            }
+        }
+        Err(self.connection.failure(&self.action, &error).await)
+    }
+
+    async fn commit(&mut self) -> Result<(), ConnectorError> {
+        let first = &self.monitor.first;
+        let latest = self.monitor.latest().unwrap_or_else(|_| first.clone());
+        let mut positions = HashMap::new();
+        for (key, position) in self.positions().await {
+            // A position means nothing in a topic that was deleted and created again.
+            let id = |snapshot: &Snapshot| snapshot.layout.topics.get(&key.topic).map(|(id, _)| *id);
+            if first.ends.contains_key(&key) && id(first) == id(&latest) {
+                positions.extend(position.map(|position| (key, position)));
+            }
+        }
+        self.connection.run("commit Kafka offsets", self.offsets.commit(&self.consumer, positions)).await
+    }
+
+    fn problem(&self) -> Option<String> {
+        if self.is_unassigned {
+            let advice = "Check the group's coordinator, and if other consumers use this group_id";
+            return Some(format!("cannot {}: no partition is assigned. {advice}", self.action));
+        }
+        let undecodable = self.undecodable.iter().map(|(TopicPartition { topic, partition, .. }, (offset, _))| {
+            format!("cannot decode the records at offset {offset} in partition {partition} of the Kafka topic {topic}")
+        });
+        undecodable.min().or_else(|| self.monitor.latest().ok()?.problem.clone())
+    }
 }
 
 fn decode(record: ConsumerRecord) -> SourceRecord {
@@ -219,5 +284,16 @@ fn decode(record: ConsumerRecord) -> SourceRecord {
         properties: MessageProperties { user: user.collect(), ..MessageProperties::default() },
         offset: Some((record.partition, record.offset)),
         ..SourceRecord::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn smaller_fetches_get_more_time() {
+        let seconds = [8 << 20, 1 << 20, 256 << 10, 16 << 10].map(|bytes| fetch_timeout(bytes).as_secs());
+        assert_eq!(seconds, [30, 30, 120, 300]);
     }
 }

@@ -2,6 +2,8 @@
 
 mod connection;
 mod consumer;
+mod monitor;
+mod offsets;
 mod producer;
 mod runtime;
 mod topics;

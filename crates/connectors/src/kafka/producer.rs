@@ -4,9 +4,9 @@
 //! sends in rounds. A round has one record batch for each partition, which Kafka appends or rejects as a whole.
 
 use super::{
-    connection::{Connection, REQUEST_TIMEOUT, code},
+    connection::{Connection, Options, REQUEST_TIMEOUT, code},
     runtime::ClientRuntime,
-    topics::{Topic, Topics},
+    topics::{CREATION_TIMEOUT, Topic, Topics, Unusable},
 };
 use crate::{
     Context,
@@ -22,17 +22,19 @@ use krafka::{
 };
 use rollcall_contracts::integration::{
     BatchOutcome, ConnectorError, KafkaCompression, KafkaSinkSettings, Sink, SinkRecord, kafka_topic_problem,
+    transfer_timeout,
 };
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
+use tokio::{
+    task::coop::unconstrained,
+    time::{Instant, timeout_at},
+};
 
-/// The time for the broker to create a topic automatically, or to learn of a new one.
-const TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Long enough that only the flush at the end of a round closes a record batch.
 const LINGER: Duration = Duration::from_secs(2);
-const DELIVERY_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_add(LINGER);
 const RECORD_BYTES_MAX: usize = 32 << 20;
 /// A round takes no further partition after this size.
 const ROUND_BYTES_MAX: usize = 8 << 20;
@@ -51,12 +53,15 @@ impl KafkaSink {
     }
 
     /// The caller puts the client back only after a success, so that a failure also stops its retries.
-    async fn take_client(&mut self) -> Result<(ClientRuntime, Client), ConnectorError> {
-        if let Some(client) = self.client.take() {
-            return Ok(client);
+    async fn take_client(&mut self, needed: Options) -> Result<(ClientRuntime, Client), ConnectorError> {
+        if let Some((runtime, client)) = self.client.take()
+            && client.options.request_timeout >= needed.request_timeout
+            && (client.options.creates_topics || !needed.creates_topics)
+        {
+            return Ok((runtime, client));
         }
         let runtime = ClientRuntime::new()?;
-        let client = runtime.run(Client::connect(&self.settings, &self.context)).await?;
+        let client = runtime.run(Client::connect(&self.settings, &self.context, needed)).await?;
         Ok((runtime, client))
     }
 }
@@ -64,19 +69,23 @@ impl KafkaSink {
 #[async_trait]
 impl Sink for KafkaSink {
     async fn check(&mut self) -> Result<(), ConnectorError> {
-        let (runtime, client) = self.take_client().await?;
+        let (runtime, client) = self.take_client(Options::LOOKUPS).await?;
         runtime.run(client.check()).await?;
         self.client = Some((runtime, client));
         Ok(())
     }
 
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
-        let (runtime, mut client) = match self.take_client().await {
+        let largest = batch.iter().map(SinkRecord::size).filter(|size| *size <= RECORD_BYTES_MAX).max().unwrap_or(0);
+        let limit = transfer_timeout(REQUEST_TIMEOUT, largest);
+        // Rounded up, because a longer timeout needs a new connection.
+        let request_timeout = Duration::from_secs(limit.as_secs().next_power_of_two());
+        let (runtime, mut client) = match self.take_client(Options { creates_topics: true, request_timeout }).await {
             Ok(client) => client,
             Err(error) => return BatchOutcome::failed(error),
         };
         let mut progress = Progress::new(batch.len());
-        let result = runtime.run(client.send(batch, &mut progress)).await;
+        let result = runtime.run(client.send(batch, limit, &mut progress)).await;
         if result.is_ok() {
             self.client = Some((runtime, client));
         }
@@ -88,6 +97,9 @@ struct Client {
     connection: Connection,
     producer: Producer,
     topics: Topics,
+    options: Options,
+    fixed_topic: Option<String>,
+    key_partitions: Option<u32>,
     /// Selects the partition for records without a key. It advances with each batch.
     rotation: u32,
 }
@@ -119,8 +131,12 @@ impl Lane<'_> {
 }
 
 impl Client {
-    async fn connect(settings: &KafkaSinkSettings, context: &Context) -> Result<Self, ConnectorError> {
-        let connection = Connection::open(settings.connection(), context, true).await?;
+    async fn connect(
+        settings: &KafkaSinkSettings,
+        context: &Context,
+        options: Options,
+    ) -> Result<Self, ConnectorError> {
+        let connection = Connection::open(settings.connection(), context, options).await?;
         let builder = connection
             .kafka
             .producer()
@@ -136,33 +152,52 @@ impl Client {
             .batch_size(RECORD_BYTES_MAX)
             .buffer_memory(BUFFER_BYTES)
             .linger(LINGER)
-            .delivery_timeout(DELIVERY_TIMEOUT)
-            .max_block(TOPIC_TIMEOUT);
+            .delivery_timeout(options.request_timeout + LINGER)
+            .max_block(CREATION_TIMEOUT);
         let producer = connection.run("start a Kafka producer", builder.build()).await?;
-        let topics = Topics::new(connection.kafka.admin());
-        Ok(Client { connection, producer, topics, rotation: rand::random() })
+        Ok(Client {
+            connection,
+            producer,
+            topics: Topics::new(settings),
+            options,
+            fixed_topic: settings.fixed_topic.clone(),
+            key_partitions: settings.key_partitions,
+            rotation: rand::random(),
+        })
     }
 
     async fn check(&self) -> Result<(), ConnectorError> {
+        if let Some(topic) = &self.fixed_topic {
+            return self.topics.check(&self.connection, topic).await;
+        }
         let admin = self.connection.kafka.admin();
         let options = DescribeClusterOptions::default().timeout(REQUEST_TIMEOUT);
         self.connection.run("reach Kafka", admin.describe_cluster(options)).await.map(drop)
     }
 
-    async fn send(&mut self, batch: &[SinkRecord], progress: &mut Progress) -> Result<(), ConnectorError> {
+    async fn send(
+        &mut self,
+        batch: &[SinkRecord],
+        limit: Duration,
+        progress: &mut Progress,
+    ) -> Result<(), ConnectorError> {
         let mut encoded: Vec<_> = batch.iter().map(|record| Some(encode(record))).collect();
         let mut lanes = self.assign(batch, &encoded, progress).await?;
         // Each round has a timeout, and either settles a record or halves a record batch.
         while !lanes.is_empty() {
             // A record is encoded again only if its record batch has failed.
             let take = |position: usize| encoded[position].take().unwrap_or_else(|| encode(&batch[position]));
-            let results = self.connection.run("write to Kafka", self.send_round(&lanes, take)).await?;
+            let results = match self.send_round(&lanes, limit, take).await {
+                Ok(results) => results,
+                Err(error) => return Err(self.connection.failure("write to Kafka", &error).await),
+            };
             let mut outage = None;
             for (lane, results) in lanes.iter_mut().zip(results) {
                 if let Err(error) = self.settle(lane, results, progress) {
                     outage = Some((lane.topic, error));
                 }
             }
+            // The next client looks up the partitions again, and leaves out those that are down.
             if let Some((topic, error)) = outage {
                 return Err(self.connection.failure(&format!("write to the Kafka topic {topic}"), &error).await);
             }
@@ -171,7 +206,7 @@ impl Client {
         Ok(())
     }
 
-    /// Assigns each record to its partition, or rejects it.
+    /// Assigns each record to its partition, or reports why it cannot be sent.
     async fn assign<'a>(
         &mut self,
         batch: &'a [SinkRecord],
@@ -196,17 +231,27 @@ impl Client {
         self.rotation = self.rotation.wrapping_add(1);
         let mut lanes = BTreeMap::new();
         for (position, SinkRecord { topic, key, .. }, size) in valid {
-            match topics[topic.as_str()] {
-                Topic::Unusable(reason) => progress.reject(position, format!("the Kafka topic {topic} {reason}")),
-                Topic::Exists { partitions, batch_bytes } => {
-                    let hash = if key.is_empty() { self.rotation } else { murmur2(key.as_bytes()) };
-                    // Java's partitioner clears the sign bit.
-                    let partition = ((hash & 0x7fff_ffff) as usize % partitions) as i32;
+            match &topics[topic.as_str()] {
+                // No record has chosen a fixed topic, so none becomes a dead letter for it.
+                Err(unusable) if self.fixed_topic.is_some() => {
+                    return Err(ConnectorError::new(unusable.explain(topic)));
+                }
+                Err(unusable @ (Unusable::Missing | Unusable::Invalid)) => {
+                    progress.reject(position, unusable.explain(topic))
+                }
+                Err(unusable @ Unusable::Denied) => progress.refuse(position, unusable.explain(topic)),
+                Err(unusable) => progress.unavailable(position, unusable.explain(topic)),
+                Ok(known) => {
+                    let partition = self.partition(topic, known, key);
+                    if let Some(reason) = self.topics.outage(topic, known, partition) {
+                        progress.unavailable(position, reason);
+                        continue;
+                    }
                     let lane = lanes.entry((topic, partition)).or_insert_with(|| Lane {
                         topic,
-                        partition,
+                        partition: partition as i32,
                         records: VecDeque::new(),
-                        bytes_max: batch_bytes,
+                        bytes_max: known.batch_bytes,
                         records_max: usize::MAX,
                     });
                     lane.records.push_back((position, size));
@@ -216,10 +261,21 @@ impl Client {
         Ok(lanes.into_values().collect())
     }
 
+    fn partition(&self, name: &str, topic: &Topic, key: &str) -> usize {
+        let count = topic.leaders.len();
+        if key.is_empty() {
+            let mut candidates = (0..count).cycle().skip(self.rotation as usize % count).take(count);
+            return candidates.find(|partition| self.topics.outage(name, topic, *partition).is_none()).unwrap_or(0);
+        }
+        // Java's partitioner clears the sign bit.
+        (murmur2(key.as_bytes()) & 0x7fff_ffff) as usize % self.key_partitions.map_or(count, |limit| limit as usize)
+    }
+
     /// Sends one record batch for each of the first lanes, and returns the results of their records.
     async fn send_round(
         &self,
         lanes: &[Lane<'_>],
+        limit: Duration,
         mut take: impl FnMut(usize) -> Record,
     ) -> krafka::Result<Vec<Vec<krafka::Result<()>>>> {
         let mut round = Vec::new();
@@ -236,12 +292,17 @@ impl Client {
                 break;
             }
         }
-        self.producer.flush().await?;
+        let deadline = Instant::now() + limit + LINGER;
+        // After a timeout, the partitions that have responded still count.
+        timeout_at(deadline, self.producer.flush()).await.unwrap_or(Ok(()))?;
+        let timed_out = || KrafkaError::DeliveryTimeout { possibly_written: true, message: "no response".to_owned() };
         let mut results = Vec::with_capacity(round.len());
         for handles in round {
             let mut of_lane = Vec::with_capacity(handles.len());
             for handle in handles {
-                of_lane.push(handle.await.map(drop));
+                // Tokio's task budget would make a finished handle look pending.
+                let result = timeout_at(deadline, unconstrained(handle)).await;
+                of_lane.push(result.unwrap_or_else(|_| Err(timed_out())).map(drop));
             }
             results.push(of_lane);
         }

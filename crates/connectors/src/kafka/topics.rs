@@ -1,49 +1,99 @@
-//! Finds out whether a sink's topics exist, and how their records must be batched.
+//! Finds out whether a sink's topics exist, which partitions accept records, and how these must be batched.
 
-use super::connection::{Connection, REQUEST_TIMEOUT, code};
+use super::connection::{Connection, REQUEST_TIMEOUT, WRITE_OPERATION, code, is_denied};
 use futures_util::future::join_all;
 use krafka::{
     KrafkaError,
-    admin::{AdminClient, ConfigResource, DescribeConfigsOptions, DescribeTopicsOptions},
+    admin::{ConfigResource, DescribeConfigsOptions, TopicDescription},
     error::ErrorCode,
     producer::Producer,
 };
-use rollcall_contracts::integration::ConnectorError;
+use rollcall_contracts::integration::{ConnectorError, KafkaSinkSettings};
 use std::{
     collections::{HashMap, HashSet},
+    sync::Arc,
     time::{Duration, Instant},
 };
+use tokio::time::timeout;
 
 /// The size of one partition's record batch, even if the topic allows more.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The size of one partition's record batch if the user may not read the topic's `max.message.bytes`.
 const BATCH_BYTES_FALLBACK: usize = 64 << 10;
+/// The time for the broker to create a topic automatically, or to learn of a new one.
+pub(super) const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The part of that time for which the records of other topics wait too.
+const CREATION_WAIT: Duration = Duration::from_millis(300);
 const CACHE_MAX_AGE: Duration = Duration::from_secs(60);
+/// For a topic with a partition that is down.
+const DEGRADED_MAX_AGE: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(20);
 const CACHED_TOPICS_MAX: usize = 10_000;
+const MESSAGE_BYTES: &str = "max.message.bytes";
+const MIN_IN_SYNC: &str = "min.insync.replicas";
+const AUTO_CREATE: &str = "auto.create.topics.enable";
 
-#[derive(Clone, Copy)]
-pub(super) enum Topic {
-    Exists {
-        partitions: usize,
-        batch_bytes: usize,
-    },
-    /// The reason completes "the Kafka topic …".
-    Unusable(&'static str),
+/// Why a topic accepts no record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unusable {
+    /// The topic is missing, and Kafka may still create it.
+    Pending,
+    Missing,
+    Invalid,
+    Denied,
+    TooFewPartitions,
 }
 
-const MISSING: Topic = Topic::Unusable("does not exist");
+impl Unusable {
+    pub(super) fn explain(self, name: &str) -> String {
+        match self {
+            Unusable::Pending | Unusable::Missing => format!("the Kafka topic {name} does not exist. Create it"),
+            Unusable::Invalid => format!("the Kafka topic {name} is invalid or internal"),
+            Unusable::Denied => {
+                format!("the user is not authorized to write to the Kafka topic {name}. Check its ACLs")
+            }
+            Unusable::TooFewPartitions => format!("the Kafka topic {name} has fewer partitions than key_partitions"),
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Topic {
+    /// Each partition's leader, or what completes "partition 1 of the Kafka topic …". Never empty.
+    pub(super) leaders: Arc<[Result<i32, &'static str>]>,
+    pub(super) batch_bytes: usize,
+}
 
 pub(super) struct Topics {
-    admin: AdminClient,
-    batch_bytes: HashMap<String, usize>,
-    /// The topics that were not created automatically. Later batches do not wait for them again.
-    missing: HashSet<String>,
-    cached_since: Instant,
+    key_partitions: Option<u32>,
+    creation_wait: Duration,
+    /// The usable topics, with the time when each entry expires.
+    known: HashMap<String, (Topic, Instant)>,
+    unusable_since: HashMap<String, Instant>,
+    /// The reason, by broker id.
+    unreachable: HashMap<i32, String>,
+    probe_at: Instant,
 }
 
 impl Topics {
-    pub(super) fn new(admin: AdminClient) -> Self {
-        Topics { admin, batch_bytes: HashMap::new(), missing: HashSet::new(), cached_since: Instant::now() }
+    pub(super) fn new(settings: &KafkaSinkSettings) -> Self {
+        Topics {
+            key_partitions: settings.key_partitions,
+            creation_wait: if settings.fixed_topic.is_some() { CREATION_TIMEOUT } else { CREATION_WAIT },
+            known: HashMap::new(),
+            unusable_since: HashMap::new(),
+            unreachable: HashMap::new(),
+            probe_at: Instant::now(),
+        }
+    }
+
+    /// Verifies that the sink can write to a topic, or that Kafka will create it for the first record.
+    pub(super) async fn check(&self, connection: &Connection, name: &str) -> Result<(), ConnectorError> {
+        match self.describe(connection, &[name]).await?.pop() {
+            Some((_, Err(Unusable::Missing))) if creates_topics(connection).await? => Ok(()),
+            Some((_, Err(unusable))) => Err(ConnectorError::new(unusable.explain(name))),
+            _ => Ok(()),
+        }
     }
 
     /// Returns an entry for each name. The names must be valid.
@@ -52,103 +102,186 @@ impl Topics {
         connection: &Connection,
         producer: &Producer,
         names: HashSet<&'a str>,
-    ) -> Result<HashMap<&'a str, Topic>, ConnectorError> {
-        if self.cached_since.elapsed() > CACHE_MAX_AGE
-            || self.batch_bytes.len() + self.missing.len() > CACHED_TOPICS_MAX
-        {
-            self.batch_bytes.clear();
-            self.missing.clear();
-            self.cached_since = Instant::now();
+    ) -> Result<HashMap<&'a str, Result<Topic, Unusable>>, ConnectorError> {
+        self.unusable_since.retain(|_, since| since.elapsed() < CACHE_MAX_AGE);
+        if self.known.len() > CACHED_TOPICS_MAX {
+            self.known.clear();
         }
-        let suspects = names.iter().copied().filter(|name| self.missing.contains(*name)).collect();
-        let mut topics: HashMap<_, _> =
-            self.confirm_missing(connection, suspects).await?.into_iter().map(|name| (name, MISSING)).collect();
-
-        let names: Vec<_> = names.into_iter().filter(|name| !topics.contains_key(name)).collect();
-        let cached = &self.batch_bytes;
-        let lookups = names.iter().map(|name| async move {
-            if !cached.contains_key(*name) {
-                connection.refresh(name).await?;
-            }
-            producer.partitions_for(name).await
-        });
-        let results = join_all(lookups).await;
-        let (mut existing, mut suspects) = (Vec::new(), Vec::new());
-        for (name, result) in names.into_iter().zip(results) {
-            match result {
-                Ok(partitions) if !partitions.is_empty() => existing.push((name, partitions.len())),
-                Ok(_) => suspects.push(name),
-                Err(error) => match code(&error) {
-                    Some(ErrorCode::UnknownTopicOrPartition) => suspects.push(name),
-                    Some(ErrorCode::InvalidTopic) => drop(topics.insert(name, Topic::Unusable("is invalid"))),
-                    _ => return Err(connection.failure(&format!("look up the Kafka topic {name}"), &error).await),
-                },
+        if self.probe_at <= Instant::now() {
+            self.unreachable = connection.unreachable_brokers().await;
+            self.probe_at = Instant::now() + PROBE_INTERVAL;
+        }
+        let (mut topics, mut stale) = (HashMap::new(), Vec::new());
+        for name in names {
+            match self.known.get(name) {
+                Some((topic, expiry)) if Instant::now() < *expiry => drop(topics.insert(name, Ok(topic.clone()))),
+                _ => stale.push(name),
             }
         }
-        let missing = self.confirm_missing(connection, suspects.clone()).await?;
-        if let Some(name) = suspects.iter().find(|name| !missing.contains(*name)) {
-            return Err(ConnectorError::new(format!("the Kafka topic {name} is not ready yet")));
+        if stale.is_empty() {
+            return Ok(topics);
         }
-        topics.extend(missing.into_iter().map(|name| (name, MISSING)));
-
-        self.read_limits(connection, existing.iter().map(|(name, _)| *name).collect()).await?;
-        for (name, partitions) in existing {
-            let batch_bytes = self.batch_bytes.get(name).copied().unwrap_or(BATCH_BYTES_FALLBACK);
-            topics.insert(name, Topic::Exists { partitions, batch_bytes });
+        let unseen = stale.iter().filter(|name| !self.unusable_since.contains_key(**name));
+        let requests: Vec<_> = unseen.map(|name| request(connection, producer, name, self.creation_wait)).collect();
+        let failure = join_all(requests).await.into_iter().find_map(Result::err);
+        if let Some(error) = failure {
+            return Err(connection.failure("look up Kafka topics", &error).await);
+        }
+        let described = self.describe(connection, &stale).await?;
+        let usable = described.iter().filter(|(_, result)| result.is_ok());
+        let resources = usable.map(|(name, _)| ConfigResource::topic(*name)).collect();
+        let configs = read_configs(connection, resources, &[MESSAGE_BYTES, MIN_IN_SYNC]).await?;
+        for (name, result) in described {
+            let number = |key: &str| configs.get(&(ConfigResource::topic(name), key.to_owned()))?.parse::<usize>().ok();
+            let topic = match result {
+                Ok(topic) => Ok(self.remember(&topic, number(MESSAGE_BYTES), number(MIN_IN_SYNC))),
+                Err(unusable) => Err(self.remember_unusable(name, unusable)),
+            };
+            topics.insert(name, topic);
         }
         Ok(topics)
     }
 
+    /// Returns why a partition accepts no records at the moment, if it does not.
+    pub(super) fn outage(&self, name: &str, topic: &Topic, partition: usize) -> Option<String> {
+        match topic.leaders[partition] {
+            Ok(leader) => self.unreachable.get(&leader).cloned(),
+            Err(problem) => Some(format!("partition {partition} of the Kafka topic {name} {problem}")),
+        }
+    }
+
     /// Lowers a topic's batch size after the broker has rejected a batch as too large.
     pub(super) fn lower_limit(&mut self, name: &str, batch_bytes: usize) {
-        self.batch_bytes.insert(name.to_owned(), batch_bytes);
+        if let Some((topic, _)) = self.known.get_mut(name) {
+            topic.batch_bytes = batch_bytes;
+        }
     }
 
-    /// Returns the topics that a broker reports as unknown now. The client's cached error may be older than an outage.
-    async fn confirm_missing<'a>(
-        &mut self,
+    /// Queries a broker, because the client's cached error may be older than an outage.
+    async fn describe<'a>(
+        &self,
         connection: &Connection,
-        names: Vec<&'a str>,
-    ) -> Result<HashSet<&'a str>, ConnectorError> {
-        let mut missing = HashSet::new();
-        if names.is_empty() {
-            return Ok(missing);
+        names: &[&'a str],
+    ) -> Result<Vec<(&'a str, Result<TopicDescription, Unusable>)>, ConnectorError> {
+        let owned = names.iter().map(|name| (*name).to_owned()).collect();
+        let mut results = connection.describe(owned).await?;
+        let partitions_min = self.key_partitions.unwrap_or(1) as usize;
+        let mut described = Vec::with_capacity(names.len());
+        for &name in names {
+            let result = match results.remove(name) {
+                Some(Ok(topic)) if topic.is_internal => Err(Unusable::Invalid),
+                Some(Ok(topic)) if is_denied(&topic, WRITE_OPERATION) => Err(Unusable::Denied),
+                Some(Ok(topic)) if topic.partitions.is_empty() => Err(Unusable::Pending),
+                Some(Ok(topic)) if topic.partitions.len() < partitions_min => Err(Unusable::TooFewPartitions),
+                Some(Ok(topic)) => Ok(topic),
+                Some(Err(error)) => Err(match code(&error) {
+                    Some(ErrorCode::UnknownTopicOrPartition) => Unusable::Missing,
+                    Some(ErrorCode::InvalidTopic) => Unusable::Invalid,
+                    Some(ErrorCode::TopicAuthorizationFailed) => Unusable::Denied,
+                    _ => return Err(connection.failure(&format!("look up the Kafka topic {name}"), &error).await),
+                }),
+                None => Err(Unusable::Pending),
+            };
+            described.push((name, result));
         }
-        let options = DescribeTopicsOptions::default().timeout(REQUEST_TIMEOUT);
-        let results =
-            connection.run("look up Kafka topics", self.admin.describe_topics(names.clone(), options)).await?;
-        for name in names {
-            self.missing.remove(name);
-            let Some(Err(error)) = results.get(name) else { continue };
-            if code(error) != Some(ErrorCode::UnknownTopicOrPartition) {
-                return Err(connection.failure(&format!("look up the Kafka topic {name}"), error).await);
-            }
-            self.missing.insert(name.to_owned());
-            missing.insert(name);
-        }
-        Ok(missing)
+        Ok(described)
     }
 
-    async fn read_limits(&mut self, connection: &Connection, mut names: Vec<&str>) -> Result<(), ConnectorError> {
-        const ACTION: &str = "read the settings of Kafka topics";
-        names.retain(|name| !self.batch_bytes.contains_key(*name));
-        if names.is_empty() {
-            return Ok(());
+    fn remember(
+        &mut self,
+        described: &TopicDescription,
+        bytes_max: Option<usize>,
+        in_sync_min: Option<usize>,
+    ) -> Topic {
+        let TopicDescription { name, partitions, .. } = described;
+        let has_grown = self.known.get(name).is_some_and(|(topic, _)| topic.leaders.len() < partitions.len());
+        if has_grown && self.key_partitions.is_none() {
+            tracing::warn!(
+                topic = name.as_str(),
+                partitions = partitions.len(),
+                "a Kafka topic has new partitions, so keys move; key_partitions keeps them in place"
+            );
         }
-        let resources: Vec<_> = names.iter().map(|name| ConfigResource::topic(*name)).collect();
-        let options = DescribeConfigsOptions::default().timeout(REQUEST_TIMEOUT);
-        let results = connection.run(ACTION, self.admin.describe_configs(resources, options)).await?;
-        for name in names {
-            let limit = match results.get(&ConfigResource::topic(name)) {
-                Some(Ok(entries)) => entries
-                    .iter()
-                    .find(|entry| entry.name == "max.message.bytes")
-                    .and_then(|entry| entry.value.as_ref()?.parse::<usize>().ok()),
-                None | Some(Err(KrafkaError::Broker { .. } | KrafkaError::Protocol { .. })) => None,
-                Some(Err(error)) => return Err(connection.failure(ACTION, error).await),
-            };
-            self.batch_bytes.insert(name.to_owned(), limit.unwrap_or(BATCH_BYTES_FALLBACK).min(BATCH_BYTES_MAX));
+        let leaders = partitions.iter().map(|partition| {
+            writable_leader(partition.leader, partition.replicas.len(), partition.isr.len(), in_sync_min.unwrap_or(0))
+        });
+        let batch_bytes = bytes_max.unwrap_or(BATCH_BYTES_FALLBACK).min(BATCH_BYTES_MAX);
+        let topic = Topic { leaders: leaders.collect(), batch_bytes };
+        let max_age = if topic.leaders.iter().all(Result::is_ok) { CACHE_MAX_AGE } else { DEGRADED_MAX_AGE };
+        self.unusable_since.remove(name);
+        self.known.insert(name.clone(), (topic.clone(), Instant::now() + max_age));
+        topic
+    }
+
+    fn remember_unusable(&mut self, name: &str, unusable: Unusable) -> Unusable {
+        self.known.remove(name);
+        if self.unusable_since.len() >= CACHED_TOPICS_MAX && !self.unusable_since.contains_key(name) {
+            return unusable;
         }
-        Ok(())
+        let since = self.unusable_since.entry(name.to_owned()).or_insert_with(Instant::now);
+        if unusable == Unusable::Missing && since.elapsed() < CREATION_TIMEOUT { Unusable::Pending } else { unusable }
+    }
+}
+
+/// Kafka limits `min.insync.replicas` to the number of replicas.
+fn writable_leader(
+    leader: Option<i32>,
+    replicas: usize,
+    in_sync: usize,
+    in_sync_min: usize,
+) -> Result<i32, &'static str> {
+    let leader = leader.ok_or("has no leader")?;
+    if in_sync < in_sync_min.min(replicas) {
+        return Err("has fewer replicas in sync than min.insync.replicas");
+    }
+    Ok(leader)
+}
+
+/// Updates the producer's metadata. That makes Kafka create a missing topic, if it is configured to.
+async fn request(connection: &Connection, producer: &Producer, name: &str, wait: Duration) -> krafka::Result<()> {
+    connection.refresh(name).await?;
+    drop(timeout(wait, producer.partitions_for(name)).await);
+    Ok(())
+}
+
+async fn creates_topics(connection: &Connection) -> Result<bool, ConnectorError> {
+    let resources = connection.brokers.iter().take(1).map(|broker| ConfigResource::broker(broker.id())).collect();
+    Ok(read_configs(connection, resources, &[AUTO_CREATE]).await?.values().any(|value| value == "true"))
+}
+
+/// Leaves out the settings that the user may not read.
+async fn read_configs(
+    connection: &Connection,
+    resources: Vec<ConfigResource>,
+    keys: &[&str],
+) -> Result<HashMap<(ConfigResource, String), String>, ConnectorError> {
+    const ACTION: &str = "read Kafka's settings";
+    let keys = keys.iter().map(|key| (*key).to_owned()).collect();
+    let options = DescribeConfigsOptions::default().config_names(keys).timeout(REQUEST_TIMEOUT);
+    let (admin, mut configs) = (connection.kafka.admin(), HashMap::new());
+    for (resource, result) in connection.run(ACTION, admin.describe_configs(resources, options)).await? {
+        match result {
+            Ok(entries) => {
+                for entry in entries {
+                    configs.insert((resource.clone(), entry.name), entry.value.unwrap_or_default());
+                }
+            }
+            Err(KrafkaError::Broker { .. } | KrafkaError::Protocol { .. }) => {}
+            Err(error) => return Err(connection.failure(ACTION, &error).await),
+        }
+    }
+    Ok(configs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_needs_a_leader_and_enough_replicas_in_sync() {
+        assert_eq!(writable_leader(Some(7), 3, 2, 2), Ok(7));
+        assert_eq!(writable_leader(Some(7), 1, 1, 2), Ok(7));
+        assert_eq!(writable_leader(None, 3, 3, 2), Err("has no leader"));
+        assert!(writable_leader(Some(7), 3, 1, 2).unwrap_err().contains("min.insync.replicas"));
     }
 }
