@@ -6,7 +6,11 @@ use super::{
 };
 use crate::Context;
 use rollcall_contracts::integration::{ConnectorError, RocketMqConnectionSettings, TlsSettings, split_host_port};
-use std::{error::Error, net::IpAddr, time::Duration};
+use std::{
+    error::Error,
+    net::IpAddr,
+    time::{Duration, Instant},
+};
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
@@ -19,7 +23,9 @@ use tonic_prost::ProstCodec;
 
 /// For connecting and registering the client.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(7);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
+/// Limits the data that is queued on a slow link ahead of the response to a heartbeat or an acknowledgement.
+const RECEIVE_WINDOW_BYTES: u32 = 128 << 10;
 /// The size of one received message.
 const RESPONSE_BYTES_MAX: usize = 130 << 20;
 /// A server's error text is cut after this many characters. It may be a stack trace.
@@ -104,6 +110,7 @@ impl Connection {
         let (host, port) = split_host_port(settings.endpoint).ok_or_else(invalid)?;
         let scheme = if settings.tls.is_some() { "https" } else { "http" };
         let mut endpoint = Endpoint::from_shared(format!("{scheme}://{}", settings.endpoint)).map_err(|_| invalid())?;
+        endpoint = endpoint.initial_connection_window_size(RECEIVE_WINDOW_BYTES);
         if let Some(tls) = settings.tls {
             let config = tls_config(tls, context)?.domain_name(host);
             endpoint = endpoint.tls_config(config).map_err(|error| Failure::transport(&error).explain("set up TLS"))?;
@@ -181,12 +188,18 @@ impl Connection {
         Q: prost::Message + 'static,
         R: prost::Message + Default + 'static,
     {
-        let responses = self.stream(method, message, REQUEST_TIMEOUT).await?;
+        let responses = self.stream(method, message, REQUEST_TIMEOUT, &mut None).await?;
         Ok(responses.into_iter().next().unwrap_or_default())
     }
 
-    /// Sends one request and collects all of its responses.
-    pub(super) async fn stream<Q, R>(&self, method: &str, message: Q, limit: Duration) -> Result<Vec<R>, Failure>
+    /// Sends one request and collects all of its responses. Sets `responded_at` when their transfer starts.
+    pub(super) async fn stream<Q, R>(
+        &self,
+        method: &str,
+        message: Q,
+        limit: Duration,
+        responded_at: &mut Option<Instant>,
+    ) -> Result<Vec<R>, Failure>
     where
         Q: prost::Message + 'static,
         R: prost::Message + Default + 'static,
@@ -194,6 +207,7 @@ impl Connection {
         let call = async {
             let request = self.request(message, Some(limit));
             let response = self.client().await?.server_streaming(request, path(method)?, ProstCodec::default()).await?;
+            *responded_at = Some(Instant::now());
             let mut stream = response.into_inner();
             let mut responses = Vec::new();
             while let Some(response) = stream.message().await? {

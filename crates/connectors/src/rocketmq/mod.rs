@@ -3,6 +3,7 @@
 mod connection;
 mod consumer;
 mod message;
+mod pacing;
 mod producer;
 mod protocol;
 mod receipts;

@@ -29,6 +29,7 @@ pub(super) mod code {
     pub(in crate::rocketmq) const TOPIC_NOT_FOUND: i32 = 40_402;
     pub(in crate::rocketmq) const PAYLOAD_TOO_LARGE: i32 = 41_300;
     pub(in crate::rocketmq) const BODY_TOO_LARGE: i32 = 41_301;
+    pub(in crate::rocketmq) const TOO_MANY_REQUESTS: i32 = 42_900;
     pub(in crate::rocketmq) const PROPERTIES_TOO_LARGE: i32 = 43_101;
     pub(in crate::rocketmq) const INTERNAL_SERVER_ERROR: i32 = 50_001;
 }

@@ -13,14 +13,13 @@ use std::{
 };
 use tokio::sync::Mutex;
 
-/// The proxy's default minimum.
-pub(super) const INVISIBLE_TIME: Duration = Duration::from_secs(10);
 const RENEW_AFTER: Duration = Duration::from_secs(3);
 
 /// The messages of one response.
 struct Held {
     topic: String,
     entries: Vec<AckEntry>,
+    invisible_for: Duration,
     renewed_at: Instant,
 }
 
@@ -35,12 +34,19 @@ impl Receipts {
         Receipts { group, held: Mutex::default() }
     }
 
-    pub(super) async fn hold(&self, id: u64, topic: &str, messages: &[Message]) {
+    pub(super) async fn hold(
+        &self,
+        id: u64,
+        topic: &str,
+        messages: &[Message],
+        invisible_for: Duration,
+        since: Instant,
+    ) {
         let entries = messages.iter().filter_map(|message| message.system.as_ref()).map(|system| AckEntry {
             message_id: system.message_id.clone(),
             receipt_handle: system.receipt_handle.clone(),
         });
-        let held = Held { topic: topic.to_owned(), entries: entries.collect(), renewed_at: Instant::now() };
+        let held = Held { topic: topic.to_owned(), entries: entries.collect(), invisible_for, renewed_at: since };
         self.held.lock().await.insert(id, held);
     }
 
@@ -51,7 +57,7 @@ impl Receipts {
         for held in all.values_mut().filter(|held| held.renewed_at.elapsed() >= RENEW_AFTER) {
             held.renewed_at = Instant::now();
             for entry in &mut held.entries {
-                renewals.push(self.renew_entry(connection, &held.topic, entry));
+                renewals.push(self.renew_entry(connection, &held.topic, held.invisible_for, entry));
             }
         }
         if let Some(failure) = join_all(renewals).await.into_iter().find_map(Result::err) {
@@ -59,12 +65,18 @@ impl Receipts {
         }
     }
 
-    async fn renew_entry(&self, connection: &Connection, topic: &str, entry: &mut AckEntry) -> Result<(), Failure> {
+    async fn renew_entry(
+        &self,
+        connection: &Connection,
+        topic: &str,
+        invisible_for: Duration,
+        entry: &mut AckEntry,
+    ) -> Result<(), Failure> {
         let request = RenewRequest {
             group: connection.resource(&self.group),
             topic: connection.resource(topic),
             receipt_handle: entry.receipt_handle.clone(),
-            invisible_for: Some(INVISIBLE_TIME.into()),
+            invisible_for: Some(invisible_for.into()),
             message_id: entry.message_id.clone(),
         };
         let response: RenewResponse = connection.call("ChangeInvisibleDuration", request).await?;

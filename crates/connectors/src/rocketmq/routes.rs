@@ -26,8 +26,10 @@ pub(super) enum Route {
     Fifo,
     /// The reason for rejecting its records.
     Unusable(String),
+    /// The user may not use the topic.
+    Denied(String),
     /// The topic is missing, possibly only for the moment.
-    Unavailable(ConnectorError),
+    Unavailable(String),
 }
 
 /// Outlives connections.
@@ -76,6 +78,13 @@ impl Routes {
                         routes
                             .insert(name, Route::Unusable(format!("the topic {name} is invalid: {}", failure.detail)));
                     }
+                    // The same code stands for invalid credentials, with which a heartbeat fails too.
+                    Err(failure)
+                        if failure.code == Some(code::UNAUTHORIZED) && connection.heartbeat().await.is_ok() =>
+                    {
+                        let error = failure.explain(&format!("look up the RocketMQ topic {name}"));
+                        routes.insert(name, Route::Denied(error.message));
+                    }
                     Err(failure) => return Err(failure.explain(&format!("look up the RocketMQ topic {name}"))),
                 }
             }
@@ -117,8 +126,8 @@ impl Routes {
         } else {
             self.missing_since.remove(name);
         }
-        Route::Unavailable(ConnectorError::new(format!(
+        Route::Unavailable(format!(
             "the RocketMQ topic {name} has no route. Create it, or check that its brokers are running"
-        )))
+        ))
     }
 }
