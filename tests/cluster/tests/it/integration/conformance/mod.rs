@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// 1 Mbit/s. The backlogs take longer at this rate than any connector's timeout.
 const SLOW_BYTES_PER_SECOND: u64 = 125_000;
 const KEYS: u64 = 10;
-const TOPIC_LEVELS_MAX: u64 = 10;
+const TOPIC_LEVELS_MAX: u32 = 10;
 const SECRET: &str = "secret-of-the-suite";
 
 trait Connector: Target {
@@ -117,9 +117,8 @@ fn run<C: Connector>(start_server: impl FnOnce() -> Option<C>) {
 fn every_type_is_registered(cluster: &Cluster) {
     for kind in ["sinks", "sources"] {
         let error = api(cluster, 0, "PUT", &format!("{kind}/new"), &json!({"type": "unknown"})).text();
-        let (_, known) = error.split_once("expected").unwrap_or_else(|| panic!("{error}"));
-        let known: Vec<_> = known.split('`').skip(1).step_by(2).collect();
-        assert!(!known.is_empty() && known.iter().all(|name| REGISTERED.contains(name)), "{error}");
+        let (_, known) = error.split_once("expected one of: ").unwrap_or_else(|| panic!("{error}"));
+        assert!(known.split('"').next().unwrap().split(", ").all(|name| REGISTERED.contains(&name)), "{error}");
     }
 }
 
