@@ -5,11 +5,13 @@ use super::{
 };
 use crate::{InvalidResource, ResourceWrite};
 use rollcall_expression::Template;
+use rollcall_routing::filter_matches;
 use rollcall_types::{Message, QoS, check_topic_name, is_disallowed_in_mqtt};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 const TOPIC_DEFAULT: &str = "${topic}";
+const POINT_TO_POINT_FILTER: &str = "+/p2p/+/#";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -166,9 +168,16 @@ impl CompiledSource {
     /// Converts a record to an MQTT message. Fails with the reason if its topic is invalid.
     pub fn message(&self, record: SourceRecord) -> Result<Message, String> {
         let SourceRecord { topic, key, payload, qos, retain, mut properties, .. } = record;
+        let mqtt = if let SourceTarget::Mqtt(settings) = &self.target { Some(settings) } else { None };
+        let topic = mqtt.map(|mqtt| mqtt.prefixes.apply(&topic)).unwrap_or(topic);
         let value = |variable: &Variable| Some(if *variable == Variable::Topic { &topic } else { &key });
         let topic = self.topic.render(value).unwrap_or_default();
-        check_topic(&topic)?;
+        // The settings, and never the other system, choose a root such as `$aws`.
+        let has_added_root = mqtt.is_some_and(|mqtt| mqtt.prefixes.adds_root_of(&topic));
+        check_topic(topic.strip_prefix('$').filter(|_| has_added_root).unwrap_or(&topic))?;
+        if mqtt.is_some_and(|mqtt| mqtt.drop_point_to_point) && filter_matches(POINT_TO_POINT_FILTER, &topic) {
+            return Err("the topic is point-to-point, and drop_point_to_point is set".to_owned());
+        }
         // Headers of other systems may hold what an MQTT string cannot, or what makes a subscriber disconnect.
         let user = properties.user.iter_mut().flat_map(|(name, value)| [name, value]);
         let texts = user.chain(&mut properties.content_type).chain(&mut properties.response_topic);

@@ -60,6 +60,8 @@ pub trait ResourceKind: 'static {
 pub struct ResourceWrite<'a> {
     pub name: &'a str,
     pub cluster_id: &'a str,
+    /// The format version that the cluster has adopted.
+    pub format: u8,
     /// Empty for a new resource.
     pub stored: &'a Map<String, Value>,
 }

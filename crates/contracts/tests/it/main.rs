@@ -1,5 +1,6 @@
 //! Tests of the public interface of this crate.
 #![allow(clippy::unwrap_used)]
 
+mod bridges;
 mod integration;
 mod message_fields;

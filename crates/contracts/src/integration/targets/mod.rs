@@ -4,6 +4,7 @@ mod host_port;
 mod http;
 mod kafka;
 mod mqtt;
+mod prefixes;
 mod rocketmq;
 mod url;
 
@@ -11,6 +12,7 @@ pub use host_port::split_host_port;
 pub use http::*;
 pub use kafka::*;
 pub use mqtt::*;
+pub use prefixes::PrefixMappings;
 pub use rocketmq::*;
 pub use url::TargetUrl;
 

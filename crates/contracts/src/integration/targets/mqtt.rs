@@ -1,16 +1,17 @@
 //! The settings for another MQTT broker.
 
 use super::{
-    TargetSettings, TargetUrl,
+    PrefixMappings, TargetSettings, TargetUrl,
     url::{Scheme, tls_schema},
 };
 use crate::{
-    InvalidResource,
+    InvalidResource, ResourceWrite,
     integration::{Secret, TlsSettings},
+    validate_resource_name,
 };
-use rollcall_types::check_topic_filter;
+use rollcall_types::{ClientId, check_topic_filter, check_topic_name, is_disallowed_in_mqtt};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 const SCHEME: Scheme = ("mqtt", 1883, 8883);
 const TIMEOUT_MS_MIN: u32 = 100;
@@ -18,6 +19,13 @@ const TIMEOUT_MS_MAX: u32 = 120_000;
 const NAME_BYTES_MAX: usize = 4096;
 const FILTERS_MAX: usize = 100;
 const PACKET_LIMIT_MIN: u32 = 128;
+const KEEP_ALIVE_S_MIN: u16 = 5;
+const RESERVED_ROOTS: [&str; 4] = ["$events", "$SYS", "$share", "$queue"];
+/// The first format whose releases know the fields for bridges.
+pub(crate) const BRIDGE_FORMAT: u8 = 8;
+
+/// The value of `rollcall-via` for a message from an MQTT 3 bridge, which cannot report the message's earlier path.
+pub const VIA_MQTT_3_BRIDGE: &str = "bridge";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(try_from = "Value")]
@@ -41,6 +49,15 @@ impl TryFrom<Value> for MqttVersion {
     }
 }
 
+/// Where a connection publishes its state on the other broker: `1` after CONNECT, and `0` as its will.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MqttNotification {
+    pub topic: String,
+    #[serde(default = "default_true")]
+    pub retain: bool,
+}
+
 // The sink and the source repeat their common fields, because `flatten` does not work with `deny_unknown_fields`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -59,11 +76,29 @@ pub struct MqttSinkSettings {
     #[serde(default = "default_timeout_ms")]
     pub timeout_ms: u32,
     /// Allows only one message per topic and key in flight, because an MQTT 5 broker may refuse one and accept the next.
-    #[serde(default = "default_strict_order")]
+    #[serde(default = "default_true")]
     pub strict_order: bool,
     /// For brokers that do not announce their limit, and close the connection when a packet exceeds it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub packet_bytes_max: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_alive_s: Option<u16>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notification: Option<MqttNotification>,
+    #[serde(default, skip_serializing_if = "PrefixMappings::is_empty")]
+    pub prefixes: PrefixMappings,
+    /// `None` for a sink that was created before format 8, which has one connection per inbox group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub single_connection: Option<bool>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exact_client_id: bool,
+    /// The MQTT source whose connection the sink uses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub clear_retain: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resend_retained: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -85,9 +120,19 @@ pub struct MqttSourceSettings {
     pub filters: Vec<String>,
     #[serde(default = "default_session_expiry_s")]
     pub session_expiry_s: u32,
-    /// Connects as a Mosquitto bridge does, so that the broker keeps the retain flag in MQTT 3.1.1.
+    /// Connects as a Mosquitto bridge does, so that the broker keeps the retain flag and sends no echoes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bridge: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_alive_s: Option<u16>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notification: Option<MqttNotification>,
+    #[serde(default, skip_serializing_if = "PrefixMappings::is_empty")]
+    pub prefixes: PrefixMappings,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub clean_session: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drop_point_to_point: bool,
 }
 
 /// The settings that a sink and a source have in common.
@@ -100,13 +145,15 @@ pub struct MqttConnectionSettings {
     pub version: MqttVersion,
     pub client_id: Option<String>,
     pub timeout_ms: u32,
+    pub keep_alive_s: Option<u16>,
+    pub notification: Option<MqttNotification>,
 }
 
 fn default_timeout_ms() -> u32 {
     10_000
 }
 
-fn default_strict_order() -> bool {
+fn default_true() -> bool {
     true
 }
 
@@ -135,6 +182,13 @@ impl MqttConnectionSettings {
                 "description": "How long to wait for a response from the broker.",
                 "type": "integer", "minimum": TIMEOUT_MS_MIN, "maximum": TIMEOUT_MS_MAX, "default": default_timeout_ms(),
             },
+            "keep_alive_s": {"description": "The Keep Alive in CONNECT. Default: 60.", "type": ["integer", "null"], "minimum": KEEP_ALIVE_S_MIN},
+            "notification": {
+                "description": "Publishes the connection's state to this topic on the other broker: 1, or 0 as its will.",
+                "type": ["object", "null"],
+                "properties": {"topic": {"type": "string"}, "retain": {"type": "boolean", "default": true}},
+            },
+            "prefixes": PrefixMappings::schema(),
         })
     }
 
@@ -153,6 +207,15 @@ impl MqttConnectionSettings {
                 return Err(InvalidResource::new("password", "needs a username in MQTT 3.1.1"));
             }
         }
+        if self.keep_alive_s.is_some_and(|seconds| seconds < KEEP_ALIVE_S_MIN) {
+            return Err(InvalidResource::new("keep_alive_s", format!("must be at least {KEEP_ALIVE_S_MIN}")));
+        }
+        if let Some(MqttNotification { topic, .. }) = &self.notification
+            && (check_topic_name(topic).is_err() || topic.contains(is_disallowed_in_mqtt) || topic.contains("${"))
+        {
+            let problem = "must be a topic without wildcards, variables or control characters";
+            return Err(InvalidResource::new("notification.topic", problem));
+        }
         if !(TIMEOUT_MS_MIN..=TIMEOUT_MS_MAX).contains(&self.timeout_ms) {
             return Err(InvalidResource::new(
                 "timeout_ms",
@@ -167,11 +230,63 @@ impl MqttConnectionSettings {
     }
 }
 
+fn flag_schema(description: &str) -> Value {
+    json!({"description": description, "type": "boolean", "default": false})
+}
+
 impl MqttSinkSettings {
+    /// Returns the client id whose inbox group stores and delivers all records of this sink, or `None` if each record
+    /// stays in its publisher's group.
+    #[must_use]
+    pub fn pinned_to(&self, name: &str) -> Option<ClientId> {
+        match &self.source {
+            Some(source) => ClientId::new(&format!("$source/{source}")).ok(),
+            None if self.single_connection == Some(true) || self.needs_single_connection() => {
+                ClientId::new(&format!("$sink/{name}")).ok()
+            }
+            None => None,
+        }
+    }
+
+    fn needs_single_connection(&self) -> bool {
+        self.exact_client_id || self.source.is_some() || self.resend_retained
+    }
+
+    /// Gives a new sink a single connection. A stored sink keeps its setting, because a change reorders its backlog.
+    pub(crate) fn complete(body: &mut Map<String, Value>, write: &ResourceWrite<'_>) {
+        const FIELD: &str = "single_connection";
+        let is_new = write.stored.is_empty() && write.format >= BRIDGE_FORMAT;
+        if body.get("type").is_some_and(|kind| kind == "mqtt")
+            && body.get(FIELD).is_none_or(Value::is_null)
+            && let Some(value) = write.stored.get(FIELD).and_then(Value::as_bool).or(is_new.then_some(true))
+        {
+            body.insert(FIELD.to_owned(), value.into());
+        }
+    }
+
+    pub(crate) fn has_bridge_fields(&self) -> bool {
+        self.keep_alive_s.is_some()
+            || !self.prefixes.is_empty()
+            || self.single_connection.is_some()
+            || self.needs_single_connection()
+            || self.clear_retain
+    }
+
     #[must_use]
     pub fn connection(&self) -> MqttConnectionSettings {
-        let Self { url, tls, username, password, version, client_id, timeout_ms, .. } = self.clone();
-        MqttConnectionSettings { url, tls, username, password, version, client_id, timeout_ms }
+        let Self { url, tls, username, password, version, client_id, timeout_ms, keep_alive_s, notification, .. } =
+            self.clone();
+        MqttConnectionSettings {
+            url,
+            tls,
+            username,
+            password,
+            version,
+            client_id,
+            timeout_ms,
+            keep_alive_s,
+            notification,
+        }
     }
 }
 
@@ -182,12 +297,24 @@ impl TargetSettings for MqttSinkSettings {
         );
         schema["strict_order"] = json!({
             "description": "Waits for PUBACK before the next message with the same topic and key. Only for MQTT 5.",
-            "type": "boolean", "default": default_strict_order(),
+            "type": "boolean", "default": default_true(),
         });
         schema["packet_bytes_max"] = json!({
             "description": "Larger packets go to the dead letters. For brokers that do not announce their limit.",
             "type": ["integer", "null"], "minimum": PACKET_LIMIT_MIN,
         });
+        schema["single_connection"] = json!({
+            "description": "Sends all publishers' records in order, over one connection. Default: true for a new sink.",
+            "type": ["boolean", "null"],
+        });
+        schema["source"] = json!({
+            "description": "An MQTT source with the same url. The sink uses its connection, credentials and client id.",
+            "type": ["string", "null"],
+        });
+        schema["exact_client_id"] = flag_schema("Appends nothing to client_id.");
+        schema["clear_retain"] = flag_schema("Publishes every message without the retain flag.");
+        schema["resend_retained"] =
+            flag_schema("After each connect, sends the retained messages for the rules with SELECT * and no WHERE.");
         schema
     }
 
@@ -195,6 +322,18 @@ impl TargetSettings for MqttSinkSettings {
         if self.packet_bytes_max.is_some_and(|limit| limit < PACKET_LIMIT_MIN) {
             return Err(InvalidResource::new("packet_bytes_max", format!("must be at least {PACKET_LIMIT_MIN}")));
         }
+        if self.source.as_ref().is_some_and(|name| validate_resource_name(name).is_err()) {
+            return Err(InvalidResource::new("source", "must be the name of an MQTT source"));
+        }
+        if self.single_connection == Some(false) && self.needs_single_connection() {
+            let problem = "must be true with exact_client_id, source or resend_retained";
+            return Err(InvalidResource::new("single_connection", problem));
+        }
+        if self.notification.is_some() && (!self.exact_client_id || self.source.is_some()) {
+            let problem = "needs exact_client_id; if the sink uses a source's connection, set it on that source";
+            return Err(InvalidResource::new("notification", problem));
+        }
+        self.prefixes.validate()?;
         self.connection().validate()
     }
 
@@ -204,10 +343,29 @@ impl TargetSettings for MqttSinkSettings {
 }
 
 impl MqttSourceSettings {
+    pub(crate) fn has_bridge_fields(&self) -> bool {
+        self.keep_alive_s.is_some()
+            || self.notification.is_some()
+            || !self.prefixes.is_empty()
+            || self.clean_session
+            || self.drop_point_to_point
+    }
+
     #[must_use]
     pub fn connection(&self) -> MqttConnectionSettings {
-        let Self { url, tls, username, password, version, client_id, timeout_ms, .. } = self.clone();
-        MqttConnectionSettings { url, tls, username, password, version, client_id, timeout_ms }
+        let Self { url, tls, username, password, version, client_id, timeout_ms, keep_alive_s, notification, .. } =
+            self.clone();
+        MqttConnectionSettings {
+            url,
+            tls,
+            username,
+            password,
+            version,
+            client_id,
+            timeout_ms,
+            keep_alive_s,
+            notification,
+        }
     }
 }
 
@@ -222,10 +380,11 @@ impl TargetSettings for MqttSourceSettings {
             "description": "How long the broker keeps the session while the source is disconnected. Only for MQTT 5.",
             "type": "integer", "minimum": 1, "default": default_session_expiry_s(),
         });
-        schema["bridge"] = json!({
-            "description": "Connects as a Mosquitto bridge, so that messages keep their retain flag. Only for MQTT 3.1.1.",
-            "type": "boolean", "default": false,
-        });
+        schema["bridge"] =
+            flag_schema("Connects as a Mosquitto bridge: messages keep their retain flag and do not echo.");
+        schema["clean_session"] =
+            flag_schema("Keeps no session, so messages are lost while the source is disconnected.");
+        schema["drop_point_to_point"] = flag_schema("Drops messages for `+/p2p/CLIENT`, which would bypass policies.");
         schema
     }
 
@@ -236,6 +395,10 @@ impl TargetSettings for MqttSourceSettings {
         }
         for (index, filter) in self.filters.iter().enumerate() {
             check_topic_filter(filter).map_err(|error| InvalidResource::new(format!("filters[{index}]"), error))?;
+        }
+        self.prefixes.validate()?;
+        if let Some(root) = RESERVED_ROOTS.into_iter().find(|root| self.prefixes.adds_root_of(root)) {
+            return Err(InvalidResource::new("prefixes", format!("a source cannot publish under {root}")));
         }
         if self.session_expiry_s == 0 {
             return Err(InvalidResource::new("session_expiry_s", "must be at least 1, or a reconnect loses messages"));

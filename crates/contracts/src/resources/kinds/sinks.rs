@@ -1,8 +1,9 @@
 //! Defines sinks as a kind of resource.
 
-use crate::integration::{CompiledSink, SinkSettings};
-use crate::{InvalidResource, ResourceKind};
-use serde_json::{Value, json};
+use crate::integration::{BRIDGE_FORMAT, CompiledSink, MqttSinkSettings, SinkSettings, SinkTarget};
+use crate::{InvalidResource, ResourceKind, ResourceWrite, SourceKind};
+use rollcall_cluster::{RESOURCES_FORMAT, ResourceKey};
+use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 
 pub struct SinkKind;
@@ -29,6 +30,22 @@ impl ResourceKind for SinkKind {
 
     fn validate(sink: &SinkSettings) -> Result<(), InvalidResource> {
         sink.compile().map(drop)
+    }
+
+    fn complete(body: &mut Map<String, Value>, write: &ResourceWrite<'_>) {
+        MqttSinkSettings::complete(body, write);
+    }
+
+    fn uses(sink: &SinkSettings) -> Vec<ResourceKey> {
+        let Ok(SinkTarget::Mqtt(mqtt)) = sink.compile().map(|sink| sink.target) else { return Vec::new() };
+        mqtt.source.iter().map(|source| ResourceKey::new(SourceKind::PATH, source)).collect()
+    }
+
+    fn format_version(sink: &SinkSettings) -> u8 {
+        match sink.compile().map(|sink| sink.target) {
+            Ok(SinkTarget::Mqtt(mqtt)) if mqtt.has_bridge_fields() => BRIDGE_FORMAT,
+            _ => RESOURCES_FORMAT,
+        }
     }
 
     fn compile(sinks: Vec<(String, SinkSettings)>) -> Self::Compiled {

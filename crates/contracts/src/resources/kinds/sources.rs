@@ -1,7 +1,8 @@
 //! Defines sources as a kind of resource.
 
-use crate::integration::{CompiledSource, SourceSettings};
+use crate::integration::{BRIDGE_FORMAT, CompiledSource, SourceSettings, SourceTarget};
 use crate::{InvalidResource, ResourceKind, ResourceWrite};
+use rollcall_cluster::RESOURCES_FORMAT;
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -33,6 +34,13 @@ impl ResourceKind for SourceKind {
 
     fn validate(source: &SourceSettings) -> Result<(), InvalidResource> {
         source.compile().map(drop)
+    }
+
+    fn format_version(source: &SourceSettings) -> u8 {
+        match source.compile().map(|source| source.target) {
+            Ok(SourceTarget::Mqtt(mqtt)) if mqtt.has_bridge_fields() => BRIDGE_FORMAT,
+            _ => RESOURCES_FORMAT,
+        }
     }
 
     fn compile(sources: Vec<(String, SourceSettings)>) -> Self::Compiled {

@@ -94,7 +94,9 @@ impl ResourceOperations<'_> {
         let stored_body = stored.as_ref().map(|stored| &stored.content.body);
         let cluster_id = self.read(|state| state.settings().map(|settings| settings.cluster_id.clone()))?;
         let public = stored_body.map(|body| self.kind.public_fields(body)).unwrap_or_default();
-        let write = ResourceWrite { name, cluster_id: cluster_id.as_deref().unwrap_or_default(), stored: &public };
+        let format = self.read(ClusterState::format_version_in_use)?;
+        let write =
+            ResourceWrite { name, cluster_id: cluster_id.as_deref().unwrap_or_default(), format, stored: &public };
         (self.kind.complete)(&mut fields, &write);
         let given = fields.clone();
         if self.kind.keep_omitted_secrets(&mut fields, stored_body) {

@@ -1,0 +1,74 @@
+//! Replaces the prefix of a topic that passes between this cluster and another MQTT broker.
+
+use crate::InvalidResource;
+use rollcall_routing::filter_matches;
+use rollcall_types::{check_topic_filter, is_disallowed_in_mqtt};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+const MAPPINGS_MAX: usize = 500;
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PrefixMapping {
+    filter: String,
+    #[serde(default)]
+    remove: String,
+    #[serde(default)]
+    add: String,
+}
+
+/// The first mapping whose filter matches a topic applies.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PrefixMappings(Vec<PrefixMapping>);
+
+impl PrefixMappings {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    #[must_use]
+    pub fn apply(&self, topic: &str) -> String {
+        match self.0.iter().find(|mapping| filter_matches(&mapping.filter, topic)) {
+            Some(PrefixMapping { remove, add, .. }) => {
+                format!("{add}{}", topic.strip_prefix(remove.as_str()).unwrap_or(topic))
+            }
+            None => topic.to_owned(),
+        }
+    }
+
+    /// Returns true if an added prefix has the same first level as the topic.
+    pub(crate) fn adds_root_of(&self, topic: &str) -> bool {
+        self.0.iter().any(|mapping| mapping.add.split('/').next() == topic.split('/').next())
+    }
+
+    pub(super) fn validate(&self) -> Result<(), InvalidResource> {
+        if self.0.len() > MAPPINGS_MAX {
+            return Err(InvalidResource::new("prefixes", format_args!("must have at most {MAPPINGS_MAX} entries")));
+        }
+        for (index, PrefixMapping { filter, remove, add }) in self.0.iter().enumerate() {
+            let field = |name: &str| format!("prefixes[{index}].{name}");
+            check_topic_filter(filter).map_err(|error| InvalidResource::new(field("filter"), error))?;
+            if !filter.starts_with(remove.as_str()) || remove.contains(['+', '#']) {
+                return Err(InvalidResource::new(field("remove"), "must be the start of filter, without wildcards"));
+            }
+            if add.contains(['+', '#']) || add.contains("${") || add.contains(is_disallowed_in_mqtt) {
+                return Err(InvalidResource::new(field("add"), "must have no wildcard, variable or control character"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn schema() -> Value {
+        json!({
+            "description": "Replaces topic prefixes. The first entry whose filter matches applies.",
+            "type": "array", "maxItems": MAPPINGS_MAX,
+            "items": {
+                "type": "object", "required": ["filter"],
+                "properties": {"filter": {"type": "string"}, "remove": {"type": "string"}, "add": {"type": "string"}},
+            },
+        })
+    }
+}

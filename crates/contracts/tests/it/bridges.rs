@@ -1,0 +1,58 @@
+//! The settings with which an MQTT sink and source form a bridge.
+
+use rollcall_contracts::{ResourceKind as _, ResourceWrite, SinkKind, SourceKind, integration::SourceRecord};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+fn mqtt<T: DeserializeOwned>(mut body: Value) -> T {
+    body["type"] = "mqtt".into();
+    body["url"] = "mqtt://hub".into();
+    serde_json::from_value(body).unwrap()
+}
+
+#[test]
+fn a_source_replaces_the_first_matching_prefix_and_checks_the_result() {
+    let prefixes = json!([
+        {"filter": "site/a/#", "remove": "site/a/", "add": "first/"},
+        {"filter": "site/#", "remove": "site/"},
+        {"filter": "$aws/#", "remove": "$aws", "add": "$aws"},
+    ]);
+    let body = json!({"filters": ["#"], "prefixes": prefixes, "drop_point_to_point": true});
+    let sources = SourceKind::compile(vec![("s".into(), mqtt(body))]);
+    let convert = |topic: &str| sources["s"].message(SourceRecord { topic: topic.into(), ..Default::default() });
+    for (remote, local) in [("site/a/x", "first/x"), ("site/b", "b"), ("a/p2p", "a/p2p"), ("$aws/x", "$aws/x")] {
+        assert_eq!(convert(remote).unwrap().topic, local);
+    }
+    for remote in ["site/", "site/$events/gap", "site/news/p2p/lock"] {
+        assert!(convert(remote).is_err(), "{remote}");
+    }
+    let reserved = json!({"filters": ["#"], "prefixes": [{"filter": "#", "add": "$SYS/"}]});
+    assert_eq!(SourceKind::validate(&mqtt(reserved)).unwrap_err().field, "prefixes");
+}
+
+#[test]
+fn only_a_new_sink_in_an_upgraded_cluster_defaults_to_a_single_connection() {
+    for (format, stored, expected, needed) in [
+        (8, json!({}), Some(true), 8),
+        (7, json!({}), None, 7),
+        (8, json!({"type": "mqtt"}), None, 7),
+        (8, json!({"single_connection": true}), Some(true), 8),
+    ] {
+        let mut body = mqtt(json!({}));
+        let write = ResourceWrite { name: "up", cluster_id: "c", format, stored: stored.as_object().unwrap() };
+        SinkKind::complete(&mut body, &write);
+        assert_eq!(body.get("single_connection").and_then(Value::as_bool), expected);
+        assert_eq!(SinkKind::format_version(&mqtt(Value::Object(body))), needed);
+    }
+}
+
+#[test]
+fn contradictory_sink_settings_are_rejected() {
+    for (body, field) in [
+        (json!({"exact_client_id": true, "single_connection": false}), "single_connection"),
+        (json!({"notification": {"topic": "state"}}), "notification"),
+        (json!({"prefixes": [{"filter": "a/#", "remove": "b/"}]}), "prefixes[0].remove"),
+    ] {
+        assert_eq!(SinkKind::validate(&mqtt(body)).unwrap_err().field, field);
+    }
+}
