@@ -1,6 +1,7 @@
 //! Applies the rules and the history settings to messages, wills and events, and writes the resulting records to the
 //! spools of the client's inbox group.
 
+mod pinned;
 mod rule_counters;
 mod usage;
 
@@ -241,7 +242,7 @@ impl Exporter {
     }
 
     /// Proposes the records. Those that the publisher does not wait for are skipped if the group's queue is full.
-    pub(crate) fn propose(
+    fn propose_to_group(
         &self,
         planned: &PlannedExports,
         incarnation: Incarnation,
@@ -257,7 +258,8 @@ impl Exporter {
         let Some(planned) = self.plan(record, None, IfFull::Overdraw).filter(|one| !one.exports.is_empty()) else {
             return;
         };
-        if self.log.as_ref().is_some_and(|log| log.wait_for_capacity(planned.group).is_some()) {
+        let is_congested = |group| self.log.as_ref().is_some_and(|log| log.wait_for_capacity(group).is_some());
+        if self.groups_of(&planned).any(is_congested) {
             return self.metrics.record_dropped(DropReason::EventQueueFull);
         }
         drop(self.propose(&planned, incarnation, None));

@@ -122,7 +122,19 @@ impl InboxWriter {
         let probed: Vec<_> =
             others_here.filter(|other| other.probe.should_probe(message.payload.len(), now)).cloned().collect();
         let accept = Operation::Accept { attachment: link.attachment, packet_id, publish, other_groups };
-        let accept = match exports {
+        let split = exports.and_then(|planned| self.exporter.split(planned));
+        // Records for other groups cannot be atomic with the packet identifier, so they are stored before it.
+        let direct = match &split {
+            Some((_, others)) => {
+                let publisher = Some((from.client_id.clone(), from.epoch));
+                let stored = self.exporter.propose_parts(others.iter(), from.incarnation, publisher);
+                direct.also_wait_for(Box::pin(async move {
+                    matches!(stored.await, Ok(Outcome::Done)).then_some(()).ok_or(PublishOutcome::Failed)
+                }))
+            }
+            None => direct,
+        };
+        let accept = match split.as_ref().map(|(own, _)| own).or(exports) {
             Some(planned) => self.exporter.operation(planned, None, Some(accept)),
             None => accept,
         };

@@ -123,18 +123,17 @@ impl Publisher {
         // A QoS 0 message never waits for the inbox groups.
         let (wanting, unawaited) =
             if message.qos == QoS::AtMostOnce { (Vec::new(), wanting) } else { (wanting, Vec::new()) };
+        let required = from.exports().filter(|planned| planned.is_required());
+        let spooling = required.into_iter().flat_map(|planned| self.exporter.groups_of(planned));
         let room = match &noted {
             // The ended session cannot record the packet identifier. The client will resend the message.
             Some((connection, _)) if connection.session.has_ended() => {
                 return PublishProgress::Complete(PublishOutcome::Failed);
             }
-            Some((connection, _)) => {
-                self.inboxes.wait_for_capacity(connection.session.inbox.iter().map(|link| link.group.id))
-            }
-            None => {
-                let spooling = from.exports().filter(|planned| planned.is_required()).map(|planned| planned.group);
-                self.inboxes.wait_for_capacity(wanting.iter().map(|(group, _)| *group).chain(spooling))
-            }
+            Some((connection, _)) => self
+                .inboxes
+                .wait_for_capacity(connection.session.inbox.iter().map(|link| link.group.id).chain(spooling)),
+            None => self.inboxes.wait_for_capacity(wanting.iter().map(|(group, _)| *group).chain(spooling)),
         };
         if let Some(room) = room {
             let (this, from, message) = (self.clone(), from.clone(), message.clone());

@@ -1,0 +1,97 @@
+//! Stores all records of a sink with a single connection in one inbox group, whose log gives them one order.
+
+use super::{Exporter, PlannedExports};
+use futures_util::future::join_all;
+use rollcall_contracts::{PendingOutcome, integration::SinkTarget};
+use rollcall_inbox::{Export, Exports, Operation, Outcome, SpoolId};
+use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation};
+use std::iter::once;
+
+impl Exporter {
+    /// Returns the group that stores all records of the spool, or `None` if they stay in their publishers' groups.
+    #[must_use]
+    pub fn pinned_group(&self, spool: &SpoolId) -> Option<InboxGroup> {
+        let SpoolId::Sink(name) = spool else { return None };
+        let sinks = self.sinks.load();
+        let SinkTarget::Mqtt(settings) = &sinks.get(name)?.target else { return None };
+        Some(self.log.as_ref()?.group_of(&settings.pinned_to(name)?))
+    }
+
+    /// Returns the group for each record and spool.
+    pub(crate) fn groups_of(&self, planned: &PlannedExports) -> impl Iterator<Item = InboxGroup> {
+        let spools = planned.exports.iter().flat_map(|export| &export.spools);
+        spools.map(move |spool| self.pinned_group(spool).unwrap_or(planned.group))
+    }
+
+    /// Returns the records that stay in the planned group, and those for other groups. `None` if all of them stay.
+    pub(crate) fn split(&self, planned: &PlannedExports) -> Option<(PlannedExports, Vec<PlannedExports>)> {
+        self.groups_of(planned).find(|group| *group != planned.group)?;
+        let (mut exports, mut others) = (planned.exports.clone(), Vec::<PlannedExports>::new());
+        for Export { record, unix_ms, spools, .. } in &mut exports {
+            spools.retain(|spool| {
+                let Some(group) = self.pinned_group(spool).filter(|group| *group != planned.group) else { return true };
+                let moved = Export {
+                    record: record.clone(),
+                    unix_ms: *unix_ms,
+                    spools: vec![spool.clone()],
+                    dropped: Vec::new(),
+                };
+                match others.iter_mut().find(|other| other.group == group) {
+                    Some(other) => other.exports.push(moved),
+                    None => others.push(PlannedExports { group, exports: vec![moved] }),
+                }
+                false
+            });
+            if spools.is_empty() {
+                *record = self.no_record.clone();
+            }
+        }
+        exports.retain(|export| !export.spools.is_empty() || !export.dropped.is_empty());
+        Some((PlannedExports { group: planned.group, exports }, others))
+    }
+
+    /// Proposes each record to its group.
+    pub(crate) fn propose(
+        &self,
+        planned: &PlannedExports,
+        incarnation: Incarnation,
+        publisher: Option<(ClientId, Epoch)>,
+    ) -> Option<PendingOutcome> {
+        match self.split(planned) {
+            None => self.propose_to_group(planned, incarnation, publisher),
+            Some((own, others)) => Some(self.propose_parts(once(&own).chain(&others), incarnation, publisher)),
+        }
+    }
+
+    /// The outcome is `Done` once every sink has its records.
+    pub(crate) fn propose_parts<'a>(
+        &self,
+        parts: impl Iterator<Item = &'a PlannedExports>,
+        incarnation: Incarnation,
+        publisher: Option<(ClientId, Epoch)>,
+    ) -> PendingOutcome {
+        let propose = |part: &PlannedExports| {
+            self.propose_to_group(part, incarnation, publisher.clone()).filter(|_| part.is_required())
+        };
+        let outcomes = join_all(parts.filter(|part| !part.exports.is_empty()).filter_map(propose));
+        Box::pin(async move {
+            outcomes
+                .await
+                .into_iter()
+                .find(|outcome| !matches!(outcome, Ok(Outcome::Done)))
+                .unwrap_or(Ok(Outcome::Done))
+        })
+    }
+
+    /// Stores the records that belong in other groups, without charging them, and returns the rest. After `None`, some
+    /// of them may be stored.
+    pub async fn store_pinned(&self, planned: PlannedExports, incarnation: Option<Incarnation>) -> Option<Vec<Export>> {
+        let Some((own, others)) = self.split(&planned) else { return Some(planned.exports) };
+        for PlannedExports { group, exports } in others {
+            let operation = Operation::Export(Box::new(Exports { exports, publisher: None, accept: None }));
+            let outcome = self.log.as_ref()?.propose(group, incarnation?, operation).await;
+            matches!(outcome, Ok(Outcome::Done)).then_some(())?;
+        }
+        Some(own.exports)
+    }
+}
