@@ -200,7 +200,7 @@ impl DecodeFault {
 
 /// Returns the MQTT version of the CONNACK that rejects an unsupported protocol level. Levels above 5 are future
 /// versions, which understand the MQTT 5 CONNACK; level 2, which never existed, is treated the same way. All other
-/// levels, including 0x83 and 0x84, which bridges use, get the MQTT 3 CONNACK.
+/// levels, including those with the bridge bit 0x80, get the MQTT 3 CONNACK.
 fn response_version(level: u8) -> Protocol {
     if level == 2 || (6..0x80).contains(&level) { Protocol::V5 } else { Protocol::V311 }
 }

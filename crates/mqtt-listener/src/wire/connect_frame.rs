@@ -2,6 +2,7 @@
 //! 3.1.1 and 3.1).
 
 use super::{
+    bridge,
     cursor::{Cursor, NamePolicy},
     properties::{self, PropertyContext},
     violation::{CheckResult, Violation},
@@ -26,6 +27,7 @@ const NAME: &[u8] = b"MQTT";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ConnectFrame {
     pub(crate) protocol: Protocol,
+    pub(crate) is_bridge: bool,
     /// If the will's Message Expiry Interval is 0, the number of packet bytes after that value. See
     /// [`properties::check`].
     pub(crate) bytes_after_zero_expiry: Option<usize>,
@@ -42,26 +44,29 @@ impl ConnectFrame {
     /// Validates the body of a CONNECT.
     pub(crate) fn parse(body: &[u8], names: NamePolicy) -> Result<Self, DecodeFault> {
         let mut cursor = Cursor::new(body);
-        let protocol = read_version(&mut cursor)?;
+        let (protocol, is_bridge) = read_version(&mut cursor)?;
         let ConnectFields { flags, has_client_id, bytes_after_zero_expiry } =
             check_fields(&mut cursor, protocol, names).map_err(|flaw| flaw.into_decode_fault(protocol))?;
         if !has_client_id && flags & CLEAN == 0 && protocol != Protocol::V5 {
             return Err(DecodeFault::EmptyClientId(protocol)); // the codec would reject it without a specific error
         }
-        Ok(ConnectFrame { protocol, bytes_after_zero_expiry })
+        Ok(ConnectFrame { protocol, is_bridge, bytes_after_zero_expiry })
     }
 }
 
-fn read_version(cursor: &mut Cursor<'_>) -> Result<Protocol, DecodeFault> {
+/// Also returns whether the client is a bridge.
+fn read_version(cursor: &mut Cursor<'_>) -> Result<(Protocol, bool), DecodeFault> {
     let name = cursor.binary().map_err(|_| DecodeFault::NotMqtt)?;
     if name != NAME && name != NAME_31 {
         return Err(DecodeFault::NotMqtt); // MQTT-3.1.2-1: the server may close without a response
     }
-    match (name, cursor.byte().map_err(|_| DecodeFault::NotMqtt)?) {
-        (NAME_31, 3) => Ok(Protocol::V31),
-        (NAME, 4) => Ok(Protocol::V311),
-        (NAME, 5) => Ok(Protocol::V5),
-        (_, level) => Err(DecodeFault::UnsupportedLevel(level)),
+    let level = cursor.byte().map_err(|_| DecodeFault::NotMqtt)?;
+    let is_bridge = level & bridge::LEVEL_BIT != 0;
+    match (name, level & !bridge::LEVEL_BIT) {
+        (NAME_31, 3) => Ok((Protocol::V31, is_bridge)),
+        (NAME, 4) => Ok((Protocol::V311, is_bridge)),
+        (NAME, 5) if !is_bridge => Ok((Protocol::V5, false)),
+        _ => Err(DecodeFault::UnsupportedLevel(level)),
     }
 }
 
@@ -107,11 +112,12 @@ fn check_fields(cursor: &mut Cursor<'_>, protocol: Protocol, names: NamePolicy) 
     if cursor.is_empty() { Ok(found) } else { Err(Violation::Malformed) }
 }
 
-/// Rewrites the body of an MQTT 3.1 CONNECT as a complete 3.1.1 packet: replaces the protocol name and level, which
-/// makes it two bytes shorter, and clears the reserved flag.
-pub(crate) fn rewrite_as_311(body_of_31: &[u8]) -> Vec<u8> {
-    let rest = body_of_31.get(2 + NAME_31.len() + 1..).unwrap_or_default();
-    let mut body = Vec::with_capacity(body_of_31.len() + 5);
+/// Rewrites the body of an MQTT 3 CONNECT as a complete, plain 3.1.1 packet: replaces the protocol name and level, and
+/// clears the reserved flag.
+pub(crate) fn rewrite_as_311(original: &[u8], protocol: Protocol) -> Vec<u8> {
+    let name = if protocol == Protocol::V31 { NAME_31 } else { NAME };
+    let rest = original.get(2 + name.len() + 1..).unwrap_or_default();
+    let mut body = Vec::with_capacity(original.len() + 5);
     body.push(super::frame::CONNECT);
     let mut len = 2 + NAME.len() + 1 + rest.len();
     loop {

@@ -99,7 +99,7 @@ impl Terms {
                         if taken.len() > PACKET_BYTES_MAX as usize {
                             return Err(format!("{} bytes are a packet", taken.len()));
                         }
-                        self.same_again(&packet, taken, spoken, wire.protocol())?;
+                        self.same_again(&packet, taken, spoken, &wire)?;
                         outcome.packets.push(packet);
                     }
                     Ok(packet) => return Err(format!("{} bytes became {}, {packet:?}", before.len(), src.len())),
@@ -124,14 +124,16 @@ impl Terms {
         packet: &Packet,
         taken: &[u8],
         spoken: Option<Protocol>,
-        protocol: Option<Protocol>,
+        wire: &WireCodec,
     ) -> Result<(), String> {
+        let (protocol, is_bridge) = (wire.protocol(), wire.is_bridge.get());
         let is_connect = matches!(packet, Packet::Connect(_));
-        if is_connect && (spoken.is_some() || protocol == Some(Protocol::V31)) {
+        if is_connect && (spoken.is_some() || is_bridge || protocol == Some(Protocol::V31)) {
             return Ok(()); // not read at all, or dressed for the codec
         }
         let connected = CONNECTS.into_iter().find(|(version, _)| Some(*version) == spoken);
         let again = Terms { connected, ..*self }.wire();
+        again.is_bridge.set(is_bridge);
         let bytes = encoded(taken, protocol).ok_or_else(|| format!("{packet:?} cannot be encoded"))?;
         // A form that is longer than the one that came may be too long; it is not ours to send.
         if bytes.len() > PACKET_BYTES_MAX as usize {

@@ -3,6 +3,7 @@
 //! frame.
 
 pub(crate) mod backlog;
+mod bridge;
 mod connect_frame;
 mod cursor;
 mod frame;
@@ -29,6 +30,7 @@ use crate::translate;
 /// The codec of one connection. It detects the protocol version by peeking at the CONNECT.
 pub(crate) struct WireCodec {
     protocol: Cell<Option<Protocol>>,
+    is_bridge: Cell<bool>,
     packet_bytes_max: u32,
     client_packet_bytes_max: Cell<u32>,
     name_policy: NamePolicy,
@@ -42,6 +44,7 @@ impl WireCodec {
     pub(crate) fn new(packet_bytes_max: u32, name_policy: NamePolicy, reason_strings: bool) -> Self {
         WireCodec {
             protocol: Cell::new(None),
+            is_bridge: Cell::new(false),
             packet_bytes_max,
             client_packet_bytes_max: Cell::new(0),
             name_policy,
@@ -94,16 +97,17 @@ impl WireCodec {
             parsed => parsed,
         }?;
         self.protocol.set(Some(connect.protocol));
+        self.is_bridge.set(connect.is_bridge);
         match connect.protocol {
             Protocol::V5 => self.decode_v5(frame, src, connect.bytes_after_zero_expiry),
-            Protocol::V311 => self.decode_v3(frame, src, Protocol::V311),
-            Protocol::V31 => {
-                let mut dressed = BytesMut::copy_from_slice(connect_frame::rewrite_as_311(frame.body(src)));
+            Protocol::V311 if !connect.is_bridge => self.decode_v3(frame, src, Protocol::V311),
+            protocol @ (Protocol::V31 | Protocol::V311) => {
+                let mut dressed = BytesMut::copy_from_slice(connect_frame::rewrite_as_311(frame.body(src), protocol));
                 src.advance_to(frame.len());
                 let Some(inner) = frame::peek(&dressed, self.packet_bytes_max).map_err(|_| self.malformed())? else {
                     return Err(self.malformed());
                 };
-                self.decode_v3(&inner, &mut dressed, Protocol::V31)
+                self.decode_v3(&inner, &mut dressed, protocol)
             }
         }
     }
@@ -114,7 +118,8 @@ impl WireCodec {
         if src.len() != rest {
             return Err(self.malformed());
         }
-        translate::v3::packet(decoded, protocol).ok_or_else(|| self.malformed()).map(Some)
+        let packet = translate::v3::packet(decoded, protocol).ok_or_else(|| self.malformed())?;
+        Ok(Some(if self.is_bridge.get() { bridge::adapt(packet) } else { packet }))
     }
 
     /// Decodes an MQTT 5 packet. The codec rejects a Message Expiry Interval of 0, so that value is patched to 1 and

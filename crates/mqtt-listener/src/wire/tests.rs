@@ -46,6 +46,21 @@ fn the_version_is_detected_from_connect() {
 }
 
 #[test]
+fn a_bridge_gets_no_echo_and_its_messages_are_marked() {
+    for (connect, level_at, bit) in [(V31, 10, 0x80), (V311, 8, 0x80), (V311, 8, 0)] {
+        let (mut bytes, is_bridge) = (connect.to_vec(), bit != 0);
+        bytes[level_at] |= bit;
+        assert_eq!(as_connect(&bytes), as_connect(connect));
+        let Ok(Some(Packet::Subscribe(subscribe))) = after(&bytes, b"\x82\x06\x00\x01\x00\x01t\x01") else {
+            panic!("expected SUBSCRIBE")
+        };
+        assert_eq!([subscribe.filters[0].no_local, subscribe.filters[0].retain_as_published], [is_bridge; 2]);
+        let mut publish = after(&bytes, b"\x30\x03\x00\x01t").unwrap().unwrap();
+        assert_eq!(publish.message_mut().unwrap().properties.user.len(), usize::from(is_bridge));
+    }
+}
+
+#[test]
 fn a_connect_arrives_in_any_pieces() {
     for bytes in [V31, V311, V5] {
         for cut in 1..bytes.len() {
@@ -87,7 +102,7 @@ fn what_is_no_mqtt_is_known_at_once() {
     for (name, level, fault) in [
         ("MQTT", 3, DecodeFault::UnsupportedLevel(3)),
         ("MQTT", 6, DecodeFault::UnsupportedLevel(6)),
-        ("MQTT", 0x84, DecodeFault::UnsupportedLevel(0x84)),
+        ("MQTT", 0x85, DecodeFault::UnsupportedLevel(0x85)),
         ("MQIsdp", 4, DecodeFault::UnsupportedLevel(4)),
     ] {
         let mut body = vec![0, u8::try_from(name.len()).unwrap()];

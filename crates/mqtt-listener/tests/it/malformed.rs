@@ -21,7 +21,7 @@ async fn what_is_no_connect_is_closed_without_an_answer() {
 #[tokio::test]
 async fn an_unknown_protocol_level_is_answered_in_a_form_its_client_can_read() {
     let world = World::new().await;
-    for (level, connack) in [(3, &b"\x20\x02\x00\x01"[..]), (6, b"\x20\x03\x00\x84\x00"), (0x84, b"\x20\x02\x00\x01")] {
+    for (level, connack) in [(3, &b"\x20\x02\x00\x01"[..]), (6, b"\x20\x03\x00\x84\x00"), (0x85, b"\x20\x02\x00\x01")] {
         let mut raw = world.open().await;
         raw.send(&packet(0x10, &[b"\x00\x04MQTT", &[level][..], b"\x02\x00\x00\x00\x01c"].concat())).await;
         assert_eq!(raw.rest().await, connack, "level {level}");
