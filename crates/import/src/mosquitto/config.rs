@@ -23,12 +23,15 @@ const BROKER_KEYS: &[&str] = &[
 const BRIDGE_KEYS: &[&str] = &[
     "address", "addresses", "topic", "remote_username", "remote_password", "username", "password",
     "bridge_protocol_version", "bridge_cafile", "bridge_capath", "bridge_certfile", "bridge_keyfile", "bridge_psk",
-    "bridge_tls_use_os_certs", "try_private",
+    "bridge_tls_use_os_certs", "try_private", "clientid", "remote_clientid", "cleansession", "keepalive_interval",
+    "notifications", "notifications_local_only", "notification_topic", "bridge_outgoing_retain",
+    "bridge_max_packet_size", "bridge_alpn", "bridge_insecure", "start_type",
 ];
 #[rustfmt::skip]
 const BOOLEAN_KEYS: &[&str] = &[
     "per_listener_settings", "allow_anonymous", "require_certificate", "use_identity_as_username",
     "use_subject_as_username", "use_username_as_clientid", "queue_qos0_messages", "bridge_tls_use_os_certs",
+    "cleansession", "notifications", "notifications_local_only", "bridge_outgoing_retain", "bridge_insecure",
     "try_private",
 ];
 
@@ -176,7 +179,6 @@ fn unsupported(key: &str) -> &'static str {
     match key {
         "include_dir" => "Mosquitto reads it only in the main file",
         "user" | "pid_file" => "the service manager handles this",
-        "clientid" | "remote_clientid" => "sinks and sources have their own client ids; check the remote broker's ACL",
         _ if key.starts_with("persistence") || key.starts_with("autosave") => {
             "Rollcall always persists, in node.data_dir; copy retained messages with `rollcall import retained`"
         }

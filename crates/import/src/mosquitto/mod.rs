@@ -9,7 +9,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-pub use bridges::is_bridge_resource;
+pub use bridges::{is_bridge_resource, is_earlier_import};
 
 use crate::policies::{ALL_TOPICS, ANONYMOUS, PUB_SUB, PolicyList, is_literal, policy};
 use crate::{Files, Plan, TextFile};

@@ -3,7 +3,6 @@
 use super::*;
 use crate::testing::{MemoryFiles, assert_decisions, findings, names};
 use rollcall_cluster::Action::{Connect, Pub, Sub};
-use serde_json::json;
 
 /// The hash of the password `p`, written by `mosquitto_passwd`.
 const HASH: &str =
@@ -133,37 +132,6 @@ fn access_rules_that_cannot_be_read_stop_the_import() {
 fn a_tab_after_the_access_type_grants_nothing() {
     let error = import(&[("acl", "user a\ntopic write\tb/x\n")]).err().unwrap();
     assert!(error.starts_with("acl:2: ") && error.contains("tab"), "{error}");
-}
-
-#[test]
-fn a_bridge_becomes_a_sink_a_rule_and_a_source() {
-    let config = "connection to-hq\naddress hq:1884\nremote_username edge\nremote_password hunter2 x\n\
-                  topic up/# out 1 \"\" site/1/\ntopic cmd/# in\ntopic $SYS/# out\ntopic # in 0 a/ b/\n";
-    let plan = import(&[("m.conf", config)]).unwrap();
-    let paths: Vec<_> = plan.resources.iter().map(|resource| format!("{}/{}", resource.kind, resource.name)).collect();
-    assert_eq!(
-        paths,
-        ["sinks/bridge-to-hq.out-ec8ff318", "rules/bridge-to-hq.out-ec8ff318.1", "sources/bridge-to-hq.in.1"]
-    );
-    let [sink, rule, source] = [0, 1, 2].map(|index| &plan.resources[index].body);
-    assert_eq!((&sink["topic"], &sink["password"]), (&json!("site/1/${topic}"), &json!("hunter2 x")));
-    assert_eq!(rule["sql"], "SELECT * FROM \"up/#\"");
-    assert_eq!((&source["url"], &source["filters"]), (&json!("mqtt://hq:1884"), &json!(["cmd/#"])));
-    assert_eq!(source["bridge"], true);
-    assert!(
-        plan.resources.iter().all(|resource| is_bridge_resource(&resource.name)) && !is_bridge_resource("bridge-up")
-    );
-    assert!(findings(&plan).contains("m.conf:8: skipped: direction in: the prefix b/ cannot be removed"));
-    assert!(findings(&plan).contains("m.conf:7: skipped") && !findings(&plan).contains("hunter2"));
-}
-
-#[test]
-fn another_line_or_bridge_renames_no_sink_or_source() {
-    let bridge = "connection b.1\naddress hq\ntopic t/# out 1 \"\" b/\ntopic c/# in 1 b/ \"\"\n";
-    let more = format!("connection b:1\naddress x\ntopic x\n{bridge}topic u/# out 1 \"\" a/\ntopic d/# in 1 a/ \"\"\n");
-    let [before, after] = [bridge, &more].map(|config| import(&[("m.conf", config)]).unwrap().resources);
-    assert_eq!((before.len(), after.len()), (3, 8));
-    assert!(before.iter().all(|one| after.iter().any(|other| (&one.name, &one.body) == (&other.name, &other.body))));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::management::Method;
 use rollcall_client::http::encode_segment;
-use rollcall_import::{Plan, Policy, PolicySet, Resource};
+use rollcall_import::{Plan, Policy, PolicySet, Resource, mosquitto::is_earlier_import};
 use rollcall_terminal::failure::Failure;
 use serde_json::{Value, json};
 
@@ -51,7 +51,7 @@ pub(super) fn apply(
         summary.report.differs(&rollcall_import::Location { line: None, ..at.clone() }, reason);
     }
     users::import(cluster, &plan.users, conflicts.replace, summary)?;
-    plan.resources.iter().try_for_each(|resource| put_resource(cluster, resource, conflicts.replace, summary))?;
+    put_resources(cluster, plan, conflicts, summary)?;
     if conflicts.prune { prune(cluster, plan, summary) } else { Ok(()) }
 }
 
@@ -86,6 +86,32 @@ fn check_conflicts(
     }
     if place > 0 {
         summary.report.differs(&set.at, format!("existing policies are evaluated before the imported ones: {place}"));
+    }
+    Ok(())
+}
+
+fn put_resources(
+    cluster: &Cluster,
+    plan: &Plan,
+    conflicts: &ConflictArguments,
+    summary: &mut Summary,
+) -> Result<(), Failure> {
+    let mut remaining = Vec::new();
+    for kind in ["sinks", "sources"].into_iter().filter(|_| !conflicts.prune && !plan.resources.is_empty()) {
+        let list = cluster.get(kind)?.unwrap_or_default();
+        let items = list["items"].as_array().into_iter().flatten();
+        remaining.extend(items.filter_map(|item| item["name"].as_str().map(str::to_owned)));
+    }
+    for resource in &plan.resources {
+        let Resource { at, kind, name, .. } = resource;
+        match remaining.iter().find(|stored| is_earlier_import(stored, name)) {
+            Some(stored) => {
+                summary.count(kind, "kept", 1);
+                let advice = "delete it once nothing is pending, and use --replace";
+                summary.report.skipped(at, format!("{kind}/{name} would repeat the messages of {stored}; {advice}"));
+            }
+            None => put_resource(cluster, resource, conflicts.replace, summary)?,
+        }
     }
     Ok(())
 }

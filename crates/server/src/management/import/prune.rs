@@ -9,7 +9,7 @@ use std::collections::HashSet;
 
 /// The maximum page size of `GET /users`.
 const USERS_PER_PAGE: usize = 1000;
-/// A rule comes before the sink that it refers to.
+/// A resource comes before the one that it refers to.
 const BRIDGE_KINDS: [&str; 3] = ["rules", "sinks", "sources"];
 
 /// Fails if a line of the user list was skipped, because its user would be deleted. Call it before the import.
