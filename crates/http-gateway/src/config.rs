@@ -119,11 +119,18 @@ pub struct PublishLimits {
     /// Maximum payload size in bytes: `payload_bytes_max`, or the maximum packet size if that limit is off. Larger
     /// payloads get 413.
     pub payload_bytes_max: usize,
+    /// Maximum size of the payload and the properties together. Larger messages get 413.
+    pub packet_bytes_max: usize,
 }
 
 impl Default for PublishLimits {
     fn default() -> Self {
-        PublishLimits { topic_bytes_max: 1024, topic_levels_max: 128, payload_bytes_max: 1024 * 1024 }
+        PublishLimits {
+            topic_bytes_max: 1024,
+            topic_levels_max: 128,
+            payload_bytes_max: 1024 * 1024,
+            packet_bytes_max: 1024 * 1024,
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use actix_http::{
     header::{CONTENT_TYPE, HeaderName, HeaderValue},
 };
 use bytes::Bytes;
-use rollcall_contracts::HttpPublisher;
+use rollcall_contracts::{HttpPublisher, payload_and_property_bytes};
 use rollcall_types::{ClientId, Message, MessageId, TopicNameError, check_topic_name, topic_levels};
 use std::{
     pin::pin,
@@ -66,6 +66,7 @@ impl Worker {
         self.check_not_reserved(&publisher.client_id).await?;
         let PublishParameters { qos, retain, properties, .. } = parameters;
         let message = Message { topic, payload, qos, retain, properties };
+        validate_size(&message, self.write_limits.publish)?;
         let message_id = publisher.message_id;
         let future = pin!(self.deps.data_plane.clone().publish(publisher, message));
         let taken = InRuntime { runtime: &self.deps.runtime, future }.await?;
@@ -115,13 +116,28 @@ pub(crate) fn validate_topic(topic: &str, limits: PublishLimits) -> Result<(), P
             TopicNameError::Wildcard => "cannot publish to a topic that contains a wildcard (+ or #)",
         })
     })?;
+    check_topic_limits(topic, limits).map_err(Problem::bad_topic)
+}
+
+pub(crate) fn validate_size(message: &Message, limits: PublishLimits) -> Result<(), Problem> {
+    if payload_and_property_bytes(message) > limits.packet_bytes_max {
+        record_limit_hit("packet_bytes_max");
+        return Err(
+            Problem::PAYLOAD_TOO_LARGE.with_detail("the payload and properties are larger than packet_bytes_max")
+        );
+    }
+    Ok(())
+}
+
+/// Checks a topic name or filter against the limits that apply to MQTT clients.
+pub(crate) fn check_topic_limits(topic: &str, limits: PublishLimits) -> Result<(), &'static str> {
     if limits.topic_bytes_max > 0 && topic.len() > limits.topic_bytes_max {
         record_limit_hit("topic_bytes_max");
-        return Err(Problem::bad_topic("the topic is longer than topic_bytes_max"));
+        return Err("the topic is longer than topic_bytes_max");
     }
     if limits.topic_levels_max > 0 && topic_levels(topic) > limits.topic_levels_max {
         record_limit_hit("topic_levels_max");
-        return Err(Problem::bad_topic("the topic has more levels than topic_levels_max"));
+        return Err("the topic has more levels than topic_levels_max");
     }
     Ok(())
 }

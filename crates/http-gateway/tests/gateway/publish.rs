@@ -7,7 +7,12 @@ use rollcall_types::{Message, MessageProperties, QoS};
 use std::collections::BTreeSet;
 
 fn small() -> Running {
-    let publish = PublishLimits { topic_bytes_max: 20, topic_levels_max: 3, payload_bytes_max: 100_000 };
+    let publish = PublishLimits {
+        topic_bytes_max: 20,
+        topic_levels_max: 3,
+        payload_bytes_max: 100_000,
+        ..PublishLimits::default()
+    };
     start_with(GatewayConfig { publish, client_id_bytes_max: 20, ..GatewayConfig::default() })
 }
 

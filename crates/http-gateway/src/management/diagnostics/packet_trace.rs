@@ -3,6 +3,7 @@
 use super::live_stream::LiveStream;
 use crate::{
     body::Body,
+    data_plane::publish::check_topic_limits,
     error_response::Problem,
     management::{
         Call,
@@ -74,6 +75,7 @@ pub(in crate::management) async fn stream(call: &Call<'_>, request: &Request) ->
     if topic.is_some_and(|topic| check_topic_filter(topic).is_err() || split_shared(topic).is_some()) {
         return Err(BadParameter::Invalid(TOPIC_ERROR).into());
     }
+    check_topic_limits(topic.unwrap_or_default(), call.worker.write_limits.publish).map_err(BadParameter::Invalid)?;
     let subject = match (&client_id, topic) {
         (Some(client_id), Some(topic)) => format!("client {client_id} and topic {topic}"),
         (Some(client_id), None) => format!("client {client_id}"),

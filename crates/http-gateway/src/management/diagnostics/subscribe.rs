@@ -4,6 +4,7 @@
 use super::{live_stream::LiveStream, unix_ms};
 use crate::{
     body::Body,
+    data_plane::publish::check_topic_limits,
     error_response::Problem,
     management::{
         Call,
@@ -39,6 +40,7 @@ pub(in crate::management) async fn stream(call: &Call<'_>, request: &Request) ->
     let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
     let filter = parameters.get("filter").filter(|filter| check_topic_filter(filter).is_ok());
     let filter = filter.ok_or(BadParameter::Invalid(FILTER_ERROR))?;
+    check_topic_limits(filter, call.worker.write_limits.publish).map_err(BadParameter::Invalid)?;
     let qos = parameters.number("qos", 0..=2, "qos must be 0, 1 or 2")?;
     let qos = qos.and_then(|level| qos_from_number(u8::try_from(level).ok()?)).unwrap_or(QoS::AtLeastOnce);
     let stream = LiveStream {

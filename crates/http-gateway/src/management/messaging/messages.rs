@@ -3,7 +3,7 @@
 
 use crate::management::{Call, condition, messaging::message::MessageRequest};
 use crate::{
-    data_plane::publish::{MESSAGE_BYTES_MIN, new_message_id, validate_topic},
+    data_plane::publish::{MESSAGE_BYTES_MIN, new_message_id, validate_size, validate_topic},
     error_response::Problem,
     in_runtime::InRuntime,
     request::{body, client_id_path::parse_client_id},
@@ -53,6 +53,7 @@ pub(in crate::management) async fn publish(call: &Call<'_>, request: &mut Reques
     if message.payload.len() > most {
         return Err(Problem::PAYLOAD_TOO_LARGE);
     }
+    validate_size(&message, changes.publish)?;
     if dry_run {
         return Ok(condition::no_content());
     }

@@ -1,7 +1,7 @@
 //! Endpoints to list, add and remove the subscriptions of a client's session.
 
 use crate::management::{Call, body, clients::path_client_id, condition};
-use crate::{error_response::Problem, in_runtime::InRuntime, response::json};
+use crate::{data_plane::publish::check_topic_limits, error_response::Problem, in_runtime::InRuntime, response::json};
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::AuditAction;
@@ -159,6 +159,7 @@ async fn subscribe(
 ) -> Result<Response<Bytes>, Problem> {
     let invalid = |sentence| Problem::invalid("invalid_subscription", sentence);
     validate_filter(&filter)?;
+    check_topic_limits(&filter, call.worker.write_limits.publish).map_err(invalid)?;
     let subscription_id = match given.subscription_id {
         None => None,
         Some(number) if number > SUBSCRIPTION_ID_MAX => return Err(invalid(SUBSCRIPTION_ID_ERROR)),

@@ -165,6 +165,26 @@ fn a_payload_has_the_bound_of_all_messages() {
 }
 
 #[test]
+fn properties_and_filters_have_the_limits_of_mqtt_clients() {
+    let publish = PublishLimits { packet_bytes_max: 8, topic_bytes_max: 6, topic_levels_max: 2, payload_bytes_max: 8 };
+    let running = start_with(GatewayConfig { publish, ..GatewayConfig::default() });
+    *running.world.role.lock().unwrap() = Role::Operator;
+    for (content_type, status) in [("a", 200), ("ab", 413)] {
+        let body = json!({"topic": "a", "payload": "1234", "properties": {"content_type": content_type}}).to_string();
+        assert_eq!(running.connect_admin().put("POST", "/api/v1/messages", GOOD, &body).status(), status);
+    }
+    for (filter, limit) in [("1234567", "topic_bytes_max"), ("a%2Fb%2Fc", "topic_levels_max")] {
+        for route in ["subscribe?filter", "trace?topic"] {
+            let response = running.connect_admin().ask("GET", &format!("/api/v1/{route}={filter}"), GOOD);
+            assert!(response.status() == 400 && response.body.contains(limit), "{response:?}");
+        }
+        let response =
+            running.connect_admin().put("PUT", &format!("/api/v1/clients/c/subscriptions/{filter}"), GOOD, "{}");
+        assert!(response.status() == 422 && response.body.contains(limit), "{response:?}");
+    }
+}
+
+#[test]
 fn sessions_are_listed_shown_and_deleted() {
     let (running, mut connection) = running_as(Role::Operator);
     let session = json!({
