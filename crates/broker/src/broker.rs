@@ -24,7 +24,10 @@ use crate::{
     metrics::Metrics,
     overload::OverloadControl,
     peers::PeerClient,
-    publish::{Publisher, full_queues::QueueCheck, inbox_writer::InboxWriter, point_to_point::PointToPoint},
+    publish::{
+        Publisher, full_queues::QueueCheck, inbox_writer::InboxWriter, point_to_point::PointToPoint,
+        slow_subscribers::SlowSubscribers,
+    },
     reconcile::Reconciler,
     resources::Resources,
     retained::Retained,
@@ -57,6 +60,7 @@ pub struct Broker {
     pub retained: Arc<Retained>,
     pub point_to_point: Arc<PointToPoint>,
     pub publisher: Arc<Publisher>,
+    pub slow_subscribers: SlowSubscribers,
     pub wills: Arc<Wills>,
     pub events: Arc<Events>,
     pub access: Arc<AccessEnforcer>,
@@ -148,6 +152,7 @@ impl Broker {
             &queue_check,
             &point_to_point,
         );
+        let slow_subscribers = SlowSubscribers::new(&resources, &inboxes);
         let wills = Wills::new(&resources, &inboxes, &delivery, &shared, &claims, &retained, &publisher);
         let events = Events::new(&resources, &session_events, &delivery, &shared, &inbox_writer);
         let access = AccessEnforcer::new(&resources, &session_events, &inboxes, &limits, &sessions);
@@ -211,6 +216,7 @@ impl Broker {
             retained,
             point_to_point,
             publisher,
+            slow_subscribers,
             wills,
             events,
             access,

@@ -96,12 +96,12 @@ pub use drain::{
     shedding::{Shed, Shedder},
 };
 pub use events::{EventBackpressure, Events};
-pub use export::{Exporter, IfFull, PlannedExports, RuleCounters};
+pub use export::{Exporter, IfFull, PlannedExports, RuleCounters, shares::DiskLimit};
 pub use inbox_tasks::shared_lag::SharedLag;
 pub use instance_limits::InstanceLimits;
 pub use metrics::describe_metrics;
 pub use overload::{MemoryProbe, OverloadControl};
-pub use publish::{Publisher, export::SourceIdentity, point_to_point::PointToPoint};
+pub use publish::{Publisher, export::SourceIdentity, point_to_point::PointToPoint, slow_subscribers::SlowSubscribers};
 pub use reconcile::{ReconcileReport, Reconciler};
 pub use retained::Retained;
 pub use rollcall_contracts::integration::TraceEvent;

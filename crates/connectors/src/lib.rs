@@ -15,7 +15,7 @@ pub mod rocketmq;
 
 pub use context::Context;
 
-use rollcall_contracts::integration::{Sink, SinkTarget};
+use rollcall_contracts::integration::{Sink, SinkTarget, Source, SourceTarget};
 
 /// Creates the connector for a target. It connects when it is first used.
 #[must_use]
@@ -25,5 +25,15 @@ pub fn sink(target: &SinkTarget, context: Context) -> Box<dyn Sink> {
         SinkTarget::Kafka(settings) => kafka::sink(settings, context),
         SinkTarget::Mqtt(settings) => mqtt::sink(settings, context),
         SinkTarget::RocketMq(settings) => rocketmq::sink(settings, context),
+    }
+}
+
+/// Creates the consumer for a source. It connects when it is first used.
+#[must_use]
+pub fn source(target: &SourceTarget, context: Context) -> Box<dyn Source> {
+    match target {
+        SourceTarget::Kafka(settings) => kafka::source(settings, context),
+        SourceTarget::Mqtt(settings) => mqtt::source(settings, context),
+        SourceTarget::RocketMq(settings) => rocketmq::source(settings, context),
     }
 }

@@ -6,9 +6,6 @@ use rollcall_contracts::{HistoryKind, ResourceKind as _, SinkKind, SourceKind};
 use rollcall_inbox::{SpoolChange, SpoolId};
 use tokio::time::sleep;
 
-/// Each history may use this fraction of the space of all spools.
-const HISTORY_SHARE_DIVISOR: u64 = 4;
-
 pub(crate) async fn run(leader: &GroupLeader) {
     loop {
         remove_orphans(leader).await;
@@ -58,11 +55,10 @@ fn orphans(leader: &GroupLeader) -> Vec<SpoolChange> {
 
 async fn trim_histories(leader: &GroupLeader) {
     let node = &leader.node;
-    let Some((age_s, bytes_max)) = Option::as_ref(&node.history.load()).map(|one| (one.age_s, one.bytes_max)) else {
-        return;
-    };
+    let age_s = Option::as_ref(&node.history.load()).map(|one| one.age_s);
+    let Some((age_s, bytes_max)) = age_s.zip(node.broker.exporter.history_limit()) else { return };
     let groups = node.replication.groups().inbox_groups().count() as u64;
-    let share = bytes_max.min(node.config.spool_bytes / HISTORY_SHARE_DIVISOR) / groups.max(1);
+    let share = bytes_max / groups.max(1);
     let oldest_ms = unix_ms().saturating_sub(age_s.saturating_mul(1_000));
     for id in [SpoolId::MessageHistory, SpoolId::ConnectionHistory] {
         if let Some(advance) = leader.inspect(|spools| spools.trim(&id, oldest_ms, share)) {

@@ -1,6 +1,6 @@
 //! Starts and stops the work for each inbox group as this node gains and loses its leadership.
 
-use crate::{group, leader::GroupLeader};
+use crate::{group, leader::GroupLeader, source::SourceLimits};
 use async_trait::async_trait;
 use rollcall_broker::Broker;
 use rollcall_contracts::{CompiledResource, HistoryKind, ResourceCatalog, RuleKind, SinkKind, SourceKind};
@@ -34,10 +34,7 @@ pub struct IntegrationConfig {
     pub secrets_dir: PathBuf,
     /// The maximum size of all spools in the cluster together.
     pub spool_bytes: u64,
-    /// The limits for the messages of sources. For a topic, 0 means no limit.
-    pub payload_bytes_max: usize,
-    pub topic_bytes_max: usize,
-    pub topic_levels_max: usize,
+    pub source_limits: SourceLimits,
 }
 
 #[async_trait]

@@ -12,6 +12,7 @@ use crate::{
     alarms::{AlarmMonitor, AlarmSources},
     backup::create::ReplicatedBackups,
     config::Config,
+    disk::SpoolSpaceMonitor,
     errors::StartError,
     membership::{join_readiness::JoinReadiness, management::ReplicatedMembership},
     memory::ProcessMemory,
@@ -66,6 +67,7 @@ pub(crate) struct Components {
     pub(crate) alarms: Arc<AlarmMonitor>,
     pub(crate) statistics: Arc<LoadSampler>,
     pub(crate) rebalancer: Arc<ConnectionRebalancer>,
+    pub(crate) spool_space: Arc<SpoolSpaceMonitor>,
     admission: Arc<Admission>,
     authenticators: Arc<[ConfiguredAuthenticator]>,
 }
@@ -158,6 +160,7 @@ impl Components {
         member.replication.follow_feeds(&[member.feed_reader()]);
         let join_readiness = Arc::new(JoinReadiness::new(member.replication.groups().clone(), directory.clone())?);
         Ok(Components {
+            spool_space: Arc::new(SpoolSpaceMonitor::new(member.clone(), config.node.data_dir.clone())),
             rebalancer: Arc::new(ConnectionRebalancer::new(member.clone(), config.node.name.clone(), files)),
             statistics: Arc::new(LoadSampler::new(member.clone(), alarm_sources.metrics.clone())),
             alarms: Arc::new(AlarmMonitor::new(config, alarm_sources, member.clone(), integration.clone())),

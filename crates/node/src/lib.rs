@@ -11,6 +11,7 @@ mod backup;
 mod check;
 mod components;
 pub mod config;
+mod disk;
 mod errors;
 mod ignored_settings;
 pub mod inspect;

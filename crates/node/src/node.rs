@@ -353,6 +353,7 @@ impl Startup {
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.alarms.clone().run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.statistics.clone().run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(parts.rebalancer.clone().run()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(parts.spool_space.clone().run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(broker.overload.clone().protect_runtime()));
         tasks.spawn(ignored_settings::report(
             self.config.clone(),

@@ -2,6 +2,7 @@
 
 use crate::{
     config::{Authenticator, BindClientId, Config, ListenerTls, PolicyEffect, Profile, SharedStrategy},
+    disk::scale_to_disk,
     errors::StartError,
     memory,
 };
@@ -11,7 +12,7 @@ use rollcall_cluster::{ClusterBootstrap, DirectoryId, Hello, LeaseTerms, Network
 use rollcall_contracts::{CapacityLimit, InstanceRate, PerCapacity, PerRate, RateLimitedPacket};
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
 use rollcall_inbox::InboxLimits;
-use rollcall_integration::IntegrationConfig;
+use rollcall_integration::{IntegrationConfig, SourceLimits};
 use rollcall_mesh::{MeshConfig, MeshError, MeshTls};
 use rollcall_mqtt_listener::ListenerConfig;
 use rollcall_quota::{PACKET_BYTES_MAX, STRING_BYTES_MAX};
@@ -189,6 +190,7 @@ fn publish_limits(config: &Config) -> PublishLimits {
         topic_bytes_max: limits.topic_bytes_max,
         topic_levels_max: limits.topic_levels_max,
         payload_bytes_max: payload as usize,
+        packet_bytes_max: limits.packet_bytes_max as usize,
     }
 }
 
@@ -246,14 +248,21 @@ pub(crate) fn broker(config: &Config) -> BrokerConfig {
 }
 
 pub(crate) fn integration(config: &Config, cluster_id: &str) -> IntegrationConfig {
-    let PublishLimits { topic_bytes_max, topic_levels_max, payload_bytes_max } = publish_limits(config);
+    let PublishLimits { topic_bytes_max, topic_levels_max, payload_bytes_max, packet_bytes_max } =
+        publish_limits(config);
+    let queue = config.limits.memory_queue();
     IntegrationConfig {
         cluster_id: cluster_id.into(),
         secrets_dir: config.integration.secrets_dir.clone(),
         spool_bytes: config.integration.spool_bytes,
-        payload_bytes_max,
-        topic_bytes_max,
-        topic_levels_max,
+        source_limits: SourceLimits {
+            payload_bytes_max,
+            packet_bytes_max,
+            topic_bytes_max,
+            topic_levels_max,
+            queue_messages: limit_or_max(queue.messages),
+            queue_bytes: limit_or_max(queue.bytes),
+        },
     }
 }
 
@@ -353,8 +362,13 @@ fn mqtt_threads(profile: Profile) -> usize {
     if profile == Profile::Conformance { 1 } else { std::thread::available_parallelism().map_or(1, usize::from) }
 }
 
-pub(crate) fn store(_config: &Config) -> StoreConfig {
-    StoreConfig::default()
+pub(crate) fn store(config: &Config) -> StoreConfig {
+    let (default, data_dir) = (StoreConfig::default(), &config.node.data_dir);
+    StoreConfig {
+        segment_bytes: scale_to_disk(default.segment_bytes, data_dir),
+        compaction_threshold_bytes: scale_to_disk(default.compaction_threshold_bytes, data_dir),
+        ..default
+    }
 }
 
 /// Builds the hello message with which this node introduces itself to the seed nodes.
@@ -416,6 +430,10 @@ pub(crate) fn groups(config: &Config, founding: &ClusterBootstrap) -> GroupsConf
         feed_entries_max: config.cluster.feed_entries_max,
         format_version_max: if config.cluster.keep_way_back { payload::BASELINE_FORMAT_VERSION } else { u8::MAX },
         await_restore: config.cluster.await_restore,
+        inbox_bytes_per_snapshot: scale_to_disk(
+            GroupsConfig::default().inbox_bytes_per_snapshot,
+            &config.node.data_dir,
+        ),
         ..GroupsConfig::default()
     }
 }

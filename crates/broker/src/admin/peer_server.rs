@@ -9,6 +9,7 @@ use crate::{
         PeerClient,
         wire::{PeerReply, PeerRequest, decode, encode, parse_client_id},
     },
+    publish::slow_subscribers::SlowSubscribers,
     resources::Resources,
     traces::TraceLog,
     wills::Wills,
@@ -23,6 +24,7 @@ pub struct PeerServer {
     inboxes: Arc<Inboxes>,
     handover: Arc<Handover>,
     wills: Arc<Wills>,
+    slow_subscribers: SlowSubscribers,
     clients: Arc<ClientAdmin>,
     interests: Arc<InterestQueries>,
     refusals: Arc<RefusalLog>,
@@ -46,6 +48,7 @@ impl PeerServer {
             inboxes: inboxes.clone(),
             handover: handover.clone(),
             wills: wills.clone(),
+            slow_subscribers: SlowSubscribers::new(resources, inboxes),
             clients: clients.clone(),
             interests: interests.clone(),
             refusals: resources.refusals.clone(),
@@ -74,6 +77,9 @@ impl PeerServer {
                     links.flush(to).await;
                 }
                 encode(&PeerReply::Flushed)
+            }
+            PeerRequest::FindSlowSubscriber(audience) => {
+                encode(&PeerReply::SlowSubscriber(self.slow_subscribers.find_local(&audience)))
             }
             PeerRequest::FlushInboxWrites => {
                 let flushed = tokio::time::timeout(self.inboxes.change_timeout(), self.inboxes.flush_writes());

@@ -70,7 +70,7 @@ impl Congestion {
         self.relieved.cancel();
     }
 
-    fn is_stalled_for(&self, bound: Duration, now: BootTime) -> bool {
+    pub(super) fn is_stalled_for(&self, bound: Duration, now: BootTime) -> bool {
         let idle = now.since(BootTime(self.last_sent_ms.load(Ordering::Relaxed)));
         u128::from(idle) >= bound.as_millis()
     }

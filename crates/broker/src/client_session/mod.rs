@@ -310,6 +310,15 @@ impl ClientSession {
         Ok((offered, pressed))
     }
 
+    /// Returns true if QoS 1 and 2 messages congest the queue, and the client is still consuming them.
+    pub(crate) fn is_slow(&self, stalled_after: std::time::Duration, now: BootTime) -> bool {
+        let inner = self.inner.lock();
+        inner.congestion.as_ref().is_some_and(|congestion| {
+            !congestion.is_stalled_for(stalled_after, now)
+                && inner.pressure(congestion.limits, CongestionCheck::ExcludingQos0) > 0
+        })
+    }
+
     /// Polls for the next packet to send, if the caller has capacity for one. Counts in `noticed` the expired messages
     /// and the times that the client's in-flight window was full.
     pub(crate) fn poll_outgoing(

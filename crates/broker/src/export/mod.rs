@@ -3,6 +3,7 @@
 
 mod pinned;
 mod rule_counters;
+pub(crate) mod shares;
 mod usage;
 
 pub use rule_counters::RuleCounters;
@@ -10,7 +11,10 @@ pub use rule_counters::RuleCounters;
 use crate::{
     config::BrokerConfig,
     export::rule_counters::RuleResult,
-    export::usage::SpoolUsage,
+    export::{
+        shares::{DiskLimit, SinkUsage},
+        usage::SpoolUsage,
+    },
     metrics::{DropReason, Metrics},
 };
 use futures_util::future::join_all;
@@ -201,12 +205,53 @@ impl Exporter {
             || record.message.properties.user.iter().any(|(name, value)| name == VIA_PROPERTY && is_this_sink(value))
     }
 
-    /// Returns true if this node considers the sink's spool full, or all spools together.
+    /// Returns true if this node considers the sink's spool full.
     #[must_use]
     pub fn is_full(&self, name: &str, sink: &CompiledSink, may_overdraw: bool) -> bool {
-        let limit = |bytes: u64| bytes.saturating_add(if may_overdraw { bytes / OVERDRAFT_DIVISOR } else { 0 });
-        let usage = self.usage.lock();
-        usage.of_sink(name) >= limit(sink.spool_bytes_max) || usage.total() >= limit(self.config.spool_bytes)
+        let mut usage = self.usage.lock();
+        let limit = self.share_of(name, &mut usage).min(sink.spool_bytes_max);
+        usage.of_sink(name) >= limit.saturating_add(if may_overdraw { limit / OVERDRAFT_DIVISOR } else { 0 })
+    }
+
+    /// Returns the size at which the sink is full now: its own limit, or its share of the space if that is less.
+    #[must_use]
+    pub fn spool_limit(&self, name: &str, sink: &CompiledSink) -> u64 {
+        self.share_of(name, &mut self.usage.lock()).min(sink.spool_bytes_max)
+    }
+
+    fn share_of(&self, name: &str, usage: &mut SpoolUsage) -> u64 {
+        if usage.disk.is_exhausted {
+            return 0;
+        }
+        if let Some(share) = usage.shares.get(name) {
+            return *share;
+        }
+        let (total, sinks) = (self.config.spool_bytes.min(usage.disk.bytes), self.sinks.load());
+        let space = total - Option::as_ref(&self.history.load()).map_or(0, |one| shares::history_reserve(total, one));
+        let used: Vec<_> = sinks
+            .iter()
+            .map(|(name, sink)| SinkUsage { bytes: usage.of_sink(name), bytes_max: sink.spool_bytes_max })
+            .collect();
+        usage.shares = sinks.keys().cloned().zip(shares::sink_shares(space, &used)).collect();
+        usage.shares.get(name).copied().unwrap_or(space)
+    }
+
+    /// Returns the size to which each history is trimmed, or `None` if there is no history.
+    #[must_use]
+    pub fn history_limit(&self) -> Option<u64> {
+        let total = self.config.spool_bytes.min(self.usage.lock().disk.bytes);
+        Option::as_ref(&self.history.load()).map(|one| shares::history_limit(total, one))
+    }
+
+    #[must_use]
+    pub fn has_spools(&self) -> bool {
+        !self.sinks.load().is_empty() || self.history.load().is_some()
+    }
+
+    pub fn set_disk_limit(&self, limit: DiskLimit) {
+        let mut usage = self.usage.lock();
+        usage.disk = limit;
+        usage.shares.clear();
     }
 
     fn report_rule_failure(&self, rule: &str, topic: &str) {

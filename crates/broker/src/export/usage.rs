@@ -1,19 +1,18 @@
 //! This node's estimate of how full the spools are. It lets a publish be rejected before any subscriber has received it.
 
+use super::shares::DiskLimit;
 use rollcall_inbox::{Spool, SpoolId};
 use rollcall_types::InboxGroup;
 use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Default)]
 struct Bytes {
-    total: u64,
     /// Includes a sink's dead letters.
     by_sink: BTreeMap<Arc<str>, u64>,
 }
 
 impl Bytes {
     fn add(&mut self, id: &SpoolId, bytes: u64) {
-        self.total += bytes;
         if let SpoolId::Sink(name) | SpoolId::DeadLetters(name) = id {
             *self.by_sink.entry(name.clone()).or_default() += bytes;
         }
@@ -24,6 +23,9 @@ impl Bytes {
 #[derive(Default)]
 pub(super) struct SpoolUsage {
     by_group: BTreeMap<InboxGroup, Bytes>,
+    pub(super) disk: DiskLimit,
+    /// Caches each sink's share of the space until the next report.
+    pub(super) shares: BTreeMap<Arc<str>, u64>,
 }
 
 impl SpoolUsage {
@@ -31,14 +33,11 @@ impl SpoolUsage {
         let mut bytes = Bytes::default();
         spools.iter().for_each(|(id, spool)| bytes.add(id, spool.pending_bytes()));
         self.by_group.insert(group, bytes);
+        self.shares.clear();
     }
 
     pub(super) fn add(&mut self, group: InboxGroup, id: &SpoolId, bytes: u64) {
         self.by_group.entry(group).or_default().add(id, bytes);
-    }
-
-    pub(super) fn total(&self) -> u64 {
-        self.by_group.values().map(|bytes| bytes.total).sum()
     }
 
     pub(super) fn of_sink(&self, name: &str) -> u64 {

@@ -7,6 +7,7 @@ use rollcall_contracts::{
     ConnectionRecord, PacketFilter, PolicyImpact, Refusal, RefusalQuery, RefusalRecord, TracedPacket,
     integration::NodeTrace,
 };
+use rollcall_inbox::Audience;
 use rollcall_types::{ClientId, Epoch, FeedPosition, InboxGroup, MessageId, NodeId, PartitionId, Subscription};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
@@ -121,6 +122,8 @@ pub(crate) enum PeerRequest {
     ListSuspensions(ClientId),
     /// Counts the node's clients that other policies would affect. Read-only.
     PolicyImpact(ProposedPolicies),
+    /// Returns a client of the node that is consuming but has a congested queue. Read-only.
+    FindSlowSubscriber(Audience),
 }
 
 /// Identifies the session to locate for a handover.
@@ -168,6 +171,7 @@ pub(crate) enum PeerReply {
     Suspensions(BTreeMap<String, String>),
     /// The counts, and the inbox groups whose offline sessions they include.
     PolicyImpact(PolicyImpact, Vec<InboxGroup>),
+    SlowSubscriber(Option<ClientId>),
 }
 
 /// The packets that one node traced between two polls.

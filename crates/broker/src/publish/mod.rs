@@ -18,6 +18,7 @@ pub(crate) mod origin;
 pub(crate) mod point_to_point;
 pub(crate) mod rate_wait;
 mod route;
+pub(crate) mod slow_subscribers;
 
 use crate::{
     client_session::backpressure::Backpressure,
@@ -77,6 +78,8 @@ pub struct Publisher {
     next_message_id: AtomicU64,
     /// Keeps the MQTT 3 publishers that wait for rate limit quota in arrival order.
     rate_waiters: tokio::sync::Mutex<()>,
+    /// Lets the sources that wait for quota take turns.
+    source_waiters: tokio::sync::Mutex<()>,
 }
 
 impl Publisher {
@@ -111,6 +114,7 @@ impl Publisher {
             point_to_point: point_to_point.clone(),
             next_message_id: AtomicU64::new(RandomState::new().hash_one(())),
             rate_waiters: tokio::sync::Mutex::default(),
+            source_waiters: tokio::sync::Mutex::default(),
         })
     }
 

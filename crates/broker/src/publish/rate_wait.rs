@@ -18,6 +18,15 @@ pub(crate) const NO_GRANT_RETRY_MS: u64 = 1_000;
 const FAILED_CHARGES_MAX: u32 = 8;
 
 impl Publisher {
+    /// Waits for quota that clients do not need, and charges it for one message of a source. The future may be dropped at
+    /// any time.
+    pub async fn wait_for_source_quota(&self) {
+        let _first = self.source_waiters.lock().await;
+        while let Err(refusal) = self.admission.charge_low_priority() {
+            sleep(Duration::from_millis(retry_delay_ms(refusal))).await;
+        }
+    }
+
     /// Waits for quota and charges it, for a message that [`Publisher::publish`] refused with `retry_after_ms`. The
     /// caller then passes the message to [`Publisher::publish_authorized`]. The future may be dropped at any time.
     pub async fn wait_for_quota(self: Arc<Self>, from: Arc<Connection>, retry_after_ms: u64) {

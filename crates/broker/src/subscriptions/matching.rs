@@ -132,6 +132,18 @@ impl Subscriptions {
         Matches { sessions: wanted, undecided, matched }
     }
 
+    /// Returns the sessions with a matching filter, including all members of shared subscriptions. Ignores conditions.
+    pub(crate) fn possible_recipients(&self, topic: &str) -> Vec<Arc<ClientSession>> {
+        let (inner, mut sessions) = (self.inner.read(), Vec::new());
+        inner.table.for_each_match(topic, |subscriber, _| sessions.push(subscriber.0.clone()));
+        inner.shared.for_each_match(topic, |group, ()| {
+            if let Some(name) = inner.groups.name(*group) {
+                sessions.extend(inner.groups.sessions_of(name).cloned());
+            }
+        });
+        sessions
+    }
+
     /// Offers the conditions of this node's shared subscriptions to `check`, so that the caller can evaluate the
     /// expensive ones before it routes the message.
     pub(crate) fn check_shared_conditions(&self, topic: &str, check: &dyn ConditionCheck) {

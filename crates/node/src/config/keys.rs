@@ -213,7 +213,7 @@ pub const KEYS: &[Key] = &[
     key("auth.device_secret.leeway_s", ValueKind::Integer(300), "As in auth.jwt, 0 to 300."),
     key("auth.device_secret.reserve_client_ids", ValueKind::Boolean, "Whether only a device token can log in with a client id that has a device identity. Disable it while such devices still use passwords or certificates."),
 
-    key("integration.spool_bytes", U63, "Maximum size of the spools of all sinks and of the history together. A node may store all of them, so its disk needs this much free space. Use the same value on every node."),
+    key("integration.spool_bytes", U63, "Maximum size of the spools of all sinks and of the history together. A lower limit applies while a node's disk cannot hold this much. Use the same value on every node."),
     key("integration.secrets_dir", ValueKind::Path, "The directory of the files that sinks and sources name with `file:NAME`. It must have the same files on every node."),
     key("integration.trace_steps", U32, "Number of steps of message traces that this node keeps in memory, at 64 bytes each; 0 on all nodes turns traces off. There are up to three per message and recipient. Only messages in the history are traced."),
 

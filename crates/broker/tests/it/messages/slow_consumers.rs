@@ -179,3 +179,19 @@ async fn other_nodes_are_told_how_long_their_publishers_should_wait() {
     take(&consumer, 8);
     consumer.release(DisconnectReason::Normal);
 }
+
+#[tokio::test]
+async fn a_source_waits_for_a_congested_consumer_unless_it_has_stalled() {
+    let (world, consumer, publisher) = world().await;
+    let is_slow = async |topic: &str| world.broker.slow_subscribers.find(vec![topic.to_owned()]).await.is_some();
+    publish(&world, &publisher, 4);
+    assert!(!is_slow("t").await);
+    let _delayed = (slowed(&world, &publisher), slowed(&world, &publisher));
+    assert!(is_slow("t").await && is_slow("a/p2p/consumer").await && !is_slow("other").await);
+    world.lease.pass(10_000);
+    assert!(!is_slow("t").await);
+    take(&consumer, 1);
+    assert!(is_slow("t").await);
+    take(&consumer, 1);
+    assert!(!is_slow("t").await);
+}

@@ -1,0 +1,117 @@
+//! What the source loop needs from its node, and the implementation on the leader of an inbox group.
+
+use crate::{Clock, Integration, leader::GroupLeader, metrics};
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use rollcall_broker::{PublishProgress, SourceIdentity};
+use rollcall_contracts::{Account, InboxLog as _, Role, integration::CompiledSource};
+use rollcall_inbox::{Health, Spool, SpoolChange, SpoolId};
+use rollcall_session::PublishOutcome;
+use rollcall_types::{ClientId, InboxGroup, Message};
+use std::{sync::Arc, time::Duration};
+use tokio::time::timeout;
+
+/// After this wait for quota, the loop gets control back to update the status.
+const QUOTA_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A publish that no later one can overtake.
+pub enum Dispatched {
+    Complete(PublishOutcome),
+    Pending(BoxFuture<'static, PublishOutcome>),
+}
+
+#[async_trait]
+pub trait SourceHost: Send + Sync + 'static {
+    /// Returns once a quorum has confirmed that this node runs the source.
+    async fn confirm(&self);
+
+    /// Never returns once this node knows that it no longer runs the source.
+    async fn stop_if_deposed(&self);
+
+    async fn publish(&self, message: &Arc<Message>) -> Dispatched;
+
+    /// Returns a recipient of these topics that is connected and consuming, but whose queue is more than half full.
+    async fn slow_subscriber(&self, topics: Vec<String>) -> Option<ClientId>;
+
+    /// Returns the stored health and counters.
+    fn stored(&self) -> Spool;
+
+    async fn store_health(&self, health: Health);
+
+    async fn add_counts(&self, published: u64, dropped: u64);
+}
+
+fn client_id_of(name: &str) -> Option<ClientId> {
+    ClientId::new(&format!("$source/{name}")).ok()
+}
+
+/// Returns the group whose leader runs the source.
+pub(crate) fn group_of(node: &Integration, name: &str) -> InboxGroup {
+    client_id_of(name).map_or(InboxGroup(0), |client_id| node.replication.inboxes().group_of(&client_id))
+}
+
+pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<CompiledSource>, is_changed: bool) {
+    let id = SpoolId::Source(name.clone());
+    if is_changed {
+        leader.report(&id, Health::Connecting).await;
+    }
+    let Some(client_id) = client_id_of(&name).filter(|_| settings.enabled) else { return std::future::pending().await };
+    let identity =
+        SourceIdentity { client_id, account: Account::new("", Role::Client), endpoint: settings.endpoint().into() };
+    let (context, limits) = (leader.context(&name, 0), leader.node.config.source_limits);
+    let connect = || rollcall_connectors::source(&settings.target, context.clone());
+    let host = LeaderHost { leader, id, name: name.clone(), identity };
+    super::consume(Arc::new(host), connect, Clock::system(), name, settings.clone(), limits).await;
+}
+
+struct LeaderHost {
+    leader: GroupLeader,
+    id: SpoolId,
+    name: Arc<str>,
+    identity: SourceIdentity,
+}
+
+#[async_trait]
+impl SourceHost for LeaderHost {
+    async fn confirm(&self) {
+        self.leader.confirm().await;
+    }
+
+    async fn stop_if_deposed(&self) {
+        self.leader.stop_if_deposed().await;
+    }
+
+    async fn publish(&self, message: &Arc<Message>) -> Dispatched {
+        let publisher = &self.leader.node.broker.publisher;
+        if timeout(QUOTA_TIMEOUT, publisher.wait_for_source_quota()).await.is_err() {
+            return Dispatched::Complete(PublishOutcome::OverQuota { retry_after_ms: 1 });
+        }
+        let mut progress = publisher.publish_from_source(&self.identity, message);
+        loop {
+            progress = match progress {
+                PublishProgress::Preparing(step) => step.await,
+                PublishProgress::Pending(outcome) => return Dispatched::Pending(Box::pin(outcome)),
+                PublishProgress::Complete(outcome) => return Dispatched::Complete(outcome),
+            };
+        }
+    }
+
+    async fn slow_subscriber(&self, topics: Vec<String>) -> Option<ClientId> {
+        self.leader.node.broker.slow_subscribers.find(topics).await
+    }
+
+    fn stored(&self) -> Spool {
+        self.leader.spool(&self.id)
+    }
+
+    async fn store_health(&self, health: Health) {
+        self.leader.report(&self.id, health).await;
+    }
+
+    async fn add_counts(&self, published: u64, dropped: u64) {
+        metrics::count_consumed(&self.name, published, dropped);
+        let health = self.stored().health;
+        // Not repeated, because that could count twice.
+        self.leader.try_change(SpoolChange::Report { spool: self.id.clone(), health, published, dropped }).await;
+    }
+}

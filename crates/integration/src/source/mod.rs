@@ -1,0 +1,213 @@
+//! Runs one source: publishes each batch from the external system, and only then acknowledges it there.
+
+mod host;
+mod limits;
+mod status;
+mod window;
+
+pub use host::{Dispatched, SourceHost};
+pub(crate) use host::{group_of, run};
+pub use limits::SourceLimits;
+
+use crate::{Clock, backoff::Backoff};
+use futures_util::future::{Either, join_all, ready};
+use limits::FetchSize;
+use rollcall_contracts::integration::{
+    CompiledSource, ConnectorError, Source, SourceOptions, SourceRecord, SourceTarget,
+};
+use rollcall_inbox::{Health, counted_bytes};
+use rollcall_session::PublishOutcome;
+use rollcall_types::Message;
+use status::{REPORT_INTERVAL, STALL_TIMEOUT, Status, report_if_stalled};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
+use window::Window;
+
+/// Replaces a connection that hangs. The connectors' own timeouts are shorter.
+const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+const NO_RESPONSE: &str = "the other system does not respond";
+const CLUSTER_UNAVAILABLE: &str = "cannot publish: the cluster is unavailable";
+
+struct Consumer {
+    host: Arc<dyn SourceHost>,
+    settings: Arc<CompiledSource>,
+    limits: SourceLimits,
+    status: Status,
+    window: Window,
+    fetch_size: FetchSize,
+    has_started: bool,
+    connect_backoff: Backoff,
+    publish_backoff: Backoff,
+}
+
+/// Consumes from the connections that `connect` returns, until the future is dropped.
+pub async fn consume(
+    host: Arc<dyn SourceHost>,
+    mut connect: impl FnMut() -> Box<dyn Source> + Send,
+    clock: Clock,
+    name: Arc<str>,
+    settings: Arc<CompiledSource>,
+    limits: SourceLimits,
+) {
+    let stored = host.stored();
+    let mut consumer = Consumer {
+        host: host.clone(),
+        settings,
+        limits,
+        status: Status::new(host.clone(), name),
+        window: Window::new(&limits),
+        fetch_size: FetchSize::new(),
+        has_started: stored.health == Health::Connected || stored.moved + stored.dropped > 0,
+        connect_backoff: clock.backoff(),
+        publish_backoff: clock.backoff(),
+    };
+    loop {
+        host.confirm().await;
+        let result = consumer.use_connection(connect()).await;
+        consumer.status.store_counts().await;
+        if let Err(ConnectorError { message, retry_after }) = result {
+            host.store_health(Health::Failing(message)).await;
+            sleep(consumer.connect_backoff.next(retry_after)).await;
+        }
+    }
+}
+
+async fn call<T>(
+    host: &dyn SourceHost,
+    call: impl Future<Output = Result<T, ConnectorError>>,
+) -> Result<T, ConnectorError> {
+    let result = report_if_stalled(host, NO_RESPONSE, timeout(CALL_TIMEOUT, call)).await;
+    result.map_err(|_| ConnectorError::new(NO_RESPONSE))?
+}
+
+/// What an outcome means for a record.
+enum Verdict {
+    Published,
+    Drop(&'static str),
+    Retry(&'static str),
+}
+
+fn verdict(outcome: PublishOutcome) -> Verdict {
+    match outcome {
+        PublishOutcome::Accepted { .. } => Verdict::Published,
+        PublishOutcome::NoReceiver => Verdict::Drop("the addressed client is offline"),
+        PublishOutcome::NotAuthorized => Verdict::Drop("the source may not publish to this topic"),
+        PublishOutcome::RetainedLimit => Verdict::Drop("a limit on retained messages is reached"),
+        PublishOutcome::OverQuota { .. } => Verdict::Retry("cannot publish: clients use the whole quota"),
+        PublishOutcome::SpoolFull => Verdict::Retry("cannot publish: the spool of a sink is full"),
+        PublishOutcome::QueueFull { .. } => {
+            Verdict::Retry("cannot publish: a subscriber's queue is full, and limits.queue_full is reject")
+        }
+        PublishOutcome::Failed | PublishOutcome::Unavailable { .. } => Verdict::Retry(CLUSTER_UNAVAILABLE),
+    }
+}
+
+impl Consumer {
+    /// Returns `Ok` if the source should connect again with larger fetches.
+    async fn use_connection(&mut self, mut source: Box<dyn Source>) -> Result<(), ConnectorError> {
+        source.configure(SourceOptions { has_started: self.has_started, fetch_bytes_max: self.fetch_size.bytes });
+        loop {
+            let started = Instant::now();
+            let received = call(&*self.host, source.receive()).await;
+            self.status.record_report(source.take_report());
+            let records = received.inspect_err(|_| self.fetch_size.record_failure(started.elapsed()))?;
+            self.has_started = true;
+            if records.is_empty() {
+                (self.status.publish_problem, self.status.acknowledge_problem) = (None, None);
+                self.status.store_counts().await;
+                self.status.store().await;
+                self.connect_backoff.reset();
+                continue;
+            }
+            let messages: Vec<_> = records.into_iter().filter_map(|record| self.convert(record)).collect();
+            self.publish_all(&messages).await;
+            let acknowledged = call(&*self.host, source.acknowledge()).await;
+            self.status.acknowledge_problem = acknowledged.as_ref().err().map(|error| error.message.clone());
+            acknowledged?;
+            self.status.store().await;
+            self.connect_backoff.reset();
+            let bytes = messages.iter().map(|message| counted_bytes(message) as usize).sum();
+            // An MQTT broker pushes its messages, so a new connection would change nothing.
+            if self.fetch_size.record_received(bytes) && !matches!(self.settings.target, SourceTarget::Mqtt(_)) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Drops and counts a record that can never be published.
+    fn convert(&mut self, record: SourceRecord) -> Option<Arc<Message>> {
+        let (topic, position) = (record.topic.clone(), record.offset);
+        let message = self.settings.message(record).and_then(|message| self.limits.check(message));
+        message.inspect_err(|problem| self.status.record_drop(&topic, position, problem)).ok().map(Arc::new)
+    }
+
+    /// Publishes the messages in order. After a failure it continues with the first one that was not acknowledged.
+    async fn publish_all(&mut self, mut messages: &[Arc<Message>]) {
+        let (host, mut progress_at) = (self.host.clone(), Instant::now());
+        while !messages.is_empty() {
+            self.window.wait_until_open(&*host).await;
+            host.stop_if_deposed().await;
+            let outcomes = report_if_stalled(&*host, CLUSTER_UNAVAILABLE, self.publish_window(messages)).await;
+            let (settled, failure) = self.settle(messages, outcomes);
+            messages = &messages[settled..];
+            if settled > 0 {
+                progress_at = Instant::now();
+                self.publish_backoff.reset();
+            }
+            let (problem, delay) = match failure {
+                None => (None, None),
+                Some((PublishOutcome::OverQuota { retry_after_ms }, problem)) => {
+                    let is_stalled = progress_at.elapsed() >= STALL_TIMEOUT;
+                    (is_stalled.then_some(problem), Some(Duration::from_millis(retry_after_ms)))
+                }
+                Some((_, problem)) => (Some(problem), Some(self.publish_backoff.next(None))),
+            };
+            self.status.publish_problem = problem.map(str::to_owned).or_else(|| self.window.problem());
+            self.status.store().await;
+            if let Some(delay) = delay {
+                sleep(delay).await;
+            }
+        }
+    }
+
+    /// Publishes the first messages, and returns their outcomes.
+    async fn publish_window(&mut self, messages: &[Arc<Message>]) -> Vec<PublishOutcome> {
+        let (started, mut in_flight) = (Instant::now(), Vec::new());
+        for message in messages {
+            let mut dispatched = self.host.publish(message).await;
+            // The retained store may stay full forever, but the current subscribers can still get the message.
+            if matches!(dispatched, Dispatched::Complete(PublishOutcome::RetainedLimit)) {
+                self.status.record_unretained();
+                dispatched = self.host.publish(&Arc::new(Message { retain: false, ..Message::clone(message) })).await;
+            }
+            self.window.add(message);
+            let (must_retry, outcome) = match dispatched {
+                Dispatched::Complete(outcome) => {
+                    (matches!(verdict(outcome), Verdict::Retry(_)), Either::Left(ready(outcome)))
+                }
+                Dispatched::Pending(outcome) => (false, Either::Right(outcome)),
+            };
+            in_flight.push(outcome);
+            if must_retry || !self.window.is_open() || started.elapsed() >= REPORT_INTERVAL {
+                break;
+            }
+        }
+        join_all(in_flight).await
+    }
+
+    /// Counts the messages before the first one that needs a retry. Returns their number, and the failure of that one.
+    fn settle(
+        &mut self,
+        messages: &[Arc<Message>],
+        outcomes: Vec<PublishOutcome>,
+    ) -> (usize, Option<(PublishOutcome, &'static str)>) {
+        for (position, (message, outcome)) in messages.iter().zip(&outcomes).enumerate() {
+            match verdict(*outcome) {
+                Verdict::Published => self.status.published += 1,
+                Verdict::Drop(problem) => self.status.record_drop(&message.topic, None, problem),
+                Verdict::Retry(problem) => return (position, Some((*outcome, problem))),
+            }
+        }
+        (outcomes.len(), None)
+    }
+}
