@@ -2,115 +2,144 @@
 //! feed offset, so each is exported exactly once across leader changes.
 
 use crate::{
+    coverage,
+    feed_records::{self, ENTRY_BYTES_MAX},
     leader::{GroupLeader, RETRY_DELAY},
-    unix_ms,
+    resync::{self, PAGE_INTERVAL, Resyncer},
 };
-use rollcall_broker::{IfFull, Wills, event_message};
-use rollcall_contracts::{ClientEvent, EventsGap, MissingEvents};
-use rollcall_inbox::{Export, SpoolChange};
-use rollcall_presence::{FeedEntry, Transition};
+use rollcall_broker::IfFull;
+use rollcall_contracts::MissingEvents;
+use rollcall_inbox::{Export, ResyncAction, ResyncUpdate, SpoolChange, SpoolId};
+use rollcall_presence::Transition;
 use rollcall_raft::{FeedRead, read_feed};
-use rollcall_types::{ClientId, FeedPosition, Message, MessageId, PartitionId, Record};
-use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep};
+use rollcall_types::{ClientId, FeedPosition, PartitionId, Record};
+use std::{collections::BTreeMap, convert::Infallible, pin::pin, time::Duration};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// The size of one proposal. The entry that reaches it is still included.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// How long the offset may remain uncommitted after entries that nothing selects.
 const OFFSET_COMMIT_DELAY: Duration = Duration::from_secs(1);
-/// The client id of the record that reports missed events.
-const GAP_CLIENT_ID: &str = "$rollcall";
 
 pub(crate) async fn run(leader: GroupLeader, partition: PartitionId) {
     loop {
-        follow_from_offset(&leader, partition).await;
+        let stored = leader.inspect(|spools| spools.feed_offsets().get(&partition).copied());
+        if let Some(cursor) = stored.or_else(|| leader.node.feed_start(partition)) {
+            let resyncer = Resyncer::new(leader.clone(), partition);
+            FeedExport { leader: leader.clone(), partition, stored, cursor, commit_at: None, resyncer }.follow().await;
+        }
         sleep(RETRY_DELAY).await;
     }
 }
 
-/// Returns when the stored offset is uncertain.
-async fn follow_from_offset(leader: &GroupLeader, partition: PartitionId) -> Option<Infallible> {
-    let mut stored = leader.inspect(|spools| spools.feed_offsets().get(&partition).copied());
-    let mut cursor = stored.or_else(|| leader.node.feed_start(partition))?;
-    let (mut exports, mut commit_at) = (Vec::new(), None);
-    loop {
-        if stored.is_none() || !exports.is_empty() || commit_at.is_some_and(|due| due <= Instant::now()) {
-            let (through, exports) = (Some(cursor), std::mem::take(&mut exports));
-            leader.try_change(SpoolChange::Feed { partition, after: stored, through, exports }).await?.then_some(())?;
-            (stored, commit_at) = (through, None);
-        }
-        let Some(read) = read_feed(leader.node.replication.groups(), partition, cursor).await else {
-            sleep(RETRY_DELAY).await;
-            continue;
-        };
-        if read.gap || !read.entries.is_empty() {
-            commit_at.get_or_insert_with(|| Instant::now() + OFFSET_COMMIT_DELAY);
-        }
-        cursor = export_batch(leader, partition, cursor, &read, &mut exports);
-    }
-}
-
-/// Adds the records for the first entries of `read`, and returns the position after those entries.
-fn export_batch(
-    leader: &GroupLeader,
+/// Its methods return `None` when the stored offset is uncertain.
+struct FeedExport {
+    leader: GroupLeader,
     partition: PartitionId,
+    stored: Option<FeedPosition>,
     cursor: FeedPosition,
-    read: &FeedRead,
-    exports: &mut Vec<Export>,
-) -> FeedPosition {
-    let exporter = &leader.node.broker.exporter;
-    let mut export = |record: Option<Record>| {
-        let Some(planned) = record.and_then(|record| exporter.plan(&record, None, IfFull::Overdraw)) else { return 0 };
-        exporter.charge(&planned);
-        let bytes = planned.exports.iter().map(Export::bytes).sum();
-        exports.extend(planned.exports);
-        bytes
-    };
-    if read.gap {
-        tracing::warn!(%partition, "wills and events expired before the rules and the history received them");
-        export(gap_record(leader, MissingEvents { partition, from: Some(cursor), to: read.last }));
-        return read.last;
-    }
-    let mut bytes = 0;
-    for entry in &read.entries {
-        bytes += export(record_of(leader, partition, entry));
-        if bytes >= BATCH_BYTES_MAX {
-            return entry.position;
+    commit_at: Option<Instant>,
+    resyncer: Resyncer,
+}
+
+impl FeedExport {
+    async fn follow(mut self) -> Option<Infallible> {
+        let (node, mut resync_at) = (self.leader.node.clone(), Instant::now());
+        loop {
+            if self.stored.is_none() || self.commit_at.is_some_and(|due| due <= Instant::now()) {
+                self.commit(Vec::new(), Vec::new()).await?;
+            }
+            let mut reading = pin!(read_feed(node.replication.groups(), self.partition, self.cursor));
+            let read = loop {
+                if resync_at <= Instant::now() {
+                    if let Some((exports, update)) = self.resyncer.next_page(self.cursor).await {
+                        self.commit(exports, vec![update]).await?;
+                    }
+                    resync_at = Instant::now() + PAGE_INTERVAL;
+                }
+                if let Ok(read) = timeout_at(resync_at, &mut reading).await {
+                    break read;
+                }
+            };
+            match read {
+                Some(read) if read.gap => self.export_gap(read.last).await?,
+                Some(read) => self.export_entries(&read).await?,
+                None => sleep(RETRY_DELAY).await,
+            }
         }
     }
-    read.last.max(cursor)
-}
 
-/// Returns `None` if nothing selects the entry's topic.
-fn record_of(leader: &GroupLeader, partition: PartitionId, entry: &FeedEntry) -> Option<Record> {
-    let broker = &leader.node.broker;
-    let (message, owner) = if let Transition::WillDue(will) = &entry.transition {
-        broker.exporter.wants(&will.message.topic).then_some(())?;
-        (
-            broker.wills.message_if_authorized(&entry.client_id, will)?,
-            Wills::owner_of(will).map(|(name, ip)| (name, Some(ip))),
-        )
-    } else {
-        let node = leader.node.replication.groups().name_of(entry.owner.node);
-        let event = ClientEvent::from_entry(partition, entry, node.as_ref())
-            .filter(|one| broker.exporter.wants(one.kind().topic()))?;
-        let ip = |peer: &str| peer.parse().ok().map(|address: SocketAddr| address.ip());
-        let owner = entry.facts.as_ref().map(|facts| (facts.username().to_owned(), ip(facts.peer())));
-        (event_message(event.kind().topic(), event.to_json()), owner)
-    };
-    let (username, address) = owner.unwrap_or_default();
-    let address = address.map(|ip| ip.to_string()).unwrap_or_default();
-    Some(new_record(entry.at.0, entry.client_id.clone(), (&username, &address), message))
-}
+    /// Stores the records, and the cursor as the new offset.
+    async fn commit(&mut self, exports: Vec<Export>, updates: Vec<ResyncUpdate>) -> Option<()> {
+        let through = Some(self.cursor);
+        let change = SpoolChange::Feed { partition: self.partition, after: self.stored, through, exports };
+        self.leader.try_change(change.with_resyncs(updates)).await?.then_some(())?;
+        (self.stored, self.commit_at) = (through, None);
+        Some(())
+    }
 
-fn gap_record(leader: &GroupLeader, missing: MissingEvents) -> Option<Record> {
-    let groups = leader.node.replication.groups();
-    let node = groups.name_of(groups.me())?;
-    let message = event_message(EventsGap::TOPIC, EventsGap { node: &node.0, missing: Some(missing) }.to_json());
-    Some(new_record(unix_ms(), ClientId::new(GAP_CLIENT_ID).ok()?, ("", ""), message))
-}
+    async fn export_gap(&mut self, to: FeedPosition) -> Option<()> {
+        let (node, partition) = (&self.leader.node, self.partition);
+        tracing::warn!(%partition, "wills and events expired before the rules and the history received them");
+        coverage::report_missed_events(&self.leader).await?;
+        let exports = self.plan(feed_records::of_gap(node, MissingEvents { partition, from: Some(self.cursor), to }));
+        let request = |sink| ResyncUpdate { partition, sink, action: ResyncAction::RequestAll };
+        let updates = resync::status_sinks(node).into_iter().map(request).collect();
+        self.resyncer.discard_page();
+        self.cursor = to;
+        self.commit(exports, updates).await
+    }
 
-fn new_record(unix_ms: u64, client_id: ClientId, (username, address): (&str, &str), message: Message) -> Record {
-    let id = MessageId::new(unix_ms, rand::random(), rand::random());
-    Record { id, client_id, username: username.into(), address: address.into(), message: Arc::new(message) }
+    /// Exports as many of the entries as fit into one proposal.
+    async fn export_entries(&mut self, read: &FeedRead) -> Option<()> {
+        let (mut exports, mut bytes) = (Vec::new(), 0);
+        let mut dropped: BTreeMap<SpoolId, Vec<ClientId>> = BTreeMap::new();
+        self.cursor = read.last.max(self.cursor);
+        for entry in &read.entries {
+            self.commit_at.get_or_insert_with(|| Instant::now() + OFFSET_COMMIT_DELAY);
+            let planned = self.plan(feed_records::of_entry(&self.leader.node, self.partition, entry));
+            if !matches!(entry.transition, Transition::WillDue(_)) {
+                self.resyncer.observe(entry);
+                for spool in planned.iter().flat_map(|export| &export.dropped) {
+                    let clients = dropped.entry(spool.clone()).or_default();
+                    if clients.last() != Some(&entry.client_id) {
+                        bytes += entry.client_id.as_str().len();
+                        clients.push(entry.client_id.clone());
+                    }
+                }
+            }
+            bytes += planned.iter().map(Export::bytes).sum::<usize>();
+            exports.extend(planned);
+            if bytes >= BATCH_BYTES_MAX {
+                self.cursor = entry.position;
+                break;
+            }
+        }
+        if exports.is_empty() {
+            return Some(());
+        }
+        let updates = self.resyncs_for(dropped);
+        self.commit(exports, updates).await
+    }
+
+    fn resyncs_for(&self, mut dropped: BTreeMap<SpoolId, Vec<ClientId>>) -> Vec<ResyncUpdate> {
+        if dropped.is_empty() {
+            return Vec::new();
+        }
+        let updates = resync::status_sinks(&self.leader.node).into_iter().filter_map(|sink| {
+            let action = ResyncAction::Request(dropped.remove(&SpoolId::Sink(sink.clone()))?);
+            Some(ResyncUpdate { partition: self.partition, sink, action })
+        });
+        updates.collect()
+    }
+
+    fn plan(&self, record: Option<Record>) -> Vec<Export> {
+        let exporter = &self.leader.node.broker.exporter;
+        let Some(mut planned) = record.and_then(|record| exporter.plan(&record, None, IfFull::Overdraw)) else {
+            return Vec::new();
+        };
+        feed_records::drop_oversized(&mut planned.exports, ENTRY_BYTES_MAX);
+        exporter.charge(&planned);
+        planned.exports
+    }
 }

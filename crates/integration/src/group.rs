@@ -55,5 +55,5 @@ pub(crate) async fn run(leader: GroupLeader) {
             sleep(CHECK_INTERVAL).await;
         }
     };
-    tokio::join!(reconcile, maintenance::run(&leader), crate::metrics::report(&leader));
+    tokio::join!(reconcile, maintenance::run(&leader), crate::coverage::run(&leader), crate::metrics::report(&leader));
 }

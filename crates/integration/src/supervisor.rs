@@ -51,7 +51,7 @@ pub struct Integration {
     pub(crate) sinks: CompiledResource<SinkKind>,
     pub(crate) sources: CompiledResource<SourceKind>,
     pub(crate) history: CompiledResource<HistoryKind>,
-    rules: CompiledResource<RuleKind>,
+    pub(crate) rules: CompiledResource<RuleKind>,
     pub(crate) connection_tests: Semaphore,
     /// For each partition, the end of its feed shortly before it had anything to export.
     feed_starts: Mutex<BTreeMap<PartitionId, FeedPosition>>,

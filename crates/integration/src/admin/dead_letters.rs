@@ -1,13 +1,14 @@
 //! Lists, retries and deletes the dead letters of a sink.
 
 use super::{GroupSpools, scan};
-use crate::Integration;
+use crate::{Integration, resync};
 use rollcall_contracts::{
     InboxLog as _,
-    integration::{DeadLetter, DeadLetterAction, IntegrationError, Page},
+    integration::{DeadLetter, DeadLetterAction, IntegrationError, Page, decode_record},
 };
-use rollcall_inbox::{Advance, InboxMaintenance, Outcome, SpoolChange, SpoolId};
+use rollcall_inbox::{Advance, InboxMaintenance, Outcome, ResyncAction, ResyncUpdate, SpoolChange, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
+use rollcall_types::{EncodedRecord, InboxGroup};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -54,12 +55,22 @@ pub(super) async fn clear(
                 advance.moved =
                     letters.iter().filter_map(DeadLetter::decode).map(|letter| Arc::new(letter.record)).collect();
             }
-            let (to, change) = (advance.to, InboxMaintenance::Spool(Box::new(SpoolChange::Advance(advance))));
+            let (own, others): (Vec<_>, Vec<_>) = resyncs_after(node, sink, &advance.moved)
+                .into_iter()
+                .partition(|update| InboxGroup::for_partition(update.partition) == group.group);
+            let to = advance.to;
+            let change = InboxMaintenance::Spool(Box::new(SpoolChange::Advance(advance).with_resyncs(own)));
             match node.replication.inboxes().propose_maintenance(group.group, change).await {
                 Ok(Outcome::Done) => from = to,
                 // Another request has handled them.
                 Ok(_) => break,
                 Err(_) => return Err(IntegrationError::Unavailable),
+            }
+            // A sink with a single connection keeps the records of all partitions in one group.
+            for update in others {
+                if !resync::propose(node, update.clone()).await? {
+                    resync::propose(node, ResyncUpdate { action: ResyncAction::RequestAll, ..update }).await?;
+                }
             }
         }
         handled += from.sequence - spool.head.sequence;
@@ -69,4 +80,14 @@ pub(super) async fn clear(
         tracing::info!(sink, ?action, count = handled, "cleared dead letters");
     }
     Ok((handled, remaining))
+}
+
+/// A retried connect or disconnect arrives after its client's later events, so the current status must follow it.
+fn resyncs_after(node: &Integration, sink: &str, retried: &[Arc<EncodedRecord>]) -> Vec<ResyncUpdate> {
+    if !resync::status_sinks(node).contains(sink) {
+        return Vec::new();
+    }
+    let records = retried.iter().filter_map(|record| decode_record(record));
+    let events = records.filter(|record| resync::status_topics().contains(&record.message.topic.as_str()));
+    resync::requests_for(node, sink, events.map(|record| record.client_id).collect())
 }

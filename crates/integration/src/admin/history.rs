@@ -1,17 +1,19 @@
 //! Searches the message history and the connection history.
 
-use super::scan::{self, Select};
+use super::{
+    scan::{self, Select},
+    time_online::Period,
+};
 use crate::{Integration, unix_ms};
 use futures_util::future::try_join_all;
 use rollcall_contracts::{
     InboxLog as _, PresenceQueries as _,
     integration::{ConnectionHistory, HistoryQuery, IntegrationError, Page, decode_record},
 };
-use rollcall_inbox::{InboxQueryResponse, Query, SpoolId};
+use rollcall_inbox::{COVERAGE_FORMAT, CoverageChange, CoverageGap, InboxQueryResponse, Query, SpoolId};
 use rollcall_raft::SpoolRead;
 use rollcall_types::{ClientId, InboxGroup, Record};
-use serde::Deserialize;
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::{ops::RangeInclusive, sync::Arc};
 
 /// The maximum number of one client's events from which its time online is computed.
 const EVENTS_MAX: usize = 20_000;
@@ -81,63 +83,23 @@ pub(super) async fn connections(
         presence.client.map(|client| (client.facts.epoch.0, client.facts.node.is_some(), client.facts.since.0));
     // A connection that outlasts the requested time is known only from its later disconnect.
     let (all, _) = search(*covered.start()..=u64::MAX, None, EVENTS_MAX).await?;
+    let period = Period::new(covered, gaps(node, group).await?, presence.lease_ms);
     let parsed = all.items.iter().filter_map(|record| serde_json::from_slice(&record.message.payload).ok());
-    let online_ms = all.next.is_none().then(|| online_ms(parsed, last_change, &covered));
-    Ok(ConnectionHistory {
-        events,
-        covered_and_online_ms: online_ms.map(|online| (covered.end() - covered.start(), online)),
-    })
+    let is_known = all.next.is_none() && period.covered_ms() > 0;
+    let covered_and_online_ms = is_known.then(|| (period.covered_ms(), period.online_ms(parsed, last_change)));
+    Ok(ConnectionHistory { events, covered_and_online_ms })
 }
 
-#[derive(Deserialize)]
-struct Event {
-    epoch: u64,
-    connected_at: Option<u64>,
-    disconnected_at: Option<u64>,
-}
-
-/// Sums the parts of a client's connections that lie within `times`. `last_change` is the epoch of its latest connection,
-/// whether that is open, and since when. It is newer than the events, which are recorded a moment later.
-fn online_ms(
-    events: impl Iterator<Item = Event>,
-    last_change: Option<(u64, bool, u64)>,
-    times: &RangeInclusive<u64>,
-) -> u64 {
-    let mut by_epoch: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
-    for Event { epoch, connected_at, disconnected_at } in events {
-        let (_, end) = by_epoch.entry(epoch).or_insert((connected_at.unwrap_or(0), u64::MAX));
-        *end = disconnected_at.unwrap_or(*end);
+/// Includes a gap that has ended but that no heartbeat has reported yet.
+async fn gaps(node: &Integration, group: InboxGroup) -> Result<Vec<CoverageGap>, IntegrationError> {
+    if !node.replication.groups().can_write_format(COVERAGE_FORMAT) {
+        return Ok(Vec::new());
     }
-    match last_change {
-        Some((epoch, true, since)) => _ = by_epoch.entry(epoch).or_insert((since, u64::MAX)),
-        Some((epoch, false, since)) => _ = by_epoch.entry(epoch).and_modify(|(_, end)| *end = since.min(*end)),
-        None => {}
-    }
-    // A connection ends when the next one starts, at the latest.
-    let (mut total, mut limit) = (0, *times.end());
-    for (start, end) in by_epoch.into_values().rev() {
-        total += end.min(limit).saturating_sub(start.max(*times.start()));
-        limit = limit.min(start);
-    }
-    total
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn online(events: &[(u64, u64, Option<u64>)], last_change: Option<(u64, bool, u64)>) -> u64 {
-        let event = |&(epoch, start, disconnected_at): &_| Event { epoch, connected_at: Some(start), disconnected_at };
-        online_ms(events.iter().map(event), last_change, &(100..=200))
-    }
-
-    #[test]
-    fn connections_count_only_within_the_requested_time() {
-        assert_eq!(online(&[], None), 0);
-        assert_eq!(online(&[], Some((1, true, 50))), 100, "online without an event");
-        assert_eq!(online(&[(1, 50, Some(300))], Some((1, false, 300))), 100, "the disconnect came later");
-        assert_eq!(online(&[(1, 50, Some(110)), (2, 150, None), (2, 150, Some(170))], Some((3, true, 190))), 40);
-        assert_eq!(online(&[(1, 150, None)], Some((1, false, 160))), 10, "the disconnect is not recorded yet");
-        assert_eq!(online(&[(1, 110, None), (2, 120, Some(130))], None), 20, "a disconnect is missing");
+    match node.replication.inboxes().query(group, Query::Coverage).await {
+        Ok((_, InboxQueryResponse::Coverage(mut coverage))) => {
+            coverage.apply(CoverageChange::Heartbeat { at_ms: unix_ms(), is_recording: true });
+            Ok(coverage.gaps.into())
+        }
+        _ => Err(IntegrationError::Unavailable),
     }
 }

@@ -7,6 +7,7 @@ mod history;
 mod rule_counts;
 mod scan;
 pub(crate) mod status;
+mod time_online;
 
 use crate::{Integration, leader::RETRY_DELAY, source};
 use async_trait::async_trait;

@@ -1,0 +1,40 @@
+//! Stores when the connection history of one inbox group is being recorded, so that queries can tell the gaps.
+
+use crate::{leader::GroupLeader, supervisor::CHECK_INTERVAL, unix_ms};
+use rollcall_inbox::{COVERAGE_FORMAT, COVERAGE_HEARTBEAT_MS, CoverageChange, SpoolChange, SpoolId};
+use tokio::time::sleep;
+
+/// Leaves time for the next check and the commit.
+const HEARTBEAT_INTERVAL_MS: u64 = COVERAGE_HEARTBEAT_MS - 500;
+
+pub(crate) async fn run(leader: &GroupLeader) {
+    loop {
+        let (last_ms, was_recording) =
+            leader.inspect(|spools| (spools.coverage().heartbeat_ms, spools.coverage().is_recording));
+        let (at_ms, is_recording) = (unix_ms(), records_connections(leader));
+        let is_due =
+            is_recording != was_recording || (is_recording && at_ms.abs_diff(last_ms) >= HEARTBEAT_INTERVAL_MS);
+        // Without a quorum of the cluster group no node keeps its lease, so that is an outage too.
+        if is_due && can_store(leader) && leader.node.catch_up.include_committed().await {
+            leader.try_change(SpoolChange::Coverage(CoverageChange::Heartbeat { at_ms, is_recording })).await;
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Marks the time since the last recorded event as unrecorded. Returns `None` if the outcome is unknown.
+pub(crate) async fn report_missed_events(leader: &GroupLeader) -> Option<()> {
+    let last_ms = leader.inspect(|spools| spools.latest_ms(&SpoolId::ConnectionHistory));
+    if let Some(from_ms) = last_ms.filter(|_| can_store(leader) && records_connections(leader)) {
+        leader.try_change(SpoolChange::Coverage(CoverageChange::Missed { from_ms, to_ms: unix_ms() })).await?;
+    }
+    Some(())
+}
+
+fn can_store(leader: &GroupLeader) -> bool {
+    leader.node.replication.groups().can_write_format(COVERAGE_FORMAT)
+}
+
+fn records_connections(leader: &GroupLeader) -> bool {
+    Option::as_ref(&leader.node.history.load()).is_some_and(|history| history.connections)
+}

@@ -1,0 +1,109 @@
+//! Turns the entries of a feed into records for the rules and the history.
+
+use crate::{Integration, unix_ms};
+use rollcall_broker::{Wills, event_message};
+use rollcall_contracts::{ClientEvent, EventKind, EventsGap, MissingEvents};
+use rollcall_inbox::Export;
+use rollcall_presence::{FeedEntry, Transition};
+use rollcall_types::{ClientId, EncodedRecord, Message, MessageId, PartitionId, Record};
+use serde_json::{Value, json};
+use std::{net::SocketAddr, sync::Arc};
+
+/// The client id of the record that reports missed events.
+const GAP_CLIENT_ID: &str = "$rollcall";
+/// The maximum size of all records for one feed entry. It is half of what one log entry can hold.
+pub(crate) const ENTRY_BYTES_MAX: usize = 12 << 20;
+
+/// Returns `None` if nothing selects the entry's topic.
+pub(crate) fn of_entry(node: &Integration, partition: PartitionId, entry: &FeedEntry) -> Option<Record> {
+    let broker = &node.broker;
+    let (message, owner) = if let Transition::WillDue(will) = &entry.transition {
+        broker.exporter.wants(&will.message.topic).then_some(())?;
+        (
+            broker.wills.message_if_authorized(&entry.client_id, will)?,
+            Wills::owner_of(will).map(|(name, ip)| (name, Some(ip))),
+        )
+    } else {
+        let name = node.replication.groups().name_of(entry.owner.node);
+        let event = ClientEvent::from_entry(partition, entry, name.as_ref())
+            .filter(|one| broker.exporter.wants(one.kind().topic()))?;
+        let ip = |peer: &str| peer.parse().ok().map(|address: SocketAddr| address.ip());
+        let owner = entry.facts.as_ref().map(|facts| (facts.username().to_owned(), ip(facts.peer())));
+        (event_message(event.kind().topic(), event.to_json()), owner)
+    };
+    let (username, address) = owner.unwrap_or_default();
+    let address = address.map(|ip| ip.to_string()).unwrap_or_default();
+    Some(new_record(entry.at.0, entry.client_id.clone(), (&username, &address), message))
+}
+
+/// Repeats a client's last event, or reports a client without a record as disconnected. The record has the current
+/// time, so that it is newer than the status that it corrects and does not count as lag.
+pub(crate) fn of_status(
+    node: &Integration,
+    partition: PartitionId,
+    client_id: &ClientId,
+    last: Option<&FeedEntry>,
+) -> Option<Record> {
+    let original = match last {
+        Some(entry) => of_entry(node, partition, entry)?,
+        None => {
+            let kind = EventKind::Disconnected;
+            let event = json!({"event": kind.name(), "clientid": client_id.as_str(), "partition": partition.0, "online": false});
+            new_record(0, client_id.clone(), ("", ""), event_message(kind.topic(), event.to_string()))
+        }
+    };
+    let now = unix_ms();
+    let mut event: Value = serde_json::from_slice(&original.message.payload).ok()?;
+    event.as_object_mut()?.extend([("timestamp".to_owned(), json!(now)), ("resync".to_owned(), json!(true))]);
+    let message = event_message(&original.message.topic, event.to_string());
+    Some(new_record(now, client_id.clone(), (&original.username, &original.address), message))
+}
+
+pub(crate) fn of_gap(node: &Integration, missing: MissingEvents) -> Option<Record> {
+    let groups = node.replication.groups();
+    let name = groups.name_of(groups.me())?;
+    let message = event_message(EventsGap::TOPIC, EventsGap { node: &name.0, missing: Some(missing) }.to_json());
+    Some(new_record(unix_ms(), ClientId::new(GAP_CLIENT_ID).ok()?, ("", ""), message))
+}
+
+fn new_record(unix_ms: u64, client_id: ClientId, (username, address): (&str, &str), message: Message) -> Record {
+    let id = MessageId::new(unix_ms, rand::random(), rand::random());
+    Record { id, client_id, username: username.into(), address: address.into(), message: Arc::new(message) }
+}
+
+/// Counts the largest records as dropped until the rest fits into `bytes_max`. The log would reject them on every retry.
+pub(crate) fn drop_oversized(exports: &mut [Export], bytes_max: usize) {
+    let mut bytes: usize = exports.iter().map(|export| export.record.0.len()).sum();
+    while bytes > bytes_max
+        && let Some(largest) = exports.iter_mut().max_by_key(|export| export.record.0.len())
+    {
+        tracing::warn!(
+            spools = ?largest.spools,
+            bytes,
+            bytes_max,
+            "dropped a record, because the rules' output for one will or event is too large"
+        );
+        bytes -= largest.record.0.len();
+        largest.record = Arc::new(EncodedRecord(Vec::new()));
+        largest.dropped.append(&mut largest.spools);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_inbox::SpoolId;
+
+    #[test]
+    fn only_the_largest_records_are_dropped_and_their_sinks_count_them() {
+        let mut exports = [70, 10, 200, 30, 60].map(|bytes| Export {
+            record: Arc::new(EncodedRecord(vec![0; bytes])),
+            unix_ms: 0,
+            spools: vec![SpoolId::Sink("out".into())],
+            dropped: Vec::new(),
+        });
+        drop_oversized(&mut exports, 100);
+        let left = exports.map(|export| (export.record.0.len(), export.spools.len(), export.dropped.len()));
+        assert_eq!(left, [(0, 0, 1), (10, 1, 0), (0, 0, 1), (30, 1, 0), (60, 1, 0)]);
+    }
+}

@@ -1,0 +1,145 @@
+//! Works through the resyncs of one partition, no faster than each sink delivers the pages.
+
+use super::{page::StatusPage, status_sinks};
+use crate::{
+    feed_records::{self, ENTRY_BYTES_MAX},
+    leader::GroupLeader,
+};
+use rollcall_broker::IfFull;
+use rollcall_inbox::{Export, RESYNC_FORMAT, Resync, ResyncAction, ResyncUpdate, SpoolId};
+use rollcall_presence::{ClientSelection, FeedEntry, LAST_TRANSITIONS_MAX};
+use rollcall_types::{FeedPosition, PartitionId};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::time::Instant;
+
+/// The minimum time between two pages of one partition.
+pub(crate) const PAGE_INTERVAL: Duration = Duration::from_millis(200);
+const PAGE_BYTES_MAX: u64 = 256 << 10;
+/// One page from each partition takes at most this fraction of the sink's spool.
+const SPOOL_SHARE_DIVISOR: u64 = 10;
+
+/// The last page that a sink got.
+struct SentPage {
+    at: Instant,
+    spool_number: u64,
+    first_sequence: u64,
+    /// Alternates between listed clients and the scan, so that neither waits for the other.
+    was_listed: bool,
+}
+
+pub(crate) struct Resyncer {
+    leader: GroupLeader,
+    partition: PartitionId,
+    page: Option<StatusPage>,
+    sent: BTreeMap<Arc<str>, SentPage>,
+}
+
+impl Resyncer {
+    pub(crate) fn new(leader: GroupLeader, partition: PartitionId) -> Self {
+        Resyncer { leader, partition, page: None, sent: BTreeMap::new() }
+    }
+
+    /// Call this for each connect and disconnect that the cursor passes.
+    pub(crate) fn observe(&mut self, entry: &Arc<FeedEntry>) {
+        if let Some(page) = &mut self.page {
+            page.observe(entry);
+        }
+    }
+
+    /// Call this when the cursor skips entries.
+    pub(crate) fn discard_page(&mut self) {
+        self.page = None;
+    }
+
+    /// Returns records and their progress, which the caller must store atomically with `cursor` as the feed offset.
+    pub(crate) async fn next_page(&mut self, cursor: FeedPosition) -> Option<(Vec<Export>, ResyncUpdate)> {
+        let (node, partition) = (self.leader.node.clone(), self.partition);
+        if self.page.is_none() {
+            let waiting = self.waiting_sinks();
+            if waiting.is_empty() || !node.replication.groups().can_write_format(RESYNC_FORMAT) {
+                return None;
+            }
+            let eligible = status_sinks(&node);
+            if let Some(sink) = waiting.iter().find(|sink| !eligible.contains(*sink)).cloned() {
+                // The request may be for a rule that this node does not know yet.
+                let is_obsolete = node.catch_up.include_committed().await && !status_sinks(&node).contains(&sink);
+                return is_obsolete
+                    .then_some((Vec::new(), ResyncUpdate { partition, sink, action: ResyncAction::Cancel }));
+            }
+            let (sink, selection) = self.choose(waiting)?;
+            let found = node.replication.queries().last_transitions(partition, selection.clone()).await.ok()?;
+            self.page = Some(StatusPage { sink, selection, found });
+        }
+        let page = self.page.take_if(|page| page.is_due(cursor))?;
+        let (exports, count) = self.plan(&page)?;
+        let (action, spool) = (page.progress(count)?, self.leader.spool(&SpoolId::Sink(page.sink.clone())));
+        if matches!(action, ResyncAction::Scanned { next: None, .. }) {
+            tracing::info!(sink = &*page.sink, %partition, "exported the status of all clients again");
+        }
+        let was_listed = matches!(page.selection, ClientSelection::Listed(_));
+        let sent = SentPage {
+            at: Instant::now(),
+            spool_number: spool.number,
+            first_sequence: spool.tail.sequence,
+            was_listed,
+        };
+        self.sent.insert(page.sink.clone(), sent);
+        Some((exports, ResyncUpdate { partition, sink: page.sink, action }))
+    }
+
+    fn waiting_sinks(&mut self) -> Vec<Arc<str>> {
+        let waiting: Vec<_> =
+            self.leader.inspect(|spools| spools.resyncs().of(self.partition).map(|(sink, _)| sink.clone()).collect());
+        self.sent.retain(|sink, _| waiting.contains(sink));
+        waiting
+    }
+
+    /// Chooses the sink that has waited longest, and its next clients.
+    fn choose(&self, waiting: Vec<Arc<str>>) -> Option<(Arc<str>, ClientSelection)> {
+        let ready = waiting.into_iter().filter(|sink| self.is_ready(sink));
+        let sink = ready.min_by_key(|sink| self.sent.get(sink).map(|sent| sent.at))?;
+        let was_listed = self.sent.get(&sink).is_some_and(|sent| sent.was_listed);
+        let selection = self.leader.inspect(|spools| {
+            let (_, Resync { clients, scan }) = spools.resyncs().of(self.partition).find(|(name, _)| **name == sink)?;
+            Some(match scan {
+                Some(scan) if was_listed || clients.is_empty() => ClientSelection::After(scan.after.clone()),
+                _ => ClientSelection::Listed(clients.iter().take(LAST_TRANSITIONS_MAX).cloned().collect()),
+            })
+        })?;
+        Some((sink, selection))
+    }
+
+    /// Returns true if the sink has free space and has reached its last page, so that at most two delay newer records.
+    fn is_ready(&self, name: &Arc<str>) -> bool {
+        let (node, spool) = (&self.leader.node, self.leader.spool(&SpoolId::Sink(name.clone())));
+        let is_reached =
+            |sent: &SentPage| sent.spool_number != spool.number || spool.head.sequence >= sent.first_sequence;
+        self.sent.get(name).is_none_or(is_reached)
+            && node.sinks.load().get(name).is_some_and(|sink| !node.broker.exporter.is_full(name, sink, false))
+    }
+
+    /// Returns the records for the first clients of the page, and the number of those clients. They cost no quota,
+    /// because they would take it from the devices that return after a restore.
+    fn plan(&self, page: &StatusPage) -> Option<(Vec<Export>, usize)> {
+        let (node, id) = (&self.leader.node, SpoolId::Sink(page.sink.clone()));
+        let limit = node.broker.exporter.spool_limit(&page.sink, node.sinks.load().get(&page.sink)?);
+        let partitions = u64::from(node.replication.groups().topology().partitions.max(1));
+        let bytes_max = PAGE_BYTES_MAX.min(limit / SPOOL_SHARE_DIVISOR / partitions);
+        let (mut exports, mut bytes, mut count) = (Vec::new(), 0, 0);
+        for (client_id, last) in &page.found.clients {
+            let record = feed_records::of_status(node, self.partition, client_id, last.as_deref());
+            let planned = record.and_then(|record| node.broker.exporter.plan(&record, None, IfFull::Overdraw));
+            let planned = planned.map_or_else(Vec::new, |planned| planned.exports);
+            if bytes > bytes_max || planned.iter().any(|export| export.dropped.contains(&id)) {
+                break;
+            }
+            for export in planned.into_iter().filter(|export| export.spools.contains(&id)) {
+                bytes += export.record.spool_bytes();
+                exports.push(Export { spools: vec![id.clone()], dropped: Vec::new(), ..export });
+            }
+            count += 1;
+        }
+        feed_records::drop_oversized(&mut exports, ENTRY_BYTES_MAX);
+        Some((exports, count))
+    }
+}
