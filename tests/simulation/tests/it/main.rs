@@ -5,3 +5,4 @@
 mod broken_rules;
 mod raft;
 mod seeds;
+mod sinks;

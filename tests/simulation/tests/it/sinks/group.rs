@@ -1,0 +1,134 @@
+//! One inbox group with a sink, whose leader can change at any moment, and the invariants of its deliveries.
+
+use super::target::Target;
+use async_trait::async_trait;
+use rollcall_contracts::{ResourceKind as _, SinkKind, integration::decode_record};
+use rollcall_inbox::{Advance, Health, Spool};
+use rollcall_integration::{Clock, MemoryLog, SinkLog, deliver};
+use rollcall_types::{ClientId, EncodedRecord, InboxGroup, Message, MessageId, MessageProperties, QoS, Record};
+use std::{
+    collections::{BTreeSet, HashMap},
+    io,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+pub(super) const SINK: &str = "out";
+const REPLICATION_DELAY: Duration = Duration::from_millis(10);
+const PROPOSAL_BYTES_MAX: u64 = 1 << 20;
+
+/// Its commits take time, so that a leader can fail before or after one is applied.
+struct DelayedLog(MemoryLog);
+
+#[async_trait]
+impl SinkLog for DelayedLog {
+    fn origin(&self) -> (&str, InboxGroup) {
+        self.0.origin()
+    }
+
+    fn observe(&mut self) -> Spool {
+        self.0.observe()
+    }
+
+    async fn changed(&mut self) {
+        self.0.changed().await;
+    }
+
+    async fn read(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>> {
+        self.0.read(spool, offset, bytes_max).await
+    }
+
+    async fn confirm(&mut self) {}
+
+    async fn advance(&mut self, advance: Advance) {
+        assert!(advance.moved.iter().map(|letter| letter.spool_bytes()).sum::<u64>() <= PROPOSAL_BYTES_MAX);
+        sleep(REPLICATION_DELAY).await;
+        self.0.advance(advance).await;
+        sleep(REPLICATION_DELAY).await;
+    }
+
+    async fn report(&mut self, health: Health) {
+        self.0.report(health).await;
+    }
+}
+
+pub(super) struct Group {
+    pub(super) log: MemoryLog,
+    pub(super) target: Target,
+    clock: Clock,
+    leader: JoinSet<()>,
+}
+
+impl Group {
+    pub(super) fn start(target: Target, seed: u64) -> Self {
+        let mut group =
+            Group { log: MemoryLog::new(SINK), target, clock: Clock::simulated(seed), leader: JoinSet::new() };
+        group.change_leader();
+        group
+    }
+
+    pub(super) fn change_leader(&mut self) {
+        assert!(self.leader.try_join_next().is_none(), "the sink loop has panicked");
+        let sinks = vec![(SINK.to_owned(), serde_json::from_value(SinkKind::example()).unwrap())];
+        let (name, settings) = SinkKind::compile(sinks).pop_first().unwrap();
+        let (log, sink) = (DelayedLog(self.log.clone()), Box::new(self.target.clone()));
+        self.leader = JoinSet::new();
+        self.leader.spawn(deliver(log, sink, self.clock.clone(), name, settings));
+    }
+
+    /// Appends a record whose MQTT topic is its sequence number.
+    pub(super) fn publish(&self, key: u64, bytes: usize) {
+        let sequence = self.log.spool().tail.sequence;
+        let (topic, payload, properties) = (sequence.to_string(), vec![0; bytes], MessageProperties::default());
+        self.log.append(&Record {
+            id: MessageId::new(self.clock.unix_ms(), 1, sequence),
+            client_id: ClientId::new(key.to_string().as_str()).unwrap(),
+            username: "".into(),
+            address: "".into(),
+            message: Arc::new(Message { topic, payload, qos: QoS::AtLeastOnce, retain: false, properties }),
+        });
+    }
+
+    /// Publishes one record a second for each key.
+    pub(super) async fn publish_for(&self, seconds: u64, keys: u64) {
+        for _ in 0..seconds {
+            (0..keys).for_each(|key| self.publish(key, 10));
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    pub(super) async fn drain(&self, seconds: u64) -> Result<(), String> {
+        let drained = timeout(Duration::from_secs(seconds), self.log.drained()).await;
+        drained.map_err(|_| format!("not drained: {:?}", self.log.spool()))
+    }
+
+    /// Returns the sequence numbers of the dead letters.
+    pub(super) fn dead(&self) -> Vec<u64> {
+        let letters = self.log.dead_letters();
+        letters.iter().map(|letter| decode_record(&letter.record).unwrap().message.topic.parse().unwrap()).collect()
+    }
+
+    /// Checks that no record is lost, and that each key's records first arrive in order and end with the newest one.
+    /// Returns the number of duplicates.
+    pub(super) fn check(&self) -> Result<usize, String> {
+        let stored = self.target.script.lock().stored.clone();
+        let (mut seen, mut newest, mut last) = (BTreeSet::new(), HashMap::new(), HashMap::new());
+        for (key, sequence) in &stored {
+            last.insert(key, *sequence);
+            if seen.insert(*sequence) && newest.insert(key, *sequence) > Some(*sequence) {
+                return Err(format!("out of order: {sequence}"));
+            }
+        }
+        let duplicates = stored.len() - seen.len();
+        seen.extend(self.dead());
+        match (0..self.log.spool().tail.sequence).find(|sequence| !seen.contains(sequence)) {
+            Some(sequence) => Err(format!("lost: {sequence}")),
+            None if last != newest => Err("a key ends with an old record".to_owned()),
+            None => Ok(duplicates),
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! A scripted target behind a link that all its connections share.
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use rollcall_contracts::integration::{
+    BatchOutcome, ConnectorError, RecordOutcome, Sink, SinkRecord, transfer_timeout,
+};
+use std::{collections::HashSet, sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
+
+const TIMEOUT: Duration = Duration::from_secs(8);
+const LATENCY: Duration = Duration::from_millis(5);
+/// Connections take turns on the link, with this many bytes each.
+const SEGMENT_BYTES: usize = 4_096;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Mode {
+    #[default]
+    Up,
+    Down,
+    Silent,
+    /// Stores the records, but does not respond.
+    LosesResponses,
+    /// Like an HTTP endpoint without its database.
+    RefusesAll,
+}
+
+type Respond = Box<dyn FnMut(&SinkRecord) -> RecordOutcome + Send>;
+
+#[derive(Default)]
+pub(super) struct Script {
+    pub(super) mode: Mode,
+    pub(super) bytes_per_second: Option<usize>,
+    respond: Option<Respond>,
+    /// Keys and sequence numbers, in the order of arrival.
+    pub(super) stored: Vec<(String, u64)>,
+    pub(super) batches: usize,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Target {
+    pub(super) script: Arc<Mutex<Script>>,
+    link: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Target {
+    pub(super) fn set_mode(&self, mode: Mode) {
+        self.script.lock().mode = mode;
+    }
+
+    /// Responds with `outcome` to the selected records, and stores the others.
+    pub(super) fn fail(&self, outcome: RecordOutcome, mut selects: impl FnMut(&SinkRecord) -> bool + Send + 'static) {
+        self.respond_with(move |record| if selects(record) { outcome.clone() } else { RecordOutcome::Delivered });
+    }
+
+    pub(super) fn respond_with(&self, respond: impl FnMut(&SinkRecord) -> RecordOutcome + Send + 'static) {
+        self.script.lock().respond = Some(Box::new(respond));
+    }
+
+    pub(super) fn recover(&self) {
+        let mut script = self.script.lock();
+        (script.mode, script.respond) = (Mode::Up, None);
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.script.lock().stored.len()
+    }
+
+    async fn exchange(&self, batch: &[SinkRecord]) -> BatchOutcome {
+        let rate = self.script.lock().bytes_per_second;
+        if let Some(rate) = rate {
+            let bytes: usize = batch.iter().map(SinkRecord::size).sum();
+            for sent in (0..bytes).step_by(SEGMENT_BYTES) {
+                let _turn = self.link.lock().await;
+                sleep(Duration::from_secs_f64(SEGMENT_BYTES.min(bytes - sent) as f64 / rate as f64)).await;
+            }
+        }
+        sleep(LATENCY).await;
+        let Some(outcome) = self.receive(batch) else { return std::future::pending().await };
+        sleep(LATENCY).await;
+        outcome
+    }
+
+    fn receive(&self, batch: &[SinkRecord]) -> Option<BatchOutcome> {
+        let mut script = self.script.lock();
+        script.batches += 1;
+        let mode = match script.mode {
+            Mode::Down => return Some(BatchOutcome::failed(ConnectorError::new("connection refused"))),
+            Mode::Silent => return None,
+            mode => mode,
+        };
+        let (mut records, mut failed) = (Vec::new(), HashSet::new());
+        for record in batch {
+            let outcome = match mode {
+                _ if failed.contains(&record.key) => RecordOutcome::Unsettled,
+                Mode::RefusesAll => RecordOutcome::Refused("500".into()),
+                _ => script.respond.as_mut().map_or(RecordOutcome::Delivered, |respond| respond(record)),
+            };
+            if outcome == RecordOutcome::Delivered {
+                script.stored.push((record.key.clone(), record.sequence));
+            } else if !outcome.is_settled() {
+                failed.insert(&record.key);
+            }
+            records.push(outcome);
+        }
+        (mode != Mode::LosesResponses).then_some(BatchOutcome { records, error: None })
+    }
+}
+
+#[async_trait]
+impl Sink for Target {
+    async fn check(&mut self) -> Result<(), ConnectorError> {
+        self.send(&[]).await.error.map_or(Ok(()), Err)
+    }
+
+    async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
+        let limit = transfer_timeout(TIMEOUT, batch.iter().map(SinkRecord::size).max().unwrap_or_default());
+        let outcome = timeout(limit, self.exchange(batch)).await;
+        outcome.unwrap_or_else(|_| BatchOutcome::failed(ConnectorError::new("timed out")))
+    }
+}
