@@ -64,6 +64,8 @@ pub(super) struct Topic {
     pub(super) batch_bytes: usize,
 }
 
+type Described<'a> = (&'a str, Result<TopicDescription, Unusable>);
+
 pub(super) struct Topics {
     key_partitions: Option<u32>,
     creation_wait: Duration,
@@ -162,7 +164,7 @@ impl Topics {
         &self,
         connection: &Connection,
         names: &[&'a str],
-    ) -> Result<Vec<(&'a str, Result<TopicDescription, Unusable>)>, ConnectorError> {
+    ) -> Result<Vec<Described<'a>>, ConnectorError> {
         let owned = names.iter().map(|name| (*name).to_owned()).collect();
         let mut results = connection.describe(owned).await?;
         let partitions_min = self.key_partitions.unwrap_or(1) as usize;

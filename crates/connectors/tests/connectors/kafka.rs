@@ -3,7 +3,7 @@
 use crate::batches::*;
 use futures_util::future::join_all;
 use rollcall_connectors::kafka;
-use rollcall_contracts::integration::{KafkaSinkSettings, KafkaSourceSettings, Sink, Source};
+use rollcall_contracts::integration::{KafkaSinkSettings, KafkaSourceSettings, RecordOutcome, Sink, Source};
 use rollcall_test_servers::{Kafka, KafkaOptions, PASSWORD, StoredRecord, USERNAME, free_port};
 use serde_json::{Value, json};
 use std::{
@@ -18,6 +18,11 @@ use tokio::{
 
 fn sink(address: &str, more: Value) -> Box<dyn Sink> {
     kafka::sink(&settings(json!({"bootstrap_servers": [address]}), more), context())
+}
+
+fn fixed_sink(address: &str, topic: &str, more: Value) -> Box<dyn Sink> {
+    let base = settings(json!({"bootstrap_servers": [address]}), more);
+    kafka::sink(&KafkaSinkSettings { fixed_topic: Some(topic.to_owned()), ..base }, context())
 }
 
 fn source(address: &str, topic: &str, more: Value) -> Box<dyn Source> {
@@ -37,6 +42,8 @@ fn invalid_settings_name_their_field() {
     }
     assert_eq!(invalid_field::<KafkaSinkSettings>(json!({"bootstrap_servers": ["k:1"], "username": "u"})), "password");
     assert_eq!(invalid_field::<KafkaSinkSettings>(json!({"bootstrap_servers": ["k:1"], "password": "p"})), "username");
+    let json = json!({"bootstrap_servers": ["k:1"], "key_partitions": 0});
+    assert_eq!(invalid_field::<KafkaSinkSettings>(json), "key_partitions");
     let json = json!({"bootstrap_servers": ["k:1"], "topics": ["a/b"]});
     assert_eq!(invalid_field::<KafkaSourceSettings>(json), "topics[0]");
 }
@@ -47,7 +54,8 @@ async fn the_sink_delivers_rejects_and_survives_outages() {
     records_keep_their_content(&server).await;
     discovered_brokers_replace_a_bootstrap_server_that_is_down(&server).await;
     partitions_match_the_java_producer(&server).await;
-    only_the_faulty_records_are_rejected(&server).await;
+    key_partitions_keeps_keys_in_place(&server).await;
+    tokio::join!(only_the_faulty_records_are_rejected(&server), a_missing_fixed_topic_is_an_outage(&server));
     missing_authorization_is_an_outage(&server).await;
     outages_lose_and_reorder_nothing(&mut server).await;
 }
@@ -99,6 +107,29 @@ async fn partitions_match_the_java_producer(server: &Kafka) {
     assert!(stored.iter().all(|record| record.partition == expected[&record.key]));
 }
 
+async fn key_partitions_keeps_keys_in_place(server: &Kafka) {
+    server.create_topic("grown", 2, &[]);
+    let open = |partitions: u32| fixed_sink(&server.address(), "grown", json!({"key_partitions": partitions}));
+    let batch = numbered("grown", 0..50);
+    assert_outage(&mut *open(3), &batch, "key_partitions").await;
+    assert_eq!(send(&mut *open(2), &batch).await, []);
+    server.add_partitions("grown", 5);
+    assert_eq!(send(&mut *open(2), &batch).await, []);
+    let mut partitions = HashMap::new();
+    for record in server.read("grown") {
+        assert_eq!(*partitions.entry(record.key).or_insert(record.partition), record.partition);
+    }
+}
+
+async fn a_missing_fixed_topic_is_an_outage(server: &Kafka) {
+    let (mut sink, batch) = (fixed_sink(&server.address(), "fixed", json!({})), numbered("fixed", 0..10));
+    assert!(sink.check().await.unwrap_err().message.contains("does not exist"));
+    assert!(sink.send(&batch).await.error.unwrap().message.contains("does not exist"));
+    server.create_topic("fixed", 1, &[]);
+    sink.check().await.unwrap();
+    assert_eq!(send(&mut *sink, &batch).await, []);
+}
+
 async fn only_the_faulty_records_are_rejected(server: &Kafka) {
     server.create_topic("small", 1, &["max.message.bytes=5000"]);
     server.create_topic("compacted", 1, &["cleanup.policy=compact"]);
@@ -112,7 +143,7 @@ async fn only_the_faulty_records_are_rejected(server: &Kafka) {
     batch.extend([("a", "1"), ("", "2"), ("b", "3")].map(|(key, value)| record("compacted", key, value)));
     let expected =
         [(20, "too large"), (30, "too large"), (40, "not exist"), (50, "invalid"), (60, "invalid"), (206, "a key")];
-    assert_rejected(&send(&mut *sink, &batch).await, &expected);
+    assert_rejected(&send_with_retries(&mut *sink, &batch).await, &expected);
     let stored = server.read("small");
     assert_eq!(stored.len(), 200);
     assert_ordered(&stored, 200);
@@ -122,6 +153,10 @@ async fn only_the_faulty_records_are_rejected(server: &Kafka) {
     assert_rejected(&send(&mut *sink, &batch).await, &[(0, "not exist")]);
     server.create_topic("missing", 1, &[]);
     assert_eq!(send(&mut *sink, &batch).await, []);
+
+    // Other topics do not wait while Kafka may still create one.
+    let outcome = sink.send(&[record("new", "key", "value"), record("missing", "key", "value")]).await;
+    assert!(matches!(outcome.records[..], [RecordOutcome::Unavailable(_), RecordOutcome::Delivered]), "{outcome:?}");
 }
 
 async fn missing_authorization_is_an_outage(server: &Kafka) {
@@ -132,11 +167,16 @@ async fn missing_authorization_is_an_outage(server: &Kafka) {
     server.allow("guarded", "DESCRIBE");
     assert_outage(&mut *sink, &[record("hidden", "key", "value")], "not authorized").await;
     assert_outage(&mut *sink, &batch, "not authorized").await;
+    let mut fixed = fixed_sink(&server.sasl_address(), "guarded", login("PLAIN", PASSWORD));
+    assert!(fixed.check().await.unwrap_err().message.contains("not authorized"));
+    assert!(fixed.send(&batch).await.error.unwrap().message.contains("not authorized"));
     // This user cannot read the topic's size limit.
     server.allow("guarded", "WRITE");
     batch.insert(100, record("guarded", "key-1", vec![0; 2 << 20]));
     assert_rejected(&send(&mut *sink, &batch).await, &[(100, "too large")]);
     assert_ordered(&server.read("guarded"), 500);
+    let outcome = sink.send(&[record("hidden", "key", "value"), record("guarded", "key", "value")]).await;
+    assert!(matches!(outcome.records[..], [RecordOutcome::Refused(_), RecordOutcome::Delivered]), "{outcome:?}");
 }
 
 async fn outages_lose_and_reorder_nothing(server: &mut Kafka) {
@@ -144,7 +184,7 @@ async fn outages_lose_and_reorder_nothing(server: &mut Kafka) {
     let [mut sink, mut idle, mut lost] = std::array::from_fn(|_| sink(&server.address(), json!({})));
     let (batch, unknown) = (numbered("outage", 0..3000), [record("unknown", "key", "value")]);
     assert_eq!(send(&mut *sink, &batch[..1000]).await, []);
-    assert_rejected(&send(&mut *lost, &unknown).await, &[(0, "not exist")]);
+    assert_rejected(&send_with_retries(&mut *lost, &unknown).await, &[(0, "not exist")]);
     idle.check().await.unwrap();
 
     server.pause();
@@ -181,13 +221,17 @@ async fn connections_are_secured_and_their_failures_explained() {
         (server.tls_address(), with_tls(login("SCRAM-SHA-512", PASSWORD), ca)),
         (server.mutual_tls_address(), json!({"tls": {"ca": ca, "certificate": ca, "key": identity.key}})),
     ];
+    fixed_sink(&server.address(), "checked", json!({})).check().await.unwrap();
     for (address, more) in &working {
-        let mut sink = sink(address, more.clone());
+        let mut sink = fixed_sink(address, "created", more.clone());
         sink.check().await.unwrap();
         assert_eq!(send(&mut *sink, &[record("created", "key", "value")]).await, []);
     }
     let (address, more) = &working[2];
     assert_eq!(receive(&mut *source(address, "created", more.clone()), working.len()).await.len(), working.len());
+    source(address, "created", more.clone()).check().await.unwrap();
+    let error = source(address, "checked", more.clone()).check().await.expect_err("a check has created its topic");
+    assert!(error.message.contains("does not exist"));
 
     let failing = [
         (format!("127.0.0.1:{}", free_port()), json!({}), "Check bootstrap_servers"),
@@ -205,6 +249,7 @@ async fn connections_are_secured_and_their_failures_explained() {
     ];
     join_all(failing.iter().map(|(address, more, phrase)| async move {
         assert_unusable(sink(address, more.clone()), phrase).await;
+        assert!(source(address, "created", more.clone()).check().await.unwrap_err().message.contains(*phrase));
         assert_source_fails(source(address, "created", more.clone()), phrase).await;
     }))
     .await;
@@ -227,7 +272,13 @@ async fn dropping_a_sink_closes_its_connection() {
 #[tokio::test]
 async fn the_source_commits_only_what_is_acknowledged() {
     let Some(mut server) = Kafka::start("the Kafka source", &KafkaOptions::default()) else { return };
-    tokio::join!(a_successor_resumes(&server), latest_skips_only_the_past(&server), problems_are_reported(&server));
+    tokio::join!(
+        a_successor_resumes(&server),
+        latest_skips_only_the_past(&server),
+        problems_are_reported(&server),
+        deleted_records_are_counted(&server),
+        a_deleted_topic_does_not_stop_the_others(&server)
+    );
 
     server.create_topic("idle", 1, &[]);
     server.produce("idle", &[StoredRecord::new("key", "value")]);
@@ -236,7 +287,13 @@ async fn the_source_commits_only_what_is_acknowledged() {
     assert_eq!(source.receive().await, Ok(Vec::new()));
     source.acknowledge().await.unwrap();
     server.add_partitions("idle", 2);
-    assert_source_fails(source, "number of Kafka partitions").await;
+    let added: Vec<_> = (0..20).map(|key| StoredRecord::new(format!("key-{key}").as_str(), "added")).collect();
+    server.produce("idle", &added);
+    let began = Instant::now();
+    while !receive(&mut *source, 1).await.iter().any(|record| record.offset == Some((1, 0))) {
+        assert!(began.elapsed() < PROMPTLY);
+    }
+    drop(source);
 
     server.produce("in", &[StoredRecord::new("key", "value")]);
     let mut source = self::source(&server.address(), "in", json!({}));
@@ -291,6 +348,36 @@ async fn latest_skips_only_the_past(server: &Kafka) {
         assert!(began.elapsed() < PROMPTLY, "{all:?}");
     }
     assert_eq!(all.iter().find(|payload| *payload != "added"), Some(&received[0]));
+}
+
+async fn deleted_records_are_counted(server: &Kafka) {
+    server.create_topic("trimmed", 1, &[]);
+    let mut source = source(&server.address(), "trimmed", json!({"start_from": "latest"}));
+    assert_eq!(source.receive().await, Ok(Vec::new()));
+    server.produce("trimmed", &["1", "2", "3", "4", "5"].map(|value| StoredRecord::new("key", value)));
+    server.delete_records("trimmed", 0, 3);
+    assert_eq!(payloads(&receive(&mut *source, 2).await), ["4", "5"]);
+    assert_eq!([source.take_report().lost, source.take_report().lost], [3, 0]);
+}
+
+async fn a_deleted_topic_does_not_stop_the_others(server: &Kafka) {
+    let topics = ["kept", "deleted"];
+    topics.iter().for_each(|topic| server.create_topic(topic, 1, &[]));
+    let mut source = source(&server.address(), "kept", json!({"topics": topics, "start_from": "latest"}));
+    assert_eq!(source.receive().await, Ok(Vec::new()));
+    server.produce("deleted", &[StoredRecord::new("key", "before")]);
+    receive(&mut *source, 1).await;
+    server.delete_topic("deleted");
+    source.acknowledge().await.unwrap();
+    assert_eq!(source.receive().await, Ok(Vec::new()));
+    server.produce("kept", &[StoredRecord::new("key", "during")]);
+    assert_eq!(payloads(&receive(&mut *source, 1).await), ["during"]);
+    assert!(source.take_report().problem.unwrap().contains("topic deleted does not exist"));
+    source.acknowledge().await.unwrap();
+    server.create_topic("deleted", 1, &[]);
+    server.produce("deleted", &[StoredRecord::new("key", "after")]);
+    assert_eq!(payloads(&receive(&mut *source, 1).await), ["after"]);
+    assert_eq!(source.take_report().problem, None);
 }
 
 async fn problems_are_reported(server: &Kafka) {

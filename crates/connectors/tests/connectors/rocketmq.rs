@@ -3,8 +3,9 @@
 use crate::batches::*;
 use futures_util::future::join_all;
 use rollcall_connectors::rocketmq;
-use rollcall_contracts::integration::{RocketMqSinkSettings, RocketMqSourceSettings, Sink, Source};
+use rollcall_contracts::integration::{RecordOutcome, RocketMqSinkSettings, RocketMqSourceSettings, Sink, Source};
 use rollcall_test_servers::{PASSWORD, RocketMq, RocketMqOptions, StoredRecord, USERNAME, free_port};
+use rollcall_types::MessageId;
 use serde_json::{Value, json};
 use std::{
     collections::HashMap,
@@ -38,6 +39,8 @@ async fn the_sink_delivers_rejects_and_survives_outages() {
     // The first waits most of the time.
     tokio::join!(an_unknown_topic_is_rejected_after_a_while(&server), async {
         clients_cannot_inject_properties(&server).await;
+        each_message_has_its_own_request(&server).await;
+        an_unusable_fixed_topic_is_an_outage(&server).await;
         order_per_key_holds(&server).await;
         only_the_faulty_records_are_rejected(&server).await;
     });
@@ -50,8 +53,33 @@ async fn an_unknown_topic_is_rejected_after_a_while(server: &RocketMq) {
     let batch = [record("missing", "key", "1"), record("known", "key", "2")];
     // Without a route for any topic, all brokers might be down.
     assert_outage(&mut *sink, &batch[..1], "has no route").await;
-    assert_rejected(&send_with_retries(&mut *sink, &batch).await, &[(0, "does not exist")]);
+    let outcome = sink.send(&batch).await;
+    assert!(matches!(outcome.records[..], [RecordOutcome::Unavailable(_), RecordOutcome::Delivered]), "{outcome:?}");
+    assert_rejected(&send_with_retries(&mut *sink, &batch[..1]).await, &[(0, "does not exist")]);
     assert_eq!(values(&server.read("known")), ["2"]);
+}
+
+/// All versions give a request the time of its first message. Those up to 5.3.3 do the same with the properties.
+async fn each_message_has_its_own_request(server: &RocketMq) {
+    server.create_topic("single", 1, "NORMAL");
+    let mut batch = numbered("single", 0..200);
+    for one in &mut batch {
+        one.record.id = MessageId::new(one.record.id.unix_ms() + one.sequence, 1, rand::random());
+    }
+    assert_eq!(send(&mut *sink(&server.endpoint(), json!({})), &batch).await, []);
+    let stored = server.read("single");
+    assert_ordered(&stored, 200);
+    assert!(stored.iter().all(|one| one.header("mqtt-time").unwrap().parse::<u64>() == Ok(one.timestamp_ms)));
+}
+
+async fn an_unusable_fixed_topic_is_an_outage(server: &RocketMq) {
+    server.create_topic("timer", 1, "DELAY");
+    for (topic, phrase) in [("absent", "has no route"), ("timer", "neither normal"), ("%DLQ%group", "reserved")] {
+        let base = settings(json!({"endpoint": server.endpoint()}), json!({}));
+        let mut sink = rocketmq::sink(&RocketMqSinkSettings { fixed_topic: Some(topic.to_owned()), ..base }, context());
+        assert!(sink.check().await.unwrap_err().message.contains(phrase));
+        assert_outage(&mut *sink, &[record(topic, "key", "value")], phrase).await;
+    }
 }
 
 async fn clients_cannot_inject_properties(server: &RocketMq) {
@@ -67,7 +95,7 @@ async fn clients_cannot_inject_properties(server: &RocketMq) {
         ("rollcall-empty-payload", "true"),
     ];
     let batch = [with_properties(record("content", "key", all_bytes()), &user), record("content", "", "")];
-    assert_eq!(send(&mut *sink(&server.endpoint(), json!({})), &batch).await, []);
+    assert_eq!(send(&mut *sink(&server.endpoint(), json!({"batch_requests": true})), &batch).await, []);
     let stored = server.read("content");
     assert_eq!((&stored[0].key, &stored[0].value), (&Some("key".into()), &Some(all_bytes())));
     assert_eq!(stored[0].timestamp_ms, batch[0].record.id.unix_ms());
@@ -93,7 +121,7 @@ async fn clients_cannot_inject_properties(server: &RocketMq) {
 }
 
 async fn order_per_key_holds(server: &RocketMq) {
-    let mut sink = sink(&server.endpoint(), json!({}));
+    let mut sink = sink(&server.endpoint(), json!({"batch_requests": true}));
     for (topic, count) in [("NORMAL", 10_000), ("FIFO", 2000)] {
         server.create_topic(topic, 4, topic);
         let (records, began) = (numbered(topic, 0..count), Instant::now());
@@ -135,7 +163,7 @@ async fn only_the_faulty_records_are_rejected(server: &RocketMq) {
         (60, "invalid"),
         (70, "neither normal nor FIFO"),
     ];
-    assert_rejected(&send(&mut *sink(&server.endpoint(), json!({})), &batch).await, &expected);
+    assert_rejected(&send(&mut *sink(&server.endpoint(), json!({"batch_requests": true})), &batch).await, &expected);
     let stored = server.read("mixed");
     assert_eq!(stored.len(), 100);
     assert_ordered(&stored, 100);
@@ -177,6 +205,7 @@ async fn the_source_acknowledges_only_on_request_and_failures_are_explained() {
         a_successor_resumes(&server, &login),
         held_messages_stay_invisible(&server, &login),
         fifo_messages_return_in_order(&server, &login),
+        a_deleted_topic_does_not_stop_the_others(&server, &login),
     );
     let mut source = source(&server.endpoint(), "slow", login);
     assert_eq!(source.receive().await, Ok(Vec::new()));
@@ -194,8 +223,10 @@ async fn failures_are_explained(server: &RocketMq, login: &Value) {
         (server.endpoint(), json!({"tls": {"ca": identity().certificate}}), "Check tls.ca"),
     ];
     sink(&server.endpoint(), login.clone()).check().await.unwrap();
+    source(&server.endpoint(), "in", login.clone()).check().await.unwrap();
     join_all(failing.iter().map(|(endpoint, more, phrase)| async move {
         assert_unusable(sink(endpoint, more.clone()), phrase).await;
+        assert!(source(endpoint, "in", more.clone()).check().await.unwrap_err().message.contains(*phrase));
         assert_source_fails(source(endpoint, "in", more.clone()), phrase).await;
     }))
     .await;
@@ -249,6 +280,26 @@ async fn a_successor_resumes(server: &RocketMq, login: &Value) {
     // A dropped source does not notify the server, just like a killed one.
     drop(source);
     assert_eq!(payloads(&receive(&mut *open(), 1).await), ["unacknowledged"]);
+}
+
+async fn a_deleted_topic_does_not_stop_the_others(server: &RocketMq, login: &Value) {
+    let topics = ["kept", "deleted"];
+    topics.iter().for_each(|topic| server.create_topic(topic, 1, "NORMAL"));
+    server.create_group("kept", false);
+    let mut more = login.clone();
+    more["topics"] = json!(topics);
+    let mut source = source(&server.endpoint(), "kept", more);
+    server.produce("deleted", &[StoredRecord::new("key", "before")]);
+    receive(&mut *source, 1).await;
+    server.delete_topic("deleted");
+    source.acknowledge().await.unwrap();
+    let began = Instant::now();
+    while !source.take_report().problem.is_some_and(|problem| problem.contains("topic deleted")) {
+        assert_eq!(source.receive().await, Ok(Vec::new()));
+        assert!(began.elapsed() < PROMPTLY);
+    }
+    server.produce("kept", &[StoredRecord::new("key", "after")]);
+    assert_eq!(payloads(&receive(&mut *source, 1).await), ["after"]);
 }
 
 async fn held_messages_stay_invisible(server: &RocketMq, login: &Value) {
