@@ -66,6 +66,7 @@ pub use health::{LeaseGate, LogLevel, Readiness, ReadinessReport};
 pub use membership::{ClusterHealth, LeaveError, MemberView, Membership, PartitionView};
 pub use mesh::{CallError, PeerCall, PeerHandler, PeerLinks};
 pub use messages::fields::{ConditionResults, MessageFields};
+pub use messages::filter_advice::filter_advice;
 pub use messages::inboxes::{CapacityWait, FetchedPage, InboxError, InboxLog, PendingOutcome};
 pub use messages::interests::{
     INTERESTS_PER_PAGE_MAX, Interest, InterestPage, InterestQuery, InterestedMember, Interests, LISTED_MEMBERS_MAX,

@@ -15,6 +15,7 @@ pub use pattern::topic::{TopicPattern, TopicPrefix};
 pub use pattern::{PATTERN_BYTES_MAX, PatternError};
 pub use sql::budget::WORK_BYTES_MAX;
 pub use sql::condition::Condition;
+pub use sql::inspect::Operand;
 pub use sql::select::{Expression, SelectItem, SelectList};
 pub use sql::statement::Statement;
 pub use sql::value::{Fields, Segment, Value};

@@ -115,3 +115,12 @@ fn the_page_has_every_field_of_every_event() {
         assert_eq!(documented.collect::<BTreeSet<_>>(), fields, "{kind}");
     }
 }
+
+#[test]
+fn rules_know_every_field_of_every_event() {
+    for (kind, fields) in written() {
+        let events = super::schema::EVENTS.iter().filter(|one| one.name.replace("unsubscribed", "subscribed") == kind);
+        let known: BTreeSet<&str> = events.flat_map(super::schema::EventSchema::fields).collect();
+        assert!(fields.iter().all(|field| known.contains(field.as_str())), "{kind}: {fields:?}");
+    }
+}

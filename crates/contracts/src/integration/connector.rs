@@ -52,6 +52,8 @@ pub struct SinkRecord {
     pub key: String,
     /// Its payload is the value to send.
     pub record: Record,
+    /// Set for an HTTP sink with variables in its URL or headers.
+    pub request: Option<super::RequestParts>,
 }
 
 impl SinkRecord {

@@ -5,11 +5,15 @@ mod connector;
 mod credentials;
 mod record;
 mod record_fields;
+pub(crate) mod redaction;
+mod request_template;
 mod rule;
+mod rule_fields;
 mod sink_settings;
 mod source_settings;
 mod targets;
 mod template;
+pub(crate) mod warnings;
 
 pub use admin::{
     BlockingRecord, ClusterRuleCounts, ConnectionHistory, ConnectorSettings, DeadLetterAction, HistoryQuery,
@@ -23,6 +27,7 @@ pub use connector::{
 pub use credentials::{Secret, TlsSettings};
 pub use record::{DeadLetter, decode_record, encode_record};
 pub use record_fields::RecordFields;
+pub use request_template::RequestParts;
 pub use rollcall_inbox::Health;
 pub use rule::{CompiledRule, OverWorkLimit, RuleOutput, RuleSettings, RuleStatement};
 pub use sink_settings::{CompiledSink, SinkSettings, SinkTarget, WhenFull};

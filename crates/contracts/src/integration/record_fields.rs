@@ -1,6 +1,6 @@
 //! The fields of a record that rules, templates and history queries can read.
 
-use crate::{EVENTS_ROOT, MessageFields};
+use crate::{EVENTS_ROOT, MessageFields, events::schema::is_subscription_event, messages::fields::value_of};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rollcall_expression::{Fields, Segment, Value};
 use rollcall_types::Record;
@@ -11,6 +11,15 @@ pub(super) const NAMES: [&str; 9] =
     ["id", "clientid", "username", "peerhost", "topic", "qos", "retain", "timestamp", "payload"];
 pub(super) const USER_PROPERTIES: &str = "user_properties";
 
+pub(super) fn is_built_in(name: &str) -> bool {
+    NAMES.contains(&name) || name == USER_PROPERTIES
+}
+
+/// Returns the key that a path starts with, or an empty string.
+pub(super) fn first_key(path: &[Segment]) -> &str {
+    if let [Segment::Key(key), ..] = path { key } else { "" }
+}
+
 pub struct RecordFields<'a> {
     record: &'a Record,
     message: MessageFields<'a>,
@@ -20,6 +29,10 @@ impl<'a> RecordFields<'a> {
     #[must_use]
     pub fn new(record: &'a Record) -> Self {
         RecordFields { record, message: MessageFields::new(&record.message, Some(&record.client_id)) }
+    }
+
+    pub(super) fn topic(&self) -> &'a str {
+        &self.record.message.topic
     }
 
     pub(super) fn payload(&self) -> &'a [u8] {
@@ -50,8 +63,7 @@ impl<'a> RecordFields<'a> {
         if &**first == "payload" {
             return Some(rest);
         }
-        let is_own = NAMES.contains(&&**first) || &**first == USER_PROPERTIES;
-        (!is_own && self.record.message.topic.starts_with(EVENTS_ROOT)).then_some(path)
+        (!is_built_in(first) && self.record.message.topic.starts_with(EVENTS_ROOT)).then_some(path)
     }
 }
 
@@ -63,6 +75,9 @@ impl Fields for RecordFields<'_> {
             ("id", []) => Value::Text(id.to_string().into()),
             ("username", []) if !username.is_empty() => Value::Text((&**username).into()),
             ("peerhost", []) if !address.is_empty() => Value::Text((&**address).into()),
+            ("peerhost", []) if is_subscription_event(&message.topic) => {
+                self.message.payload_field(path).map_or(Value::Null, value_of)
+            }
             // Never a user property, which the publisher could forge.
             ("username" | "peerhost", []) => Value::Null,
             ("retain", []) => Value::Bool(message.retain),
@@ -72,7 +87,7 @@ impl Fields for RecordFields<'_> {
                 self.message.user_property(name).map_or(Value::Null, |text| Value::Text(text.into()))
             }
             _ => match self.payload_path(path).filter(|inner| !inner.is_empty()) {
-                Some(inner) => self.message.payload_field(inner).map_or(Value::Null, crate::messages::fields::value_of),
+                Some(inner) => self.message.payload_field(inner).map_or(Value::Null, value_of),
                 None => self.message.get(path),
             },
         }

@@ -1,29 +1,18 @@
 //! A rule, which selects messages and events for sinks.
 
-use super::record_fields::{NAMES, RecordFields, USER_PROPERTIES, to_json};
-use crate::{InvalidResource, validate_resource_name};
-use rollcall_expression::{Segment, SelectItem, Statement};
+use super::record_fields::{NAMES, RecordFields, USER_PROPERTIES, first_key, is_built_in, to_json};
+use super::rule_fields::{Aliases, RuleFields, WhereFields};
+use crate::events::schema::{EVENTS, EventSchema, is_subscription_event};
+use crate::{EVENTS_ROOT, InvalidResource, ResourceWarning, validate_resource_name};
+use rollcall_expression::{Expression, Operand, Segment, SelectItem, Statement};
 use rollcall_routing::filter_matches;
 use rollcall_types::{check_topic_filter, split_shared};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 const FILTERS_MAX: usize = 16;
 const SINKS_MAX: usize = 16;
-const EVENT_TOPICS: [&str; 11] = [
-    "$events/client_connected",
-    "$events/client_disconnected",
-    "$events/session_subscribed",
-    "$events/session_unsubscribed",
-    "$events/session_ended",
-    "$events/session_queue_full",
-    "$events/gap",
-    "$events/certificate_registered",
-    "$events/certificate_rejected",
-    "$events/alarm_raised",
-    "$events/alarm_cleared",
-];
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -72,7 +61,14 @@ pub enum RuleOutput {
 #[error("the statement exceeded the work limit for this message")]
 pub struct OverWorkLimit;
 
-pub struct RuleStatement(Statement);
+pub struct RuleStatement {
+    pub(super) parsed: Statement,
+    pub(super) aliases: Aliases,
+    /// The fields of all events that `FROM` selects.
+    pub(super) event_fields: BTreeSet<&'static str>,
+    /// True if `topic` is the filter of a subscription event, and not the topic on which the event is published.
+    pub(super) topic_is_filter: bool,
+}
 
 impl RuleStatement {
     pub fn parse(sql: &str) -> Result<Self, InvalidResource> {
@@ -86,51 +82,104 @@ impl RuleStatement {
                 }
                 _ if filter.starts_with("$SYS") => "rules do not receive $SYS topics".into(),
                 _ if filter.starts_with("$events")
-                    && !EVENT_TOPICS.iter().any(|topic| filter_matches(filter, topic)) =>
+                    && !EVENTS.iter().any(|event| filter_matches(filter, event.topic)) =>
                 {
-                    format!("there is no such event; the topics are {}", EVENT_TOPICS.join(", "))
+                    format!(
+                        "there is no such event; the topics are {}",
+                        EVENTS.each_ref().map(|event| event.topic).join(", ")
+                    )
                 }
                 _ => continue,
             };
             return Err(InvalidResource::new("sql", format_args!("at position {position}: {problem}")));
         }
-        Ok(RuleStatement(statement))
+        Ok(RuleStatement::resolve_names(statement))
+    }
+
+    fn resolve_names(parsed: Statement) -> Self {
+        // A statement that distinguishes events by their topic needs that meaning of the name.
+        let tests_event_topic = parsed.comparisons().into_iter().any(|(path, operand)| {
+            first_key(path) == "topic"
+                && matches!(operand, Operand::Text(text) | Operand::Pattern(text)
+                    if text.starts_with("$events") || text.contains("subscribed"))
+        });
+        let topic_is_filter = !tests_event_topic && parsed.from.iter().any(|(_, filter)| is_subscription_event(filter));
+        let mut rule =
+            RuleStatement { parsed, aliases: Aliases::new(), event_fields: BTreeSet::new(), topic_is_filter };
+        rule.event_fields = rule.events().flat_map(EventSchema::fields).collect();
+        for (name, expression) in rule.parsed.select.named() {
+            let is_input = is_built_in(name)
+                || rule.event_fields.contains(name)
+                || expression.names().into_iter().any(|path| first_key(path) == name);
+            if !is_input {
+                rule.aliases.insert(name.into(), expression.clone());
+            }
+        }
+        // In a message, `reason` is the publisher's own data.
+        if rule.selects_only_events() {
+            let aliases = &rule.aliases;
+            rule.parsed.replace_compared_text(|path, text| {
+                own_reason(text).filter(|_| event_field(aliases, path) == Some("reason"))
+            });
+        }
+        rule
+    }
+
+    /// Returns the topic filters after `FROM`.
+    pub fn filters(&self) -> impl Iterator<Item = &str> {
+        self.parsed.from.iter().map(|(_, filter)| filter.as_str())
+    }
+
+    pub(super) fn events(&self) -> impl Iterator<Item = &'static EventSchema> {
+        EVENTS.iter().filter(move |event| self.matches_topic(event.topic))
+    }
+
+    pub(super) fn selects_only_events(&self) -> bool {
+        self.filters().all(|filter| filter.starts_with(EVENTS_ROOT))
+    }
+
+    /// Returns the ways in which the statement does not do what it appears to say.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<ResourceWarning> {
+        super::warnings::of_statement(self)
     }
 
     #[must_use]
     pub fn matches_topic(&self, topic: &str) -> bool {
-        self.0.from.iter().any(|(_, filter)| filter_matches(filter, topic))
+        self.parsed.from.iter().any(|(_, filter)| filter_matches(filter, topic))
     }
 
     /// Returns true if evaluating reads no field, so that its cost does not depend on the message.
     #[must_use]
     pub fn is_trivial(&self) -> bool {
-        self.0.condition.is_none() && self.selects_only_star()
+        self.parsed.condition.is_none() && self.selects_only_star()
     }
 
-    fn selects_only_star(&self) -> bool {
-        matches!(self.0.select.items(), [SelectItem::Star])
+    pub(super) fn selects_only_star(&self) -> bool {
+        matches!(self.parsed.select.items(), [SelectItem::Star])
     }
 
     /// Evaluates `WHERE` and `SELECT` for a record whose topic matches.
-    pub fn evaluate(&self, fields: &RecordFields<'_>) -> Result<RuleOutput, OverWorkLimit> {
-        if let Some(condition) = &self.0.condition
-            && !condition.evaluate(fields).ok_or(OverWorkLimit)?
-        {
-            return Ok(RuleOutput::Filtered);
+    pub fn evaluate(&self, record: &RecordFields<'_>) -> Result<RuleOutput, OverWorkLimit> {
+        let fields = &RuleFields::new(record, self.topic_is_filter);
+        if let Some(condition) = &self.parsed.condition {
+            let fields = WhereFields::new(fields, &self.parsed.select, &self.aliases);
+            if !condition.evaluate(&fields).filter(|_| fields.is_within_work_limit()).ok_or(OverWorkLimit)? {
+                return Ok(RuleOutput::Filtered);
+            }
         }
         if self.selects_only_star() {
             return Ok(RuleOutput::Unchanged);
         }
-        let mut values = self.0.select.evaluate(fields).ok_or(OverWorkLimit)?.into_iter();
+        let mut values = self.parsed.select.evaluate(fields).ok_or(OverWorkLimit)?.into_iter();
         let mut output = Map::new();
         let copy = |name: &str, path: &[Segment], output: &mut Map<String, Json>| {
             output.insert(name.to_owned(), fields.json(path));
-            if matches!(path, [Segment::Key(key)] if &**key == "payload") && str::from_utf8(fields.payload()).is_err() {
+            if matches!(path, [Segment::Key(key)] if &**key == "payload") && str::from_utf8(record.payload()).is_err() {
                 output.insert("payload_encoding".to_owned(), "base64".into());
             }
         };
-        for item in self.0.select.items() {
+        for item in self.parsed.select.items() {
             let SelectItem::Named { name, expression } = item else {
                 for name in NAMES.into_iter().chain([USER_PROPERTIES]) {
                     copy(name, &[Segment::Key(name.into())], &mut output);
@@ -145,5 +194,24 @@ impl RuleStatement {
             }
         }
         Ok(RuleOutput::Json(output))
+    }
+}
+
+/// Translates a disconnect reason that EMQX spells differently.
+pub(super) fn own_reason(emqx_reason: &str) -> Option<&'static str> {
+    match emqx_reason {
+        "takenover" => Some("takeovered"),
+        "tcp_closed" | "ssl_closed" => Some("connection_lost"),
+        _ => None,
+    }
+}
+
+/// Returns the field of an event that a name would read: directly, after `payload.`, or through an alias.
+pub(super) fn event_field<'a>(aliases: &'a Aliases, path: &'a [Segment]) -> Option<&'a str> {
+    let target = aliases.get(first_key(path)).filter(|_| path.len() == 1).and_then(Expression::as_path);
+    match target.unwrap_or(path) {
+        [Segment::Key(field)] => Some(field),
+        [Segment::Key(first), Segment::Key(field)] if &**first == "payload" => Some(field),
+        _ => None,
     }
 }

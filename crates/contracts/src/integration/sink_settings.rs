@@ -1,8 +1,9 @@
 //! The settings that all types of sinks share.
 
 use super::{
-    HttpSinkSettings, KafkaSinkSettings, MqttSinkSettings, RecordFields, RocketMqSinkSettings, TargetSettings,
-    decode_target, kafka_topic_problem, rocketmq_topic_problem, template::RecordTemplate,
+    HttpSinkSettings, KafkaSinkSettings, MqttSinkSettings, RecordFields, RequestParts, RocketMqSinkSettings,
+    TargetSettings, decode_target, kafka_topic_problem, request_template::RequestTemplate, rocketmq_topic_problem,
+    template::RecordTemplate,
 };
 use crate::InvalidResource;
 use rollcall_types::{Message, Record, check_topic_name};
@@ -113,6 +114,7 @@ pub struct CompiledSink {
     topic: Option<RecordTemplate>,
     key: RecordTemplate,
     value: Option<RecordTemplate>,
+    request: Option<RequestTemplate>,
 }
 
 impl SinkSettings {
@@ -156,7 +158,9 @@ impl SinkSettings {
         if let Some(problem) = topic.as_ref().and_then(|topic| self.topic_problem(&topic.sample())) {
             return Err(InvalidResource::new("topic", problem));
         }
+        let request = if let SinkTarget::Http(http) = &target { Some(RequestTemplate::parse(http)) } else { None };
         Ok(CompiledSink {
+            request: request.filter(|template| template.variables().next().is_some()),
             target,
             endpoint,
             enabled: self.enabled,
@@ -201,6 +205,19 @@ impl SinkSettings {
 }
 
 impl CompiledSink {
+    /// Returns each template with the name of its field.
+    pub(super) fn templates(&self) -> impl Iterator<Item = (&'static str, &RecordTemplate)> {
+        let common = [("topic", self.topic.as_ref()), ("key", Some(&self.key)), ("value", self.value.as_ref())];
+        let common = common.into_iter().filter_map(|(field, template)| Some((field, template?)));
+        common.chain(self.request.iter().flat_map(RequestTemplate::variables))
+    }
+
+    /// Returns the URL and headers for a record, if they have variables. Call it before [`Self::render`], which replaces
+    /// the payload. Fails with the reason if the record can never be sent.
+    pub fn render_request(&self, record: &Record) -> Result<Option<RequestParts>, String> {
+        self.request.as_ref().map(|template| template.render(&RecordFields::new(record))).transpose()
+    }
+
     /// Returns a record's topic and key, and the record with its value as the payload. Fails with the reason if a
     /// variable of the topic has no value.
     pub fn render(&self, record: Record) -> Result<(String, String, Record), String> {

@@ -21,13 +21,7 @@ impl RecordTemplate {
         if text.len() > TEMPLATE_BYTES_MAX {
             return Err(InvalidResource::new(field, format_args!("must be at most {TEMPLATE_BYTES_MAX} bytes long")));
         }
-        let invalid = |error| {
-            let names = NAMES.join(", ");
-            InvalidResource::new(
-                field,
-                format_args!("{error}; the variables are {names}, payload.FIELD and {USER_PROPERTIES}.NAME"),
-            )
-        };
+        let invalid = |error| InvalidResource::new(field, format_args!("{error}; {}", known_variables()));
         Template::parse(text, parse_variable).map(RecordTemplate).map_err(invalid)
     }
 
@@ -53,7 +47,7 @@ impl RecordTemplate {
     /// Renders a record's value. If the template is a JSON object or array, variables cannot change its structure: they
     /// are escaped within a string, and JSON values elsewhere.
     pub(super) fn render_value(&self, fields: &RecordFields<'_>) -> Vec<u8> {
-        if !self.0.literal_prefix().trim_start().starts_with(['{', '[']) {
+        if !self.is_json() {
             return self.render(fields).0;
         }
         let (mut json, mut is_in_string, mut is_escaped) = (String::new(), false, false);
@@ -80,10 +74,23 @@ impl RecordTemplate {
         json.into_bytes()
     }
 
+    pub(super) fn is_json(&self) -> bool {
+        self.0.literal_prefix().trim_start().starts_with(['{', '['])
+    }
+
+    /// Returns the name and the path of each variable.
+    pub(super) fn variables(&self) -> impl Iterator<Item = (&str, &[Segment])> {
+        self.0.variables().map(|variable| (&*variable.name, variable.path.as_slice()))
+    }
+
     /// Returns the text with a valid name in place of each variable.
     pub(super) fn sample(&self) -> String {
         self.0.render(|_| Some("x")).unwrap_or_default()
     }
+}
+
+pub(super) fn known_variables() -> String {
+    format!("the variables are {}, payload.FIELD and {USER_PROPERTIES}.NAME", NAMES.join(", "))
 }
 
 fn parse_variable(name: &str) -> Option<Variable> {

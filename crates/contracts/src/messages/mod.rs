@@ -1,6 +1,7 @@
 //! The broker's interfaces to other nodes, to the inbox groups and to the retained message store.
 
 pub(crate) mod fields;
+pub(crate) mod filter_advice;
 pub(crate) mod inboxes;
 pub(crate) mod interests;
 pub(crate) mod publish;

@@ -96,7 +96,7 @@ impl<K: ResourceKind> Recompile for Watched<K> {
     }
 }
 
-fn compile<K: ResourceKind>(set: &ResourceSet) -> K::Compiled {
+pub(super) fn compile<K: ResourceKind>(set: &ResourceSet) -> K::Compiled {
     let entries = set.in_change_order().into_iter().filter_map(|(name, stored)| {
         let body = parse::<K>(&stored.content.body).inspect_err(
             |error| tracing::error!(kind = K::PATH, name, %error, "invalid stored resource; it is ignored"),
@@ -106,6 +106,6 @@ fn compile<K: ResourceKind>(set: &ResourceSet) -> K::Compiled {
     K::compile(entries.collect())
 }
 
-fn parse<K: ResourceKind>(stored: &ResourceBody) -> Result<K::Body, InvalidResource> {
+pub(super) fn parse<K: ResourceKind>(stored: &ResourceBody) -> Result<K::Body, InvalidResource> {
     decode(&serde_json::from_str(&stored.0).map_err(|error| InvalidResource::new("", error))?)
 }

@@ -1,6 +1,11 @@
 //! A type-erased view of a [`ResourceKind`], for code that handles all kinds alike.
 
-use super::{InvalidResource, ResourceKind, ResourceWrite, decode::decode, secrets};
+use super::{
+    InvalidResource, KeptSecrets, RedactedField, ResourceKind, ResourceSnapshot, ResourceWarning, ResourceWrite,
+    catalog,
+    decode::decode,
+    secrets::{self, Object},
+};
 use crate::Role;
 use rollcall_cluster::{RESOURCE_BYTES_MAX, ResourceBody, ResourceContent};
 use serde_json::{Map, Value};
@@ -19,6 +24,9 @@ pub struct DynResourceKind {
     pub schema: fn() -> Value,
     pub example: fn() -> Value,
     pub complete: fn(&mut Map<String, Value>, &ResourceWrite<'_>),
+    pub warnings: fn(&str, &ResourceBody, &ResourceSnapshot) -> Vec<ResourceWarning>,
+    redacted_fields: &'static [RedactedField],
+    secrets_not_kept: fn(&Object, &Object) -> &'static [&'static str],
     normalize: fn(&Value) -> Result<ResourceContent, InvalidResource>,
 }
 
@@ -38,6 +46,9 @@ impl DynResourceKind {
             schema: K::schema,
             example: K::example,
             complete: K::complete,
+            warnings: warnings::<K>,
+            redacted_fields: K::REDACTED_FIELDS,
+            secrets_not_kept: K::secrets_not_kept,
             normalize: normalize::<K>,
         }
     }
@@ -53,26 +64,38 @@ impl DynResourceKind {
         (self.normalize)(body)
     }
 
-    /// Returns the fields of a stored body that a response may show.
+    /// Returns the fields of a stored body that a response may show to this role.
     #[must_use]
-    pub fn public_fields(&self, stored: &ResourceBody) -> Map<String, Value> {
+    pub fn public_fields(&self, stored: &ResourceBody, reader: Role) -> Map<String, Value> {
         let mut fields = parse(stored);
         for path in self.secret_fields {
             secrets::take(&mut fields, path);
         }
+        self.redacted_fields.iter().for_each(|field| field.hide(&mut fields, reader));
         fields
     }
 
-    /// Fills in the secrets that `body` omits from the stored version. Returns true if it omits any, in which case the
-    /// result is valid only as long as that version is current.
-    pub fn keep_omitted_secrets(&self, body: &mut Map<String, Value>, stored: Option<&ResourceBody>) -> bool {
-        let mut stored = stored.filter(|_| !self.secret_fields.is_empty()).map(parse).unwrap_or_default();
-        let mut omits_any = false;
-        for path in self.secret_fields {
-            omits_any |= secrets::keep_if_omitted(body, &mut stored, path);
+    /// Fills in the secrets that `body` omits from the stored version.
+    pub fn keep_omitted_secrets(&self, body: &mut Map<String, Value>, stored: Option<&ResourceBody>) -> KeptSecrets {
+        let (mut stored, mut kept) = (stored.map(parse).unwrap_or_default(), KeptSecrets::default());
+        for field in self.redacted_fields {
+            kept.depends_on_stored |= field.restore(body, &mut stored);
         }
-        omits_any
+        let not_kept = (self.secrets_not_kept)(body, &stored);
+        for &path in self.secret_fields {
+            let is_withheld = not_kept.contains(&path) && secrets::take(&mut stored, path).is_some();
+            if secrets::keep_if_omitted(body, &mut stored, path) {
+                kept.depends_on_stored = true;
+                kept.withheld.extend(is_withheld.then_some(path));
+            }
+        }
+        kept
     }
+}
+
+fn warnings<K: ResourceKind>(name: &str, body: &ResourceBody, stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
+    let all = catalog::parse::<K>(body).map(|body| K::warnings(name, &body, stored));
+    ResourceWarning::distinct(all.unwrap_or_default())
 }
 
 /// Only a forged backup can hold a body that is not an object. It reads as empty, so that it can be listed and deleted.

@@ -1,5 +1,6 @@
 //! The trait that defines a kind of resource.
 
+use super::{RedactedField, ResourceSnapshot, ResourceWarning};
 use crate::Role;
 use rollcall_cluster::{RESOURCES_FORMAT, ResourceKey};
 use serde::{Serialize, de::DeserializeOwned};
@@ -22,9 +23,11 @@ pub trait ResourceKind: 'static {
     /// Write-only fields, as paths through objects such as `auth.password`. Responses omit them. A write that omits one
     /// keeps its stored value.
     const SECRET_FIELDS: &'static [&'static str] = &[];
+    /// Text fields of which a part may be secret.
+    const REDACTED_FIELDS: &'static [RedactedField] = &[];
 
-    /// A JSON object without the fields `name` and `revision`. Its serialized form is stored, so defaults are filled in,
-    /// and later releases must still be able to read it. It should reject unknown fields.
+    /// A JSON object without the fields `name`, `revision` and `warnings`. Its serialized form is stored, so defaults are
+    /// filled in, and later releases must still be able to read it. It should reject unknown fields.
     type Body: Serialize + DeserializeOwned;
     /// All resources of this kind, in the form that the node uses.
     type Compiled: Default + Send + Sync + 'static;
@@ -40,6 +43,17 @@ pub trait ResourceKind: 'static {
 
     /// Checks what the type of the body does not. An error must not quote a secret.
     fn validate(body: &Self::Body) -> Result<(), InvalidResource>;
+
+    /// Returns the ways in which a valid body does not do what it appears to say.
+    fn warnings(_name: &str, _body: &Self::Body, _stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
+        Vec::new()
+    }
+
+    /// Returns the secret fields that this body must not take over from the stored version, because it would send them
+    /// to another destination. The body is not validated yet.
+    fn secrets_not_kept(_body: &Map<String, Value>, _stored: &Map<String, Value>) -> &'static [&'static str] {
+        &[]
+    }
 
     /// Returns the resources that must exist for as long as this one refers to them.
     fn uses(_body: &Self::Body) -> Vec<ResourceKey> {

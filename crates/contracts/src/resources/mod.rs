@@ -10,6 +10,7 @@ mod kind;
 mod kinds;
 mod name;
 mod secrets;
+mod warning;
 
 pub use catalog::{CompiledResource, ResourceCatalog};
 pub use decode::decode as decode_json;
@@ -17,3 +18,5 @@ pub use dynamic::DynResourceKind;
 pub use kind::{InvalidResource, ResourceKind, ResourceWrite};
 pub use kinds::*;
 pub use name::{RESOURCE_NAME_CHARS_MAX, validate_resource_name};
+pub use secrets::{KeptSecrets, RedactedField};
+pub use warning::{ResourceSnapshot, ResourceWarning};

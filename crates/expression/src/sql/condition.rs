@@ -10,7 +10,7 @@ use super::value::{Fields, Value};
 #[derive(Clone, Debug)]
 pub struct Condition {
     text: Box<str>,
-    root: Node,
+    pub(super) root: Node,
 }
 
 impl Condition {

@@ -3,6 +3,7 @@
 pub(crate) mod budget;
 pub(crate) mod condition;
 mod evaluate;
+pub(crate) mod inspect;
 mod lexer;
 mod like;
 mod number;

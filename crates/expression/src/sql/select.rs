@@ -9,7 +9,7 @@ use super::value::{Fields, Segment, Value};
 
 #[derive(Clone, Debug)]
 pub struct SelectList {
-    items: Vec<SelectItem>,
+    pub(super) items: Vec<SelectItem>,
 }
 
 #[derive(Clone, Debug)]
@@ -21,7 +21,7 @@ pub enum SelectItem {
 }
 
 #[derive(Clone, Debug)]
-pub struct Expression(Node);
+pub struct Expression(pub(super) Node);
 
 impl Expression {
     /// Returns the path if the expression is only a name. The caller needs it to copy a [`Value::Composite`].
@@ -53,6 +53,14 @@ impl SelectList {
     #[must_use]
     pub fn items(&self) -> &[SelectItem] {
         &self.items
+    }
+
+    /// Returns the name and expression of each item other than `*`.
+    pub fn named(&self) -> impl Iterator<Item = (&str, &Expression)> {
+        self.items.iter().filter_map(|item| match item {
+            SelectItem::Named { name, expression } => Some((&**name, expression)),
+            SelectItem::Star => None,
+        })
     }
 
     /// Returns the name and value of each named item, in order. Returns `None` if all items together exceed

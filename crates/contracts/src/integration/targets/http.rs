@@ -5,8 +5,10 @@ use super::{
     url::{Scheme, tls_schema},
 };
 use crate::{
-    InvalidResource,
-    integration::{Secret, TlsSettings},
+    InvalidResource, ResourceWarning,
+    integration::{
+        Secret, TlsSettings, redaction::redact_url, request_template::RequestTemplate, template::known_variables,
+    },
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -121,7 +123,7 @@ fn validate_header_value(field: &str, value: &Secret) -> Result<(), InvalidResou
 impl TargetSettings for HttpSinkSettings {
     fn schema() -> Value {
         json!({
-            "url": {"description": "The `http://` or `https://` URL that receives POST requests.", "type": "string"},
+            "url": {"description": "The `http://` or `https://` URL that receives POST requests. Its path and query are a template.", "type": "string"},
             "tls": tls_schema(SCHEME),
             "username": {"description": "The user for Basic authentication.", "type": ["string", "null"]},
             "password": Secret::schema("The password for Basic authentication."),
@@ -130,7 +132,7 @@ impl TargetSettings for HttpSinkSettings {
                 "description": "Additional request headers. Write-only.",
                 "type": ["object", "null"],
                 "maxProperties": HEADERS_MAX,
-                "additionalProperties": {"description": "The value, or `file:NAME`.", "type": "string"},
+                "additionalProperties": {"description": "A template, or `file:NAME`.", "type": "string"},
             },
             "mode": {
                 "description": "The CloudEvents content mode.",
@@ -163,8 +165,14 @@ impl TargetSettings for HttpSinkSettings {
         Ok(())
     }
 
+    fn warnings(&self) -> Vec<ResourceWarning> {
+        let message = format!("a ${{…}} is not a variable, and is sent as it is; {}", known_variables());
+        let fields = RequestTemplate::parse(self).fields_with_unknown_variables();
+        fields.into_iter().map(|field| ResourceWarning::new("literal_placeholder", field, &message)).collect()
+    }
+
     fn endpoint(&self) -> String {
         let Ok(url) = self.target() else { return String::new() };
-        format!("{}://{}{}", if url.tls { "https" } else { "http" }, url.address(), url.path)
+        redact_url(&format!("{}://{}{}", if url.tls { "https" } else { "http" }, url.address(), url.path))
     }
 }

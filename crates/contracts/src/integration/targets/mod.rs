@@ -16,7 +16,7 @@ pub use prefixes::PrefixMappings;
 pub use rocketmq::*;
 pub use url::TargetUrl;
 
-use crate::InvalidResource;
+use crate::{InvalidResource, ResourceWarning};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -28,6 +28,11 @@ pub trait TargetSettings: Serialize + DeserializeOwned {
 
     /// An error must not quote a secret.
     fn validate(&self) -> Result<(), InvalidResource>;
+
+    /// Returns the ways in which valid settings do not do what they appear to say.
+    fn warnings(&self) -> Vec<ResourceWarning> {
+        Vec::new()
+    }
 
     /// Returns the address of the external system without credentials, for status reports and logs.
     fn endpoint(&self) -> String;

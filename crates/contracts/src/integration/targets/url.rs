@@ -1,6 +1,9 @@
 //! Parses the URL of an HTTP endpoint or an MQTT broker.
 
-use crate::{InvalidResource, integration::TlsSettings};
+use crate::{
+    InvalidResource,
+    integration::{TlsSettings, redaction::HIDDEN_PATH},
+};
 use serde_json::Value;
 use std::net::Ipv6Addr;
 
@@ -9,7 +12,7 @@ const URL_BYTES_MAX: usize = 4096;
 /// A scheme without TLS, its default port, and the default port of the same scheme with `s` appended.
 pub(super) type Scheme = (&'static str, u16, u16);
 
-/// A URL without its query, which may be secret.
+/// A URL without its query. Its path may be secret too.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TargetUrl {
     pub tls: bool,
@@ -27,6 +30,9 @@ impl TargetUrl {
         if url.len() > URL_BYTES_MAX {
             return Err(invalid(&format!("must not be longer than {URL_BYTES_MAX} bytes")));
         }
+        if url.ends_with(HIDDEN_PATH) {
+            return Err(invalid("a hidden path is kept only for the stored address; give the whole URL"));
+        }
         // URL parsers disagree about these characters, and so about the host.
         if url.bytes().any(|byte| !byte.is_ascii_graphic() || byte == b'\\' || byte == b'#') {
             return Err(invalid("spaces, backslashes, # and characters outside ASCII must be percent-encoded"));
@@ -39,6 +45,9 @@ impl TargetUrl {
         };
         let rest = rest.split_once('?').map_or(rest, |(rest, _query)| rest);
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        if authority.contains("${") {
+            return Err(invalid("the host and the port cannot contain variables"));
+        }
         if authority.contains('@') {
             return Err(invalid("must not contain credentials: use the fields username and password"));
         }

@@ -1,6 +1,8 @@
 //! Defines auto-subscription rules as a kind of resource.
 
-use crate::{InvalidResource, ResourceKind};
+use crate::{
+    InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, messages::filter_advice::filter_warning,
+};
 use rollcall_rules::{
     AutoSubscriptionRule, AutoSubscriptionRules, FILTER_BYTES_MAX, REMARK_CHARACTERS_MAX, SUBSCRIPTIONS_PER_RULE_MAX,
 };
@@ -61,6 +63,10 @@ impl ResourceKind for AutoSubscriptionRuleKind {
 
     fn validate(rule: &AutoSubscriptionRule) -> Result<(), InvalidResource> {
         rule.validate().map_err(|error| InvalidResource::new(error.field, error.problem))
+    }
+
+    fn warnings(_: &str, rule: &AutoSubscriptionRule, _: &ResourceSnapshot) -> Vec<ResourceWarning> {
+        rule.subscriptions.iter().filter_map(|one| filter_warning("subscriptions", &one.filter)).collect()
     }
 
     fn compile(rules: Vec<(String, AutoSubscriptionRule)>) -> AutoSubscriptionRules {

@@ -1,6 +1,8 @@
 //! Defines the settings of the message and connection history as a kind of resource.
 
-use crate::{InvalidResource, ResourceKind};
+use crate::{
+    InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, messages::filter_advice::filter_warning,
+};
 use rollcall_routing::filter_matches;
 use rollcall_types::{check_topic_filter, split_shared};
 use serde::{Deserialize, Serialize};
@@ -82,6 +84,10 @@ impl ResourceKind for HistoryKind {
             return Err(InvalidResource::new("bytes_max", format_args!("must be at least {BYTES_MIN}")));
         }
         Ok(())
+    }
+
+    fn warnings(_: &str, history: &HistorySettings, _: &ResourceSnapshot) -> Vec<ResourceWarning> {
+        history.filters.iter().filter_map(|filter| filter_warning("filters", filter)).collect()
     }
 
     fn compile(mut settings: Vec<(String, HistorySettings)>) -> Option<HistorySettings> {

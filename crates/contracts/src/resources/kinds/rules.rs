@@ -1,7 +1,7 @@
 //! Defines rules as a kind of resource.
 
-use crate::integration::{CompiledRule, RuleSettings};
-use crate::{InvalidResource, ResourceKind, SinkKind};
+use crate::integration::{CompiledRule, RuleSettings, warnings};
+use crate::{InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, SinkKind};
 use rollcall_cluster::ResourceKey;
 use serde_json::{Value, json};
 
@@ -41,6 +41,10 @@ impl ResourceKind for RuleKind {
 
     fn uses(rule: &RuleSettings) -> Vec<ResourceKey> {
         rule.sinks.iter().map(|sink| ResourceKey::new(SinkKind::PATH, sink)).collect()
+    }
+
+    fn warnings(name: &str, rule: &RuleSettings, stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
+        warnings::of_rule(name, rule, stored)
     }
 
     fn compile(rules: Vec<(String, RuleSettings)>) -> Vec<CompiledRule> {

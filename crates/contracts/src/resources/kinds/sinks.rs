@@ -1,7 +1,11 @@
 //! Defines sinks as a kind of resource.
 
-use crate::integration::{BRIDGE_FORMAT, CompiledSink, MqttSinkSettings, SinkSettings, SinkTarget};
-use crate::{InvalidResource, ResourceKind, ResourceWrite, SourceKind};
+use crate::integration::{
+    BRIDGE_FORMAT, CompiledSink, MqttSinkSettings, SinkSettings, SinkTarget, redaction, warnings,
+};
+use crate::{
+    InvalidResource, RedactedField, ResourceKind, ResourceSnapshot, ResourceWarning, ResourceWrite, SourceKind,
+};
 use rollcall_cluster::{RESOURCES_FORMAT, ResourceKey};
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, sync::Arc};
@@ -16,6 +20,7 @@ impl ResourceKind for SinkKind {
     const COUNT_MAX: u32 = 50;
     const BODY_BYTES_MAX: usize = 64 << 10;
     const SECRET_FIELDS: &'static [&'static str] = &["password", "secret_key", "token", "headers", "tls.key"];
+    const REDACTED_FIELDS: &'static [RedactedField] = redaction::REDACTED_FIELDS;
 
     type Body = SinkSettings;
     type Compiled = BTreeMap<Arc<str>, Arc<CompiledSink>>;
@@ -46,6 +51,14 @@ impl ResourceKind for SinkKind {
             Ok(SinkTarget::Mqtt(mqtt)) if mqtt.has_bridge_fields() => BRIDGE_FORMAT,
             _ => RESOURCES_FORMAT,
         }
+    }
+
+    fn warnings(name: &str, sink: &SinkSettings, stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
+        warnings::of_sink(name, sink, stored)
+    }
+
+    fn secrets_not_kept(body: &Map<String, Value>, stored: &Map<String, Value>) -> &'static [&'static str] {
+        redaction::secrets_not_kept(body, stored)
     }
 
     fn compile(sinks: Vec<(String, SinkSettings)>) -> Self::Compiled {

@@ -1,7 +1,7 @@
 //! Defines sources as a kind of resource.
 
-use crate::integration::{BRIDGE_FORMAT, CompiledSource, SourceSettings, SourceTarget};
-use crate::{InvalidResource, ResourceKind, ResourceWrite};
+use crate::integration::{BRIDGE_FORMAT, CompiledSource, SourceSettings, SourceTarget, redaction, warnings};
+use crate::{InvalidResource, RedactedField, ResourceKind, ResourceSnapshot, ResourceWarning, ResourceWrite};
 use rollcall_cluster::RESOURCES_FORMAT;
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, sync::Arc};
@@ -16,6 +16,7 @@ impl ResourceKind for SourceKind {
     const COUNT_MAX: u32 = 50;
     const BODY_BYTES_MAX: usize = 64 << 10;
     const SECRET_FIELDS: &'static [&'static str] = &["password", "secret_key", "tls.key"];
+    const REDACTED_FIELDS: &'static [RedactedField] = redaction::REDACTED_FIELDS;
 
     type Body = SourceSettings;
     type Compiled = BTreeMap<Arc<str>, Arc<CompiledSource>>;
@@ -41,6 +42,14 @@ impl ResourceKind for SourceKind {
             Ok(SourceTarget::Mqtt(mqtt)) if mqtt.has_bridge_fields() => BRIDGE_FORMAT,
             _ => RESOURCES_FORMAT,
         }
+    }
+
+    fn warnings(_: &str, source: &SourceSettings, _: &ResourceSnapshot) -> Vec<ResourceWarning> {
+        warnings::of_source(source)
+    }
+
+    fn secrets_not_kept(body: &Map<String, Value>, stored: &Map<String, Value>) -> &'static [&'static str] {
+        redaction::secrets_not_kept(body, stored)
     }
 
     fn compile(sources: Vec<(String, SourceSettings)>) -> Self::Compiled {

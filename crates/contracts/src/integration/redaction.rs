@@ -1,0 +1,65 @@
+//! Hides the secrets inside URLs and PEM text, and ties stored credentials to their destination.
+
+use crate::{RedactedField, Role};
+use serde_json::{Map, Value};
+
+/// Stands for the path and query of a URL. It is invalid in a URL, so it cannot be stored by accident.
+pub(super) const HIDDEN_PATH: &str = "/…";
+const CERTIFICATE_START: &str = "-----BEGIN CERTIFICATE-----";
+const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
+/// The secrets that the other system receives. It never learns `tls.key`.
+const TRANSMITTED_SECRETS: &[&str] = &["password", "secret_key", "token", "headers"];
+const ADDRESS_FIELDS: [&str; 3] = ["url", "endpoint", "bootstrap_servers"];
+const DEFAULT_PORTS: [(&str, &str); 4] =
+    [("http:", ":80"), ("https:", ":443"), ("mqtt:", ":1883"), ("mqtts:", ":8883")];
+
+pub(crate) const REDACTED_FIELDS: &[RedactedField] = &[
+    RedactedField { path: "url", visible_to: Some(Role::Admin), redact: redact_url },
+    RedactedField { path: "tls.ca", visible_to: None, redact: redact_pem },
+    RedactedField { path: "tls.certificate", visible_to: None, redact: redact_pem },
+];
+
+/// Splits a URL before its path or query.
+pub(super) fn split_origin(url: &str) -> (&str, &str) {
+    let host = url.find("://").map_or(0, |at| at + "://".len());
+    url.split_at(url[host..].find(['/', '?']).map_or(url.len(), |at| host + at))
+}
+
+/// Hides the whole path, because many webhooks have their token there, and it may look like any other segment.
+pub(super) fn redact_url(url: &str) -> String {
+    match split_origin(url) {
+        (_, "" | "/") => url.to_owned(),
+        (origin, _) => format!("{origin}{HIDDEN_PATH}"),
+    }
+}
+
+/// Keeps only the certificates of a text that has other PEM sections too.
+fn redact_pem(pem: &str) -> String {
+    if pem.matches("-----BEGIN ").count() == pem.matches(CERTIFICATE_START).count() {
+        return pem.to_owned();
+    }
+    let bodies = pem.split(CERTIFICATE_START).skip(1).filter_map(|rest| rest.split_once("-----"));
+    bodies.flat_map(|(body, _)| [CERTIFICATE_START, body, CERTIFICATE_END, "\n"]).collect()
+}
+
+/// Returns the credentials to withhold if `body` has an address that `stored` does not have, or turns off TLS.
+pub(crate) fn secrets_not_kept(body: &Map<String, Value>, stored: &Map<String, Value>) -> &'static [&'static str] {
+    // With a URL, the scheme decides about TLS.
+    let has_tls = |one: &Map<String, Value>| !one.contains_key("url") && one.get("tls").is_some_and(Value::is_object);
+    let known = addresses(stored);
+    let is_same_destination = body.get("type") == stored.get("type")
+        && (has_tls(body) || !has_tls(stored))
+        && addresses(body).iter().all(|address| known.contains(address));
+    if is_same_destination { &[] } else { TRANSMITTED_SECRETS }
+}
+
+fn addresses(body: &Map<String, Value>) -> Vec<String> {
+    let normalize = |address: &str| {
+        let origin = split_origin(address).0.to_ascii_lowercase();
+        let default = DEFAULT_PORTS.iter().find(|(scheme, _)| origin.starts_with(*scheme));
+        default.and_then(|(_, port)| origin.strip_suffix(*port)).unwrap_or(&origin).to_owned()
+    };
+    let fields = ADDRESS_FIELDS.into_iter().filter_map(|field| body.get(field));
+    let values = fields.flat_map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
+    values.filter_map(Value::as_str).map(normalize).collect()
+}

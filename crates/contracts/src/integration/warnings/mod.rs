@@ -1,0 +1,74 @@
+//! Finds the rules, sinks and sources that are valid but do not do what they appear to say.
+
+mod statement;
+mod templates;
+
+pub(super) use statement::of_statement;
+
+use super::{
+    CompiledRule, CompiledSink, RuleSettings, SinkSettings, SinkTarget, SourceSettings, SourceTarget,
+    TargetSettings as _,
+};
+use crate::{ResourceSnapshot, ResourceWarning, RuleKind, SinkKind};
+use serde_json::{Value, json};
+
+/// The settings of a connection, which are never templates.
+const LITERAL_FIELDS: &[&str] =
+    &["username", "password", "token", "access_key", "secret_key", "client_id", "group_id", "namespace", "filters"];
+
+pub(crate) fn of_rule(name: &str, settings: &RuleSettings, stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
+    let Ok(rule) = settings.compile(name.to_owned()) else { return Vec::new() };
+    let (mut warnings, sinks) = (rule.statement.warnings(), stored.compiled::<SinkKind>());
+    for (index, sink_name) in rule.sinks.iter().enumerate() {
+        let found = sinks.get(sink_name).map(|sink| of_route(&rule, sink_name, sink)).unwrap_or_default();
+        warnings.extend(found.into_iter().map(|one| ResourceWarning { field: format!("sinks[{index}]"), ..one }));
+    }
+    warnings
+}
+
+pub(crate) fn of_sink(name: &str, settings: &SinkSettings, stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
+    let Ok(sink) = settings.compile() else { return Vec::new() };
+    let mut warnings = match &sink.target {
+        SinkTarget::Http(target) => target.warnings(),
+        SinkTarget::Kafka(target) => target.warnings(),
+        SinkTarget::Mqtt(target) => target.warnings(),
+        SinkTarget::RocketMq(target) => target.warnings(),
+    };
+    warnings.extend(literal_placeholders(&json!(settings)));
+    warnings.extend(templates::check_format(&sink));
+    let rules = stored.compiled::<RuleKind>();
+    for rule in rules.iter().filter(|rule| rule.sinks.iter().any(|sink| &**sink == name)) {
+        warnings.extend(of_route(rule, name, &sink));
+    }
+    warnings
+}
+
+pub(crate) fn of_source(settings: &SourceSettings) -> Vec<ResourceWarning> {
+    let Ok(source) = settings.compile() else { return Vec::new() };
+    let mut warnings = match &source.target {
+        SourceTarget::Kafka(target) => target.warnings(),
+        SourceTarget::Mqtt(target) => target.warnings(),
+        SourceTarget::RocketMq(target) => target.warnings(),
+    };
+    let body = json!(settings);
+    warnings.extend(literal_placeholders(&body));
+    if body["type"] == "mqtt" && body["topic"].as_str().is_some_and(|topic| topic.contains("${key}")) {
+        let message = "${key} is always empty, because an MQTT message has no key; use ${topic}";
+        warnings.push(ResourceWarning::new("empty_variable", "topic", message));
+    }
+    warnings
+}
+
+/// Checks a rule against one of its sinks. Both show the result, so a message names both. `field` is the sink's.
+fn of_route(rule: &CompiledRule, sink_name: &str, sink: &CompiledSink) -> Vec<ResourceWarning> {
+    let mut warnings = templates::check_variables(rule, sink_name, sink);
+    warnings.extend(templates::check_topic(rule, sink_name, sink));
+    warnings
+}
+
+fn literal_placeholders(body: &Value) -> Vec<ResourceWarning> {
+    let has_placeholder = |text: String| text.split_once("${").is_some_and(|(_, rest)| rest.contains('}'));
+    let message = "this field is not a template, so ${…} is sent as it is";
+    let fields = LITERAL_FIELDS.iter().copied().filter(|field| has_placeholder(body[*field].to_string()));
+    fields.map(|field| ResourceWarning::new("literal_placeholder", field, message)).collect()
+}

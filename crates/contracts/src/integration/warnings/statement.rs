@@ -1,0 +1,139 @@
+//! Checks the names and values in a rule's statement against the messages and events that it selects.
+
+use crate::{
+    ResourceWarning,
+    events::schema::{DISCONNECT_REASONS, is_subscription_event},
+    integration::{
+        RuleStatement,
+        record_fields::{NAMES, USER_PROPERTIES, first_key, is_built_in},
+        rule::{event_field, own_reason},
+    },
+    messages::filter_advice::filter_warning,
+};
+use rollcall_expression::{Condition, Operand, Segment};
+use std::collections::BTreeSet;
+
+/// The fields that a message has in EMQX's rules, but not here.
+const EMQX_FIELDS: [&str; 8] =
+    ["client_attrs", "flags", "headers", "metadata", "node", "peername", "pub_props", "publish_received_at"];
+
+fn warning(code: &'static str, message: String) -> ResourceWarning {
+    ResourceWarning::new(code, "sql", message)
+}
+
+pub(in crate::integration) fn of_statement(rule: &RuleStatement) -> Vec<ResourceWarning> {
+    let mut warnings: Vec<_> = rule.filters().filter_map(check_filter).collect();
+    let (mut outputs, mut renamed) = (BTreeSet::new(), BTreeSet::new());
+    for (output, expression) in rule.parsed.select.named() {
+        for path in expression.names() {
+            let name = first_key(path);
+            if renamed.contains(name) && rule.aliases.contains_key(name) {
+                let message = format!("SELECT cannot read its own alias {name}; repeat the expression");
+                warnings.push(warning("alias_not_applied", message));
+            } else {
+                warnings.extend(check_name(rule, path));
+            }
+        }
+        if !outputs.insert(output) {
+            warnings.push(warning("duplicate_output", format!("only the last output named {output} is sent")));
+        }
+        if !matches!(expression.as_path(), Some([Segment::Key(key)]) if &**key == output) {
+            renamed.insert(output);
+        }
+    }
+    for path in rule.parsed.condition.iter().flat_map(Condition::names) {
+        match first_key(path) {
+            name if rule.aliases.contains_key(name) => {}
+            name if renamed.contains(name) => {
+                let message = format!("{name} in WHERE is the input of that name, not the alias; rename the alias");
+                warnings.push(warning("alias_not_applied", message));
+            }
+            _ => warnings.extend(check_name(rule, path)),
+        }
+    }
+    let comparisons = rule.parsed.comparisons().into_iter();
+    warnings.extend(comparisons.filter_map(|(path, operand)| check_comparison(rule, path, operand)));
+    ResourceWarning::distinct(warnings)
+}
+
+fn check_filter(filter: &str) -> Option<ResourceWarning> {
+    let problem = if filter.contains("${") {
+        "FROM has no variables; use + for a level"
+    } else if filter.starts_with("$bridges/") || filter.starts_with("$sources/") {
+        "a source publishes to ordinary topics; select those, WHERE clientid = '$source/NAME'"
+    } else {
+        return filter_warning("sql", filter);
+    };
+    Some(warning("unsupported_filter", format!("{filter:?}: {problem}")))
+}
+
+fn check_name(rule: &RuleStatement, path: &[Segment]) -> Option<ResourceWarning> {
+    let name = first_key(path);
+    if name == "topic" && !rule.topic_is_filter && rule.events().any(|event| is_subscription_event(event.topic)) {
+        let message = "topic is the event's own topic in this statement; use payload.topic for the filter of a \
+                       subscription, and event for the kind of event";
+        return Some(warning("ambiguous_name", message.to_owned()));
+    }
+    if rule.selects_only_events() {
+        let field = missing_event_field(rule, path)?;
+        let known = Vec::from_iter(rule.event_fields.iter().copied()).join(", ");
+        let message = format!("{field} is always NULL, because no event in FROM has it; the fields are {known}");
+        return Some(warning("unknown_field", message));
+    }
+    if is_built_in(name) || rule.event_fields.contains(name) {
+        return None;
+    }
+    let plain = name.replace('_', "").to_ascii_lowercase();
+    let advice = if NAMES.contains(&plain.as_str()) {
+        format!("the built-in name is {plain}")
+    } else if EMQX_FIELDS.contains(&name) {
+        "messages have no such field".to_owned()
+    } else {
+        return None;
+    };
+    let message =
+        format!("{name} is read as a user property; {advice}. For the property, write {USER_PROPERTIES}.{name}");
+    Some(warning("unknown_field", message))
+}
+
+/// Returns the field that a name refers to, if none of the selected events has it.
+pub(super) fn missing_event_field<'p>(rule: &RuleStatement, path: &'p [Segment]) -> Option<&'p str> {
+    let field = match (first_key(path), path.get(1..)?) {
+        ("payload", rest @ [_, ..]) => first_key(rest),
+        ("peerhost", _) if rule.event_fields.contains("peername") => return None,
+        (name @ ("username" | "peerhost"), _) | (name @ USER_PROPERTIES, [_, ..]) => name,
+        (name, _) if is_built_in(name) => return None,
+        (name, _) => name,
+    };
+    (!rule.event_fields.contains(field)).then_some(field)
+}
+
+fn check_comparison(rule: &RuleStatement, path: &[Segment], operand: Operand<'_>) -> Option<ResourceWarning> {
+    let field = event_field(&rule.aliases, path).filter(|field| rule.event_fields.contains(*field));
+    let message = match (field, operand) {
+        (_, Operand::Null) => "a comparison with NULL is never true; use IS NULL or IS NOT NULL".to_owned(),
+        (_, Operand::Name([Segment::Key(name)]))
+            if !is_built_in(name) && !rule.aliases.contains_key(name) && !rule.event_fields.contains(&**name) =>
+        {
+            format!("{name:?} is read as a user property; write '{name}' for a string, or {USER_PROPERTIES}.{name:?}")
+        }
+        (Some("reason"), Operand::Text(text))
+            if !DISCONNECT_REASONS.contains(&text) && (rule.selects_only_events() || own_reason(text).is_some()) =>
+        {
+            format!("no disconnect has the reason '{text}'; the reasons are {}", DISCONNECT_REASONS.join(", "))
+        }
+        (Some("event"), Operand::Text(text))
+            if rule.selects_only_events() && rule.events().all(|event| event.name != text) =>
+        {
+            let names: Vec<_> = rule.events().map(|event| event.name).collect();
+            format!("no event in FROM is named '{text}'; the names are {}", names.join(", "))
+        }
+        (_, Operand::Text(text) | Operand::Pattern(text))
+            if first_key(path) == "topic" && !rule.topic_is_filter && text.contains(['+', '#']) =>
+        {
+            format!("+ and # in '{text}' are not wildcards here; put the filter after FROM, or use LIKE with %")
+        }
+        _ => return None,
+    };
+    Some(warning("suspicious_comparison", message))
+}

@@ -1,0 +1,82 @@
+//! Checks a sink's templates against their format, and against the output of the sink's rules.
+
+use super::statement::missing_event_field;
+use crate::{
+    EVENTS_ROOT, ResourceWarning,
+    integration::{
+        CompiledRule, CompiledSink, RecordFields, RuleStatement, SinkTarget, kafka_topic_problem,
+        record_fields::{first_key, is_built_in},
+        rocketmq_topic_problem,
+    },
+};
+use rollcall_expression::{Segment, SelectItem};
+use rollcall_types::{ClientId, Message, MessageId, MessageProperties, QoS, Record};
+use std::sync::Arc;
+
+pub(super) fn check_format(sink: &CompiledSink) -> Option<ResourceWarning> {
+    let (_, value) = sink.templates().find(|(field, template)| *field == "value" && template.is_json())?;
+    let rendered = value.render_value(&RecordFields::new(&sample_record("x")?));
+    // Several values are valid JSON Lines.
+    let is_invalid =
+        serde_json::Deserializer::from_slice(&rendered).into_iter::<serde_json::Value>().any(|one| one.is_err());
+    let message = "it starts with { or [, so variables are inserted as JSON, but the result is not valid JSON";
+    is_invalid.then(|| ResourceWarning::new("invalid_json", "value", message))
+}
+
+pub(super) fn check_variables(rule: &CompiledRule, sink_name: &str, sink: &CompiledSink) -> Vec<ResourceWarning> {
+    let variables = sink.templates().flat_map(|(field, template)| template.variables().map(move |one| (field, one)));
+    ResourceWarning::distinct(variables.filter_map(|(field, (name, path))| {
+        let (code, problem) = variable_problem(&rule.statement, path)?;
+        // These are the defaults, which are meant to be the client and the topic of the original message.
+        if matches!((field, name), ("key", "clientid") | ("topic", "topic")) {
+            return None;
+        }
+        let message = format!("with rule {:?}, ${{{name}}} in the {field} of sink {sink_name:?} {problem}", rule.name);
+        Some(ResourceWarning::new(code, field, message))
+    }))
+}
+
+fn variable_problem(rule: &RuleStatement, path: &[Segment]) -> Option<(&'static str, String)> {
+    let (name, select) = (first_key(path), &rule.parsed.select);
+    if name == "payload" && !rule.selects_only_star() {
+        let wanted = first_key(path.get(1..).filter(|rest| !rest.is_empty())?);
+        let is_selected = select.items().iter().any(|item| match item {
+            SelectItem::Star => is_built_in(wanted),
+            SelectItem::Named { name, .. } => &**name == wanted,
+        });
+        return (!is_selected && wanted != "payload_encoding").then(|| {
+            ("empty_variable", format!("has no value: payload is the rule's output, which has no field {wanted:?}"))
+        });
+    }
+    if rule.selects_only_events() && missing_event_field(rule, path).is_some() {
+        return Some(("empty_variable", "has no value: the selected events do not have it".to_owned()));
+    }
+    let is_renamed = select.named().any(|(output, expression)| output == name && expression.as_path() != path.get(..1));
+    (is_renamed || (rule.topic_is_filter && matches!(name, "topic" | "qos"))).then(|| {
+        ("ambiguous_name", format!("is not the {name} in the rule's output; for that, use ${{payload.{name}}}"))
+    })
+}
+
+/// Renders the sink's topic for a sample of each filter of the rule.
+pub(super) fn check_topic(rule: &CompiledRule, sink_name: &str, sink: &CompiledSink) -> Option<ResourceWarning> {
+    rule.statement.filters().find_map(|filter| {
+        let sample = if filter == "#" { "x/y".to_owned() } else { filter.replace(['+', '#'], "x") };
+        let (topic, ..) = sink.render(sample_record(&sample)?).ok()?;
+        let problem = match sink.target {
+            SinkTarget::Http(_) => None,
+            SinkTarget::Kafka(_) => kafka_topic_problem(&topic),
+            SinkTarget::Mqtt(_) => topic.starts_with(EVENTS_ROOT).then_some("many brokers reserve it; add a prefix"),
+            SinkTarget::RocketMq(_) => rocketmq_topic_problem(&topic),
+        }?;
+        let message =
+            format!("with rule {:?}, sink {sink_name:?} sends to a topic such as {topic:?}: {problem}", rule.name);
+        Some(ResourceWarning::new("invalid_topic", "topic", message))
+    })
+}
+
+fn sample_record(topic: &str) -> Option<Record> {
+    let (topic, properties) = (topic.to_owned(), MessageProperties::default());
+    let message = Arc::new(Message { topic, payload: b"1".to_vec(), qos: QoS::AtMostOnce, retain: false, properties });
+    let (id, client_id) = (MessageId::new(1, 0, 0), ClientId::new("x").ok()?);
+    Some(Record { id, client_id, username: "x".into(), address: "192.0.2.1".into(), message })
+}
