@@ -27,6 +27,8 @@ const CREATION_WAIT: Duration = Duration::from_millis(300);
 const CACHE_MAX_AGE: Duration = Duration::from_secs(60);
 /// For a topic with a partition that is down.
 const DEGRADED_MAX_AGE: Duration = Duration::from_secs(1);
+/// Longer than the time between two retries of a record, which would otherwise wait for its topic forever.
+const PENDING_MAX_AGE: Duration = Duration::from_secs(60 * 60);
 const PROBE_INTERVAL: Duration = Duration::from_secs(20);
 const CACHED_TOPICS_MAX: usize = 10_000;
 const MESSAGE_BYTES: &str = "max.message.bytes";
@@ -71,7 +73,8 @@ pub(super) struct Topics {
     creation_wait: Duration,
     /// The usable topics, with the time when each entry expires.
     known: HashMap<String, (Topic, Instant)>,
-    unusable_since: HashMap<String, Instant>,
+    /// Since when each topic is unusable, and its last state.
+    unusable_since: HashMap<String, (Instant, Unusable)>,
     /// The reason, by broker id.
     unreachable: HashMap<i32, String>,
     probe_at: Instant,
@@ -105,7 +108,9 @@ impl Topics {
         producer: &Producer,
         names: HashSet<&'a str>,
     ) -> Result<HashMap<&'a str, Result<Topic, Unusable>>, ConnectorError> {
-        self.unusable_since.retain(|_, since| since.elapsed() < CACHE_MAX_AGE);
+        self.unusable_since.retain(|_, (since, state)| {
+            since.elapsed() < if *state == Unusable::Pending { PENDING_MAX_AGE } else { CACHE_MAX_AGE }
+        });
         if self.known.len() > CACHED_TOPICS_MAX {
             self.known.clear();
         }
@@ -220,8 +225,10 @@ impl Topics {
         if self.unusable_since.len() >= CACHED_TOPICS_MAX && !self.unusable_since.contains_key(name) {
             return unusable;
         }
-        let since = self.unusable_since.entry(name.to_owned()).or_insert_with(Instant::now);
-        if unusable == Unusable::Missing && since.elapsed() < CREATION_TIMEOUT { Unusable::Pending } else { unusable }
+        let (since, state) = self.unusable_since.entry(name.to_owned()).or_insert((Instant::now(), unusable));
+        let is_pending = unusable == Unusable::Missing && since.elapsed() < CREATION_TIMEOUT;
+        *state = if is_pending { Unusable::Pending } else { unusable };
+        *state
     }
 }
 
