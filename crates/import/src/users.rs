@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn invalid_and_ambiguous_rows_are_reported_without_their_passwords() {
         let plan =
-            import("username,password,role\na,hunter1,admin\nb,hunter2\nb,hunter3\nc:d,hunter4\ne,\na,hunter1\n");
+            import("username,password,role\na,hunter1,admin\nb,hunter2\nb,hunter3\ntoken:d,hunter4\ne,\na,hunter1\n");
         let plan = plan.unwrap();
         assert_eq!(names(&plan), ["a"]);
         let lines: Vec<_> = plan.report.findings().iter().filter_map(|finding| finding.at.line).collect();

@@ -53,9 +53,12 @@ pub enum UserError {
     EmptyName,
     #[error("the user name must be at most {USERNAME_BYTES_MAX} bytes long")]
     NameTooLong,
-    /// The user name cannot be sent with HTTP Basic authentication (RFC 7617, 2).
-    #[error("the user name must not contain a colon or a control character")]
+    /// API tokens act under names that start with `token:`.
+    #[error("the user name must not contain a control character, or start with token:")]
     InvalidName,
+    /// HTTP Basic authentication cannot send such a name (RFC 7617, 2), so the user could not use its role.
+    #[error("a user whose name contains a colon can use only MQTT, and must have the role client")]
+    ColonNeedsClientRole,
     #[error("the password hash is not a PHC string")]
     InvalidHash,
 }
@@ -69,8 +72,11 @@ impl User {
         if self.username.len() > USERNAME_BYTES_MAX {
             return Err(UserError::NameTooLong);
         }
-        if self.username.chars().any(|c| c == ':' || c.is_control()) {
+        if self.username.contains(char::is_control) || self.username.starts_with("token:") {
             return Err(UserError::InvalidName);
+        }
+        if self.username.contains(':') && self.role != Role::Client {
+            return Err(UserError::ColonNeedsClientRole);
         }
         if !self.password_hash.starts_with('$') {
             return Err(UserError::InvalidHash);

@@ -151,7 +151,11 @@ pub(in crate::management) async fn put(
             keys = scram_keys_change(&username, &hashed);
             ManagedChange::PutUser(user(hashed.hash))
         }
-        (None, Some(role), Some(_)) => ManagedChange::SetUserRole { username: username.clone(), role },
+        (None, Some(role), Some(_)) => {
+            let user = User { username: username.clone(), password_hash: "$".to_owned(), role };
+            user.validate().map_err(user_problem)?;
+            ManagedChange::SetUserRole { username: user.username, role }
+        }
         (None, _, None) => return Err(Problem::invalid("invalid_user", "a new user needs a password")),
         (None, None, Some(_)) => return Err(Problem::bad_json(BODY_ERROR)),
     };
@@ -237,7 +241,10 @@ pub(super) fn user_problem(error: UserError) -> Problem {
     let detail = match error {
         UserError::EmptyName => "the user name must not be empty",
         UserError::NameTooLong => "a user name must be at most 256 bytes long",
-        UserError::InvalidName => "a user name must not contain a colon or a control character",
+        UserError::InvalidName => "a user name must not contain a control character, or start with token:",
+        UserError::ColonNeedsClientRole => {
+            "a user whose name contains a colon can use only MQTT, and must have the role client"
+        }
         UserError::InvalidHash => "the password cannot be stored",
     };
     Problem::invalid("invalid_user", detail)

@@ -17,10 +17,10 @@ fn each_user_has_a_result_which_a_dry_run_predicts() {
     let (running, mut connection) = with_format_7();
     let users = json!([
         {"username": "hashed", "password_hash": HASH},
-        {"username": "clear", "password": "hunter2"},
+        {"username": "02:00:01", "password": "hunter2"},
         {"username": "root", "password_hash": HASH},
         {"username": "hashed", "password": "hunter2"},
-        {"username": "a:b", "password_hash": HASH},
+        {"username": "token:b", "password_hash": HASH},
         {"username": "no-hash", "password_hash": "hunter2"},
         {"username": "neither"},
     ]);
