@@ -2,7 +2,8 @@
 //! authenticator stops the chain, so an outage never admits a client that it might have rejected.
 //!
 //! The stored users are one authenticator in the chain. Credentials that no authenticator recognizes are rejected. A
-//! client without credentials may be accepted as anonymous, but only after every authenticator has been tried.
+//! client without credentials may be accepted as anonymous, but only after every authenticator has been tried. With
+//! `anonymous_unknown_users`, so may a client with unrecognized credentials.
 
 use crate::{Admission, credentials::stored_passwords::Login, hashing::queue::Class, metrics::AuthenticatorMetrics};
 use rollcall_contracts::{
@@ -74,10 +75,18 @@ impl Admission {
                 AuthenticationResult::NotApplicable => {}
             }
         }
-        match presented.username.is_none() && presented.password.is_none() {
+        match self.may_be_anonymous(presented) {
             true => Ok(self.authenticate_anonymous()?.with_certificate(presented.certificate)),
             false => Err(self.record_rejection(presented.source, name)),
         }
+    }
+
+    /// A stored user's name always needs its password, so that a typing mistake does not silently change permissions.
+    fn may_be_anonymous(&self, presented: &PresentedCredentials<'_>) -> bool {
+        (presented.username.is_none() && presented.password.is_none())
+            || (self.config.anonymous_unknown_users
+                && self.users.is_available()
+                && self.users.user(presented.username.unwrap_or_default()).is_none())
     }
 
     async fn run_authenticator(
@@ -86,9 +95,7 @@ impl Admission {
         presented: &PresentedCredentials<'_>,
     ) -> Result<AuthenticationResult, AuthError> {
         match &link.backend {
-            Backend::StoredUsers if presented.username.is_none() && presented.password.is_none() => {
-                Ok(AuthenticationResult::NotApplicable)
-            }
+            Backend::StoredUsers if self.may_be_anonymous(presented) => Ok(AuthenticationResult::NotApplicable),
             Backend::StoredUsers => {
                 let (username, password) =
                     (presented.username.unwrap_or_default(), presented.password.unwrap_or_default());

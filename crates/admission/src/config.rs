@@ -11,6 +11,8 @@ pub struct AdmissionConfig {
     pub anonymous: bool,
     /// Limits anonymous clients to MQTT, and to what the policies for anonymous clients allow.
     pub restrict_anonymous: bool,
+    /// Treats an MQTT client whose credentials no authenticator recognizes as one without credentials.
+    pub anonymous_unknown_users: bool,
     /// Accepts any or no credentials and ignores policies, as external conformance test suites expect.
     pub conformance: bool,
     /// This node's share of the cluster-wide limit on messages and queries per second; 0 means no limit.
@@ -64,6 +66,7 @@ impl Default for AdmissionConfig {
         AdmissionConfig {
             anonymous: false,
             restrict_anonymous: false,
+            anonymous_unknown_users: false,
             conformance: false,
             messages_per_second: 0,
             burst_percent: 10,

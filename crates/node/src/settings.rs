@@ -79,6 +79,7 @@ pub(crate) fn admission(config: &Config) -> AdmissionConfig {
     let part = |limit: u32| rollcall_quota::node_share(limit, nodes);
     AdmissionConfig {
         anonymous: config.auth.anonymous || config.node.profile == Profile::Conformance,
+        anonymous_unknown_users: config.auth.anonymous_unknown_users,
         restrict_anonymous: config.auth.anonymous_outside_loopback && config.node.profile != Profile::Conformance,
         conformance: config.node.profile == Profile::Conformance,
         messages_per_second: part(limits.messages_per_second),

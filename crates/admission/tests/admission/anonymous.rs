@@ -1,6 +1,6 @@
 //! What clients without credentials may do.
 
-use crate::users::{HERE, admission};
+use crate::users::{HERE, admission, mqtt};
 use rollcall_admission::AdmissionConfig;
 use rollcall_cluster::{ANONYMOUS_CLIENTS, Action, Effect, Policy};
 use rollcall_contracts::{Account, Admission, AuthError, PermissionRequest, Role};
@@ -52,5 +52,18 @@ fn policies_for_anonymous_clients_apply_only_to_them_and_general_deny_policies_s
         let allowed = ["public/secret", "public/a", "general", "any-name"]
             .map(|topic| gate.is_action_allowed(&account, &PermissionRequest::subscribe("c", topic, HERE)));
         assert_eq!(allowed, expected, "{is_restricted} {account:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_name_is_anonymous_only_on_request_and_a_stored_user_still_needs_its_password() {
+    for anonymous_unknown_users in [false, true] {
+        let (_, gate) = admission(AdmissionConfig { anonymous_unknown_users, ..config(true) });
+        for name in ["", "factory"] {
+            let account = mqtt(&gate, Some(name), Some(name.as_bytes()), HERE).await.ok();
+            assert_eq!(account.as_deref(), anonymous_unknown_users.then(Account::anonymous).as_ref());
+        }
+        assert_eq!(mqtt(&gate, Some("user0"), Some(&b"wrong"[..]), HERE).await, Err(AuthError::Rejected));
+        assert_eq!(mqtt(&gate, Some("user0"), Some(&b"secret0"[..]), HERE).await.unwrap().username, "user0");
     }
 }

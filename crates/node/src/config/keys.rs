@@ -152,6 +152,7 @@ pub const KEYS: &[Key] = &[
 
     key("auth.anonymous", ValueKind::Boolean, "Whether clients without credentials are accepted. Loopback only, unless `auth.anonymous_outside_loopback` is set."),
     key("auth.anonymous_outside_loopback", ValueKind::Boolean, "Whether `auth.anonymous` is permitted with listeners outside loopback. Anonymous clients then get only what policies with the user name `${Anonymous}` allow, and no HTTP access."),
+    key("auth.anonymous_unknown_users", ValueKind::Boolean, "Whether `auth.anonymous` also accepts MQTT clients with an empty or unknown user name. They become anonymous clients."),
     key("auth.authenticators", AUTHENTICATORS, "Authenticators for MQTT clients, tried in this order; the first that recognizes the credentials decides. `scram` handles MQTT 5 clients that request it, regardless of its position. HTTP credentials are checked against users; a client certificate alone on https is checked by all authenticators."),
     key("auth.policy_default_effect", EFFECT, "The effect if no policy matches."),
     key("auth.filter_at_delivery", ValueKind::Boolean, "Whether to grant every non-shared subscription, and check the permission for each message instead. Use the same value on all nodes."),

@@ -306,6 +306,11 @@ impl Validator {
     }
 
     fn check_anonymous_access(&mut self, config: &Config) {
+        if config.auth.anonymous_unknown_users && !config.auth.anonymous {
+            self.add_error(
+                "auth.anonymous_unknown_users has no effect without auth.anonymous; set both to true, or neither",
+            );
+        }
         match (config.auth.anonymous, config.auth.anonymous_outside_loopback) {
             (true, true) => self.add_warning(format!(
                 "auth.anonymous_outside_loopback is set, so anyone who can reach an MQTT listener may do what the \

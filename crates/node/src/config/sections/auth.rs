@@ -15,6 +15,8 @@ pub struct AuthConfig {
     /// Whether `anonymous` is permitted with listeners outside loopback. Anonymous clients then need policies of their
     /// own.
     pub anonymous_outside_loopback: bool,
+    /// Whether an MQTT client with an empty or unknown user name is accepted as anonymous.
+    pub anonymous_unknown_users: bool,
     /// The authenticators, in the order in which they are tried.
     pub authenticators: Vec<Authenticator>,
     pub jwt: JwtConfig,
@@ -46,6 +48,7 @@ impl Default for AuthConfig {
         AuthConfig {
             anonymous: false,
             anonymous_outside_loopback: false,
+            anonymous_unknown_users: false,
             authenticators: vec![Authenticator::Users],
             jwt: JwtConfig::default(),
             jwks: JwksConfig::default(),

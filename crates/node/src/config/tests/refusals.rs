@@ -106,6 +106,7 @@ fn anonymous_access_outside_loopback_needs_both_keys_and_a_user() {
     let open = "[listeners]\nmqtt = \"0.0.0.0:9999\"\n[auth]\nanonymous = true\nanonymous_outside_loopback = true";
     load(&format!("{open}{USER}"), &[]).unwrap();
     only(open, &[], "no user is configured");
+    only("[auth]\nanonymous_unknown_users = true", &[], "has no effect without auth.anonymous");
     only("[auth]\nanonymous_outside_loopback = true", &[], "has no effect without auth.anonymous");
 }
 

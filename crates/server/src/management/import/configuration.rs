@@ -14,8 +14,10 @@ use toml::{Table, Value};
 /// The translated configuration has no secrets, and the node's user must be able to read it.
 const NEW_FILE_MODE: u32 = 0o644;
 /// Keys that a merge removes unless the import sets them, because they would admit clients that Mosquitto rejects.
-const REPLACED_KEYS: [(&str, &[&str]); 2] =
-    [("listeners", &["mqtts", "ws", "wss"]), ("auth", &["anonymous", "anonymous_outside_loopback"])];
+const REPLACED_KEYS: [(&str, &[&str]); 2] = [
+    ("listeners", &["mqtts", "ws", "wss"]),
+    ("auth", &["anonymous", "anonymous_outside_loopback", "anonymous_unknown_users"]),
+];
 
 pub(super) fn write(path: &Path, translated: &str, replace: bool) -> Result<(), Failure> {
     let name = path.display();
