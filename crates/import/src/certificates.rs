@@ -2,7 +2,7 @@
 
 use crate::users::{column, report_unused_columns, rows};
 use crate::{Files, Location, Report, TextFile};
-use rollcall_text_files::{Pem, Table};
+use rollcall_text_files::{Pem, Table, spreadsheet_artifact};
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -39,6 +39,9 @@ pub fn read(files: &dyn Files, path: &Path, report: &mut Report) -> Result<Vec<C
 }
 
 fn registration(files: &dyn Files, path: &Path, client_id: &str, state: &str) -> Result<Value, String> {
+    if let Some(problem) = spreadsheet_artifact(client_id) {
+        return Err(format!("the client id {client_id:?} {problem}"));
+    }
     let state = if state.is_empty() { "ACTIVE".to_owned() } else { state.to_ascii_uppercase() };
     if !["ACTIVE", "INACTIVE", "REVOKED"].contains(&state.as_str()) {
         return Err("the state must be active, inactive or revoked".to_owned());

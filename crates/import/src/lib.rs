@@ -9,6 +9,7 @@
 pub mod certificates;
 pub mod emqx;
 mod files;
+mod hashes;
 pub mod mosquitto;
 mod plan;
 mod policies;

@@ -1,9 +1,9 @@
 //! The users of an import, and CSV lists of users.
 
-use crate::{Files, Location, Plan, Report, TextFile};
+use crate::{Files, Location, Plan, Report, TextFile, hashes};
 use rollcall_cluster::{Role, User};
 use rollcall_passwords::ForeignHash;
-use rollcall_text_files::{Table, column_key};
+use rollcall_text_files::{Table, column_key, spreadsheet_artifact};
 use std::{collections::HashMap, path::Path};
 
 pub(crate) const NAME_COLUMNS: &[&str] = &["username", "user", "userid", "login", "name"];
@@ -23,6 +23,12 @@ pub struct NewUser {
     pub credential: Credential,
 }
 
+impl NewUser {
+    fn clear_password(&self) -> Option<&str> {
+        if let Credential::Clear(password) = &self.credential { Some(password.as_str()) } else { None }
+    }
+}
+
 /// Removes and reports invalid and ambiguous users. Fails if no user is left.
 pub(crate) fn accept(candidates: Vec<NewUser>, file: &TextFile, report: &mut Report) -> Result<Vec<NewUser>, String> {
     let mut users: Vec<Option<NewUser>> = Vec::new();
@@ -33,6 +39,8 @@ pub(crate) fn accept(candidates: Vec<NewUser>, file: &TextFile, report: &mut Rep
             report.skipped(&user.at, error.to_string());
         } else if user.credential == Credential::Clear(String::new()) {
             report.skipped(&user.at, "the password is empty");
+        } else if user.clear_password().is_some_and(hashes::has_scheme) {
+            report.skipped(&user.at, "the password is a hash, not clear text; import it as a password_hash");
         } else if let Some(&index) = index_of_name.get(&user.name) {
             if users[index].as_ref().is_some_and(|first| first.credential == user.credential) {
                 continue;
@@ -52,8 +60,29 @@ pub(crate) fn accept(candidates: Vec<NewUser>, file: &TextFile, report: &mut Rep
         let cause = first.map(|finding| format!("; {}: {}", finding.at, finding.reason)).unwrap_or_default();
         return Err(format!("{whole} contains no user that can be imported{cause}"));
     }
+    report_suspicious_values(&users, report);
+    hashes::report_salt_encoding(&file.text, &file.whole(), report);
     hash_many_clear_passwords(&mut users, file, report);
     Ok(users)
+}
+
+fn report_suspicious_values(users: &[NewUser], report: &mut Report) {
+    for user in users {
+        if let Some(problem) = spreadsheet_artifact(&user.name) {
+            report.differs(&user.at, format!("the user name {:?} {problem}", user.name));
+        } else if user.clear_password().and_then(spreadsheet_artifact).is_some() {
+            report.differs(&user.at, "a spreadsheet may have changed the password; format the column as text");
+        }
+    }
+    let mut digests = users.iter().filter(|user| user.clear_password().is_some_and(hashes::is_hex_digest));
+    if let Some(first) = digests.next() {
+        let reason = format!(
+            "this password and {} more look like hexadecimal hashes, but are imported as clear text; import hashes \
+             from a column password_hash with `rollcall import emqx --algorithm`",
+            digests.count()
+        );
+        report.differs(&first.at, reason);
+    }
 }
 
 fn hash_many_clear_passwords(users: &mut [NewUser], file: &TextFile, report: &mut Report) {
@@ -113,7 +142,7 @@ pub fn plan(files: &dyn Files, path: &Path) -> Result<Plan, String> {
         let cell = |column: Option<usize>| column.map_or("", |index| cells[index].as_str());
         let credential = match (cell(password), cell(hash)) {
             (password, "") => Ok(Credential::Clear(password.to_owned())),
-            ("", hash) => ForeignHash::parse(hash).map(Credential::Hash).map_err(|error| error.to_string()),
+            ("", hash) => hashes::parse(hash).map(Credential::Hash),
             _ => Err("the row has both a password and a hash; keep one".to_owned()),
         };
         match credential {
@@ -161,6 +190,16 @@ mod tests {
         let lines: Vec<_> = plan.report.findings().iter().filter_map(|finding| finding.at.line).collect();
         assert_eq!(lines, [1, 3, 4, 5, 6]);
         assert!(!findings(&plan).contains("hunter"));
+    }
+
+    #[test]
+    fn a_hash_is_no_password_and_suspicious_cells_are_reported() {
+        let hex = "ab".repeat(16);
+        let rows = format!("a,$2b$10${hex}\nb,{hex}\n8.6E+14,x\nc,1.2E+11\n02:00:01,$a$b$c\n");
+        let plan = import(&format!("username,password\n{rows}")).unwrap();
+        assert_eq!(names(&plan), ["b", "8.6E+14", "c", "02:00:01"]);
+        let lines: Vec<_> = plan.report.findings().iter().filter_map(|finding| finding.at.line).collect();
+        assert_eq!(lines, [2, 3, 4, 5]);
     }
 
     #[test]

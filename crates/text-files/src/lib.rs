@@ -8,11 +8,13 @@
 mod lines;
 mod pem;
 mod secret;
+mod spreadsheet;
 mod table;
 mod text;
 
 pub use lines::lines;
 pub use pem::{Pem, PemError};
 pub use secret::read_secret_file;
+pub use spreadsheet::spreadsheet_artifact;
 pub use table::{Table, column_key};
 pub use text::{TextDecodeError, decode_text};

@@ -58,6 +58,11 @@ pub(super) fn read(
 fn credential(record: &Record, algorithm: Algorithm) -> Result<Credential, String> {
     let (hash, salt) = (record.hash.as_str(), record.salt.as_str());
     let parsed = match algorithm {
+        Algorithm::Salted(digest, position)
+            if hash.is_empty() && ForeignHash::salted_digest(digest, position, &[], &record.password).is_ok() =>
+        {
+            return Err("the password looks like a hash; name its column password_hash, or omit --algorithm".to_owned());
+        }
         _ if hash.is_empty() => return Ok(Credential::Clear(record.password.clone())),
         Algorithm::Plain(position) => {
             let password = match position {
@@ -109,12 +114,13 @@ fn is_true(text: &str) -> bool {
 fn read_csv(file: &TextFile, report: &mut Report) -> Result<Vec<Record>, String> {
     let no_header =
         || format!("{}: found no header with the columns user_id, password_hash, salt and is_superuser", file.whole());
-    let table = Table::find(&file.text, NAME_COLUMNS).ok_or_else(no_header)?;
+    let mut table = Table::find(&file.text, NAME_COLUMNS).ok_or_else(no_header)?;
     let [password, hash, salt, superuser] =
         ["password", "passwordhash", "salt", "issuperuser"].map(|key| column(&table, &[key]));
     let name = column(&table, NAME_COLUMNS).filter(|_| password.or(hash).is_some()).ok_or_else(no_header)?;
     // In a table of an external database, a column `password` next to a salt holds the hash.
     let (password, hash) = if hash.is_none() && salt.is_some() { (None, password) } else { (password, hash) };
+    table.exact_column = password;
     report_unused_columns(&table, &[Some(name), password, hash, salt, superuser], file, report);
     let record = |(at, cells): (Location, Vec<String>)| {
         let cell = |column: Option<usize>| column.map(|index| cells[index].clone()).unwrap_or_default();

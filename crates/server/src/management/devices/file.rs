@@ -2,7 +2,7 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rollcall_node::identities::{DeviceKey, validate_properties};
-use rollcall_text_files::{Table, column_key};
+use rollcall_text_files::{Table, column_key, spreadsheet_artifact};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
@@ -156,6 +156,10 @@ fn parse_row(number: usize, columns: &[Column], cells: Vec<String>) -> Result<(u
             },
         }
     }
+    if let Some(problem) = spreadsheet_artifact(&line.client_id) {
+        let id = &line.client_id;
+        return Err(format!("line {number}: the client id {id:?} {problem}, or use JSON Lines if the id is correct"));
+    }
     Ok((number, line))
 }
 
@@ -180,6 +184,14 @@ mod tests {
             Ok(body.clone())
         );
         assert_eq!(convert(&body.replace('\n', "\r\n")), Ok(body));
+    }
+
+    #[test]
+    fn a_rounded_id_and_a_row_of_totals_are_rejected_only_in_csv() {
+        let errors = convert("client_id,property.power\n8.61234E+14,2\npump,3\nTotal,5\n").unwrap_err();
+        let lines: Vec<_> = errors.iter().filter_map(|error| error.split(':').next()).collect();
+        assert_eq!(lines, ["line 2", "line 4"]);
+        assert!(convert(r#"{"client_id":"Total"}"#).is_ok());
     }
 
     #[test]
