@@ -6,7 +6,7 @@ use rollcall_cluster::{Action, Effect, POLICIES_MAX_FORMAT_7, Policy};
 /// The `username` of a policy for clients without credentials.
 pub(crate) const ANONYMOUS: &str = "${Anonymous}";
 pub(crate) const PUB_SUB: &[Action] = &[Action::Pub, Action::Sub];
-/// What a broker without an ACL allows. `#` alone does not cover `$SYS/`.
+/// `#` alone does not cover `$SYS/`.
 pub(crate) const ALL_TOPICS: [&str; 2] = ["#", "$SYS/#"];
 const RESOURCES_PER_POLICY_MAX: usize = 100;
 
@@ -90,6 +90,11 @@ pub(crate) fn resource(
     let wider = wider.unwrap_or_else(|| "#".to_owned());
     report.differs(at, format!("{cause}, so all of {wider} is denied"));
     Some(wider)
+}
+
+/// Reports a rule that grants access to a name without an imported user.
+pub(crate) fn report_missing_user(name: &str, at: &Location, report: &mut Report) {
+    report.differs(at, format!("the user {name:?} is not imported, but any later user of that name gets these rights"));
 }
 
 /// Collects policies in evaluation order.

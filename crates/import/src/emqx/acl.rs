@@ -1,23 +1,33 @@
 //! Translates the rules of EMQX's `acl.conf` into policies. In both, the first match decides.
 
 use super::terms::{self, Term};
-use crate::policies::{PUB_SUB, PolicyList, Variables, is_literal, policy, resource};
+use crate::policies::{PUB_SUB, PolicyList, Variables, is_literal, policy, report_missing_user, resource};
 use crate::{Location, Report, TextFile};
 use rollcall_cluster::{Action, Effect, Policy, RetainCondition};
+use std::collections::BTreeSet;
 
 const VARIABLES: Variables = &[("${username}", "${Username}"), ("${clientid}", "${ClientId}")];
 /// The most policies that the `and` and `or` conditions of one rule may expand to.
 const ALTERNATIVES_MAX: usize = 1000;
+const NO_DOLLAR_TOPICS: &str = "does not cover topics that start with $, such as $aws/#; add a rule that names them";
 
 pub(super) fn translate(
     file: &TextFile,
     allow_unmatched: bool,
+    users: &BTreeSet<&str>,
     list: &mut PolicyList,
     report: &mut Report,
 ) -> Result<(), String> {
     let mut has_catch_all = false;
     let all = Term::Atom("all".to_owned());
-    for (at, term) in terms::parse(file)? {
+    let rules = terms::parse(file)?;
+    if rules.is_empty() {
+        if !allow_unmatched {
+            return Err(format!("{} contains no rule, so every topic would be denied; check the file", file.whole()));
+        }
+        report.differs(&file.whole(), "the file contains no rule, so --no-match allow permits every topic");
+    }
+    for (at, term) in rules {
         let malformed = || format!("{at}: expected {{allow | deny, Who, Action, Topics}} or {{allow | deny, all}}");
         let Term::Tuple(items) = &term else { return Err(malformed()) };
         let (permission, who, action, topics) = match items.as_slice() {
@@ -31,10 +41,18 @@ pub(super) fn translate(
             _ => return Err(malformed()),
         };
         has_catch_all |= [who, action, topics] == [&all; 3];
-        Rule { at, effect, report }.convert(who, action, topics).into_iter().for_each(|one| list.push(one));
+        let policies = Rule { at: at.clone(), effect, report }.convert(who, action, topics);
+        if effect == Effect::Allow && !users.is_empty() {
+            let named: BTreeSet<&str> = policies.iter().filter_map(|policy| policy.username.as_deref()).collect();
+            for name in named.into_iter().filter(|name| is_literal(name) && !users.contains(name)) {
+                report_missing_user(name, &at, report);
+            }
+        }
+        policies.into_iter().for_each(|one| list.push(one));
     }
     if allow_unmatched {
         list.push(policy(Effect::Allow, PUB_SUB, None, &[]));
+        report.differs(&file.whole(), format!("--no-match allow {NO_DOLLAR_TOPICS}"));
     } else if !has_catch_all {
         let reason =
             "requests that match no rule are denied; if authorization.no_match is allow, pass --no-match allow";
@@ -42,6 +60,8 @@ pub(super) fn translate(
     }
     let reason = "rules in EMQX's built-in database and other authorization sources are not imported; add their deny \
                   rules to this file";
+    report.differs(&file.whole(), reason);
+    let reason = "a client cannot connect without credentials, or with a will on a topic that it may not publish to";
     report.differs(&file.whole(), reason);
     Ok(())
 }
@@ -67,6 +87,9 @@ impl Rule<'_> {
             _ if topics.atom() == Some("all") => None,
             topic => Some(self.topic(topic).into_iter().collect()),
         };
+        if resources.is_none() && self.effect == Effect::Allow {
+            self.report.differs(&self.at, format!("the rule {NO_DOLLAR_TOPICS}"));
+        }
         let Some(resources) = resources else { return clients };
         if self.effect == Effect::Deny
             && base.actions.contains(&Action::Sub)
@@ -165,12 +188,12 @@ fn with_clients(base: &Policy, who: &Term) -> Option<Vec<Policy>> {
         Term::Text(address) if base.ip.is_none() => Some(Policy { ip: Some(address.clone()), ..base.clone() }),
         _ => None,
     };
-    let policies = match who.tagged()? {
+    let policies: Vec<Policy> = match who.tagged()? {
         ("user" | "username", name) if base.username.is_none() => {
-            vec![Policy { username: Some(name_pattern(name)?), ..base.clone() }]
+            name_patterns(name)?.into_iter().map(|name| Policy { username: Some(name), ..base.clone() }).collect()
         }
         ("client" | "clientid", name) if base.client_id.is_none() => {
-            vec![Policy { client_id: Some(name_pattern(name)?), ..base.clone() }]
+            name_patterns(name)?.into_iter().map(|name| Policy { client_id: Some(name), ..base.clone() }).collect()
         }
         ("ipaddr", address) => vec![with_address(address)?],
         ("ipaddrs", Term::List(addresses)) => addresses.iter().map(with_address).collect::<Option<_>>()?,
@@ -184,14 +207,11 @@ fn with_clients(base: &Policy, who: &Term) -> Option<Vec<Policy>> {
     (policies.len() <= ALTERNATIVES_MAX).then_some(policies)
 }
 
-/// Converts a name, or a regular expression that has only plain text, anchors and `.*`.
-fn name_pattern(name: &Term) -> Option<String> {
-    if let Term::Text(name) = name {
-        return is_literal(name).then(|| name.clone());
+/// Converts a name or a regular expression.
+fn name_patterns(name: &Term) -> Option<Vec<String>> {
+    match (name, name.tagged()) {
+        (Term::Text(name), _) => is_literal(name).then(|| vec![name.clone()]),
+        (_, Some(("re", Term::Text(expression)))) => super::names::patterns(expression),
+        _ => None,
     }
-    let Some(("re", Term::Text(expression))) = name.tagged() else { return None };
-    let (start, rest) = expression.strip_prefix('^').map_or(("*", expression.as_str()), |rest| ("", rest));
-    let (end, rest) = rest.strip_suffix('$').map_or(("*", rest), |rest| ("", rest));
-    let is_plain = |part: &str| part.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '_' | '/' | ':' | '@'));
-    rest.split(".*").all(is_plain).then(|| format!("{start}{}{end}", rest.replace(".*", "*")))
 }

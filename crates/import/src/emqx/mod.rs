@@ -1,6 +1,7 @@
 //! Imports the users of EMQX's built-in database, and its `acl.conf`.
 
 mod acl;
+mod names;
 mod terms;
 #[cfg(test)]
 mod tests;
@@ -11,7 +12,7 @@ pub use rollcall_passwords::{Digest, SaltPosition};
 use crate::policies::{ALL_TOPICS, PUB_SUB, PolicyList, is_literal, policy};
 use crate::{Files, Plan, TextFile};
 use rollcall_cluster::{Action, Effect};
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
 const POLICY_PREFIX: &str = "emqx-";
 pub(crate) const ARCHIVE_HINT: &str = "this is a compressed archive. An EMQX 5 export stores its users in Erlang's \
@@ -67,7 +68,8 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
         }
     }
     if let Some(file) = acl {
-        acl::translate(&file, input.allow_unmatched, &mut list, &mut plan.report)?;
+        let imported: BTreeSet<&str> = plan.users.iter().map(|user| user.name.as_str()).collect();
+        acl::translate(&file, input.allow_unmatched, &imported, &mut list, &mut plan.report)?;
         plan.policies = Some(list.finish(POLICY_PREFIX, file.whole(), &mut plan.report)?);
     }
     Ok(plan)

@@ -104,3 +104,24 @@ fn missing_or_wrong_hash_settings_stop_the_import() {
     let error = import_users(&csv, Some(SaltPosition::Prefix)).err().unwrap();
     assert!(error.ends_with("--algorithm sha256 --salt-position suffix") && !error.contains("secret"), "{error}");
 }
+
+#[test]
+fn a_list_of_names_keeps_its_access_and_a_name_without_a_user_is_reported() {
+    let acl = "{allow, {username, {re, \"^(a|b)$\"}}, subscribe, [\"plant/#\"]}.\n{allow, {user, \"a\"}}.";
+    let input = Input { users: Some(Path::new("users")), acl: Some(Path::new("acl")), ..Input::default() };
+    let plan = plan(&MemoryFiles(&[("users", "user_id,password\na,x\n"), ("acl", acl)]), &input).unwrap();
+    assert_decisions(&plan, &[("a", Sub, "plant/#", true), ("b", Sub, "plant/#", true), ("ab", Sub, "plant/#", false)]);
+    assert!(findings(&plan).contains("acl:1: differs: the user \"b\" is not imported"));
+    assert!(findings(&plan).contains("acl:2: differs: the rule does not cover topics that start with $"));
+}
+
+#[test]
+fn a_file_without_rules_stops_the_import() {
+    assert!(import_acl("%% nothing\n").err().unwrap().contains("no rule"));
+}
+
+#[test]
+fn a_digest_in_the_password_column_does_not_become_a_password() {
+    let plan = import_users(&format!("user_id,password\na,secret\nb,{HASH}\n"), Some(SaltPosition::None)).unwrap();
+    assert_eq!(names(&plan), ["a"]);
+}

@@ -5,13 +5,16 @@
 
 use crate::files::{first_word, lookalike_hint};
 use crate::policies::{
-    ANONYMOUS, PUB_SUB, PolicyList, Variables, is_literal, is_valid_filter, policy, resource, widen_name,
+    ANONYMOUS, PUB_SUB, PolicyList, Variables, is_literal, is_valid_filter, policy, report_missing_user, resource,
+    widen_name,
 };
 use crate::{Location, Plan, Report, TextFile};
 use rollcall_cluster::{Action, Effect, Policy, USERNAME_BYTES_MAX};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 const PATTERN_VARIABLES: Variables = &[("%u", "${Username}"), ("%c", "${ClientId}")];
+/// Matches a user name or client id that would span topic levels.
+const WITH_SLASH: &str = "*/*";
 /// How many user names a finding lists.
 const NAMES_LISTED_MAX: usize = 20;
 
@@ -30,12 +33,39 @@ struct Entry<'a> {
     filter: &'a str,
 }
 
+impl Entry<'_> {
+    /// A leading wildcard matches `$` topics in a deny policy, but not in Mosquitto.
+    fn denies_dollar_topics(&self) -> bool {
+        self.access == Access::Deny && self.filter.starts_with(['+', '#'])
+    }
+
+    fn allows_dollar_topics(&self) -> bool {
+        self.access != Access::Deny && self.filter.starts_with('$')
+    }
+
+    /// Deny comes first, except where it would hide `$` topics that Mosquitto allows.
+    fn rank(&self) -> u8 {
+        match self.access {
+            Access::Deny if !self.denies_dollar_topics() => 0,
+            _ if self.allows_dollar_topics() => 1,
+            Access::Deny => 2,
+            _ => 3,
+        }
+    }
+}
+
 #[derive(Default)]
 struct Acl<'a> {
     anonymous: Vec<Entry<'a>>,
     /// The location of each user's first `user` line, and the entries of all its blocks.
     users: BTreeMap<&'a str, (Location, Vec<Entry<'a>>)>,
     patterns: Vec<Entry<'a>>,
+}
+
+impl<'a> Acl<'a> {
+    fn topic_lines(&self) -> impl Iterator<Item = &Entry<'a>> {
+        self.anonymous.iter().chain(self.users.values().flat_map(|(_, entries)| entries))
+    }
 }
 
 /// A malformed line is an error, as in Mosquitto: it may have been meant to deny, or to begin another user's block.
@@ -86,6 +116,14 @@ pub(super) fn translate(
     plan: &mut Plan,
 ) -> Result<(), String> {
     let acl = parse(file)?;
+    if acl.patterns.is_empty() && acl.topic_lines().next().is_none() {
+        return Err(format!(
+            "{} contains no rule, so every topic would be denied; add topic or pattern lines",
+            file.whole()
+        ));
+    }
+    report_missing_users(&acl, plan);
+    report_dollar_topics(&acl, &mut plan.report);
     list.deny_point_to_point(&file.whole(), &mut plan.report);
     if anonymous {
         convert(&acl.anonymous, Some(ANONYMOUS), &[], &mut plan.report).into_iter().for_each(|one| list.push(one));
@@ -132,19 +170,70 @@ fn push_patterns(patterns: &[Entry<'_>], anonymous: bool, list: &mut PolicyList,
         list.push(policy(Effect::Deny, PUB_SUB, Some(wildcard), &[]));
         list.push(Policy { client_id: Some(wildcard.to_owned()), ..policy(Effect::Deny, PUB_SUB, None, &[]) });
     }
+    for entry in patterns.iter().filter(|entry| entry.access != Access::Deny) {
+        if entry.filter.contains("%u") || entry.filter.contains("%c") {
+            let reason = "as in Mosquitto 2.1, the line grants nothing if the value of %u or %c contains a slash; \
+                          Mosquitto 2.0 lets such a client reach the topics of another";
+            report.differs(&entry.at, reason);
+        }
+    }
     let policies = convert(patterns, None, PATTERN_VARIABLES, report);
-    let for_anonymous = policies
-        .iter()
-        .filter(|policy| anonymous && policy.effect == Effect::Allow)
-        .filter(|policy| !policy.resources.iter().any(|resource| resource.contains("${Username}")))
-        .map(|policy| Policy { username: Some(ANONYMOUS.to_owned()), ..policy.clone() });
-    policies.iter().cloned().chain(for_anonymous).for_each(|one| list.push(one));
+    let kind = |policy: &Policy| {
+        let has = |variable: &str| policy.resources.iter().any(|resource| resource.contains(variable));
+        (policy.effect == Effect::Allow, has("${Username}"), has("${ClientId}"))
+    };
+    // Similar policies stay adjacent, so that the list merges them.
+    for group in policies.chunk_by(|one, other| kind(one) == kind(other)) {
+        let (allows, has_username, has_client_id) = kind(&group[0]);
+        let mut push_group = |change: fn(Policy) -> Policy| group.iter().for_each(|one| list.push(change(one.clone())));
+        if allows && has_username {
+            push_group(|one| Policy { effect: Effect::Deny, username: Some(WITH_SLASH.to_owned()), ..one });
+        }
+        if allows && has_client_id {
+            push_group(|one| Policy { effect: Effect::Deny, client_id: Some(WITH_SLASH.to_owned()), ..one });
+        }
+        push_group(std::convert::identity);
+        if allows && anonymous && !has_username {
+            push_group(|one| Policy { username: Some(ANONYMOUS.to_owned()), ..one });
+        }
+    }
+}
+
+/// Allows what a broker without an ACL file allows.
+pub(super) fn allow_all(clients: &[Option<&str>], at: &Location, list: &mut PolicyList, report: &mut Report) {
+    list.push(policy(Effect::Deny, PUB_SUB, None, &["$events/#"]));
+    for username in clients {
+        list.push(policy(Effect::Allow, PUB_SUB, *username, &["#", "$*"]));
+    }
+    let reason = "$events/# is denied, because it carries the events of all clients; a policy that allows it must come \
+                  before the imported ones";
+    report.differs(at, reason);
+    report.differs(at, "a message to +/p2p/+/# goes only to the client that the topic names, not to subscribers");
+}
+
+fn report_missing_users(acl: &Acl<'_>, plan: &mut Plan) {
+    let imported: HashSet<&str> = plan.users.iter().map(|user| user.name.as_str()).collect();
+    for (name, (at, entries)) in &acl.users {
+        let grants = is_literal(name) && entries.iter().any(|entry| entry.access != Access::Deny);
+        if grants && !imported.is_empty() && !imported.contains(name) {
+            report_missing_user(name, at, &mut plan.report);
+        }
+    }
+}
+
+fn report_dollar_topics(acl: &Acl<'_>, report: &mut Report) {
+    if acl.patterns.iter().any(Entry::allows_dollar_topics) {
+        for entry in acl.topic_lines().filter(|entry| entry.denies_dollar_topics()) {
+            report.differs(&entry.at, "the line also denies topics that start with $, which a pattern line allows");
+        }
+    }
 }
 
 /// Returns one policy per entry, in evaluation order.
 fn convert(entries: &[Entry<'_>], username: Option<&str>, variables: Variables, report: &mut Report) -> Vec<Policy> {
     let mut sorted: Vec<&Entry<'_>> = entries.iter().collect();
-    sorted.sort_by_key(|entry| entry.access);
+    // Lines with placeholders come last, because each is preceded by a deny policy for values with a slash.
+    sorted.sort_by_key(|entry| (entry.rank(), entry.filter.contains("%c"), entry.filter.contains("%u"), entry.access));
     let convert_entry = |entry: &Entry<'_>| {
         let (effect, actions) = match entry.access {
             Access::Deny => (Effect::Deny, PUB_SUB),

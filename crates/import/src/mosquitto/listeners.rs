@@ -24,7 +24,10 @@ pub(super) struct Listeners<'a> {
 
 pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) -> Listeners<'a> {
     let (mut addresses, mut imported, mut tls) = (BTreeMap::new(), Vec::<&Block>::new(), None);
-    for listener in &config.listeners {
+    // Of two listeners that conflict, the one that devices can reach is kept.
+    let mut by_priority: Vec<&Block> = config.listeners.iter().collect();
+    by_priority.sort_by_key(|listener| check(listener).is_ok_and(|address| address.ip().is_loopback()));
+    for listener in by_priority {
         let settings = &listener.settings;
         let has_tls = settings.get("certfile").is_some();
         let transport = match (settings.value("protocol") == Some("websockets"), has_tls) {
@@ -39,7 +42,7 @@ pub(super) fn translate<'a>(config: &'a MosquittoConfig, report: &mut Report) ->
                 Err(format!("a node has only one {transport} listener"))
             } else if let Some(key) = imported.first().and_then(|first| difference(&first.settings, settings, &access))
             {
-                Err(format!("its {key} differs from the first listener's, and all listeners share access rules"))
+                Err(format!("its {key} differs from an imported listener's, and all listeners share access rules"))
             } else if let Some(key) = tls.filter(|_| has_tls).and_then(|first| difference(first, settings, TLS_KEYS)) {
                 Err(format!("its {key} differs from that of the first TLS listener"))
             } else {

@@ -1,5 +1,7 @@
 //! Imports Mosquitto's configuration, password file and ACL file.
 
+#[cfg(test)]
+mod access_tests;
 mod acl;
 mod bridges;
 mod config;
@@ -11,13 +13,14 @@ mod tests;
 
 pub use bridges::{is_bridge_resource, is_earlier_import};
 
-use crate::policies::{ALL_TOPICS, ANONYMOUS, PUB_SUB, PolicyList, is_literal, policy};
+use crate::policies::{ANONYMOUS, PolicyList, is_literal, policy};
 use crate::{Files, Plan, TextFile};
 use config::{MosquittoConfig, Section};
 use rollcall_cluster::{Action, Effect, Policy};
 use std::path::Path;
 
 const POLICY_PREFIX: &str = "mosquitto-";
+const PLUGIN_KEYS: [&str; 3] = ["plugin", "auth_plugin", "global_plugin"];
 
 /// The files to import. `passwords` and `acl` replace the ones that the configuration names.
 #[derive(Default)]
@@ -38,13 +41,17 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
     if let Some(config) = &config {
         let listeners = listeners::translate(config, &mut plan.report);
         (security, anonymous) = (listeners.security.clone(), listeners.anonymous);
-        plan.configuration = Some(settings::render(config, &listeners, &mut plan.report)?);
+        let any_name = anonymous && ignores_user_names(&security, input);
+        if input.passwords.is_none() && security.get("password_file").is_none() {
+            plan.report.differs(&config.at, logins_without_passwords(&security, anonymous, any_name));
+        }
+        plan.configuration = Some(settings::render(config, &listeners, any_name, &mut plan.report)?);
         plan.bridges_from = Some(config.at.clone());
         for bridge in &config.bridges {
             bridges::translate(files, bridge, &mut plan);
         }
     }
-    if let Some(plugin) = ["plugin", "auth_plugin", "global_plugin"].iter().find_map(|key| security.get(key)) {
+    if let Some(plugin) = PLUGIN_KEYS.iter().find_map(|key| security.get(key)) {
         if input.acl.is_none() {
             return Err(format!(
                 "{}: a plugin may restrict access, and its rules cannot be imported; pass the rules as an ACL file \
@@ -52,7 +59,7 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
                 plugin.at
             ));
         }
-        plan.report.skipped(&plugin.at, "plugins are not supported; the ACL file alone decides access");
+        plan.report.skipped(&plugin.at, "plugins are not supported; only the given files decide logins and access");
     }
     let read = |given: Option<&Path>, key: &str, flag: &str| match (given, security.get(key)) {
         (Some(path), _) => TextFile::read(files, path).map(Some),
@@ -65,10 +72,6 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
     let acl = read(input.acl, "acl_file", "--acl")?;
     if let Some(file) = &passwords {
         plan.users = passwords::read(file, input.clear_passwords, &mut plan.report)?;
-    } else if let Some(config) = config.as_ref().filter(|_| anonymous) {
-        let reason =
-            "without password_file, Mosquitto accepts any user name; Rollcall rejects names that it does not know";
-        plan.report.differs(&config.at, reason);
     }
     let Some(at) = acl.as_ref().map(TextFile::whole).or(config.map(|config| config.at)) else { return Ok(plan) };
 
@@ -80,10 +83,33 @@ pub fn plan(files: &dyn Files, input: &Input<'_>) -> Result<Plan, String> {
     }
     match &acl {
         Some(file) => acl::translate(file, anonymous, &mut list, &mut plan)?,
-        None => clients.iter().for_each(|username| list.push(policy(Effect::Allow, PUB_SUB, *username, &ALL_TOPICS))),
+        None => acl::allow_all(clients, &at, &mut list, &mut plan.report),
     }
     plan.policies = Some(list.finish(POLICY_PREFIX, at, &mut plan.report)?);
     Ok(plan)
+}
+
+/// Returns true if nothing in Mosquitto depends on a client's user name.
+fn ignores_user_names(security: &Section, input: &Input<'_>) -> bool {
+    input.passwords.or(input.acl).is_none()
+        && ["password_file", "acl_file"].iter().chain(&PLUGIN_KEYS).all(|key| security.get(key).is_none())
+        && !security.is_true("use_username_as_clientid")
+}
+
+/// Describes who can log in after an import without a password file.
+fn logins_without_passwords(security: &Section, anonymous: bool, any_name: bool) -> &'static str {
+    if any_name {
+        "a client with an unknown user name is anonymous, which needs auth.anonymous_unknown_users from the translated \
+         configuration; the name of a stored user, such as admin, needs its password"
+    } else if anonymous {
+        "without password_file, Mosquitto accepts any user name; Rollcall rejects names that it does not know, so \
+         create these users"
+    } else if security.is_true("use_identity_as_username") {
+        "no user is imported, so only clients with a certificate can log in"
+    } else {
+        "no user is imported and anonymous clients are rejected; pass --passwords, or add `allow_anonymous true`, \
+         which was the default before Mosquitto 2.0"
+    }
 }
 
 fn client_id_pattern(security: &Section) -> Result<Option<String>, String> {

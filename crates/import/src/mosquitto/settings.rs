@@ -17,6 +17,7 @@ const DAY_S: u64 = 24 * HOUR_S;
 pub(super) fn render(
     config: &MosquittoConfig,
     listeners: &Listeners<'_>,
+    accepts_any_name: bool,
     report: &mut Report,
 ) -> Result<String, String> {
     let mut lines = vec![
@@ -51,6 +52,12 @@ pub(super) fn render(
         // Also on loopback: without the second key, the policies for all users would apply to anonymous clients.
         lines.push("anonymous = true\nanonymous_outside_loopback = true".to_owned());
     }
+    if accepts_any_name {
+        lines.push("anonymous_unknown_users = true".to_owned());
+    }
+    let reason = "a client cannot take over the client id of another user (auth.bind_account), and topics, retained \
+                  messages and failed logins have lower limits; see \"Coming from Mosquitto\" in the manual";
+    report.differs(&config.at, reason);
     if let Some(setting) = listeners.security.get("use_identity_as_username").filter(|one| one.value == "true") {
         let reason = "of several common names in a certificate, the last is the user name; Mosquitto takes the first";
         report.differs(&setting.at, reason);

@@ -1,6 +1,7 @@
 //! Checks imported Mosquitto files against the policy engine. The expected decisions are those of Mosquitto 2.0.
 
 use super::*;
+use crate::policies::PUB_SUB;
 use crate::testing::{MemoryFiles, assert_decisions, findings, names};
 use rollcall_cluster::Action::{Connect, Pub, Sub};
 
