@@ -10,6 +10,9 @@ use rollcall_cluster::{RESOURCES_FORMAT, ResourceKey};
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 
+/// The first format whose nodes know `key_partitions` and `batch_requests`.
+const QUEUE_FIELDS_FORMAT: u8 = 8;
+
 pub struct SinkKind;
 
 impl ResourceKind for SinkKind {
@@ -49,6 +52,8 @@ impl ResourceKind for SinkKind {
     fn format_version(sink: &SinkSettings) -> u8 {
         match sink.compile().map(|sink| sink.target) {
             Ok(SinkTarget::Mqtt(mqtt)) if mqtt.has_bridge_fields() => BRIDGE_FORMAT,
+            Ok(SinkTarget::Kafka(kafka)) if kafka.key_partitions.is_some() => QUEUE_FIELDS_FORMAT,
+            Ok(SinkTarget::RocketMq(rocketmq)) if rocketmq.batch_requests => QUEUE_FIELDS_FORMAT,
             _ => RESOURCES_FORMAT,
         }
     }
