@@ -32,8 +32,6 @@ const CONNECTION_TESTS_MAX: usize = 4;
 pub struct IntegrationConfig {
     pub cluster_id: Arc<str>,
     pub secrets_dir: PathBuf,
-    /// The maximum size of all spools in the cluster together.
-    pub spool_bytes: u64,
     pub source_limits: SourceLimits,
 }
 

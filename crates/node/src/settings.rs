@@ -255,7 +255,6 @@ pub(crate) fn integration(config: &Config, cluster_id: &str) -> IntegrationConfi
     IntegrationConfig {
         cluster_id: cluster_id.into(),
         secrets_dir: config.integration.secrets_dir.clone(),
-        spool_bytes: config.integration.spool_bytes,
         source_limits: SourceLimits {
             payload_bytes_max,
             packet_bytes_max,

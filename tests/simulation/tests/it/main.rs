@@ -6,3 +6,4 @@ mod broken_rules;
 mod raft;
 mod seeds;
 mod sinks;
+mod sources;

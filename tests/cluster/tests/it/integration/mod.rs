@@ -2,6 +2,7 @@
 
 mod conformance;
 mod history;
+mod isolation;
 mod outages;
 mod proxy;
 mod publishers;
