@@ -1,6 +1,6 @@
 //! Access to the spools of one inbox group, during one term in which this node leads it.
 
-use crate::Integration;
+use crate::{Integration, bridge::SourceClients};
 use rollcall_connectors::Context;
 use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{Health, InboxMaintenance, Outcome, Query, Spool, SpoolChange, SpoolId, Spools};
@@ -18,6 +18,7 @@ const ERROR_BYTES_MAX: usize = 1_024;
 pub(crate) struct GroupLeader {
     pub(crate) node: Arc<Integration>,
     pub(crate) group: InboxGroup,
+    pub(crate) source_clients: Arc<SourceClients>,
     hosted: Arc<HostedInboxes>,
     term: u64,
 }
@@ -27,7 +28,7 @@ impl GroupLeader {
     pub(crate) fn of(node: &Arc<Integration>, group: InboxGroup) -> Option<Self> {
         let hosted = node.replication.groups().inbox_replica(group)?;
         let term = hosted.handle().leading_term().filter(|term| *term == hosted.replica().position().term)?;
-        Some(GroupLeader { node: node.clone(), group, hosted, term })
+        Some(GroupLeader { node: node.clone(), group, source_clients: Arc::default(), hosted, term })
     }
 
     pub(crate) fn is_current(&self) -> bool {

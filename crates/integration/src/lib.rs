@@ -10,6 +10,7 @@
 mod admin;
 mod alarms;
 mod backoff;
+mod bridge;
 mod clock;
 mod coverage;
 mod feed_records;

@@ -1,8 +1,8 @@
 //! Encodes and decodes the packets of a client, and hides the differences between MQTT 3.1.1 and MQTT 5.
 
 use bytes::{Bytes, BytesMut};
-use rollcall_contracts::integration::{MqttVersion, SinkRecord, SourceRecord};
-use rollcall_types::{MessageProperties, QoS, check_topic_name, is_disallowed_in_mqtt};
+use rollcall_contracts::integration::{MqttNotification, MqttVersion, SinkRecord, SourceRecord};
+use rollcall_types::{MessageProperties, QoS, check_topic_name, is_disallowed_in_mqtt, split_shared};
 use rumqttc::{
     mqttbytes::{QoS as QoS3, v4},
     v5::mqttbytes::{Error as Error5, QoS as QoS5, v5},
@@ -15,28 +15,21 @@ const RECEIVE_MAXIMUM: u16 = 1024;
 /// The largest Remaining Length (MQTT 5.0, 1.5.5).
 const PACKET_BYTES_MAX: usize = 268_435_455;
 const STRING_BYTES_MAX: usize = 65_535;
-const SUBSCRIBE_ID: u16 = 1;
 /// `MQTT` with its length, which the protocol level follows.
 const PROTOCOL_NAME_BYTES: usize = 6;
 /// Mosquitto and EMQX take a protocol level with this bit for a bridge.
 const BRIDGE_LEVEL_BIT: u8 = 0x80;
+const STATE_CONNECTED: &str = "1";
+const STATE_DISCONNECTED: &str = "0";
 
 pub(super) const CONNACK_BYTE: u8 = 0x20;
 pub(super) const PINGREQ: [u8; 2] = [0xC0, 0];
 
 pub(super) enum Incoming {
-    ConnAck {
-        code: u8,
-        session_present: bool,
-        limits: Limits,
-    },
+    ConnAck { code: u8, session_present: bool, limits: Limits },
     Publish(Box<Delivery>),
-    PubAck {
-        id: u16,
-        code: u8,
-    },
-    /// The body of the packet, which ends with one code per filter.
-    SubAck(Vec<u8>),
+    PubAck { id: u16, code: u8 },
+    SubAck { id: u16, code: u8 },
     PingResp,
     Disconnect(u8),
 }
@@ -80,17 +73,25 @@ pub(super) struct Connect {
     pub(super) session_expiry_s: Option<u32>,
     /// Only for MQTT 3.1.1.
     pub(super) is_bridge: bool,
+    pub(super) will: Option<MqttNotification>,
 }
 
 pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut) -> Result<(), String> {
-    let Connect { client_id, username, password, keep_alive_s: keep_alive, session_expiry_s, is_bridge } = connect;
+    let Connect { client_id, username, password, keep_alive_s: keep_alive, session_expiry_s, is_bridge, will } =
+        connect;
     if password.len() > STRING_BYTES_MAX {
         return Err(format!("the password is longer than {STRING_BYTES_MAX} bytes"));
     }
     let clean = session_expiry_s.is_none();
     if version == MqttVersion::V311 {
         let login = Some(v4::Login { username, password });
-        let packet = v4::Connect { keep_alive, clean_session: clean, login, ..v4::Connect::new(client_id) };
+        let last_will = will.map(|MqttNotification { topic, retain }| v4::LastWill {
+            topic,
+            message: STATE_DISCONNECTED.into(),
+            qos: QoS3::AtLeastOnce,
+            retain,
+        });
+        let packet = v4::Connect { keep_alive, clean_session: clean, login, last_will, ..v4::Connect::new(client_id) };
         let (start, packet) = (out.len(), v4::Packet::Connect(packet));
         write_3(&packet, PACKET_BYTES_MAX, out)?;
         if is_bridge {
@@ -106,24 +107,40 @@ pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut
         ..v5::ConnectProperties::new()
     });
     let packet = v5::Connect { keep_alive, client_id, clean_start: clean, properties };
-    write_5(&v5::Packet::Connect(packet, None, Some(v5::Login { username, password })), PACKET_BYTES_MAX, out)
+    let will = will.map(|MqttNotification { topic, retain }| v5::LastWill {
+        topic: topic.into(),
+        message: STATE_DISCONNECTED.into(),
+        qos: QoS5::AtLeastOnce,
+        retain,
+        properties: None,
+    });
+    write_5(&v5::Packet::Connect(packet, will, Some(v5::Login { username, password })), PACKET_BYTES_MAX, out)
 }
 
-pub(super) fn subscribe(version: MqttVersion, filters: &[String], out: &mut BytesMut) -> Result<(), String> {
-    let paths = filters.iter().cloned();
+/// A packet has one filter, because some brokers limit their number.
+pub(super) fn subscribe(
+    version: MqttVersion,
+    filter: &str,
+    pkid: u16,
+    is_bridge: bool,
+    out: &mut BytesMut,
+) -> Result<(), String> {
+    let path = filter.to_owned();
     if version == MqttVersion::V311 {
-        let filters = paths.map(|path| v4::SubscribeFilter { path, qos: QoS3::AtLeastOnce }).collect();
-        return write_3(&v4::Packet::Subscribe(v4::Subscribe { pkid: SUBSCRIBE_ID, filters }), PACKET_BYTES_MAX, out);
+        let filters = vec![v4::SubscribeFilter { path, qos: QoS3::AtLeastOnce }];
+        return write_3(&v4::Packet::Subscribe(v4::Subscribe { pkid, filters }), PACKET_BYTES_MAX, out);
     }
-    let filter = |path| v5::Filter {
+    let filters = vec![v5::Filter {
         path,
         qos: QoS5::AtLeastOnce,
-        nolocal: false,
+        nolocal: is_bridge && split_shared(filter).is_none(),
         preserve_retain: true,
-        retain_forward_rule: v5::RetainForwardRule::OnNewSubscribe,
-    };
-    let packet = v5::Subscribe { pkid: SUBSCRIBE_ID, filters: paths.map(filter).collect(), properties: None };
-    write_5(&v5::Packet::Subscribe(packet), PACKET_BYTES_MAX, out)
+        retain_forward_rule: match is_bridge {
+            true => v5::RetainForwardRule::OnEverySubscribe,
+            false => v5::RetainForwardRule::OnNewSubscribe,
+        },
+    }];
+    write_5(&v5::Packet::Subscribe(v5::Subscribe { pkid, filters, properties: None }), PACKET_BYTES_MAX, out)
 }
 
 /// A successful PUBACK is the same in both versions.
@@ -132,33 +149,65 @@ pub(super) fn puback(id: u16) -> [u8; 4] {
     [0x40, 2, high, low]
 }
 
-/// Writes nothing and returns the reason if the broker can never accept the record.
+/// A message for the broker.
+pub(super) struct Outgoing {
+    topic: String,
+    payload: Bytes,
+    retain: bool,
+    properties: Option<v5::PublishProperties>,
+}
+
+impl Outgoing {
+    pub(super) fn connected(MqttNotification { topic, retain }: MqttNotification) -> Self {
+        Outgoing { topic, payload: STATE_CONNECTED.into(), retain, properties: None }
+    }
+
+    /// Fails with the reason if the record can never be sent.
+    pub(super) fn of_record(
+        version: MqttVersion,
+        record: &SinkRecord,
+        topic: String,
+        retain: bool,
+        now_ms: u64,
+    ) -> Result<Self, String> {
+        check_topic_name(&topic).map_err(|error| error.to_string())?;
+        check_string("the topic name", &topic)?;
+        let message = &record.record.message;
+        let waited_s = u32::try_from(now_ms.saturating_sub(record.record.id.unix_ms()) / 1_000).unwrap_or(u32::MAX);
+        let remaining_s = match message.properties.expiry_s {
+            // An interval of 0 still allows an immediate delivery.
+            Some(expiry_s) if waited_s >= expiry_s.max(1) => {
+                return Err(format!("the message expired: it waited {waited_s} s, and its interval is {expiry_s} s"));
+            }
+            expiry_s => expiry_s.map(|expiry_s| expiry_s - waited_s),
+        };
+        let properties = (version == MqttVersion::V5).then(|| publish_properties(record, remaining_s)).transpose()?;
+        Ok(Outgoing { topic, payload: Bytes::copy_from_slice(&message.payload), retain, properties })
+    }
+}
+
+/// Writes nothing and returns the reason if the broker can never accept the message.
 pub(super) fn publish(
     version: MqttVersion,
-    record: &SinkRecord,
+    message: Outgoing,
     pkid: u16,
     limits: Limits,
     out: &mut BytesMut,
 ) -> Result<(), String> {
-    check_topic_name(&record.topic).map_err(|error| error.to_string())?;
-    check_string("the topic name", &record.topic)?;
-    let message = &record.record.message;
-    let (topic, payload) = (record.topic.clone(), Bytes::copy_from_slice(&message.payload));
-    let retain = message.retain && limits.supports_retain;
+    let Outgoing { topic, payload, retain, properties } = message;
+    let retain = retain && limits.supports_retain;
     if version == MqttVersion::V311 {
         let packet = v4::Publish { dup: false, qos: QoS3::AtLeastOnce, retain, topic, pkid, payload };
         return write_3(&v4::Packet::Publish(packet), limits.packet_bytes, out);
     }
     let qos = if limits.supports_qos_1 { QoS5::AtLeastOnce } else { QoS5::AtMostOnce };
-    let properties = Some(publish_properties(record)?);
     let packet = v5::Publish { dup: false, qos, retain, topic: topic.into(), pkid, payload, properties };
     write_5(&v5::Packet::Publish(packet), limits.packet_bytes, out)
 }
 
-fn publish_properties(record: &SinkRecord) -> Result<v5::PublishProperties, String> {
+fn publish_properties(record: &SinkRecord, expiry_s: Option<u32>) -> Result<v5::PublishProperties, String> {
     let message = &record.record.message;
-    let MessageProperties { utf8_payload, expiry_s, content_type, response_topic, correlation_data, .. } =
-        &message.properties;
+    let MessageProperties { utf8_payload, content_type, response_topic, correlation_data, .. } = &message.properties;
     let own = [
         ("rollcall-stream", record.stream.to_string()),
         ("rollcall-sequence", record.sequence.to_string()),
@@ -177,7 +226,7 @@ fn publish_properties(record: &SinkRecord) -> Result<v5::PublishProperties, Stri
     Ok(v5::PublishProperties {
         // A template may have replaced the payload that the flag described.
         payload_format_indicator: (*utf8_payload && str::from_utf8(&message.payload).is_ok()).then_some(1),
-        message_expiry_interval: *expiry_s,
+        message_expiry_interval: expiry_s,
         response_topic: response_topic.clone(),
         correlation_data: correlation_data.clone().map(Bytes::from),
         content_type: content_type.clone(),
@@ -228,7 +277,7 @@ pub(super) fn decode(version: MqttVersion, input: &mut BytesMut) -> Result<Optio
         (4, &[high, low, ref rest @ ..]) => {
             Incoming::PubAck { id: u16::from_be_bytes([high, low]), code: rest.first().copied().unwrap_or(0) }
         }
-        (9, body) => Incoming::SubAck(body.to_vec()),
+        (9, &[high, low, .., code]) => Incoming::SubAck { id: u16::from_be_bytes([high, low]), code },
         (13, _) => Incoming::PingResp,
         (14, body) => Incoming::Disconnect(body.first().copied().unwrap_or(0)),
         (kind, _) => return Err(format!("unexpected packet of type {kind}")),

@@ -1,10 +1,14 @@
 //! Connects to another MQTT broker: a sink that publishes to it, and a source that subscribes to it.
 
+mod client;
 mod codec;
 mod connection;
+mod loops;
 mod reason;
+mod shared;
 mod sink;
 mod source;
 
-pub use sink::sink;
-pub use source::source;
+pub use client::Client;
+pub use sink::{retained_sink, sink, sink_with_client};
+pub use source::{source, source_with_client};

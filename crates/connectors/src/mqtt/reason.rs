@@ -9,6 +9,11 @@ pub(super) fn blames_message(code: u8) -> bool {
     matches!(code, 0x81 | 0x90 | 0x95 | 0x99)
 }
 
+/// Returns true if a message may have caused a DISCONNECT with this code.
+pub(super) fn may_blame_message(code: u8) -> bool {
+    blames_message(code) || matches!(code, 0x80 | 0x82 | 0x83 | NOT_AUTHORIZED | 0x9A)
+}
+
 pub(super) fn describe(code: u8) -> String {
     let text = match code {
         0x00 => "normal disconnection",
@@ -32,6 +37,7 @@ pub(super) fn describe(code: u8) -> String {
         0x97 => "quota exceeded",
         0x98 => "administrative action",
         0x99 => "payload format invalid",
+        0x9A => "retain not supported; set clear_retain",
         0x9C | 0x9D => "use another server; check url",
         0x9E => "shared subscriptions not supported",
         0x9F => "connection rate exceeded",

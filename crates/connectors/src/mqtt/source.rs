@@ -1,26 +1,30 @@
 //! Receives messages from another broker through a persistent session.
 
 use super::{
-    codec::{self, Delivery, Incoming},
-    connection::Connection,
+    client::Client,
+    codec::{self, Delivery},
+    connection::Peer,
     reason,
+    shared::{SharedConnection, State},
 };
 use crate::context::Context;
 use async_trait::async_trait;
-use futures_util::FutureExt as _;
 use rollcall_contracts::integration::{
-    ConnectorError, MqttSourceSettings, MqttVersion, Source, SourceRecord, VIA_PROPERTY,
+    ConnectorError, MqttSourceSettings, MqttVersion, Source, SourceRecord, SourceReport, VIA_PROPERTY,
 };
 use rollcall_types::split_shared;
-use std::time::Duration;
-use tokio::{
-    sync::oneshot,
-    task::JoinSet,
-    time::{Instant, timeout_at},
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+    time::Duration,
 };
+use tokio::time::Instant;
 
 /// How long `receive` waits for a message before it tests the connection and returns an empty batch.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a refused filter is subscribed again.
+const RESUBSCRIBE_INTERVAL: Duration = Duration::from_secs(10);
 const BATCH_RECORDS_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A broker has no more packet ids than this.
@@ -28,157 +32,107 @@ const UNACKNOWLEDGED_MAX: usize = u16::MAX as usize;
 
 #[must_use]
 pub fn source(settings: &MqttSourceSettings, context: Context) -> Box<dyn Source> {
-    let default_id = || format!("rollcall-{}-{}-source", context.cluster_id, context.name);
+    source_with_client(settings, Client::for_source(settings, context))
+}
+
+#[must_use]
+pub fn source_with_client(settings: &MqttSourceSettings, client: Arc<Client>) -> Box<dyn Source> {
     Box::new(MqttSource {
         settings: settings.clone(),
-        client_id: settings.client_id.clone().unwrap_or_else(default_id),
-        echo_prefix: format!("{}/", context.cluster_id),
-        context,
-        parked: None,
-        is_subscribed: false,
+        echo_prefix: format!("{}/", client.context.cluster_id),
+        client,
+        connection: None,
+        subscribing: BTreeSet::new(),
+        refused: BTreeMap::new(),
+        resubscribe_at: Instant::now(),
         unacknowledged: Vec::new(),
     })
 }
 
 struct MqttSource {
     settings: MqttSourceSettings,
-    context: Context,
-    client_id: String,
+    client: Arc<Client>,
     echo_prefix: String,
-    parked: Option<Parked>,
-    is_subscribed: bool,
+    connection: Option<Arc<SharedConnection>>,
+    /// The filters that wait for SUBACK. A filter's packet id is its position, from 1.
+    subscribing: BTreeSet<u16>,
+    refused: BTreeMap<u16, ConnectorError>,
+    resubscribe_at: Instant,
     /// Packet ids, in the order of arrival, which is the order that PUBACKs must have.
     unacknowledged: Vec<u16>,
 }
 
-/// A task that owns the connection between two calls and keeps it alive. Dropping this aborts the task.
-struct Parked {
-    resume: oneshot::Sender<()>,
-    task: JoinSet<Result<Connection, ConnectorError>>,
-}
-
-impl Parked {
-    fn new(mut connection: Connection) -> Self {
-        let (resume, resumed) = oneshot::channel();
-        let mut task = JoinSet::new();
-        task.spawn(async move {
-            tokio::select! {
-                biased;
-                error = connection.keep_alive() => return Err(error),
-                _ = resumed => {}
-            }
-            Ok(connection)
-        });
-        Parked { resume, task }
-    }
-
-    async fn resume(self) -> Result<Connection, ConnectorError> {
-        let Parked { resume, mut task } = self;
-        drop(resume);
-        let finished = task.join_next().await.and_then(Result::ok);
-        finished.unwrap_or_else(|| Err(ConnectorError::new("the task of the MQTT connection has stopped")))
-    }
-}
-
 impl MqttSource {
     /// Subscribes in a resumed session too: the filters may have changed, or the last SUBSCRIBE may have failed.
-    async fn connect(&mut self) -> Result<Connection, ConnectorError> {
-        self.is_subscribed = false;
-        self.unacknowledged.clear();
-        let (settings, expiry_s) = (self.settings.connection(), Some(self.settings.session_expiry_s));
-        let mut connection = if self.settings.bridge && settings.version == MqttVersion::V311 {
-            Connection::open_bridge(&settings, &self.context, &self.client_id, expiry_s).await?
-        } else {
-            Connection::open(&settings, &self.context, &self.client_id, expiry_s).await?
+    async fn subscribed_connection(&mut self) -> Result<Arc<SharedConnection>, ConnectorError> {
+        let (connection, is_new) = match self.connection.clone() {
+            Some(connection) => (connection, false),
+            None => (self.client.connect().await?, true),
         };
-        codec::subscribe(settings.version, &self.settings.filters, &mut connection.output)
-            .map_err(ConnectorError::new)?;
+        self.connection = Some(connection.clone());
+        connection.ensure_open()?;
+        if Instant::now() >= self.resubscribe_at {
+            self.resubscribe_at = Instant::now() + RESUBSCRIBE_INTERVAL;
+            let (version, is_bridge) = (connection.peer.version, self.settings.bridge);
+            for (id, filter) in (1..).zip(&self.settings.filters) {
+                if (is_new || self.refused.contains_key(&id)) && self.subscribing.insert(id) {
+                    connection
+                        .update(|state| codec::subscribe(version, filter, id, is_bridge, &mut state.output))
+                        .map_err(ConnectorError::new)?;
+                }
+            }
+        }
         Ok(connection)
     }
 
-    /// Returns the first record, or `None` once the broker has shown that the idle connection works.
-    async fn wait_for_record(&mut self, connection: &mut Connection) -> Result<Option<SourceRecord>, ConnectorError> {
-        let idle_at = Instant::now() + IDLE_TIMEOUT;
-        while Instant::now() < idle_at
-            && let Ok(packet) = timeout_at(idle_at, connection.next()).await
-        {
-            if let Some(record) = self.handle(connection, packet?)? {
-                return Ok(Some(record));
+    /// Fails if the broker has refused all filters.
+    fn take_subacks(&mut self, connection: &SharedConnection) -> Result<(), ConnectorError> {
+        for (id, code) in connection.update(|state| mem::take(&mut state.subacks)) {
+            if !self.subscribing.remove(&id) {
+                return Err(connection.peer.error("sent an unexpected SUBACK"));
+            }
+            let filter = &self.settings.filters[usize::from(id) - 1];
+            self.refused.remove(&id);
+            if code >= reason::FAILURE_MIN {
+                let error = connection.peer.error(format!("refused the filter {filter}: {}", reason::describe(code)));
+                self.refused.insert(id, error);
+            } else if code == 0 {
+                let source = &*self.client.context.name;
+                tracing::warn!(source, filter, "the broker granted only QoS 0; messages can be lost");
             }
         }
-        connection.ping();
-        let deadline = Instant::now() + connection.timeout;
-        loop {
-            let expected = if self.is_subscribed { "PINGRESP" } else { "SUBACK" };
-            let packet =
-                timeout_at(deadline, connection.next()).await.map_err(|_| connection.timed_out(expected))??;
-            let record = self.handle(connection, packet)?;
-            if record.is_some() || self.is_subscribed {
-                return Ok(record);
-            }
-        }
+        self.refused.values().next().filter(|_| self.is_refused()).cloned().map_or(Ok(()), Err)
     }
 
-    /// Adds the records that have already arrived.
-    fn complete_batch(
-        &mut self,
-        connection: &mut Connection,
-        first: SourceRecord,
-    ) -> Result<Vec<SourceRecord>, ConnectorError> {
-        let mut bytes = size(&first);
-        let mut batch = vec![first];
-        for _ in 1..BATCH_RECORDS_MAX {
-            if bytes >= BATCH_BYTES_MAX {
-                break;
+    fn is_refused(&self) -> bool {
+        self.refused.len() == self.settings.filters.len()
+    }
+
+    /// Returns the records that have already arrived.
+    fn take_batch(&mut self, connection: &SharedConnection) -> Result<Vec<SourceRecord>, ConnectorError> {
+        self.take_subacks(connection)?;
+        if connection.update(|state| state.deliveries.is_empty() && state.deliveries.needs_redelivery) {
+            connection.close("the source was blocked, and the broker must send its messages again");
+            connection.ensure_open()?;
+        }
+        let mut batch = Vec::new();
+        for delivery in connection.update(|state| state.deliveries.take(BATCH_RECORDS_MAX, BATCH_BYTES_MAX)) {
+            let is_skipped = self.skips(&connection.peer, &delivery);
+            match delivery.id {
+                None => {}
+                // The caller need not acknowledge an empty batch, so skipped messages alone must not fill the window.
+                Some(id) if is_skipped && self.unacknowledged.is_empty() => {
+                    connection.update(|state| state.output.extend_from_slice(&codec::puback(id)));
+                }
+                Some(id) if self.unacknowledged.len() < UNACKNOWLEDGED_MAX => self.unacknowledged.push(id),
+                Some(_) => return Err(connection.peer.error("sent more messages than it has packet ids")),
             }
-            let Some(packet) = connection.next().now_or_never() else { break };
-            if let Some(record) = self.handle(connection, packet?)? {
-                bytes += size(&record);
-                batch.push(record);
-            }
+            batch.extend((!is_skipped).then_some(delivery.record));
         }
         Ok(batch)
     }
 
-    fn handle(
-        &mut self,
-        connection: &mut Connection,
-        packet: Incoming,
-    ) -> Result<Option<SourceRecord>, ConnectorError> {
-        match packet {
-            Incoming::Publish(delivery) => {
-                let is_skipped = self.skips(connection, &delivery);
-                match delivery.id {
-                    None => {}
-                    // The caller need not acknowledge an empty batch, so skipped messages alone must not fill the window.
-                    Some(id) if is_skipped && self.unacknowledged.is_empty() => {
-                        connection.output.extend_from_slice(&codec::puback(id));
-                    }
-                    Some(id) if self.unacknowledged.len() < UNACKNOWLEDGED_MAX => self.unacknowledged.push(id),
-                    Some(_) => return Err(connection.error("sent more messages than it has packet ids")),
-                }
-                return Ok((!is_skipped).then_some(delivery.record));
-            }
-            Incoming::SubAck(body) => {
-                for (filter, code) in self.settings.filters.iter().rev().zip(body.into_iter().rev()) {
-                    if code >= reason::FAILURE_MIN {
-                        return Err(
-                            connection.error(format!("refused the filter {filter}: {}", reason::describe(code)))
-                        );
-                    }
-                    if code == 0 {
-                        tracing::warn!(source = %self.context.name, filter, "the broker granted only QoS 0; messages can be lost");
-                    }
-                }
-                self.is_subscribed = true;
-            }
-            Incoming::PingResp => {}
-            other => return Err(connection.unexpected(&other)),
-        }
-        Ok(None)
-    }
-
-    fn skips(&self, connection: &Connection, delivery: &Delivery) -> bool {
+    fn skips(&self, peer: &Peer, delivery: &Delivery) -> bool {
         let record = &delivery.record;
         let is_echo = record
             .properties
@@ -187,42 +141,67 @@ impl MqttSource {
             .any(|(name, value)| name == VIA_PROPERTY && value.starts_with(&self.echo_prefix));
         // MQTT 3.1.1 answers every SUBSCRIBE with the retained messages, and sets the flag only on those,
         // except for a bridge.
-        let is_replay =
-            connection.version == MqttVersion::V311 && !connection.is_bridge && record.retain && !delivery.duplicate;
+        let is_replay = peer.version == MqttVersion::V311 && !peer.is_bridge && record.retain && !delivery.duplicate;
         // The session still has the subscriptions of earlier settings, and MQTT cannot list them.
         let is_wanted = || self.settings.filters.iter().any(|filter| may_match(filter, &record.topic));
-        is_echo || (connection.session_present && (is_replay || !is_wanted()))
+        is_echo || (peer.session_present && (is_replay || !is_wanted()))
     }
+}
+
+fn has_input(state: &State) -> bool {
+    !state.deliveries.is_empty() || !state.subacks.is_empty()
 }
 
 #[async_trait]
 impl Source for MqttSource {
+    async fn check(&mut self) -> Result<(), ConnectorError> {
+        self.client.for_test().connect().await.map(drop)
+    }
+
     async fn receive(&mut self) -> Result<Vec<SourceRecord>, ConnectorError> {
-        let mut connection = match self.parked.take() {
-            Some(parked) => parked.resume().await?,
-            None => self.connect().await?,
-        };
-        let batch = match self.wait_for_record(&mut connection).await? {
-            Some(first) => self.complete_batch(&mut connection, first)?,
-            None => Vec::new(),
-        };
-        self.parked = Some(Parked::new(connection));
-        Ok(batch)
+        let connection = self.subscribed_connection().await?;
+        let idle_at = Instant::now() + IDLE_TIMEOUT;
+        loop {
+            let batch = self.take_batch(&connection)?;
+            if !batch.is_empty() {
+                return Ok(batch);
+            }
+            if !self.subscribing.is_empty() {
+                connection.wait_for("SUBACK", has_input).await?;
+            } else if Instant::now() < idle_at {
+                connection.wait_until(move |_| idle_at, has_input).await?;
+            } else {
+                let ping = connection.update(State::ping);
+                connection.wait_for("PINGRESP", move |state| has_input(state) || state.pings_answered >= ping).await?;
+                return self.take_batch(&connection);
+            }
+        }
     }
 
     async fn acknowledge(&mut self) -> Result<(), ConnectorError> {
-        let Some(parked) = self.parked.take() else { return Ok(()) };
-        let mut connection = parked.resume().await?;
-        connection.output.extend(self.unacknowledged.drain(..).flat_map(codec::puback));
+        let Some(connection) = self.connection.clone() else { return Ok(()) };
+        connection.update(|state| state.output.extend(self.unacknowledged.drain(..).flat_map(codec::puback)));
         connection.flush().await?;
-        self.parked = Some(Parked::new(connection));
         Ok(())
+    }
+
+    fn take_report(&mut self) -> SourceReport {
+        let Some(connection) = &self.connection else { return SourceReport::default() };
+        let [qos_0, qos_1] = connection.update(|state| mem::take(&mut state.deliveries.discarded));
+        let lost = qos_0 + if self.settings.clean_session { qos_1 } else { 0 };
+        SourceReport { problem: self.refused.values().next().map(ToString::to_string), lost }
     }
 }
 
-fn size(record: &SourceRecord) -> usize {
-    let user: usize = record.properties.user.iter().map(|(name, value)| name.len() + value.len()).sum();
-    record.topic.len() + record.payload.len() + user
+impl Drop for MqttSource {
+    /// The broker redelivers only on a new connection. A source that got nothing leaves the sinks' connection open.
+    fn drop(&mut self) {
+        if let Some(connection) = &self.connection
+            && !(self.is_refused() && self.unacknowledged.is_empty())
+        {
+            connection.close("the source has stopped");
+        }
+    }
 }
 
 /// Returns false only if the filter cannot match. Brokers give their own meaning to prefixes such as `$queue/`.

@@ -1,5 +1,6 @@
 //! Tests against another MQTT broker.
 
+mod bridge;
 mod mosquitto;
 mod scripted;
 
@@ -11,7 +12,7 @@ use rollcall_connectors::mqtt;
 use rollcall_contracts::integration::{
     MqttSinkSettings, MqttSourceSettings, Sink, Source, SourceRecord, TargetSettings as _,
 };
-use rollcall_types::{MessageProperties, QoS};
+use rollcall_types::{MessageId, MessageProperties, QoS};
 use serde_json::{Value, json};
 
 fn sink(port: u16, more: Value) -> Box<dyn Sink> {
@@ -46,6 +47,12 @@ async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<SourceRecord> {
         source.acknowledge().await.unwrap();
     }
     records
+}
+
+/// Returns the id of a message that the cluster received this long ago.
+fn received_ago(seconds: u64) -> MessageId {
+    let now_ms = u64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    MessageId::new(now_ms - seconds * 1_000, 1, 1)
 }
 
 fn payloads(records: &[SourceRecord]) -> Vec<&str> {
@@ -89,6 +96,7 @@ async fn payload_retain_and_properties_cross_the_bridge() {
         correlation_data: Some(vec![0, 255]),
         user: vec![pair("a", "1"), pair("a", "2")],
     };
+    batch[0].record.id = received_ago(0);
     message(&mut batch[0]).properties = properties.clone();
     message(&mut batch[0]).retain = true;
     assert_eq!(sink(broker.port, json!({})).send(&batch).await, delivered(2));
@@ -130,7 +138,7 @@ async fn invalid_and_oversized_records_are_rejected_alone() {
     batch.extend([(5, 3000), (6, 1000), (7, 1)].map(|(number, bytes)| record(number, "t/a", "k", vec![0; bytes])));
     for more in [json!({}), json!({"version": "3.1.1", "packet_bytes_max": 500})] {
         let outcome = sink(broker.port, more).send(&batch).await;
-        assert_eq!((outcome.settled, rejected(&outcome), outcome.error), (8, vec![1, 2, 3, 4, 5, 6], None));
+        assert_eq!((outcome.settled(), rejected(&outcome), outcome.error), (8, vec![1, 2, 3, 4, 5, 6], None));
     }
 }
 
@@ -197,7 +205,7 @@ async fn a_wrong_password_or_a_missing_permission_makes_messages_wait() {
     let mut sink = sink(broker.port, json!({"username": "me", "password": "right"}));
     assert_waits(&sink.send(&numbered("other", 2)).await, "refused a message: reason 0x87");
     let outcome = sink.send(&numbered("$events/gap", 1)).await;
-    assert!(outcome.rejected[0].1.contains("brokers reserve"), "{outcome:?}");
+    assert!(outcome.rejected()[0].1.contains("brokers reserve"), "{outcome:?}");
 }
 
 #[tokio::test]

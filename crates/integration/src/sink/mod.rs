@@ -16,7 +16,7 @@ pub use memory_log::MemoryLog;
 
 use crate::{clock::Clock, leader::GroupLeader};
 use log::ReplicatedLog;
-use rollcall_contracts::integration::CompiledSink;
+use rollcall_contracts::integration::{CompiledSink, SinkTarget};
 use rollcall_inbox::{Health, SpoolId};
 use std::sync::Arc;
 
@@ -28,6 +28,12 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     if !settings.enabled {
         return std::future::pending().await;
     }
+    let log = ReplicatedLog::new(leader.clone(), id);
+    if let SinkTarget::Mqtt(mqtt) = &settings.target
+        && let Some(owner) = mqtt.pinned_to(&name)
+    {
+        return crate::bridge::run_sink(&leader, &name, &settings, mqtt, owner, log).await;
+    }
     let sink = rollcall_connectors::sink(&settings.target, leader.context(&name, leader.group.0));
-    deliver(ReplicatedLog::new(leader, id), sink, Clock::system(), name, settings).await;
+    deliver(log, sink, Clock::system(), name, settings).await;
 }

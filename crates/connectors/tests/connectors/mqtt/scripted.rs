@@ -3,6 +3,7 @@
 use super::{sink, source};
 use crate::http::fixtures::{assert_waits, delivered, message, numbered, record, rejected};
 use bytes::BytesMut;
+use rollcall_contracts::integration::RecordOutcome;
 use rumqttc::v5::mqttbytes::{
     Error, QoS,
     v5::{Packet, Publish},
@@ -84,8 +85,10 @@ async fn a_refused_message_is_not_overtaken_and_other_topics_are_not_sent_twice(
     let batch = [record(0, "a", "k", "a0"), record(1, "b", "k", "b0"), record(2, "a", "k", "a1")];
     let mut sink = sink(port, json!({}));
     let client = async {
-        assert_waits(&sink.send(&batch).await, "quota exceeded");
-        assert_eq!(sink.send(&batch).await, delivered(3));
+        let outcome = sink.send(&batch).await;
+        assert_waits(&outcome, "quota exceeded");
+        assert_eq!(outcome.records[1..], [RecordOutcome::Delivered, RecordOutcome::Unsettled]);
+        assert_eq!(sink.send(&[batch[0].clone(), batch[2].clone()]).await, delivered(2));
     };
     join!(client, async {
         let mut peer = Peer::accept(&listener, &[]).await;
@@ -103,9 +106,11 @@ async fn without_strict_order_the_window_is_receive_maximum_and_a_refusal_repeat
     let (listener, port) = listen().await;
     let (batch, mut sink) = (numbered("a", 3), sink(port, json!({"strict_order": false})));
     let client = async {
-        assert_waits(&sink.send(&batch).await, "not authorized");
         let outcome = sink.send(&batch).await;
-        assert_eq!((outcome.settled, rejected(&outcome), outcome.error), (3, vec![0, 2], None));
+        assert_waits(&outcome, "not authorized");
+        assert_eq!(outcome.records[1], RecordOutcome::Unsettled);
+        let outcome = sink.send(&batch).await;
+        assert_eq!((outcome.settled(), rejected(&outcome), outcome.error), (3, vec![0, 2], None));
     };
     join!(client, async {
         let mut peer = Peer::accept(&listener, &[0x21, 0, 2]).await;
@@ -126,7 +131,7 @@ async fn a_message_that_causes_a_disconnect_is_isolated_and_rejected() {
     let client = async {
         assert_waits(&sink.send(&batch).await, "packet too large");
         let outcome = sink.send(&batch).await;
-        assert_eq!((outcome.settled, rejected(&outcome)), (2, vec![1]));
+        assert_eq!((outcome.settled(), rejected(&outcome)), (2, vec![1]));
     };
     join!(client, async {
         let mut first = Peer::accept(&listener, &[]).await;
@@ -171,16 +176,18 @@ async fn a_silent_broker_is_an_error_and_never_a_rejection() {
 }
 
 #[tokio::test]
-async fn a_refused_subscription_names_its_filter() {
+async fn a_refused_subscription_names_its_filter_and_the_others_continue() {
     let (listener, port) = listen().await;
     let mut source = source(port, "there", json!({"filters": ["secret/#", "open/#"]}));
     let (received, _peer) = join!(source.receive(), async {
         let mut peer = Peer::accept(&listener, &[]).await;
         peer.read().await;
-        peer.write(&[0x90, 5, 0, 1, 0, 0x87, 1]).await;
+        peer.read().await;
+        peer.write(&[0x90, 4, 0, 1, 0, 0x87, 0x90, 4, 0, 2, 0, 1, 0x30, 4, 0, 1, b't', 0]).await;
         peer
     });
-    assert!(received.unwrap_err().message.contains("refused the filter secret/#: reason 0x87"));
+    assert_eq!(received.unwrap().len(), 1);
+    assert!(source.take_report().problem.unwrap().contains("refused the filter secret/#: reason 0x87"));
 }
 
 #[tokio::test]
@@ -227,4 +234,21 @@ async fn the_source_pings_until_it_acknowledges_and_disconnects_when_dropped() {
         }
     }
     assert_eq!(acknowledged, [9]);
+}
+
+#[tokio::test]
+async fn a_message_that_takes_longer_than_the_timeout_still_arrives() {
+    let (listener, port) = listen().await;
+    let mut source = source(port, "there", json!({"timeout_ms": 700}));
+    let (received, _peer) = join!(source.receive(), async {
+        let mut peer = Peer::accept(&listener, &[]).await;
+        peer.write(&[0x30, 34, 0, 1, b't', 0]).await;
+        let mut link = tokio::time::interval(Duration::from_millis(50));
+        for _ in 0..30 {
+            link.tick().await;
+            peer.write(b"x").await;
+        }
+        peer
+    });
+    assert_eq!(received.unwrap()[0].payload.len(), 30);
 }

@@ -1,0 +1,94 @@
+//! Runs an MQTT sink with a single connection, which it may share with a source.
+//!
+//! The broker stores all records of such a sink in one inbox group: the source's group, if there is a source. That group's
+//! leader therefore runs both directions, and they fail over together.
+
+mod relay;
+mod retained;
+
+pub(crate) use relay::store_pinned;
+
+use crate::{Clock, SinkLog, deliver, leader::GroupLeader, supervisor::CHECK_INTERVAL};
+use rollcall_connectors::{
+    Context,
+    mqtt::{self, Client},
+};
+use rollcall_contracts::InboxLog as _;
+use rollcall_contracts::integration::{CompiledSink, MqttSinkSettings, Source, SourceTarget};
+use rollcall_inbox::{Health, SpoolId};
+use rollcall_types::ClientId;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError, Weak},
+};
+use tokio::time::sleep;
+
+/// The clients of a group's MQTT sources, by name. One lives as long as the source or a sink uses it.
+#[derive(Default)]
+pub(crate) struct SourceClients(Mutex<BTreeMap<Arc<str>, Weak<Client>>>);
+
+/// Returns the client of an MQTT source, with the source's current settings.
+fn source_client(leader: &GroupLeader, name: &str) -> Option<Arc<Client>> {
+    let mut clients = leader.source_clients.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let sources = leader.node.sources.load();
+    let (name, source) = sources.get_key_value(name)?;
+    let SourceTarget::Mqtt(settings) = &source.target else { return None };
+    if let Some(client) = clients.get(name).and_then(Weak::upgrade) {
+        client.reconfigure(settings);
+        return Some(client);
+    }
+    let client = Client::for_source(settings, leader.context(name, 0));
+    clients.retain(|_, client| client.strong_count() > 0);
+    clients.insert(name.clone(), Arc::downgrade(&client));
+    Some(client)
+}
+
+/// Creates the connector of a source. Sinks can share the connection of an MQTT source.
+pub(crate) fn source(leader: &GroupLeader, target: &SourceTarget, context: Context) -> Box<dyn Source> {
+    match (target, source_client(leader, &context.name)) {
+        (SourceTarget::Mqtt(settings), Some(client)) => mqtt::source_with_client(settings, client),
+        _ => rollcall_connectors::source(target, context),
+    }
+}
+
+/// Does this group's work for a sink that is pinned to the group of `owner`.
+pub(crate) async fn run_sink(
+    leader: &GroupLeader,
+    name: &Arc<str>,
+    sink: &Arc<CompiledSink>,
+    settings: &MqttSinkSettings,
+    owner: ClientId,
+    log: impl SinkLog,
+) {
+    let id = SpoolId::Sink(name.clone());
+    if leader.node.replication.inboxes().group_of(&owner) != leader.group {
+        leader.report(&id, Health::Connected).await;
+        return relay::run(leader, &id).await;
+    }
+    let client = match &settings.source {
+        None => Client::for_sink(settings, leader.context(name, leader.group.0)),
+        Some(source) => wait_for_source(leader, &id, source).await,
+    };
+    // A disabled source does not apply its changes itself.
+    let follow_source = async {
+        while settings.source.as_ref().is_none_or(|source| source_client(leader, source).is_some()) {
+            sleep(CHECK_INTERVAL).await;
+        }
+    };
+    let connector = mqtt::sink_with_client(settings, client.clone());
+    tokio::select! {
+        () = deliver(log, connector, Clock::system(), name.clone(), sink.clone()) => {}
+        () = retained::run(leader, name, sink, settings, &client), if settings.resend_retained => {}
+        () = follow_source => {}
+    }
+}
+
+async fn wait_for_source(leader: &GroupLeader, sink: &SpoolId, source: &str) -> Arc<Client> {
+    loop {
+        if let Some(client) = source_client(leader, source) {
+            return client;
+        }
+        leader.report(sink, Health::Failing(format!("{source} is not an MQTT source; correct the field source"))).await;
+        sleep(CHECK_INTERVAL).await;
+    }
+}
