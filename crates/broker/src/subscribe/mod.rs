@@ -3,6 +3,7 @@
 
 pub(crate) mod announce;
 pub(crate) mod ended_shares;
+mod filter_warnings;
 mod flush;
 pub(crate) mod inbox;
 pub(crate) mod offline;
@@ -30,6 +31,7 @@ use crate::{
     subscribe::{
         announce::{PendingSubscribeResults, SubscribeProgress},
         ended_shares::ShareCleanup,
+        filter_warnings::FilterWarnings,
         flush::{CONCURRENT_FLUSHES_MAX, Flusher},
         request::{SubscribeRequest, share_key_of},
     },
@@ -66,6 +68,7 @@ pub struct SubscribeHandler {
     access: Arc<AccessEnforcer>,
     share_cleanup: Arc<ShareCleanup>,
     refusals: Arc<RefusalLog>,
+    filter_warnings: FilterWarnings,
     /// Queues the MQTT 3 clients whose UNSUBSCRIBE waits for quota.
     rate_waiters: tokio::sync::Mutex<()>,
     flush_permits: tokio::sync::Semaphore,
@@ -96,6 +99,7 @@ impl SubscribeHandler {
             access: access.clone(),
             share_cleanup: share_cleanup.clone(),
             refusals: resources.refusals.clone(),
+            filter_warnings: FilterWarnings::default(),
             rate_waiters: tokio::sync::Mutex::default(),
             flush_permits: tokio::sync::Semaphore::new(CONCURRENT_FLUSHES_MAX),
         })
@@ -226,6 +230,7 @@ impl SubscribeHandler {
                     paths.into_inbox |= path.into_inbox;
                     paths.out_of_inbox |= path.out_of_inbox;
                     let Subscription { ref filter, qos, subscription_id, .. } = *subscription;
+                    self.filter_warnings.check(filter);
                     self.session_events.report_subscription_change(
                         connection,
                         SubscriptionChange::Subscribed,

@@ -11,7 +11,9 @@ use reqwest::{
     header::{AUTHORIZATION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER},
     redirect::Policy,
 };
-use rollcall_contracts::integration::{ConnectorError, HttpSinkSettings, RecordOutcome, TargetUrl, transfer_timeout};
+use rollcall_contracts::integration::{
+    ConnectorError, HttpSinkSettings, RecordOutcome, RequestParts, TargetUrl, transfer_timeout,
+};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A response body is read only so that its connection can be reused. Beyond these limits the connection is closed.
@@ -51,11 +53,15 @@ impl Client {
     /// Reasons quote neither the body nor the headers of the response, which may repeat the credentials.
     pub(super) async fn post(
         &self,
-        request: Request,
+        mut request: Request,
+        parts: Option<&RequestParts>,
         largest_record_bytes: usize,
     ) -> Result<RecordOutcome, ConnectorError> {
+        let Some(url) = self.apply(parts, &mut request.headers) else {
+            return Ok(RecordOutcome::Rejected("the variables make the sink's url or a header invalid".to_owned()));
+        };
         // The library omits the length of an empty body, which many servers require for a POST.
-        let post = self.http.post(self.url.clone()).headers(request.headers).header(CONTENT_LENGTH, request.body.len());
+        let post = self.http.post(url).headers(request.headers).header(CONTENT_LENGTH, request.body.len());
         let timeout = transfer_timeout(self.timeout, largest_record_bytes);
         let response = match post.body(request.body).timeout(timeout).send().await {
             Ok(response) => response,
@@ -74,6 +80,8 @@ impl Client {
         let (code, phrase) = (status.as_u16(), status.canonical_reason().unwrap_or("(unknown status)"));
         let message = format!("{} returned {code} {phrase}{advice}", self.target.address());
         match code {
+            // With variables, the path and the credentials differ between records.
+            300..=399 | 401 | 405 if parts.is_some() => Ok(RecordOutcome::Refused(message)),
             // These codes are about the sink's settings or the server's load, which are the same for every record.
             ..=399 | 401 | 405 | 407 | 425 | 429 => Err(ConnectorError { message, retry_after }),
             403 | 404 | 408 | 410 | 500.. if retry_after.is_some() => Err(ConnectorError { message, retry_after }),
@@ -81,6 +89,18 @@ impl Client {
             403 | 404 | 410 | 500.. => Ok(RecordOutcome::Refused(message)),
             _ => Ok(RecordOutcome::Rejected(message)),
         }
+    }
+
+    /// Sets a record's own headers, which replace the configured ones, and returns its URL.
+    fn apply(&self, parts: Option<&RequestParts>, headers: &mut HeaderMap) -> Option<Url> {
+        let Some(parts) = parts else { return Some(self.url.clone()) };
+        for (name, text) in &parts.headers {
+            // Never `Context::reveal`: a client could start the text with `file:`.
+            let mut value = HeaderValue::try_from(text.0.as_str()).ok()?;
+            value.set_sensitive(true);
+            headers.insert(HeaderName::try_from(name).ok()?, value);
+        }
+        Url::parse(&parts.url.0).ok().filter(|url| url.origin() == self.url.origin())
     }
 
     fn transport_error(&self, error: &reqwest::Error, timeout: Duration) -> ConnectorError {

@@ -57,7 +57,9 @@ impl HttpSink {
                     HttpMode::Structured | HttpMode::Batch => Ok(event::structured(&self.source, record)),
                 };
                 match request {
-                    Ok(request) => in_flight.push(async move { (index, client.post(request, record.size()).await) }),
+                    Ok(request) => in_flight.push(async move {
+                        (index, client.post(request, record.request.as_ref(), record.size()).await)
+                    }),
                     Err(reason) => pipeline.settle(index, RecordOutcome::Rejected(reason)),
                 }
             }
@@ -79,10 +81,11 @@ impl HttpSink {
             && error.is_none()
             && Instant::now() < deadline
         {
-            let next: Vec<_> = remaining.iter().take(self.events_per_request).map(|(_, record)| *record).collect();
+            let next = remaining.iter().take(self.events_per_request).map(|(_, record)| *record);
+            let next: Vec<_> = next.take_while(|record| record.request == first.request).collect();
             let (request, count) = event::batch(&self.source, next.iter().copied());
             let largest = next.into_iter().take(count).map(SinkRecord::size).max().unwrap_or_default();
-            let result = client.post(request, largest).await;
+            let result = client.post(request, first.request.as_ref(), largest).await;
             error = possible_outage(&result);
             match result.unwrap_or_default() {
                 RecordOutcome::Delivered => {

@@ -7,7 +7,9 @@ use fixtures::{
     Certificates, assert_waits, closed_port, context, delivered, invalid, message, numbered, record, rejected, settings,
 };
 use rollcall_connectors::{Context, http};
-use rollcall_contracts::integration::{HttpSinkSettings, RecordOutcome, Sink, TargetSettings as _};
+use rollcall_contracts::integration::{
+    HttpSinkSettings, RecordOutcome, RequestParts, Secret, Sink, TargetSettings as _,
+};
 use serde_json::{Value, json};
 use server::{Request, SILENCE, Server};
 use std::{
@@ -31,11 +33,12 @@ async fn responding(status: &'static str) -> Server {
 #[test]
 fn settings_are_validated_without_quoting_secrets() {
     let endpoint = |url: &str| settings::<HttpSinkSettings>(json!({"url": url}), json!({})).endpoint();
-    assert_eq!(endpoint("HTTPS://Example.com/a?key=hunter2"), "https://example.com:443/a");
+    assert_eq!(endpoint("HTTPS://Example.com/a?key=hunter2"), "https://example.com:443/…");
     assert_eq!(endpoint("http://[0::1]:9080?to=a@b"), "http://[::1]:9080");
     for (settings, expected) in [
         (json!({"url": "http://me:hunter2@host/"}), "url: must not contain credentials"),
         (json!({"url": "http://me:hunter2/x@host/"}), "url: the port"),
+        (json!({"url": "http://${clientid}.host/"}), "url: the host and the port cannot"),
         (json!({"url": "host:80"}), "url: must start with http://"),
         (json!({"url": "http:///path"}), "url: expected a host"),
         (json!({"url": "http://a\\b/"}), "url: spaces"),
@@ -266,4 +269,21 @@ async fn each_connection_failure_has_its_own_message() {
         assert_waits(&sink.send(&numbered("", 1)).await, reason);
     }
     assert_waits(&sink(&tls, json!({})).send(&numbered("", 1)).await, "use https://");
+}
+
+#[tokio::test]
+async fn each_record_is_sent_with_its_own_url_and_headers() {
+    for mode in ["binary", "structured", "batch"] {
+        let server = responding("200 OK").await;
+        let mut batch = numbered("", 2);
+        for (record, name) in batch.iter_mut().zip(["a", "file:b"]) {
+            let url = Secret(format!("http://127.0.0.1:{}/{name}", server.port));
+            record.request = Some(RequestParts { url, headers: vec![("X-Id".into(), Secret(name.into()))] });
+        }
+        let mut sink = sink(&server, json!({"mode": mode, "headers": {"X-Id": "${clientid}", "X-Key": "k"}}));
+        assert_eq!(sink.send(&batch).await.settled(), 2);
+        let summary = |one: &Request| format!("{} {} {}", one.line, one.headers["x-id"], one.headers["x-key"]);
+        let sent: Vec<_> = server.take_requests().iter().map(summary).collect();
+        assert_eq!(sent, ["POST /a HTTP/1.1 a k", "POST /file:b HTTP/1.1 file:b k"], "{mode}");
+    }
 }

@@ -176,8 +176,9 @@ impl<L: SinkLog> Delivery<L> {
         for (encoded, sequence) in stored.into_iter().zip(from.sequence..) {
             let record = decode_record(&encoded).ok_or_else(|| "the stored record cannot be decoded".to_owned());
             let rendered = record.and_then(|record| {
+                let request = self.settings.render_request(&record)?;
                 let (topic, key, record) = self.settings.render(record)?;
-                Ok(SinkRecord { stream: stream.clone(), sequence, via: via.clone(), topic, key, record })
+                Ok(SinkRecord { stream: stream.clone(), sequence, via: via.clone(), topic, key, record, request })
             });
             self.window.push(encoded, rendered, unix_ms);
             // A template can make a record much larger than it is stored.

@@ -342,6 +342,7 @@ fn test_rule(arguments: &RuleTestArguments) -> Result<(), Failure> {
     let body = json!({"sql": sql, "message": {"topic": topic, "payload": payload, "qos": 1, "client_id": client_id}});
     let response = Api::new(api)?.send(Method::Post, "rules/test", &[], &body.to_string())?;
     let result: Value = serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
+    crate::management::resources::print_warnings(&result);
     let text = match (result["rejected_by"].as_str(), &result["output"]) {
         (Some(clause), _) => format!("no match: the message does not pass {}", clause.to_uppercase()),
         (None, Value::Null) => payload.clone(),

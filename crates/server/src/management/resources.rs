@@ -119,13 +119,25 @@ fn list(arguments: &KindArguments) -> Result<(), Failure> {
     if arguments.api.json {
         return output::json_list("items", &items, arguments.api.json_lines);
     }
-    let rows: Vec<_> = items.into_iter().map(row).collect();
-    output::print(output::table(&["name", "revision", "body"], &rows, &mut Vec::new(), true))
+    let rows: Vec<_> = items.iter().cloned().map(row).collect();
+    output::print(output::table(&["name", "revision", "body"], &rows, &mut Vec::new(), true))?;
+    items.iter().for_each(print_warnings);
+    Ok(())
+}
+
+/// Prints the warnings of a resource, or of the result of a rule test, to standard error.
+pub(super) fn print_warnings(object: &Value) {
+    let name = object["name"].as_str().map(|name| format!("{name}: ")).unwrap_or_default();
+    for warning in object["warnings"].as_array().into_iter().flatten() {
+        let line = format!("warning: {name}{}: {}", cell(&warning["field"]), cell(&warning["message"]));
+        output::print_stderr(printable(&line));
+    }
 }
 
 fn row(mut item: Value) -> Vec<String> {
     let mut take = |field| cell(&item.as_object_mut().and_then(|fields| fields.remove(field)).unwrap_or_default());
     let (name, revision) = (take("name"), take("revision"));
+    take("warnings");
     remove_unset_fields(&mut item);
     let mut body = item.to_string();
     if let Some((end, _)) = body.char_indices().nth(PREVIEW_CHARS_MAX) {
@@ -161,7 +173,8 @@ fn get(arguments: &ResourceArguments) -> Result<(), Failure> {
 fn put(PutArguments { resource, file }: &PutArguments) -> Result<(), Failure> {
     let (_, body) = json_file::read_with_text(file)?;
     let stored = resource.of.connect()?.send(Method::Put, &resource.path(), &[], &body)?;
-    let stored = serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;
+    let stored: Value = serde_json::from_slice(&stored).map_err(|_| Failure::new("the response is not a resource"))?;
+    print_warnings(&stored);
     resource.print_result(&stored, "stored")
 }
 

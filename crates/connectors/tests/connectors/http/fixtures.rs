@@ -50,7 +50,15 @@ pub(crate) fn record(sequence: u64, topic: &str, key: &str, payload: impl Into<V
         address: "127.0.0.1".into(),
         message: Arc::new(message),
     };
-    SinkRecord { stream: "s".into(), sequence, via: "here/out".into(), topic: topic.into(), key: key.into(), record }
+    SinkRecord {
+        stream: "s".into(),
+        sequence,
+        via: "here/out".into(),
+        topic: topic.into(),
+        key: key.into(),
+        record,
+        request: None,
+    }
 }
 
 /// Returns records with one topic and key, whose payloads are their numbers.

@@ -167,8 +167,16 @@ impl TargetSettings for HttpSinkSettings {
 
     fn warnings(&self) -> Vec<ResourceWarning> {
         let message = format!("a ${{…}} is not a variable, and is sent as it is; {}", known_variables());
-        let fields = RequestTemplate::parse(self).fields_with_unknown_variables();
-        fields.into_iter().map(|field| ResourceWarning::new("literal_placeholder", field, &message)).collect()
+        let template = RequestTemplate::parse(self);
+        let fields = template.fields_with_unknown_variables();
+        let splits_batches = self.mode == HttpMode::Batch && template.variables().next().is_some();
+        let advice = "a batch ends wherever the url or a header changes; if that is frequent, use structured";
+        let batches = splits_batches.then(|| ResourceWarning::new("small_batches", "mode", advice));
+        fields
+            .into_iter()
+            .map(|field| ResourceWarning::new("literal_placeholder", field, &message))
+            .chain(batches)
+            .collect()
     }
 
     fn endpoint(&self) -> String {

@@ -1,7 +1,7 @@
 //! The endpoint that gathers everything known about one client.
 
 use super::{
-    findings::{Finding, add_disconnect, add_suspensions, findings, is_superseded},
+    findings::{Finding, add_disconnect, add_suspensions, add_unsupported_filter, findings, is_superseded},
     queue::{self, Queue},
     unix_ms,
 };
@@ -143,6 +143,7 @@ pub(in crate::management) async fn get(call: &Call<'_>, client: &str) -> Result<
     if let Some(facts) = presence.as_ref().and_then(|presence| Some(&presence.client.as_ref()?.facts)) {
         add_disconnect(&mut findings, facts.ended, facts.since.0);
     }
+    add_unsupported_filter(&mut findings, &subscriptions);
     add_suspensions(&mut findings, &subscriptions);
     let open = activity.connections.iter().find(|(_, record)| record.end.is_none());
     let connection = open.map(|(node, record)| OpenConnection::new(names.node_name(*node), record));

@@ -1,7 +1,7 @@
 //! Derives what is wrong with a client from its denials, connections and session.
 
 use rollcall_contracts::{
-    ClientActivity, ConnectionRecord, PersistentSession, RefusalRecord, RefusedAction, SubscriptionState,
+    ClientActivity, ConnectionRecord, PersistentSession, RefusalRecord, RefusedAction, SubscriptionState, filter_advice,
 };
 use rollcall_types::DisconnectReason;
 use serde::Serialize;
@@ -82,6 +82,14 @@ pub(super) fn add_suspensions(findings: &mut Vec<Finding>, subscriptions: &[Subs
         ),
     };
     findings.insert(0, Finding { cause: "subscription_suspended".to_owned(), message, at: None });
+}
+
+/// Adds a finding for the first subscription whose filter has a meaning only in other brokers.
+pub(super) fn add_unsupported_filter(findings: &mut Vec<Finding>, subscriptions: &[SubscriptionState]) {
+    let mut filters = subscriptions.iter().map(|one| &one.subscription.filter);
+    let Some((filter, advice)) = filters.find_map(|filter| Some((filter, filter_advice(filter)?))) else { return };
+    let message = format!("The subscription to {filter:?} will probably stay empty: {advice}.");
+    findings.insert(0, Finding { cause: "unsupported_filter".to_owned(), message, at: None });
 }
 
 fn event((cause, message, at_ms): (&String, &String, u64)) -> Finding {

@@ -45,7 +45,10 @@ pub(in crate::management) async fn stream(call: &Call<'_>, request: &Request) ->
     let qos = qos.and_then(|level| qos_from_number(u8::try_from(level).ok()?)).unwrap_or(QoS::AtLeastOnce);
     let stream = LiveStream {
         audit: ("(live subscription)", filter.to_owned()),
-        started: format!("Subscribed to {filter}."),
+        started: match rollcall_contracts::filter_advice(filter) {
+            Some(advice) => format!("Subscribed to {filter}, but {advice}."),
+            None => format!("Subscribed to {filter}."),
+        },
         duration: None,
         to_line: |message, _| MessageLine { at: unix_ms(), message: MessageResponse::from_message(message) },
     };

@@ -3,7 +3,7 @@
 use crate::{
     data_plane::publish::{new_message_id, validate_topic},
     error_response::Problem,
-    management::{Call, body, messaging::message::MessageRequest, with_cause},
+    management::{Call, body, messaging::message::MessageRequest, resources::warning::WarningResponse, with_cause},
     request::client_id_path::parse_client_id,
     response::json,
 };
@@ -39,6 +39,9 @@ struct RuleTestResult {
     /// The JSON that sinks would get. Null if they would get the payload unchanged, or nothing.
     #[schema(value_type = Option<Object>)]
     output: Option<Value>,
+    /// Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<WarningResponse>,
 }
 
 /// Runs a statement on a sample message. Nothing is published or stored.
@@ -66,7 +69,8 @@ pub(in crate::management) async fn test(call: &Call<'_>, request: &mut Request) 
         Some(RuleOutput::Unchanged) => (None, None),
         Some(RuleOutput::Json(fields)) => (None, Some(fields.into())),
     };
-    Ok(json(StatusCode::OK, &RuleTestResult { matched: rejected_by.is_none(), rejected_by, output }))
+    let warnings = statement.warnings().into_iter().map(WarningResponse::from).collect();
+    Ok(json(StatusCode::OK, &RuleTestResult { matched: rejected_by.is_none(), rejected_by, output, warnings }))
 }
 
 #[derive(Serialize, ToSchema)]

@@ -8,6 +8,7 @@ pub(super) mod openapi;
 mod operations;
 mod problems;
 mod unique_keys;
+pub(super) mod warning;
 
 use super::{Call, condition};
 use crate::{error_response::Problem, in_runtime::InRuntime, request::body, response::json};

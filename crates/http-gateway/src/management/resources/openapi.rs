@@ -55,6 +55,11 @@ fn resource_schema(kind: &DynResourceKind) -> Value {
         let name = "The name in the path. Optional in a request.";
         properties.insert("name".to_owned(), json!({"type": "string", "description": name}));
         properties.insert("revision".to_owned(), json!({"type": "integer", "readOnly": true, "description": revision}));
+        let warnings = json!({
+            "description": "Absent if there are none. Ignored in a request.",
+            "type": "array", "readOnly": true, "items": {"$ref": "#/components/schemas/ResourceWarning"},
+        });
+        properties.insert("warnings".to_owned(), warnings);
     }
     if let Some(schema) = schema.as_object_mut() {
         schema.insert("description".to_owned(), kind.description.into());

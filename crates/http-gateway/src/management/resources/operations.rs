@@ -1,13 +1,14 @@
 //! Lists, reads, writes and deletes resources of any kind, independently of HTTP. All checks are made here, so that
 //! every API on top of these operations enforces the same rules.
 
+use super::warning::WarningResponse;
 use rollcall_cluster::{
     ClusterOutcome, ClusterRefusal, ClusterState, Condition, ManagedChange, ResourceContent, ResourceKey, ResourcePut,
     StoredResource,
 };
 use rollcall_contracts::{
-    AccessChangeRequest, AccessControl, Account, DynResourceKind, InvalidResource, ResourceWrite, Role,
-    validate_resource_name,
+    AccessChangeRequest, AccessControl, Account, DynResourceKind, InvalidResource, ResourceSnapshot, ResourceWarning,
+    ResourceWrite, Role, validate_resource_name,
 };
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -20,6 +21,8 @@ pub(super) struct ResourceView {
     revision: u64,
     #[serde(flatten)]
     fields: Map<String, Value>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<WarningResponse>,
     #[serde(skip)]
     pub(super) tag: u64,
 }
@@ -34,6 +37,8 @@ struct PreparedPut {
     put: ResourcePut,
     only_if: Condition,
     is_new: bool,
+    /// Set if the write does not keep a stored secret that it omits.
+    warning: Option<ResourceWarning>,
 }
 
 /// Why an operation failed. Nothing was changed, except possibly after `NoQuorum`.
@@ -61,7 +66,8 @@ impl ResourceOperations<'_> {
     pub(super) fn list(&self) -> Result<Vec<ResourceView>, ResourceError> {
         self.require(self.kind.read_role)?;
         let set = self.read(|state| state.resources().of_kind(self.kind.path).cloned())?.unwrap_or_default();
-        Ok(set.by_name().iter().map(|(name, stored)| self.view(name, stored)).collect())
+        let snapshot = self.snapshot()?;
+        Ok(set.by_name().iter().map(|(name, stored)| self.view(name, stored, &snapshot)).collect())
     }
 
     pub(super) fn get(&self, name: &str) -> Result<ResourceView, ResourceError> {
@@ -71,9 +77,11 @@ impl ResourceOperations<'_> {
 
     /// Creates or replaces a resource. On success it is in effect on this node.
     pub(super) async fn put(&self, name: &str, body: Value, only_if: Condition) -> Result<Written, ResourceError> {
-        let PreparedPut { put, only_if, is_new } = self.prepare_put(name, body, only_if)?;
+        let PreparedPut { put, only_if, is_new, warning } = self.prepare_put(name, body, only_if)?;
         self.submit(only_if, ManagedChange::PutResource(Box::new(put))).await?;
-        Ok(Written { is_new, resource: self.current_view(name)? })
+        let mut resource = self.current_view(name)?;
+        resource.warnings.extend(warning.map(WarningResponse::from));
+        Ok(Written { is_new, resource })
     }
 
     /// Validates a body as [`Self::put`] does. It may refer to resources that do not exist yet.
@@ -93,13 +101,14 @@ impl ResourceOperations<'_> {
         let stored = self.stored(name)?;
         let stored_body = stored.as_ref().map(|stored| &stored.content.body);
         let cluster_id = self.read(|state| state.settings().map(|settings| settings.cluster_id.clone()))?;
-        let public = stored_body.map(|body| self.kind.public_fields(body)).unwrap_or_default();
+        let public = stored_body.map(|body| self.kind.public_fields(body, self.caller.role)).unwrap_or_default();
         let format = self.read(ClusterState::format_version_in_use)?;
         let write =
             ResourceWrite { name, cluster_id: cluster_id.as_deref().unwrap_or_default(), format, stored: &public };
         (self.kind.complete)(&mut fields, &write);
         let given = fields.clone();
-        if self.kind.keep_omitted_secrets(&mut fields, stored_body) {
+        let kept = self.kind.keep_omitted_secrets(&mut fields, stored_body);
+        if kept.depends_on_stored {
             // Require the version that was just read. Otherwise this write could undo a concurrent change of a secret.
             let tag = stored.as_ref().map(|stored| stored.tag);
             if !only_if.is_met_by(tag) {
@@ -107,9 +116,13 @@ impl ResourceOperations<'_> {
             }
             only_if = tag.map_or(Condition::Absent, |tag| Condition::Tagged(vec![tag]));
         }
-        let content = self.validate(fields, given).map_err(ResourceError::Invalid)?;
+        let warning = withheld_secrets_warning(&kept.withheld);
+        let content = self.validate(fields, given).map_err(|mut error| {
+            error.problem.extend(warning.iter().map(|warning| format!("; {}", warning.message)));
+            ResourceError::Invalid(error)
+        })?;
         let put = ResourcePut { key: self.key(name), content, count_max: self.kind.count_max };
-        Ok(PreparedPut { put, only_if, is_new: stored.is_none() })
+        Ok(PreparedPut { put, only_if, is_new: stored.is_none(), warning })
     }
 
     pub(super) async fn delete(&self, name: &str, only_if: Condition) -> Result<(), ResourceError> {
@@ -170,13 +183,27 @@ impl ResourceOperations<'_> {
 
     fn current_view(&self, name: &str) -> Result<ResourceView, ResourceError> {
         let stored = self.stored(name)?.ok_or(ResourceError::Refused(ClusterRefusal::UnknownResource))?;
-        Ok(self.view(name, &stored))
+        Ok(self.view(name, &stored, &self.snapshot()?))
     }
 
-    fn view(&self, name: &str, stored: &StoredResource) -> ResourceView {
-        let fields = self.kind.public_fields(&stored.content.body);
-        ResourceView { name: name.to_owned(), revision: stored.revision, fields, tag: stored.tag }
+    fn snapshot(&self) -> Result<ResourceSnapshot, ResourceError> {
+        self.read(|state| state.resources().clone()).map(ResourceSnapshot::new)
     }
+
+    fn view(&self, name: &str, stored: &StoredResource, snapshot: &ResourceSnapshot) -> ResourceView {
+        let fields = self.kind.public_fields(&stored.content.body, self.caller.role);
+        let warnings = (self.kind.warnings)(name, &stored.content.body, snapshot);
+        let warnings = warnings.into_iter().map(WarningResponse::from).collect();
+        ResourceView { name: name.to_owned(), revision: stored.revision, fields, warnings, tag: stored.tag }
+    }
+}
+
+fn withheld_secrets_warning(fields: &[&str]) -> Option<ResourceWarning> {
+    let message = format!(
+        "stored secrets are not kept when the type, host or port changes or TLS is turned off; give {} again",
+        fields.join(" and ")
+    );
+    Some(ResourceWarning::new("secrets_not_kept", *fields.first()?, message))
 }
 
 /// Removes the fields that a [`ResourceView`] adds to a body.
@@ -186,5 +213,6 @@ fn body_fields(name: &str, body: Value) -> Result<Map<String, Value>, InvalidRes
         return Err(InvalidResource::new("name", format_args!("must be {name:?}, as in the path, or be omitted")));
     }
     fields.remove("revision");
+    fields.remove("warnings");
     Ok(fields)
 }

@@ -18,7 +18,7 @@ fn json_body(request: &Request) -> Value {
 pub(super) fn a_statement_selects_and_reshapes_messages(cluster: &Cluster) {
     let (hot, raw) = (http_target(), http_target());
     let sql = r#"SELECT payload.temp AS t, clientid, username FROM "sensors/#" WHERE payload.temp > 30"#;
-    connect(cluster, "hot", sql, &json!({"type": "http", "url": hot.url()}));
+    connect(cluster, "hot", sql, &json!({"type": "http", "url": hot.url(), "headers": {"X-Id": "${clientid}"}}));
     connect(cluster, "raw", "select * from 'sensors/raw';", &json!({"type": "http", "url": raw.url()}));
     let binary: Vec<u8> = (0..=255).cycle().take(100_000).collect();
     let mut sensor = Client::clean(cluster, 1, "sensor\r\nx-injected: 1");
@@ -27,6 +27,7 @@ pub(super) fn a_statement_selects_and_reshapes_messages(cluster: &Cluster) {
     sensor.send(&reading("sensors/1", 2, 35).at(0, 0));
     let [hot] = &take(&hot, 1)[..] else { panic!("too many requests") };
     assert_eq!(json_body(hot), json!({"t": 35, "clientid": "sensor\r\nx-injected: 1", "username": USER.0}));
+    assert_eq!(hot.headers["x-id"], "sensor%0D%0Ax-injected:%201");
     assert!(!hot.headers.contains_key("x-injected"));
     assert_eq!(take(&raw, 1)[0].body, binary);
     await_sink(cluster, "hot", WITHIN, |status| status["delivered"] == 1 && status["state"] == "connected");
@@ -121,10 +122,10 @@ pub(super) fn invalid_settings_are_rejected_and_secrets_are_not_returned(cluster
         assert_error(&api(cluster, 0, "PUT", path, &body), status, text);
     }
     put(cluster, "sinks/moved", &json!({"type": "http", "url": url, "token": "t", "enabled": false}));
-    let mut moved = json!({"type": "mqtt", "url": "mqtt://127.0.0.1:1", "enabled": false});
-    assert_error(&api(cluster, 0, "PUT", "sinks/moved", &moved), 422, "unless the body removes them");
-    moved["token"] = Value::Null;
-    assert_eq!(api(cluster, 0, "PUT", "sinks/moved", &moved).status, 200);
+    let basic = json!({"type": "http", "url": url, "username": "u", "enabled": false});
+    assert_error(&api(cluster, 0, "PUT", "sinks/moved", &basic), 422, "unless the body removes them");
+    let moved = json!({"type": "mqtt", "url": "mqtt://127.0.0.1:1", "enabled": false});
+    assert_eq!(json_of(&api(cluster, 0, "PUT", "sinks/moved", &moved))["warnings"][0]["code"], "secrets_not_kept");
     put(cluster, "sources/pinned", &json!({"type": "mqtt", "url": moved["url"], "filters": ["a"], "enabled": false}));
     assert!(get(cluster, 0, "sources/pinned")["client_id"].as_str().unwrap().ends_with("-pinned-source"));
     assert_error(&api(cluster, 0, "DELETE", "sinks/hot", &Value::Null), 409, "rules/hot");

@@ -1,0 +1,45 @@
+//! Logs the subscriptions that are granted but will not receive what their filter appears to select.
+
+use crate::record_fields::truncated;
+use parking_lot::Mutex;
+use rollcall_contracts::filter_advice;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+/// A whole fleet may use the same filter.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// When each advice was last logged.
+#[derive(Default)]
+pub(super) struct FilterWarnings(Mutex<BTreeMap<&'static str, Instant>>);
+
+impl FilterWarnings {
+    pub(super) fn check(&self, filter: &str) {
+        if let Some(advice) = filter_advice(filter).filter(|advice| self.is_due(advice, Instant::now())) {
+            tracing::warn!(filter = ?truncated(filter), advice, "granted a subscription that will probably stay empty");
+        }
+    }
+
+    fn is_due(&self, advice: &'static str, now: Instant) -> bool {
+        let mut logged = self.0.lock();
+        let is_due = logged.get(advice).is_none_or(|last| now >= *last + WARNING_INTERVAL);
+        if is_due {
+            logged.insert(advice, now);
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_advice_is_logged_once_per_interval() {
+        let (warnings, now) = (FilterWarnings::default(), Instant::now());
+        let calls = [("a", now), ("a", now), ("b", now), ("a", now + WARNING_INTERVAL)];
+        assert_eq!(calls.map(|(advice, at)| warnings.is_due(advice, at)), [true, false, true, true]);
+    }
+}
