@@ -9,7 +9,7 @@ use rollcall_types::{ClientId, EncodedRecord, Message, MessageId, MessagePropert
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-fn record(topic: &str, payload: impl Into<Vec<u8>>) -> Record {
+pub(crate) fn record(topic: &str, payload: impl Into<Vec<u8>>) -> Record {
     let properties = MessageProperties { user: vec![("username".into(), "forged".into())], ..Default::default() };
     let message =
         Message { topic: topic.into(), payload: payload.into(), qos: QoS::AtLeastOnce, retain: false, properties };
@@ -22,7 +22,7 @@ fn record(topic: &str, payload: impl Into<Vec<u8>>) -> Record {
     }
 }
 
-fn output(sql: &str, record: &Record) -> RuleOutput {
+pub(crate) fn output(sql: &str, record: &Record) -> RuleOutput {
     RuleStatement::parse(sql).unwrap().evaluate(&RecordFields::new(record)).unwrap()
 }
 

@@ -4,3 +4,5 @@
 mod bridges;
 mod integration;
 mod message_fields;
+mod request_templates;
+mod rule_names;

@@ -5,6 +5,7 @@ pub(crate) mod admin;
 pub(crate) mod backups;
 pub(crate) mod certificates;
 pub(crate) mod clients;
+mod connector_settings;
 pub(crate) mod console;
 mod diagnostics;
 mod imports;
