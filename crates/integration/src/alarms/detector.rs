@@ -137,7 +137,8 @@ impl SinkWatch {
         let full = self.full.lasting(Duration::ZERO).map(|(_, text)| text);
         if let Some(text) = dropped.as_deref().or(full) {
             let (used, limit) = (status.spool_bytes, status.spool_bytes_max);
-            raise(AlarmKind::SinkFull, format!("{text}; its spool uses {used} of {limit} bytes"));
+            let hint = "the limit depends on spool_bytes_max, integration.spool_bytes and the free disk space";
+            raise(AlarmKind::SinkFull, format!("{text}; its spool uses {used} of {limit} bytes; {hint}"));
         }
         alarms
     }

@@ -63,7 +63,8 @@ async fn test<K: ResourceKind>(
     let operations = ResourceOperations { kind, access, caller: call.caller.account(), source: call.caller.source() };
     let body = read_json(request, kind).await?;
     // This applies the rules of a write, so a test can send a stored secret only where a write could.
-    let content = operations.preview_put(name, body).map_err(|error| DetailedProblem::of(error, kind, name))?;
+    let (content, warning) =
+        operations.preview_put(name, body).map_err(|error| DetailedProblem::of(error, kind, name))?;
     let body: K::Body = serde_json::from_str(&content.body.0).map_err(|_| INVALID_RESOURCE)?;
     let settings = settings_of(K::compile(vec![(name.to_owned(), body)])).ok_or(INVALID_RESOURCE)?;
     let endpoint = match &settings {
@@ -72,6 +73,7 @@ async fn test<K: ResourceKind>(
     };
     integration::audit(call, AuditAction::TestConnection, &format!("{}/{name}", K::PATH), &endpoint).await?;
     let result = integration::run(call, call.deps.integration.test_connection(name, settings)).await?;
-    let error = result.err().map(|error| error.message);
+    let hint = warning.map(|warning| format!("; {}", warning.message)).unwrap_or_default();
+    let error = result.err().map(|error| format!("{error}{hint}"));
     Ok(json(StatusCode::OK, &ConnectionTest { connected: error.is_none(), endpoint, error }))
 }

@@ -89,9 +89,13 @@ impl ResourceOperations<'_> {
         self.prepare_put(name, body, only_if).map(drop)
     }
 
-    /// Returns what [`Self::put`] would store, including the secrets that it would keep.
-    pub(super) fn preview_put(&self, name: &str, body: Value) -> Result<ResourceContent, ResourceError> {
-        self.prepare_put(name, body, Condition::Always).map(|prepared| prepared.put.content)
+    /// Returns what [`Self::put`] would store, including the secrets that it would keep, and a warning about any others.
+    pub(super) fn preview_put(
+        &self,
+        name: &str,
+        body: Value,
+    ) -> Result<(ResourceContent, Option<ResourceWarning>), ResourceError> {
+        self.prepare_put(name, body, Condition::Always).map(|prepared| (prepared.put.content, prepared.warning))
     }
 
     fn prepare_put(&self, name: &str, body: Value, mut only_if: Condition) -> Result<PreparedPut, ResourceError> {

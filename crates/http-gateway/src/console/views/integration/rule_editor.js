@@ -74,6 +74,7 @@ function TestPanel({ sql }) {
         <${SubmitRow} ...${form} label="Run test" kind=""><span class="soft">Nothing is published.</span><//>
       </form>
       <div role="status" class="stack">
+        ${result?.sql === sql && warningNotices(result.warnings)}
         ${result?.sql === sql && result.sample === sample && (result.matched
           ? html`<p>${badge("good", "Matched")} ${result.output ? "Sinks receive:" : "Sinks receive the payload unchanged."}</p>
               ${result.output && html`<pre>${JSON.stringify(result.output, null, 2)}</pre>`}`
