@@ -71,6 +71,7 @@ impl FeedExport {
 
     /// Stores the records, and the cursor as the new offset.
     async fn commit(&mut self, exports: Vec<Export>, updates: Vec<ResyncUpdate>) -> Option<()> {
+        let exports = crate::bridge::store_pinned(&self.leader, exports).await;
         let through = Some(self.cursor);
         let change = SpoolChange::Feed { partition: self.partition, after: self.stored, through, exports };
         self.leader.try_change(change.with_resyncs(updates)).await?.then_some(())?;

@@ -59,8 +59,8 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     let identity =
         SourceIdentity { client_id, account: Account::new("", Role::Client), endpoint: settings.endpoint().into() };
     let (context, limits) = (leader.context(&name, 0), leader.node.config.source_limits);
-    let connect = || rollcall_connectors::source(&settings.target, context.clone());
-    let host = LeaderHost { leader, id, name: name.clone(), identity };
+    let connect = || crate::bridge::source(&leader, &settings.target, context.clone());
+    let host = LeaderHost { leader: leader.clone(), id, name: name.clone(), identity };
     super::consume(Arc::new(host), connect, Clock::system(), name, settings.clone(), limits).await;
 }
 

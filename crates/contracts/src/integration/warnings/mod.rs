@@ -1,5 +1,6 @@
 //! Finds the rules, sinks and sources that are valid but do not do what they appear to say.
 
+mod bridge;
 mod statement;
 mod templates;
 
@@ -35,6 +36,7 @@ pub(crate) fn of_sink(name: &str, settings: &SinkSettings, stored: &ResourceSnap
         SinkTarget::RocketMq(target) => target.warnings(),
     };
     warnings.extend(literal_placeholders(&json!(settings)));
+    warnings.extend(bridge::of_sink(name, &sink, stored));
     warnings.extend(templates::check_format(&sink));
     let rules = stored.compiled::<RuleKind>();
     for rule in rules.iter().filter(|rule| rule.sinks.iter().any(|sink| &**sink == name)) {

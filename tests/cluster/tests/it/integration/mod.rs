@@ -1,5 +1,6 @@
 //! Rules, sinks, sources and the history.
 
+mod bridge;
 mod conformance;
 mod history;
 mod isolation;

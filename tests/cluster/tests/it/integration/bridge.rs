@@ -1,0 +1,69 @@
+//! A bridge from three nodes to Mosquitto, with one MQTT 3.1.1 connection for both directions.
+
+use super::systems::{Mosquitto, Target as _};
+use super::{await_sink, connect, get, put_everywhere, start};
+use crate::inboxes::devices::{WITHIN, next_packet};
+use crate::rules::client::Client;
+use rollcall_test_cluster::mqtt::{Connection, Publish, Version};
+use rollcall_test_cluster::{Options, deadline};
+use serde_json::json;
+
+/// Enough to use most inbox groups.
+const PUBLISHERS: usize = 12;
+
+/// Returns the next message as `topic=payload`.
+fn next(reader: &mut Connection) -> String {
+    let packet = next_packet(reader);
+    reader.answer(&packet).unwrap();
+    let Publish { topic, payload, .. } = Publish::read(Version::V5, packet.first, &packet.body).unwrap();
+    format!("{}={}", String::from_utf8_lossy(&topic), String::from_utf8_lossy(&payload))
+}
+
+#[test]
+fn a_bridge_keeps_the_order_of_all_publishers_sends_retained_state_and_has_no_echo() {
+    let Some(mosquitto) = Mosquitto::start("a bridge with one connection") else { return };
+    let cluster = start(Options::beside_others());
+    let mut reader = mosquitto.connect("reader");
+    reader.subscribe_at("site/#", 1).unwrap();
+    let mut publishers: Vec<_> = (0..PUBLISHERS)
+        .map(|n| Client::persistent(&cluster, n % cluster.nodes.len(), &format!("device-{n}")))
+        .collect();
+    publishers[0].publish(Publish { retain: true, ..Publish::new("house/state", "kept").at(1, 1) });
+    let url = mosquitto.sink()["url"].clone();
+    let source = json!({
+        "type": "mqtt", "url": url, "version": "3.1.1", "client_id": "gate", "bridge": true, "filters": ["site/#"],
+        "prefixes": [{"filter": "site/#", "remove": "site/"}],
+    });
+    put_everywhere(&cluster, "sources/down", &source);
+    deadline::until("the source has subscribed", WITHIN, || {
+        (get(&cluster, 0, "sources/down/status")["state"] == "connected").then_some(()).ok_or_else(String::new)
+    });
+    let mut lamp = Client::clean(&cluster, 1, "lamp").subscribed("house/set", 1, &[]);
+
+    // This backlog is spread over the groups, and must follow the sink to its source's group.
+    let mut sink = json!({"type": "mqtt", "url": url, "enabled": false, "single_connection": false});
+    connect(&cluster, "up", r#"SELECT * FROM "house/#""#, &sink);
+    assert_eq!(get(&cluster, 0, "sinks/up")["warnings"][0]["code"], "bridge_echo");
+    publishers.iter_mut().for_each(|publisher| publisher.publish(Publish::new("house/old", "x").at(1, 1)));
+    sink = json!({
+        "type": "mqtt", "url": url, "source": "down", "single_connection": true, "resend_retained": true,
+        "prefixes": [{"filter": "#", "add": "site/"}],
+    });
+    put_everywhere(&cluster, "sinks/up", &sink);
+    let mut first: Vec<_> = (0..=PUBLISHERS).map(|_| next(&mut reader)).collect();
+    first.retain(|message| message != "site/house/old=x");
+    assert_eq!(first, ["site/house/state=kept"]);
+    let before = await_sink(&cluster, "up", WITHIN, |status| status["pending"] == 0)["accepted"].as_u64().unwrap();
+
+    for (n, publisher) in (0_u8..).zip(&mut publishers) {
+        publisher.publish(Publish::new("house/set", n.to_string()).at(1 + n % 2, 1));
+    }
+    for n in 0..PUBLISHERS {
+        assert_eq!(next(&mut reader), format!("site/house/set={n}"));
+    }
+    // An echo would arrive before this message.
+    mosquitto.connect("backend").publish_acknowledged("site/house/set", b"remote", false).unwrap();
+    let received = lamp.take(PUBLISHERS + 1);
+    assert_eq!((received.len(), &received[PUBLISHERS].payload[..]), (PUBLISHERS + 1, &b"remote"[..]));
+    await_sink(&cluster, "up", WITHIN, |status| status["delivered"] == before + PUBLISHERS as u64);
+}
