@@ -22,7 +22,7 @@ const SEEDS_PER_SECOND: u64 = 1_000_000;
 
 /// The name and the xtask arguments of each bug-finding tool. Randomized tools use new seeds in each pass through this
 /// list; `SEED` is replaced with the first seed of the pass.
-const PARTS: [(&str, &[&str]); 21] = [
+const PARTS: [(&str, &[&str]); 22] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
     ("raft", &["raft-simulate", "--seeds", "500", "--first", "SEED"]),
@@ -39,6 +39,7 @@ const PARTS: [(&str, &[&str]); 21] = [
     ("fleet-kill", &["fleet", "kill"]),
     ("fleet-soak", &["fleet", "soak", "--minutes", "15"]),
     ("fleet-logins", &["fleet", "logins"]),
+    ("fleet-sinks", &["fleet", "sinks"]),
     ("storm", &["storm"]),
     ("outages", &["outages"]),
     ("kubernetes", &["kubernetes"]),

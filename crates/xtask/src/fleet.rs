@@ -31,6 +31,12 @@ pub(crate) enum Scenario {
         #[arg(long, default_value_t = 120)]
         seconds: u32,
     },
+    /// Export a fleet to four sinks while one is down, one is slow and a node is killed, and check every exported status.
+    Sinks {
+        /// Number of devices.
+        #[arg(long, default_value_t = 10_000)]
+        devices: u32,
+    },
 }
 
 pub(crate) fn steps(scenario: Scenario) -> Vec<Step> {
@@ -39,6 +45,7 @@ pub(crate) fn steps(scenario: Scenario) -> Vec<Step> {
             ("fleet::node_loss", vec![("ROLLCALL_FLEET_DEVICES", devices), ("ROLLCALL_FLEET_NODES", nodes)])
         }
         Scenario::Soak { minutes } => ("fleet::soak", vec![("ROLLCALL_FLEET_SOAK_MINUTES", minutes)]),
+        Scenario::Sinks { devices } => ("integration::fleet", vec![("ROLLCALL_FLEET_DEVICES", devices)]),
         Scenario::Logins { seconds } => ("fleet::login_overload", vec![("ROLLCALL_FLEET_OVERLOAD_S", seconds)]),
     };
     let mut environment: Vec<_> = sizes.into_iter().map(|(name, size)| (name, size.to_string())).collect();

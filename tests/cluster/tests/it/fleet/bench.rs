@@ -8,24 +8,24 @@ use std::{
     process::{Child, ChildStderr, Command, Stdio},
 };
 
-pub(super) const CONNECTED: &str = "all devices connected";
-pub(super) const CHECKING: &str = "checking the status";
+pub(crate) const CONNECTED: &str = "all devices connected";
+pub(crate) const CHECKING: &str = "checking the status";
 
 /// Dropping this kills the command. Its own timeouts bound all waits for it.
-pub(super) struct Bench {
+pub(crate) struct Bench {
     process: Child,
     progress: Lines<BufReader<ChildStderr>>,
 }
 
-pub(super) struct Outcome {
-    pub(super) code: Option<i32>,
-    pub(super) report: Value,
+pub(crate) struct Outcome {
+    pub(crate) code: Option<i32>,
+    pub(crate) report: Value,
     /// The part of standard error that had not been read.
-    pub(super) stderr: String,
+    pub(crate) stderr: String,
 }
 
 impl Bench {
-    pub(super) fn start(cluster: &Cluster, (user, password): (&str, &str), flags: &str) -> Bench {
+    pub(crate) fn start(cluster: &Cluster, (user, password): (&str, &str), flags: &str) -> Bench {
         let mut command = Command::new(binary::rollcall());
         command.args(["bench", "fleet", "--json", "--user", user]).args(flags.split_whitespace());
         for Addresses { mqtt, http, admin, .. } in cluster.nodes.iter().map(|node| node.addresses) {
@@ -36,12 +36,12 @@ impl Bench {
         Bench { progress: BufReader::new(process.stderr.take().unwrap()).lines(), process }
     }
 
-    pub(super) fn next_line(&mut self) -> String {
+    pub(crate) fn next_line(&mut self) -> String {
         self.progress.next().expect("bench fleet exited early").unwrap()
     }
 
     /// Prints the progress up to the first line that contains `text`, and returns that line.
-    pub(super) fn wait_for(&mut self, text: &str) -> String {
+    pub(crate) fn wait_for(&mut self, text: &str) -> String {
         loop {
             let line = self.next_line();
             println!("{line}");
@@ -51,11 +51,11 @@ impl Bench {
         }
     }
 
-    pub(super) fn interrupt(&self) {
+    pub(crate) fn interrupt(&self) {
         kill_process(Pid::from_child(&self.process), Signal::INT).unwrap();
     }
 
-    pub(super) fn finish(mut self) -> Outcome {
+    pub(crate) fn finish(mut self) -> Outcome {
         let stderr = self.progress.by_ref().map(|line| line.unwrap() + "\n").inspect(|line| print!("{line}")).collect();
         let stdout = read_to_string(self.process.stdout.take().unwrap()).unwrap();
         let report = serde_json::from_str(&stdout).unwrap_or_default();
@@ -64,7 +64,7 @@ impl Bench {
     }
 
     /// Asserts that the verdict passes, and returns the report.
-    pub(super) fn assert_passes(self) -> Value {
+    pub(crate) fn assert_passes(self) -> Value {
         let Outcome { code, report, .. } = self.finish();
         assert_eq!((code, report["passed"].as_bool()), (Some(0), Some(true)), "{}", report["failures"]);
         report

@@ -1,7 +1,7 @@
 //! Fleets on clusters with default settings. The scenarios are small unless variables named `ROLLCALL_FLEET_…` scale
 //! them, as `cargo xtask fleet` does.
 
-mod bench;
+pub(crate) mod bench;
 mod command;
 mod login_overload;
 mod low_memory;
@@ -12,7 +12,7 @@ mod usage;
 use rollcall_test_cluster::{Cluster, Options};
 
 /// Returns the value of `ROLLCALL_FLEET_{name}`.
-fn scale(name: &str) -> Option<u64> {
+pub(crate) fn scale(name: &str) -> Option<u64> {
     let variable = format!("ROLLCALL_FLEET_{name}");
     let text = std::env::var(&variable).ok()?;
     Some(

@@ -2,6 +2,7 @@
 
 mod bridge;
 mod conformance;
+mod fleet;
 mod history;
 mod isolation;
 mod outages;
@@ -9,6 +10,7 @@ mod proxy;
 mod publishers;
 mod rules;
 mod spools;
+mod status;
 mod systems;
 mod troubleshooting;
 

@@ -1,0 +1,159 @@
+//! The status that a sink ends with equals the status query, also after events were lost or reordered.
+
+use super::{await_sink, connect, get, http_target, put, start};
+use crate::common::{cli, json_of, outcome};
+use crate::inboxes::devices::WITHIN;
+use crate::rules::api;
+use rollcall_test_cluster::config::{ADMIN, USER};
+use rollcall_test_cluster::http_target::HttpTarget;
+use rollcall_test_cluster::mqtt::{Connection, Version, properties, user_connect};
+use rollcall_test_cluster::{Cluster, Options, deadline, http};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+pub(super) const STATUS_SQL: &str =
+    r#"SELECT online, timestamp, reason, node, epoch FROM "$events/client_connected", "$events/client_disconnected""#;
+
+/// The last record of each client id.
+pub(super) type Statuses = BTreeMap<String, Value>;
+
+/// Compares with the status query, and returns the number of online clients.
+pub(super) fn compare(cluster: &Cluster, place: usize, exported: &Statuses) -> Result<usize, String> {
+    let (address, authorization) = (cluster.nodes[place].addresses.http, http::basic(USER.0, USER.1));
+    for ids in exported.keys().collect::<Vec<_>>().chunks(1_000) {
+        let body = json!({"client_ids": ids}).to_string();
+        let response = http::post_json(address, "/client-ids/status", &[("Authorization", &authorization)], &body)?;
+        let results = json_of(&response);
+        for (id, queried) in ids.iter().zip(results["results"].as_array().ok_or_else(|| response.text())?) {
+            let record = &exported[*id];
+            if ["online", "epoch"].into_iter().any(|field| record[field] != queried[field]) {
+                return Err(format!("exported {record}, queried {queried}"));
+            }
+        }
+    }
+    Ok(exported.values().filter(|record| record["online"] == true).count())
+}
+
+#[track_caller]
+pub(super) fn run(cluster: &Cluster, place: usize, arguments: &[&str]) {
+    let (code, text) = outcome(cli(cluster, (place, ADMIN), arguments).output());
+    assert_eq!(code, Some(0), "{arguments:?}: {text}");
+}
+
+/// Waits until the cluster has adopted the format that resyncs need.
+pub(super) fn await_format_8(cluster: &Cluster) {
+    deadline::until("format 8 is adopted", WITHIN, || {
+        let response = api(cluster, 0, "PUT", "user-limits/probe", &json!({"username": "probe", "queue_messages": 1}));
+        if response.status < 300 { Ok(()) } else { Err(response.text()) }
+    });
+}
+
+struct Consumer {
+    target: HttpTarget,
+    statuses: Statuses,
+}
+
+impl Consumer {
+    fn sink(&self, enabled: bool) -> Value {
+        json!({"type": "http", "url": self.target.url(), "spool_bytes_max": 65_536, "enabled": enabled})
+    }
+
+    #[track_caller]
+    fn await_equal(&mut self, cluster: &Cluster, online: usize) {
+        await_sink(cluster, "status", WITHIN, |status| status["pending"] == 0);
+        deadline::until("the exported statuses equal the query", WITHIN, || {
+            for request in self.target.take_accepted() {
+                let record = serde_json::from_slice(&request.body).unwrap();
+                self.statuses.insert(request.headers["ce-partitionkey"].clone(), record);
+            }
+            let found = compare(cluster, 0, &self.statuses)?;
+            if found == online { Ok(()) } else { Err(format!("{found} clients are online")) }
+        });
+    }
+}
+
+fn one_node() -> Options {
+    Options { nodes: 1, replicas: 1, ..Options::beside_others() }
+}
+
+fn start_with_consumer() -> (Cluster, Consumer) {
+    let (cluster, consumer) = (start(one_node()), Consumer { target: http_target(), statuses: Statuses::new() });
+    await_format_8(&cluster);
+    connect(&cluster, "status", &format!("{STATUS_SQL} WHERE clientid <> 'format-probe'"), &consumer.sink(true));
+    (cluster, consumer)
+}
+
+fn devices(cluster: &Cluster, prefix: &str) -> Vec<Connection> {
+    (0..10).map(|number| cluster.connect(0, &format!("{prefix}{number}"))).collect()
+}
+
+#[test]
+fn retried_and_dropped_events_are_followed_by_the_current_status() {
+    let (cluster, mut consumer) = start_with_consumer();
+    consumer.target.respond_with(|_| Some(400));
+    let mut early = devices(&cluster, "early");
+    await_sink(&cluster, "status", WITHIN, |status| status["dead"] == 10);
+    consumer.target.respond_with(|_| Some(200));
+    early.truncate(4);
+    await_sink(&cluster, "status", WITHIN, |status| status["delivered"] == 6);
+    run(&cluster, 0, &["sinks", "retry-dead-letters", "status"]);
+    consumer.await_equal(&cluster, 4);
+
+    // One large record fills the spool beyond what events may exceed it by.
+    put(&cluster, "sinks/status", &consumer.sink(false));
+    put(&cluster, "rules/filler", &json!({"sql": "SELECT * FROM \"filler\"", "sinks": ["status"]}));
+    await_sink(&cluster, "status", WITHIN, |status| status["state"] == "disabled");
+    consumer.target.respond_with(|_| Some(503));
+    let filler = json!({"filler": "x".repeat(100_000)}).to_string();
+    assert_eq!(early[0].publish_acknowledged("filler", filler.as_bytes(), false), Ok(0));
+    let _late = devices(&cluster, "late");
+    drop(early);
+    let status = await_sink(&cluster, "status", WITHIN, |status| {
+        status["dropped"]["spool_full"].as_u64().unwrap() + status["pending"].as_u64().unwrap() >= 15
+    });
+    assert_ne!(status["dropped"]["spool_full"], 0);
+    consumer.target.respond_with(|_| Some(200));
+    put(&cluster, "sinks/status", &consumer.sink(true));
+    consumer.await_equal(&cluster, 10);
+}
+
+#[test]
+fn a_restored_copy_sends_nothing_until_its_sink_is_enabled_and_then_corrects_every_status() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup").display().to_string();
+    let (cluster, mut consumer) = start_with_consumer();
+    drop(devices(&cluster, "returning"));
+    let _steady = devices(&cluster, "steady");
+    consumer.await_equal(&cluster, 10);
+    run(&cluster, 0, &["backup", "--output", &backup]);
+    let _after_backup = (devices(&cluster, "returning"), cluster.connect(0, "new"));
+    consumer.await_equal(&cluster, 21);
+    drop(cluster);
+
+    let mut copy = Cluster::awaiting_restore(one_node());
+    run(&copy, 0, &["restore", &backup, "--disable-integrations"]);
+    copy.wait_ready();
+    let status = await_sink(&copy, "status", WITHIN, |status| status["pending"] != 0);
+    assert!(status["state"] == "disabled" && consumer.target.take_accepted().is_empty(), "{status}");
+    let _back = copy.connect(0, "steady3");
+    put(&copy, "sinks/status", &consumer.sink(true));
+    // The backup does not know this client.
+    run(&copy, 0, &["sinks", "resync", "status", "new"]);
+    consumer.await_equal(&copy, 1);
+}
+
+#[test]
+fn a_will_whose_records_exceed_a_log_entry_does_not_stop_later_events() {
+    let (cluster, mut consumer) = start_with_consumer();
+    put(&cluster, "sinks/wills", &json!({"type": "http", "url": consumer.target.url(), "enabled": false}));
+    let outputs = ["a", "b", "c", "d", "e"].map(|name| format!("user_properties AS {name}")).join(", ");
+    put(&cluster, "rules/wills", &json!({"sql": format!("SELECT {outputs} FROM \"gone\""), "sinks": ["wills"]}));
+    // JSON needs six bytes for each of these characters.
+    let value = "\u{1}".repeat(60_000);
+    let large: Vec<u8> = (0..15).flat_map(|number| properties::user(&format!("p{number}"), &value)).collect();
+    drop(cluster.connect_as(0, &user_connect(Version::V5, "large").will("gone", "", 1, false).will_properties(&large)));
+    cluster.wait_online(&[0], "large", false, WITHIN);
+    let _again = cluster.connect(0, "large");
+    consumer.await_equal(&cluster, 1);
+    assert_eq!(get(&cluster, 0, "sinks/wills/status")["dropped"]["spool_full"], 1);
+}
