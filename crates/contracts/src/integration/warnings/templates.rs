@@ -62,10 +62,12 @@ pub(super) fn check_topic(rule: &CompiledRule, sink_name: &str, sink: &CompiledS
     rule.statement.filters().find_map(|filter| {
         let sample = if filter == "#" { "x/y".to_owned() } else { filter.replace(['+', '#'], "x") };
         let (topic, ..) = sink.render(sample_record(&sample)?).ok()?;
-        let problem = match sink.target {
+        let problem = match &sink.target {
             SinkTarget::Http(_) => None,
             SinkTarget::Kafka(_) => kafka_topic_problem(&topic),
-            SinkTarget::Mqtt(_) => topic.starts_with(EVENTS_ROOT).then_some("many brokers reserve it; add a prefix"),
+            SinkTarget::Mqtt(mqtt) => {
+                mqtt.prefixes.apply(&topic).starts_with(EVENTS_ROOT).then_some("many brokers reserve it; add a prefix")
+            }
             SinkTarget::RocketMq(_) => rocketmq_topic_problem(&topic),
         }?;
         let message =
