@@ -22,11 +22,12 @@ const SEEDS_PER_SECOND: u64 = 1_000_000;
 
 /// The name and the xtask arguments of each bug-finding tool. Randomized tools use new seeds in each pass through this
 /// list; `SEED` is replaced with the first seed of the pass.
-const PARTS: [(&str, &[&str]); 22] = [
+const PARTS: [(&str, &[&str]); 23] = [
     ("proof", &["verify"]),
     ("rules", &["simulate", "--seeds", "500", "--first", "SEED"]),
     ("raft", &["raft-simulate", "--seeds", "500", "--first", "SEED"]),
     ("model", &["model", "--seeds", "20", "--first", "SEED"]),
+    ("imports", &["imports", "--seeds", "100", "--first", "SEED"]),
     ("properties", &["properties"]),
     ("malformed", &["fuzz", "--seconds", "120"]),
     ("chaos", &["chaos"]),

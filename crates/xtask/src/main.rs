@@ -100,6 +100,15 @@ enum Command {
         #[arg(long, conflicts_with_all = ["seeds", "first"])]
         seed: Option<u64>,
     },
+    /// Run Mosquitto on generated ACLs and bridges, and Rollcall on their import, and compare them.
+    Imports {
+        /// Number of seeds to run.
+        #[arg(long, default_value_t = 100)]
+        seeds: u64,
+        /// The first seed; a new one for each run by default.
+        #[arg(long)]
+        first: Option<u64>,
+    },
     /// Run the property tests with many new random cases. Failing cases are saved in `proptest-regressions/`.
     Properties {
         /// Run only the tests whose name contains this text.
@@ -258,6 +267,7 @@ fn main() -> ExitCode {
         Command::Model { seeds, first, seed: None } => {
             (plan::model(first.unwrap_or_else(plan::new_seed), seeds), false)
         }
+        Command::Imports { seeds, first } => (plan::imports(first.unwrap_or_else(plan::new_seed), seeds), false),
         Command::Properties { test, cases } => (plan::properties(test, cases), false),
         Command::Fuzz { target, seconds, seed } => (plan::fuzz(target.as_deref(), seconds, seed), false),
         Command::Suites { paho, mosquitto } => (plan::suites(&paho, &mosquitto), false),

@@ -258,12 +258,21 @@ pub(crate) fn outages(messages: u64, silence_s: u64) -> Vec<Step> {
 
 /// Runs the model-based scenario with these seeds. The scenario applies its own timeout to each operation.
 pub(crate) fn model(first: u64, seeds: u64) -> Vec<Step> {
-    let mut steps = cluster(Some("model::generated_operations"));
+    seeded_scenario("model::generated_operations", [("ROLLCALL_MODEL_FIRST", first), ("ROLLCALL_MODEL_SEEDS", seeds)])
+}
+
+/// Compares Mosquitto with the import of its configuration, for these seeds.
+pub(crate) fn imports(first: u64, seeds: u64) -> Vec<Step> {
+    let variables = [("ROLLCALL_IMPORT_FIRST", first), ("ROLLCALL_IMPORT_SEEDS", seeds)];
+    seeded_scenario("comparison::generated_configurations", variables)
+}
+
+fn seeded_scenario(name: &str, variables: [(&'static str, u64); 2]) -> Vec<Step> {
+    let mut steps = cluster(Some(name));
     if let Some(run) = steps.last_mut() {
         run.arguments.extend(["--", "--nocapture"].map(str::to_owned));
         run.timeout = StepTimeout::None;
-        run.environment =
-            vec![("ROLLCALL_MODEL_FIRST", first.to_string()), ("ROLLCALL_MODEL_SEEDS", seeds.to_string())];
+        run.environment = variables.map(|(variable, value)| (variable, value.to_string())).into();
     }
     steps
 }

@@ -37,7 +37,7 @@ pattern deny shared/private
 pattern read end
 ";
 
-fn start_mosquitto(config: &Path, address: SocketAddr) -> Process {
+pub(super) fn start_mosquitto(config: &Path, address: SocketAddr) -> Process {
     let process = Process(Command::new("mosquitto").arg("-c").arg(config).spawn().unwrap());
     deadline::until("Mosquitto listens", TIMEOUT, || Connection::open(address, Version::V5));
     process
@@ -69,7 +69,7 @@ fn write_files(folder: &Path, own: SocketAddr, remote: SocketAddr) {
     fs::write(folder.join("mosquitto.conf"), config).unwrap();
 }
 
-fn open_listener(address: SocketAddr) -> String {
+pub(super) fn open_listener(address: SocketAddr) -> String {
     format!(
         "listener {} 127.0.0.1\nallow_anonymous true\nlog_type error\nuser root\nset_tcp_nodelay true\n",
         address.port()

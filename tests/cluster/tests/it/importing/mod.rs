@@ -1,5 +1,6 @@
 //! `rollcall import` against running clusters.
 
+mod comparison;
 mod from_mosquitto;
 mod many_users;
 
