@@ -23,6 +23,7 @@ struct Shared {
 
 impl Shared {
     /// Waits for as long as the link needs to carry these bytes.
+    #[allow(clippy::disallowed_methods, reason = "the delay is what the link simulates")]
     fn carry(&self, direction: usize, bytes: u64) {
         self.transferred.fetch_add(bytes, Ordering::SeqCst);
         let Some(micros) = (bytes * 1_000_000).checked_div(self.bytes_per_second.load(Ordering::SeqCst)) else {
