@@ -80,7 +80,10 @@ impl ResourceOperations<'_> {
         let PreparedPut { put, only_if, is_new, warning } = self.prepare_put(name, body, only_if)?;
         self.submit(only_if, ManagedChange::PutResource(Box::new(put))).await?;
         let mut resource = self.current_view(name)?;
-        resource.warnings.extend(warning.map(WarningResponse::from));
+        // It comes first, because no later read repeats it.
+        if let Some(warning) = warning {
+            resource.warnings.insert(0, warning.into());
+        }
         Ok(Written { is_new, resource })
     }
 
