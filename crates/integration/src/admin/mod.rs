@@ -81,7 +81,7 @@ impl IntegrationAdmin for Integration {
         settings: ConnectorSettings,
     ) -> Result<Result<(), ConnectorError>, IntegrationError> {
         let _permit = self.connection_tests.try_acquire().map_err(|_| IntegrationError::TooManyTests)?;
-        Ok(connection_test::run(&self.config, name, settings).await)
+        Ok(connection_test::run(self, name, settings).await)
     }
 
     async fn blocking_records(&self, sink: &str) -> Result<Vec<BlockingRecord>, IntegrationError> {

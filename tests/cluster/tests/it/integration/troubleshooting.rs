@@ -39,6 +39,11 @@ fn a_connection_test_reports_the_error_and_saves_nothing(cluster: &Cluster) {
         let failed = json_of(&test(&body));
         assert!(failed["connected"] == false && failed["error"].is_string(), "{failed}");
     }
+    for (source, is_connected) in [("remote", true), ("absent", false)] {
+        let shared = json!({"type": "mqtt", "url": url, "source": source});
+        let result = json_of(&api(cluster, 0, "POST", "sinks/shared/test", &shared));
+        assert_eq!(result["connected"], is_connected, "{result}");
+    }
 }
 
 fn a_skip_moves_only_the_listed_record_and_raises_an_alarm(cluster: &Cluster) {
