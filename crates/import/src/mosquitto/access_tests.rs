@@ -77,3 +77,8 @@ fn an_acl_user_without_a_password_is_reported() {
     let report = findings(&import(&[("pw", "a:p\n"), ("acl", "user a\ntopic a\nuser b\ntopic #\n")]).unwrap());
     assert!(report.contains("acl:3: differs: the user \"b\"") && !report.contains("acl:1:"), "{report}");
 }
+
+#[test]
+fn an_empty_configuration_stops_the_import() {
+    assert!(import(&[("m.conf", "\n")]).err().unwrap().contains("is empty"));
+}

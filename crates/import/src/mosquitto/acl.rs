@@ -177,6 +177,11 @@ fn push_patterns(patterns: &[Entry<'_>], anonymous: bool, list: &mut PolicyList,
             report.differs(&entry.at, reason);
         }
     }
+    for entry in
+        patterns.iter().filter(|entry| anonymous && entry.access == Access::Deny && entry.filter.contains("%u"))
+    {
+        report.differs(&entry.at, "the line also applies to anonymous clients, with an empty %u");
+    }
     let policies = convert(patterns, None, PATTERN_VARIABLES, report);
     let kind = |policy: &Policy| {
         let has = |variable: &str| policy.resources.iter().any(|resource| resource.contains(variable));
@@ -208,7 +213,8 @@ pub(super) fn allow_all(clients: &[Option<&str>], at: &Location, list: &mut Poli
     let reason = "$events/# is denied, because it carries the events of all clients; a policy that allows it must come \
                   before the imported ones";
     report.differs(at, reason);
-    report.differs(at, "a message to +/p2p/+/# goes only to the client that the topic names, not to subscribers");
+    report
+        .differs(at, "a message to +/p2p/+/# also goes to the client that the topic names, so twice if it subscribes");
 }
 
 fn report_missing_users(acl: &Acl<'_>, plan: &mut Plan) {

@@ -91,6 +91,9 @@ pub(super) struct MosquittoConfig {
 impl MosquittoConfig {
     pub(super) fn read(files: &dyn Files, path: &Path, report: &mut Report) -> Result<MosquittoConfig, String> {
         let (file, directory) = (TextFile::read(files, path)?, path.with_file_name(""));
+        if file.text.trim().is_empty() {
+            return Err(format!("{} is empty, so every topic would be allowed; check the file", file.whole()));
+        }
         let mut settings = Vec::new();
         for setting in parse(&file, &directory)? {
             if setting.key == "include_dir" {

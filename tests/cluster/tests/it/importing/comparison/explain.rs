@@ -39,9 +39,20 @@ impl Finding {
             Fact::LoginWithWill(_) => self.reason.contains("its will's topic cannot connect"),
             Fact::Publish(client, topic) => self.restricts(*client, topic),
             Fact::Delivery { from, sent, to, received, .. } => {
-                self.restricts(*from, sent) || self.restricts(*to, received)
+                // An echo of a local message is incoming too.
+                let drops_incoming = (*from == REMOTE || received.as_str() != *sent)
+                    && self.reason.contains("incoming messages for +/p2p/+/#");
+                (drops_incoming && matches(POINT_TO_POINT, received))
+                    || self.restricts(*from, sent)
+                    || self.restricts(*to, received)
             }
         }
+    }
+
+    /// Returns true if the finding explains one additional copy of a message that Mosquitto delivers too.
+    pub(super) fn explains_duplicate(&self, fact: &Fact) -> bool {
+        let Fact::Delivery { to: (_, id), received, .. } = fact else { return false };
+        self.reason.contains("twice if it subscribes") && received.ends_with(&format!("/p2p/{id}"))
     }
 
     fn restricts(&self, client: Client, topic: &str) -> bool {
@@ -50,7 +61,7 @@ impl Finding {
             return false;
         }
         if self.reason.contains(POINT_TO_POINT) {
-            return matches(POINT_TO_POINT, topic);
+            return self.reason.contains("is denied") && matches(POINT_TO_POINT, topic);
         }
         if self.user.as_deref().is_some_and(|owner| owner != user) {
             return false;
@@ -60,6 +71,8 @@ impl Finding {
         } else if self.reason.contains("contains a slash") {
             let filter = self.filter.replace("%u", user).replace("%c", id);
             filter.split('/').count() > self.filter.split('/').count() && matches(&filter, topic)
+        } else if self.reason.contains("with an empty %u") {
+            user.is_empty() && matches(&self.filter.replace("%u", "").replace("%c", id), topic)
         } else if self.reason.contains("also denies topics that start with $") {
             topic.starts_with('$') && matches(&self.filter, topic)
         } else {

@@ -18,6 +18,8 @@ use std::{fs, net::SocketAddr, process::Command};
 
 const FIRST_VARIABLE: &str = "ROLLCALL_IMPORT_FIRST";
 const SEEDS_VARIABLE: &str = "ROLLCALL_IMPORT_SEEDS";
+/// The default seeds include a broker without an ACL, and anonymous clients under a deny pattern.
+const DEFAULT_FIRST: u64 = 38;
 const DEFAULT_SEEDS: u64 = 3;
 const DIFFERENCES_SHOWN_MAX: usize = 20;
 
@@ -55,7 +57,10 @@ fn compare(case: &Case) {
     let after = observe(case, cluster.nodes[0].addresses.mqtt, remote);
 
     let findings = explain::findings(&report);
-    let gained = after.iter().filter(|(fact, count)| before.get(*fact).is_none_or(|earlier| earlier < *count));
+    let gained = after.iter().filter(|&(fact, count)| {
+        let duplicates = usize::from(findings.iter().any(|finding| finding.explains_duplicate(fact)));
+        before.get(fact).is_none_or(|earlier| earlier + duplicates < *count)
+    });
     let lost: Vec<_> = before.keys().filter(|fact| !after.contains_key(*fact)).collect();
     let unreported = lost.iter().filter(|fact| !findings.iter().any(|finding| finding.explains(fact)));
     let differences: Vec<String> = gained
@@ -72,7 +77,7 @@ fn compare(case: &Case) {
 fn generated_configurations_differ_only_as_reported() {
     let number = |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().expect(name));
     if has_mosquitto() {
-        let first = number(FIRST_VARIABLE, 1);
+        let first = number(FIRST_VARIABLE, DEFAULT_FIRST);
         (first..first + number(SEEDS_VARIABLE, DEFAULT_SEEDS)).for_each(|seed| compare(&generator::generate(seed)));
     }
 }
