@@ -191,15 +191,19 @@ impl Client {
                 Ok(results) => results,
                 Err(error) => return Err(self.connection.failure("write to Kafka", &error).await),
             };
-            let mut outage = None;
+            let (mut outage, mut failed) = (None, Vec::new());
             for (lane, results) in lanes.iter_mut().zip(results) {
                 if let Err(error) = self.settle(lane, results, progress) {
                     outage = Some((lane.topic, error));
+                    failed.extend(lane.records.iter().map(|(position, _)| *position));
                 }
             }
             // The next client looks up the partitions again, and leaves out those that are down.
             if let Some((topic, error)) = outage {
-                return Err(self.connection.failure(&format!("write to the Kafka topic {topic}"), &error).await);
+                let error = self.connection.failure(&format!("write to the Kafka topic {topic}"), &error).await;
+                // The lookup may not show the cause, and unsettled records would then fill every later batch.
+                failed.into_iter().for_each(|position| progress.unavailable(position, error.message.clone()));
+                return Err(error);
             }
             lanes.retain(|lane| !lane.records.is_empty());
         }

@@ -192,7 +192,13 @@ async fn send_lanes(
                 let positions: Vec<_> = lane.messages.drain(..).map(|(position, _)| position).collect();
                 match failure.code {
                     // The requests in flight are awaited, so that their messages are not sent twice.
-                    None | Some(code::TOO_MANY_REQUESTS) => outage = Some(error),
+                    None | Some(code::TOO_MANY_REQUESTS) => {
+                        // One broker may be silent or busy, and its unsettled records would fill every later batch.
+                        for position in positions {
+                            progress.unavailable(position, error.message.clone());
+                        }
+                        outage = Some(error);
+                    }
                     Some(code::UNAUTHORIZED | code::TOPIC_NOT_FOUND | code::TYPE_CONFLICT) if is_topic_fixed => {
                         outage = Some(error);
                     }

@@ -188,12 +188,16 @@ async fn outages_lose_and_reorder_nothing(server: &mut Kafka) {
     idle.check().await.unwrap();
 
     server.pause();
-    let (checked, ..) = tokio::join!(
+    let (checked, outcome, ()) = tokio::join!(
         idle.check(),
-        assert_outage(&mut *sink, &batch[1000..2000], "timed out"),
+        timeout(PROMPTLY, sink.send(&batch[1000..2000])),
         assert_outage(&mut *lost, &unknown, "timed out"),
     );
     checked.unwrap_err();
+    let outcome = outcome.unwrap();
+    assert!(matches!(outcome.records[0], RecordOutcome::Unavailable(_)));
+    assert!(!outcome.records.iter().any(RecordOutcome::is_settled));
+    assert!(outcome.error.unwrap().message.contains("timed out"));
     server.resume();
     assert_eq!(send_with_retries(&mut *sink, &batch[1000..2000]).await, []);
 

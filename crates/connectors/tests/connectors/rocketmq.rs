@@ -178,7 +178,9 @@ async fn outages_lose_and_reorder_nothing(server: &mut RocketMq) {
     idle.check().await.unwrap();
 
     server.pause();
-    assert_outage(&mut *sink, &batch[200..400], "cannot write").await;
+    let outcome = tokio::time::timeout(PROMPTLY, sink.send(&batch[200..400])).await.unwrap();
+    assert!(outcome.records.iter().all(|one| matches!(one, RecordOutcome::Unavailable(_))), "{outcome:?}");
+    assert!(outcome.error.unwrap().message.contains("cannot write"));
     server.resume();
     assert_eq!(send_with_retries(&mut *sink, &batch[200..400]).await, []);
 
