@@ -226,6 +226,11 @@ impl Topics {
             return unusable;
         }
         let (since, state) = self.unusable_since.entry(name.to_owned()).or_insert((Instant::now(), unusable));
+        if unusable == Unusable::Missing && !matches!(*state, Unusable::Pending | Unusable::Missing) {
+            // Kafka could not create a topic that was denied, so the next lookup requests it again.
+            self.unusable_since.remove(name);
+            return Unusable::Pending;
+        }
         let is_pending = unusable == Unusable::Missing && since.elapsed() < CREATION_TIMEOUT;
         *state = if is_pending { Unusable::Pending } else { unusable };
         *state
@@ -285,6 +290,15 @@ async fn read_configs(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_topic_that_is_no_longer_denied_gets_time_to_be_created() {
+        let settings = serde_json::from_str(r#"{"bootstrap_servers": ["127.0.0.1:1"]}"#).unwrap();
+        let mut topics = Topics::new(&settings);
+        topics.unusable_since.insert("a".to_owned(), (Instant::now() - CREATION_TIMEOUT, Unusable::Denied));
+        assert!(topics.remember_unusable("a", Unusable::Missing) == Unusable::Pending);
+        assert!(topics.unusable_since.is_empty());
+    }
 
     #[test]
     fn a_partition_needs_a_leader_and_enough_replicas_in_sync() {
