@@ -86,7 +86,8 @@ impl Client {
             ..=399 | 401 | 405 | 407 | 425 | 429 => Err(ConnectorError { message, retry_after }),
             403 | 404 | 408 | 410 | 500.. if retry_after.is_some() => Err(ConnectorError { message, retry_after }),
             408 | 502..=504 => Ok(RecordOutcome::Unavailable(message)),
-            403 | 404 | 410 | 500.. => Ok(RecordOutcome::Refused(message)),
+            // A suspended account, a misrouting proxy or a failed dependency can cause these for every record.
+            402..=404 | 410 | 421 | 423 | 424 | 426 | 499.. => Ok(RecordOutcome::Refused(message)),
             _ => Ok(RecordOutcome::Rejected(message)),
         }
     }

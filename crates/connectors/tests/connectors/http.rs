@@ -126,9 +126,11 @@ async fn structured_mode_embeds_json_and_text_and_encodes_the_rest() {
 async fn temporary_statuses_make_records_wait_in_every_mode() {
     for (status, reason) in [
         ("401 X", "check username"),
+        ("402 X", "402"),
         ("403 X", "check username"),
         ("404 X", "check the path"),
         ("408 X", "408"),
+        ("421 X", "421"),
         ("425 X", "425"),
         ("429 X", "429 Too Many Requests"),
         ("500 X", "500"),
@@ -138,7 +140,7 @@ async fn temporary_statuses_make_records_wait_in_every_mode() {
         for mode in ["binary", "batch"] {
             assert_waits(&sink(&server, json!({"mode": mode})).send(&numbered("", 3)).await, reason);
             // A response that may be about one record is followed by a request with the first record alone.
-            let is_split = mode == "batch" && matches!(status, "403 X" | "404 X" | "500 X");
+            let is_split = mode == "batch" && matches!(status, "402 X" | "403 X" | "404 X" | "421 X" | "500 X");
             assert_eq!(server.take_requests().len(), 1 + usize::from(is_split));
         }
     }
