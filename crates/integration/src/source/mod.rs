@@ -144,12 +144,16 @@ impl Consumer {
     /// Publishes the messages in order. After a failure it continues with the first one that was not acknowledged.
     async fn publish_all(&mut self, mut messages: &[Arc<Message>]) {
         let (host, mut progress_at) = (self.host.clone(), Instant::now());
+        let mut is_retry = false;
         while !messages.is_empty() {
             self.window.wait_until_open(&*host).await;
             host.stop_if_deposed().await;
-            let outcomes = report_if_stalled(&*host, CLUSTER_UNAVAILABLE, self.publish_window(messages)).await;
+            // A failure may be known only after later messages have succeeded, and each retry would repeat those.
+            let next = if is_retry { &messages[..1] } else { messages };
+            let outcomes = report_if_stalled(&*host, CLUSTER_UNAVAILABLE, self.publish_window(next)).await;
             let (settled, failure) = self.settle(messages, outcomes);
             messages = &messages[settled..];
+            is_retry = failure.is_some();
             if settled > 0 {
                 progress_at = Instant::now();
                 self.publish_backoff.reset();

@@ -114,6 +114,15 @@ async fn a_temporary_rejection_is_reported_and_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn retries_of_one_message_do_not_repeat_the_later_ones() {
+    let world = World::new(4);
+    world.state().records[1].topic = "unavailable".to_owned();
+    sleep(HOUR).await;
+    assert_eq!(world.state().published, [0, 2, 3]);
+    assert_eq!(world.state().committed, 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_source_keeps_the_pace_of_a_slow_subscriber() {
     for (per_100_ms, seconds) in [(10, 40), (1, 400)] {
         let world = World::new(4_000);

@@ -187,6 +187,7 @@ impl SourceHost for Leader {
         match failure {
             _ if message.retain => Dispatched::Complete(PublishOutcome::RetainedLimit),
             _ if message.topic.contains("/p2p/") => Dispatched::Complete(PublishOutcome::NoReceiver),
+            _ if message.topic == "unavailable" => Dispatched::Pending(Box::pin(async { PublishOutcome::Failed })),
             Some(outcome) if outcome != PublishOutcome::Failed => Dispatched::Complete(outcome),
             _ => {
                 if failure.is_none() {
