@@ -29,11 +29,18 @@ pub(super) struct RefusalPolicy {
     accepted: Option<(u64, Instant)>,
     /// The number of consecutive dead letters, by key.
     consecutive: HashMap<u64, u8>,
+    /// Another key has started to fail since the last delivery.
+    suspects_outage: bool,
 }
 
 impl RefusalPolicy {
     pub(super) fn delivered(&mut self, key: u64) {
         self.consecutive.remove(&key);
+    }
+
+    /// Notes a failure that is not in a retry.
+    pub(super) fn failed(&mut self, key: u64) {
+        self.suspects_outage |= !self.consecutive.contains_key(&key);
     }
 
     /// Notes a refusal in a retry. Returns true if the record becomes a dead letter.
@@ -44,7 +51,8 @@ impl RefusalPolicy {
             refusals.counted += (now - refused_at).min(ACCEPTANCE_VALIDITY);
         }
         let consecutive = self.consecutive.get(&key).copied().unwrap_or_default();
-        let is_failing_key = consecutive >= CONSECUTIVE_MAX && now - accepted_at < ACCEPTANCE_VALIDITY;
+        let is_failing_key =
+            consecutive >= CONSECUTIVE_MAX && !self.suspects_outage && now - accepted_at < ACCEPTANCE_VALIDITY;
         if !is_failing_key && refusals.counted < REFUSED_TIME_MAX {
             return false;
         }
@@ -58,7 +66,25 @@ impl RefusalPolicy {
     pub(super) fn finish_batch(&mut self, has_delivered: bool, now: Instant) {
         if has_delivered {
             self.accepted = Some((self.batch, now));
+            self.suspects_outage = false;
         }
         self.batch += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failing_key_gets_no_dead_letter_while_other_keys_fail_too() {
+        let (mut policy, now) = (RefusalPolicy::default(), Instant::now());
+        policy.consecutive.insert(1, CONSECUTIVE_MAX);
+        for (failed_key, gives_up) in [(2, false), (1, true)] {
+            policy.finish_batch(true, now);
+            policy.failed(failed_key);
+            policy.finish_batch(false, now);
+            assert_eq!(policy.gives_up(1, &mut Refusals::default(), now), gives_up);
+        }
     }
 }

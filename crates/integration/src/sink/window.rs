@@ -186,7 +186,10 @@ impl Window {
                     self.reject(sequence, format!("kept failing while other records were accepted: {reason}"), unix_ms);
                 }
                 RecordOutcome::Refused(reason) | RecordOutcome::Unavailable(reason) => {
-                    self.block(key, sequence, reason)
+                    if !is_retry {
+                        self.policy.failed(key);
+                    }
+                    self.block(key, sequence, reason);
                 }
             }
         }
