@@ -59,6 +59,10 @@ impl Report {
         self.findings.push(Finding { at: at.clone(), severity: Severity::Differs, reason: reason.into() });
     }
 
+    pub fn append(&mut self, other: Report) {
+        self.findings.extend(other.findings);
+    }
+
     /// Returns the findings by file and line.
     #[must_use]
     pub fn findings(&self) -> Vec<&Finding> {

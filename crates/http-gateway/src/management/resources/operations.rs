@@ -89,7 +89,7 @@ impl ResourceOperations<'_> {
 
     /// Validates a body as [`Self::put`] does. It may refer to resources that do not exist yet.
     pub(super) fn validate_put(&self, name: &str, body: Value, only_if: Condition) -> Result<(), ResourceError> {
-        self.prepare_put(name, body, only_if).map(drop)
+        self.require_format(self.prepare_put(name, body, only_if)?.put.content.format)
     }
 
     /// Returns what [`Self::put`] would store, including the secrets that it would keep, and a warning about any others.
@@ -141,16 +141,20 @@ impl ResourceOperations<'_> {
 
     async fn submit(&self, only_if: Condition, change: ManagedChange) -> Result<(), ResourceError> {
         // A leader of an earlier release cannot decode the change, so the request would time out instead of failing.
-        let format = change.format_version();
-        if self.read(ClusterState::format_version_in_use)? < format {
-            return Err(ResourceError::FormatNotAdopted(format));
-        }
+        self.require_format(change.format_version())?;
         let (requested_by, source) = (self.caller.username.clone(), self.source.to_owned());
         match self.access.change(AccessChangeRequest { requested_by, source, only_if, change }).await {
             Ok(ClusterOutcome::Refused(refusal)) => Err(ResourceError::Refused(refusal)),
             Ok(_) => Ok(()),
             Err(_) => Err(ResourceError::NoQuorum),
         }
+    }
+
+    fn require_format(&self, format: u8) -> Result<(), ResourceError> {
+        if self.read(ClusterState::format_version_in_use)? < format {
+            return Err(ResourceError::FormatNotAdopted(format));
+        }
+        Ok(())
     }
 
     fn require(&self, role: Role) -> Result<(), ResourceError> {

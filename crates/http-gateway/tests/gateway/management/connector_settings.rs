@@ -126,3 +126,15 @@ fn a_stored_secret_is_kept_only_for_its_destination() {
         assert_eq!(response.contains("secrets are not kept"), !is_kept, "{edit}: {response}");
     }
 }
+
+#[test]
+fn before_format_8_only_a_plain_mqtt_sink_is_accepted_and_a_dry_run_predicts_that() {
+    let (running, mut connection) = with_format_7();
+    let plain = json!({"type": "mqtt", "url": "mqtt://h"});
+    put(&mut connection, "sinks/a", &plain);
+    assert_eq!(stored(&running, "sinks").get("single_connection"), None);
+    for more in [json!({"exact_client_id": true}), json!({"exact_client_id": true, "dry_run": true})] {
+        let response = put(&mut connection, "sinks/a", &merged(plain.clone(), &more)).to_string();
+        assert!(response.contains("older_members"), "{response}");
+    }
+}

@@ -1,6 +1,7 @@
 //! Translates a Mosquitto bridge: `in` topics become an MQTT source, and `out` topics rules and an MQTT sink that uses the
 //! source's connection.
 
+mod format_7;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -31,6 +32,13 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
     let packet_limit = number(settings, "bridge_max_packet_size", &mut plan.report).filter(|bytes| *bytes > 0);
     // A sink or source holds pending messages, so its name must not depend on the other lines of the file.
     let name = unique_name(&bridge.value, plan);
+    format_7::translate(
+        (&bridge.at, name.as_str()),
+        &connection,
+        is_bridge,
+        (&outgoing, &incoming),
+        &mut plan.before_format_8,
+    );
     let mut add = |kind, name, body| plan.resources.push(Resource { at: bridge.at.clone(), kind, name, body });
     // The first resource owns the connection, so it gets the notification.
     let mut body_for = |routes: &Routes| {
@@ -63,10 +71,19 @@ pub(super) fn translate(files: &dyn Files, bridge: &Block, plan: &mut Plan) {
     set(&mut body, "clear_retain", (!sends_retain(settings)).then_some(true));
     set(&mut body, "packet_bytes_max", packet_limit);
     add("sinks", sink.clone(), body);
-    for (part, filters) in (1..).zip(outgoing.filters.chunks(FILTERS_PER_RULE_MAX)) {
-        let sql = format!("SELECT * FROM \"{}\"", filters.join("\", \""));
-        add("rules", format!("{sink}.{part}"), json!({"sql": sql, "sinks": [sink]}));
+    for (rule, body) in rules(&sink, &outgoing.filters) {
+        add("rules", rule, body);
     }
+}
+
+/// Returns the name and the body of each rule that sends these topics to the sink.
+fn rules(sink: &str, filters: &[String]) -> Vec<(String, Value)> {
+    let mut rules = Vec::new();
+    for (part, filters) in (1..).zip(filters.chunks(FILTERS_PER_RULE_MAX)) {
+        let sql = format!("SELECT * FROM \"{}\"", filters.join("\", \""));
+        rules.push((format!("{sink}.{part}"), json!({"sql": sql, "sinks": [sink]})));
+    }
+    rules
 }
 
 /// Omits a default, as the API does, so that a second import finds the resource unchanged.

@@ -67,3 +67,22 @@ fn a_sink_for_one_prefix_belongs_to_an_earlier_import() {
     let stored = ["bridge-to-hq.out-ec8ff318", "bridge-to-hq.out", "bridge-other.out-ec8ff318"];
     assert_eq!(stored.map(|name| is_earlier_import(name, "bridge-to-hq.in.1")), [true, false, false]);
 }
+
+#[test]
+fn before_format_8_a_bridge_has_only_the_names_and_fields_of_format_7() {
+    let config = "connection hq\naddress hq\nclientid gate\nkeepalive_interval 30\n\
+                  topic up/# out 1 \"\" site/1/\ntopic cmd/# in\ntopic # in 1 a/ b/\n";
+    let fallback = import(config).before_format_8;
+    let names: Vec<_> = fallback.resources.iter().map(|resource| resource.name.as_str()).collect();
+    assert_eq!(names, ["bridge-hq.out-ec8ff318", "bridge-hq.out-ec8ff318.1", "bridge-hq.in.1"]);
+    let sink = json!({
+        "type": "mqtt", "url": "mqtt://hq:1883", "version": "3.1.1", "topic": "site/1/${topic}", "when_full": "drop",
+    });
+    let source = json!({
+        "type": "mqtt", "url": "mqtt://hq:1883", "version": "3.1.1", "topic": "${topic}", "filters": ["cmd/#"],
+        "bridge": true,
+    });
+    assert_eq!(fallback.resources[0].body, sink);
+    assert_eq!(fallback.resources[2].body, source);
+    assert_eq!(fallback.report.findings()[1].reason, "bridging b/# needs stored format 8");
+}

@@ -4,7 +4,7 @@ use super::arguments::TargetArguments;
 use crate::management::{Api, Method};
 use indicatif::{ProgressBar, ProgressStyle};
 use rollcall_terminal::{failure::Failure, output};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{thread, time::Duration};
 
 /// Long enough for a batch of clear passwords on a busy node.
@@ -51,6 +51,13 @@ impl Cluster {
             body["dry_run"] = true.into();
         }
         item_result(self.send(method, path, &body))
+    }
+
+    /// Returns false if the cluster has not adopted format 8, or the node runs an earlier release. The dry run stores
+    /// nothing and opens no connection.
+    pub(super) fn accepts_bridge_fields(&self) -> Result<bool, Failure> {
+        let sink = json!({"type": "mqtt", "url": "mqtt://localhost", "exact_client_id": true, "dry_run": true});
+        item_result(self.send(Method::Put, "sinks/import-format-check", &sink)).map(|result| result.is_ok())
     }
 
     /// Deletes one item, except in a dry run.

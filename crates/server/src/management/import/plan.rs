@@ -19,6 +19,16 @@ pub(super) fn count_valid(plan: &Plan, summary: &mut Summary) {
     plan.resources.iter().for_each(|resource| summary.count(resource.kind, "valid", 1));
 }
 
+/// Replaces the bridges with simpler ones if the cluster cannot store them yet.
+pub(super) fn fit_to_format(cluster: &Cluster, plan: &mut Plan, summary: &mut Summary) -> Result<(), Failure> {
+    if !plan.resources.is_empty() && !cluster.accepts_bridge_fields()? {
+        let fallback = std::mem::take(&mut plan.before_format_8);
+        plan.resources = fallback.resources;
+        summary.report.append(fallback.report);
+    }
+    Ok(())
+}
+
 pub(super) fn apply(
     cluster: &Cluster,
     plan: &Plan,
@@ -51,8 +61,8 @@ pub(super) fn apply(
         summary.report.differs(&rollcall_import::Location { line: None, ..at.clone() }, reason);
     }
     users::import(cluster, &plan.users, conflicts.replace, summary)?;
-    put_resources(cluster, plan, conflicts, summary)?;
-    if conflicts.prune { prune(cluster, plan, summary) } else { Ok(()) }
+    let not_stored = put_resources(cluster, plan, conflicts, summary)?;
+    if conflicts.prune { prune(cluster, plan, &not_stored, summary) } else { Ok(()) }
 }
 
 fn send_policies(cluster: &Cluster, set: &PolicySet, replace: bool, dry_run: bool) -> Result<Value, Failure> {
@@ -90,48 +100,62 @@ fn check_conflicts(
     Ok(())
 }
 
+/// Returns the names of the resources that are not stored as planned.
 fn put_resources(
     cluster: &Cluster,
     plan: &Plan,
     conflicts: &ConflictArguments,
     summary: &mut Summary,
-) -> Result<(), Failure> {
-    let mut remaining = Vec::new();
-    for kind in ["sinks", "sources"].into_iter().filter(|_| !conflicts.prune && !plan.resources.is_empty()) {
+) -> Result<Vec<String>, Failure> {
+    let (mut remaining, mut not_stored) = (Vec::<String>::new(), Vec::new());
+    let replaces_earlier = conflicts.replace && conflicts.prune;
+    for kind in ["sinks", "sources"].into_iter().filter(|_| !replaces_earlier && !plan.resources.is_empty()) {
         let list = cluster.get(kind)?.unwrap_or_default();
         let items = list["items"].as_array().into_iter().flatten();
         remaining.extend(items.filter_map(|item| item["name"].as_str().map(str::to_owned)));
     }
+    remaining.retain(|stored| plan.resources.iter().all(|planned| planned.name != *stored));
     for resource in &plan.resources {
         let Resource { at, kind, name, .. } = resource;
-        match remaining.iter().find(|stored| is_earlier_import(stored, name)) {
+        let is_stored = match remaining.iter().find(|stored| is_earlier_import(stored, name)) {
             Some(stored) => {
                 summary.count(kind, "kept", 1);
-                let advice = "delete it once nothing is pending, and use --replace";
+                let advice = "use --replace --prune";
                 summary.report.skipped(at, format!("{kind}/{name} would repeat the messages of {stored}; {advice}"));
+                false
             }
             None => put_resource(cluster, resource, conflicts.replace, summary)?,
+        };
+        if !is_stored {
+            not_stored.push(name.clone());
         }
     }
-    Ok(())
+    Ok(not_stored)
 }
 
-fn put_resource(cluster: &Cluster, resource: &Resource, replace: bool, summary: &mut Summary) -> Result<(), Failure> {
+/// Returns true if the resource is stored as planned.
+fn put_resource(cluster: &Cluster, resource: &Resource, replace: bool, summary: &mut Summary) -> Result<bool, Failure> {
     let Resource { at, kind, name, body } = resource;
     let path = format!("{kind}/{}", encode_segment(name));
     let stored = cluster.get(&path)?;
     match stored.as_ref().filter(|_| !replace) {
-        Some(stored) if has_fields(stored, body) => summary.count(kind, "unchanged", 1),
+        Some(stored) if has_fields(stored, body) => {
+            summary.count(kind, "unchanged", 1);
+            Ok(true)
+        }
         Some(_) => {
             summary.count(kind, "kept", 1);
             summary.report.skipped(at, format!("{kind}/{name} exists with other settings; use --replace"));
+            Ok(false)
         }
         None => {
             let result = if stored.is_some() { "replaced" } else { "created" };
-            summary.record(kind, at, result, cluster.write(Method::Put, &path, body.clone())?);
+            let written = cluster.write(Method::Put, &path, body.clone())?;
+            let is_stored = written.is_ok();
+            summary.record(kind, at, result, written);
+            Ok(is_stored)
         }
     }
-    Ok(())
 }
 
 /// Compares the fields of `wanted`, except for those with secrets, which the API does not return.

@@ -2,7 +2,10 @@
 
 use super::{cluster::Cluster, summary::Summary};
 use rollcall_client::http::encode_segment;
-use rollcall_import::{Location, Plan, Severity, mosquitto::is_bridge_resource};
+use rollcall_import::{
+    Location, Plan, Severity,
+    mosquitto::{is_bridge_resource, is_earlier_import},
+};
 use rollcall_terminal::failure::Failure;
 use serde_json::Value;
 use std::collections::HashSet;
@@ -25,7 +28,13 @@ pub(super) fn check_all_users_known(plan: &Plan, summary: &Summary) -> Result<()
     }
 }
 
-pub(super) fn prune(cluster: &Cluster, plan: &Plan, summary: &mut Summary) -> Result<(), Failure> {
+/// A bridge that is still in the files keeps the parts of its earlier import until they are replaced and empty.
+pub(super) fn prune(
+    cluster: &Cluster,
+    plan: &Plan,
+    not_stored: &[String],
+    summary: &mut Summary,
+) -> Result<(), Failure> {
     // An import without users has no list of them, so it deletes none.
     if let Some(user) = plan.users.first() {
         prune_users(cluster, plan, &Location { line: None, ..user.at.clone() }, summary)?;
@@ -34,12 +43,26 @@ pub(super) fn prune(cluster: &Cluster, plan: &Plan, summary: &mut Summary) -> Re
     for kind in BRIDGE_KINDS {
         let stored = cluster.get(kind)?.unwrap_or_default();
         for name in items(&stored["items"]).filter_map(|item| item["name"].as_str()) {
-            if is_bridge_resource(name) && !plan.resources.iter().any(|kept| kept.kind == kind && kept.name == name) {
+            let is_planned = plan.resources.iter().any(|kept| kept.kind == kind && kept.name == name);
+            if is_planned || !is_bridge_resource(name) {
+                continue;
+            }
+            let has_successor = plan.resources.iter().any(|planned| is_earlier_import(name, &planned.name));
+            if not_stored.iter().any(|planned| is_earlier_import(name, planned)) {
+                summary.report.differs(at, format!("{kind}/{name} is kept, because its replacement is not stored"));
+            } else if kind == "sinks" && has_successor && has_records(cluster, name)? {
+                summary.report.differs(at, format!("{kind}/{name} is kept, because it has records; prune again later"));
+            } else {
                 delete(cluster, (kind, name), at, summary)?;
             }
         }
     }
     Ok(())
+}
+
+fn has_records(cluster: &Cluster, sink: &str) -> Result<bool, Failure> {
+    let status = cluster.get(&format!("sinks/{}/status", encode_segment(sink)))?.unwrap_or_default();
+    Ok(["pending", "dead"].into_iter().any(|field| status[field].as_u64().is_some_and(|count| count > 0)))
 }
 
 fn prune_users(cluster: &Cluster, plan: &Plan, at: &Location, summary: &mut Summary) -> Result<(), Failure> {
