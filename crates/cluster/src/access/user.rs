@@ -53,8 +53,8 @@ pub enum UserError {
     EmptyName,
     #[error("the user name must be at most {USERNAME_BYTES_MAX} bytes long")]
     NameTooLong,
-    /// API tokens act under names that start with `token:`.
-    #[error("the user name must not contain a control character, or start with token:")]
+    /// API tokens and access keys act under names that start with `token:` and `key:`.
+    #[error("the user name must not contain a control character, or start with token: or key:")]
     InvalidName,
     /// HTTP Basic authentication cannot send such a name (RFC 7617, 2), so the user could not use its role.
     #[error("a user whose name contains a colon can use only MQTT, and must have the role client")]
@@ -72,7 +72,8 @@ impl User {
         if self.username.len() > USERNAME_BYTES_MAX {
             return Err(UserError::NameTooLong);
         }
-        if self.username.contains(char::is_control) || self.username.starts_with("token:") {
+        let is_reserved = self.username.starts_with("token:") || self.username.starts_with("key:");
+        if self.username.contains(char::is_control) || is_reserved {
             return Err(UserError::InvalidName);
         }
         if self.username.contains(':') && self.role != Role::Client {

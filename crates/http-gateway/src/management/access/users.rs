@@ -241,7 +241,7 @@ pub(super) fn user_problem(error: UserError) -> Problem {
     let detail = match error {
         UserError::EmptyName => "the user name must not be empty",
         UserError::NameTooLong => "a user name must be at most 256 bytes long",
-        UserError::InvalidName => "a user name must not contain a control character, or start with token:",
+        UserError::InvalidName => "a user name must not contain a control character, or start with token: or key:",
         UserError::ColonNeedsClientRole => {
             "a user whose name contains a colon can use only MQTT, and must have the role client"
         }

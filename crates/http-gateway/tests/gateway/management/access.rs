@@ -90,6 +90,7 @@ fn bodies_that_cannot_be_used_are_refused_with_a_code() {
         ("PUT", "users/x", r#"{"role":"client"}"#, 422, "invalid_user"),
         ("PUT", "users/x", r#"{"username":"y","password":"p"}"#, 422, "invalid_user"),
         ("PUT", "users/a:b", r#"{"password":"p","role":"admin"}"#, 422, "invalid_user"),
+        ("PUT", "users/key:b", r#"{"password":"p"}"#, 422, "invalid_user"),
         ("PUT", "users/token:b", r#"{"password":"p"}"#, 422, "invalid_user"),
         ("PUT", "users/x", r#"{"password":""}"#, 422, "invalid_password"),
         ("PUT", "users/user0", "{}", 400, "bad_json"),
