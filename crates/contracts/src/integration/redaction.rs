@@ -47,9 +47,11 @@ pub(crate) fn secrets_not_kept(body: &Map<String, Value>, stored: &Map<String, V
     // With a URL, the scheme decides about TLS.
     let has_tls = |one: &Map<String, Value>| !one.contains_key("url") && one.get("tls").is_some_and(Value::is_object);
     let known = addresses(stored);
+    // Turning on TLS for the same host reveals nothing.
+    let is_known = |address: &String| known.contains(address) || known.contains(&address.replacen("s://", "://", 1));
     let is_same_destination = body.get("type") == stored.get("type")
         && (has_tls(body) || !has_tls(stored))
-        && addresses(body).iter().all(|address| known.contains(address));
+        && addresses(body).iter().all(is_known);
     if is_same_destination { &[] } else { TRANSMITTED_SECRETS }
 }
 

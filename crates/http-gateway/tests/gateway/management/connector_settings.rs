@@ -111,9 +111,11 @@ fn a_stored_secret_is_kept_only_for_its_destination() {
         ("sinks", &http, json!({"url": "https://h:8443/a"}), false),
         ("sinks", &http, json!({"url": "http://h:443/a"}), false),
         ("sources", &mqtt, json!({"url": "mqtt://h:1883"}), true),
+        ("sources", &mqtt, json!({"url": "mqtts://h"}), true),
         ("sources", &mqtt, json!({"url": "mqtt://other"}), false),
         ("sinks", &kafka, json!({"bootstrap_servers": ["i:1"]}), true),
         ("sinks", &kafka, json!({"bootstrap_servers": ["h:1", "other:1"]}), false),
+        ("sinks", &kafka, json!({"bootstrap_servers": ["i:1", "h:1"]}), true),
         ("sinks", &kafka, json!({"tls": null}), false),
         ("sinks", &rocketmq, json!({"endpoint": "other:1"}), false),
     ] {
