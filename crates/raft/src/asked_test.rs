@@ -7,10 +7,13 @@ use crate::{
     reads::presence_reads::{BatchStatusEntry, PartitionQuery, PartitionQueryResult, PartitionResponse},
     stored_test::hold,
 };
-use rollcall_presence::{ClientFilter, ClientPage, ClientSummary, PageCursor, PendingWill};
-use rollcall_test_stored_bytes::{hex, stored_in};
+use rollcall_presence::{
+    ClientFilter, ClientPage, ClientSelection, ClientSummary, LastTransitions, PageCursor, PendingWill,
+};
+use rollcall_test_stored_bytes::{hex, hold_in, stored_in};
 use rollcall_types::{
-    ClientId, ClusterTime, DisconnectReason, Epoch, LogIndex, Message, MessageProperties, NodeId, Protocol, QoS, Will,
+    ClientId, ClusterTime, DisconnectReason, Epoch, FeedPosition, LogIndex, Message, MessageProperties, NodeId,
+    Protocol, QoS, Will,
 };
 
 #[test]
@@ -77,4 +80,18 @@ fn the_question_for_a_will_and_its_answers_are_read_and_written_as_ever() {
     for ((result, present), stored) in present.iter().zip(stored_in(2, "presence-will", &present)) {
         assert_eq!(hex(present), hex(&stored), "{result} is written in another way");
     }
+}
+
+/// A feed entry has samples of its own.
+#[test]
+fn the_query_for_last_transitions_and_its_result_keep_their_bytes() {
+    let client = || ClientId::new("a").unwrap();
+    let feed_end = Some(FeedPosition { index: LogIndex(300), ordinal: 2 });
+    let exchange = |selection| {
+        let found = LastTransitions { clients: vec![(client(), None)], is_complete: true, feed_end };
+        (PartitionQuery::LastTransitions(selection), PartitionQueryResult::LastTransitions(found))
+    };
+    let listed = exchange(ClientSelection::Listed(vec![client()]));
+    let after = exchange(ClientSelection::After(Some(client())));
+    hold_in(8, "last-transitions", &[("listed clients", listed), ("after a client", after)]);
 }

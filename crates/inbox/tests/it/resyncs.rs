@@ -87,3 +87,12 @@ fn resyncs_and_the_coverage_keep_their_bytes_and_need_format_8() {
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(8, "resyncs-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
 }
+
+#[test]
+fn the_queries_for_the_coverage_and_a_slow_subscriber_keep_their_bytes() {
+    let gaps = [CoverageGap { from_ms: 1, to_ms: 2, is_outage: false }].into();
+    let coverage = InboxQueryResponse::Coverage(Coverage { heartbeat_ms: 300, is_recording: true, gaps });
+    let audience = Audience { topics: vec!["t".into()], clients: vec![client("car")], stalled_after_ms: 300 };
+    let slow = (Query::SlowSubscriber(Box::new(audience)), InboxQueryResponse::SlowSubscriber(Some(client("car"))));
+    hold_in(8, "integration-query", &[("coverage", (Query::Coverage, coverage)), ("slow subscriber", slow)]);
+}
