@@ -10,7 +10,7 @@ const SAME_TOPIC: &str = "${topic}";
 const DIFFERENCES: &str = "the cluster has not adopted stored format 8, so regardless of the other findings the bridge \
     uses its own client ids, publishes no state, does not resend retained messages, ignores cleansession, \
     keepalive_interval, bridge_max_packet_size and bridge_outgoing_retain, may echo messages with MQTT 3.1.1, and lets \
-    incoming messages for +/p2p/+/# bypass the ACL; after the upgrade, import it again with --replace --prune";
+    incoming messages for +/p2p/+/# bypass the ACL; after the upgrade, import it again with --replace";
 
 pub(super) fn translate(
     (at, name): (&Location, &str),

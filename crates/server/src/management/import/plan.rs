@@ -120,7 +120,7 @@ fn put_resources(
         let is_stored = match remaining.iter().find(|stored| is_earlier_import(stored, name)) {
             Some(stored) => {
                 summary.count(kind, "kept", 1);
-                let advice = "use --replace --prune";
+                let advice = "delete it once nothing is pending, and use --replace";
                 summary.report.skipped(at, format!("{kind}/{name} would repeat the messages of {stored}; {advice}"));
                 false
             }

@@ -51,7 +51,7 @@ pub(super) fn prune(
             if not_stored.iter().any(|planned| is_earlier_import(name, planned)) {
                 summary.report.differs(at, format!("{kind}/{name} is kept, because its replacement is not stored"));
             } else if kind == "sinks" && has_successor && has_records(cluster, name)? {
-                summary.report.differs(at, format!("{kind}/{name} is kept, because it has records; prune again later"));
+                summary.report.differs(at, format!("{kind}/{name} is kept, because it has records; delete it later"));
             } else {
                 delete(cluster, (kind, name), at, summary)?;
             }
