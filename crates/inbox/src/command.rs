@@ -13,6 +13,10 @@ use crate::recipients::Recipients;
 use crate::spool::{Exports, SpoolChange};
 use crate::user_limits::UserLimits;
 
+/// The maximum size of an encoded proposal to an inbox group. It is above the largest MQTT packet and below the size
+/// limit of calls between nodes.
+pub const STEP_BYTES_MAX: usize = 24 << 20;
+
 /// Identifies the binding of one connection to one inbox. A group never reuses an id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Attachment(pub u64);

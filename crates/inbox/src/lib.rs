@@ -34,7 +34,7 @@ pub use abandoned::DEFAULT_QUEUE_BYTES;
 pub use command::{
     Attach, Attachment, Batch, Capacity, Command, DirectMessage, Import, InboxLimits, InboxMaintenance, Ingest,
     IngestSource, OfflineSubscribe, Operation, Progress, Publish, Restore, RestoredDelivery, RestoredSession,
-    RetainedOffset, Step, Subscription, SuspensionChange, Transfer, mark_suspended,
+    RetainedOffset, STEP_BYTES_MAX, Step, Subscription, SuspensionChange, Transfer, mark_suspended,
 };
 pub use contents::counted_bytes;
 pub use fill_report::{Fill, FillReport, QueueFill};

@@ -3,16 +3,13 @@
 use crate::{Integration, unix_ms};
 use rollcall_broker::{Wills, event_message};
 use rollcall_contracts::{ClientEvent, EventKind, EventsGap, MissingEvents};
-use rollcall_inbox::Export;
 use rollcall_presence::{FeedEntry, Transition};
-use rollcall_types::{ClientId, EncodedRecord, Message, MessageId, PartitionId, Record};
+use rollcall_types::{ClientId, Message, MessageId, PartitionId, Record};
 use serde_json::{Value, json};
 use std::{net::SocketAddr, sync::Arc};
 
 /// The client id of the record that reports missed events.
 const GAP_CLIENT_ID: &str = "$rollcall";
-/// The maximum size of all records for one feed entry. It is half of what one log entry can hold.
-pub(crate) const ENTRY_BYTES_MAX: usize = 12 << 20;
 
 /// Returns `None` if nothing selects the entry's topic.
 pub(crate) fn of_entry(node: &Integration, partition: PartitionId, entry: &FeedEntry) -> Option<Record> {
@@ -69,41 +66,4 @@ pub(crate) fn of_gap(node: &Integration, missing: MissingEvents) -> Option<Recor
 fn new_record(unix_ms: u64, client_id: ClientId, (username, address): (&str, &str), message: Message) -> Record {
     let id = MessageId::new(unix_ms, rand::random(), rand::random());
     Record { id, client_id, username: username.into(), address: address.into(), message: Arc::new(message) }
-}
-
-/// Counts the largest records as dropped until the rest fits into `bytes_max`. The log would reject them on every retry.
-pub(crate) fn drop_oversized(exports: &mut [Export], bytes_max: usize) {
-    let mut bytes: usize = exports.iter().map(|export| export.record.0.len()).sum();
-    while bytes > bytes_max
-        && let Some(largest) = exports.iter_mut().max_by_key(|export| export.record.0.len())
-    {
-        tracing::warn!(
-            spools = ?largest.spools,
-            bytes,
-            bytes_max,
-            "dropped a record, because the rules' output for one will or event is too large"
-        );
-        bytes -= largest.record.0.len();
-        largest.record = Arc::new(EncodedRecord(Vec::new()));
-        largest.dropped.append(&mut largest.spools);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rollcall_inbox::SpoolId;
-
-    #[test]
-    fn only_the_largest_records_are_dropped_and_their_sinks_count_them() {
-        let mut exports = [70, 10, 200, 30, 60].map(|bytes| Export {
-            record: Arc::new(EncodedRecord(vec![0; bytes])),
-            unix_ms: 0,
-            spools: vec![SpoolId::Sink("out".into())],
-            dropped: Vec::new(),
-        });
-        drop_oversized(&mut exports, 100);
-        let left = exports.map(|export| (export.record.0.len(), export.spools.len(), export.dropped.len()));
-        assert_eq!(left, [(0, 0, 1), (10, 1, 0), (0, 0, 1), (30, 1, 0), (60, 1, 0)]);
-    }
 }

@@ -2,8 +2,7 @@
 //! feed offset, so each is exported exactly once across leader changes.
 
 use crate::{
-    coverage,
-    feed_records::{self, ENTRY_BYTES_MAX},
+    coverage, feed_records,
     leader::{GroupLeader, RETRY_DELAY},
     resync::{self, PAGE_INTERVAL, Resyncer},
 };
@@ -136,10 +135,9 @@ impl FeedExport {
 
     fn plan(&self, record: Option<Record>) -> Vec<Export> {
         let exporter = &self.leader.node.broker.exporter;
-        let Some(mut planned) = record.and_then(|record| exporter.plan(&record, None, IfFull::Overdraw)) else {
+        let Some(planned) = record.and_then(|record| exporter.plan(&record, None, IfFull::Overdraw)) else {
             return Vec::new();
         };
-        feed_records::drop_oversized(&mut planned.exports, ENTRY_BYTES_MAX);
         exporter.charge(&planned);
         planned.exports
     }

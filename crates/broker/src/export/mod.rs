@@ -1,6 +1,7 @@
 //! Applies the rules and the history settings to messages, wills and events, and writes the resulting records to the
 //! spools of the client's inbox group.
 
+mod oversized;
 mod pinned;
 mod rule_counters;
 pub(crate) mod shares;
@@ -195,6 +196,7 @@ impl Exporter {
             .for_each(|export| export.record = empty.record.clone());
         exports.reserve_exact(1);
         exports.push(unchanged);
+        oversized::replace(&mut exports, record, oversized::RECORD_BYTES_MAX);
         exports.retain(|export| !export.spools.is_empty() || !export.dropped.is_empty());
         Some(PlannedExports { group, exports })
     }

@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use rollcall_contracts::{PendingOutcome, integration::SinkTarget};
 use rollcall_inbox::{Export, Exports, Operation, Outcome, SpoolId};
 use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation};
-use std::iter::once;
+use std::{iter::once, sync::Arc};
 
 impl Exporter {
     /// Returns the group that stores all records of the spool, or `None` if they stay in their publishers' groups.
@@ -37,7 +37,7 @@ impl Exporter {
                     dropped: Vec::new(),
                 };
                 match others.iter_mut().find(|other| other.group == group) {
-                    Some(other) => other.exports.push(moved),
+                    Some(other) => push_shared(&mut other.exports, moved),
                     None => others.push(PlannedExports { group, exports: vec![moved] }),
                 }
                 false
@@ -93,5 +93,30 @@ impl Exporter {
             matches!(outcome, Ok(Outcome::Done)).then_some(())?;
         }
         Some(own.exports)
+    }
+}
+
+/// Sinks share a record, because a copy for each could exceed the size of a proposal.
+fn push_shared(exports: &mut Vec<Export>, export: Export) {
+    match exports.last_mut() {
+        Some(last) if Arc::ptr_eq(&last.record, &export.record) => last.spools.extend(export.spools),
+        _ => exports.push(export),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_types::EncodedRecord;
+
+    #[test]
+    fn sinks_in_one_group_share_a_record() {
+        let [first, second] = [1, 2].map(|byte| Arc::new(EncodedRecord(vec![byte])));
+        let mut exports = Vec::new();
+        for (record, sink) in [(first.clone(), "a"), (first, "b"), (second, "a")] {
+            let spools = vec![SpoolId::Sink(sink.into())];
+            push_shared(&mut exports, Export { record, unix_ms: 0, spools, dropped: Vec::new() });
+        }
+        assert_eq!(exports.iter().map(|export| export.spools.len()).collect::<Vec<_>>(), [2, 1]);
     }
 }

@@ -12,13 +12,11 @@ use futures_util::future::BoxFuture;
 use rollcall_contracts::Account;
 use rollcall_inbox::{Outcome, counted_bytes};
 use rollcall_session::PublishOutcome;
-use rollcall_types::{ClientId, EncodedRecord, Message, MessageId, QoS, Record};
+use rollcall_types::{ClientId, Message, MessageId, QoS, Record};
 use std::sync::Arc;
 
 /// Rules run on another thread if the message's size times their number exceeds this.
 const INLINE_RULE_BYTES_MAX: usize = 32 * 1_024;
-/// The records of one message must fit into one proposal, which is limited to 24 MiB.
-const RECORD_BYTES_MAX: usize = 23 << 20;
 
 /// The identity under which a source publishes.
 pub struct SourceIdentity {
@@ -78,7 +76,7 @@ impl Publisher {
         (id, message): (MessageId, &Arc<Message>),
         acknowledged: bool,
     ) -> PublishProgress {
-        match planned.map(drop_oversized) {
+        match planned {
             Some(planned) if planned.exports.is_empty() => self.check_queues(from, message, acknowledged),
             Some(planned) if planned.enters_history() && self.config.trace_steps > 0 => {
                 let mut traced = Message::clone(message);
@@ -110,38 +108,5 @@ impl Publisher {
                 _ => Err(PublishOutcome::Failed),
             }
         }))
-    }
-}
-
-/// Counts the largest records as dropped until the rest fit into a proposal. No retry of the publish could store them.
-fn drop_oversized(mut planned: PlannedExports) -> PlannedExports {
-    while planned.exports.iter().map(|export| export.record.0.len()).sum::<usize>() > RECORD_BYTES_MAX
-        && let Some(largest) = planned.exports.iter_mut().max_by_key(|export| export.record.0.len())
-    {
-        let bytes = largest.record.0.len();
-        tracing::warn!(spools = ?largest.spools, bytes, "dropped a record because the rules' outputs are too large");
-        largest.dropped.append(&mut largest.spools);
-        largest.record = Arc::new(EncodedRecord(Vec::new()));
-    }
-    planned
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rollcall_inbox::{Export, SpoolId};
-    use rollcall_types::InboxGroup;
-
-    #[test]
-    fn records_that_no_proposal_can_hold_are_counted_as_dropped() {
-        let export = |mib: usize| Export {
-            record: Arc::new(EncodedRecord(vec![0; mib << 20])),
-            unix_ms: 0,
-            spools: vec![SpoolId::Sink("out".into())],
-            dropped: Vec::new(),
-        };
-        let planned = drop_oversized(PlannedExports { group: InboxGroup(0), exports: [10, 14, 1].map(export).into() });
-        let counts: Vec<_> = planned.exports.iter().map(|one| (one.spools.len(), one.dropped.len())).collect();
-        assert_eq!(counts, [(1, 0), (0, 1), (1, 0)]);
     }
 }

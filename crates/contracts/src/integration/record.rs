@@ -41,11 +41,28 @@ pub fn encode_record(record: &Record) -> EncodedRecord {
     encode(&Stored::Record(Cow::Borrowed(record)), record.message.topic.len() + record.message.payload.len())
 }
 
+/// Returns the record, also if it was stored as undeliverable.
 #[must_use]
 pub fn decode_record(encoded: &EncodedRecord) -> Option<Record> {
     match postcard::from_bytes(&encoded.0).ok()? {
         Stored::Record(record) => Some(record.into_owned()),
-        Stored::DeadLetter(_) => None,
+        Stored::DeadLetter(letter) => decode_deliverable(&letter.record).ok(),
+    }
+}
+
+/// Encodes a record that a sink moves to the dead letters instead of sending it, also after a retry. Earlier releases do
+/// the same with it, but report another reason.
+#[must_use]
+pub fn encode_undeliverable(record: &Record, reason: String) -> EncodedRecord {
+    DeadLetter { failed_at_ms: record.id.unix_ms(), reason, record: encode_record(record) }.encode()
+}
+
+/// Returns the record to send, or the reason why it becomes a dead letter.
+pub fn decode_deliverable(encoded: &EncodedRecord) -> Result<Record, String> {
+    match postcard::from_bytes::<Stored<'_>>(&encoded.0) {
+        Ok(Stored::Record(record)) => Ok(record.into_owned()),
+        Ok(Stored::DeadLetter(letter)) => Err(letter.into_owned().reason),
+        Err(_) => Err("the stored record cannot be decoded".to_owned()),
     }
 }
 

@@ -1,10 +1,7 @@
 //! Works through the resyncs of one partition, no faster than each sink delivers the pages.
 
 use super::{page::StatusPage, status_sinks};
-use crate::{
-    feed_records::{self, ENTRY_BYTES_MAX},
-    leader::GroupLeader,
-};
+use crate::{feed_records, leader::GroupLeader};
 use rollcall_broker::IfFull;
 use rollcall_inbox::{Export, RESYNC_FORMAT, Resync, ResyncAction, ResyncUpdate, SpoolId};
 use rollcall_presence::{ClientSelection, FeedEntry, LAST_TRANSITIONS_MAX};
@@ -139,7 +136,6 @@ impl Resyncer {
             }
             count += 1;
         }
-        feed_records::drop_oversized(&mut exports, ENTRY_BYTES_MAX);
         Some((exports, count))
     }
 }

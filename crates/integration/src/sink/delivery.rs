@@ -11,7 +11,7 @@ use super::{
 use crate::{backoff::Backoff, clock::Clock, metrics};
 use rollcall_contracts::{
     integration::{
-        BatchOutcome, CompiledSink, ConnectorError, DeadLetter, RecordOutcome, Sink, SinkRecord, decode_record,
+        BatchOutcome, CompiledSink, ConnectorError, DeadLetter, RecordOutcome, Sink, SinkRecord, decode_deliverable,
     },
     mutants::Mutant,
 };
@@ -174,8 +174,7 @@ impl<L: SinkLog> Delivery<L> {
         let via: Arc<str> = format!("{cluster_id}/{}", self.name).into();
         let unix_ms = self.clock.unix_ms();
         for (encoded, sequence) in stored.into_iter().zip(from.sequence..) {
-            let record = decode_record(&encoded).ok_or_else(|| "the stored record cannot be decoded".to_owned());
-            let rendered = record.and_then(|record| {
+            let rendered = decode_deliverable(&encoded).and_then(|record| {
                 let request = self.settings.render_request(&record)?;
                 let (topic, key, record) = self.settings.render(record)?;
                 Ok(SinkRecord { stream: stream.clone(), sequence, via: via.clone(), topic, key, record, request })

@@ -5,7 +5,7 @@
 
 use super::refusals::{RefusalPolicy, Refusals};
 use rollcall_contracts::integration::{DeadLetter, RecordOutcome, SinkRecord};
-use rollcall_inbox::{Spool, SpoolPosition};
+use rollcall_inbox::{STEP_BYTES_MAX, Spool, SpoolPosition};
 use rollcall_types::EncodedRecord;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
@@ -21,8 +21,8 @@ const READ_AHEAD_RECORDS_MAX: u64 = 500_000;
 /// The size of the dead letters in one proposal, unless it has only one.
 const MOVED_BYTES_MAX: usize = 256 << 10;
 const REASON_BYTES_MAX: usize = 512;
-/// With its reason, a larger record would exceed the 24 MiB of a proposal, and could never leave the spool.
-const DEAD_RECORD_BYTES_MAX: usize = (24 << 20) - 2 * REASON_BYTES_MAX;
+/// With its reason, a larger record would exceed the limit of a proposal, and could never leave the spool.
+const DEAD_RECORD_BYTES_MAX: usize = STEP_BYTES_MAX - 2 * REASON_BYTES_MAX;
 
 struct Pending {
     start: SpoolPosition,

@@ -19,9 +19,6 @@ pub(crate) const ROUND_TIMEOUT: Duration = Duration::from_millis(8);
 pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_millis(4);
 /// A node sends its next batches to the inbox groups without waiting for more operations once this many are queued.
 pub(crate) const LINGER_OPERATIONS_MAX: usize = 1024;
-/// The maximum size of an encoded proposal to an inbox group. It is above the largest MQTT packet and below the size
-/// limit of calls between nodes.
-pub(crate) const STEP_BYTES_MAX: usize = 24 << 20;
 /// Publishers get backpressure once this many bytes are waiting to be sent to one inbox group, either in a node's send
 /// queue or in another group that relays to it.
 pub(crate) const PENDING_BYTES_MAX: usize = 64 << 20;

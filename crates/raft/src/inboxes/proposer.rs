@@ -3,7 +3,7 @@
 use crate::{
     config::PROPOSE_ATTEMPT_TIMEOUT,
     groups::group::GroupHandle,
-    inboxes::limits::{PENDING_STEPS_MAX, STEP_BYTES_MAX},
+    inboxes::limits::PENDING_STEPS_MAX,
     payload::{INBOX_FORMAT_VERSION, NEWEST_INBOX_FORMAT_VERSION, SECTIONS_FORMAT_VERSION},
 };
 use bytes::Bytes;
@@ -56,7 +56,7 @@ impl Proposal {
     }
 
     fn new(step: &Step, encoded: Bytes) -> Option<Self> {
-        if encoded.len() > STEP_BYTES_MAX {
+        if encoded.len() > rollcall_inbox::STEP_BYTES_MAX {
             tracing::error!(bytes = encoded.len(), "a proposal is too large for the log of an inbox group");
             return None;
         }

@@ -145,7 +145,7 @@ fn a_restored_copy_sends_nothing_until_its_sink_is_enabled_and_then_corrects_eve
 #[test]
 fn a_will_whose_records_exceed_a_log_entry_does_not_stop_later_events() {
     let (cluster, mut consumer) = start_with_consumer();
-    put(&cluster, "sinks/wills", &json!({"type": "http", "url": consumer.target.url(), "enabled": false}));
+    put(&cluster, "sinks/wills", &json!({"type": "http", "url": consumer.target.url()}));
     let outputs = ["a", "b", "c", "d", "e"].map(|name| format!("user_properties AS {name}")).join(", ");
     put(&cluster, "rules/wills", &json!({"sql": format!("SELECT {outputs} FROM \"gone\""), "sinks": ["wills"]}));
     // JSON needs six bytes for each of these characters.
@@ -155,5 +155,8 @@ fn a_will_whose_records_exceed_a_log_entry_does_not_stop_later_events() {
     cluster.wait_online(&[0], "large", false, WITHIN);
     let _again = cluster.connect(0, "large");
     consumer.await_equal(&cluster, 1);
-    assert_eq!(get(&cluster, 0, "sinks/wills/status")["dropped"]["spool_full"], 1);
+    let status = await_sink(&cluster, "wills", WITHIN, |status| status["dead"] == 1);
+    assert_eq!(status["accepted"], 1);
+    let letters = get(&cluster, 0, "sinks/wills/dead-letters");
+    assert!(letters["dead_letters"][0]["reason"].as_str().unwrap().contains("select fewer fields"));
 }

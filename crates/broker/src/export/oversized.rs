@@ -1,0 +1,66 @@
+//! Keeps a message as a dead letter if the rules make more records of it than one proposal can hold.
+
+use rollcall_contracts::integration::encode_undeliverable;
+use rollcall_inbox::{Export, STEP_BYTES_MAX};
+use rollcall_types::{EncodedRecord, Record};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// The maximum size of all records for one message. It leaves space for the rest of their proposal.
+pub(super) const RECORD_BYTES_MAX: usize = STEP_BYTES_MAX - (1 << 20);
+
+/// Replaces the largest records with one copy of the original until all fit. That copy is never sent, because it may have
+/// fields that a rule omits.
+pub(super) fn replace(exports: &mut Vec<Export>, original: &Record, bytes_max: usize) {
+    let mut bytes: usize = exports.iter().map(|export| export.record.0.len()).sum();
+    if bytes <= bytes_max {
+        return;
+    }
+    let reason = format!(
+        "the rules made {bytes} bytes of records from this message, and the limit is {bytes_max}; \
+         select fewer fields and publish it again"
+    );
+    let (record, mut spools) = (Arc::new(encode_undeliverable(original, reason)), BTreeSet::new());
+    while bytes > bytes_max.saturating_sub(record.0.len())
+        && let Some(largest) = exports.iter_mut().max_by_key(|export| export.record.0.len())
+    {
+        bytes -= largest.record.0.len();
+        largest.record = Arc::new(EncodedRecord(Vec::new()));
+        spools.extend(std::mem::take(&mut largest.spools));
+    }
+    let spools = spools.into_iter().collect();
+    exports.push(Export { record, unix_ms: original.id.unix_ms(), spools, dropped: Vec::new() });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::event_message;
+    use rollcall_contracts::integration::{decode_deliverable, decode_record};
+    use rollcall_inbox::SpoolId;
+    use rollcall_types::{ClientId, MessageId};
+
+    #[test]
+    fn only_the_sinks_of_the_largest_records_get_the_message_as_a_dead_letter() {
+        let original = Record {
+            id: MessageId::new(1, 2, 3),
+            client_id: ClientId::new("car").unwrap(),
+            username: "".into(),
+            address: "".into(),
+            message: Arc::new(event_message("t", "{}".to_owned())),
+        };
+        let sink = |name: &str| SpoolId::Sink(name.into());
+        let mut exports = Vec::from([("a", 700), ("b", 300), ("c", 2_000)].map(|(name, bytes)| Export {
+            record: Arc::new(EncodedRecord(vec![0; bytes])),
+            unix_ms: 0,
+            spools: vec![sink(name)],
+            dropped: Vec::new(),
+        }));
+        replace(&mut exports, &original, 3_000);
+        assert_eq!(exports.len(), 3);
+        replace(&mut exports, &original, 1_000);
+        let spools: Vec<_> = exports.iter().map(|export| export.spools.clone()).collect();
+        assert_eq!(spools, [vec![], vec![sink("b")], vec![], vec![sink("a"), sink("c")]]);
+        assert!(decode_deliverable(&exports[3].record).unwrap_err().contains("3000 bytes"));
+        assert_eq!(decode_record(&exports[3].record), Some(original));
+    }
+}
