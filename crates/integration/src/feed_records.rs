@@ -10,6 +10,8 @@ use std::{net::SocketAddr, sync::Arc};
 
 /// The client id of the record that reports missed events.
 const GAP_CLIENT_ID: &str = "$rollcall";
+/// The user property that marks the records of a resync, whichever fields a rule selects.
+pub(crate) const RESYNC_PROPERTY: &str = "rollcall-resync";
 
 /// Returns `None` if nothing selects the entry's topic.
 pub(crate) fn of_entry(node: &Integration, partition: PartitionId, entry: &FeedEntry) -> Option<Record> {
@@ -52,7 +54,8 @@ pub(crate) fn of_status(
     let now = unix_ms();
     let mut event: Value = serde_json::from_slice(&original.message.payload).ok()?;
     event.as_object_mut()?.extend([("timestamp".to_owned(), json!(now)), ("resync".to_owned(), json!(true))]);
-    let message = event_message(&original.message.topic, event.to_string());
+    let mut message = event_message(&original.message.topic, event.to_string());
+    message.properties.user.push((RESYNC_PROPERTY.to_owned(), "true".to_owned()));
     Some(new_record(now, client_id.clone(), (&original.username, &original.address), message))
 }
 

@@ -55,5 +55,11 @@ pub(crate) async fn run(leader: GroupLeader) {
             sleep(CHECK_INTERVAL).await;
         }
     };
-    tokio::join!(reconcile, maintenance::run(&leader), crate::coverage::run(&leader), crate::metrics::report(&leader));
+    tokio::join!(
+        reconcile,
+        maintenance::run(&leader),
+        crate::resync::triggers::run(&leader),
+        crate::coverage::run(&leader),
+        crate::metrics::report(&leader)
+    );
 }

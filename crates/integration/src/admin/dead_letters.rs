@@ -4,15 +4,14 @@ use super::{GroupSpools, scan};
 use crate::{Integration, resync};
 use rollcall_contracts::{
     InboxLog as _,
-    integration::{DeadLetter, DeadLetterAction, IntegrationError, Page, decode_record},
+    integration::{DeadLetter, DeadLetterAction, IntegrationError, Page},
 };
-use rollcall_inbox::{Advance, InboxMaintenance, Outcome, ResyncAction, ResyncUpdate, SpoolChange, SpoolId};
+use rollcall_inbox::{Advance, InboxMaintenance, Outcome, SpoolChange, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
-use rollcall_types::{EncodedRecord, InboxGroup};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// How long one request retries dead letters.
+/// How long one request retries or deletes dead letters.
 const CLEAR_DURATION: Duration = Duration::from_secs(3);
 /// The size of the dead letters that one log entry moves back to the sink.
 const RETRY_BYTES: usize = 256 << 10;
@@ -40,37 +39,36 @@ pub(super) async fn clear(
 ) -> Result<(u64, u64), IntegrationError> {
     let (id, deadline) = (spool_of(node, sink)?, Instant::now() + CLEAR_DURATION);
     let (mut handled, mut remaining) = (0, 0);
+    let (is_retry, has_statuses) = (action == DeadLetterAction::Retry, resync::status_sinks(node).contains(sink));
     for group in GroupSpools::of_all(node).await? {
         let (spool, mut read) = (group.get(&id), group.pending(&id, RETRY_BYTES));
         let mut from = spool.head;
         while from != spool.tail && Instant::now() < deadline {
             let mut advance =
                 Advance { spool: id.clone(), number: spool.number, from, to: spool.tail, moved: Vec::new() };
-            if action == DeadLetterAction::Retry {
+            let mut resyncs = Vec::new();
+            if is_retry || has_statuses {
                 read.offsets.start = from.offset;
                 let page =
                     read_spool(node.replication.groups(), &read).await.map_err(|_| IntegrationError::Unavailable)?;
                 let SpoolPage::Records(letters) = page else { break };
                 advance.to = letters.iter().fold(from, |position, letter| position.after(letter));
-                advance.moved =
-                    letters.iter().filter_map(DeadLetter::decode).map(|letter| Arc::new(letter.record)).collect();
+                if is_retry {
+                    advance.moved =
+                        letters.iter().filter_map(DeadLetter::decode).map(|letter| Arc::new(letter.record)).collect();
+                }
+                // A retried event arrives after its client's later ones, and a deleted one never arrives.
+                if has_statuses {
+                    resyncs = resync::requests_for(node, sink, resync::clients_of(&letters, is_retry));
+                }
             }
-            let (own, others): (Vec<_>, Vec<_>) = resyncs_after(node, sink, &advance.moved)
-                .into_iter()
-                .partition(|update| InboxGroup::for_partition(update.partition) == group.group);
             let to = advance.to;
-            let change = InboxMaintenance::Spool(Box::new(SpoolChange::Advance(advance).with_resyncs(own)));
+            let change = InboxMaintenance::Spool(Box::new(SpoolChange::Advance(advance).with_resyncs(resyncs)));
             match node.replication.inboxes().propose_maintenance(group.group, change).await {
                 Ok(Outcome::Done) => from = to,
                 // Another request has handled them.
                 Ok(_) => break,
                 Err(_) => return Err(IntegrationError::Unavailable),
-            }
-            // A sink with a single connection keeps the records of all partitions in one group.
-            for update in others {
-                if !resync::propose(node, update.clone()).await? {
-                    resync::propose(node, ResyncUpdate { action: ResyncAction::RequestAll, ..update }).await?;
-                }
             }
         }
         handled += from.sequence - spool.head.sequence;
@@ -80,14 +78,4 @@ pub(super) async fn clear(
         tracing::info!(sink, ?action, count = handled, "cleared dead letters");
     }
     Ok((handled, remaining))
-}
-
-/// A retried connect or disconnect arrives after its client's later events, so the current status must follow it.
-fn resyncs_after(node: &Integration, sink: &str, retried: &[Arc<EncodedRecord>]) -> Vec<ResyncUpdate> {
-    if !resync::status_sinks(node).contains(sink) {
-        return Vec::new();
-    }
-    let records = retried.iter().filter_map(|record| decode_record(record));
-    let events = records.filter(|record| resync::status_topics().contains(&record.message.topic.as_str()));
-    resync::requests_for(node, sink, events.map(|record| record.client_id).collect())
 }

@@ -48,7 +48,7 @@ impl GroupSpools {
         try_join_all(node.replication.groups().inbox_groups().map(|group| GroupSpools::of(node, group))).await
     }
 
-    fn get(&self, id: &SpoolId) -> Spool {
+    pub(crate) fn get(&self, id: &SpoolId) -> Spool {
         self.spools.get(id).cloned().unwrap_or_default()
     }
 

@@ -5,19 +5,23 @@
 
 mod page;
 mod resyncer;
+pub(crate) mod triggers;
 
 pub(crate) use resyncer::{PAGE_INTERVAL, Resyncer};
 
-use crate::Integration;
-use rollcall_contracts::{EventKind, InboxLog as _, integration::IntegrationError};
+use crate::{Integration, feed_records::RESYNC_PROPERTY};
+use rollcall_contracts::{
+    EventKind, InboxLog as _,
+    integration::{DeadLetter, IntegrationError, decode_record},
+};
 use rollcall_inbox::{InboxMaintenance, Outcome, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SpoolChange};
-use rollcall_types::{ClientId, InboxGroup, PartitionId};
+use rollcall_types::{ClientId, EncodedRecord, InboxGroup, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-pub(crate) fn status_topics() -> [&'static str; 2] {
+fn status_topics() -> [&'static str; 2] {
     [EventKind::Connected.topic(), EventKind::Disconnected.topic()]
 }
 
@@ -32,6 +36,17 @@ pub(crate) fn status_sinks(node: &Integration) -> BTreeSet<Arc<str>> {
         selecting.flat_map(|rule| rule.sinks.iter().cloned()).collect::<BTreeSet<_>>()
     });
     &connects & &disconnects
+}
+
+/// Returns the clients of the connects and disconnects among the dead letters. Those of a resync count only if they are
+/// retried. Otherwise a status that the target always rejects would return without end.
+pub(crate) fn clients_of(letters: &[EncodedRecord], is_retry: bool) -> Vec<ClientId> {
+    let records = letters.iter().filter_map(|letter| decode_record(&DeadLetter::decode(letter)?.record));
+    records
+        .filter(|record| status_topics().contains(&record.message.topic.as_str()))
+        .filter(|record| is_retry || record.message.properties.user.iter().all(|(name, _)| name != RESYNC_PROPERTY))
+        .map(|record| record.client_id)
+        .collect()
 }
 
 /// Returns one request for each partition that has some of these clients.
@@ -67,9 +82,39 @@ pub(crate) async fn request(node: &Integration, sink: &str, client_ids: Vec<Clie
 }
 
 /// Returns false if too many listed clients are waiting already.
-pub(crate) async fn propose(node: &Integration, update: ResyncUpdate) -> Result<bool, IntegrationError> {
+async fn propose(node: &Integration, update: ResyncUpdate) -> Result<bool, IntegrationError> {
     let group = InboxGroup::for_partition(update.partition);
     let change = InboxMaintenance::Spool(Box::new(SpoolChange::Resync { with: None, updates: vec![update] }));
     let outcome = node.replication.inboxes().propose_maintenance(group, change).await;
     outcome.map(|outcome| outcome == Outcome::Done).map_err(|_| IntegrationError::Unavailable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_broker::event_message;
+    use rollcall_contracts::integration::encode_record;
+    use rollcall_types::{MessageId, Record};
+
+    fn letter(client_id: &str, topic: &str, property: &str) -> EncodedRecord {
+        let mut message = event_message(topic, String::new());
+        message.properties.user.push((property.to_owned(), "true".to_owned()));
+        let record = Record {
+            id: MessageId::new(1, 2, 3),
+            client_id: ClientId::new(client_id).unwrap(),
+            username: "".into(),
+            address: "".into(),
+            message: Arc::new(message),
+        };
+        DeadLetter { failed_at_ms: 1, reason: String::new(), record: encode_record(&record) }.encode()
+    }
+
+    #[test]
+    fn a_dead_letter_of_a_resync_causes_another_only_if_it_is_retried() {
+        let topic = EventKind::Connected.topic();
+        let letters = [letter("a", topic, "other"), letter("b", topic, RESYNC_PROPERTY), letter("c", "data", "other")];
+        let ids = ["a", "b"].map(|id| ClientId::new(id).unwrap());
+        assert_eq!(clients_of(&letters, false), ids[..1]);
+        assert_eq!(clients_of(&letters, true), ids);
+    }
 }

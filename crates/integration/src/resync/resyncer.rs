@@ -1,16 +1,18 @@
 //! Works through the resyncs of one partition, no faster than each sink delivers the pages.
 
 use super::{page::StatusPage, status_sinks};
-use crate::{feed_records, leader::GroupLeader};
+use crate::{admin::GroupSpools, feed_records, leader::GroupLeader};
 use rollcall_broker::IfFull;
-use rollcall_inbox::{Export, RESYNC_FORMAT, Resync, ResyncAction, ResyncUpdate, SpoolId};
+use rollcall_inbox::{Export, RESYNC_FORMAT, Resync, ResyncAction, ResyncUpdate, Spool, SpoolId};
 use rollcall_presence::{ClientSelection, FeedEntry, LAST_TRANSITIONS_MAX};
 use rollcall_types::{FeedPosition, PartitionId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// The minimum time between two pages of one partition.
 pub(crate) const PAGE_INTERVAL: Duration = Duration::from_millis(200);
+/// Limits how long another group can delay this partition's events.
+const SPOOL_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const PAGE_BYTES_MAX: u64 = 256 << 10;
 /// One page from each partition takes at most this fraction of the sink's spool.
 const SPOOL_SHARE_DIVISOR: u64 = 10;
@@ -52,24 +54,31 @@ impl Resyncer {
     pub(crate) async fn next_page(&mut self, cursor: FeedPosition) -> Option<(Vec<Export>, ResyncUpdate)> {
         let (node, partition) = (self.leader.node.clone(), self.partition);
         if self.page.is_none() {
-            let waiting = self.waiting_sinks();
+            let mut waiting = self.waiting_sinks();
             if waiting.is_empty() || !node.replication.groups().can_write_format(RESYNC_FORMAT) {
                 return None;
             }
-            let eligible = status_sinks(&node);
-            if let Some(sink) = waiting.iter().find(|sink| !eligible.contains(*sink)).cloned() {
-                // The request may be for a rule that this node does not know yet.
-                let is_obsolete = node.catch_up.include_committed().await && !status_sinks(&node).contains(&sink);
+            let is_unknown = |sink: &str| !node.sinks.load().contains_key(sink);
+            let unknown = waiting.iter().find(|sink| is_unknown(sink)).cloned();
+            if let Some(sink) = unknown {
+                // The request may be for a sink that this node does not know yet.
+                let is_obsolete = node.catch_up.include_committed().await && is_unknown(&sink);
                 return is_obsolete
                     .then_some((Vec::new(), ResyncUpdate { partition, sink, action: ResyncAction::Cancel }));
             }
-            let (sink, selection) = self.choose(waiting)?;
+            // The others wait until they have a status rule.
+            let eligible = status_sinks(&node);
+            waiting.retain(|sink| eligible.contains(sink));
+            let (sink, selection) = self.choose(waiting).await?;
             let found = node.replication.queries().last_transitions(partition, selection.clone()).await.ok()?;
             self.page = Some(StatusPage { sink, selection, found });
         }
         let page = self.page.take_if(|page| page.is_due(cursor))?;
+        let spool = self.spool_of(&page.sink).await?;
+        // Without its rule, the page would count as exported although it has no records.
+        status_sinks(&node).contains(&page.sink).then_some(())?;
         let (exports, count) = self.plan(&page)?;
-        let (action, spool) = (page.progress(count)?, self.leader.spool(&SpoolId::Sink(page.sink.clone())));
+        let action = page.progress(count)?;
         if matches!(action, ResyncAction::Scanned { next: None, .. }) {
             tracing::info!(sink = &*page.sink, %partition, "exported the status of all clients again");
         }
@@ -92,9 +101,14 @@ impl Resyncer {
     }
 
     /// Chooses the sink that has waited longest, and its next clients.
-    fn choose(&self, waiting: Vec<Arc<str>>) -> Option<(Arc<str>, ClientSelection)> {
-        let ready = waiting.into_iter().filter(|sink| self.is_ready(sink));
-        let sink = ready.min_by_key(|sink| self.sent.get(sink).map(|sent| sent.at))?;
+    async fn choose(&self, waiting: Vec<Arc<str>>) -> Option<(Arc<str>, ClientSelection)> {
+        let mut ready = Vec::new();
+        for sink in waiting {
+            if self.is_ready(&sink).await {
+                ready.push(sink);
+            }
+        }
+        let sink = ready.into_iter().min_by_key(|sink| self.sent.get(sink).map(|sent| sent.at))?;
         let was_listed = self.sent.get(&sink).is_some_and(|sent| sent.was_listed);
         let selection = self.leader.inspect(|spools| {
             let (_, Resync { clients, scan }) = spools.resyncs().of(self.partition).find(|(name, _)| **name == sink)?;
@@ -107,12 +121,24 @@ impl Resyncer {
     }
 
     /// Returns true if the sink has free space and has reached its last page, so that at most two delay newer records.
-    fn is_ready(&self, name: &Arc<str>) -> bool {
-        let (node, spool) = (&self.leader.node, self.leader.spool(&SpoolId::Sink(name.clone())));
+    async fn is_ready(&self, name: &Arc<str>) -> bool {
+        let Some(spool) = self.spool_of(name).await else { return false };
+        let node = &self.leader.node;
         let is_reached =
             |sent: &SentPage| sent.spool_number != spool.number || spool.head.sequence >= sent.first_sequence;
         self.sent.get(name).is_none_or(is_reached)
             && node.sinks.load().get(name).is_some_and(|sink| !node.broker.exporter.is_full(name, sink, false))
+    }
+
+    /// Returns the spool that gets the pages. For a sink with a single connection, it may be in another group.
+    async fn spool_of(&self, name: &Arc<str>) -> Option<Spool> {
+        let (node, id) = (&self.leader.node, SpoolId::Sink(name.clone()));
+        match node.broker.exporter.pinned_group(&id) {
+            Some(group) if group != self.leader.group => {
+                Some(timeout(SPOOL_QUERY_TIMEOUT, GroupSpools::of(node, group)).await.ok()?.ok()?.get(&id))
+            }
+            _ => Some(self.leader.spool(&id)),
+        }
     }
 
     /// Returns the records for the first clients of the page, and the number of those clients. They cost no quota,

@@ -95,7 +95,8 @@ fn retried_and_dropped_events_are_followed_by_the_current_status() {
     await_sink(&cluster, "status", WITHIN, |status| status["dead"] == 10);
     consumer.target.respond_with(|_| Some(200));
     early.truncate(4);
-    await_sink(&cluster, "status", WITHIN, |status| status["delivered"] == 6);
+    // Resyncs of the dead letters follow the six disconnects.
+    await_sink(&cluster, "status", WITHIN, |status| status["delivered"].as_u64() >= Some(6));
     run(&cluster, 0, &["sinks", "retry-dead-letters", "status"]);
     consumer.await_equal(&cluster, 4);
 
@@ -115,6 +116,29 @@ fn retried_and_dropped_events_are_followed_by_the_current_status() {
     consumer.target.respond_with(|_| Some(200));
     put(&cluster, "sinks/status", &consumer.sink(true));
     consumer.await_equal(&cluster, 10);
+}
+
+#[test]
+fn dead_letters_and_a_disabled_rule_leave_no_outdated_status() {
+    let (cluster, mut consumer) = start_with_consumer();
+    consumer.target.respond_with(|_| Some(400));
+    let mut early = devices(&cluster, "early");
+    await_sink(&cluster, "status", WITHIN, |status| status["dead"] == 10);
+    consumer.target.respond_with(|_| Some(200));
+    run(&cluster, 0, &["sinks", "delete-dead-letters", "status"]);
+    consumer.await_equal(&cluster, 10);
+
+    let sql = format!("{STATUS_SQL} WHERE clientid <> 'format-probe'");
+    let rule = |enabled: bool| json!({"sql": sql, "sinks": ["status"], "enabled": enabled});
+    put(&cluster, "rules/status", &rule(false));
+    early.truncate(4);
+    // A new sink connects at the next check of the settings. After two checks, the leaders have seen the disabled rule.
+    for name in ["first", "second", "third"] {
+        put(&cluster, &format!("sinks/{name}"), &consumer.sink(true));
+        await_sink(&cluster, name, WITHIN, |status| status["state"] == "connected");
+    }
+    put(&cluster, "rules/status", &rule(true));
+    consumer.await_equal(&cluster, 4);
 }
 
 #[test]
