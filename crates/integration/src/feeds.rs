@@ -12,7 +12,13 @@ use rollcall_inbox::{Export, ResyncAction, ResyncUpdate, SpoolChange, SpoolId};
 use rollcall_presence::Transition;
 use rollcall_raft::{FeedRead, read_feed};
 use rollcall_types::{ClientId, FeedPosition, PartitionId, Record};
-use std::{collections::BTreeMap, convert::Infallible, pin::pin, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// The size of one proposal. The entry that reaches it is still included.
@@ -83,8 +89,7 @@ impl FeedExport {
         tracing::warn!(%partition, "wills and events expired before the rules and the history received them");
         coverage::report_missed_events(&self.leader).await?;
         let exports = self.plan(feed_records::of_gap(node, MissingEvents { partition, from: Some(self.cursor), to }));
-        let request = |sink| ResyncUpdate { partition, sink, action: ResyncAction::RequestAll };
-        let updates = resync::status_sinks(node).into_iter().map(request).collect();
+        let updates = resyncs_after_gap(partition, resync::status_sinks(node));
         self.resyncer.discard_page();
         self.cursor = to;
         self.commit(exports, updates).await
@@ -140,5 +145,22 @@ impl FeedExport {
         };
         exporter.charge(&planned);
         planned.exports
+    }
+}
+
+/// A gap may have held events of any client of the partition.
+fn resyncs_after_gap(partition: PartitionId, sinks: BTreeSet<Arc<str>>) -> Vec<ResyncUpdate> {
+    sinks.into_iter().map(|sink| ResyncUpdate { partition, sink, action: ResyncAction::RequestAll }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_starts_a_scan_of_its_partition_for_each_status_sink() {
+        let (partition, sinks) = (PartitionId(3), ["a", "b"].map(Arc::<str>::from));
+        let updates = resyncs_after_gap(partition, BTreeSet::from(sinks.clone()));
+        assert_eq!(updates, sinks.map(|sink| ResyncUpdate { partition, sink, action: ResyncAction::RequestAll }));
     }
 }

@@ -167,7 +167,7 @@ fn full_session_queue(session: &PersistentSession, activity: &ClientActivity) ->
 mod tests {
     use super::*;
     use rollcall_contracts::{ConnectionEnd, Refusal, RefusalDetail, UndeliveredMessages};
-    use rollcall_types::ClientId;
+    use rollcall_types::{ClientId, QoS, Subscription};
 
     const NOW_MS: u64 = 1_000_000;
 
@@ -290,5 +290,26 @@ mod tests {
         assert!(with(closed("normal", NOW_MS - 3)).is_empty() && with(closed("takeovered", 1)).is_empty());
         let found = with(closed("takeovered", NOW_MS - 3));
         assert_eq!((found[0].cause.as_str(), found[0].at), ("duplicate_client_id", Some(NOW_MS - 1)));
+    }
+
+    #[test]
+    fn a_queue_filter_is_reported_with_its_replacement() {
+        let states = ["$share/queue/jobs", "$queue/jobs"].map(|filter| SubscriptionState {
+            subscription: Subscription {
+                filter: filter.to_owned(),
+                qos: QoS::AtMostOnce,
+                no_local: false,
+                retain_as_published: false,
+                subscription_id: None,
+                condition: None,
+            },
+            suspension: None,
+        });
+        let mut found = Vec::new();
+        add_unsupported_filter(&mut found, &states[..1]);
+        assert!(found.is_empty());
+        add_unsupported_filter(&mut found, &states);
+        assert_eq!(found[0].cause, "unsupported_filter");
+        assert!(found[0].message.contains("$queue/jobs") && found[0].message.contains("$share/GROUP/FILTER"));
     }
 }
