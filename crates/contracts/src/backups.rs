@@ -56,6 +56,8 @@ pub struct RestoreSummary {
     /// Number of unexpired queued messages, counted once per session.
     pub queued_messages: u64,
     pub device_identities: u64,
+    /// What the operator must still do.
+    pub warnings: Vec<String>,
 }
 
 /// Why a backup could not be started. No state was changed.

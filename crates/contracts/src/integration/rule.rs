@@ -47,6 +47,16 @@ impl RuleSettings {
     }
 }
 
+/// Returns the sinks that get both connects and disconnects.
+#[must_use]
+pub fn status_sinks_of(rules: &[CompiledRule]) -> BTreeSet<Arc<str>> {
+    let [connects, disconnects] = [crate::EventKind::Connected, crate::EventKind::Disconnected].map(|kind| {
+        let selecting = rules.iter().filter(|rule| rule.statement.matches_topic(kind.topic()));
+        selecting.flat_map(|rule| rule.sinks.iter().cloned()).collect::<BTreeSet<_>>()
+    });
+    &connects & &disconnects
+}
+
 /// What a rule makes of a message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RuleOutput {

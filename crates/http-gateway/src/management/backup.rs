@@ -61,6 +61,9 @@ struct Restored {
     /// Number of restored queued messages, counted once per session and excluding expired ones.
     queued_messages: u64,
     device_identities: u64,
+    /// What the operator must still do. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 pub(super) async fn respond(
@@ -160,10 +163,21 @@ pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Re
         sessions,
         queued_messages,
         device_identities,
+        warnings,
     } = restored;
     Ok(json(
         StatusCode::OK,
-        &Restored { backup, cluster, accounts, clients, messages, sessions, queued_messages, device_identities },
+        &Restored {
+            backup,
+            cluster,
+            accounts,
+            clients,
+            messages,
+            sessions,
+            queued_messages,
+            device_identities,
+            warnings,
+        },
     ))
 }
 

@@ -12,7 +12,7 @@ pub(crate) use resyncer::{PAGE_INTERVAL, Resyncer};
 use crate::{Integration, feed_records::RESYNC_PROPERTY};
 use rollcall_contracts::{
     EventKind, InboxLog as _,
-    integration::{DeadLetter, IntegrationError, decode_record},
+    integration::{DeadLetter, IntegrationError, decode_record, status_sinks_of},
 };
 use rollcall_inbox::{InboxMaintenance, Outcome, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SpoolChange};
 use rollcall_types::{ClientId, EncodedRecord, InboxGroup, PartitionId};
@@ -30,12 +30,7 @@ pub(crate) fn status_sinks(node: &Integration) -> BTreeSet<Arc<str>> {
     if !node.replication.groups().can_write_format(RESYNC_FORMAT) {
         return BTreeSet::new();
     }
-    let rules = node.rules.load();
-    let [connects, disconnects] = status_topics().map(|topic| {
-        let selecting = rules.iter().filter(|rule| rule.statement.matches_topic(topic));
-        selecting.flat_map(|rule| rule.sinks.iter().cloned()).collect::<BTreeSet<_>>()
-    });
-    &connects & &disconnects
+    status_sinks_of(&node.rules.load())
 }
 
 /// Returns the clients of the connects and disconnects among the dead letters. Those of a resync count only if they are

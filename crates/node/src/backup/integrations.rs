@@ -1,7 +1,10 @@
 //! The parts of a restore that concern sinks and sources.
 
 use rollcall_cluster::{ResourceBody, ResourceKey, RestoreStep, RestoredItem, StoredResource};
-use rollcall_contracts::{ResourceKind as _, RestoreError, SinkKind, SourceKind};
+use rollcall_contracts::{
+    ResourceKind as _, RestoreError, RuleKind, SinkKind, SourceKind,
+    integration::{RuleSettings, status_sinks_of},
+};
 use rollcall_types::BackupId;
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -19,6 +22,22 @@ fn resources(steps: &[RestoreStep]) -> impl Iterator<Item = (&ResourceKey, &Stor
 
 pub(super) fn sink_names(steps: &[RestoreStep]) -> Vec<Arc<str>> {
     resources(steps).filter(|(key, _)| key.kind == SinkKind::PATH).map(|(key, _)| key.name.as_str().into()).collect()
+}
+
+/// Returns a warning for each sink that exports device status, because no resync covers clients that the backup lacks.
+pub(super) fn status_warnings(steps: &[RestoreStep], restored_at_ms: u64) -> Vec<String> {
+    let rules = resources(steps).filter(|(key, _)| key.kind == RuleKind::PATH).filter_map(|(key, resource)| {
+        let rule: RuleSettings = serde_json::from_str(&resource.content.body.0).ok()?;
+        Some((key.name.as_str().to_owned(), RuleSettings { enabled: true, ..rule }))
+    });
+    let warning = |sink: Arc<str>| {
+        format!(
+            "devices that first connected after the backup may stay online in the target of sink {sink}. \
+             Treat a status with a timestamp below {restored_at_ms} as offline, \
+             or correct it with `rollcall sinks resync {sink} CLIENT_ID...`"
+        )
+    };
+    status_sinks_of(&RuleKind::compile(rules.collect())).into_iter().map(warning).collect()
 }
 
 /// Returns further steps that replace each sink and source with a disabled one. The backup's own steps stay as they
@@ -63,5 +82,16 @@ mod tests {
             [step(3, "sinks", r#"{"enabled":false,"token":"t"}"#), step(4, "sources", r#"{"enabled":false}"#)];
         assert_eq!(disabling_steps(BACKUP, &steps).unwrap(), expected);
         assert_eq!(sink_names(&steps).len(), 1);
+    }
+
+    #[test]
+    fn only_a_sink_with_statuses_gets_a_warning_with_the_time_and_the_remedy() {
+        let steps = [
+            step(0, "rules", r#"{"sql":"SELECT * FROM '$events/+'","sinks":["status"]}"#),
+            step(1, "rules", r#"{"sql":"SELECT * FROM 'sensors/+'","sinks":["data"]}"#),
+        ];
+        let warnings = status_warnings(&steps, 1234);
+        assert_eq!(warnings.len(), 1);
+        assert!(warnings[0].contains("below 1234") && warnings[0].contains("rollcall sinks resync status"));
     }
 }

@@ -85,9 +85,11 @@ impl RestoreJob {
         self.wait_for_format(steps.iter().map(RestoreStep::format_version).max().unwrap_or_default()).await?;
         let mut begun = self.begin(&head).await?;
         tracing::info!(backup = %head.id, cluster = head.cluster_name, "restoring a backup");
+        let began_at = self.replication.groups().cluster().replica().real_now();
         let mut restored = RestoreSummary {
             backup: head.id.to_string(),
             cluster: head.cluster_name.clone(),
+            warnings: integrations::status_warnings(&steps, began_at.0),
             ..RestoreSummary::default()
         };
         let sinks = integrations::sink_names(&steps);

@@ -123,6 +123,8 @@ struct RestoreSummary {
     queued_messages: u64,
     #[serde(default)]
     device_identities: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// Verifies a backup and restores it into an empty cluster.
@@ -144,16 +146,26 @@ pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     progress.finish_and_clear();
     let restored: RestoreSummary = serde_json::from_slice(&answer?)
         .map_err(|_| Failure::new("unexpected response; check that --url is a node's admin address"))?;
-    let RestoreSummary { backup, cluster, accounts, clients, messages, sessions, queued_messages, device_identities } =
-        &restored;
+    let RestoreSummary {
+        backup,
+        cluster,
+        accounts,
+        clients,
+        messages,
+        sessions,
+        queued_messages,
+        device_identities,
+        warnings,
+    } = &restored;
     let identities =
         if *device_identities > 0 { format!(", {device_identities} device identities") } else { String::new() };
     let disabled = if arguments.disable_integrations { " Its sinks and sources are disabled." } else { "" };
-    let sentence = format!(
+    let mut sentence = format!(
         "restored backup {backup} of cluster {cluster:?}: {accounts} users, policies and records, {clients} clients \
          (all offline), {messages} retained messages, {sessions} sessions with {queued_messages} queued messages{identities}\n\
          The cluster now has the users from the backup.{disabled}"
     );
+    sentence.extend(warnings.iter().map(|warning| format!("\nwarning: {warning}")));
     output::print_result(arguments.api.json, &json!(restored), sentence)
 }
 

@@ -71,6 +71,7 @@ impl Backups for FakeBackups {
             sessions: 4,
             queued_messages: 5,
             device_identities: 6,
+            warnings: Vec::new(),
         })
     }
 }
