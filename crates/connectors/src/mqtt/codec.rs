@@ -23,20 +23,24 @@ const STATE_CONNECTED: &str = "1";
 const STATE_DISCONNECTED: &str = "0";
 
 pub(super) const CONNACK_BYTE: u8 = 0x20;
+const PUBACK_BYTE: u8 = 0x40;
+const PUBREC_BYTE: u8 = 0x50;
+pub(super) const PUBCOMP_BYTE: u8 = 0x70;
 pub(super) const PINGREQ: [u8; 2] = [0xC0, 0];
 
 pub(super) enum Incoming {
     ConnAck { code: u8, session_present: bool, limits: Limits },
     Publish(Box<Delivery>),
     PubAck { id: u16, code: u8 },
+    PubRel(u16),
     SubAck { id: u16, code: u8 },
     PingResp,
     Disconnect(u8),
 }
 
 pub(super) struct Delivery {
-    /// `None` at QoS 0.
-    pub(super) id: Option<u16>,
+    /// The PUBACK or PUBREC for the message. `None` at QoS 0.
+    pub(super) acknowledgement: Option<[u8; 4]>,
     pub(super) duplicate: bool,
     pub(super) record: SourceRecord,
 }
@@ -143,10 +147,10 @@ pub(super) fn subscribe(
     write_5(&v5::Packet::Subscribe(v5::Subscribe { pkid, filters, properties: None }), PACKET_BYTES_MAX, out)
 }
 
-/// A successful PUBACK is the same in both versions.
-pub(super) fn puback(id: u16) -> [u8; 4] {
+/// A successful PUBACK, PUBREC or PUBCOMP is the same in both versions.
+pub(super) fn acknowledgement(first_byte: u8, id: u16) -> [u8; 4] {
     let [high, low] = id.to_be_bytes();
-    [0x40, 2, high, low]
+    [first_byte, 2, high, low]
 }
 
 /// A message for the broker.
@@ -277,6 +281,7 @@ pub(super) fn decode(version: MqttVersion, input: &mut BytesMut) -> Result<Optio
         (4, &[high, low, ref rest @ ..]) => {
             Incoming::PubAck { id: u16::from_be_bytes([high, low]), code: rest.first().copied().unwrap_or(0) }
         }
+        (6, &[high, low, ..]) => Incoming::PubRel(u16::from_be_bytes([high, low])),
         (9, &[high, low, .., code]) => Incoming::SubAck { id: u16::from_be_bytes([high, low]), code },
         (13, _) => Incoming::PingResp,
         (14, body) => Incoming::Disconnect(body.first().copied().unwrap_or(0)),
@@ -299,10 +304,12 @@ fn limits(frame: &mut BytesMut) -> Result<Limits, String> {
 
 fn delivery(version: MqttVersion, frame: &mut BytesMut) -> Result<Delivery, String> {
     let (duplicate, retain) = (frame[0] & 0b1000 != 0, frame[0] & 1 != 0);
-    let qos = match (frame[0] >> 1) & 0b11 {
-        0 => QoS::AtMostOnce,
-        1 => QoS::AtLeastOnce,
-        _ => return Err("PUBLISH above the subscribed QoS; check that no other client uses this client id".to_owned()),
+    let (qos, response) = match (frame[0] >> 1) & 0b11 {
+        0 => (QoS::AtMostOnce, None),
+        1 => (QoS::AtLeastOnce, Some(PUBACK_BYTE)),
+        // A session that another bridge has left behind can have QoS 2 subscriptions and messages.
+        2 => (QoS::AtLeastOnce, Some(PUBREC_BYTE)),
+        _ => return Err("PUBLISH with QoS 3".to_owned()),
     };
     let (id, topic, payload, properties) = if version == MqttVersion::V311 {
         let packet = v4::Packet::read(frame, PACKET_BYTES_MAX).map_err(|error| error.to_string())?;
@@ -331,5 +338,5 @@ fn delivery(version: MqttVersion, frame: &mut BytesMut) -> Result<Delivery, Stri
         properties,
         offset: None,
     };
-    Ok(Delivery { id: (qos == QoS::AtLeastOnce).then_some(id), duplicate, record })
+    Ok(Delivery { acknowledgement: response.map(|first_byte| acknowledgement(first_byte, id)), duplicate, record })
 }

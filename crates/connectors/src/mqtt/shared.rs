@@ -85,8 +85,8 @@ impl Deliveries {
 
     fn push(&mut self, delivery: Delivery) {
         if self.needs_redelivery || self.is_stalled() {
-            self.needs_redelivery |= delivery.id.is_some();
-            self.discarded[usize::from(delivery.id.is_some())] += 1;
+            self.needs_redelivery |= delivery.acknowledgement.is_some();
+            self.discarded[usize::from(delivery.acknowledgement.is_some())] += 1;
             return;
         }
         self.bytes += size(&delivery);
@@ -138,7 +138,7 @@ pub(super) struct State {
     unacknowledged: HashSet<u16>,
     last_id: u16,
     is_flushed: bool,
-    /// When the broker last sent anything but a PINGRESP.
+    /// When the broker last sent anything but a PINGRESP or PUBREL.
     active_at: Option<Instant>,
     /// Set while a sink has its turn. It applies to every wait, because all packets are queued behind the upload.
     upload_timeout: Option<Duration>,
@@ -166,6 +166,11 @@ impl State {
                 self.deliveries.push(*delivery);
             }
             Incoming::PubAck { id, code } if self.unacknowledged.remove(&id) => self.pubacks.push((id, code)),
+            Incoming::PubRel(id) => {
+                self.output.extend_from_slice(&codec::acknowledgement(codec::PUBCOMP_BYTE, id));
+                // It extends no wait, so a broker that never reads these responses still times out.
+                return Ok(());
+            }
             Incoming::SubAck { id, code } => _ = self.subacks.insert(id, code),
             Incoming::Disconnect(code) => {
                 let error = peer.error(format!("closed the connection: {}", reason::describe(code)));

@@ -58,8 +58,8 @@ struct MqttSource {
     subscribing: BTreeSet<u16>,
     refused: BTreeMap<u16, ConnectorError>,
     resubscribe_at: Instant,
-    /// Packet ids, in the order of arrival, which is the order that PUBACKs must have.
-    unacknowledged: Vec<u16>,
+    /// The acknowledgements to send, which must keep the order of arrival.
+    unacknowledged: Vec<[u8; 4]>,
 }
 
 impl MqttSource {
@@ -118,13 +118,13 @@ impl MqttSource {
         let mut batch = Vec::new();
         for delivery in connection.update(|state| state.deliveries.take(BATCH_RECORDS_MAX, BATCH_BYTES_MAX)) {
             let is_skipped = self.skips(&connection.peer, &delivery);
-            match delivery.id {
+            match delivery.acknowledgement {
                 None => {}
                 // The caller need not acknowledge an empty batch, so skipped messages alone must not fill the window.
-                Some(id) if is_skipped && self.unacknowledged.is_empty() => {
-                    connection.update(|state| state.output.extend_from_slice(&codec::puback(id)));
+                Some(packet) if is_skipped && self.unacknowledged.is_empty() => {
+                    connection.update(|state| state.output.extend_from_slice(&packet));
                 }
-                Some(id) if self.unacknowledged.len() < UNACKNOWLEDGED_MAX => self.unacknowledged.push(id),
+                Some(packet) if self.unacknowledged.len() < UNACKNOWLEDGED_MAX => self.unacknowledged.push(packet),
                 Some(_) => return Err(connection.peer.error("sent more messages than it has packet ids")),
             }
             batch.extend((!is_skipped).then_some(delivery.record));
@@ -180,7 +180,7 @@ impl Source for MqttSource {
 
     async fn acknowledge(&mut self) -> Result<(), ConnectorError> {
         let Some(connection) = self.connection.clone() else { return Ok(()) };
-        connection.update(|state| state.output.extend(self.unacknowledged.drain(..).flat_map(codec::puback)));
+        connection.update(|state| state.output.extend(self.unacknowledged.drain(..).flatten()));
         connection.flush().await?;
         Ok(())
     }

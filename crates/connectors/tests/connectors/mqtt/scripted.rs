@@ -252,3 +252,22 @@ async fn a_message_that_takes_longer_than_the_timeout_still_arrives() {
     });
     assert_eq!(received.unwrap()[0].payload.len(), 30);
 }
+
+#[tokio::test]
+async fn a_qos_2_message_of_an_inherited_session_is_received_and_completed() {
+    let (listener, port) = listen().await;
+    let mut source = source(port, "edge", json!({"filters": ["t"]}));
+    let client = async {
+        assert_eq!(source.receive().await.unwrap()[0].payload, b"x");
+        source.acknowledge().await.unwrap();
+    };
+    join!(client, async {
+        let mut peer = Peer::accept(&listener, &[]).await;
+        assert!(matches!(peer.read().await, Some(Packet::Subscribe(_))));
+        peer.write(&[0x34, 7, 0, 1, b't', 0, 9, 0, b'x']).await;
+        assert!(matches!(peer.read().await, Some(Packet::PubRec(packet)) if packet.pkid == 9));
+        peer.write(&[0x62, 2, 0, 9]).await;
+        assert!(matches!(peer.read().await, Some(Packet::PubComp(packet)) if packet.pkid == 9));
+        peer
+    });
+}
