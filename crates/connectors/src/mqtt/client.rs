@@ -3,7 +3,7 @@
 use super::{
     codec::Outgoing,
     connection::{ConnectOptions, Connection},
-    reason,
+    exact_id, reason,
     shared::SharedConnection,
 };
 use crate::context::Context;
@@ -56,6 +56,12 @@ impl Client {
         options.client_id += "-test";
         (options.session_expiry_s, options.settings.notification) = (None, None);
         Client::new(options, self.context.clone())
+    }
+
+    /// Tests the connection with the client's own id. This disconnects any other client with that id.
+    pub async fn check_exact_id(&self) -> Result<(), ConnectorError> {
+        let options = self.current.lock().options.clone();
+        exact_id::check(options, &self.context).await
     }
 
     /// Applies the source's current settings, and closes the connection if they affect it.

@@ -3,6 +3,7 @@
 mod client;
 mod codec;
 mod connection;
+mod exact_id;
 mod loops;
 mod reason;
 mod shared;

@@ -1,13 +1,15 @@
 //! Tests the settings of a sink or source on a connection of its own.
 
 use crate::Integration;
-use rollcall_connectors::Context;
+use rollcall_connectors::{Context, mqtt::Client};
 use rollcall_contracts::integration::{ConnectorError, ConnectorSettings, SinkTarget, SourceTarget};
 use std::{sync::Arc, time::Duration};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// Longer than the connectors' default timeouts, whose errors are more specific.
 const TEST_TIMEOUT: Duration = Duration::from_secs(12);
+/// A slower failure counts as a timeout, which another client id would not avoid.
+const REFUSAL_TIME_MAX: Duration = Duration::from_secs(4);
 
 pub(super) async fn run(node: &Integration, name: &str, settings: ConnectorSettings) -> Result<(), ConnectorError> {
     let (config, settings) = (&node.config, connection_owner(node, settings)?);
@@ -20,15 +22,57 @@ pub(super) async fn run(node: &Integration, name: &str, settings: ConnectorSetti
         discovered: Arc::default(),
     };
     let check = async {
-        match settings {
-            ConnectorSettings::Sink(sink) => rollcall_connectors::sink(&sink.target, context).check().await,
-            ConnectorSettings::Source(source) => rollcall_connectors::source(&source.target, context).check().await,
+        let began = Instant::now();
+        let result = match &settings {
+            ConnectorSettings::Sink(sink) => rollcall_connectors::sink(&sink.target, context.clone()).check().await,
+            ConnectorSettings::Source(source) => {
+                rollcall_connectors::source(&source.target, context.clone()).check().await
+            }
+        };
+        let Err(error) = result else { return Ok(()) };
+        match exact_client(&settings, context).filter(|_| began.elapsed() < REFUSAL_TIME_MAX) {
+            None => Err(error),
+            Some((id, _)) if is_in_use(node, id) => Err(ConnectorError::new(format!(
+                "{error}. The client id {id} was not tested, because an enabled sink or source uses it"
+            ))),
+            Some((_, client)) => client.check_exact_id().await,
         }
     };
     timeout(TEST_TIMEOUT, check).await.unwrap_or_else(|_| {
         let seconds = TEST_TIMEOUT.as_secs();
         Err(ConnectorError::new(format!("no response within {seconds} s. Check the address and the TLS settings")))
     })
+}
+
+/// Returns the configured MQTT client id and its client, for a broker that accepts no other id.
+fn exact_client(settings: &ConnectorSettings, context: Context) -> Option<(&str, Arc<Client>)> {
+    match settings {
+        ConnectorSettings::Sink(sink) => {
+            let SinkTarget::Mqtt(mqtt) = &sink.target else { return None };
+            Some((mqtt.client_id.as_deref().filter(|_| mqtt.exact_client_id)?, Client::for_sink(mqtt, context)))
+        }
+        ConnectorSettings::Source(source) => {
+            let SourceTarget::Mqtt(mqtt) = &source.target else { return None };
+            Some((mqtt.client_id.as_deref()?, Client::for_source(mqtt, context)))
+        }
+    }
+}
+
+/// Ignores the address, because one broker can have several.
+fn is_in_use(node: &Integration, client_id: &str) -> bool {
+    let (sinks, sources) = (node.sinks.load(), node.sources.load());
+    let has_id = |target: &SourceTarget| match target {
+        SourceTarget::Mqtt(mqtt) => mqtt.client_id.as_deref() == Some(client_id),
+        _ => false,
+    };
+    let by_sink = sinks.values().filter(|sink| sink.enabled).any(|sink| {
+        let SinkTarget::Mqtt(mqtt) = &sink.target else { return false };
+        match &mqtt.source {
+            Some(name) => sources.get(name.as_str()).is_some_and(|source| has_id(&source.target)),
+            None => mqtt.exact_client_id && mqtt.client_id.as_deref() == Some(client_id),
+        }
+    });
+    by_sink || sources.values().any(|source| source.enabled && has_id(&source.target))
 }
 
 /// An MQTT sink with `source` connects with that source's settings, and not with its own.

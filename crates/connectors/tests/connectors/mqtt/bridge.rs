@@ -43,6 +43,20 @@ async fn both_directions_share_a_connection_that_has_no_echo_and_survives_a_conn
 }
 
 #[tokio::test]
+async fn a_test_with_the_exact_id_neither_creates_nor_empties_a_session() {
+    let Some(broker) = Mosquitto::open() else { return };
+    let incoming = settings(url(broker.port), json!({"filters": ["t/#"], "client_id": "gate", "version": "3.1.1"}));
+    let mut remote = sink(broker.port, json!({}));
+    for waiting in [retained("t/a", "k", "state"), record(1, "t/b", "k", "queued")] {
+        let topic = waiting.topic.clone();
+        assert_eq!(remote.send(&[waiting]).await, delivered(1));
+        Client::for_source(&incoming, context("edge")).check_exact_id().await.unwrap();
+        let mut source = mqtt::source(&incoming, context("edge"));
+        while take(&mut source, 1).await.iter().all(|received| received.topic != topic) {}
+    }
+}
+
+#[tokio::test]
 async fn a_blocked_source_does_not_stop_the_sink_and_loses_nothing() {
     let Some(broker) = Mosquitto::open() else { return };
     let (client, mut outgoing, mut incoming) = bridge(broker.port, "5").await;
