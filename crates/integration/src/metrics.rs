@@ -27,7 +27,7 @@ const HISTORY_BYTES: &str = "rollcall_history_bytes";
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn describe() {
-    describe_counter!(SINK_RECORDS, Unit::Count, "records by sink and result: delivered, dead or dropped");
+    describe_counter!(SINK_RECORDS, Unit::Count, "records by sink and result: delivered, dead, dropped or expired");
     describe_gauge!(SINK_PENDING, Unit::Count, "records that wait for a sink, by inbox group");
     describe_gauge!(SINK_DEAD_LETTERS, Unit::Count, "dead letters of a sink, by inbox group");
     describe_gauge!(SINK_SPOOL_BYTES, Unit::Bytes, "size of a sink's pending records and dead letters, by inbox group");
@@ -44,8 +44,8 @@ pub(crate) fn describe() {
     describe_gauge!(HISTORY_BYTES, Unit::Bytes, "size of the message or connection history, by inbox group");
 }
 
-pub(crate) fn count_settled(sink: &Arc<str>, delivered: u64, dead: u64) {
-    for (result, count) in [("delivered", delivered), ("dead", dead)] {
+pub(crate) fn count_settled(sink: &Arc<str>, delivered: u64, dead: u64, expired: u64) {
+    for (result, count) in [("delivered", delivered), ("dead", dead), ("expired", expired)] {
         counter!(SINK_RECORDS, "sink" => sink.clone(), "result" => result).increment(count);
     }
 }
@@ -117,7 +117,7 @@ pub(crate) async fn report(leader: &GroupLeader) {
                     set(SINK_LAG, "sink", name, unix_ms().saturating_sub(*oldest) / 1_000);
                     let dropped = spool.dropped.saturating_sub(before.get(id).map_or(0, |before| before.dropped));
                     counter!(SINK_RECORDS, "sink" => name.clone(), "result" => "dropped").increment(dropped);
-                    count_settled(name, 0, 0);
+                    count_settled(name, 0, 0, 0);
                 }
                 SpoolId::Source(name) => _ = set(SOURCE_FAILING, "source", name, is_failing),
                 SpoolId::MessageHistory => _ = set(HISTORY_BYTES, "history", "messages", spool.pending_bytes()),

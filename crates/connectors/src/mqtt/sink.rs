@@ -172,27 +172,28 @@ impl MqttSink {
             && let Some((index, record)) = transfer.pipeline.start()
         {
             match self.publish(publisher, record) {
-                Ok(Some(id)) => {
+                Ok(id) => {
                     bytes += record.size();
                     transfer.in_flight.insert(id, (index, record.size()));
                 }
-                Ok(None) => transfer.settle(index, RecordOutcome::Delivered),
-                Err(reason) => transfer.settle(index, RecordOutcome::Rejected(reason)),
+                Err(outcome) => transfer.settle(index, outcome),
             }
         }
     }
 
-    /// Returns the packet id, or `None` if the record is skipped. Fails with the reason if it can never be sent.
-    fn publish(&mut self, publisher: &Publisher<'_>, record: &SinkRecord) -> Result<Option<u16>, String> {
+    /// Returns the packet id, or the outcome of a record that is not sent.
+    fn publish(&mut self, publisher: &Publisher<'_>, record: &SinkRecord) -> Result<u16, RecordOutcome> {
         let (connection, topic) = (publisher.connection, self.settings.prefixes.apply(&record.topic));
         if self.skips_known_topics && connection.update(|state| state.retained.contains(&topic)) {
-            return Ok(None);
+            return Err(RecordOutcome::Delivered);
         }
         let now_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
         let retain = record.record.message.retain && !self.settings.clear_retain;
-        let message = Outgoing::of_record(connection.peer.version, record, topic, retain, now_ms)?;
+        let message = Outgoing::of_record(connection.peer.version, record, topic, retain, now_ms)
+            .map_err(RecordOutcome::Rejected)?
+            .ok_or(RecordOutcome::Expired)?;
         match self.loops.observe(record, now_ms) {
-            Some(Loop::Detected) => return Err(LOOP_REASON.to_owned()),
+            Some(Loop::Detected) => return Err(RecordOutcome::Rejected(LOOP_REASON.to_owned())),
             Some(Loop::Suspected) if !self.has_logged_loop => {
                 self.has_logged_loop = true;
                 let (via, address) = (&*record.via, &*record.record.address);
@@ -204,7 +205,7 @@ impl MqttSink {
         if let Some(limit) = self.settings.packet_bytes_max {
             limits.packet_bytes = limits.packet_bytes.min(limit as usize);
         }
-        publisher.publish(message, limits).map(Some)
+        publisher.publish(message, limits).map_err(RecordOutcome::Rejected)
     }
 
     fn acknowledged(&mut self, connection: &SharedConnection, transfer: &mut Transfer<'_>, id: u16, code: u8) {
@@ -284,7 +285,7 @@ fn repeat_overtakers(batch: &[SinkRecord], outcomes: &mut [RecordOutcome]) {
         let key = (&record.topic, &record.key);
         match outcome {
             RecordOutcome::Delivered if waiting.contains(&key) => *outcome = RecordOutcome::Unsettled,
-            RecordOutcome::Delivered | RecordOutcome::Rejected(_) => {}
+            RecordOutcome::Delivered | RecordOutcome::Rejected(_) | RecordOutcome::Expired => {}
             _ => _ = waiting.insert(key),
         }
     }

@@ -38,6 +38,7 @@ pub struct SinkStatus {
     pub dead: u64,
     pub dropped_spool_full: u64,
     pub dropped_deleted: u64,
+    pub dropped_expired: u64,
     /// The size of the pending records and the dead letters.
     pub spool_bytes: u64,
     pub spool_bytes_max: u64,

@@ -116,13 +116,15 @@ pub enum RecordOutcome {
     /// A part of the target is down, such as the record's partition. Only the records with its topic and key wait. It
     /// never becomes a dead letter.
     Unavailable(String),
+    /// Its Message Expiry Interval has passed. It is dropped and counted.
+    Expired,
 }
 
 impl RecordOutcome {
     /// Returns true if the record is not sent again.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        matches!(self, RecordOutcome::Delivered | RecordOutcome::Rejected(_))
+        matches!(self, RecordOutcome::Delivered | RecordOutcome::Rejected(_) | RecordOutcome::Expired)
     }
 }
 

@@ -85,7 +85,7 @@ pub struct Spool {
     /// The records before `head` that went to the dead letters, or from there back to the sink. For a source, the
     /// messages that it published.
     pub moved: u64,
-    /// The records that were not stored.
+    /// The records that were not stored. For the dead letters, the sink's records that expired.
     pub dropped: u64,
     pub health: Health,
 }
@@ -172,6 +172,8 @@ pub enum SpoolChange {
         updates: Vec<ResyncUpdate>,
     },
     Coverage(CoverageChange),
+    /// Advances a sink's spool, and counts this many of the removed records as expired. Added in storage format 8.
+    AdvanceExpired(Advance, u64),
 }
 
 impl SpoolChange {
@@ -182,7 +184,7 @@ impl SpoolChange {
     }
 
     pub(crate) fn needs_format_8(&self) -> bool {
-        matches!(self, SpoolChange::Resync { .. } | SpoolChange::Coverage(_))
+        matches!(self, SpoolChange::Resync { .. } | SpoolChange::Coverage(_) | SpoolChange::AdvanceExpired(..))
     }
 }
 

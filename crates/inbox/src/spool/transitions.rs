@@ -86,6 +86,11 @@ impl InboxState {
                 updates.iter().for_each(|update| self.stored.spools.resyncs.apply(update));
             }
             SpoolChange::Coverage(change) => spools.coverage.apply(*change),
+            SpoolChange::AdvanceExpired(advance, expired) => {
+                let dead_letters = advance.spool.counterpart()?;
+                spools.advance(advance, appends)?;
+                spools.get_or_create(&dead_letters).dropped += expired;
+            }
         }
         Some(Outcome::Done)
     }

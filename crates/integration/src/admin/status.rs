@@ -25,7 +25,8 @@ pub(crate) async fn of_sink(node: &Integration, name: &str, sink: &CompiledSink,
     for group in groups {
         let (spool, dead) = (group.get(&id), group.get(&dead_id));
         status.accepted += spool.tail.sequence - dead.moved + spool.dropped;
-        status.delivered += spool.head.sequence - spool.moved;
+        status.delivered += (spool.head.sequence - spool.moved).saturating_sub(dead.dropped);
+        status.dropped_expired += dead.dropped;
         status.pending += spool.pending_records();
         status.dead += dead.pending_records();
         status.dropped_spool_full += spool.dropped;

@@ -145,7 +145,7 @@ impl Resender<'_> {
             }
             let (before, mut outcomes) = (batch.len(), self.sink.send(&batch).await.records.into_iter());
             batch.retain(|record| match outcomes.next().unwrap_or_default() {
-                RecordOutcome::Delivered => false,
+                RecordOutcome::Delivered | RecordOutcome::Expired => false,
                 RecordOutcome::Unsettled => true,
                 RecordOutcome::Unavailable(why) => {
                     reason = why;

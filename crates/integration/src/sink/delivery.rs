@@ -247,13 +247,19 @@ impl<L: SinkLog> Delivery<L> {
         let ((to, moved), from) = (self.window.settled_prefix(), spool.head);
         let (dead, sample) = (moved.len() as u64, moved.first().cloned());
         let id = SpoolId::Sink(self.name.clone());
-        self.log.advance(Advance { spool: id, number: spool.number, from, to, moved }).await;
+        let advance = Advance { spool: id, number: spool.number, from, to, moved };
+        let expired = self.window.expired_before(to);
+        if expired == 0 {
+            self.log.advance(advance).await;
+        } else {
+            self.log.advance_expired(advance, expired).await;
+        }
         let (after, now) = (self.log.observe(), Instant::now());
         self.commit_at = now + COMMIT_INTERVAL;
         if after.head.sequence < to.sequence {
             return;
         }
-        metrics::count_settled(&self.name, to.sequence - from.sequence - dead, dead);
+        metrics::count_settled(&self.name, to.sequence - from.sequence - dead - expired, dead, expired);
         if let Some(letter) = sample.filter(|_| now >= self.log_at).and_then(|letter| DeadLetter::decode(&letter)) {
             let (sink, (_, group), reason) = (&*self.name, self.log.origin(), letter.reason);
             tracing::warn!(sink, group = group.0, total = after.moved, ?reason, "moved records to the dead letters");

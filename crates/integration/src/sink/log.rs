@@ -11,6 +11,7 @@ use tokio::{sync::watch, time::Instant};
 /// After this time without a commit, the leadership is confirmed before a send. A node that was paused or cut off thus
 /// does not send old records after its successor's newer ones.
 const CONFIRMATION_VALIDITY: Duration = Duration::from_secs(1);
+const ADVANCE_EXPIRED_FORMAT: u8 = 8;
 
 /// One sink's spool in one inbox group, during one term of its leader. After the term, a call may never return.
 #[async_trait]
@@ -32,6 +33,9 @@ pub trait SinkLog: Send {
 
     /// Returns when the change is applied. It has no effect if the head has moved.
     async fn advance(&mut self, advance: Advance);
+
+    /// Like [`Self::advance`], and counts some of the removed records as expired.
+    async fn advance_expired(&mut self, advance: Advance, expired: u64);
 
     /// Stores the health if it has changed.
     async fn report(&mut self, health: Health);
@@ -84,6 +88,21 @@ impl SinkLog for ReplicatedLog {
         let began = Instant::now();
         self.leader.change(SpoolChange::Advance(advance)).await;
         self.confirmed_at = began;
+    }
+
+    async fn advance_expired(&mut self, advance: Advance, expired: u64) {
+        if self.leader.node.replication.groups().can_write_format(ADVANCE_EXPIRED_FORMAT) {
+            return self.leader.change(SpoolChange::AdvanceExpired(advance, expired)).await;
+        }
+        // Older nodes need two entries, so a failover between them loses the count.
+        let to = advance.to;
+        self.advance(advance).await;
+        if self.leader.spool(&self.id).head == to
+            && let SpoolId::Sink(name) = &self.id
+        {
+            let (spool, health) = (SpoolId::DeadLetters(name.clone()), Health::default());
+            self.leader.try_change(SpoolChange::Report { spool, health, published: 0, dropped: expired }).await;
+        }
     }
 
     async fn report(&mut self, health: Health) {

@@ -63,6 +63,11 @@ impl MemoryLog {
         replica.read(&spool, spool.head.offset, usize::MAX).iter().filter_map(DeadLetter::decode).collect()
     }
 
+    #[must_use]
+    pub fn expired(&self) -> u64 {
+        self.replica.borrow().spool(&SpoolId::DeadLetters(self.name.clone())).dropped
+    }
+
     /// Returns when no record is pending.
     pub async fn drained(&self) {
         let mut log = self.clone();
@@ -109,6 +114,10 @@ impl SinkLog for MemoryLog {
 
     async fn advance(&mut self, advance: Advance) {
         self.apply(SpoolChange::Advance(advance));
+    }
+
+    async fn advance_expired(&mut self, advance: Advance, expired: u64) {
+        self.apply(SpoolChange::AdvanceExpired(advance, expired));
     }
 
     async fn report(&mut self, health: Health) {

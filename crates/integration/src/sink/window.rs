@@ -66,6 +66,8 @@ pub(super) struct Window {
     retries: VecDeque<u64>,
     /// The dead letters that are not committed, with the start of their records.
     dead: BTreeMap<u64, (SpoolPosition, Arc<EncodedRecord>)>,
+    /// The sequence numbers of the expired records that are not committed.
+    expired: BTreeSet<u64>,
     held_bytes: usize,
     policy: RefusalPolicy,
     hasher: RandomState,
@@ -82,6 +84,7 @@ impl Window {
             *self = Window { number: spool.number, ..Window::default() };
         }
         self.head = spool.head;
+        self.expired = self.expired.split_off(&spool.head.sequence);
         if self.read_position.sequence < spool.head.sequence {
             self.read_position = spool.head;
         }
@@ -156,7 +159,7 @@ impl Window {
         self.blocked.get(&self.retries.pop_front()?)?.waiting.first().copied()
     }
 
-    /// Applies the outcomes of a batch. Returns true if a record was delivered or became a dead letter.
+    /// Applies the outcomes of a batch. Returns true if a record was settled.
     pub(super) fn settle(
         &mut self,
         batch: &[SinkRecord],
@@ -176,6 +179,10 @@ impl Window {
             match outcome {
                 RecordOutcome::Delivered => {
                     self.policy.delivered(key);
+                    self.remove(sequence);
+                }
+                RecordOutcome::Expired => {
+                    self.expired.insert(sequence);
                     self.remove(sequence);
                 }
                 RecordOutcome::Rejected(reason) => self.reject(sequence, reason, unix_ms),
@@ -265,6 +272,10 @@ impl Window {
         let letter = DeadLetter { failed_at_ms: unix_ms, reason, record }.encode();
         self.held_bytes += letter.0.len();
         self.dead.insert(start.sequence, (start, Arc::new(letter)));
+    }
+
+    pub(super) fn expired_before(&self, position: SpoolPosition) -> u64 {
+        self.expired.range(..position.sequence).count() as u64
     }
 
     /// Returns the position to which one proposal can advance the head, and the dead letters before it.

@@ -219,7 +219,9 @@ fn sink_row(sink: &Value) -> Vec<String> {
     let no_lag = if number(&sink["pending"]) > 0 { "unknown" } else { "-" };
     let lag =
         sink["oldest_pending_age_ms"].as_u64().map_or_else(|| no_lag.to_owned(), |ms| format!("{} s", ms / 1_000));
-    let dropped = number(&sink["dropped"]["spool_full"]) + number(&sink["dropped"]["deleted"]);
+    let dropped = number(&sink["dropped"]["spool_full"])
+        + number(&sink["dropped"]["deleted"])
+        + number(&sink["dropped"]["expired"]);
     let spool = match sink["spool_full"] == true {
         true => "full".to_owned(),
         false => format!("{} %", 100 * number(&sink["spool_bytes"]) / number(&sink["spool_bytes_max"]).max(1)),

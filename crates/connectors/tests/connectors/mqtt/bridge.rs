@@ -91,14 +91,15 @@ async fn a_sink_keeps_its_client_id_and_reports_its_state() {
 }
 
 #[tokio::test]
-async fn an_expired_message_is_rejected_and_another_carries_its_remaining_time() {
+async fn an_expired_message_is_dropped_and_another_carries_its_remaining_time() {
     let Some(broker) = Mosquitto::open() else { return };
     let (mut reader, mut batch) = (subscribed(broker.port, "there", json!({})).await, numbered("t/a", 2));
     for (record, expiry_s) in batch.iter_mut().zip([99, 600]) {
         record.record.id = received_ago(100);
         message(record).properties.expiry_s = Some(expiry_s);
     }
-    assert_eq!(rejected(&sink(broker.port, json!({})).send(&batch).await), [0]);
+    let outcome = sink(broker.port, json!({})).send(&batch).await;
+    assert_eq!(outcome.records, [RecordOutcome::Expired, RecordOutcome::Delivered]);
     assert!(matches!(take(&mut reader, 1).await[0].properties.expiry_s, Some(400..=500)));
 }
 

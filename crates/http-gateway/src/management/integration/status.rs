@@ -37,6 +37,8 @@ struct SinkDrops {
     spool_full: u64,
     /// Dead letters that an operator deleted.
     deleted: u64,
+    /// Messages that expired before an MQTT sink could send them.
+    expired: u64,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -102,7 +104,11 @@ pub(in crate::management) async fn sink(call: &Call<'_>, name: &str) -> Result<R
         delivered: status.delivered,
         dead: status.dead,
         pending: status.pending,
-        dropped: SinkDrops { spool_full: status.dropped_spool_full, deleted: status.dropped_deleted },
+        dropped: SinkDrops {
+            spool_full: status.dropped_spool_full,
+            deleted: status.dropped_deleted,
+            expired: status.dropped_expired,
+        },
         spool_bytes: status.spool_bytes,
         spool_bytes_max: status.spool_bytes_max,
         spool_full: status.is_full,

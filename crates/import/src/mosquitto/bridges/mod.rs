@@ -142,7 +142,7 @@ fn report_differences(bridge: &Block, connection: &Value, (outgoing, incoming): 
         ),
         (
             sends,
-            "outgoing messages use QoS 1, and wait through an outage even with QoS 0 or cleansession; those that expire or \
+            "outgoing messages use QoS 1, and wait through an outage even with QoS 0 or cleansession; those that \
              are refused become dead letters",
         ),
         (

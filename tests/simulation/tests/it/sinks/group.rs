@@ -51,6 +51,10 @@ impl SinkLog for DelayedLog {
         sleep(REPLICATION_DELAY).await;
     }
 
+    async fn advance_expired(&mut self, advance: Advance, expired: u64) {
+        self.0.advance_expired(advance, expired).await;
+    }
+
     async fn report(&mut self, health: Health) {
         self.0.report(health).await;
     }

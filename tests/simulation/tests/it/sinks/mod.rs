@@ -9,7 +9,7 @@ mod target;
 use group::{Group, SINK};
 use rollcall_contracts::integration::{
     DeadLetter,
-    RecordOutcome::{Delivered, Refused, Rejected, Unavailable},
+    RecordOutcome::{Delivered, Expired, Refused, Rejected, Unavailable},
 };
 use rollcall_inbox::{Advance, Health, SpoolId};
 use rollcall_integration::SinkLog as _;
@@ -136,4 +136,13 @@ async fn skipping_the_blocking_record_releases_its_key_and_repeats_nothing() {
     group.log.advance(Advance { spool: SpoolId::Sink(SINK.into()), number, from, to, moved }).await;
     group.drain(1).await.unwrap();
     assert_eq!((group.check(), group.dead(), group.log.spool().health), (Ok(0), vec![4], Health::Connected));
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_records_are_counted_and_take_no_space() {
+    let group = start();
+    group.target.fail(Expired, |record| record.key == "0");
+    (0..100).for_each(|number| group.publish(number % 2, 3_000));
+    group.drain(5).await.unwrap();
+    assert_eq!((group.log.expired(), group.target.count(), group.dead().len()), (50, 50, 0));
 }

@@ -54,7 +54,7 @@ export function Sink({ name }) {
           { label: "Lag", value: lag(status) },
           { label: "Delivered", value: number(status.delivered) },
           { label: "Dead letters", value: number(status.dead), tone: status.dead > 0 && "warn" },
-          { label: "Dropped", value: number(status.dropped.spool_full + status.dropped.deleted) },
+          { label: "Dropped", value: number(status.dropped.spool_full + status.dropped.deleted + status.dropped.expired) },
           { label: "Spool", value: bytes(status.spool_bytes) },
         ])}
         <div class="columns">${chart("Pending records", ["pending", "Pending"])}${chart("Lag in seconds", ["lag", "Lag"])}</div>`)}
