@@ -1,7 +1,7 @@
 //! Detects messages that the other broker returns through its own MQTT 3 bridge, which removes `rollcall-via`.
 //!
-//! Only its content and timing show that a message has returned. A device may repeat itself, so a message is stopped
-//! only if it also comes from a bridge at the other broker's address.
+//! Only its content and timing show that a message has returned, and a device may repeat itself. A repeated message is
+//! therefore paused: a loop falls silent until the message is sent, while a device continues.
 
 use rollcall_contracts::integration::{SinkRecord, VIA_MQTT_3_BRIDGE, VIA_PROPERTY};
 use std::{
@@ -9,6 +9,7 @@ use std::{
     hash::{BuildHasher as _, RandomState},
     mem,
     net::IpAddr,
+    ops::Range,
 };
 
 /// How soon a bridge's copy of a local client's message counts as its return.
@@ -16,21 +17,100 @@ const RETURN_TIMEOUT_MS: u64 = 2_000;
 /// A message that came from a bridge in the first place must return this fast and this often.
 const ROUND_TIMEOUT_MS: u64 = 500;
 const ROUNDS_MAX: u8 = 16;
+const PAUSE_MS: u64 = 2_000;
+/// A device may happen to be silent during one pause.
+const PAUSES_MAX: u8 = 2;
+/// How long the result of the pauses applies.
+const VERDICT_VALIDITY_MS: u64 = 60_000;
 /// Between this many and twice as many of the last messages are remembered.
 const GENERATION_SIZE: usize = 8_192;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Loop {
     Detected,
-    /// The bridge has another address, which may be the result of NAT.
+    /// The message must be retried later.
+    Paused,
+    /// A device may be repeating itself, or the bridge has another address, which may be the result of NAT.
     Suspected,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Client,
+    OtherBridge,
+    /// A bridge at the address of the sink's broker.
+    Broker,
+    /// The same, on a topic on which pauses have recently shown a loop.
+    LoopingBroker,
+}
+
+/// The history of one topic and payload.
+#[derive(Default)]
 struct Sent {
     at_ms: u64,
-    is_from_bridge: bool,
+    /// The copies of local clients that have not returned, and when they can.
+    unreturned: u32,
+    return_period: Range<u64>,
     rounds: u8,
+    pauses: u8,
+    paused_at_ms: Option<u64>,
+    /// The part of the last pause in which a loop delivers nothing.
+    silence: Range<u64>,
+    is_device_until_ms: u64,
+}
+
+impl Sent {
+    fn observe(&mut self, origin: Origin, arrived_ms: u64, now_ms: u64) -> Option<Loop> {
+        let found = if origin == Origin::Client {
+            if !self.return_period.contains(&now_ms) {
+                (self.unreturned, self.return_period.start) = (0, now_ms);
+            }
+            self.unreturned = self.unreturned.saturating_add(1);
+            self.return_period.end = now_ms + RETURN_TIMEOUT_MS;
+            None
+        } else {
+            self.observe_bridged(origin, arrived_ms, now_ms)
+        };
+        if matches!(found, None | Some(Loop::Suspected)) {
+            self.at_ms = now_ms;
+        }
+        found
+    }
+
+    fn observe_bridged(&mut self, origin: Origin, arrived_ms: u64, now_ms: u64) -> Option<Loop> {
+        let is_from_broker = origin != Origin::OtherBridge;
+        if is_from_broker && let Some(since) = self.paused_at_ms {
+            if (since..since + PAUSE_MS).contains(&now_ms) {
+                return Some(Loop::Paused);
+            }
+            (self.paused_at_ms, self.silence) = (None, since + ROUND_TIMEOUT_MS..now_ms);
+            self.pauses += 1;
+            return None;
+        }
+        if self.silence.contains(&arrived_ms) {
+            (self.pauses, self.is_device_until_ms) = (0, now_ms + VERDICT_VALIDITY_MS);
+        }
+        if is_from_broker && self.unreturned > 0 && self.return_period.contains(&arrived_ms) {
+            self.unreturned -= 1;
+            return Some(Loop::Detected);
+        }
+        // A copy that arrived before the previous one left is not its return.
+        if arrived_ms.checked_sub(self.at_ms)? >= ROUND_TIMEOUT_MS {
+            (self.rounds, self.pauses) = (0, 0);
+            return None;
+        }
+        self.rounds = self.rounds.saturating_add(1);
+        match origin {
+            Origin::LoopingBroker => Some(Loop::Detected),
+            _ if self.rounds < ROUNDS_MAX => None,
+            _ if !is_from_broker || now_ms < self.is_device_until_ms => Some(Loop::Suspected),
+            _ if self.pauses >= PAUSES_MAX => Some(Loop::Detected),
+            _ => {
+                self.paused_at_ms = Some(now_ms);
+                Some(Loop::Paused)
+            }
+        }
+    }
 }
 
 #[derive(Default)]
@@ -39,6 +119,8 @@ pub(super) struct LoopDetector {
     hasher: RandomState,
     newer: HashMap<u64, Sent>,
     older: HashMap<u64, Sent>,
+    /// By the hash of the topic. Pausing each payload would stop loops more slowly than a device starts them.
+    looping_until_ms: HashMap<u64, u64>,
 }
 
 pub(super) fn is_from_bridge(record: &SinkRecord) -> bool {
@@ -48,29 +130,69 @@ pub(super) fn is_from_bridge(record: &SinkRecord) -> bool {
 impl LoopDetector {
     /// Checks a record that is about to be sent, and remembers it.
     pub(super) fn observe(&mut self, record: &SinkRecord, now_ms: u64) -> Option<Loop> {
-        let content = self.hasher.hash_one((&record.topic, &record.record.message.payload));
-        let mut sent = Sent { at_ms: now_ms, is_from_bridge: is_from_bridge(record), rounds: 0 };
-        let mut found = None;
-        if sent.is_from_bridge
-            && let Some(previous) = self.newer.get(&content).or(self.older.get(&content))
-        {
-            let address = record.record.address.parse::<IpAddr>();
-            let is_from_broker = address.is_ok_and(|address| self.broker_addresses.contains(&address.to_canonical()));
-            sent.rounds = match record.record.id.unix_ms().checked_sub(previous.at_ms) {
-                Some(..RETURN_TIMEOUT_MS) if is_from_broker && !previous.is_from_bridge => return Some(Loop::Detected),
-                Some(..ROUND_TIMEOUT_MS) => previous.rounds + 1,
-                Some(_) => 0,
-                // It arrived before the previous copy left, so it is not that copy.
-                None => previous.rounds,
-            };
-            if sent.rounds == ROUNDS_MAX {
-                (sent.rounds, found) = (0, Some(if is_from_broker { Loop::Detected } else { Loop::Suspected }));
-            }
-        }
+        let topic = self.hasher.hash_one(&record.topic);
+        let content = self.hasher.hash_one((topic, &record.record.message.payload));
+        let is_broker = |address: IpAddr| self.broker_addresses.contains(&address.to_canonical());
+        let origin = if !is_from_bridge(record) {
+            Origin::Client
+        } else if !record.record.address.parse::<IpAddr>().is_ok_and(is_broker) {
+            Origin::OtherBridge
+        } else if self.looping_until_ms.get(&topic).is_some_and(|until| now_ms < *until) {
+            Origin::LoopingBroker
+        } else {
+            Origin::Broker
+        };
         if self.newer.len() >= GENERATION_SIZE {
             self.older = mem::take(&mut self.newer);
         }
-        self.newer.insert(content, sent);
+        let sent = self.newer.entry(content).or_insert_with(|| self.older.remove(&content).unwrap_or_default());
+        let found = sent.observe(origin, record.record.id.unix_ms(), now_ms);
+        if found == Some(Loop::Detected) && mem::take(&mut sent.pauses) >= PAUSES_MAX {
+            if self.looping_until_ms.len() >= GENERATION_SIZE {
+                self.looping_until_ms.clear();
+            }
+            self.looping_until_ms.insert(topic, now_ms + VERDICT_VALIDITY_MS);
+        }
         found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START_MS: u64 = 1_000_000;
+
+    /// Returns the first copy that is stopped. `next` maps a copy's arrival and departure to the next arrival.
+    fn first_stopped(next: impl Fn(u64, u64) -> u64) -> Option<u32> {
+        let (mut sent, mut arrived, mut now) = (Sent::default(), START_MS, START_MS);
+        (0..1_000).find(|_| {
+            now = now.max(arrived);
+            let mut found = sent.observe(Origin::Broker, arrived, now);
+            while found == Some(Loop::Paused) {
+                now += 100;
+                found = sent.observe(Origin::Broker, arrived, now);
+            }
+            arrived = next(arrived, now);
+            found == Some(Loop::Detected)
+        })
+    }
+
+    #[test]
+    fn a_loop_is_stopped_and_a_repeating_device_is_not() {
+        assert_eq!(first_stopped(|_, left| left + 20), Some(18));
+        for period in [5, 20, 499, 500, 2_000] {
+            assert_eq!(first_stopped(|arrived, _| arrived + period), None, "{period}");
+        }
+    }
+
+    #[test]
+    fn each_message_of_a_local_client_returns_only_once() {
+        let mut sent = Sent::default();
+        for now in [START_MS, START_MS + 10] {
+            assert_eq!(sent.observe(Origin::Client, now, now), None);
+        }
+        let found = [5, 15, 25].map(|delay| sent.observe(Origin::Broker, START_MS + delay, START_MS + 30));
+        assert_eq!(found, [Some(Loop::Detected), Some(Loop::Detected), None]);
     }
 }

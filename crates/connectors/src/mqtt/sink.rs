@@ -36,6 +36,7 @@ const IN_FLIGHT_BYTES_MAX: usize = 1024 * 1024;
 const SUSPECTS_MAX: usize = 4 * IN_FLIGHT_MAX;
 /// After this many temporary failures in a row, the broker as a whole counts as overloaded.
 const FAILURES_IN_A_ROW_MAX: usize = 32;
+const PAUSE_REASON: &str = "the other broker's MQTT 3 bridge repeats a message, which is paused to test for a loop";
 const LOOP_REASON: &str = "the message returned through the other broker's MQTT 3 bridge, and would loop; \
                            bridge these topics on one side only, or use MQTT 5 on both";
 
@@ -194,6 +195,7 @@ impl MqttSink {
             .ok_or(RecordOutcome::Expired)?;
         match self.loops.observe(record, now_ms) {
             Some(Loop::Detected) => return Err(RecordOutcome::Rejected(LOOP_REASON.to_owned())),
+            Some(Loop::Paused) => return Err(RecordOutcome::Unavailable(PAUSE_REASON.to_owned())),
             Some(Loop::Suspected) if !self.has_logged_loop => {
                 self.has_logged_loop = true;
                 let (via, address) = (&*record.via, &*record.record.address);

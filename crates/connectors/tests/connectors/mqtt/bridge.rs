@@ -1,7 +1,7 @@
 //! Tests of what a sink and a source do as a bridge.
 
 use super::{mosquitto::Mosquitto, payloads, received_ago, sink, subscribed, take};
-use crate::http::fixtures::{assert_waits, context, delivered, message, numbered, record, rejected, settings};
+use crate::http::fixtures::{assert_waits, context, delivered, message, numbered, record, settings};
 use rollcall_connectors::mqtt::{self, Client};
 use rollcall_contracts::integration::{RecordOutcome, Sink, SinkRecord, Source, VIA_MQTT_3_BRIDGE, VIA_PROPERTY};
 use serde_json::{Value, json};
@@ -125,11 +125,14 @@ async fn a_message_on_which_the_broker_closes_is_refused_alone() {
 }
 
 #[tokio::test]
-async fn only_a_message_that_returns_through_the_brokers_own_bridge_is_stopped() {
+async fn only_a_message_that_returns_through_the_brokers_own_bridge_is_stopped_or_paused() {
     let Some(broker) = Mosquitto::open() else { return };
-    for (address, first_bridged, stopped) in
-        [("127.0.0.1", 1, Some(1)), ("127.0.0.1", 0, Some(16)), ("127.0.0.1", 99, None), ("127.0.0.2", 1, None)]
-    {
+    for (address, first_bridged, stopped) in [
+        ("127.0.0.1", 1, Some((1, true))),
+        ("127.0.0.1", 0, Some((16, false))),
+        ("127.0.0.1", 99, None),
+        ("127.0.0.2", 1, None),
+    ] {
         let (mut sink, mut found) = (sink(broker.port, json!({})), None);
         for round in 0..20 {
             let mut copy = record(round, "t/a", "k", "same");
@@ -137,8 +140,9 @@ async fn only_a_message_that_returns_through_the_brokers_own_bridge_is_stopped()
             if round >= first_bridged {
                 message(&mut copy).properties.user.push((VIA_PROPERTY.into(), VIA_MQTT_3_BRIDGE.into()));
             }
-            let is_rejected = !rejected(&sink.send(&[copy]).await).is_empty();
-            found = found.or(is_rejected.then_some(round));
+            let outcome = sink.send(&[copy]).await;
+            let is_rejected = !outcome.rejected().is_empty();
+            found = found.or((outcome != delivered(1)).then_some((round, is_rejected)));
         }
         assert_eq!(found, stopped, "{address}, {first_bridged}");
     }
