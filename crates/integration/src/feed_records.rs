@@ -4,7 +4,7 @@ use crate::{Integration, unix_ms};
 use rollcall_broker::{Wills, event_message};
 use rollcall_contracts::{ClientEvent, EventKind, EventsGap, MissingEvents};
 use rollcall_presence::{FeedEntry, Transition};
-use rollcall_types::{ClientId, Message, MessageId, PartitionId, Record};
+use rollcall_types::{ClientId, FeedPosition, Message, MessageId, PartitionId, Record};
 use serde_json::{Value, json};
 use std::{net::SocketAddr, sync::Arc};
 
@@ -32,7 +32,14 @@ pub(crate) fn of_entry(node: &Integration, partition: PartitionId, entry: &FeedE
     };
     let (username, address) = owner.unwrap_or_default();
     let address = address.map(|ip| ip.to_string()).unwrap_or_default();
-    Some(new_record(entry.at.0, entry.client_id.clone(), (&username, &address), message))
+    let id = entry_id(entry.at.0, partition, entry.position);
+    Some(Record { id, ..new_record(entry.at.0, entry.client_id.clone(), (&username, &address), message) })
+}
+
+/// Every leader computes the same id, so a receiver can recognize a record that a failover has stored twice. The time
+/// tells apart the log indexes that differ only in their high bits.
+fn entry_id(unix_ms: u64, partition: PartitionId, position: FeedPosition) -> MessageId {
+    MessageId::new(unix_ms, partition.0, (position.index.0 << u32::BITS) | u64::from(position.ordinal))
 }
 
 /// Repeats a client's last event, or reports a client without a record as disconnected. The record has the current
@@ -69,4 +76,18 @@ pub(crate) fn of_gap(node: &Integration, missing: MissingEvents) -> Option<Recor
 fn new_record(unix_ms: u64, client_id: ClientId, (username, address): (&str, &str), message: Message) -> Record {
     let id = MessageId::new(unix_ms, rand::random(), rand::random());
     Record { id, client_id, username: username.into(), address: address.into(), message: Arc::new(message) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_feed_entry_has_one_id_of_its_own() {
+        let id = |(partition, index, ordinal)| {
+            entry_id(7, PartitionId(partition), FeedPosition { index: rollcall_types::LogIndex(index), ordinal })
+        };
+        let ids = [(0, 0, 0), (0, 0, 0), (1, 0, 0), (0, 1, 0), (0, 0, 1)].map(id);
+        assert_eq!(ids.map(|one| ids.iter().filter(|other| **other == one).count()), [2, 2, 1, 1, 1]);
+    }
 }
