@@ -77,7 +77,7 @@ pub(super) async fn skip(node: &Integration, sink: &str, position: &str) -> Resu
     let change = InboxMaintenance::Spool(Box::new(SpoolChange::Advance(advance)));
     match node.replication.inboxes().propose_maintenance(group.group, change).await {
         Ok(Outcome::Done) => {
-            metrics::count_settled(&Arc::from(sink), 0, 1);
+            metrics::count_settled(&Arc::from(sink), 0, 1, 0);
             tracing::info!(sink, position, "moved a blocking record to the dead letters");
             Ok(())
         }
