@@ -22,7 +22,7 @@ def check_type(value, declared, path):
             check_type(item, declared.removeprefix("list of "), path)
     elif model := getattr(models, re.findall(r"\w+", declared)[-1], None):
         for name, field in value.items():
-            check_type(field, re.search(r":rtype: (.*)", getattr(model, name).__doc__)[1], f"{path}.{name}")
+            check_type(field, re.search(f":type {name}: (.*)", model.__init__.__doc__)[1], f"{path}.{name}")
     else:
         assert type(value).__name__ == declared.split()[0], (path, declared, value)
 
