@@ -159,6 +159,8 @@ fn with_action(mut policy: Policy, action: &Term) -> Option<Policy> {
     };
     let level = |term: &Term| term.atom()?.parse().ok().filter(|level: &u8| *level <= 2);
     let mut qos = Vec::new();
+    // Of repeated `retain` options, EMQX uses the first.
+    let mut retain = None;
     for option in options {
         match option.tagged()? {
             ("qos", Term::List(levels)) if !levels.is_empty() => {
@@ -166,12 +168,13 @@ fn with_action(mut policy: Policy, action: &Term) -> Option<Policy> {
             }
             ("qos", one) => qos.push(level(one)?),
             ("retain", flag) => {
-                policy.retain = match flag.atom()? {
+                let condition = match flag.atom()? {
                     "true" => RetainCondition::Retained,
                     "false" => RetainCondition::NotRetained,
                     "all" => RetainCondition::Both,
                     _ => return None,
                 };
+                policy.retain = *retain.get_or_insert(condition);
             }
             _ => return None,
         }

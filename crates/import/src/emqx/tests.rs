@@ -43,7 +43,7 @@ fn conditions_and_placeholders_are_translated_in_order() {
     let plan = import_acl(
         "{deny, {'and', [{user, <<\"a\">>}, {clientid, {re, \"^x\"}}]}, all, [\"#\"]}.\r\n\
          {allow, {'or', [{user, \"a\"}, {ipaddrs, [\"192.168.0.0/16\"]}]}, publish,\r\n [\"u/${username}/#\"]}.\r\n\
-         {allow, all, {publish, [{qos, [0]}]}, [\"q0\"]}. {allow, all, {all, [{qos, 1}, {retain, false}]}, [\"q1\"]}.",
+         {allow, all, {publish, [{qos, [0]}]}, [\"q0\"]}. {allow, all, {all, [{qos, 1}, {retain, false}, {retain, true}]}, [\"q1\"]}.",
     );
     #[rustfmt::skip]
     assert_decisions(&plan.unwrap(), &[
