@@ -96,3 +96,10 @@ fn the_queries_for_the_coverage_and_a_slow_subscriber_keep_their_bytes() {
     let slow = (Query::SlowSubscriber(Box::new(audience)), InboxQueryResponse::SlowSubscriber(Some(client("car"))));
     hold_in(8, "integration-query", &[("coverage", (Query::Coverage, coverage)), ("slow subscriber", slow)]);
 }
+
+#[test]
+fn the_advance_over_expired_records_keeps_its_bytes() {
+    let (from, to) = (SpoolPosition::default(), SpoolPosition { sequence: 3, offset: 300 });
+    let advance = Advance { spool: SpoolId::Sink("out".into()), number: 1, from, to, moved: Vec::new() };
+    hold_in(8, "advance-expired", &[("change", SpoolChange::AdvanceExpired(advance, 2))]);
+}
