@@ -189,7 +189,9 @@ def check_device_identities():
     fails("InvalidParameterValue", "CreateDeviceIdentity", DeviceId="short", PrimaryKey="YQ==")
     found = pages("DescribeDeviceIdentities", "DeviceId", 3)
     assert list(map(len, found)) == [3, 3, 1] and sorted(name for page in found for name in page) == names
-    call("ModifyDeviceIdentity", DeviceId="VIN0", Status=2, PropagatingProperties=[{"Key": "k", "Value": "v"}])
+    # This request declares a string, which only Python does not enforce.
+    off = "2" if relay else 2
+    call("ModifyDeviceIdentity", DeviceId="VIN0", Status=off, PropagatingProperties=[{"Key": "k", "Value": "v"}])
     stored = call("DescribeDeviceIdentity", DeviceId="VIN0")
     assert (stored.Status, stored.PrimaryKey, stored.PropagatingProperties[0].Value) == (2, KEY, "v")
     assert call("DescribeDeviceIdentity", sdk("viewer"), DeviceId="VIN0").PrimaryKey is None

@@ -33,6 +33,7 @@ class Relay:
         self.lock = threading.Lock()
 
     def call(self, secret_id, secret_key, action, parameters, **_options):
+        check_type(parameters, f"{action}Request", action)
         with self.lock:
             print(secret_id, secret_key, action, json.dumps(parameters), file=self.process.stdin, flush=True)
             body = self.process.stdout.readline()
