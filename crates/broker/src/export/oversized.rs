@@ -34,7 +34,7 @@ pub(super) fn replace(exports: &mut Vec<Export>, original: &Record, bytes_max: u
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event_message;
+    use crate::session_events::event_message;
     use rollcall_contracts::integration::{decode_deliverable, decode_record};
     use rollcall_inbox::SpoolId;
     use rollcall_types::{ClientId, MessageId};
