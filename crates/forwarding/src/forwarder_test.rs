@@ -364,6 +364,8 @@ async fn subscriptions_under_a_known_summary_need_no_announcement() {
     let restarted = [(nodes[0].id, 1), (nodes[1].id, 2), (nodes[2].id, 1)];
     nodes.iter().for_each(|node| node.knows(&restarted));
     assert!(within(forwarder.announce().expect("a new incarnation has acknowledged nothing")).await);
+    // The restarted node receives every topic until its own routes are known.
+    until(|| nodes[2].receivers("cmd/two") == [node.id]).await;
 
     forwarder.route_removed("cmd/two", false);
     assert!(within(forwarder.announce().expect("the summary ends with its last subscription")).await);

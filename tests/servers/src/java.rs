@@ -115,6 +115,20 @@ impl Process {
         assert!(status.is_ok_and(|status| status.success()), "cannot send SIG{name}");
     }
 
+    /// Returns once every thread has stopped. On a busy machine, threads still respond for a moment after the signal.
+    #[expect(clippy::disallowed_methods, reason = "sleeps between two checks of a condition")]
+    pub(crate) fn pause(&mut self) {
+        self.signal("STOP");
+        let (threads, deadline) = (format!("/proc/{}/task", self.child.id()), Instant::now() + START_TIMEOUT);
+        let is_running = |thread: fs::DirEntry| {
+            fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| !stat.contains(") T "))
+        };
+        while fs::read_dir(&threads).into_iter().flatten().flatten().any(is_running) {
+            assert!(Instant::now() < deadline, "the server did not stop");
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
     pub(crate) fn kill(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());

@@ -85,7 +85,7 @@ impl Kafka {
 
     /// Sends SIGSTOP. Connections stay open and get no response.
     pub fn pause(&mut self) {
-        self.server.signal("STOP");
+        self.server.pause();
     }
 
     pub fn resume(&mut self) {

@@ -69,7 +69,7 @@ impl RocketMq {
 
     /// Sends SIGSTOP. Connections stay open and get no response.
     pub fn pause(&mut self) {
-        self.server.signal("STOP");
+        self.server.pause();
     }
 
     pub fn resume(&mut self) {
