@@ -1,5 +1,9 @@
 //! The topics, names and fields of all events, against which rules and topic filters are checked.
 
+use crate::AlarmKind;
+use rollcall_cluster::CertificateState;
+use std::collections::BTreeSet;
+
 pub(crate) struct EventSchema {
     pub(crate) topic: &'static str,
     /// The value of the field `event`.
@@ -48,6 +52,17 @@ pub(crate) const DISCONNECT_REASONS: &[&str] = &[
     "node_lost",
 ];
 
+/// Returns the values of an enumerated field of alarm and certificate events.
+pub(crate) fn values_of(field: &str) -> Option<BTreeSet<&'static str>> {
+    use CertificateState::{Active, Inactive, PendingActivation, Revoked};
+    match field {
+        "name" => Some(AlarmKind::ALL.map(AlarmKind::name).into()),
+        "severity" => Some(AlarmKind::ALL.map(AlarmKind::severity).into()),
+        "state" => Some([Active, Inactive, PendingActivation, Revoked].map(CertificateState::name).into()),
+        _ => None,
+    }
+}
+
 const fn event(topic: &'static str, name: &'static str, field_groups: &'static [&'static str]) -> EventSchema {
     EventSchema { topic, name, field_groups }
 }
@@ -66,7 +81,6 @@ pub(crate) fn is_subscription_event(topic: &str) -> bool {
 mod tests {
     use super::*;
     use rollcall_types::DisconnectReason;
-    use std::collections::BTreeSet;
 
     #[test]
     fn every_disconnect_reason_is_listed() {

@@ -29,7 +29,7 @@ pub use record::{DeadLetter, decode_deliverable, decode_record, encode_record, e
 pub use record_fields::RecordFields;
 pub use request_template::RequestParts;
 pub use rollcall_inbox::Health;
-pub use rule::{CompiledRule, OverWorkLimit, RuleOutput, RuleSettings, RuleStatement, status_sinks_of};
+pub use rule::{CompiledRule, OverWorkLimit, RuleOutput, RuleSettings, RuleStatement, sinks_of_event, status_sinks_of};
 pub use sink_settings::{CompiledSink, SinkSettings, SinkTarget, WhenFull};
 pub use source_settings::{CompiledSource, SourceSettings, SourceTarget};
 pub use targets::*;

@@ -3,7 +3,7 @@
 use super::record_fields::{NAMES, RecordFields, USER_PROPERTIES, first_key, is_built_in, to_json};
 use super::rule_fields::{Aliases, RuleFields, WhereFields};
 use crate::events::schema::{EVENTS, EventSchema, is_subscription_event};
-use crate::{EVENTS_ROOT, InvalidResource, ResourceWarning, validate_resource_name};
+use crate::{EVENTS_ROOT, EventKind, InvalidResource, ResourceWarning, validate_resource_name};
 use rollcall_expression::{Expression, Operand, Segment, SelectItem, Statement};
 use rollcall_routing::filter_matches;
 use rollcall_types::{check_topic_filter, split_shared};
@@ -50,11 +50,14 @@ impl RuleSettings {
 /// Returns the sinks that get both connects and disconnects.
 #[must_use]
 pub fn status_sinks_of(rules: &[CompiledRule]) -> BTreeSet<Arc<str>> {
-    let [connects, disconnects] = [crate::EventKind::Connected, crate::EventKind::Disconnected].map(|kind| {
-        let selecting = rules.iter().filter(|rule| rule.statement.matches_topic(kind.topic()));
-        selecting.flat_map(|rule| rule.sinks.iter().cloned()).collect::<BTreeSet<_>>()
-    });
-    &connects & &disconnects
+    &sinks_of_event(rules, EventKind::Connected) & &sinks_of_event(rules, EventKind::Disconnected)
+}
+
+/// Returns the sinks of the rules whose `FROM` selects this event.
+#[must_use]
+pub fn sinks_of_event<'a>(rules: impl IntoIterator<Item = &'a CompiledRule>, kind: EventKind) -> BTreeSet<Arc<str>> {
+    let selecting = rules.into_iter().filter(|rule| rule.statement.matches_topic(kind.topic()));
+    selecting.flat_map(|rule| rule.sinks.iter().cloned()).collect()
 }
 
 /// What a rule makes of a message.

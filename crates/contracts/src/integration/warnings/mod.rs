@@ -1,7 +1,9 @@
 //! Finds the rules, sinks and sources that are valid but do not do what they appear to say.
 
 mod bridge;
+mod identity;
 mod statement;
+mod status;
 mod templates;
 
 pub(super) use statement::of_statement;
@@ -24,6 +26,11 @@ pub(crate) fn of_rule(name: &str, settings: &RuleSettings, stored: &ResourceSnap
         let found = sinks.get(sink_name).map(|sink| of_route(&rule, sink_name, sink)).unwrap_or_default();
         warnings.extend(found.into_iter().map(|one| ResourceWarning { field: format!("sinks[{index}]"), ..one }));
     }
+    if settings.enabled && status::is_selected_by(&rule) {
+        let stored_rules = stored.compiled::<RuleKind>();
+        let rules: Vec<_> = stored_rules.iter().filter(|other| other.name != name).chain([&rule]).collect();
+        warnings.extend(rule.sinks.iter().find_map(|sink| status::check_split(sink, "sinks", &rules)));
+    }
     warnings
 }
 
@@ -37,21 +44,24 @@ pub(crate) fn of_sink(name: &str, settings: &SinkSettings, stored: &ResourceSnap
     };
     warnings.extend(literal_placeholders(&json!(settings)));
     warnings.extend(bridge::of_sink(name, &sink, stored));
+    warnings.extend(identity::of_sink(name, &sink, stored));
     warnings.extend(templates::check_format(&sink));
     let rules = stored.compiled::<RuleKind>();
     for rule in rules.iter().filter(|rule| rule.sinks.iter().any(|sink| &**sink == name)) {
         warnings.extend(of_route(rule, name, &sink));
     }
+    warnings.extend(status::check_split(name, "name", &Vec::from_iter(rules.iter())));
     warnings
 }
 
-pub(crate) fn of_source(settings: &SourceSettings) -> Vec<ResourceWarning> {
+pub(crate) fn of_source(name: &str, settings: &SourceSettings, stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
     let Ok(source) = settings.compile() else { return Vec::new() };
     let mut warnings = match &source.target {
         SourceTarget::Kafka(target) => target.warnings(),
         SourceTarget::Mqtt(target) => target.warnings(),
         SourceTarget::RocketMq(target) => target.warnings(),
     };
+    warnings.extend(identity::of_source(name, &source, stored));
     let body = json!(settings);
     warnings.extend(literal_placeholders(&body));
     if body["type"] == "mqtt" && body["topic"].as_str().is_some_and(|topic| topic.contains("${key}")) {

@@ -2,7 +2,7 @@
 
 use crate::{
     ResourceWarning,
-    events::schema::{DISCONNECT_REASONS, is_subscription_event},
+    events::schema::{DISCONNECT_REASONS, is_subscription_event, values_of},
     integration::{
         RuleStatement,
         record_fields::{NAMES, USER_PROPERTIES, first_key, is_built_in},
@@ -132,6 +132,10 @@ fn check_comparison(rule: &RuleStatement, path: &[Segment], operand: Operand<'_>
             if first_key(path) == "topic" && !rule.topic_is_filter && text.contains(['+', '#']) =>
         {
             format!("+ and # in '{text}' are not wildcards here; put the filter after FROM, or use LIKE with %")
+        }
+        (Some(field), Operand::Text(text)) if rule.selects_only_events() => {
+            let values = values_of(field).filter(|values| values.iter().all(|value| *value != text))?;
+            format!("{field} is never '{text}'; its values are {}", Vec::from_iter(values).join(", "))
         }
         _ => return None,
     };

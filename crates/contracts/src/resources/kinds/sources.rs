@@ -44,8 +44,8 @@ impl ResourceKind for SourceKind {
         }
     }
 
-    fn warnings(_: &str, source: &SourceSettings, _: &ResourceSnapshot) -> Vec<ResourceWarning> {
-        warnings::of_source(source)
+    fn warnings(name: &str, source: &SourceSettings, stored: &ResourceSnapshot) -> Vec<ResourceWarning> {
+        warnings::of_source(name, source, stored)
     }
 
     fn secrets_not_kept(body: &Map<String, Value>, stored: &Map<String, Value>) -> &'static [&'static str] {

@@ -134,7 +134,7 @@ pub(super) async fn run<T>(
         IntegrationError::NoStatusRule => Problem::new(
             StatusCode::CONFLICT,
             "no_status_rule",
-            "no enabled rules send both $events/client_connected and $events/client_disconnected to this sink",
+            "no enabled rules send $events/client_connected or $events/client_disconnected to this sink",
         ),
         IntegrationError::FormatNotAdopted => Problem::OLDER_MEMBERS,
         IntegrationError::Unavailable => {

@@ -57,6 +57,45 @@ fn a_template_that_does_not_fit_its_rule_is_reported_on_both_when_saved_and_list
 }
 
 #[test]
+fn a_shared_client_id_or_consumer_group_is_reported_on_both() {
+    let (_running, mut connection) = with_format_7();
+    let mqtt = json!({"type": "mqtt", "url": "mqtt://h", "filters": ["a"], "client_id": "c-0"});
+    let kafka = json!({"type": "kafka", "bootstrap_servers": ["h:1", "i:1"], "topics": ["t"], "group_id": "g"});
+    let rocketmq = json!({"type": "rocketmq", "endpoint": "h:1", "topics": ["t"], "consumer_group": "g"});
+    for (body, edit, code) in [
+        (&kafka, json!({"bootstrap_servers": ["i:1"]}), "shared_group"),
+        (&kafka, json!({"group_id": "other"}), ""),
+        (&rocketmq, json!({}), "shared_group"),
+        (&rocketmq, json!({"namespace": "other"}), ""),
+        (&mqtt, json!({"url": "mqtt://H:1883"}), "shared_client_id"),
+        (&mqtt, json!({"url": "mqtt://other"}), ""),
+        (&mqtt, json!({"enabled": false}), ""),
+    ] {
+        put(&mut connection, "sources/a", body);
+        let saved = put(&mut connection, "sources/b", &merged(body.clone(), &edit));
+        assert_eq!([codes(&saved), codes(&first(&mut connection, "sources"))], [code, code], "{edit}");
+    }
+    // A sink appends a number to its client id.
+    for (id, is_shared) in [("c", true), ("c-0", false)] {
+        let saved = put(&mut connection, "sinks/a", &json!({"type": "mqtt", "url": "mqtt://h", "client_id": id}));
+        assert_eq!(codes(&saved).contains("shared_client_id"), is_shared, "{saved}");
+    }
+}
+
+#[test]
+fn separate_sinks_for_connects_and_disconnects_get_a_warning() {
+    let (_running, mut connection) = with_format_7();
+    for (event, sink, code) in
+        [("connected", "a", ""), ("disconnected", "b", "split_status"), ("disconnected", "a", "")]
+    {
+        put(&mut connection, &format!("sinks/{sink}"), &json!({"type": "http", "url": "http://h/"}));
+        let rule = json!({"sql": format!("SELECT * FROM '$events/client_{event}'"), "sinks": [sink]});
+        let saved = put(&mut connection, &format!("rules/{event}"), &rule);
+        assert_eq!([codes(&saved), codes(&first(&mut connection, "sinks"))], [code, code], "{rule}");
+    }
+}
+
+#[test]
 fn a_misleading_sink_is_stored_with_a_warning_that_quotes_no_secret() {
     let (_running, mut connection) = with_format_7();
     for (more, code) in [

@@ -1,0 +1,25 @@
+//! Warns about connects and disconnects that go to different sinks.
+
+use crate::integration::{CompiledRule, sinks_of_event};
+use crate::{EventKind, ResourceWarning};
+
+const KINDS: [EventKind; 2] = [EventKind::Connected, EventKind::Disconnected];
+
+pub(super) fn is_selected_by(rule: &CompiledRule) -> bool {
+    KINDS.iter().any(|kind| rule.statement.matches_topic(kind.topic()))
+}
+
+/// Returns a warning if the sink gets only one of the two events, and another sink gets only the other.
+pub(super) fn check_split(name: &str, field: &str, rules: &[&CompiledRule]) -> Option<ResourceWarning> {
+    let [connects, disconnects] = KINDS.map(|kind| sinks_of_event(rules.iter().copied(), kind));
+    let (for_connects, for_disconnects) = match (connects.get(name), disconnects.get(name)) {
+        (Some(own), None) => (own, disconnects.difference(&connects).next()?),
+        (None, Some(own)) => (connects.difference(&disconnects).next()?, own),
+        _ => return None,
+    };
+    let message = format!(
+        "sink {for_connects:?} gets only connects and sink {for_disconnects:?} only disconnects, so these can arrive \
+         out of order, and a dropped event causes no resync; to track device status, send both to one sink"
+    );
+    Some(ResourceWarning::new("split_status", field, message))
+}
