@@ -1,6 +1,6 @@
 //! Lists, retries and deletes the dead letters of a sink.
 
-use super::{GroupSpools, scan};
+use super::{GroupSpools, retried_records, scan};
 use crate::{Integration, resync};
 use rollcall_contracts::{
     InboxLog as _,
@@ -54,8 +54,7 @@ pub(super) async fn clear(
                 let SpoolPage::Records(letters) = page else { break };
                 advance.to = letters.iter().fold(from, |position, letter| position.after(letter));
                 if is_retry {
-                    advance.moved =
-                        letters.iter().filter_map(DeadLetter::decode).map(|letter| Arc::new(letter.record)).collect();
+                    advance.moved = retried_records::of_letters(node, sink, &letters).await?;
                 }
                 // A retried event arrives after its client's later ones, and a deleted one never arrives.
                 if has_statuses {
