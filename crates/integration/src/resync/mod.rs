@@ -12,7 +12,7 @@ pub(crate) use resyncer::{PAGE_INTERVAL, Resyncer};
 use crate::{Integration, feed_records::RESYNC_PROPERTY};
 use rollcall_contracts::{
     EventKind, InboxLog as _,
-    integration::{DeadLetter, IntegrationError, decode_record, status_sinks_of},
+    integration::{DeadLetter, IntegrationError, decode_record, sinks_of_event, status_sinks_of},
 };
 use rollcall_inbox::{InboxMaintenance, Outcome, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SpoolChange};
 use rollcall_types::{ClientId, EncodedRecord, InboxGroup, PartitionId};
@@ -31,6 +31,13 @@ pub(crate) fn status_sinks(node: &Integration) -> BTreeSet<Arc<str>> {
         return BTreeSet::new();
     }
     status_sinks_of(&node.rules.load())
+}
+
+/// Returns the sinks that get connects or disconnects. One that lacks either may be counting events, so lost events
+/// request no resync for it.
+fn eligible_sinks(node: &Integration) -> BTreeSet<Arc<str>> {
+    let rules = node.rules.load_full();
+    &sinks_of_event(rules.iter(), EventKind::Connected) | &sinks_of_event(rules.iter(), EventKind::Disconnected)
 }
 
 /// Returns the clients of the connects and disconnects among the dead letters. Those of a resync count only if they are
@@ -62,7 +69,7 @@ pub(crate) async fn request(node: &Integration, sink: &str, client_ids: Vec<Clie
     if !node.replication.groups().can_write_format(RESYNC_FORMAT) {
         return Err(IntegrationError::FormatNotAdopted);
     }
-    if !status_sinks(node).contains(sink) {
+    if !eligible_sinks(node).contains(sink) {
         return Err(IntegrationError::NoStatusRule);
     }
     let mut updates = requests_for(node, sink, client_ids);

@@ -1,6 +1,6 @@
 //! Works through the resyncs of one partition, no faster than each sink delivers the pages.
 
-use super::{page::StatusPage, status_sinks};
+use super::{eligible_sinks, page::StatusPage};
 use crate::{admin::GroupSpools, feed_records, leader::GroupLeader};
 use rollcall_broker::IfFull;
 use rollcall_inbox::{Export, RESYNC_FORMAT, Resync, ResyncAction, ResyncUpdate, Spool, SpoolId};
@@ -67,7 +67,7 @@ impl Resyncer {
                     .then_some((Vec::new(), ResyncUpdate { partition, sink, action: ResyncAction::Cancel }));
             }
             // The others wait until they have a status rule.
-            let eligible = status_sinks(&node);
+            let eligible = eligible_sinks(&node);
             waiting.retain(|sink| eligible.contains(sink));
             let (sink, selection) = self.choose(waiting).await?;
             let found = node.replication.queries().last_transitions(partition, selection.clone()).await.ok()?;
@@ -76,7 +76,7 @@ impl Resyncer {
         let page = self.page.take_if(|page| page.is_due(cursor))?;
         let spool = self.spool_of(&page.sink).await?;
         // Without its rule, the page would count as exported although it has no records.
-        status_sinks(&node).contains(&page.sink).then_some(())?;
+        eligible_sinks(&node).contains(&page.sink).then_some(())?;
         let (exports, count) = self.plan(&page)?;
         let action = page.progress(count)?;
         if matches!(action, ResyncAction::Scanned { next: None, .. }) {

@@ -1,8 +1,8 @@
 //! Requests the resyncs that follow from the rules and the dead letters of one inbox group.
 
-use super::{clients_of, propose, requests_for, status_sinks};
+use super::{clients_of, eligible_sinks, propose, requests_for, status_sinks};
 use crate::{Integration, leader::GroupLeader, supervisor::CHECK_INTERVAL};
-use rollcall_inbox::{Advance, ResyncAction, ResyncUpdate, SpoolChange, SpoolId};
+use rollcall_inbox::{Advance, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SpoolChange, SpoolId};
 use rollcall_types::{InboxGroup, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,19 +19,40 @@ pub(crate) async fn run(leader: &GroupLeader) {
     tokio::join!(watch_rules(leader, &own), watch_dead_letters(leader, &others));
 }
 
-/// Stores a scan for a sink that loses its status rule. The scan waits until the sink has such a rule again.
+/// What the rules sent to the sinks at earlier checks.
+#[derive(Default)]
+struct RuleHistory {
+    /// The sinks that have had both connects and disconnects, and still get at least one of them.
+    had_both: BTreeSet<Arc<str>>,
+    only_one: BTreeSet<Arc<str>>,
+}
+
+impl RuleHistory {
+    /// Returns the sinks that have lost both events, or have gained the second.
+    fn observe(&mut self, both: &BTreeSet<Arc<str>>, either: &BTreeSet<Arc<str>>) -> Vec<Arc<str>> {
+        let changed = self.had_both.difference(either).chain(self.only_one.intersection(both)).cloned().collect();
+        self.had_both.retain(|sink| either.contains(sink));
+        self.had_both.extend(both.iter().cloned());
+        self.only_one = either - both;
+        changed
+    }
+}
+
+/// Stores a scan for a sink that misses events because of its rules. The scan waits while the sink has no status rule.
 async fn watch_rules(leader: &GroupLeader, partitions: &[PartitionId]) {
-    let mut before: BTreeSet<Arc<str>> = BTreeSet::new();
+    let mut history = RuleHistory::default();
     loop {
-        let (now, mut updates) = (status_sinks(&leader.node), Vec::new());
-        for sink in before.difference(&now).filter(|sink| leader.node.sinks.load().contains_key(*sink)) {
+        let (mut changed, mut updates) = (Vec::new(), Vec::new());
+        if leader.node.replication.groups().can_write_format(RESYNC_FORMAT) {
+            changed = history.observe(&status_sinks(&leader.node), &eligible_sinks(&leader.node));
+        }
+        for sink in changed.into_iter().filter(|sink| leader.node.sinks.load().contains_key(sink)) {
             let request = |partition| ResyncUpdate { partition, sink: sink.clone(), action: ResyncAction::RequestAll };
             updates.extend(partitions.iter().copied().map(request));
         }
         if !updates.is_empty() {
             leader.change(SpoolChange::Resync { with: None, updates }).await;
         }
-        before = now;
         sleep(CHECK_INTERVAL).await;
     }
 }
@@ -117,6 +138,15 @@ async fn request_or_scan(node: &Integration, update: ResyncUpdate) -> Option<()>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sink_gets_a_scan_when_it_loses_both_events_or_gains_the_second() {
+        let mut history = RuleHistory::default();
+        let sinks = |has: bool| -> BTreeSet<Arc<str>> { has.then(|| Arc::from("out")).into_iter().collect() };
+        let scans =
+            [1, 0, 2, 2, 1, 2, 1, 0, 2, 0].map(|events| history.observe(&sinks(events == 2), &sinks(events > 0)).len());
+        assert_eq!(scans, [0, 0, 0, 0, 0, 1, 0, 1, 0, 1]);
+    }
 
     #[test]
     fn dead_letters_are_due_only_after_a_later_delivery() {

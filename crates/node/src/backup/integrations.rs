@@ -2,8 +2,8 @@
 
 use rollcall_cluster::{ResourceBody, ResourceKey, RestoreStep, RestoredItem, StoredResource};
 use rollcall_contracts::{
-    ResourceKind as _, RestoreError, RuleKind, SinkKind, SourceKind,
-    integration::{RuleSettings, status_sinks_of},
+    EventKind, ResourceKind as _, RestoreError, RuleKind, SinkKind, SourceKind,
+    integration::{RuleSettings, sinks_of_event},
 };
 use rollcall_types::BackupId;
 use serde_json::{Map, Value};
@@ -20,16 +20,18 @@ fn resources(steps: &[RestoreStep]) -> impl Iterator<Item = (&ResourceKey, &Stor
     })
 }
 
-pub(super) fn sink_names(steps: &[RestoreStep]) -> Vec<Arc<str>> {
-    resources(steps).filter(|(key, _)| key.kind == SinkKind::PATH).map(|(key, _)| key.name.as_str().into()).collect()
-}
-
-/// Returns a warning for each sink that exports device status, because no resync covers clients that the backup lacks.
-pub(super) fn status_warnings(steps: &[RestoreStep], restored_at_ms: u64) -> Vec<String> {
+/// Returns the sinks that get disconnects, also through a disabled rule. Only they can correct a status, because a
+/// restore leaves every client offline.
+pub(super) fn sinks_to_resync(steps: &[RestoreStep]) -> Vec<Arc<str>> {
     let rules = resources(steps).filter(|(key, _)| key.kind == RuleKind::PATH).filter_map(|(key, resource)| {
         let rule: RuleSettings = serde_json::from_str(&resource.content.body.0).ok()?;
         Some((key.name.as_str().to_owned(), RuleSettings { enabled: true, ..rule }))
     });
+    sinks_of_event(&RuleKind::compile(rules.collect()), EventKind::Disconnected).into_iter().collect()
+}
+
+/// Returns a warning for each sink that exports device status, because no resync covers clients that the backup lacks.
+pub(super) fn status_warnings(steps: &[RestoreStep], restored_at_ms: u64) -> Vec<String> {
     let warning = |sink: Arc<str>| {
         format!(
             "devices that first connected after the backup may stay online in the target of sink {sink}. \
@@ -37,7 +39,7 @@ pub(super) fn status_warnings(steps: &[RestoreStep], restored_at_ms: u64) -> Vec
              or correct it with `rollcall sinks resync {sink} CLIENT_ID...`"
         )
     };
-    status_sinks_of(&RuleKind::compile(rules.collect())).into_iter().map(warning).collect()
+    sinks_to_resync(steps).into_iter().map(warning).collect()
 }
 
 /// Returns further steps that replace each sink and source with a disabled one. The backup's own steps stay as they
@@ -81,7 +83,15 @@ mod tests {
         let expected =
             [step(3, "sinks", r#"{"enabled":false,"token":"t"}"#), step(4, "sources", r#"{"enabled":false}"#)];
         assert_eq!(disabling_steps(BACKUP, &steps).unwrap(), expected);
-        assert_eq!(sink_names(&steps).len(), 1);
+    }
+
+    #[test]
+    fn a_sink_for_disconnects_gets_a_resync_and_a_sink_for_connects_does_not() {
+        let steps = [
+            step(0, "rules", r#"{"sql":"SELECT * FROM '$events/client_connected'","sinks":["on"]}"#),
+            step(1, "rules", r#"{"sql":"SELECT * FROM '$events/client_disconnected'","sinks":["off"]}"#),
+        ];
+        assert_eq!(sinks_to_resync(&steps), [Arc::<str>::from("off")]);
     }
 
     #[test]

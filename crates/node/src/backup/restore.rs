@@ -92,7 +92,7 @@ impl RestoreJob {
             warnings: integrations::status_warnings(&steps, began_at.0),
             ..RestoreSummary::default()
         };
-        let sinks = integrations::sink_names(&steps);
+        let sinks = integrations::sinks_to_resync(&steps);
         // An interrupted attempt may have begun to disable them. This one then finishes that.
         let disables = options.disable_integrations || begun.next_access_part as usize > steps.len();
         let disabling = if disables { integrations::disabling_steps(head.id, &steps)? } else { Vec::new() };

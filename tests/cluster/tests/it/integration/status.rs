@@ -142,6 +142,20 @@ fn dead_letters_and_a_disabled_rule_leave_no_outdated_status() {
 }
 
 #[test]
+fn a_sink_with_only_connects_gets_the_online_clients_on_request() {
+    let (cluster, mut consumer) = start_with_consumer();
+    let mut early = devices(&cluster, "early");
+    consumer.await_equal(&cluster, 10);
+    early.truncate(4);
+    consumer.await_equal(&cluster, 4);
+    consumer.statuses.clear();
+    let sql = "SELECT online, epoch FROM '$events/client_connected' WHERE clientid LIKE 'early%'";
+    connect(&cluster, "connects", sql, &consumer.sink(true));
+    run(&cluster, 0, &["sinks", "resync", "connects"]);
+    consumer.await_equal(&cluster, 4);
+}
+
+#[test]
 fn a_restored_copy_sends_nothing_until_its_sink_is_enabled_and_then_corrects_every_status() {
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup").display().to_string();
