@@ -3,6 +3,7 @@
 mod host;
 mod limits;
 mod status;
+mod waits;
 mod window;
 
 pub use host::{Dispatched, SourceHost};
@@ -18,9 +19,10 @@ use rollcall_contracts::integration::{
 use rollcall_inbox::{Health, counted_bytes};
 use rollcall_session::PublishOutcome;
 use rollcall_types::Message;
-use status::{REPORT_INTERVAL, STALL_TIMEOUT, Status, report_if_stalled};
+use status::{REPORT_INTERVAL, Status, report_if_stalled};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
+use waits::Waits;
 use window::Window;
 
 /// Replaces a connection that hangs. The connectors' own timeouts are shorter.
@@ -34,6 +36,7 @@ struct Consumer {
     limits: SourceLimits,
     status: Status,
     window: Window,
+    waits: Waits,
     fetch_size: FetchSize,
     has_started: bool,
     connect_backoff: Backoff,
@@ -56,6 +59,7 @@ pub async fn consume(
         limits,
         status: Status::new(host.clone(), name),
         window: Window::new(&limits),
+        waits: Waits::new(),
         fetch_size: FetchSize::new(),
         has_started: stored.health == Health::Connected || stored.moved + stored.dropped > 0,
         connect_backoff: clock.backoff(),
@@ -143,10 +147,11 @@ impl Consumer {
 
     /// Publishes the messages in order. After a failure it continues with the first one that was not acknowledged.
     async fn publish_all(&mut self, mut messages: &[Arc<Message>]) {
-        let (host, mut progress_at) = (self.host.clone(), Instant::now());
+        let host = self.host.clone();
         let mut is_retry = false;
         while !messages.is_empty() {
-            self.window.wait_until_open(&*host).await;
+            self.window.wait_until_open(&*host, messages, &mut self.waits).await;
+            let started = Instant::now();
             host.stop_if_deposed().await;
             // A failure may be known only after later messages have succeeded, and each retry would repeat those.
             let next = if is_retry { &messages[..1] } else { messages };
@@ -155,18 +160,18 @@ impl Consumer {
             messages = &messages[settled..];
             is_retry = failure.is_some();
             if settled > 0 {
-                progress_at = Instant::now();
                 self.publish_backoff.reset();
             }
             let (problem, delay) = match failure {
                 None => (None, None),
                 Some((PublishOutcome::OverQuota { retry_after_ms }, problem)) => {
-                    let is_stalled = progress_at.elapsed() >= STALL_TIMEOUT;
-                    (is_stalled.then_some(problem), Some(Duration::from_millis(retry_after_ms)))
+                    sleep(Duration::from_millis(retry_after_ms)).await;
+                    self.waits.record(started, problem.to_owned());
+                    (None, None)
                 }
                 Some((_, problem)) => (Some(problem), Some(self.publish_backoff.next(None))),
             };
-            self.status.publish_problem = problem.map(str::to_owned).or_else(|| self.window.problem());
+            self.status.publish_problem = problem.map(str::to_owned).or_else(|| self.waits.problem());
             self.status.store().await;
             if let Some(delay) = delay {
                 sleep(delay).await;

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 /// How often the counters are stored while messages arrive.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// A source that waits this long for anything is reported as failing.
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a message that could not be retained is reported. It is long enough to raise the alarm.
 const UNRETAINED_REPORT_TIME: Duration = Duration::from_secs(60);
 /// The limit per report, because the external system decides how many records are dropped.

@@ -1,9 +1,9 @@
 //! Flow control: a source publishes one window of messages, and then waits until their subscribers have space for more.
 
-use super::{SourceHost, SourceLimits, status::STALL_TIMEOUT};
-use rollcall_inbox::counted_bytes;
+use super::{SourceHost, SourceLimits, waits::Waits};
+use rollcall_inbox::{Health, counted_bytes};
 use rollcall_types::{ClientId, Message, QoS};
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const MESSAGES_MAX: usize = 512;
@@ -22,8 +22,8 @@ pub(super) struct Window {
     left: (usize, usize),
     /// The topics of this window's QoS 1 messages.
     topics: BTreeSet<String>,
-    /// The subscriber that the last wait timed out for, and the start of the first of consecutive such waits.
-    held_by: Option<(ClientId, Instant)>,
+    /// The topics since a queue became congested. Until it drains, messages are checked before they are published.
+    congested: BTreeSet<String>,
 }
 
 impl Window {
@@ -31,7 +31,7 @@ impl Window {
         let part = |queue: usize, max| (queue / QUEUE_DIVISOR).clamp(1, max);
         let size = (part(limits.queue_messages, MESSAGES_MAX), part(limits.queue_bytes, BYTES_MAX));
         // A previous leader may have filled the queues, so the first window is one message.
-        Window { size, left: (1, 1), topics: BTreeSet::new(), held_by: None }
+        Window { size, left: (1, 1), topics: BTreeSet::new(), congested: BTreeSet::new() }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -45,30 +45,52 @@ impl Window {
         }
     }
 
-    pub(super) async fn wait_until_open(&mut self, host: &dyn SourceHost) {
+    /// Waits only if the first of the `next` messages is for a slow subscriber.
+    pub(super) async fn wait_until_open(&mut self, host: &dyn SourceHost, next: &[Arc<Message>], waits: &mut Waits) {
         if self.is_open() {
             return;
         }
-        let topics = Vec::from_iter(std::mem::take(&mut self.topics));
-        let (started, mut delay) = (Instant::now(), FIRST_POLL_DELAY);
-        let held_since = self.held_by.take().map_or(started, |(_, since)| since);
+        let last = std::mem::take(&mut self.topics);
+        let topics: Vec<String> = last.union(&self.congested).cloned().collect();
         self.left = self.size;
-        while !topics.is_empty()
-            && let Some(subscriber) = host.slow_subscriber(topics.clone()).await
-        {
+        if slow_subscriber(host, topics).await.is_none() {
+            self.congested.clear();
+            waits.record_full_window();
+            return;
+        }
+        if self.congested.len() < MESSAGES_MAX {
+            self.congested.extend(last);
+        }
+        let (started, mut delay) = (Instant::now(), FIRST_POLL_DELAY);
+        let mut polled_at = started;
+        while let Some(subscriber) = slow_subscriber(host, topics_of(next, 1)).await {
             if started.elapsed() >= WAIT_MAX {
                 self.left = (self.size.0.div_ceil(SMALL_WINDOW_DIVISOR), self.size.1.div_ceil(SMALL_WINDOW_DIVISOR));
-                self.held_by = Some((subscriber, held_since));
                 return;
             }
             sleep(delay).await;
             delay = (2 * delay).min(POLL_DELAY_MAX);
+            waits.record(polled_at, format!("waiting for the slow subscriber {:?}", subscriber.as_str()));
+            polled_at = Instant::now();
+            if let Some(problem) = waits.problem() {
+                host.store_health(Health::Failing(problem)).await;
+            }
+        }
+        // The window ends before the next message for a slow subscriber.
+        self.left.0 = self.size.0.min(next.len());
+        while self.left.0 > 1 && slow_subscriber(host, topics_of(next, self.left.0)).await.is_some() {
+            self.left.0 /= 2;
         }
     }
+}
 
-    /// Names the subscriber that has held the source back for long.
-    pub(super) fn problem(&self) -> Option<String> {
-        let (subscriber, _) = self.held_by.as_ref().filter(|(_, since)| since.elapsed() >= STALL_TIMEOUT)?;
-        Some(format!("waiting for the slow subscriber {:?}", subscriber.as_str()))
-    }
+/// Returns the topics of the QoS 1 messages among the first `count`.
+fn topics_of(messages: &[Arc<Message>], count: usize) -> Vec<String> {
+    let queued = messages.iter().take(count).filter(|message| message.qos > QoS::AtMostOnce);
+    let distinct: BTreeSet<&String> = queued.map(|message| &message.topic).collect();
+    distinct.into_iter().cloned().collect()
+}
+
+async fn slow_subscriber(host: &dyn SourceHost, topics: Vec<String>) -> Option<ClientId> {
+    if topics.is_empty() { None } else { host.slow_subscriber(topics).await }
 }

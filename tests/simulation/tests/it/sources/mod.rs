@@ -145,6 +145,27 @@ async fn a_subscriber_that_stays_congested_is_named_and_does_not_stop_the_source
     world.until_drained(1).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_subscriber_is_named_without_interruption_although_each_wait_ends() {
+    let world = World::new(4_000);
+    world.state().queue = Some(0);
+    for tick in 0..300 {
+        sleep(Duration::from_millis(100)).await;
+        let mut state = world.state();
+        state.queue = state.queue.map(|length| length.saturating_sub(10));
+        assert!(tick < 50 || state.reports("worker"), "tick {tick}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_waits_only_at_a_message_for_the_slow_subscriber() {
+    let world = World::new(1_000);
+    world.state().queue = Some(600);
+    world.state().records[1..900].iter_mut().for_each(|record| record.topic = "other".to_owned());
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(world.state().published.len(), 900);
+}
+
 /// Returns the published numbers after random faults and leader changes.
 async fn run_faults(seed: u64) -> Vec<usize> {
     let (mut world, mut chance) = (World::new(0), Chance::new(seed, &[]));

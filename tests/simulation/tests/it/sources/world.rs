@@ -193,7 +193,7 @@ impl SourceHost for Leader {
                 if failure.is_none() {
                     let mut state = state.lock();
                     state.published.extend(number);
-                    state.queue = state.queue.map(|length| length + 1);
+                    state.queue = state.queue.map(|length| length + usize::from(message.topic == "t"));
                 }
                 Dispatched::Pending(Box::pin(async move {
                     sleep(LATENCY).await;
@@ -203,9 +203,9 @@ impl SourceHost for Leader {
         }
     }
 
-    async fn slow_subscriber(&self, _topics: Vec<String>) -> Option<ClientId> {
+    async fn slow_subscriber(&self, topics: Vec<String>) -> Option<ClientId> {
         let is_slow = self.state.lock().queue > Some(LIMITS.queue_messages / 2);
-        ClientId::new("worker").ok().filter(|_| is_slow)
+        ClientId::new("worker").ok().filter(|_| is_slow && topics.iter().any(|topic| topic == "t"))
     }
 
     fn stored(&self) -> Spool {
