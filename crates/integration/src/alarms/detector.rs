@@ -1,6 +1,6 @@
 //! Decides from successive samples which sinks, sources, rules and partitions have an alarm.
 
-use super::trend::{Increase, Problem};
+use super::trend::{Failure, Increase, Problem};
 use rollcall_contracts::{
     Alarm, AlarmKind,
     integration::{Health, RuleCounts, SinkStatus, SourceStatus},
@@ -82,7 +82,7 @@ struct SinkWatch {
     status: Option<SinkStatus>,
     lag: Duration,
     unknown_lag: Problem,
-    failure: Problem,
+    failure: Failure,
     full: Problem,
     drops: Increase,
 }
@@ -117,8 +117,8 @@ impl SinkWatch {
             raise(AlarmKind::SinkLagging, format!("has had an unknown lag for {seconds} s: {cause}"));
         }
         let Some(status) = &self.status else { return alarms };
-        if let Some((seconds, error)) = self.failure.lasting(FAILURE_DURATION) {
-            raise(AlarmKind::SinkFailing, format!("has been failing for {seconds} s: {error}"));
+        if let Some(text) = self.failure.describe(FAILURE_DURATION) {
+            raise(AlarmKind::SinkFailing, text);
         }
         if self.lag > LAG_MAX {
             let cause = match &status.health {
@@ -147,13 +147,13 @@ impl SinkWatch {
 struct SourceWatch {
     /// The last known status.
     status: Option<SourceStatus>,
-    failure: Problem,
+    failure: Failure,
     drops: Increase,
 }
 
 impl SourceWatch {
     fn new(baseline: Option<u64>) -> Self {
-        SourceWatch { status: None, failure: Problem::default(), drops: Increase::new(baseline) }
+        SourceWatch { status: None, failure: Failure::default(), drops: Increase::new(baseline) }
     }
 
     fn update(&mut self, name: &str, status: Option<SourceStatus>, now: Instant) -> Vec<Alarm> {
@@ -167,8 +167,8 @@ impl SourceWatch {
         self.failure.observe(cause.filter(|_| is_enabled), now);
         self.status = status.or(self.status.take());
         let mut alarms = Vec::new();
-        if let Some((seconds, cause)) = self.failure.lasting(FAILURE_DURATION) {
-            let message = format!("source {name} has been failing for {seconds} s: {cause}");
+        if let Some(text) = self.failure.describe(FAILURE_DURATION) {
+            let message = format!("source {name} {text}");
             alarms.push(Alarm::about(AlarmKind::SourceFailing, name, message));
         }
         if let Some(count) = self.status.as_ref().and_then(|status| self.drops.observe(status.dropped, now)) {
@@ -238,6 +238,22 @@ mod tests {
         let (down, up) = (sink(SinkStatus { health: refused(), ..healthy() }), sink(healthy()));
         assert_alarms(&[(20, &down, ""), (5, &up, ""), (10, &down, "sink_failing:out"), (10, &up, "")]);
         assert_alarms(&[(60, &sink(SinkStatus { is_enabled: false, health: refused(), ..healthy() }), "")]);
+    }
+
+    #[test]
+    fn a_connector_that_fails_most_of_the_time_has_one_alarm() {
+        for (down, up, alarm) in [
+            (sink(SinkStatus { health: refused(), ..healthy() }), sink(healthy()), "sink_failing:out"),
+            (source(true, refused(), 0), source(true, Health::Connected, 0), "source_failing:in"),
+        ] {
+            let mut periods = [(25, &down, ""), (15, &up, "")].repeat(2);
+            periods.extend([(25, &down, alarm), (15, &up, alarm)].repeat(5));
+            periods.push((15, &up, ""));
+            assert_alarms(&periods);
+            // Repeated failovers, and one that follows an outage.
+            assert_alarms(&[(15, &down, ""), (25, &up, "")].repeat(9));
+            assert_alarms(&[(100, &down, alarm), (10, &up, ""), (15, &down, "")]);
+        }
     }
 
     #[test]
