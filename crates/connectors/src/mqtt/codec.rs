@@ -34,6 +34,7 @@ pub(super) enum Incoming {
     PubAck { id: u16, code: u8 },
     PubRel(u16),
     SubAck { id: u16, code: u8 },
+    UnsubAck(u16),
     PingResp,
     Disconnect(u8),
 }
@@ -145,6 +146,14 @@ pub(super) fn subscribe(
         },
     }];
     write_5(&v5::Packet::Subscribe(v5::Subscribe { pkid, filters, properties: None }), PACKET_BYTES_MAX, out)
+}
+
+pub(super) fn unsubscribe(version: MqttVersion, filter: &str, pkid: u16, out: &mut BytesMut) -> Result<(), String> {
+    let filters = vec![filter.to_owned()];
+    if version == MqttVersion::V311 {
+        return write_3(&v4::Packet::Unsubscribe(v4::Unsubscribe { pkid, topics: filters }), PACKET_BYTES_MAX, out);
+    }
+    write_5(&v5::Packet::Unsubscribe(v5::Unsubscribe { pkid, filters, properties: None }), PACKET_BYTES_MAX, out)
 }
 
 /// A successful PUBACK, PUBREC or PUBCOMP is the same in both versions.
@@ -281,6 +290,7 @@ pub(super) fn decode(version: MqttVersion, input: &mut BytesMut) -> Result<Optio
         }
         (6, &[high, low, ..]) => Incoming::PubRel(u16::from_be_bytes([high, low])),
         (9, &[high, low, .., code]) => Incoming::SubAck { id: u16::from_be_bytes([high, low]), code },
+        (11, &[high, low, ..]) => Incoming::UnsubAck(u16::from_be_bytes([high, low])),
         (13, _) => Incoming::PingResp,
         (14, body) => Incoming::Disconnect(body.first().copied().unwrap_or(0)),
         (kind, _) => return Err(format!("unexpected packet of type {kind}")),

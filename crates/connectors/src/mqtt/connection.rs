@@ -13,11 +13,13 @@ use rollcall_contracts::integration::{ConnectorError, MqttConnectionSettings, Mq
 use std::{fmt::Display, future::pending, io, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf},
-    time::timeout,
+    time::{Instant, timeout},
 };
 
 const KEEP_ALIVE_S_DEFAULT: u16 = 60;
 const UNACCEPTABLE_PROTOCOL_VERSION: u8 = 1;
+/// Two clients with one id disconnect each other within their reconnect delay, and many brokers send no reason.
+const EARLY_CLOSE_PERIOD: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 16 * 1024;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -40,6 +42,9 @@ pub(super) struct Peer {
     pub(super) is_bridge: bool,
     pub(super) timeout: Duration,
     keep_alive_s: u16,
+    client_id: String,
+    /// When CONNACK arrived.
+    accepted_at: Option<Instant>,
 }
 
 impl Peer {
@@ -58,7 +63,12 @@ impl Peer {
 
     fn lost(&self, error: &io::Error) -> ConnectorError {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+        let is_early = self.accepted_at.is_some_and(|at| at.elapsed() < EARLY_CLOSE_PERIOD);
         match error.kind() {
+            BrokenPipe | ConnectionReset | UnexpectedEof if is_early => self.error(format!(
+                "closed the connection soon after it opened; if this repeats, another client may use the client id {:?}",
+                self.client_id
+            )),
             BrokenPipe | ConnectionReset | UnexpectedEof => self.error("closed the connection"),
             _ => ConnectorError::new(format!("the connection to {} failed: {}", self.address, explain(error))),
         }
@@ -128,6 +138,8 @@ impl Connection {
             is_bridge,
             timeout: limit,
             keep_alive_s,
+            client_id: options.client_id.clone(),
+            accepted_at: None,
         };
         let mut connection =
             Connection { peer, output, input: BytesMut::new(), reader, writer, needs_flush: false, write_error: None };
@@ -148,6 +160,7 @@ impl Connection {
             }
             if let Some(Incoming::ConnAck { code, session_present, limits }) = self.decode()? {
                 (self.peer.session_present, self.peer.limits) = (session_present, limits);
+                self.peer.accepted_at = Some(Instant::now());
                 return Ok(code);
             }
         }

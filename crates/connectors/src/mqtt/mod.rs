@@ -4,6 +4,7 @@ mod client;
 mod codec;
 mod connection;
 mod exact_id;
+mod filter_history;
 mod loops;
 mod reason;
 mod shared;
@@ -11,5 +12,6 @@ mod sink;
 mod source;
 
 pub use client::Client;
+pub use filter_history::FilterHistory;
 pub use sink::{retained_sink, sink, sink_with_client};
-pub use source::{source, source_with_client};
+pub use source::{source, source_with_client, source_with_history};

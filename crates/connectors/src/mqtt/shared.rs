@@ -29,8 +29,8 @@ const READ_AHEAD_BYTES_MAX: usize = 8 * 1024 * 1024;
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long other incoming data may extend the wait for a response that can be queued behind it.
 const WAIT_EXTENSION_MAX: Duration = Duration::from_secs(600);
-/// The packet ids up to this one are for SUBSCRIBE.
-const SUBSCRIBE_ID_MAX: u16 = 1_000;
+/// The packet ids up to this one are for SUBSCRIBE and UNSUBSCRIBE.
+pub(super) const SUBSCRIBE_ID_MAX: u16 = 1_000;
 const RETAINED_TOPICS_MAX: usize = 1 << 20;
 
 /// Why a connection has ended.
@@ -128,7 +128,7 @@ impl RetainedTopics {
 pub(super) struct State {
     pub(super) output: BytesMut,
     pub(super) deliveries: Deliveries,
-    /// Reason codes by packet id.
+    /// Reason codes by packet id. An UNSUBACK has 0.
     pub(super) subacks: BTreeMap<u16, u8>,
     pub(super) retained: RetainedTopics,
     pub(super) pings_answered: u64,
@@ -172,6 +172,7 @@ impl State {
                 return Ok(());
             }
             Incoming::SubAck { id, code } => _ = self.subacks.insert(id, code),
+            Incoming::UnsubAck(id) => _ = self.subacks.insert(id, 0),
             Incoming::Disconnect(code) => {
                 let error = peer.error(format!("closed the connection: {}", reason::describe(code)));
                 return Err(Failure { error, code: Some(code) });

@@ -4,8 +4,9 @@ use super::{
     client::Client,
     codec::{self, Delivery},
     connection::Peer,
+    filter_history::FilterHistory,
     reason,
-    shared::{SharedConnection, State},
+    shared::{SUBSCRIBE_ID_MAX, SharedConnection, State},
 };
 use crate::context::Context;
 use async_trait::async_trait;
@@ -37,12 +38,25 @@ pub fn source(settings: &MqttSourceSettings, context: Context) -> Box<dyn Source
 
 #[must_use]
 pub fn source_with_client(settings: &MqttSourceSettings, client: Arc<Client>) -> Box<dyn Source> {
+    source_with_history(settings, client, FilterHistory::default())
+}
+
+/// The source unsubscribes the filters that only earlier sources with this history had.
+#[must_use]
+pub fn source_with_history(
+    settings: &MqttSourceSettings,
+    client: Arc<Client>,
+    history: FilterHistory,
+) -> Box<dyn Source> {
+    history.remember(&settings.filters);
     Box::new(MqttSource {
         settings: settings.clone(),
         echo_prefix: format!("{}/", client.context.cluster_id),
         client,
         connection: None,
         subscribing: BTreeSet::new(),
+        history,
+        cleanup: BTreeMap::new(),
         refused: BTreeMap::new(),
         resubscribe_at: Instant::now(),
         unacknowledged: Vec::new(),
@@ -56,6 +70,9 @@ struct MqttSource {
     connection: Option<Arc<SharedConnection>>,
     /// The filters that wait for SUBACK. A filter's packet id is its position, from 1.
     subscribing: BTreeSet<u16>,
+    history: FilterHistory,
+    /// The unanswered packets that remove old subscriptions, by packet id. An UNSUBSCRIBE has its filter.
+    cleanup: BTreeMap<u16, Option<String>>,
     refused: BTreeMap<u16, ConnectorError>,
     resubscribe_at: Instant,
     /// The acknowledgements to send, which must keep the order of arrival.
@@ -82,12 +99,39 @@ impl MqttSource {
                 }
             }
         }
+        if is_new && connection.peer.session_present {
+            self.unsubscribe_removed(&connection).map_err(ConnectorError::new)?;
+        }
         Ok(connection)
+    }
+
+    /// Follows the SUBSCRIBE packets, so that a topic of both an old and a new filter has no gap.
+    fn unsubscribe_removed(&mut self, connection: &SharedConnection) -> Result<(), String> {
+        let (version, is_bridge) = (connection.peer.version, self.settings.bridge);
+        let removed = self.history.begin_removal(&self.settings.filters);
+        let mut ids = (1..=SUBSCRIBE_ID_MAX).rev();
+        for (filter, id) in removed.iter().zip(&mut ids) {
+            connection.update(|state| codec::unsubscribe(version, filter, id, &mut state.output))?;
+            self.cleanup.insert(id, Some(filter.clone()));
+        }
+        // A broker that identifies a subscription without its share name has now removed the new one.
+        let is_affected = |filter: &&String| removed.iter().any(|old| unshared(old) == unshared(filter));
+        for (filter, id) in self.settings.filters.iter().filter(is_affected).zip(ids) {
+            connection.update(|state| codec::subscribe(version, filter, id, is_bridge, &mut state.output))?;
+            self.cleanup.insert(id, None);
+        }
+        Ok(())
     }
 
     /// Fails if the broker has refused all filters.
     fn take_subacks(&mut self, connection: &SharedConnection) -> Result<(), ConnectorError> {
         for (id, code) in connection.update(|state| mem::take(&mut state.subacks)) {
+            if let Some(unsubscribed) = self.cleanup.remove(&id) {
+                if let Some(filter) = unsubscribed {
+                    self.history.forget(&filter);
+                }
+                continue;
+            }
             if !self.subscribing.remove(&id) {
                 return Err(connection.peer.error("sent an unexpected SUBACK"));
             }
@@ -142,7 +186,7 @@ impl MqttSource {
         // MQTT 3.1.1 answers every SUBSCRIBE with the retained messages, and sets the flag only on those,
         // except for a bridge.
         let is_replay = peer.version == MqttVersion::V311 && !peer.is_bridge && record.retain && !delivery.duplicate;
-        // The session still has the subscriptions of earlier settings, and MQTT cannot list them.
+        // The session may still have the subscriptions of earlier settings, and MQTT cannot list them.
         let is_wanted = || self.settings.filters.iter().any(|filter| may_match(filter, &record.topic));
         is_echo || (peer.session_present && (is_replay || !is_wanted()))
     }
@@ -204,9 +248,13 @@ impl Drop for MqttSource {
     }
 }
 
+fn unshared(filter: &str) -> &str {
+    split_shared(filter).map_or(filter, |(_, filter)| filter)
+}
+
 /// Returns false only if the filter cannot match. Brokers give their own meaning to prefixes such as `$queue/`.
 fn may_match(filter: &str, topic: &str) -> bool {
-    let filter = split_shared(filter).map_or(filter, |(_, filter)| filter);
+    let filter = unshared(filter);
     if filter.starts_with('$') {
         return true;
     }

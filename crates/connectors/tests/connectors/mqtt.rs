@@ -170,6 +170,36 @@ async fn changed_filters_apply_to_a_resumed_session() {
 }
 
 #[tokio::test]
+async fn a_removed_filter_is_unsubscribed_and_causes_no_second_copy() {
+    let Some(broker) = Mosquitto::open() else { return };
+    for version in [json!({"client_id": "five"}), json!({"client_id": "three", "version": "3.1.1"})] {
+        let history = mqtt::FilterHistory::default();
+        for filter in ["$share/g/t/#", "t/#"] {
+            let base = json!({"url": format!("mqtt://127.0.0.1:{}", broker.port), "filters": [filter]});
+            let settings: MqttSourceSettings = settings(base, version.clone());
+            let client = mqtt::Client::for_source(&settings, context("there"));
+            let mut source = mqtt::source_with_history(&settings, client, history.clone());
+            assert_eq!(source.receive().await.unwrap(), []);
+            if filter == "t/#" {
+                assert_eq!(sink(broker.port, json!({})).send(&numbered("t/a", 2)).await, delivered(2));
+                assert_eq!(payloads(&take(&mut source, 2).await), ["0", "1"]);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_takeover_without_a_reason_code_names_the_client_id() {
+    let Some(broker) = Mosquitto::open() else { return };
+    let same = json!({"client_id": "site", "version": "3.1.1", "clean_session": true});
+    let mut first = subscribed(broker.port, "there", same.clone()).await;
+    let mut second = source(broker.port, "there", same);
+    take(&mut second, 1).await;
+    let error = first.receive().await.unwrap_err().message;
+    assert!(error.contains(r#"another client may use the client id "site""#), "{error}");
+}
+
+#[tokio::test]
 async fn echoes_are_skipped_and_do_not_fill_the_window() {
     let Some(broker) = Mosquitto::open() else { return };
     let mut source = subscribed(broker.port, "here", json!({})).await;

@@ -11,7 +11,7 @@ pub(crate) use relay::store_pinned;
 use crate::{Clock, SinkLog, deliver, leader::GroupLeader, supervisor::CHECK_INTERVAL};
 use rollcall_connectors::{
     Context,
-    mqtt::{self, Client},
+    mqtt::{self, Client, FilterHistory},
 };
 use rollcall_contracts::InboxLog as _;
 use rollcall_contracts::integration::{CompiledSink, MqttSinkSettings, Source, SourceTarget};
@@ -23,13 +23,24 @@ use std::{
 };
 use tokio::time::sleep;
 
-/// The clients of a group's MQTT sources, by name. One lives as long as the source or a sink uses it.
+/// The clients of a group's MQTT sources, by name.
 #[derive(Default)]
-pub(crate) struct SourceClients(Mutex<BTreeMap<Arc<str>, Weak<Client>>>);
+pub(crate) struct SourceClients {
+    /// A client lives as long as the source or a sink uses it.
+    clients: Mutex<BTreeMap<Arc<str>, Weak<Client>>>,
+    histories: Mutex<BTreeMap<Arc<str>, FilterHistory>>,
+}
+
+fn filter_history(leader: &GroupLeader, name: Arc<str>) -> FilterHistory {
+    let mut histories = leader.source_clients.histories.lock().unwrap_or_else(PoisonError::into_inner);
+    let sources = leader.node.sources.load();
+    histories.retain(|known, _| sources.contains_key(known));
+    histories.entry(name).or_default().clone()
+}
 
 /// Returns the client of an MQTT source, with the source's current settings.
 fn source_client(leader: &GroupLeader, name: &str) -> Option<Arc<Client>> {
-    let mut clients = leader.source_clients.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut clients = leader.source_clients.clients.lock().unwrap_or_else(PoisonError::into_inner);
     let sources = leader.node.sources.load();
     let (name, source) = sources.get_key_value(name)?;
     let SourceTarget::Mqtt(settings) = &source.target else { return None };
@@ -46,7 +57,9 @@ fn source_client(leader: &GroupLeader, name: &str) -> Option<Arc<Client>> {
 /// Creates the connector of a source. Sinks can share the connection of an MQTT source.
 pub(crate) fn source(leader: &GroupLeader, target: &SourceTarget, context: Context) -> Box<dyn Source> {
     match (target, source_client(leader, &context.name)) {
-        (SourceTarget::Mqtt(settings), Some(client)) => mqtt::source_with_client(settings, client),
+        (SourceTarget::Mqtt(settings), Some(client)) => {
+            mqtt::source_with_history(settings, client, filter_history(leader, context.name))
+        }
         _ => rollcall_connectors::source(target, context),
     }
 }
