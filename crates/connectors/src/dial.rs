@@ -5,7 +5,7 @@ use rollcall_contracts::integration::{ConnectorError, TargetUrl, TlsSettings};
 use rustls::{CertificateError, pki_types::ServerName};
 use std::{error::Error, io, sync::Arc, time::Duration};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     net::TcpStream,
     time::timeout,
 };
@@ -13,6 +13,8 @@ use tokio_rustls::TlsConnector;
 
 /// The longest wait for a TCP connection, and again for the TLS handshake.
 pub(crate) const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+/// The longest wait for a TLS server to close its side.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) const CA_AS_SERVER_CERTIFICATE: &str =
     "the server's certificate is marked as an authority; issue it with basicConstraints=CA:FALSE";
@@ -40,6 +42,20 @@ pub(crate) async fn dial(
     let handshake = timeout(limit, TlsConnector::from(Arc::new(config)).connect(name, socket)).await;
     let silent = |_| cannot_connect(url, &format!("no TLS handshake within {limit:?}; check that this port uses TLS"));
     Ok(Box::new(handshake.map_err(silent)?.map_err(failed)?))
+}
+
+/// Closes an unused connection. Fails if the server has refused the client's certificate or its absence, which TLS 1.3
+/// reports only after the handshake.
+pub(crate) async fn close(url: &TargetUrl, mut socket: Box<dyn Socket>) -> Result<(), ConnectorError> {
+    // Without close_notify, servers log an error.
+    drop(timeout(CLOSE_TIMEOUT, socket.shutdown()).await);
+    if url.tls
+        && let Ok(Err(error)) = timeout(CLOSE_TIMEOUT, socket.read_u8()).await
+        && matches!(root_cause(&error).0.downcast_ref::<rustls::Error>(), Some(rustls::Error::AlertReceived(_)))
+    {
+        return Err(connect_error(url, &error));
+    }
+    Ok(())
 }
 
 /// Explains an error that occurred before the connection was established.

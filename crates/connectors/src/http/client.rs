@@ -82,10 +82,12 @@ impl Client {
         match code {
             // With variables, the path and the credentials differ between records.
             300..=399 | 401 | 405 if parts.is_some() => Ok(RecordOutcome::Refused(message)),
-            // These codes are about the sink's settings or the server's load, which are the same for every record.
-            ..=399 | 401 | 405 | 407 | 425 | 429 => Err(ConnectorError { message, retry_after }),
-            403 | 404 | 408 | 410 | 500.. if retry_after.is_some() => Err(ConnectorError { message, retry_after }),
-            408 | 502..=504 => Ok(RecordOutcome::Unavailable(message)),
+            // These codes are about the sink's settings, which are the same for every record.
+            ..=399 | 401 | 405 | 407 | 425 => Err(ConnectorError { message, retry_after }),
+            403 | 404 | 408 | 410 | 429 | 500.. if retry_after.is_some() => {
+                Err(ConnectorError { message, retry_after })
+            }
+            408 | 429 | 502..=504 => Ok(RecordOutcome::Unavailable(message)),
             // A suspended account, a misrouting proxy or a failed dependency can cause these for every record.
             402..=404 | 410 | 421 | 423 | 424 | 426 | 499.. => Ok(RecordOutcome::Refused(message)),
             _ => Ok(RecordOutcome::Rejected(message)),

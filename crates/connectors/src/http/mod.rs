@@ -6,7 +6,7 @@ mod event;
 
 use crate::{
     context::Context,
-    dial::dial,
+    dial::{close, dial},
     pipeline::{Exclusive, Pipeline, SEND_TIME_MAX},
 };
 use async_trait::async_trait;
@@ -15,8 +15,12 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rollcall_contracts::integration::{
     BatchOutcome, ConnectorError, HttpMode, HttpSinkSettings, RecordOutcome, Sink, SinkRecord,
 };
-use std::collections::VecDeque;
-use tokio::{io::AsyncWriteExt as _, time::Instant};
+use std::collections::{HashMap, VecDeque};
+use tokio::time::Instant;
+
+/// A request that timed out is split into more parts than two, because each further step costs another timeout.
+const PARTS_AFTER_TIMEOUT: usize = 8;
+const SUSPECTS_MAX: usize = 100_000;
 
 #[must_use]
 pub fn sink(settings: &HttpSinkSettings, context: Context) -> Box<dyn Sink> {
@@ -26,6 +30,7 @@ pub fn sink(settings: &HttpSinkSettings, context: Context) -> Box<dyn Sink> {
         context,
         client: None,
         events_per_request: usize::MAX,
+        suspects: HashMap::new(),
     })
 }
 
@@ -38,6 +43,9 @@ struct HttpSink {
     client: Option<Client>,
     /// The limit in batch mode. A rejection halves it, which isolates the bad record; a success doubles it.
     events_per_request: usize,
+    /// The limits for the records of requests that found the endpoint unavailable, by sequence number. Such a request
+    /// ends the call, and the next batch may start with other records.
+    suspects: HashMap<u64, usize>,
 }
 
 impl HttpSink {
@@ -68,7 +76,7 @@ impl HttpSink {
                 // The longest Retry-After wins.
                 error = error.filter(|old| old.retry_after >= new.retry_after).or(Some(new));
             }
-            pipeline.settle(index, result.unwrap_or_default());
+            pipeline.settle(index, record_outcome(result));
         }
         pipeline.finish(error)
     }
@@ -81,18 +89,25 @@ impl HttpSink {
             && error.is_none()
             && Instant::now() < deadline
         {
-            let next = remaining.iter().take(self.events_per_request).map(|(_, record)| *record);
-            let next: Vec<_> = next.take_while(|record| record.request == first.request).collect();
+            let limit_of = |record: &SinkRecord| self.suspects.get(&record.sequence).copied().unwrap_or(usize::MAX);
+            let limit = limit_of(first);
+            let next = remaining.iter().take(self.events_per_request.min(limit)).map(|(_, record)| *record);
+            let next: Vec<_> =
+                next.take_while(|record| record.request == first.request && limit_of(record) == limit).collect();
             let (request, count) = event::batch(&self.source, next.iter().copied());
-            let largest = next.into_iter().take(count).map(SinkRecord::size).max().unwrap_or_default();
+            let largest = next.iter().copied().take(count).map(SinkRecord::size).max().unwrap_or_default();
+            let began = Instant::now();
             let result = client.post(request, first.request.as_ref(), largest).await;
             error = possible_outage(&result);
-            match result.unwrap_or_default() {
+            let outcome = record_outcome(result);
+            self.update_suspects(&next[..count], &outcome, began.elapsed() >= client.timeout);
+            match outcome {
                 RecordOutcome::Delivered => {
                     remaining.drain(..count).for_each(|(position, _)| records[position] = RecordOutcome::Delivered);
                     self.events_per_request = self.events_per_request.saturating_mul(2);
                 }
                 RecordOutcome::Unsettled => {}
+                RecordOutcome::Unavailable(_) if count > 1 => {}
                 _ if count > 1 => self.events_per_request = count / 2,
                 outcome => {
                     remaining.pop_front();
@@ -108,9 +123,35 @@ impl HttpSink {
         }
         BatchOutcome { records, error }
     }
+
+    fn update_suspects(&mut self, sent: &[&SinkRecord], outcome: &RecordOutcome, has_timed_out: bool) {
+        if outcome.is_settled() {
+            for record in sent {
+                self.suspects.remove(&record.sequence);
+            }
+        } else if matches!(outcome, RecordOutcome::Unavailable(_)) {
+            if self.suspects.len() >= SUSPECTS_MAX {
+                self.suspects.clear();
+            }
+            let limit = sent.len().div_ceil(if has_timed_out { PARTS_AFTER_TIMEOUT } else { 2 });
+            self.suspects.extend(sent.iter().map(|record| (record.sequence, limit)));
+            if has_timed_out {
+                self.events_per_request = 1;
+            }
+        }
+    }
 }
 
-/// A timeout or a gateway error may be due to the record or to the endpoint, so it counts against both.
+/// `Retry-After` pauses all records, but may be due to this one, so other keys must be able to pass it afterwards.
+fn record_outcome(result: Result<RecordOutcome, ConnectorError>) -> RecordOutcome {
+    match result {
+        Ok(outcome) => outcome,
+        Err(error) if error.retry_after.is_some() => RecordOutcome::Unavailable(error.message),
+        Err(_) => RecordOutcome::Unsettled,
+    }
+}
+
+/// A timeout, a rate limit or a gateway error may be due to the record or to the endpoint, so it counts against both.
 fn possible_outage(result: &Result<RecordOutcome, ConnectorError>) -> Option<ConnectorError> {
     match result {
         Ok(RecordOutcome::Unavailable(reason)) => Some(ConnectorError::new(reason.clone())),
@@ -124,10 +165,8 @@ impl Sink for HttpSink {
     async fn check(&mut self) -> Result<(), ConnectorError> {
         // A new client reports unreadable secrets, and picks up rotated ones.
         let client = self.client.insert(Client::new(&self.settings, &self.context)?);
-        let mut socket = dial(&client.target, self.settings.tls.as_ref(), &self.context, client.timeout).await?;
-        // Without close_notify, servers log an error for each check. The check has passed either way.
-        drop(tokio::time::timeout(client.timeout, socket.shutdown()).await);
-        Ok(())
+        let socket = dial(&client.target, self.settings.tls.as_ref(), &self.context, client.timeout).await?;
+        close(&client.target, socket).await
     }
 
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {

@@ -289,3 +289,28 @@ async fn each_record_is_sent_with_its_own_url_and_headers() {
         assert_eq!(sent, ["POST /a HTTP/1.1 a k", "POST /file:b HTTP/1.1 file:b k"], "{mode}");
     }
 }
+
+#[tokio::test]
+async fn check_fails_without_a_required_client_certificate() {
+    let certificates = Certificates::new("127.0.0.1");
+    let server = Server::start_mutual_tls(&certificates).await;
+    let error = sink_at("https", server.port, json!({"tls": {"ca": certificates.ca}})).check().await.unwrap_err();
+    assert!(error.message.contains("check tls.certificate"), "{error}");
+    let tls = json!({"ca": certificates.ca, "certificate": certificates.certificate, "key": certificates.key});
+    sink_at("https", server.port, json!({"tls": tls})).check().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_unavailable_record_is_isolated_although_new_records_precede_it() {
+    use RecordOutcome::{Delivered, Unavailable};
+    for status in ["503 X", "429 X", "429 X\r\nretry-after: 1"] {
+        let server =
+            Server::start(move |one| if one.text().contains("a!") { status } else { "200 OK" }.to_owned()).await;
+        for mode in ["binary", "structured", "batch"] {
+            let mut sink = sink(&server, json!({"mode": mode}));
+            assert!(sink.send(&[record(1, "", "b", "b"), record(0, "", "a", "a!")]).await.error.is_some());
+            let outcome = sink.send(&[record(2, "", "c", "c"), record(0, "", "a", "a!")]).await;
+            assert!(matches!(outcome.records[..], [Delivered, Unavailable(_)]), "{mode}: {outcome:?}");
+        }
+    }
+}

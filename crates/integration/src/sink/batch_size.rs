@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Smaller than any record, so that a batch has only one.
 const BYTES_MIN: usize = 256;
-const INITIAL_BYTES: usize = 16 << 10;
+pub(super) const INITIAL_BYTES: usize = 16 << 10;
 const BYTES_MAX: usize = 1 << 20;
 /// How much longer than the target's latency a batch should take.
 const TRANSFER_TIME: Duration = Duration::from_secs(1);

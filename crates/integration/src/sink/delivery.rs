@@ -4,14 +4,16 @@
 //! has settled, so the next leader loses none.
 
 use super::{
-    batch_size::BatchSize,
+    batch_size::{BatchSize, INITIAL_BYTES},
     log::SinkLog,
+    triage::Triage,
     window::{BatchLimit, Window},
 };
 use crate::{backoff::Backoff, clock::Clock, metrics};
 use rollcall_contracts::{
     integration::{
-        BatchOutcome, CompiledSink, ConnectorError, DeadLetter, RecordOutcome, Sink, SinkRecord, decode_deliverable,
+        BatchOutcome, CompiledSink, ConnectorError, DeadLetter, RecordOutcome, Sink, SinkRecord, SinkTarget,
+        decode_deliverable,
     },
     mutants::Mutant,
 };
@@ -23,6 +25,8 @@ use tokio::time::{Instant, timeout_at};
 const READ_BYTES_MIN: usize = 64 << 10;
 /// How far such reads may exceed the limits.
 const PROBE_CAPACITY_FACTOR: usize = 2;
+/// A triage reads beyond the next batch, to find other keys.
+const TRIAGE_READ_BYTES: usize = 1 << 20;
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the connection is checked while there is nothing to send.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -65,6 +69,8 @@ struct Delivery<L> {
     has_delivered_since_retry: bool,
     /// Allows one read although the read-ahead is full. Only another record can show that the target works.
     may_probe: bool,
+    /// The last failed batch named unavailable records, so the error may be due to their keys only.
+    suspects_keys: bool,
     /// The error of the last attempt.
     error: Option<String>,
     is_report_due: bool,
@@ -95,6 +101,7 @@ pub async fn deliver(
         was_retry: false,
         has_delivered_since_retry: false,
         may_probe: false,
+        suspects_keys: false,
         error: None,
         is_report_due: false,
         commit_at: now,
@@ -136,10 +143,16 @@ impl<L: SinkLog> Delivery<L> {
         if now < self.attempts.due {
             return Some(self.attempts.due);
         }
-        let limit = BatchLimit { records: self.settings.batch_records, bytes: self.size.bytes() };
+        // In MQTT, the order across keys decides which message stays retained.
+        let may_reorder = !matches!(self.settings.target, SinkTarget::Mqtt(_));
+        let mut limit = BatchLimit { records: self.settings.batch_records, bytes: self.size.bytes(), may_reorder };
         let read = self.read(spool, limit).await;
         let (has_ready, has_blocked) = (self.window.has_ready(), self.window.has_blocked());
         let is_retry = has_blocked && now >= self.retries.due && !(self.was_retry && has_ready);
+        if !is_retry && self.suspects_keys && self.window.triage.is_some() {
+            // Only retries shrink further. If the size was the cause, one of them succeeds and ends the triage.
+            limit.bytes = limit.bytes.max(INITIAL_BYTES);
+        }
         match read {
             _ if is_retry || has_ready => self.send(spool, is_retry, limit).await,
             Err(error) => self.finish_attempt(Some(error)),
@@ -157,11 +170,12 @@ impl<L: SinkLog> Delivery<L> {
     /// Adds records to the window, with the sink's templates applied. Returns false if it needs or can take none.
     async fn read(&mut self, spool: &Spool, limit: BatchLimit) -> Result<bool, ConnectorError> {
         let from = self.window.read_position();
-        if from == spool.tail || self.window.has_full_batch(limit) {
+        let is_triage = self.window.triage.is_some();
+        if from == spool.tail || (!is_triage && self.window.has_full_batch(limit)) {
             return Ok(false);
         }
         let (factor, bytes_max) = if self.window.has_capacity(1) {
-            (1, limit.bytes.max(READ_BYTES_MIN))
+            (1, limit.bytes.max(if is_triage { TRIAGE_READ_BYTES } else { READ_BYTES_MIN }))
         } else if mem::take(&mut self.may_probe) && self.window.has_capacity(PROBE_CAPACITY_FACTOR) {
             (PROBE_CAPACITY_FACTOR, READ_BYTES_MIN)
         } else {
@@ -206,10 +220,12 @@ impl<L: SinkLog> Delivery<L> {
             None => self.size.after_response(bytes, elapsed),
             Some(_) => self.size.after_error(has_delivered),
         }
+        let pause = error.as_ref().and_then(|error| error.retry_after);
+        self.update_triage(is_retry, &records, error.is_some());
         let had_blocked = self.window.has_blocked();
         let has_settled = self.window.settle(&batch, records, Instant::now(), self.clock.unix_ms());
         if is_retry {
-            self.schedule_retry(has_settled, elapsed);
+            self.schedule_retry(has_settled, elapsed, pause.unwrap_or_default());
         } else if !had_blocked {
             self.retries.reset();
             self.retries.postpone(None);
@@ -217,20 +233,44 @@ impl<L: SinkLog> Delivery<L> {
         } else {
             self.has_delivered_since_retry |= has_delivered;
         }
-        if has_settled {
-            // The target has made progress, so it is not down.
+        let have_keys_failed = error.is_some() && self.suspects_keys;
+        let may_be_up = self.window.triage.as_ref().is_some_and(|triage| !triage.suspects_outage());
+        if has_settled || (have_keys_failed && !is_retry && may_be_up) {
+            // The target has made progress, or may accept the next keys.
             self.attempts.reset();
+        } else if have_keys_failed && is_retry && pause.is_none() {
+            // Retries have their own backoff, which must not delay the other keys.
+            return self.set_error(error);
         }
         self.finish_attempt(error);
     }
 
-    fn schedule_retry(&mut self, has_settled: bool, elapsed: Duration) {
+    fn update_triage(&mut self, is_retry: bool, outcomes: &[RecordOutcome], has_failed: bool) {
+        let (now, triage) = (Instant::now(), &mut self.window.triage);
+        if has_failed {
+            self.suspects_keys = outcomes.iter().any(|outcome| matches!(outcome, RecordOutcome::Unavailable(_)));
+        }
+        if is_retry {
+            if outcomes.contains(&RecordOutcome::Delivered) {
+                *triage = None;
+            }
+        } else if has_failed && self.suspects_keys {
+            // The other keys get a turn before the first retry.
+            self.was_retry = triage.is_none();
+            triage.get_or_insert_with(|| Triage::new(now)).batch_failed(now);
+        } else if !has_failed && triage.as_ref().is_some_and(|triage| triage.is_quiet(now)) {
+            *triage = None;
+        }
+    }
+
+    fn schedule_retry(&mut self, has_settled: bool, elapsed: Duration, pause: Duration) {
         let delays_others = mem::take(&mut self.has_delivered_since_retry);
         self.may_probe = !has_settled;
         if has_settled {
             self.retries.reset();
         } else {
-            self.retries.postpone(delays_others.then(|| SLOW_RETRY_DELAY_MAX.min(elapsed * SLOW_RETRY_FACTOR)));
+            let for_others = SLOW_RETRY_DELAY_MAX.min((elapsed + pause) * SLOW_RETRY_FACTOR);
+            self.retries.postpone(delays_others.then_some(pause + for_others));
         }
     }
 
@@ -239,6 +279,10 @@ impl<L: SinkLog> Delivery<L> {
             None => self.attempts.reset(),
             Some(error) => self.attempts.postpone(error.retry_after),
         }
+        self.set_error(error);
+    }
+
+    fn set_error(&mut self, error: Option<ConnectorError>) {
         self.error = error.map(|error| error.message);
         (self.is_report_due, self.check_at) = (true, Instant::now() + IDLE_CHECK_INTERVAL);
     }

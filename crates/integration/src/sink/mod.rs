@@ -2,12 +2,14 @@
 //!
 //! `delivery.rs` is the loop. It takes its log, connector and clock as parameters, so that it also runs in a simulation.
 //! `window.rs` selects the records to send, `batch_size.rs` limits their size, and `refusals.rs` decides when to give up.
+//! `triage.rs` finds the keys that work among many that fail.
 
 mod batch_size;
 mod delivery;
 mod log;
 mod memory_log;
 mod refusals;
+mod triage;
 mod window;
 
 pub use delivery::deliver;

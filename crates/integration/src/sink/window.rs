@@ -3,7 +3,10 @@
 //! A record that fails blocks its key, which here includes the topic. The key's later records wait in memory while other
 //! keys continue. A delivered record takes no memory, and is sent again only by the next leader.
 
-use super::refusals::{RefusalPolicy, Refusals};
+use super::{
+    refusals::{RefusalPolicy, Refusals},
+    triage::Triage,
+};
 use rollcall_contracts::integration::{DeadLetter, RecordOutcome, SinkRecord};
 use rollcall_inbox::{STEP_BYTES_MAX, Spool, SpoolPosition};
 use rollcall_types::EncodedRecord;
@@ -51,6 +54,8 @@ struct BlockedKey {
 pub(super) struct BatchLimit {
     pub(super) records: usize,
     pub(super) bytes: usize,
+    /// Keys that have not failed may overtake each other.
+    pub(super) may_reorder: bool,
 }
 
 #[derive(Default)]
@@ -70,6 +75,7 @@ pub(super) struct Window {
     expired: BTreeSet<u64>,
     held_bytes: usize,
     policy: RefusalPolicy,
+    pub(super) triage: Option<Triage>,
     hasher: RandomState,
 }
 
@@ -146,8 +152,16 @@ impl Window {
     /// pass them to [`Self::settle`].
     pub(super) fn take_batch(&mut self, is_retry: bool, limit: BatchLimit) -> Vec<SinkRecord> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut preferred = self.triage.as_ref().filter(|_| limit.may_reorder && !is_retry).map(|triage| {
+            let ready = self.ready.iter().filter_map(|at| self.pending.get(at).map(|one| (*at, one.key)));
+            triage.order(ready).into_iter()
+        });
         while batch.len() < limit.records && bytes < limit.bytes {
-            let next = if is_retry { self.next_retry() } else { self.ready.pop_first() };
+            let next = match &mut preferred {
+                Some(preferred) => preferred.next().and_then(|sequence| self.ready.take(&sequence)),
+                None if is_retry => self.next_retry(),
+                None => self.ready.pop_first(),
+            };
             let Some(pending) = next.and_then(|sequence| self.pending.get(&sequence)) else { break };
             bytes += pending.size;
             batch.push(pending.record.clone());
@@ -179,6 +193,9 @@ impl Window {
             match outcome {
                 RecordOutcome::Delivered => {
                     self.policy.delivered(key);
+                    if let Some(triage) = &mut self.triage {
+                        triage.delivered(key);
+                    }
                     self.remove(sequence);
                 }
                 RecordOutcome::Expired => {
@@ -238,6 +255,11 @@ impl Window {
     }
 
     fn block(&mut self, key: u64, sequence: u64, reason: String) {
+        if let Some(triage) = &mut self.triage
+            && !self.blocked.contains_key(&key)
+        {
+            triage.key_failed();
+        }
         let blocked = self.blocked.entry(key).or_default();
         if blocked.waiting.first().is_none_or(|first| *first == sequence) {
             blocked.reason = reason;

@@ -146,3 +146,33 @@ async fn expired_records_are_counted_and_take_no_space() {
     group.drain(5).await.unwrap();
     assert_eq!((group.log.expired(), group.target.count(), group.dead().len()), (50, 50, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn working_keys_pass_any_number_of_keys_that_fail_their_batches() {
+    for (failing, failure_ms, delay_seconds) in [(10, 5, 1), (1_000, 5, 1), (10, 7_000, 25), (1_000, 7_000, 25)] {
+        let group = start();
+        group.target.script.lock().failure_time = Some(Duration::from_millis(failure_ms));
+        group.target.fail(Unavailable("503".into()), move |record| record.sequence < failing);
+        (0..failing).for_each(|key| group.publish(100 + key, 10));
+        for second in 1..=90_usize {
+            group.publish_for(1, 3).await;
+            assert!(group.target.count() >= 3 * second.saturating_sub(delay_seconds), "{failing} keys, {second} s");
+        }
+        group.target.recover();
+        group.drain(60).await.unwrap();
+        assert_eq!((group.check(), group.dead()), (Ok(0), vec![]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_target_that_is_unavailable_for_all_keys_gets_few_attempts() {
+    let group = start();
+    group.target.script.lock().failure_time = Some(Duration::from_millis(5));
+    group.target.fail(Unavailable("503".into()), |_| true);
+    (0..3_000).for_each(|key| group.publish(key, 10));
+    sleep(Duration::from_secs(300)).await;
+    assert!(group.target.script.lock().batches < 170);
+    group.target.recover();
+    group.drain(15).await.unwrap();
+    assert_eq!((group.check(), group.dead()), (Ok(0), vec![]));
+}

@@ -12,6 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 const LATENCY: Duration = Duration::from_millis(5);
 /// Connections take turns on the link, with this many bytes each.
 const SEGMENT_BYTES: usize = 4_096;
+const CONCURRENCY: usize = 8;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -31,6 +32,8 @@ type Respond = Box<dyn FnMut(&SinkRecord) -> RecordOutcome + Send>;
 pub(super) struct Script {
     pub(super) mode: Mode,
     pub(super) bytes_per_second: Option<usize>,
+    /// As with HTTP, failing records take this long, fail the batch, and end it when they occupy all connections.
+    pub(super) failure_time: Option<Duration>,
     respond: Option<Respond>,
     /// Keys and sequence numbers, in the order of arrival.
     pub(super) stored: Vec<(String, u64)>,
@@ -77,7 +80,8 @@ impl Target {
         }
         sleep(LATENCY).await;
         let Some(outcome) = self.receive(batch) else { return std::future::pending().await };
-        sleep(LATENCY).await;
+        let failure_time = self.script.lock().failure_time.filter(|_| outcome.error.is_some());
+        sleep(failure_time.unwrap_or(LATENCY)).await;
         outcome
     }
 
@@ -91,6 +95,9 @@ impl Target {
         };
         let (mut records, mut failed) = (Vec::new(), HashSet::new());
         for record in batch {
+            if script.failure_time.is_some() && failed.len() == CONCURRENCY {
+                break;
+            }
             let outcome = match mode {
                 _ if failed.contains(&record.key) => RecordOutcome::Unsettled,
                 Mode::RefusesAll => RecordOutcome::Refused("500".into()),
@@ -103,7 +110,8 @@ impl Target {
             }
             records.push(outcome);
         }
-        (mode != Mode::LosesResponses).then_some(BatchOutcome { records, error: None })
+        let error = (script.failure_time.is_some() && !failed.is_empty()).then(|| ConnectorError::new("unavailable"));
+        (mode != Mode::LosesResponses).then_some(BatchOutcome { records, error })
     }
 }
 

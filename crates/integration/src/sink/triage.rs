@@ -1,0 +1,80 @@
+//! Finds the keys that still work after an error that may be due to some records or to the whole target.
+//!
+//! Each failing key costs a request, or even a timeout, before it is blocked. In the order of the spool, the other keys
+//! would wait for all of those.
+
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
+use tokio::time::Instant;
+
+/// When this many keys have failed without a delivery in between, the target is taken to be down.
+const FAILED_KEYS_MAX: usize = 256;
+/// A success this long after the last failure ends the triage, so that a backlog cannot starve old records.
+const QUIET_TIME: Duration = Duration::from_secs(30);
+/// After one in this many failures the oldest keys go first, because they may precede the failing ones.
+const OLDEST_FIRST_PERIOD: usize = 4;
+/// Untried keys take turns with this many records, so that one cannot fill a batch.
+const RECORDS_PER_TURN: usize = 4;
+const WORKING_KEYS_MAX: usize = 100_000;
+
+pub(super) struct Triage {
+    /// The keys with a delivery during the triage.
+    working: HashSet<u64>,
+    /// Since the last delivery.
+    failed_keys: usize,
+    /// Counts failed batches modulo [`OLDEST_FIRST_PERIOD`].
+    round: usize,
+    failed_at: Instant,
+}
+
+impl Triage {
+    pub(super) fn new(now: Instant) -> Self {
+        Triage { working: HashSet::new(), failed_keys: 0, round: 0, failed_at: now }
+    }
+
+    pub(super) fn delivered(&mut self, key: u64) {
+        self.failed_keys = 0;
+        if self.working.len() < WORKING_KEYS_MAX {
+            self.working.insert(key);
+        }
+    }
+
+    pub(super) fn key_failed(&mut self) {
+        self.failed_keys += 1;
+    }
+
+    pub(super) fn batch_failed(&mut self, now: Instant) {
+        self.round = (self.round + 1) % OLDEST_FIRST_PERIOD;
+        self.failed_at = now;
+    }
+
+    pub(super) fn suspects_outage(&self) -> bool {
+        self.failed_keys >= FAILED_KEYS_MAX
+    }
+
+    pub(super) fn is_quiet(&self, now: Instant) -> bool {
+        now - self.failed_at >= QUIET_TIME
+    }
+
+    /// Takes ascending sequence numbers with their keys. Returns those of working keys, and then those of the keys that
+    /// appeared last. Each key keeps its order.
+    pub(super) fn order(&self, records: impl Iterator<Item = (u64, u64)>) -> Vec<u64> {
+        let (mut ordered, mut untried) = (Vec::new(), Vec::new());
+        let mut keys: HashMap<u64, (u64, usize)> = HashMap::new();
+        for (sequence, key) in records {
+            if self.working.contains(&key) {
+                ordered.push(sequence);
+                continue;
+            }
+            let (first, count) = keys.entry(key).or_insert((sequence, 0));
+            let rank = if self.round == 0 { *first } else { u64::MAX - *first };
+            untried.push((*count / RECORDS_PER_TURN, rank, sequence));
+            *count += 1;
+        }
+        untried.sort_unstable();
+        ordered.extend(untried.into_iter().map(|(_, _, sequence)| sequence));
+        ordered
+    }
+}
