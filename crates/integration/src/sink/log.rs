@@ -2,15 +2,20 @@
 
 use crate::leader::GroupLeader;
 use async_trait::async_trait;
-use rollcall_inbox::{Advance, Health, Spool, SpoolChange, SpoolId};
+use rollcall_inbox::{Advance, Health, Spool, SpoolChange, SpoolId, Spools};
 use rollcall_raft::AppliedPosition;
-use rollcall_types::{EncodedRecord, InboxGroup};
+use rollcall_types::{EncodedRecord, InboxGroup, PartitionId};
 use std::{io, time::Duration};
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout},
+};
 
 /// After this time without a commit, the leadership is confirmed before a send. A node that was paused or cut off thus
 /// does not send old records after its successor's newer ones.
 const CONFIRMATION_VALIDITY: Duration = Duration::from_secs(1);
+/// How long the last delivered records stay pending while a resync prepares its next page.
+const RESYNC_PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 const ADVANCE_EXPIRED_FORMAT: u8 = 8;
 
 /// One sink's spool in one inbox group, during one term of its leader. After the term, a call may never return.
@@ -52,6 +57,19 @@ impl ReplicatedLog {
     pub(crate) fn new(leader: GroupLeader, id: SpoolId) -> Self {
         ReplicatedLog { changes: leader.watch(), leader, id, confirmed_at: Instant::now() }
     }
+
+    /// Waits while the advance would empty the spool although a resync has more to add. Operators take a sink without
+    /// pending records to be current.
+    async fn wait_for_resync(&mut self, advance: &Advance) {
+        let SpoolId::Sink(name) = &advance.spool else { return };
+        let partitions = self.leader.node.replication.groups().topology().partitions;
+        let is_resyncing = |spools: &Spools| {
+            (0..partitions).any(|number| spools.resyncs().of(PartitionId(number)).any(|(sink, _)| sink == name))
+        };
+        while self.observe().tail == advance.to && self.leader.inspect(is_resyncing) {
+            self.changed().await;
+        }
+    }
 }
 
 #[async_trait]
@@ -85,6 +103,7 @@ impl SinkLog for ReplicatedLog {
     }
 
     async fn advance(&mut self, advance: Advance) {
+        let _ = timeout(RESYNC_PAGE_TIMEOUT, self.wait_for_resync(&advance)).await;
         let began = Instant::now();
         self.leader.change(SpoolChange::Advance(advance)).await;
         self.confirmed_at = began;
