@@ -15,7 +15,7 @@ use tokio::{
 /// does not send old records after its successor's newer ones.
 const CONFIRMATION_VALIDITY: Duration = Duration::from_secs(1);
 /// How long the last delivered records stay pending while a resync prepares its next page.
-const RESYNC_PAGE_TIMEOUT: Duration = Duration::from_secs(1);
+const RESYNC_PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 const ADVANCE_EXPIRED_FORMAT: u8 = 8;
 
 /// One sink's spool in one inbox group, during one term of its leader. After the term, a call may never return.

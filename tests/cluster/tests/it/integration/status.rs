@@ -58,15 +58,19 @@ impl Consumer {
         json!({"type": "http", "url": self.target.url(), "spool_bytes_max": 65_536, "enabled": enabled})
     }
 
+    fn compare(&mut self, cluster: &Cluster) -> Result<usize, String> {
+        for request in self.target.take_accepted() {
+            let record = serde_json::from_slice(&request.body).unwrap();
+            self.statuses.insert(request.headers["ce-partitionkey"].clone(), record);
+        }
+        compare(cluster, 0, &self.statuses)
+    }
+
     #[track_caller]
     fn await_equal(&mut self, cluster: &Cluster, online: usize) {
         await_sink(cluster, "status", WITHIN, |status| status["pending"] == 0);
         deadline::until("the exported statuses equal the query", WITHIN, || {
-            for request in self.target.take_accepted() {
-                let record = serde_json::from_slice(&request.body).unwrap();
-                self.statuses.insert(request.headers["ce-partitionkey"].clone(), record);
-            }
-            let found = compare(cluster, 0, &self.statuses)?;
+            let found = self.compare(cluster)?;
             if found == online { Ok(()) } else { Err(format!("{found} clients are online")) }
         });
     }
@@ -96,9 +100,13 @@ fn retried_and_dropped_events_are_followed_by_the_current_status() {
     consumer.target.respond_with(|_| Some(200));
     early.truncate(4);
     // Resyncs of the dead letters follow the six disconnects.
-    await_sink(&cluster, "status", WITHIN, |status| status["delivered"].as_u64() >= Some(6));
+    deadline::until("the disconnects have arrived", WITHIN, || {
+        let online = consumer.compare(&cluster)?;
+        if consumer.statuses.len() - online == 6 { Ok(()) } else { Err(format!("{:?}", consumer.statuses)) }
+    });
     run(&cluster, 0, &["sinks", "retry-dead-letters", "status"]);
-    consumer.await_equal(&cluster, 4);
+    await_sink(&cluster, "status", WITHIN, |status| status["pending"] == 0);
+    assert_eq!(consumer.compare(&cluster), Ok(4), "nothing is pending, so the target must be current");
 
     // One large record fills the spool beyond what events may exceed it by.
     put(&cluster, "sinks/status", &consumer.sink(false));
