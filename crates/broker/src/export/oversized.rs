@@ -34,10 +34,9 @@ pub(super) fn replace(exports: &mut Vec<Export>, original: &Record, bytes_max: u
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session_events::event_message;
     use rollcall_contracts::integration::{decode_deliverable, decode_record};
     use rollcall_inbox::SpoolId;
-    use rollcall_types::{ClientId, MessageId};
+    use rollcall_types::{ClientId, Message, MessageId, MessageProperties, QoS};
 
     #[test]
     fn only_the_sinks_of_the_largest_records_get_the_message_as_a_dead_letter() {
@@ -46,7 +45,13 @@ mod tests {
             client_id: ClientId::new("car").unwrap(),
             username: "".into(),
             address: "".into(),
-            message: Arc::new(event_message("t", "{}".to_owned())),
+            message: Arc::new(Message {
+                topic: "t".to_owned(),
+                payload: b"{}".to_vec(),
+                qos: QoS::AtLeastOnce,
+                retain: false,
+                properties: MessageProperties::default(),
+            }),
         };
         let sink = |name: &str| SpoolId::Sink(name.into());
         let mut exports = Vec::from([("a", 700), ("b", 300), ("c", 2_000)].map(|(name, bytes)| Export {
