@@ -86,3 +86,13 @@ fn before_format_8_a_bridge_has_only_the_names_and_fields_of_format_7() {
     assert_eq!(fallback.resources[2].body, source);
     assert_eq!(fallback.report.findings()[1].reason, "bridging b/# needs stored format 8");
 }
+
+#[test]
+fn an_out_line_cancels_an_earlier_subscription_to_its_remote_filter() {
+    let config = "connection hq\naddress hq\ntopic b out\ntopic a in\ntopic b in\ntopic a out 1 site/\n";
+    let plan = import(config);
+    assert_eq!(plan.resources[0].body["filters"], json!(["b"]));
+    assert!(findings(&plan).contains("m.conf:6: differs: Mosquitto unsubscribes"));
+    let kept = import(&format!("{config}bridge_attempt_unsubscribe false\n"));
+    assert_eq!(kept.resources[0].body["filters"], json!(["a", "b"]));
+}

@@ -49,6 +49,15 @@ pub(super) fn routes(settings: &Section, report: &mut Report) -> (Routes, Routes
         if direction != "in" {
             outgoing.add_line(&local, local_prefix, remote_prefix);
         }
+        let unsubscribes = direction == "out" && settings.value("bridge_attempt_unsubscribe") != Some("false");
+        if unsubscribes && incoming.filters.contains(&remote) {
+            incoming.filters.retain(|filter| *filter != remote);
+            report.differs(
+                &setting.at,
+                "Mosquitto unsubscribes from the remote filter of an out line, so the earlier incoming line with that \
+                 filter is not imported; to receive it, set bridge_attempt_unsubscribe false and import again",
+            );
+        }
         if direction != "out" {
             // A source publishes under a root such as `$aws` only if a mapping adds that root.
             let rest_of_root = root(&local).strip_prefix(local_prefix).filter(|_| local.starts_with('$')).unwrap_or("");
