@@ -25,13 +25,14 @@ const BRIDGE_KEYS: &[&str] = &[
     "bridge_protocol_version", "bridge_cafile", "bridge_capath", "bridge_certfile", "bridge_keyfile", "bridge_psk",
     "bridge_tls_use_os_certs", "try_private", "clientid", "remote_clientid", "cleansession", "keepalive_interval",
     "notifications", "notifications_local_only", "notification_topic", "bridge_outgoing_retain",
-    "bridge_max_packet_size", "bridge_alpn", "bridge_insecure", "start_type",
+    "bridge_max_packet_size", "bridge_alpn", "bridge_insecure", "start_type", "bridge_attempt_unsubscribe",
 ];
 #[rustfmt::skip]
 const BOOLEAN_KEYS: &[&str] = &[
     "per_listener_settings", "allow_anonymous", "require_certificate", "use_identity_as_username",
     "use_subject_as_username", "use_username_as_clientid", "queue_qos0_messages", "bridge_tls_use_os_certs",
     "cleansession", "notifications", "notifications_local_only", "bridge_outgoing_retain", "bridge_insecure",
+    "bridge_attempt_unsubscribe",
     "try_private",
 ];
 
