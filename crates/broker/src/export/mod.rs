@@ -321,7 +321,10 @@ impl Exporter {
                 None => log.query(group, Query::Spools).await.ok().map(|(_, response)| response),
             };
             if let Some(InboxQueryResponse::Spools(spools)) = response {
-                self.usage.lock().set(group, &spools);
+                // The group does not know the records that still wait on this node.
+                let (queued, mut usage) = (log.queued_spool_bytes(group), self.usage.lock());
+                usage.set(group, &spools);
+                queued.iter().for_each(|(id, bytes)| usage.add(group, id, *bytes));
             }
         };
         join_all(log.groups().into_iter().map(refresh)).await;

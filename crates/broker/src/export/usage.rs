@@ -19,7 +19,7 @@ impl Bytes {
     }
 }
 
-/// The sizes that the groups last reported, plus what this node has exported since.
+/// The sizes that the groups last reported, plus what this node had queued then or has exported since.
 #[derive(Default)]
 pub(super) struct SpoolUsage {
     by_group: BTreeMap<InboxGroup, Bytes>,

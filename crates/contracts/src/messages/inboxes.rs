@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_inbox::{
     ChangedAttachments, InboxMaintenance, InboxQueryResponse, InboxReadRequest, InboxState, Operation, Outcome, Page,
-    Query,
+    Query, SpoolId,
 };
 use rollcall_types::{ClientId, ClusterTime, InboxGroup, Incarnation, LogIndex, Message};
 
@@ -36,6 +36,11 @@ pub trait InboxLog: Send + Sync + 'static {
     /// Returns a future to await if the group's proposal queue is full, or `None` if it has capacity. Call this before
     /// proposing a message or a new connection.
     fn wait_for_capacity(&self, group: InboxGroup) -> Option<CapacityWait>;
+
+    /// Returns the bytes that the operations in the group's proposal queue will add to each spool.
+    fn queued_spool_bytes(&self, _group: InboxGroup) -> Vec<(SpoolId, u64)> {
+        Vec::new()
+    }
 
     /// Proposes a maintenance command to an inbox group, with a deadline and without retries. Needs no lease. A command
     /// that copies messages from a feed into the inboxes is applied only while this node leads the group.

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use rollcall_contracts::{CapacityWait, FetchedPage, InboxError, InboxLog, PeerCall, PendingOutcome, mutants::Mutant};
 use rollcall_inbox::{
     ChangedAttachments, EnqueueResult, InboxMaintenance, InboxQueryResponse, InboxReadRequest, InboxState, Operation,
-    Outcome, Query,
+    Outcome, Query, SpoolId,
 };
 use rollcall_proto::Kind;
 use rollcall_types::{ClientId, ClusterTime, GroupId, InboxGroup, Incarnation, LogIndex, Owner};
@@ -129,6 +129,12 @@ impl InboxLog for InboxClient {
         let serving = self.serving.load();
         let lane = serving.as_ref()?.send_queues.get(usize::from(group.0)).filter(|lane| !lane.has_capacity())?;
         Some(Box::pin(Arc::clone(lane).wait_until(SendQueue::has_capacity)))
+    }
+
+    fn queued_spool_bytes(&self, group: InboxGroup) -> Vec<(SpoolId, u64)> {
+        let serving = self.serving.load();
+        let queue = Option::as_ref(&serving).and_then(|serving| serving.send_queues.get(usize::from(group.0)));
+        queue.map_or_else(Vec::new, |queue| queue.spool_bytes())
     }
 
     async fn propose_maintenance(&self, group: InboxGroup, step: InboxMaintenance) -> Result<Outcome, InboxError> {

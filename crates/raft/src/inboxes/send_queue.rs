@@ -13,9 +13,12 @@ use crate::{
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use rollcall_contracts::InboxError;
-use rollcall_inbox::{Batch, Operation, Outcome, Step, StepOutcome};
+use rollcall_inbox::{Batch, Operation, Outcome, SpoolId, Step, StepOutcome};
 use rollcall_types::{InboxGroup, OperationNumber, Owner};
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -38,6 +41,8 @@ struct QueueState {
     waiting: VecDeque<PendingOperation>,
     /// The total size of the queued operations and of the batch in flight.
     bytes: usize,
+    /// What the waiting operations will add to each spool.
+    spool_bytes: BTreeMap<SpoolId, u64>,
     is_closed: bool,
 }
 
@@ -60,6 +65,9 @@ impl SendQueue {
             return;
         }
         queue.bytes += bytes + QUEUED_OVERHEAD_BYTES;
+        for (spool, added) in spool_records(&operation) {
+            *queue.spool_bytes.entry(spool.clone()).or_default() += added;
+        }
         queue.waiting.push_back(PendingOperation { operation, bytes, reply });
         self.rounds.record_queued();
         let is_first = queue.waiting.len() == 1;
@@ -71,6 +79,10 @@ impl SendQueue {
 
     pub(crate) fn has_capacity(&self) -> bool {
         self.state.lock().bytes < PENDING_BYTES_MAX
+    }
+
+    pub(crate) fn spool_bytes(&self) -> Vec<(SpoolId, u64)> {
+        self.state.lock().spool_bytes.clone().into_iter().collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -142,7 +154,8 @@ impl SendQueue {
     /// Dequeues a batch. Returns its operations, their reply channels, and the bytes that they count towards the queue
     /// limit.
     fn next_batch(&self, max: usize) -> (Vec<Operation>, Vec<ReplySender>, usize) {
-        let waiting = &mut self.state.lock().waiting;
+        let mut queue = self.state.lock();
+        let QueueState { waiting, spool_bytes, .. } = &mut *queue;
         let (mut count, mut bytes) = (0, 0);
         for queued in waiting.iter().take(max) {
             if count > 0 && bytes + queued.bytes > BATCH_BYTES_MAX {
@@ -151,12 +164,24 @@ impl SendQueue {
             count += 1;
             bytes += queued.bytes;
         }
+        for (spool, sent) in waiting.iter().take(count).flat_map(|queued| spool_records(&queued.operation)) {
+            if let Some(left) = spool_bytes.get_mut(spool) {
+                *left -= sent;
+            }
+        }
+        spool_bytes.retain(|_, left| *left > 0);
         let (operations, replies) = waiting.drain(..count).map(|queued| (queued.operation, queued.reply)).unzip();
         if waiting.is_empty() {
             waiting.shrink_to(BATCH_OPERATIONS_MAX);
         }
         (operations, replies, bytes + count * QUEUED_OVERHEAD_BYTES)
     }
+}
+
+/// Returns the spool and the size of each record that the operation stores.
+fn spool_records(operation: &Operation) -> impl Iterator<Item = (&SpoolId, u64)> {
+    let exports = if let Operation::Export(all) = operation { all.exports.as_slice() } else { &[] };
+    exports.iter().flat_map(|export| export.spools.iter().map(move |spool| (spool, export.record.spool_bytes())))
 }
 
 /// Returns the maximum number of operations for the next batch. It assumes that each message goes to as many inboxes as
@@ -170,7 +195,23 @@ fn next_batch_limit(outcomes: &[Outcome]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rollcall_inbox::Attachment;
+    use rollcall_inbox::{Attachment, Export, Exports};
+    use rollcall_types::EncodedRecord;
+
+    #[test]
+    fn records_count_for_their_spool_until_they_are_sent() {
+        let queue = SendQueue::new(Arc::new(SendRounds::new()));
+        let sink = |name: &str| SpoolId::Sink(name.into());
+        for name in ["a", "b", "b"] {
+            let record = Arc::new(EncodedRecord(vec![0; 2]));
+            let exports = vec![Export { record, unix_ms: 0, spools: vec![sink(name)], dropped: vec![sink("full")] }];
+            let exports = Exports { exports, publisher: None, accept: None };
+            queue.push(Operation::Export(Box::new(exports)), oneshot::channel().0);
+        }
+        assert_eq!(queue.spool_bytes(), [(sink("a"), 10), (sink("b"), 20)]);
+        queue.next_batch(2);
+        assert_eq!(queue.spool_bytes(), [(sink("b"), 10)]);
+    }
 
     #[test]
     fn a_batch_is_bounded_by_count_and_by_bytes_and_a_large_operation_goes_alone() {
