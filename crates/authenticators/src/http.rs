@@ -228,7 +228,12 @@ impl HttpAuthenticator {
     }
 
     fn build_request(&self, presented: &PresentedCredentials<'_>) -> Option<reqwest::Request> {
-        let mut url = Url::parse(&self.url.render_with(presented, percent_encoded)?).ok()?;
+        let rendered = self.url.render_with(presented, percent_encoded)?;
+        // The parser resolves `.` and `..`, so a client could select another path, whose 2xx response would accept it.
+        if dot_segments(&rendered) > dot_segments(&self.url.render_with(presented, |_| "x".to_owned())?) {
+            return None;
+        }
+        let mut url = Url::parse(&rendered).ok()?;
         if url.origin().ascii_serialization() != self.origin {
             return None;
         }
@@ -365,6 +370,12 @@ fn origin(url: &Template) -> Result<String, SetupError> {
     Ok(parsed.origin().ascii_serialization())
 }
 
+/// Counts the segments `.` and `..` in the path of a URL.
+fn dot_segments(url: &str) -> usize {
+    let path = url.split(['?', '#']).next().unwrap_or_default();
+    path.split(['/', '\\']).filter(|segment| matches!(*segment, "." | "..")).count()
+}
+
 /// Percent-encodes everything except unreserved characters (RFC 3986, 2.3).
 fn percent_encoded(value: &str) -> String {
     let mut text = String::with_capacity(value.len());
@@ -376,4 +387,17 @@ fn percent_encoded(value: &str) -> String {
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exactly_the_values_that_change_the_path_count_as_dot_segments() {
+        for value in [".", "..", "...", "a.b", "%2e%2e", "../a", ".\t.", "..\\"] {
+            let url = format!("http://127.0.0.1/users/{}/login?next=/../", percent_encoded(value));
+            assert_eq!(dot_segments(&url) > 0, Url::parse(&url).unwrap().as_str() != url, "{value}");
+        }
+    }
 }
