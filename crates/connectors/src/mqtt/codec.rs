@@ -79,10 +79,12 @@ pub(super) struct Connect {
     /// Only for MQTT 3.1.1.
     pub(super) is_bridge: bool,
     pub(super) will: Option<MqttNotification>,
+    /// What an MQTT 5 broker is assumed to support. It applies to the will.
+    pub(super) limits: Limits,
 }
 
 pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut) -> Result<(), String> {
-    let Connect { client_id, username, password, keep_alive_s: keep_alive, session_expiry_s, is_bridge, will } =
+    let Connect { client_id, username, password, keep_alive_s: keep_alive, session_expiry_s, is_bridge, will, limits } =
         connect;
     if password.len() > STRING_BYTES_MAX {
         return Err(format!("the password is longer than {STRING_BYTES_MAX} bytes"));
@@ -115,8 +117,8 @@ pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut
     let will = will.map(|MqttNotification { topic, retain }| v5::LastWill {
         topic: topic.into(),
         message: STATE_DISCONNECTED.into(),
-        qos: QoS5::AtLeastOnce,
-        retain,
+        qos: if limits.supports_qos_1 { QoS5::AtLeastOnce } else { QoS5::AtMostOnce },
+        retain: retain && limits.supports_retain,
         properties: None,
     });
     write_5(&v5::Packet::Connect(packet, will, Some(v5::Login { username, password })), PACKET_BYTES_MAX, out)

@@ -90,13 +90,16 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// A bridge connects again as a normal client if the broker does not know bridges.
+    /// Connects again without the bridge bit, or without the will's retain flag or QoS, if the broker rejects them.
     pub(super) async fn open(options: &ConnectOptions, context: &Context) -> Result<Self, ConnectorError> {
         let mut is_bridge = options.is_bridge && options.settings.version == MqttVersion::V311;
+        let mut limits = Limits::new(None);
         loop {
-            match Self::connect(options, context, is_bridge).await? {
+            match Self::connect(options, context, is_bridge, limits).await? {
                 (connection, 0) => return Ok(connection),
                 (_, UNACCEPTABLE_PROTOCOL_VERSION) if is_bridge => is_bridge = false,
+                (_, reason::RETAIN_NOT_SUPPORTED) if limits.supports_retain => limits.supports_retain = false,
+                (_, reason::QOS_NOT_SUPPORTED) if limits.supports_qos_1 => limits.supports_qos_1 = false,
                 (connection, code) => {
                     let (reason, client_id) = (reason::describe(code), &options.client_id);
                     return Err(connection
@@ -112,6 +115,7 @@ impl Connection {
         options: &ConnectOptions,
         context: &Context,
         is_bridge: bool,
+        limits: Limits,
     ) -> Result<(Self, u8), ConnectorError> {
         let settings = &options.settings;
         let url = settings.target().map_err(|error| ConnectorError::new(error.to_string()))?;
@@ -125,6 +129,7 @@ impl Connection {
             session_expiry_s: options.session_expiry_s,
             is_bridge,
             will: settings.notification.clone(),
+            limits,
         };
         let mut output = BytesMut::new();
         codec::connect(settings.version, connect, &mut output).map_err(ConnectorError::new)?;

@@ -4,6 +4,8 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc};
 
 const FILTERS_MAX: usize = 400;
+/// The filters are stored in one proposal.
+const BYTES_MAX: usize = 1 << 20;
 /// A broker may close the connection instead of refusing an UNSUBSCRIBE.
 const ATTEMPTS_MAX: u8 = 3;
 
@@ -12,10 +14,17 @@ const ATTEMPTS_MAX: u8 = 3;
 pub struct FilterHistory(Arc<Mutex<BTreeMap<String, u8>>>);
 
 impl FilterHistory {
-    pub(super) fn remember(&self, filters: &[String]) {
+    /// Returns the filters that the session may have.
+    #[must_use]
+    pub fn filters(&self) -> Vec<String> {
+        self.0.lock().keys().cloned().collect()
+    }
+
+    pub fn remember(&self, filters: &[String]) {
         let mut known = self.0.lock();
         for filter in filters {
-            if known.len() < FILTERS_MAX {
+            let bytes = filter.len() + known.keys().map(String::len).sum::<usize>();
+            if known.len() < FILTERS_MAX && bytes <= BYTES_MAX {
                 known.insert(filter.clone(), 0);
             }
         }

@@ -3,6 +3,8 @@
 /// Codes from this one on report a failure (MQTT 5.0, 2.4).
 pub(super) const FAILURE_MIN: u8 = 0x80;
 pub(super) const NOT_AUTHORIZED: u8 = 0x87;
+pub(super) const RETAIN_NOT_SUPPORTED: u8 = 0x9A;
+pub(super) const QOS_NOT_SUPPORTED: u8 = 0x9B;
 
 /// Returns true if the code blames the message itself, so that sending it again cannot succeed.
 pub(super) fn blames_message(code: u8) -> bool {
@@ -11,7 +13,7 @@ pub(super) fn blames_message(code: u8) -> bool {
 
 /// Returns true if a message may have caused a DISCONNECT with this code.
 pub(super) fn may_blame_message(code: u8) -> bool {
-    blames_message(code) || matches!(code, 0x80 | 0x82 | 0x83 | NOT_AUTHORIZED | 0x9A)
+    blames_message(code) || matches!(code, 0x80 | 0x82 | 0x83 | NOT_AUTHORIZED | RETAIN_NOT_SUPPORTED)
 }
 
 pub(super) fn describe(code: u8) -> String {
@@ -38,6 +40,7 @@ pub(super) fn describe(code: u8) -> String {
         0x98 => "administrative action",
         0x99 => "payload format invalid",
         0x9A => "retain not supported; set clear_retain",
+        0x9B => "QoS not supported",
         0x9C | 0x9D => "use another server; check url",
         0x9E => "shared subscriptions not supported",
         0x9F => "connection rate exceeded",

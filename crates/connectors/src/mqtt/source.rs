@@ -30,6 +30,8 @@ const BATCH_RECORDS_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A broker has no more packet ids than this.
 const UNACKNOWLEDGED_MAX: usize = u16::MAX as usize;
+/// The roots with `$` that are known to be part of the topic.
+const LITERAL_ROOTS: [&str; 3] = ["$SYS/", "$aws/", "$iothub/"];
 
 #[must_use]
 pub fn source(settings: &MqttSourceSettings, context: Context) -> Box<dyn Source> {
@@ -255,7 +257,7 @@ fn unshared(filter: &str) -> &str {
 /// Returns false only if the filter cannot match. Brokers give their own meaning to prefixes such as `$queue/`.
 fn may_match(filter: &str, topic: &str) -> bool {
     let filter = unshared(filter);
-    if filter.starts_with('$') {
+    if filter.starts_with('$') && !LITERAL_ROOTS.iter().any(|root| filter.starts_with(root)) {
         return true;
     }
     let mut levels = topic.split('/');
@@ -268,4 +270,16 @@ fn may_match(filter: &str, topic: &str) -> bool {
         }
     }
     levels.next().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::may_match;
+
+    #[test]
+    fn a_filter_for_system_topics_does_not_match_the_messages_of_a_removed_filter() {
+        assert!(!may_match("$SYS/#", "old/a"));
+        assert!(may_match("$SYS/#", "$SYS/uptime"));
+        assert!(may_match("$queue/t/#", "t/a"));
+    }
 }

@@ -189,6 +189,16 @@ async fn a_removed_filter_is_unsubscribed_and_causes_no_second_copy() {
 }
 
 #[tokio::test]
+async fn a_will_adapts_to_a_broker_without_retained_messages_or_qos_1() {
+    let config = "allow_anonymous true\nretain_available false\nmax_qos 0";
+    let Some(broker) = Mosquitto::start(config, &[]) else { return };
+    let base = json!({"url": format!("mqtt://127.0.0.1:{}", broker.port), "client_id": "site"});
+    let bridge: MqttSinkSettings = settings(base, json!({"exact_client_id": true, "notification": {"topic": "state"}}));
+    let client = mqtt::Client::for_sink(&bridge, context("here"));
+    mqtt::sink_with_client(&bridge, client).check().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_takeover_without_a_reason_code_names_the_client_id() {
     let Some(broker) = Mosquitto::open() else { return };
     let same = json!({"client_id": "site", "version": "3.1.1", "clean_session": true});
