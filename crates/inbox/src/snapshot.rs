@@ -16,7 +16,7 @@ use crate::parts::drops::Drops;
 use crate::parts::inbox::{Slot, Slots};
 use crate::parts::recent::RecentMap;
 use crate::recipients::Recipients;
-use crate::spool::{Spools, coverage::Coverage, resync::Resyncs};
+use crate::spool::{SpoolId, Spools, coverage::Coverage, resync::Resyncs};
 use crate::user_limits::UserLimits;
 
 /// A group's state at one log entry, without its in-memory indexes. It serializes to the same bytes as the full state.
@@ -99,11 +99,12 @@ impl Sections {
     /// Returns true if releases older than storage format 8 cannot decode the sections.
     #[must_use]
     pub fn needs_format_8(&self) -> bool {
-        self.0.iter().any(|section| {
-            matches!(
+        self.0.iter().any(|section| match section {
+            Section::Spools(spools) => spools.all().keys().any(SpoolId::needs_format_8),
+            _ => matches!(
                 section,
                 Section::Suspended(_) | Section::UserLimits(_) | Section::Resyncs(_) | Section::Coverage(_)
-            )
+            ),
         })
     }
 }

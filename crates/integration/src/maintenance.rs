@@ -35,7 +35,7 @@ fn orphans(leader: &GroupLeader) -> Vec<SpoolChange> {
         SpoolId::Source(name) => resources.get(&ResourceKey::new(SourceKind::PATH, name)).is_none(),
         SpoolId::MessageHistory | SpoolId::ConnectionHistory => !has_history,
         // They are removed with their sink.
-        SpoolId::DeadLetters(_) => false,
+        SpoolId::DeadLetters(_) | SpoolId::Retries(_) => false,
     };
     let needs_feeds = leader.node.exports_feeds();
     leader.inspect(|spools| {

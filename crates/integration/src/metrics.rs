@@ -3,7 +3,7 @@
 use crate::{leader::GroupLeader, unix_ms};
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use rollcall_contracts::integration::decode_record;
-use rollcall_inbox::{Health, Spool, SpoolId};
+use rollcall_inbox::{Health, SinkSpools, Spool, SpoolId};
 use rollcall_types::PartitionId;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -99,21 +99,21 @@ pub(crate) async fn report(leader: &GroupLeader) {
             let mut set = |name, label, of: &str, value| values.insert((name, (label, Arc::from(of))), value);
             match id {
                 SpoolId::Sink(name) => {
-                    let dead = spools.get(&SpoolId::DeadLetters(name.clone())).cloned().unwrap_or_default();
+                    let own = SinkSpools::of(&spools, name);
                     let limit = leader
                         .node
                         .sinks
                         .load()
                         .get(name)
                         .map_or(0, |sink| leader.node.broker.exporter.spool_limit(name, sink));
-                    set(SINK_PENDING, "sink", name, spool.pending_records());
-                    set(SINK_DEAD_LETTERS, "sink", name, dead.pending_records());
-                    set(SINK_SPOOL_BYTES, "sink", name, spool.pending_bytes() + dead.pending_bytes());
+                    set(SINK_PENDING, "sink", name, own.pending());
+                    set(SINK_DEAD_LETTERS, "sink", name, own.dead.pending_records());
+                    set(SINK_SPOOL_BYTES, "sink", name, own.bytes());
                     set(SINK_SPOOL_LIMIT, "sink", name, limit);
                     set(SINK_FAILING, "sink", name, is_failing);
                     // While the oldest record cannot be read, the lag grows from its last known value.
                     let oldest = oldest_ms.entry(id.clone()).or_insert_with(unix_ms);
-                    *oldest = oldest_pending_ms(leader, spool).await.unwrap_or(*oldest);
+                    *oldest = oldest_pending_ms(leader, own.oldest(name)).await.unwrap_or(*oldest);
                     set(SINK_LAG, "sink", name, unix_ms().saturating_sub(*oldest) / 1_000);
                     let dropped = spool.dropped.saturating_sub(before.get(id).map_or(0, |before| before.dropped));
                     counter!(SINK_RECORDS, "sink" => name.clone(), "result" => "dropped").increment(dropped);
@@ -122,7 +122,7 @@ pub(crate) async fn report(leader: &GroupLeader) {
                 SpoolId::Source(name) => _ = set(SOURCE_FAILING, "source", name, is_failing),
                 SpoolId::MessageHistory => _ = set(HISTORY_BYTES, "history", "messages", spool.pending_bytes()),
                 SpoolId::ConnectionHistory => _ = set(HISTORY_BYTES, "history", "connections", spool.pending_bytes()),
-                SpoolId::DeadLetters(_) => {}
+                SpoolId::DeadLetters(_) | SpoolId::Retries(_) => {}
             }
         }
         gauges.replace(values);
@@ -132,10 +132,10 @@ pub(crate) async fn report(leader: &GroupLeader) {
 }
 
 /// Returns the Unix time of the oldest pending record, or the current time if there is none.
-async fn oldest_pending_ms(leader: &GroupLeader, spool: &Spool) -> Option<u64> {
+async fn oldest_pending_ms(leader: &GroupLeader, (id, spool): (SpoolId, &Spool)) -> Option<u64> {
     if spool.head == spool.tail {
         return Some(unix_ms());
     }
     let records = timeout(REPORT_INTERVAL, leader.read(spool, spool.head.offset, 0)).await.ok()?.ok()?;
-    Some(decode_record(records.first()?)?.id.unix_ms())
+    Some(decode_record(&id.original_record(records.into_iter().next()?))?.id.unix_ms())
 }

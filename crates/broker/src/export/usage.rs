@@ -7,13 +7,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Default)]
 struct Bytes {
-    /// Includes a sink's dead letters.
+    /// Includes a sink's retry spool and dead letters.
     by_sink: BTreeMap<Arc<str>, u64>,
 }
 
 impl Bytes {
     fn add(&mut self, id: &SpoolId, bytes: u64) {
-        if let SpoolId::Sink(name) | SpoolId::DeadLetters(name) = id {
+        if let SpoolId::Sink(name) | SpoolId::Retries(name) | SpoolId::DeadLetters(name) = id {
             *self.by_sink.entry(name.clone()).or_default() += bytes;
         }
     }

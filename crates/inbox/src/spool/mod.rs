@@ -5,6 +5,7 @@
 
 pub(crate) mod coverage;
 pub(crate) mod resync;
+pub(crate) mod retries;
 mod transitions;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -30,6 +31,8 @@ pub enum SpoolId {
     Source(Arc<str>),
     MessageHistory,
     ConnectionHistory,
+    /// The [`crate::Deferred`] records of a sink's failing keys. Added in storage format 8.
+    Retries(Arc<str>),
 }
 
 impl SpoolId {
@@ -38,10 +41,14 @@ impl SpoolId {
         matches!(self, SpoolId::MessageHistory | SpoolId::ConnectionHistory)
     }
 
+    pub(crate) fn needs_format_8(&self) -> bool {
+        matches!(self, SpoolId::Retries(_))
+    }
+
     /// Returns the spool into which [`Advance::moved`] records go.
     fn counterpart(&self) -> Option<SpoolId> {
         match self {
-            SpoolId::Sink(name) => Some(SpoolId::DeadLetters(name.clone())),
+            SpoolId::Sink(name) | SpoolId::Retries(name) => Some(SpoolId::DeadLetters(name.clone())),
             SpoolId::DeadLetters(name) => Some(SpoolId::Sink(name.clone())),
             _ => None,
         }
@@ -146,7 +153,7 @@ pub struct Advance {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SpoolChange {
     Advance(Advance),
-    /// Removes a spool, and a sink's dead letters, unless a record has arrived since the proposer saw `tail`.
+    /// Removes a spool, and a sink's other spools, unless a record has arrived since the proposer saw `tail`.
     Remove {
         spool: SpoolId,
         tail: SpoolPosition,
@@ -174,6 +181,14 @@ pub enum SpoolChange {
     Coverage(CoverageChange),
     /// Advances a sink's spool, and counts this many of the removed records as expired. Added in storage format 8.
     AdvanceExpired(Advance, u64),
+    /// Advances a sink's main spool or its retry spool, and appends some of the removed records to the retry spool.
+    /// Added in storage format 8.
+    Defer {
+        advance: Advance,
+        expired: u64,
+        /// Each is an encoded [`crate::Deferred`].
+        deferred: Vec<Arc<EncodedRecord>>,
+    },
 }
 
 impl SpoolChange {
@@ -184,7 +199,13 @@ impl SpoolChange {
     }
 
     pub(crate) fn needs_format_8(&self) -> bool {
-        matches!(self, SpoolChange::Resync { .. } | SpoolChange::Coverage(_) | SpoolChange::AdvanceExpired(..))
+        match self {
+            SpoolChange::Advance(Advance { spool, .. })
+            | SpoolChange::Remove { spool, .. }
+            | SpoolChange::Report { spool, .. } => spool.needs_format_8(),
+            SpoolChange::Feed { .. } => false,
+            _ => true,
+        }
     }
 }
 

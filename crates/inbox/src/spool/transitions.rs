@@ -60,6 +60,7 @@ impl InboxState {
                     spools.blocks.remove(id);
                 }
                 if let SpoolId::Sink(name) = id {
+                    spools.by_id.remove(&SpoolId::Retries(name.clone()));
                     spools.resyncs.remove_sink(name);
                 }
             }
@@ -91,6 +92,7 @@ impl InboxState {
                 spools.advance(advance, appends)?;
                 spools.get_or_create(&dead_letters).dropped += expired;
             }
+            SpoolChange::Defer { advance, expired, deferred } => spools.defer(advance, *expired, deferred, appends)?,
         }
         Some(Outcome::Done)
     }
@@ -131,6 +133,25 @@ impl Spools {
             }
             None => blocks.push_back(Block { start, earliest_ms: unix_ms, latest_ms: unix_ms }),
         }
+    }
+
+    fn defer(
+        &mut self,
+        advance: &Advance,
+        expired: u64,
+        deferred: &[Arc<EncodedRecord>],
+        appends: &mut Vec<SpoolAppend>,
+    ) -> Option<()> {
+        let (SpoolId::Sink(name) | SpoolId::Retries(name)) = &advance.spool else { return None };
+        let removed = advance.to.sequence.checked_sub(advance.from.sequence)?;
+        (expired.saturating_add((advance.moved.len() + deferred.len()) as u64) <= removed).then_some(())?;
+        self.advance(advance, appends)?;
+        if expired > 0 {
+            self.get_or_create(&SpoolId::DeadLetters(name.clone())).dropped += expired;
+        }
+        let retries = SpoolId::Retries(name.clone());
+        deferred.iter().for_each(|record| self.append(&retries, record, 0, appends));
+        Some(())
     }
 
     fn advance(

@@ -181,3 +181,71 @@ fn spool_commands_and_state_keep_their_bytes() {
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(7, "spools-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
 }
+
+fn retries() -> SpoolId {
+    SpoolId::Retries("out".into())
+}
+
+fn deferring(change: SpoolChange, expired: u64, texts: &[&str]) -> SpoolChange {
+    let SpoolChange::Advance(advance) = change else { panic!("not an advance") };
+    SpoolChange::Defer { advance, expired, deferred: texts.iter().map(|text| record(text)).collect() }
+}
+
+/// Applies the change twice. Returns the delivered, dead, expired and pending records.
+fn counts_after(step: SpoolChange, world: &mut World) -> [u64; 4] {
+    assert!(change(world, step.clone()));
+    assert!(!change(world, step));
+    let spools = SinkSpools::of(world.state.spools().all(), "out");
+    let counts = [spools.delivered(), spools.dead.pending_records(), spools.dead.dropped, spools.pending()];
+    assert_eq!(counts.iter().sum::<u64>(), spools.accepted());
+    counts
+}
+
+#[test]
+fn a_deferred_record_counts_once_however_often_it_moves() {
+    let texts = ["a", "b", "c", "d", "e", "f"];
+    let (mut world, failing) = (with_records(&texts), &texts[..4]);
+    let defer = deferring(advance(&world, sink(), &texts[..5], &[]), 0, failing);
+    assert_eq!(counts_after(defer, &mut world), [1, 0, 0, 5]);
+    assert_eq!(SinkSpools::of(world.state.spools().all(), "out").oldest("out").0, retries());
+    let compact = deferring(advance(&world, retries(), failing, &["b"]), 1, &["a"]);
+    assert_eq!(counts_after(compact, &mut world), [2, 1, 1, 2]);
+    assert_eq!(counts_after(advance(&world, retries(), &["a"], &["a"]), &mut world), [2, 2, 1, 1]);
+    assert_eq!(counts_after(advance(&world, dead_letters(), &["b"], &["b"]), &mut world), [2, 1, 1, 2]);
+    assert_eq!(SinkSpools::of(world.state.spools().all(), "out").oldest("out").0, sink());
+}
+
+#[test]
+fn only_removed_records_can_be_deferred() {
+    let mut world = with_records(&["a", "b"]);
+    let too_many = deferring(advance(&world, sink(), &["a"], &[]), 0, &["a", "b"]);
+    assert!(!change(&mut world, too_many));
+    assert_eq!(spool(&world, &sink()).pending_records(), 2);
+}
+
+#[test]
+fn a_retry_spool_is_removed_with_its_sink() {
+    let mut world = with_records(&["a"]);
+    counts_after(deferring(advance(&world, sink(), &["a"], &[]), 0, &["a"]), &mut world);
+    let tail = spool(&world, &sink()).tail;
+    assert!(change(&mut world, SpoolChange::Remove { spool: sink(), tail }));
+    assert!(world.state.spools().all().is_empty());
+}
+
+#[test]
+fn retry_spools_need_format_8_and_keep_their_bytes() {
+    let deferred = Deferred { sequence: 258, record: EncodedRecord(vec![7]) };
+    assert_eq!(deferred.encode().0, [2, 1, 0, 0, 0, 0, 0, 0, 7]);
+    assert_eq!(retries().original_record(deferred.encode()), deferred.record);
+    assert_eq!(Deferred::decode(&deferred.encode()), Some(deferred));
+
+    let mut world = with_records(&["a", "b", "c"]);
+    assert!(!world.state.snapshot().sections().unwrap().needs_format_8());
+    counts_after(deferring(advance(&world, sink(), &["a", "b", "c"], &[]), 1, &["a", "b"]), &mut world);
+    counts_after(advance(&world, retries(), &["a"], &["dead a"]), &mut world);
+    assert!(world.log.iter().rev().take(4).all(|entry| entry.steps[0].needs_format_8()));
+    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
+    hold_in(8, "retries-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
+    let snapshot = stored_bytes(&world.state);
+    assert_eq!(stored_in(8, "retries-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
+}

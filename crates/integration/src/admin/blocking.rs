@@ -6,22 +6,28 @@ use rollcall_contracts::{
     InboxLog as _,
     integration::{BlockingRecord, DeadLetter, IntegrationError, decode_record},
 };
-use rollcall_inbox::{Advance, Health, InboxMaintenance, Outcome, Spool, SpoolChange, SpoolId};
+use rollcall_inbox::{Advance, Deferred, Health, InboxMaintenance, Outcome, SinkSpools, Spool, SpoolChange, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
-use rollcall_types::{EncodedRecord, InboxGroup};
+use rollcall_types::EncodedRecord;
 use std::sync::Arc;
 
 /// A record without an error is listed once it has waited this long, as it does for a silent target.
 const WAIT_MS_MIN: u64 = 5_000;
 const SKIP_REASON: &str = "skipped by an operator";
 
-fn spool_of(node: &Integration, sink: &str) -> Result<SpoolId, IntegrationError> {
-    node.sinks.load().contains_key(sink).then(|| SpoolId::Sink(sink.into())).ok_or(IntegrationError::NotFound)
+/// The oldest pending record of a sink in one group.
+struct Oldest {
+    position: String,
+    record: EncodedRecord,
+    error: Option<String>,
+    pending: u64,
+    /// Removes the record. It applies only if the head is unchanged, so it cannot remove another one.
+    advance: Advance,
 }
 
-/// The number differs for a sink that was created again, and the time for a restored cluster.
-fn head_position(group: InboxGroup, spool: &Spool) -> String {
-    format!("{}-{}-{}-{}", group.0, spool.number, spool.created_ms, spool.head.sequence)
+async fn groups_of(node: &Integration, sink: &str) -> Result<Vec<GroupSpools>, IntegrationError> {
+    node.sinks.load().contains_key(sink).then_some(()).ok_or(IntegrationError::NotFound)?;
+    GroupSpools::of_all(node).await
 }
 
 fn error_of(spool: &Spool) -> Option<String> {
@@ -48,32 +54,43 @@ async fn read_head(
     }
 }
 
+async fn read_oldest(node: &Integration, group: &GroupSpools, sink: &str) -> Result<Option<Oldest>, IntegrationError> {
+    let spools = SinkSpools::of(&group.spools, sink);
+    let (id, &Spool { number, head: from, .. }) = spools.oldest(sink);
+    let Some(stored) = read_head(node, group, &id).await? else { return Ok(None) };
+    let to = from.after(&stored);
+    let deferred = if matches!(id, SpoolId::Retries(_)) { Deferred::decode(&stored) } else { None };
+    let (sequence, record) = deferred.map_or((from.sequence, stored), |one| (one.sequence, one.record));
+    // The number differs for a sink that was created again, and the time for a restored cluster. A record keeps its
+    // position in the retry spool.
+    let position = format!("{}-{}-{}-{sequence}", group.group.0, spools.main.number, spools.main.created_ms);
+    let advance = Advance { spool: id, number, from, to, moved: Vec::new() };
+    Ok(Some(Oldest { position, record, error: error_of(&spools.main), pending: spools.pending(), advance }))
+}
+
 pub(super) async fn list(node: &Integration, sink: &str) -> Result<Vec<BlockingRecord>, IntegrationError> {
-    let (id, mut blocking) = (spool_of(node, sink)?, Vec::new());
-    for group in GroupSpools::of_all(node).await? {
-        let Some(head) = read_head(node, &group, &id).await? else { continue };
-        let (spool, record) = (group.get(&id), decode_record(&head));
+    let mut blocking = Vec::new();
+    for group in groups_of(node, sink).await? {
+        let Some(Oldest { position, record, error, pending, .. }) = read_oldest(node, &group, sink).await? else {
+            continue;
+        };
+        let record = decode_record(&record);
         let has_waited = record.as_ref().is_none_or(|one| unix_ms().saturating_sub(one.id.unix_ms()) >= WAIT_MS_MIN);
-        let (position, error) = (head_position(group.group, &spool), error_of(&spool));
         if error.is_some() || has_waited {
-            blocking.push(BlockingRecord { position, error, pending: spool.pending_records(), record });
+            blocking.push(BlockingRecord { position, error, pending, record });
         }
     }
     Ok(blocking)
 }
 
 pub(super) async fn skip(node: &Integration, sink: &str, position: &str) -> Result<(), IntegrationError> {
-    let id = spool_of(node, sink)?;
-    let groups = GroupSpools::of_all(node).await?;
-    let group = groups.iter().find(|group| head_position(group.group, &group.get(&id)) == position);
+    let groups = groups_of(node, sink).await?;
+    let group = groups.iter().find(|group| position.starts_with(&format!("{}-", group.group.0)));
     let group = group.ok_or(IntegrationError::NotBlocking)?;
-    let record = read_head(node, group, &id).await?.ok_or(IntegrationError::NotBlocking)?;
-    let spool = group.get(&id);
-    let reason = error_of(&spool).map_or_else(|| SKIP_REASON.to_owned(), |error| format!("{SKIP_REASON}: {error}"));
-    let to = spool.head.after(&record);
-    let moved = vec![Arc::new(DeadLetter { failed_at_ms: unix_ms(), reason, record }.encode())];
-    // The group applies this only if the head is unchanged, so it cannot move another record.
-    let advance = Advance { spool: id, number: spool.number, from: spool.head, to, moved };
+    let oldest = read_oldest(node, group, sink).await?.filter(|oldest| oldest.position == position);
+    let Oldest { record, error, mut advance, .. } = oldest.ok_or(IntegrationError::NotBlocking)?;
+    let reason = error.map_or_else(|| SKIP_REASON.to_owned(), |error| format!("{SKIP_REASON}: {error}"));
+    advance.moved.push(Arc::new(DeadLetter { failed_at_ms: unix_ms(), reason, record }.encode()));
     let change = InboxMaintenance::Spool(Box::new(SpoolChange::Advance(advance)));
     match node.replication.inboxes().propose_maintenance(group.group, change).await {
         Ok(Outcome::Done) => {

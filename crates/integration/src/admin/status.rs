@@ -4,7 +4,7 @@ use super::GroupSpools;
 use crate::{Integration, unix_ms};
 use futures_util::future::join_all;
 use rollcall_contracts::integration::{CompiledSink, CompiledSource, SinkStatus, SourceStatus, decode_record};
-use rollcall_inbox::{Health, Spool, SpoolId};
+use rollcall_inbox::{Health, SinkSpools, Spool, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -13,7 +13,6 @@ use tokio::time::timeout;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) async fn of_sink(node: &Integration, name: &str, sink: &CompiledSink, groups: &[GroupSpools]) -> SinkStatus {
-    let (id, dead_id) = (SpoolId::Sink(name.into()), SpoolId::DeadLetters(name.into()));
     let mut status = SinkStatus {
         is_enabled: sink.enabled,
         endpoint: sink.endpoint.clone(),
@@ -23,19 +22,19 @@ pub(crate) async fn of_sink(node: &Integration, name: &str, sink: &CompiledSink,
     };
     let mut lags = Vec::new();
     for group in groups {
-        let (spool, dead) = (group.get(&id), group.get(&dead_id));
-        status.accepted += spool.tail.sequence - dead.moved + spool.dropped;
-        status.delivered += (spool.head.sequence - spool.moved).saturating_sub(dead.dropped);
-        status.dropped_expired += dead.dropped;
-        status.pending += spool.pending_records();
-        status.dead += dead.pending_records();
-        status.dropped_spool_full += spool.dropped;
-        status.dropped_deleted += dead.head.sequence - dead.moved;
-        status.spool_bytes += spool.pending_bytes() + dead.pending_bytes();
-        if spool.pending_records() > 0 {
-            lags.push(timeout(READ_TIMEOUT, lag_ms(node, group, &id)));
+        let spools = SinkSpools::of(&group.spools, name);
+        status.accepted += spools.accepted();
+        status.delivered += spools.delivered();
+        status.dropped_expired += spools.dead.dropped;
+        status.pending += spools.pending();
+        status.dead += spools.dead.pending_records();
+        status.dropped_spool_full += spools.main.dropped;
+        status.dropped_deleted += spools.dead.head.sequence - spools.dead.moved;
+        status.spool_bytes += spools.bytes();
+        if spools.pending() > 0 {
+            lags.push(timeout(READ_TIMEOUT, lag_ms(node, group, spools.oldest(name).0)));
         }
-        status.health = worse(status.health, spool.health);
+        status.health = worse(status.health, spools.main.health);
     }
     status.oldest_pending_age_ms = longest(join_all(lags).await.into_iter().map(|lag| lag.ok().flatten()));
     status.is_full = status.spool_bytes >= status.spool_bytes_max || node.broker.exporter.is_full(name, sink, false);
@@ -48,19 +47,21 @@ pub(crate) fn of_source(name: &str, source: &CompiledSource, group: &GroupSpools
 }
 
 /// Returns `None` if the oldest pending record cannot be read.
-async fn lag_ms(node: &Integration, group: &GroupSpools, id: &SpoolId) -> Option<u64> {
-    let mut read = group.pending(id, 0);
+async fn lag_ms(node: &Integration, group: &GroupSpools, id: SpoolId) -> Option<u64> {
+    let mut read = group.pending(&id, 0);
     while !read.offsets.is_empty() {
         match read_spool(node.replication.groups(), &read).await.ok()? {
             SpoolPage::Records(records) => {
-                return Some(unix_ms().saturating_sub(decode_record(records.first()?)?.id.unix_ms()));
+                let record = id.original_record(records.into_iter().next()?);
+                return Some(unix_ms().saturating_sub(decode_record(&record)?.id.unix_ms()));
             }
             // The head has advanced since the query.
             SpoolPage::RemovedBefore(head) if head > read.offsets.start => read.offsets.start = head,
             SpoolPage::RemovedBefore(_) => return None,
         }
     }
-    Some(0)
+    // A compaction moves the records of a retry spool beyond the tail that the query saw.
+    matches!(id, SpoolId::Sink(_)).then_some(0)
 }
 
 /// The longest lag is unknown if any lag is.

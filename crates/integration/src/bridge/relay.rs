@@ -6,7 +6,7 @@ use crate::{
     unix_ms,
 };
 use rollcall_broker::PlannedExports;
-use rollcall_inbox::{Advance, Export, SpoolChange, SpoolId};
+use rollcall_inbox::{Advance, Export, SinkSpools, SpoolChange, SpoolId};
 use std::sync::Arc;
 use tokio::time::sleep;
 
@@ -35,13 +35,15 @@ pub(super) async fn run(leader: &GroupLeader, id: &SpoolId) {
 }
 
 async fn move_batch(leader: &GroupLeader, id: &SpoolId) -> Option<()> {
-    let spool = leader.spool(id);
+    let SpoolId::Sink(name) = id else { return None };
+    let spools = leader.inspect(|spools| SinkSpools::of(spools.all(), name));
+    let (oldest, spool) = spools.oldest(name);
     (spool.head != spool.tail).then_some(())?;
     let (mut to, mut exports) = (spool.head, Vec::new());
-    for record in leader.read(&spool, spool.head.offset, BATCH_BYTES_MAX).await.ok()? {
+    for record in leader.read(spool, spool.head.offset, BATCH_BYTES_MAX).await.ok()? {
         to = to.after(&record);
         exports.push(Export {
-            record: Arc::new(record),
+            record: Arc::new(oldest.original_record(record)),
             unix_ms: unix_ms(),
             spools: vec![id.clone()],
             dropped: Vec::new(),
@@ -49,7 +51,7 @@ async fn move_batch(leader: &GroupLeader, id: &SpoolId) -> Option<()> {
     }
     // Records remain if the sink's settings have changed again.
     (to != spool.head && store_pinned(leader, exports).await.is_empty()).then_some(())?;
-    let advance = Advance { spool: id.clone(), number: spool.number, from: spool.head, to, moved: Vec::new() };
+    let advance = Advance { spool: oldest, number: spool.number, from: spool.head, to, moved: Vec::new() };
     leader.change(SpoolChange::Advance(advance)).await;
     Some(())
 }

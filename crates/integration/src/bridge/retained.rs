@@ -14,7 +14,11 @@ use rollcall_contracts::{
 };
 use rollcall_inbox::SpoolId;
 use rollcall_types::{ClientId, Message, MessageId, Record};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::time::{Instant, sleep};
 
 /// The store does not know who published a message.
@@ -35,7 +39,7 @@ struct Resender<'a> {
     /// Sending one of these topics again would cause the next reconnect.
     excluded: BTreeSet<String>,
     /// The sequence number at which the backlog last stood still.
-    blocked_at: Option<u64>,
+    blocked_at: BTreeMap<SpoolId, u64>,
 }
 
 pub(super) async fn run(
@@ -46,7 +50,8 @@ pub(super) async fn run(
     client: &Arc<Client>,
 ) {
     let sink = mqtt::retained_sink(target, client.clone());
-    let mut resender = Resender { leader, name, settings, client, sink, excluded: BTreeSet::new(), blocked_at: None };
+    let mut resender =
+        Resender { leader, name, settings, client, sink, excluded: BTreeSet::new(), blocked_at: BTreeMap::new() };
     let mut completed = None;
     while resender.excluded.len() < EXCLUDED_TOPICS_MAX {
         sleep(CHECK_INTERVAL).await;
@@ -92,16 +97,21 @@ impl Resender<'_> {
 
     /// Lets the spool's records go first, so that none arrives after a newer state of its topic.
     async fn wait_for_backlog(&mut self) {
-        let id = SpoolId::Sink(self.name.clone());
+        for id in [SpoolId::Sink(self.name.clone()), SpoolId::Retries(self.name.clone())] {
+            self.wait_for_spool(id).await;
+        }
+    }
+
+    async fn wait_for_spool(&mut self, id: SpoolId) {
         let spool = self.leader.spool(&id);
         let (mut head, mut moved_at) = (spool.head.sequence, Instant::now());
-        while head < spool.tail.sequence && self.blocked_at != Some(head) {
+        while head < spool.tail.sequence && self.blocked_at.get(&id) != Some(&head) {
             sleep(RETRY_DELAY).await;
             let current = self.leader.spool(&id).head.sequence;
             if current != head {
                 (head, moved_at) = (current, Instant::now());
             } else if moved_at.elapsed() >= BACKLOG_TIMEOUT {
-                self.blocked_at = Some(head);
+                self.blocked_at.insert(id.clone(), head);
             }
         }
     }

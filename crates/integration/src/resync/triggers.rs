@@ -2,7 +2,7 @@
 
 use super::{clients_of, eligible_sinks, propose, requests_for, status_sinks};
 use crate::{Integration, leader::GroupLeader, supervisor::CHECK_INTERVAL};
-use rollcall_inbox::{Advance, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SpoolChange, SpoolId};
+use rollcall_inbox::{Advance, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SinkSpools, SpoolChange, SpoolId};
 use rollcall_types::{InboxGroup, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -91,8 +91,8 @@ async fn watch_dead_letters(leader: &GroupLeader, other_partitions: &[PartitionI
 
 async fn request_due(leader: &GroupLeader, sink: &Arc<str>, cursors: &mut BTreeMap<u64, LetterCursor>) -> Option<()> {
     let mut dead = leader.spool(&SpoolId::DeadLetters(sink.clone()));
-    let (spool, cursor) = (leader.spool(&SpoolId::Sink(sink.clone())), cursors.entry(dead.number).or_default());
-    cursor.observe(dead.tail.offset, spool.head.sequence - spool.moved);
+    let cursor = cursors.entry(dead.number).or_default();
+    cursor.observe(dead.tail.offset, leader.inspect(|spools| SinkSpools::of(spools.all(), sink).delivered()));
     let from = cursor.handled.max(dead.head.offset);
     (from < cursor.due).then_some(())?;
     dead.tail.offset = cursor.due;
