@@ -202,6 +202,8 @@ def manages_access_and_resources(t):
     browser.click("Edit source in")
     browser.submit("Save", topic="copy/${topic}")
     browser.shows("table .badge", "Connected")
+    browser.go("sources/in")
+    browser.shows("#dead-letters", "No dead letters.")
     browser.go("resources")
     for kind in ("enhancement rule", "auto-subscription rule"):
         browser.click(f"Create {kind}")

@@ -33,6 +33,7 @@ pub enum AlarmKind {
     SinkFull,
     SourceFailing,
     SourceDropping,
+    SourceDeadLetters,
     RuleFailing,
     EventExportStalled,
     DiskAlmostFull,
@@ -40,7 +41,7 @@ pub enum AlarmKind {
 }
 
 impl AlarmKind {
-    pub const ALL: [AlarmKind; 29] = [
+    pub const ALL: [AlarmKind; 30] = [
         AlarmKind::Starting,
         AlarmKind::Joining,
         AlarmKind::Paused,
@@ -66,6 +67,7 @@ impl AlarmKind {
         AlarmKind::SinkFull,
         AlarmKind::SourceFailing,
         AlarmKind::SourceDropping,
+        AlarmKind::SourceDeadLetters,
         AlarmKind::RuleFailing,
         AlarmKind::EventExportStalled,
         AlarmKind::DiskAlmostFull,
@@ -101,6 +103,7 @@ impl AlarmKind {
             AlarmKind::SinkFull => "sink_full",
             AlarmKind::SourceFailing => "source_failing",
             AlarmKind::SourceDropping => "source_dropping",
+            AlarmKind::SourceDeadLetters => "source_dead_letters",
             AlarmKind::RuleFailing => "rule_failing",
             AlarmKind::EventExportStalled => "event_export_stalled",
             AlarmKind::DiskAlmostFull => "disk_almost_full",
@@ -126,6 +129,7 @@ impl AlarmKind {
                 | K::SinkFull
                 | K::SourceFailing
                 | K::SourceDropping
+                | K::SourceDeadLetters
                 | K::RuleFailing
                 | K::EventExportStalled
                 | K::DiskAlmostFull
@@ -146,6 +150,7 @@ impl AlarmKind {
                 | K::SinkFull
                 | K::SourceFailing
                 | K::SourceDropping
+                | K::SourceDeadLetters
         )
     }
 

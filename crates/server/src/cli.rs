@@ -146,7 +146,7 @@ pub(crate) enum Command {
     /// Show the state of sinks, test them, and handle their blocking records and dead letters.
     #[command(subcommand)]
     Sinks(SinksCommand),
-    /// Show the state of sources, and test them.
+    /// Show the state of sources, test them, and handle their dead letters.
     #[command(subcommand)]
     Sources(SourcesCommand),
     /// Search recorded messages and connections.

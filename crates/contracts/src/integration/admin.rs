@@ -1,6 +1,6 @@
 //! The interface through which operators inspect sinks, sources and the history from any node.
 
-use super::{CompiledSink, CompiledSource, ConnectorError, DeadLetter, Health};
+use super::{CompiledSink, CompiledSource, ConnectorError, DeadLetter, Health, SourceDeadLetter};
 use async_trait::async_trait;
 use rollcall_types::{ClientId, MessageId, NodeId, Record};
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,16 @@ pub struct SourceStatus {
     pub endpoint: String,
     pub health: Health,
     pub published: u64,
+    /// Includes the records that became dead letters.
     pub dropped: u64,
+    pub dead: u64,
+    /// The dead letters that are queued for a retry.
+    pub retrying: u64,
+    /// The dropped records for which the dead letters had no space.
+    pub not_stored: u64,
+    /// The size of the dead letters, including the queued ones.
+    pub spool_bytes: u64,
+    pub spool_bytes_max: u64,
 }
 
 /// The oldest pending record of one inbox group, while it fails or waits.
@@ -163,6 +172,20 @@ pub trait IntegrationAdmin: Send + Sync + 'static {
     /// Retries or deletes the dead letters that exist now, for a limited time. Returns how many it has handled and how
     /// many of them remain.
     async fn clear_dead_letters(&self, sink: &str, action: DeadLetterAction) -> Result<(u64, u64), IntegrationError>;
+
+    async fn source_dead_letters(
+        &self,
+        source: &str,
+        cursor: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<SourceDeadLetter>, IntegrationError>;
+
+    /// As [`IntegrationAdmin::clear_dead_letters`], for a source.
+    async fn clear_source_dead_letters(
+        &self,
+        source: &str,
+        action: DeadLetterAction,
+    ) -> Result<(u64, u64), IntegrationError>;
 
     /// Waits, with a timeout, until the spools of a deleted resource are removed, so that a new one with the same name
     /// starts empty. Returns at once for a kind that has none.

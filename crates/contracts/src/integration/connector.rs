@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use rollcall_types::{MessageProperties, QoS, Record};
+use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
 /// The user property that lists a sink through which a message has passed, as `<cluster id>/<sink name>`. No rule sends a
@@ -178,8 +179,8 @@ pub trait Sink: Send {
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome;
 }
 
-/// One message from an external system.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+/// One message from an external system. Dead letters store it, so add no fields.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SourceRecord {
     /// The topic in the external system.
     pub topic: String,

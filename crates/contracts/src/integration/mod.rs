@@ -10,6 +10,7 @@ mod request_template;
 mod rule;
 mod rule_fields;
 mod sink_settings;
+mod source_dead_letter;
 mod source_settings;
 mod targets;
 mod template;
@@ -31,7 +32,8 @@ pub use request_template::RequestParts;
 pub use rollcall_inbox::Health;
 pub use rule::{CompiledRule, OverWorkLimit, RuleOutput, RuleSettings, RuleStatement, sinks_of_event, status_sinks_of};
 pub use sink_settings::{CompiledSink, SinkSettings, SinkTarget, WhenFull};
-pub use source_settings::{CompiledSource, SourceSettings, SourceTarget};
+pub use source_dead_letter::SourceDeadLetter;
+pub use source_settings::{CompiledSource, POINT_TO_POINT_DROPPED, SourceSettings, SourceTarget};
 pub use targets::*;
 
 use crate::InvalidResource;

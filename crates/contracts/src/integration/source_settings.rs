@@ -12,6 +12,8 @@ use serde_json::{Map, Value, json};
 
 const TOPIC_DEFAULT: &str = "${topic}";
 const POINT_TO_POINT_FILTER: &str = "+/p2p/+/#";
+/// The reason for a drop that the settings ask for. Such a record does not become a dead letter.
+pub const POINT_TO_POINT_DROPPED: &str = "the topic is point-to-point, and drop_point_to_point is set";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -176,7 +178,7 @@ impl CompiledSource {
         let has_added_root = mqtt.is_some_and(|mqtt| mqtt.prefixes.adds_root_of(&topic));
         check_topic(topic.strip_prefix('$').filter(|_| has_added_root).unwrap_or(&topic))?;
         if mqtt.is_some_and(|mqtt| mqtt.drop_point_to_point) && filter_matches(POINT_TO_POINT_FILTER, &topic) {
-            return Err("the topic is point-to-point, and drop_point_to_point is set".to_owned());
+            return Err(POINT_TO_POINT_DROPPED.to_owned());
         }
         // Headers of other systems may hold what an MQTT string cannot, or what makes a subscriber disconnect.
         let user = properties.user.iter_mut().flat_map(|(name, value)| [name, value]);

@@ -1,7 +1,7 @@
 //! Rules and sink templates over records, and the stored form of records.
 
 use rollcall_contracts::integration::{
-    DeadLetter, RecordFields, RuleOutput, RuleStatement, SourceRecord, decode_record, encode_record,
+    DeadLetter, RecordFields, RuleOutput, RuleStatement, SourceDeadLetter, SourceRecord, decode_record, encode_record,
 };
 use rollcall_contracts::{ResourceKind, ResourceWrite, SinkKind, SourceKind};
 use rollcall_test_stored_bytes::stored_in;
@@ -134,4 +134,29 @@ fn records_and_dead_letters_keep_their_bytes() {
     let stored: Vec<_> = stored_in(7, "records", &present).into_iter().map(EncodedRecord).collect();
     assert_eq!(stored, [letter.record.clone(), letter.encode()]);
     assert_eq!((decode_record(&stored[0]), DeadLetter::decode(&stored[1])), (Some(record), Some(letter)));
+}
+
+fn source_letter(payload: Vec<u8>) -> SourceDeadLetter {
+    let properties = MessageProperties { expiry_s: Some(60), ..Default::default() };
+    let (topic, key, qos, offset) = ("t".into(), "#".into(), Some(QoS::AtLeastOnce), Some((2, 300)));
+    let record = SourceRecord { topic, key, payload, qos, retain: true, properties, offset };
+    SourceDeadLetter { failed_at_ms: 1_000, reason: "wildcard".into(), record, is_truncated: false }
+}
+
+#[test]
+fn the_dead_letter_of_a_source_keeps_its_bytes() {
+    let letter = source_letter(vec![0xff, 0]);
+    let encoded = letter.clone().encode();
+    assert_eq!(stored_in(8, "source-dead-letter", &[("dead letter", encoded.0.clone())])[0], encoded.0);
+    assert_eq!(SourceDeadLetter::decode(&encoded), Some(letter));
+}
+
+#[test]
+fn a_source_retries_neither_an_expired_nor_a_truncated_record() {
+    let retry = |now_ms| SourceDeadLetter::retry(source_letter(vec![1]).encode(), now_ms);
+    assert_eq!(retry(21_000).unwrap().properties.expiry_s, Some(40));
+    assert!(SourceDeadLetter::decode(&retry(61_000).unwrap_err()).unwrap().reason.contains("expired"));
+    let mut huge = source_letter(vec![0; 1 << 16]);
+    huge.record.key = "€".repeat(6 << 20);
+    assert!(SourceDeadLetter::retry(huge.encode(), 1_000).unwrap_err().0.len() < 1 << 14);
 }

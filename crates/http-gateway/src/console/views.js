@@ -21,6 +21,7 @@ import { RuleEditor } from "./views/integration/rule_editor.js";
 import { Rules } from "./views/integration/rules.js";
 import { Sink } from "./views/integration/sink.js";
 import { Sinks, Sources } from "./views/integration/connectors.js";
+import { Source } from "./views/integration/source.js";
 import { History } from "./views/messages/history.js";
 import { MessageTrace } from "./views/messages/message_trace.js";
 import { Retained } from "./views/messages/retained.js";
@@ -55,7 +56,7 @@ export const SECTIONS = [
   { title: "Integration", views: [
     { path: "rules", label: "Rules", page: (route) => ("new" in route.params ? RuleEditor : Rules)(route), detail: RuleEditor },
     { path: "sinks", label: "Sinks", page: Sinks, detail: Sink },
-    { path: "sources", label: "Sources", page: Sources },
+    { path: "sources", label: "Sources", page: Sources, detail: Source },
     { path: "resources", label: "Other resources", page: Resources },
   ] },
   { title: "Access", views: [

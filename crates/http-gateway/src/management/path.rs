@@ -191,6 +191,12 @@ pub(super) const ROUTES: &[Route] = &[
     route("sources/{name}/test", POST_METHODS, Role::Admin, |name, _| {
         Endpoint::Integration(IntegrationEndpoint::SourceTest(name))
     }),
+    route("sources/{name}/dead-letters", GET_DELETE_METHODS, Role::Operator, |name, _| {
+        Endpoint::Integration(IntegrationEndpoint::SourceDeadLetters(name))
+    }),
+    route("sources/{name}/dead-letters/retry", POST_METHODS, Role::Operator, |name, _| {
+        Endpoint::Integration(IntegrationEndpoint::RetrySourceDeadLetters(name))
+    }),
     route("sources/{name}/status", READ_METHODS, Role::Admin, |name, _| {
         Endpoint::Integration(IntegrationEndpoint::SourceStatus(name))
     }),
@@ -347,6 +353,7 @@ mod tests {
             "resource-kinds",
             "rule-counters",
             "sinks/s/blocking-records",
+            "sources/s/dead-letters",
         ];
         for path in get {
             let (route, _) = Route::from_path(&format!("{PREFIX}{path}")).unwrap();
@@ -373,6 +380,8 @@ mod tests {
             (Method::POST, "sinks/s/resync", Role::Operator),
             (Method::POST, "sinks/s/test", Role::Admin),
             (Method::POST, "sources/s/test", Role::Admin),
+            (Method::POST, "sources/s/dead-letters/retry", Role::Operator),
+            (Method::DELETE, "sources/s/dead-letters", Role::Operator),
             (Method::POST, "users", Role::Admin),
             (Method::POST, "user-deletions", Role::Admin),
             (Method::POST, "policies", Role::Admin),

@@ -1,6 +1,6 @@
 //! Implements `rollcall sinks`, `sources` and `rules`. Their settings are managed with `rollcall resources`.
 
-use super::{Api, Method, arguments::ManagementArguments, history, json_file};
+use super::{Api, Method, arguments::ManagementArguments, dead_letters::DeadLetters, history, json_file};
 use crate::web_client;
 use clap::{Args, Subcommand};
 use rollcall_client::http::encode_segment;
@@ -41,6 +41,12 @@ pub(crate) enum SourcesCommand {
     Status(StatusArguments),
     /// Test a source's connection without saving it or consuming a record. Exits with 1 if it fails.
     Test(ConnectionTestArguments),
+    /// List the records that a source could not publish.
+    DeadLetters(SourceDeadLettersArguments),
+    /// Publish all dead letters of a source, with its current settings.
+    RetryDeadLetters(SourceArguments),
+    /// Delete all dead letters of a source.
+    DeleteDeadLetters(SourceArguments),
 }
 
 #[derive(Subcommand, Debug)]
@@ -67,6 +73,27 @@ pub(crate) struct SinkArguments {
     name: String,
     #[command(flatten)]
     api: ManagementArguments,
+}
+
+impl SinkArguments {
+    fn dead_letters(&self) -> DeadLetters<'_> {
+        DeadLetters { kind: "sinks", name: &self.name, api: &self.api }
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct SourceArguments {
+    /// The source's name.
+    #[arg(value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: String,
+    #[command(flatten)]
+    api: ManagementArguments,
+}
+
+impl SourceArguments {
+    fn dead_letters(&self) -> DeadLetters<'_> {
+        DeadLetters { kind: "sources", name: &self.name, api: &self.api }
+    }
 }
 
 #[derive(Args, Debug)]
@@ -109,6 +136,15 @@ pub(crate) struct DeadLettersArguments {
 }
 
 #[derive(Args, Debug)]
+pub(crate) struct SourceDeadLettersArguments {
+    #[command(flatten)]
+    source: SourceArguments,
+    /// Maximum number of dead letters to list.
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    limit: usize,
+}
+
+#[derive(Args, Debug)]
 pub(crate) struct RuleTestArguments {
     /// The statement.
     #[arg(value_name = "SQL")]
@@ -142,12 +178,6 @@ struct RuleCounters {
     unanswered: Vec<String>,
 }
 
-#[derive(Deserialize)]
-struct Cleared {
-    count: u64,
-    remaining: u64,
-}
-
 pub(crate) fn sinks(command: &SinksCommand) -> Result<(), Failure> {
     match command {
         SinksCommand::Status(arguments) => {
@@ -158,21 +188,26 @@ pub(crate) fn sinks(command: &SinksCommand) -> Result<(), Failure> {
         SinksCommand::Blocking(sink) => blocking(sink),
         SinksCommand::Skip(arguments) => skip(arguments),
         SinksCommand::Resync(arguments) => resync(arguments),
-        SinksCommand::DeadLetters(arguments) => dead_letters(arguments),
-        SinksCommand::RetryDeadLetters(sink) => {
-            clear(sink, "queued again", |api, path| api.send(Method::Post, &format!("{path}/retry"), &[], ""))
+        SinksCommand::DeadLetters(DeadLettersArguments { sink, limit }) => {
+            sink.dead_letters().list(*limit, &[("id", "id"), ("client", "client_id"), ("topic", "topic")])
         }
-        SinksCommand::DeleteDeadLetters(sink) => clear(sink, "deleted", Api::delete),
+        SinksCommand::RetryDeadLetters(sink) => sink.dead_letters().retry(),
+        SinksCommand::DeleteDeadLetters(sink) => sink.dead_letters().delete(),
     }
 }
 
 pub(crate) fn sources(command: &SourcesCommand) -> Result<(), Failure> {
     match command {
         SourcesCommand::Status(arguments) => {
-            let header = ["name", "state", "published", "dropped", "error"];
+            let header = ["name", "state", "published", "dropped", "dead", "retrying", "error"];
             status("sources", arguments, &header, |source| header.map(|field| history::cell(&source[field])).to_vec())
         }
         SourcesCommand::Test(arguments) => test_connection("sources", arguments),
+        SourcesCommand::DeadLetters(SourceDeadLettersArguments { source, limit }) => {
+            source.dead_letters().list(*limit, &["topic", "key", "partition", "offset"].map(|field| (field, field)))
+        }
+        SourcesCommand::RetryDeadLetters(source) => source.dead_letters().retry(),
+        SourcesCommand::DeleteDeadLetters(source) => source.dead_letters().delete(),
     }
 }
 
@@ -273,44 +308,6 @@ fn resync(ResyncArguments { sink, client_ids }: &ResyncArguments) -> Result<(), 
     Api::new(&sink.api)?.send(Method::Post, &path, &[], &body.to_string())?;
     let sentence = format!("the resync of {} has started", printable(&sink.name));
     output::print_result(sink.api.json, &json!({"name": sink.name, "started": true}), sentence)
-}
-
-fn dead_letters_path(sink: &SinkArguments) -> String {
-    format!("sinks/{}/dead-letters", encode_segment(&sink.name))
-}
-
-fn dead_letters(DeadLettersArguments { sink, limit }: &DeadLettersArguments) -> Result<(), Failure> {
-    let (letters, _) =
-        history::read_pages(&Api::new(&sink.api)?, &format!("{}?", dead_letters_path(sink)), "dead_letters", *limit)?;
-    if sink.api.json {
-        return letters.iter().try_for_each(output::json);
-    }
-    let row = |letter: &Value| {
-        let fields =
-            [&letter["record"]["id"], &letter["record"]["client_id"], &letter["record"]["topic"], &letter["reason"]];
-        [history::time(&letter["failed_at"])].into_iter().chain(fields.map(history::cell)).collect()
-    };
-    let rows: Vec<_> = letters.iter().map(row).collect();
-    output::print(output::table(&["failed", "id", "client", "topic", "reason"], &rows, &mut Vec::new(), true))
-}
-
-/// Repeats the request until it has handled as many dead letters as there were at first. Retried ones may fail again.
-fn clear(
-    sink: &SinkArguments,
-    result: &str,
-    request: impl Fn(&Api, &str) -> Result<Vec<u8>, Failure>,
-) -> Result<(), Failure> {
-    let (api, path) = (Api::new(&sink.api)?, dead_letters_path(sink));
-    let (mut count, mut wanted) = (0, None);
-    loop {
-        let cleared: Cleared =
-            serde_json::from_slice(&request(&api, &path)?).map_err(|error| Failure::new(error.to_string()))?;
-        count += cleared.count;
-        if count >= *wanted.get_or_insert(count + cleared.remaining) || cleared.count == 0 {
-            let sentence = format!("{count} dead letters of {} are {result}", printable(&sink.name));
-            return output::print_result(sink.api.json, &json!({"name": sink.name, "count": count}), sentence);
-        }
-    }
 }
 
 pub(crate) fn rules(command: &RulesCommand) -> Result<(), Failure> {

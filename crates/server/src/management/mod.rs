@@ -9,6 +9,7 @@ pub(crate) mod block_rules;
 mod capacity;
 mod client_details;
 pub(crate) mod clients;
+mod dead_letters;
 pub(crate) mod devices;
 pub(crate) mod history;
 pub(crate) mod import;

@@ -4,6 +4,7 @@ pub(super) mod blocking;
 pub(super) mod history;
 pub(super) mod resync;
 pub(super) mod rules;
+pub(super) mod source_dead_letters;
 pub(super) mod status;
 pub(super) mod trace;
 
@@ -36,6 +37,8 @@ pub(super) enum IntegrationEndpoint {
     SourceStatus(String),
     DeadLetters(String),
     RetryDeadLetters(String),
+    SourceDeadLetters(String),
+    RetrySourceDeadLetters(String),
     Message(String),
     Trace(String),
     Connections(String),
@@ -62,6 +65,11 @@ pub(super) async fn dispatch(
         }
         IntegrationEndpoint::DeadLetters(name) => status::dead_letters(call, &name).await,
         IntegrationEndpoint::RetryDeadLetters(name) => status::retry_dead_letters(call, &name).await,
+        IntegrationEndpoint::SourceDeadLetters(name) if method == Method::DELETE => {
+            source_dead_letters::delete(call, &name).await
+        }
+        IntegrationEndpoint::SourceDeadLetters(name) => source_dead_letters::list(call, &name).await,
+        IntegrationEndpoint::RetrySourceDeadLetters(name) => source_dead_letters::retry(call, &name).await,
         IntegrationEndpoint::Message(id) => history::message(call, &id).await,
         IntegrationEndpoint::Trace(id) => trace::get(call, &id).await,
         IntegrationEndpoint::Connections(client_id) => history::connections(call, &client_id).await,

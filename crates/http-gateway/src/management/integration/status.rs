@@ -49,8 +49,17 @@ struct SourceStatus<'a> {
     state: &'static str,
     error: Option<String>,
     published: u64,
-    /// Records with an invalid topic or above a size limit.
+    /// Records that could not be published, including those that became dead letters.
     dropped: u64,
+    /// The current number of dead letters.
+    dead: u64,
+    /// Dead letters that are queued for a retry. They are not part of `dead`.
+    retrying: u64,
+    /// Dropped records for which the dead letters had no space.
+    not_stored: u64,
+    /// The size of the dead letters, including the queued ones.
+    spool_bytes: u64,
+    spool_bytes_max: u64,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -69,7 +78,7 @@ struct DeadLetterResponse {
 }
 
 #[derive(Serialize, ToSchema)]
-struct ClearedDeadLetters {
+pub(super) struct ClearedDeadLetters {
     count: u64,
     /// Those that were not handled in time. Repeat the request for them.
     remaining: u64,
@@ -126,8 +135,20 @@ pub(in crate::management) async fn sink(call: &Call<'_>, name: &str) -> Result<R
 pub(in crate::management) async fn source(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
     let status = run(call, call.deps.integration.source_status(name)).await?;
     let (state, error) = state_of(status.is_enabled, status.health);
-    let (endpoint, published, dropped) = (status.endpoint, status.published, status.dropped);
-    Ok(json(StatusCode::OK, &SourceStatus { name, endpoint, state, error, published, dropped }))
+    let response = SourceStatus {
+        name,
+        endpoint: status.endpoint,
+        state,
+        error,
+        published: status.published,
+        dropped: status.dropped,
+        dead: status.dead,
+        retrying: status.retrying,
+        not_stored: status.not_stored,
+        spool_bytes: status.spool_bytes,
+        spool_bytes_max: status.spool_bytes_max,
+    };
+    Ok(json(StatusCode::OK, &response))
 }
 
 /// Lists the records that a sink's target rejected permanently, oldest first.
@@ -161,7 +182,7 @@ pub(in crate::management) async fn dead_letters(call: &Call<'_>, name: &str) -> 
     responses((status = 200, description = "success", body = ClearedDeadLetters)),
 )]
 pub(in crate::management) async fn retry_dead_letters(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
-    clear(call, name, DeadLetterAction::Retry).await
+    clear(call, Owner::Sink, name, DeadLetterAction::Retry).await
 }
 
 /// Deletes a sink's dead letters.
@@ -175,13 +196,29 @@ pub(in crate::management) async fn delete_dead_letters(
     call: &Call<'_>,
     name: &str,
 ) -> Result<Response<Bytes>, Problem> {
-    clear(call, name, DeadLetterAction::Delete).await
+    clear(call, Owner::Sink, name, DeadLetterAction::Delete).await
 }
 
-async fn clear(call: &Call<'_>, name: &str, action: DeadLetterAction) -> Result<Response<Bytes>, Problem> {
+/// The kind of resource that has the dead letters.
+#[derive(Clone, Copy)]
+pub(super) enum Owner {
+    Sink,
+    Source,
+}
+
+pub(super) async fn clear(
+    call: &Call<'_>,
+    owner: Owner,
+    name: &str,
+    action: DeadLetterAction,
+) -> Result<Response<Bytes>, Problem> {
     // A caller that passes a limit expects fewer than all of them to be affected.
     Parameters::parse_known(call.query.as_deref(), &[], "this call has no parameters; it applies to all dead letters")?;
-    let dead = run(call, call.deps.integration.sink_status(name)).await?.dead;
+    let integration = &call.deps.integration;
+    let (dead, object) = match owner {
+        Owner::Sink => (run(call, integration.sink_status(name)).await?.dead, name.to_owned()),
+        Owner::Source => (run(call, integration.source_status(name)).await?.dead, format!("sources/{name}")),
+    };
     if dead == 0 {
         return Ok(json(StatusCode::OK, &ClearedDeadLetters { count: 0, remaining: 0 }));
     }
@@ -189,7 +226,10 @@ async fn clear(call: &Call<'_>, name: &str, action: DeadLetterAction) -> Result<
         DeadLetterAction::Retry => AuditAction::RetryDeadLetters,
         DeadLetterAction::Delete => AuditAction::DeleteDeadLetters,
     };
-    call.record_audit(audited, name, &format!("{dead} dead letters")).await?;
-    let (count, remaining) = run(call, call.deps.integration.clear_dead_letters(name, action)).await?;
+    call.record_audit(audited, &object, &format!("{dead} dead letters")).await?;
+    let (count, remaining) = match owner {
+        Owner::Sink => run(call, integration.clear_dead_letters(name, action)).await?,
+        Owner::Source => run(call, integration.clear_source_dead_letters(name, action)).await?,
+    };
     Ok(json(StatusCode::OK, &ClearedDeadLetters { count, remaining }))
 }

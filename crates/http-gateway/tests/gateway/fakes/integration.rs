@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use rollcall_contracts::integration::{
     BlockingRecord, ClusterRuleCounts, ConnectionHistory, ConnectorError, ConnectorSettings, DeadLetter,
     DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces, NodeTrace, Page, SinkStatus,
-    SourceStatus,
+    SourceDeadLetter, SourceStatus,
 };
 use rollcall_contracts::{Alarms, ClusterAlarms, DeviceIdentities, IdentitiesUnavailable};
 use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
@@ -51,6 +51,19 @@ impl IntegrationAdmin for Unconfigured {
     }
 
     async fn clear_dead_letters(&self, _: &str, _: DeadLetterAction) -> Result<(u64, u64), IntegrationError> {
+        Err(IntegrationError::NotFound)
+    }
+
+    async fn source_dead_letters(
+        &self,
+        _: &str,
+        _: Option<&str>,
+        _: usize,
+    ) -> Result<Page<SourceDeadLetter>, IntegrationError> {
+        Err(IntegrationError::NotFound)
+    }
+
+    async fn clear_source_dead_letters(&self, _: &str, _: DeadLetterAction) -> Result<(u64, u64), IntegrationError> {
         Err(IntegrationError::NotFound)
     }
 

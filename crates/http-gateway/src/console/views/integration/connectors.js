@@ -23,7 +23,7 @@ export const lag = ({ pending, oldest_pending_age_ms: age }) => (pending === 0 |
 export const connectorActions = (kind, name) => html`
   <${Button} needs="admin" aria-label="Edit ${kind} ${name}" onClick=${() => editResource(`${kind}s`, name)}>Edit<//>
   <${DeleteButton} path="${kind}s/${segment(name)}" what="${kind} ${name}"
-    effect=${kind === "sink" ? "Its pending records and dead letters are deleted permanently." : "It stops publishing messages."} />`;
+    effect=${kind === "sink" ? "Its pending records and dead letters are deleted permanently." : "It stops publishing, and its dead letters are deleted permanently."} />`;
 
 /** @param {{ kind: "sink" | "source", intro: string, counters: import("../../ui/table.js").Table<Values>["columns"] }} props */
 function Connectors({ kind, intro, counters }) {
@@ -42,7 +42,7 @@ function Connectors({ kind, intro, counters }) {
           empty: `No ${kind}s.`,
           key: ({ name }) => name,
           columns: [
-            ["Name", ({ name }) => (kind === "sink" ? html`<a href=${href("sinks", name)}>${name}</a>` : name)],
+            ["Name", ({ name }) => html`<a href=${href(`${kind}s`, name)}>${name}</a>`],
             ["Endpoint", ({ type, endpoint }) => html`${typeName(type)} ${code(endpoint)}`],
             ["State", ({ state, error, warnings }) => html`${stateBadge(state)}${error && html`<div class="soft">${error}</div>`}${warningNotices(warnings)}`],
             ...counters,
@@ -65,4 +65,5 @@ export const Sources = () => html`
   <${Connectors} kind="source" intro="Sources publish messages from Kafka, RocketMQ or another MQTT broker." counters=${[
     ["Published", (/** @type {Values} */ source) => number(source.published), "number"],
     ["Dropped", (/** @type {Values} */ source) => number(source.dropped), "number"],
+    ["Dead letters", (/** @type {Values} */ source) => number(source.dead), "number"],
   ]} />`;

@@ -1,0 +1,42 @@
+// The dead letters of a sink or source.
+
+import { request } from "../../api/http.js";
+import { useList } from "../../api/paging.js";
+import { showForm } from "../../ui/dialog.js";
+import { number, plural, time } from "../../ui/format.js";
+import { ViewMessageButton } from "../../ui/message.js";
+import { Button, Card, code } from "../../ui/parts.js";
+import { html } from "../../ui/preact.js";
+import { pagedTable } from "../../ui/table.js";
+
+/** @param {{ path: string, count?: number, retryEffect: string, column: [string, (letter: Values) => Html] }} props */
+export function DeadLetters({ path, count, retryEffect, column }) {
+  const deadLetters = useList(`${path}/dead-letters`, { field: "dead_letters", cursor: "cursor" });
+
+  /** @type {(label: string, intro: string, method: string, suffix: string) => Html} */
+  const action = (label, intro, method, suffix) => {
+    const submit = async () => {
+      const { count: processed, remaining } = await request(`${path}/dead-letters${suffix}`, { method });
+      return `Processed ${plural(processed, "dead letter")}.${remaining ? ` ${number(remaining)} remain; repeat the action.` : ""}`;
+    };
+    const confirm = () => showForm({ title: `${label} dead letters?`, intro, label, danger: method === "DELETE", submit });
+    return html`<${Button} needs="operator" disabled=${!count} onClick=${confirm}>${label}<//>`;
+  };
+  return html`
+    <${Card} title="Dead letters" id="dead-letters" actions=${[
+      action("Retry all", `${retryEffect} Those that fail again return here.`, "POST", "/retry"),
+      action("Delete all", "They are deleted permanently, and never delivered.", "DELETE", ""),
+    ]}>
+      ${pagedTable(deadLetters, {
+        label: "Dead letters",
+        empty: "No dead letters.",
+        columns: [
+          ["Failed", ({ failed_at }) => time(failed_at), "nowrap"],
+          ["Reason", ({ reason }) => reason, "wide"],
+          column,
+          ["Topic", ({ record }) => code(record?.topic)],
+          ["Actions", ({ record }) => record && html`<${ViewMessageButton} message=${record} />`, "actions"],
+        ],
+      })}
+    <//>`;
+}

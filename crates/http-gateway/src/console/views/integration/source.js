@@ -1,0 +1,32 @@
+// One source: its counters and its dead letters.
+
+import { segment } from "../../api/http.js";
+import { FAST_MS, useQuery } from "../../api/polling.js";
+import { bytes, number } from "../../ui/format.js";
+import { Notice, Page, code, figures, whenLoaded } from "../../ui/parts.js";
+import { html } from "../../ui/preact.js";
+import { connectorActions, stateBadge } from "./connectors.js";
+import { DeadLetters } from "./dead_letters.js";
+
+/** @param {Route} route */
+export function Source({ name }) {
+  const path = `sources/${segment(name)}`;
+  const loaded = useQuery(`${path}/status`, FAST_MS);
+  const status = loaded.data;
+  return html`
+    <${Page} title=${name} parent=${["sources", "Sources"]} intro=${status?.endpoint} actions=${connectorActions("source", name)}
+      badge=${status && html`<span id="status">${stateBadge(loaded.error ? undefined : status.state)}</span>`}>
+      ${whenLoaded(loaded, () => html`
+        ${status.error && html`<${Notice} tone="bad">${status.error}<//>`}
+        ${figures([
+          { label: "Published", value: number(status.published) },
+          { label: "Dropped", value: number(status.dropped) },
+          { label: "Dead letters", value: number(status.dead), tone: status.dead > 0 && "warn" },
+          { label: "Retrying", value: number(status.retrying) },
+          { label: "Not stored", value: number(status.not_stored), tone: status.not_stored > 0 && "warn" },
+          { label: "Spool", value: bytes(status.spool_bytes) },
+        ])}`)}
+      <${DeadLetters} path=${path} count=${status?.dead} retryEffect="They are published with the source's current settings."
+        column=${["Key", (/** @type {Values} */ { record }) => code(record.key)]} />
+    <//>`;
+}
