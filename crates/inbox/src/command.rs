@@ -10,7 +10,7 @@ use rollcall_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::recipients::Recipients;
-use crate::spool::{Exports, SpoolChange};
+use crate::spool::{Exports, SpoolChange, pinned::ReceiptChange};
 use crate::user_limits::UserLimits;
 
 /// The maximum size of an encoded proposal to an inbox group. It is above the largest MQTT packet and below the size
@@ -114,6 +114,8 @@ pub enum Operation {
     RequireReadChecks,
     /// Suspends or resumes subscriptions. Added in storage format 8.
     ChangeSuspensions(Attachment, SuspensionChange),
+    /// Appends the records of a QoS 2 message from another group once. Added in storage format 8.
+    Receipt(Box<ReceiptChange>),
 }
 
 /// A request to attach a connection to the session that the connection's claim names.

@@ -9,7 +9,7 @@ use crate::command::{
 };
 use crate::query::LogPosition;
 use crate::recipients::Recipients;
-use crate::spool::{Export, SpoolId};
+use crate::spool::{Export, SpoolId, pinned::ReceiptAction};
 
 /// Per-message overhead that counts against the limits, in addition to topic, payload and properties. In-memory session
 /// queues use the same value.
@@ -102,7 +102,7 @@ impl Operation {
     fn needs_format_8(&self) -> bool {
         match self {
             Operation::Subscribe(_, subscriptions) => subscriptions.iter().any(Subscription::is_marked_suspended),
-            _ => matches!(self, Operation::ChangeSuspensions(..)),
+            _ => matches!(self, Operation::ChangeSuspensions(..) | Operation::Receipt(_)),
         }
     }
 
@@ -144,6 +144,7 @@ impl Operation {
             | Operation::ChangeSuspensions(..)
             | Operation::Progress(_)
             | Operation::Export(_)
+            | Operation::Receipt(_)
             | Operation::RequireReadChecks => {}
         }
     }
@@ -172,6 +173,13 @@ impl Operation {
             }
             Operation::Send(client_id, _, direct) => client_id.as_str().len() + direct_bytes(direct),
             Operation::RequireReadChecks => 0,
+            Operation::Receipt(change) => {
+                let action: usize = match &change.action {
+                    ReceiptAction::Store { exports, .. } => exports.iter().map(Export::bytes).sum(),
+                    ReceiptAction::Release(packet_ids) => NUMBER_BYTES * packet_ids.len(),
+                };
+                change.client_id.as_str().len() + action
+            }
             Operation::CopyRetained { filter, .. } => filter.len(),
             Operation::Import(_, import) => {
                 let messages =

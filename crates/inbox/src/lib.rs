@@ -47,6 +47,7 @@ pub use query::{
 pub use recipients::{MemberChoice, Recipients};
 pub use snapshot::{Sections, Snapshot};
 pub use spool::coverage::{COVERAGE_FORMAT, COVERAGE_HEARTBEAT_MS, Coverage, CoverageChange, CoverageGap};
+pub use spool::pinned::{PinnedChange, ReceiptAction, ReceiptChange};
 pub use spool::resync::{RESYNC_FORMAT, Resync, ResyncAction, ResyncScan, ResyncUpdate, Resyncs};
 pub use spool::retries::{Deferred, SinkSpools};
 pub use spool::{Advance, Export, Exports, Health, Spool, SpoolAppend, SpoolChange, SpoolId, SpoolPosition, Spools};

@@ -152,6 +152,8 @@ pub enum Query {
     Coverage,
     /// Returns a connected client that is consuming but has a congested queue. Added in storage format 8.
     SlowSubscriber(Box<Audience>),
+    /// Returns whether a sink has an unfinished resync. Added in storage format 8.
+    HasResync(Arc<str>),
 }
 
 /// The recipients of some messages: the subscribers of their topics, and the clients that they address directly.
@@ -250,6 +252,7 @@ pub enum InboxQueryResponse {
     HasMembers(bool),
     Coverage(Coverage),
     SlowSubscriber(Option<ClientId>),
+    HasResync(bool),
 }
 
 /// The details of a session that are shown to operators.

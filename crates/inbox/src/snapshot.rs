@@ -16,7 +16,7 @@ use crate::parts::drops::Drops;
 use crate::parts::inbox::{Slot, Slots};
 use crate::parts::recent::RecentMap;
 use crate::recipients::Recipients;
-use crate::spool::{SpoolId, Spools, coverage::Coverage, resync::Resyncs};
+use crate::spool::{SpoolId, Spools, coverage::Coverage, pinned::PinnedState, resync::Resyncs};
 use crate::user_limits::UserLimits;
 
 /// A group's state at one log entry, without its in-memory indexes. It serializes to the same bytes as the full state.
@@ -93,6 +93,7 @@ enum Section {
     UserLimits((u64, Arc<UserLimits>)),
     Resyncs(Resyncs),
     Coverage(Coverage),
+    Pinned(PinnedState),
 }
 
 impl Sections {
@@ -103,7 +104,11 @@ impl Sections {
             Section::Spools(spools) => spools.all().keys().any(SpoolId::needs_format_8),
             _ => matches!(
                 section,
-                Section::Suspended(_) | Section::UserLimits(_) | Section::Resyncs(_) | Section::Coverage(_)
+                Section::Suspended(_)
+                    | Section::UserLimits(_)
+                    | Section::Resyncs(_)
+                    | Section::Coverage(_)
+                    | Section::Pinned(_)
             ),
         })
     }
@@ -138,6 +143,9 @@ impl Snapshot {
         if self.spools.coverage != Coverage::default() {
             sections.push(Section::Coverage(self.spools.coverage.clone()));
         }
+        if self.spools.pinned != PinnedState::default() {
+            sections.push(Section::Pinned(self.spools.pinned.clone()));
+        }
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -158,6 +166,7 @@ impl Snapshot {
                 Section::UserLimits(limits) => self.user_limits = Some(limits),
                 Section::Resyncs(resyncs) => self.spools.resyncs = resyncs,
                 Section::Coverage(coverage) => self.spools.coverage = coverage,
+                Section::Pinned(pinned) => self.spools.pinned = pinned,
             }
         }
         self

@@ -161,6 +161,7 @@ impl InboxState {
             }
             Operation::Import(attachment, import) => self.import(slot(attachment)?, import, place),
             Operation::Export(exports) => self.export(exports, place),
+            Operation::Receipt(change) => self.change_receipts(change),
             Operation::RequireReadChecks => {
                 self.stored.requires_read_checks = true;
                 Some(Outcome::Done)

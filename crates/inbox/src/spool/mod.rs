@@ -4,6 +4,7 @@
 //! spool files. These types are stored, so add no fields, and add enum variants only at the end.
 
 pub(crate) mod coverage;
+pub(crate) mod pinned;
 pub(crate) mod resync;
 pub(crate) mod retries;
 mod transitions;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::Operation;
 use coverage::{Coverage, CoverageChange};
+use pinned::{PinnedChange, PinnedState};
 use resync::{ResyncUpdate, Resyncs};
 
 /// A block of a history ends after this many bytes or this much time, whichever comes first.
@@ -189,6 +191,8 @@ pub enum SpoolChange {
         /// Each is an encoded [`crate::Deferred`].
         deferred: Vec<Arc<EncodedRecord>>,
     },
+    /// Added in storage format 8.
+    Pinned(PinnedChange),
 }
 
 impl SpoolChange {
@@ -226,11 +230,13 @@ pub struct Spools {
     last_number: u64,
     /// How far the wills and events of each partition have been exported.
     feed_offsets: BTreeMap<PartitionId, FeedPosition>,
-    /// Snapshots store this field and the next in sections of their own.
+    /// Snapshots store this field and the following ones in sections of their own.
     #[serde(skip)]
     pub(crate) resyncs: Resyncs,
     #[serde(skip)]
     pub(crate) coverage: Coverage,
+    #[serde(skip)]
+    pub(crate) pinned: PinnedState,
 }
 
 impl Spools {

@@ -56,6 +56,11 @@ impl Resyncs {
         self.0.iter().filter(move |(key, _)| key.0 == partition).map(|((_, sink), resync)| (sink, resync))
     }
 
+    #[must_use]
+    pub fn has_sink(&self, name: &str) -> bool {
+        self.0.keys().any(|(_, sink)| **sink == *name)
+    }
+
     /// Returns false if the update lists clients and would start a scan instead.
     pub(super) fn fits(&self, ResyncUpdate { partition, sink, action }: &ResyncUpdate) -> bool {
         !matches!(action, ResyncAction::Request(_))

@@ -58,6 +58,7 @@ impl InboxState {
                 for id in id.counterpart().iter().chain([id]) {
                     spools.by_id.remove(id);
                     spools.blocks.remove(id);
+                    spools.pinned.spools.remove(id);
                 }
                 if let SpoolId::Sink(name) = id {
                     spools.by_id.remove(&SpoolId::Retries(name.clone()));
@@ -86,6 +87,7 @@ impl InboxState {
                 is_accepted.then_some(())?;
                 updates.iter().for_each(|update| self.stored.spools.resyncs.apply(update));
             }
+            SpoolChange::Pinned(change) => self.change_pinned(change)?,
             SpoolChange::Coverage(change) => spools.coverage.apply(*change),
             SpoolChange::AdvanceExpired(advance, expired) => {
                 let dead_letters = advance.spool.counterpart()?;
@@ -106,7 +108,11 @@ impl Spools {
         })
     }
 
-    fn export(&mut self, Export { record, unix_ms, spools, dropped }: &Export, appends: &mut Vec<SpoolAppend>) {
+    pub(super) fn export(
+        &mut self,
+        Export { record, unix_ms, spools, dropped }: &Export,
+        appends: &mut Vec<SpoolAppend>,
+    ) {
         spools.iter().for_each(|id| self.append(id, record, *unix_ms, appends));
         dropped.iter().for_each(|id| self.get_or_create(id).dropped += 1);
     }

@@ -7,6 +7,7 @@ mod limits;
 mod messages;
 mod naive;
 mod overflow;
+mod pinned;
 mod properties;
 mod qos_0;
 mod questions;
