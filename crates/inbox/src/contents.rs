@@ -201,9 +201,11 @@ impl Export {
     #[must_use]
     pub fn bytes(&self) -> usize {
         let id_bytes = |id: &SpoolId| match id {
-            SpoolId::Sink(name) | SpoolId::DeadLetters(name) | SpoolId::Retries(name) | SpoolId::Source(name) => {
-                NUMBER_BYTES + name.len()
-            }
+            SpoolId::Sink(name)
+            | SpoolId::DeadLetters(name)
+            | SpoolId::Retries(name)
+            | SpoolId::Source(name)
+            | SpoolId::SourceDeadLetters(name) => NUMBER_BYTES + name.len(),
             SpoolId::MessageHistory | SpoolId::ConnectionHistory => 1,
         };
         FIXED_BYTES + self.record.0.len() + self.spools.iter().chain(&self.dropped).map(id_bytes).sum::<usize>()

@@ -32,7 +32,9 @@ fn orphans(leader: &GroupLeader) -> Vec<SpoolChange> {
     let has_history = resources.count(HistoryKind::PATH) > 0;
     let is_orphan = |id: &SpoolId| match id {
         SpoolId::Sink(name) => resources.get(&ResourceKey::new(SinkKind::PATH, name)).is_none(),
-        SpoolId::Source(name) => resources.get(&ResourceKey::new(SourceKind::PATH, name)).is_none(),
+        SpoolId::Source(name) | SpoolId::SourceDeadLetters(name) => {
+            resources.get(&ResourceKey::new(SourceKind::PATH, name)).is_none()
+        }
         SpoolId::MessageHistory | SpoolId::ConnectionHistory => !has_history,
         // They are removed with their sink.
         SpoolId::DeadLetters(_) | SpoolId::Retries(_) => false,

@@ -20,6 +20,7 @@ const SINK_SPOOL_LIMIT: &str = "rollcall_sink_spool_limit_bytes";
 const SINK_LAG: &str = "rollcall_sink_lag_seconds";
 const SINK_FAILING: &str = "rollcall_sink_failing";
 const SOURCE_RECORDS: &str = "rollcall_source_records_total";
+const SOURCE_DEAD_LETTERS: &str = "rollcall_source_dead_letters";
 const SOURCE_FAILING: &str = "rollcall_source_failing";
 const EXPORT_STALLED: &str = "rollcall_event_export_stalled";
 const HISTORY_BYTES: &str = "rollcall_history_bytes";
@@ -39,6 +40,7 @@ pub(crate) fn describe() {
     describe_gauge!(SINK_LAG, Unit::Seconds, "age of the oldest record that waits for a sink, by inbox group");
     describe_gauge!(SINK_FAILING, Unit::Count, "1 while a sink cannot deliver, by inbox group");
     describe_counter!(SOURCE_RECORDS, Unit::Count, "records by source and result: published or dropped");
+    describe_gauge!(SOURCE_DEAD_LETTERS, Unit::Count, "dead letters of a source, including those queued for a retry");
     describe_gauge!(SOURCE_FAILING, Unit::Count, "1 while a source cannot consume or publish");
     describe_gauge!(EXPORT_STALLED, Unit::Count, "1 while the export of a partition's wills and events is stalled");
     describe_gauge!(HISTORY_BYTES, Unit::Bytes, "size of the message or connection history, by inbox group");
@@ -119,10 +121,14 @@ pub(crate) async fn report(leader: &GroupLeader) {
                     counter!(SINK_RECORDS, "sink" => name.clone(), "result" => "dropped").increment(dropped);
                     count_settled(name, 0, 0, 0);
                 }
-                SpoolId::Source(name) => _ = set(SOURCE_FAILING, "source", name, is_failing),
+                SpoolId::Source(name) => {
+                    let dead = spools.get(&SpoolId::SourceDeadLetters(name.clone())).map_or(0, Spool::pending_records);
+                    set(SOURCE_DEAD_LETTERS, "source", name, dead + spool.pending_records());
+                    set(SOURCE_FAILING, "source", name, is_failing);
+                }
                 SpoolId::MessageHistory => _ = set(HISTORY_BYTES, "history", "messages", spool.pending_bytes()),
                 SpoolId::ConnectionHistory => _ = set(HISTORY_BYTES, "history", "connections", spool.pending_bytes()),
-                SpoolId::DeadLetters(_) | SpoolId::Retries(_) => {}
+                SpoolId::DeadLetters(_) | SpoolId::Retries(_) | SpoolId::SourceDeadLetters(_) => {}
             }
         }
         gauges.replace(values);

@@ -22,6 +22,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rollcall_contracts::{
     Admission, CompiledResource, EventKind, HistoryKind, InboxLog, PendingOutcome, ResourceCatalog, RuleKind, SinkKind,
+    SourceKind,
     integration::{CompiledSink, RecordFields, RuleOutput, SinkTarget, VIA_PROPERTY, WhenFull, encode_record},
 };
 use rollcall_inbox::{Export, Exports, InboxQueryResponse, Operation, Query, SpoolId};
@@ -72,6 +73,7 @@ pub struct Exporter {
     log: Option<Arc<dyn InboxLog>>,
     rules: CompiledResource<RuleKind>,
     sinks: CompiledResource<SinkKind>,
+    sources: CompiledResource<SourceKind>,
     history: CompiledResource<HistoryKind>,
     usage: Mutex<SpoolUsage>,
     rule_failures: AtomicU64,
@@ -97,6 +99,7 @@ impl Exporter {
             log,
             rules,
             sinks,
+            sources: catalog.watch(),
             history,
             usage,
             rule_failures,
@@ -245,9 +248,15 @@ impl Exporter {
         Option::as_ref(&self.history.load()).map(|one| shares::history_limit(total, one))
     }
 
+    /// Returns the size that the dead letters of each source may reach.
+    #[must_use]
+    pub fn source_limit(&self) -> u64 {
+        shares::source_limit(self.usage.lock().disk, self.sources.load().len())
+    }
+
     #[must_use]
     pub fn has_spools(&self) -> bool {
-        !self.sinks.load().is_empty() || self.history.load().is_some()
+        !self.sinks.load().is_empty() || !self.sources.load().is_empty() || self.history.load().is_some()
     }
 
     pub fn set_disk_limit(&self, limit: DiskLimit) {

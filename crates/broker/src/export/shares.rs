@@ -6,6 +6,10 @@ use rollcall_contracts::{HistoryKind, ResourceKind};
 const HISTORY_SHARE_DIVISOR: u64 = 4;
 /// This fraction of the sinks' space is reserved for them in equal parts. The rest is first come, first served.
 const RESERVE_DIVISOR: u64 = 2;
+/// The dead letters of sources come on top of the total, so they must be small next to the disk's reserve.
+const SOURCE_BYTES_MAX: u64 = 64 << 20;
+const ALL_SOURCES_BYTES_MAX: u64 = 512 << 20;
+const ALL_SOURCES_DIVISOR: u64 = 16;
 
 /// What the fullest disk in the cluster allows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,6 +54,12 @@ pub(super) fn sink_shares(space: u64, sinks: &[SinkUsage]) -> Vec<u64> {
     sinks.iter().map(|sink| space.saturating_sub(all_held - held(sink)).max(reserve)).collect()
 }
 
+/// Returns the size that the dead letters of each source may reach.
+pub(super) fn source_limit(disk: DiskLimit, sources: usize) -> u64 {
+    let all = if disk.is_exhausted { 0 } else { (disk.bytes / ALL_SOURCES_DIVISOR).min(ALL_SOURCES_BYTES_MAX) };
+    (all / sources.max(1) as u64).min(SOURCE_BYTES_MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -75,6 +85,12 @@ mod tests {
     fn a_sink_reserves_no_more_than_its_own_limit() {
         let sinks = [1024, 2].map(|bytes_max| SinkUsage { bytes: 0, bytes_max });
         assert_eq!(sink_shares(512, &sinks)[0], 510);
+    }
+
+    #[test]
+    fn the_dead_letters_of_sources_fit_a_small_disk() {
+        assert_eq!([1, 32].map(|sources| source_limit(DiskLimit::default(), sources) >> 20), [64, 16]);
+        assert_eq!([false, true].map(|is_exhausted| source_limit(DiskLimit { bytes: 320, is_exhausted }, 2)), [10, 0]);
     }
 
     #[test]

@@ -29,12 +29,14 @@ const BLOCK_DURATION_MS: u64 = 600_000;
 pub enum SpoolId {
     Sink(Arc<str>),
     DeadLetters(Arc<str>),
-    /// Holds no records, only the source's status.
+    /// Holds the source's status, and the dead letters that are queued for a retry.
     Source(Arc<str>),
     MessageHistory,
     ConnectionHistory,
     /// The [`crate::Deferred`] records of a sink's failing keys. Added in storage format 8.
     Retries(Arc<str>),
+    /// Its health is that of the source's retries. Added in storage format 8.
+    SourceDeadLetters(Arc<str>),
 }
 
 impl SpoolId {
@@ -44,7 +46,7 @@ impl SpoolId {
     }
 
     pub(crate) fn needs_format_8(&self) -> bool {
-        matches!(self, SpoolId::Retries(_))
+        matches!(self, SpoolId::Retries(_) | SpoolId::SourceDeadLetters(_))
     }
 
     /// Returns the spool into which [`Advance::moved`] records go.
@@ -52,6 +54,8 @@ impl SpoolId {
         match self {
             SpoolId::Sink(name) | SpoolId::Retries(name) => Some(SpoolId::DeadLetters(name.clone())),
             SpoolId::DeadLetters(name) => Some(SpoolId::Sink(name.clone())),
+            SpoolId::Source(name) => Some(SpoolId::SourceDeadLetters(name.clone())),
+            SpoolId::SourceDeadLetters(name) => Some(SpoolId::Source(name.clone())),
             _ => None,
         }
     }
@@ -94,7 +98,7 @@ pub struct Spool {
     /// The records before `head` that went to the dead letters, or from there back to the sink. For a source, the
     /// messages that it published.
     pub moved: u64,
-    /// The records that were not stored. For the dead letters, the sink's records that expired.
+    /// The records that were not stored. For a sink's dead letters, its records that expired.
     pub dropped: u64,
     pub health: Health,
 }
@@ -155,7 +159,7 @@ pub struct Advance {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SpoolChange {
     Advance(Advance),
-    /// Removes a spool, and a sink's other spools, unless a record has arrived since the proposer saw `tail`.
+    /// Removes a spool, and the others of its sink or source, unless a record has arrived since the proposer saw `tail`.
     Remove {
         spool: SpoolId,
         tail: SpoolPosition,
@@ -190,6 +194,12 @@ pub enum SpoolChange {
         expired: u64,
         /// Each is an encoded [`crate::Deferred`].
         deferred: Vec<Arc<EncodedRecord>>,
+    },
+    /// Appends records, and counts those for which the proposer found no space. Added in storage format 8.
+    Append {
+        spool: SpoolId,
+        records: Vec<Arc<EncodedRecord>>,
+        dropped: u64,
     },
     /// Added in storage format 8.
     Pinned(PinnedChange),

@@ -95,6 +95,10 @@ impl InboxState {
                 spools.get_or_create(&dead_letters).dropped += expired;
             }
             SpoolChange::Defer { advance, expired, deferred } => spools.defer(advance, *expired, deferred, appends)?,
+            SpoolChange::Append { spool, records, dropped } => {
+                records.iter().for_each(|record| spools.append(spool, record, 0, appends));
+                spools.get_or_create(spool).dropped += dropped;
+            }
         }
         Some(Outcome::Done)
     }

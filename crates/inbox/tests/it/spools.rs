@@ -249,3 +249,20 @@ fn retry_spools_need_format_8_and_keep_their_bytes() {
     let snapshot = stored_bytes(&world.state);
     assert_eq!(stored_in(8, "retries-snapshot", &[("after the log", snapshot.clone())]), [snapshot]);
 }
+
+#[test]
+fn the_dead_letters_of_a_source_return_to_it_and_are_removed_with_it() {
+    let (source, dead) = (SpoolId::Source("in".into()), SpoolId::SourceDeadLetters("in".into()));
+    let append = SpoolChange::Append { spool: dead.clone(), records: vec![record("a"), record("b")], dropped: 3 };
+    hold_in(8, "source-dead-letters", &[("change", append.clone())]);
+    let mut world = world();
+    assert!(change(&mut world, append));
+    let retry = advance(&world, dead.clone(), &["a"], &["a"]);
+    assert!(change(&mut world, retry));
+    assert!(world.log.iter().rev().take(2).all(|entry| entry.steps[0].needs_format_8()));
+    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
+    let (queued, kept) = (spool(&world, &source), spool(&world, &dead));
+    assert_eq!((queued.pending_records(), queued.moved, kept.pending_records(), kept.dropped), (1, 0, 1, 3));
+    assert!(change(&mut world, SpoolChange::Remove { spool: source, tail: queued.tail }));
+    assert!(world.state.spools().all().is_empty());
+}

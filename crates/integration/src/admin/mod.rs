@@ -17,7 +17,8 @@ use rollcall_contracts::{
     HistoryKind, InboxLog as _, ResourceKind as _, SinkKind, SourceKind,
     integration::{
         BlockingRecord, ClusterRuleCounts, ConnectionHistory, ConnectorError, ConnectorSettings, DeadLetter,
-        DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, Page, SinkStatus, SourceStatus,
+        DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, Page, SinkStatus, SourceDeadLetter,
+        SourceStatus,
     },
 };
 use rollcall_inbox::{InboxQueryResponse, Query, Spool, SpoolId};
@@ -69,7 +70,7 @@ impl IntegrationAdmin for Integration {
 
     async fn source_status(&self, name: &str) -> Result<SourceStatus, IntegrationError> {
         let source = self.sources.load().get(name).cloned().ok_or(IntegrationError::NotFound)?;
-        Ok(status::of_source(name, &source, &GroupSpools::of(self, source::group_of(self, name)).await?))
+        Ok(status::of_source(self, name, &source, &GroupSpools::of(self, source::group_of(self, name)).await?))
     }
 
     async fn rule_counts(&self) -> ClusterRuleCounts {
@@ -110,10 +111,27 @@ impl IntegrationAdmin for Integration {
         dead_letters::clear(self, sink, action).await
     }
 
+    async fn source_dead_letters(
+        &self,
+        source: &str,
+        cursor: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<SourceDeadLetter>, IntegrationError> {
+        dead_letters::list_of_source(self, source, cursor, limit).await
+    }
+
+    async fn clear_source_dead_letters(
+        &self,
+        source: &str,
+        action: DeadLetterAction,
+    ) -> Result<(u64, u64), IntegrationError> {
+        dead_letters::clear_of_source(self, source, action).await
+    }
+
     async fn wait_until_removed(&self, kind: &str, name: &str) {
         let ids = match kind {
             SinkKind::PATH => vec![SpoolId::Sink(name.into())],
-            SourceKind::PATH => vec![SpoolId::Source(name.into())],
+            SourceKind::PATH => vec![SpoolId::Source(name.into()), SpoolId::SourceDeadLetters(name.into())],
             HistoryKind::PATH => vec![SpoolId::MessageHistory, SpoolId::ConnectionHistory],
             _ => return,
         };

@@ -4,7 +4,7 @@ use super::GroupSpools;
 use crate::{Integration, unix_ms};
 use futures_util::future::join_all;
 use rollcall_contracts::integration::{CompiledSink, CompiledSource, SinkStatus, SourceStatus, decode_record};
-use rollcall_inbox::{Health, SinkSpools, Spool, SpoolId};
+use rollcall_inbox::{Health, SinkSpools, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -41,9 +41,22 @@ pub(crate) async fn of_sink(node: &Integration, name: &str, sink: &CompiledSink,
     status
 }
 
-pub(crate) fn of_source(name: &str, source: &CompiledSource, group: &GroupSpools) -> SourceStatus {
-    let Spool { health, moved: published, dropped, .. } = group.get(&SpoolId::Source(name.into()));
-    SourceStatus { is_enabled: source.enabled, endpoint: source.endpoint(), health, published, dropped }
+pub(crate) fn of_source(node: &Integration, name: &str, source: &CompiledSource, group: &GroupSpools) -> SourceStatus {
+    let (own, dead) = (group.get(&SpoolId::Source(name.into())), group.get(&SpoolId::SourceDeadLetters(name.into())));
+    let retrying = own.pending_records();
+    let is_retry_failing = retrying > 0 && matches!(dead.health, Health::Failing(_));
+    SourceStatus {
+        is_enabled: source.enabled,
+        endpoint: source.endpoint(),
+        published: own.moved,
+        dropped: own.dropped,
+        dead: dead.pending_records(),
+        retrying,
+        not_stored: dead.dropped,
+        spool_bytes: own.pending_bytes() + dead.pending_bytes(),
+        spool_bytes_max: node.broker.exporter.source_limit(),
+        health: if is_retry_failing { worse(own.health, dead.health) } else { own.health },
+    }
 }
 
 /// Returns `None` if the oldest pending record cannot be read.

@@ -175,6 +175,14 @@ impl SourceWatch {
             let message = format!("source {name} has dropped {count} records; the node that runs it logs the reasons");
             alarms.push(Alarm::about(AlarmKind::SourceDropping, name, message));
         }
+        if let Some(status) = self.status.as_ref().filter(|status| status.dead + status.retrying > 0) {
+            let SourceStatus { dead, retrying, spool_bytes, spool_bytes_max, .. } = status;
+            let message = format!(
+                "source {name} has {dead} dead letters and {retrying} queued for a retry, which use {spool_bytes} of \
+                 {spool_bytes_max} bytes; see `rollcall sources dead-letters {name}`"
+            );
+            alarms.push(Alarm::about(AlarmKind::SourceDeadLetters, name, message));
+        }
         alarms
     }
 }
@@ -282,6 +290,16 @@ mod tests {
         }
         let new = source(true, Health::Connected, 3);
         assert_alarms(&[(5, &Sample::default(), ""), (5, &new, "source_dropping:in"), (60, &new, "")]);
+    }
+
+    #[test]
+    fn a_source_has_an_alarm_until_its_dead_letters_are_published_or_deleted() {
+        let with = |dead, retrying| {
+            let status = SourceStatus { dead, retrying, ..SourceStatus::default() };
+            Sample { sources: BTreeMap::from([("in".to_owned(), Some(status))]), ..Sample::default() }
+        };
+        let alarm = "source_dead_letters:in";
+        assert_alarms(&[(600, &with(1, 0), alarm), (5, &with(0, 1), alarm), (5, &with(0, 0), "")]);
     }
 
     #[test]

@@ -68,7 +68,7 @@ async fn sample_connectors(node: &Integration) -> Sample {
     }
     for (name, settings) in sources.iter() {
         let group = groups.iter().find(|one| one.group == source::group_of(node, name));
-        sample.sources.insert(name.to_string(), group.map(|group| status::of_source(name, settings, group)));
+        sample.sources.insert(name.to_string(), group.map(|group| status::of_source(node, name, settings, group)));
     }
     sample
 }
