@@ -2,6 +2,7 @@
 //! feed offset, so each is exported exactly once across leader changes.
 
 use crate::{
+    bridge::{PinnedEvents, store_page},
     coverage, feed_records,
     leader::{GroupLeader, RETRY_DELAY},
     resync::{self, PAGE_INTERVAL, Resyncer},
@@ -58,7 +59,7 @@ impl FeedExport {
             let read = loop {
                 if resync_at <= Instant::now() {
                     if let Some((exports, update)) = self.resyncer.next_page(self.cursor).await {
-                        self.commit(exports, vec![update]).await?;
+                        self.commit_page(exports, update).await?;
                     }
                     resync_at = Instant::now() + PAGE_INTERVAL;
                 }
@@ -76,11 +77,19 @@ impl FeedExport {
 
     /// Stores the records, and the cursor as the new offset.
     async fn commit(&mut self, exports: Vec<Export>, updates: Vec<ResyncUpdate>) -> Option<()> {
-        let exports = crate::bridge::store_pinned(&self.leader, exports).await;
         let through = Some(self.cursor);
         let change = SpoolChange::Feed { partition: self.partition, after: self.stored, through, exports };
         self.leader.try_change(change.with_resyncs(updates)).await?.then_some(())?;
         (self.stored, self.commit_at) = (through, None);
+        Some(())
+    }
+
+    async fn commit_page(&mut self, exports: Vec<Export>, update: ResyncUpdate) -> Option<()> {
+        let pinned = self.leader.node.broker.exporter.pinned_group(&SpoolId::Sink(update.sink.clone()));
+        let Some(group) = pinned.filter(|group| *group != self.leader.group) else {
+            return self.commit(exports, vec![update]).await;
+        };
+        store_page(&self.leader, group, self.cursor, exports, update).await;
         Some(())
     }
 
@@ -90,6 +99,9 @@ impl FeedExport {
         coverage::report_missed_events(&self.leader).await?;
         let exports = self.plan(feed_records::of_gap(node, MissingEvents { partition, from: Some(self.cursor), to }));
         let updates = resyncs_after_gap(partition, resync::status_sinks(node));
+        let mut pinned = PinnedEvents::default();
+        let exports = pinned.add(&self.leader, to, exports);
+        pinned.store(&self.leader, partition).await;
         self.resyncer.discard_page();
         self.cursor = to;
         self.commit(exports, updates).await
@@ -97,12 +109,14 @@ impl FeedExport {
 
     /// Exports as many of the entries as fit into one proposal.
     async fn export_entries(&mut self, read: &FeedRead) -> Option<()> {
-        let (mut exports, mut bytes) = (Vec::new(), 0);
+        let (mut exports, mut pinned, mut bytes) = (Vec::new(), PinnedEvents::default(), 0);
         let mut dropped: BTreeMap<SpoolId, Vec<ClientId>> = BTreeMap::new();
         self.cursor = read.last.max(self.cursor);
         for entry in &read.entries {
             self.commit_at.get_or_insert_with(|| Instant::now() + OFFSET_COMMIT_DELAY);
             let planned = self.plan(feed_records::of_entry(&self.leader.node, self.partition, entry));
+            bytes += planned.iter().map(Export::bytes).sum::<usize>();
+            let planned = pinned.add(&self.leader, entry.position, planned);
             if !matches!(entry.transition, Transition::WillDue(_)) {
                 self.resyncer.observe(entry);
                 for spool in planned.iter().flat_map(|export| &export.dropped) {
@@ -113,16 +127,16 @@ impl FeedExport {
                     }
                 }
             }
-            bytes += planned.iter().map(Export::bytes).sum::<usize>();
             exports.extend(planned);
             if bytes >= BATCH_BYTES_MAX {
                 self.cursor = entry.position;
                 break;
             }
         }
-        if exports.is_empty() {
+        if exports.is_empty() && pinned.is_empty() {
             return Some(());
         }
+        pinned.store(&self.leader, self.partition).await;
         let updates = self.resyncs_for(dropped);
         self.commit(exports, updates).await
     }

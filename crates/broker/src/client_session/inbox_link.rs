@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rollcall_contracts::{InboxLog, PendingOutcome};
 use rollcall_inbox::{Attachment, Operation, Outcome, Progress};
 use rollcall_session::{InboxProgressReport, ReportDue};
-use rollcall_types::{InboxGroup, Incarnation};
+use rollcall_types::{Epoch, InboxGroup, Incarnation};
 use std::{
     collections::HashMap,
     sync::{
@@ -46,6 +46,8 @@ pub(crate) struct InboxLink {
     pub(crate) group: Arc<GroupLink>,
     pub(crate) attachment: Attachment,
     pub(crate) incarnation: Incarnation,
+    /// The epoch at which the session started.
+    pub(crate) session: Epoch,
     /// A token that is cancelled once the client's latest QoS 2 message is proposed to the inbox group. Operations that
     /// must follow that message wait for the token.
     pub(crate) qos_2_proposed: Mutex<Option<CancellationToken>>,
@@ -108,6 +110,7 @@ impl InboxLink {
             group,
             attachment,
             incarnation,
+            session: Epoch(0),
             qos_2_proposed,
             retained_copies,
             has_qos_0,

@@ -10,6 +10,7 @@ use crate::{
         Connection,
         registry::{ConnectLock, Registry},
     },
+    export::{Exporter, receipts::Receipts},
     handover::{Handover, PreClaimState},
     inbox_tasks::reader::InboxReader,
     inboxes::{Inboxes, readers::GroupReaders},
@@ -75,6 +76,7 @@ pub(crate) struct InboxAttacher {
     retained: Arc<Retained>,
     inbox_reader: Arc<InboxReader>,
     handover: Arc<Handover>,
+    exporter: Arc<Exporter>,
 }
 
 impl InboxAttacher {
@@ -103,6 +105,7 @@ impl InboxAttacher {
             retained: retained.clone(),
             inbox_reader: inbox_reader.clone(),
             handover: handover.clone(),
+            exporter: resources.exporter.clone(),
         })
     }
 
@@ -145,7 +148,13 @@ impl InboxAttacher {
         };
         self.session_events.report_ended_inboxes(attached.ended.take().into_iter().collect());
         let served = SessionClaim { epoch: granted.epoch, incarnation };
-        let link = InboxLink::new(readers.link.clone(), attached.attachment, incarnation);
+        let link = InboxLink { session, ..InboxLink::new(readers.link.clone(), attached.attachment, incarnation) };
+        // An earlier connection may have ended before it released the receipts of its accepted QoS 2 messages.
+        let released = (!attached.awaiting_pubrel.is_empty()).then(|| {
+            let (log, client_id) = (readers.link.log.clone(), request.client_id.clone());
+            let receipts = Receipts { log, client_id, epoch: granted.epoch, incarnation };
+            receipts.release(&self.exporter.other_pinned_groups(readers.link.id), &attached.awaiting_pubrel)
+        });
         let (turn, open, has_messages) = if imports && !attached.resumed {
             // Runs as a task, so that a cancelled CONNECT cannot leave the session half imported.
             let (this, readers, request, before) = (self.clone(), readers.clone(), request.clone(), before.clone());
@@ -159,6 +168,9 @@ impl InboxAttacher {
             let has_messages = attached.next > attached.first;
             (turn, self.create_session(readers, link, request, attached, &suspended, served), has_messages)
         };
+        if OptionFuture::from(released).await == Some(false) {
+            return Err(ConnectRefusal::Unavailable);
+        }
         if let Some(known) = open.is_subscribed.then(|| self.subscriptions.announce()).flatten() {
             let _ = timeout(ANNOUNCE_TIMEOUT, known).await;
         }

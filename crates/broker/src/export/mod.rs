@@ -3,6 +3,7 @@
 
 mod oversized;
 mod pinned;
+pub(crate) mod receipts;
 mod rule_counters;
 pub(crate) mod shares;
 mod usage;

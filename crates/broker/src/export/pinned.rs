@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use rollcall_contracts::{PendingOutcome, integration::SinkTarget};
 use rollcall_inbox::{Export, Exports, Operation, Outcome, SpoolId};
 use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation};
-use std::{iter::once, sync::Arc};
+use std::{collections::BTreeSet, iter::once, sync::Arc};
 
 impl Exporter {
     /// Returns the group that stores all records of the spool, or `None` if they stay in their publishers' groups.
@@ -17,6 +17,14 @@ impl Exporter {
         Some(self.log.as_ref()?.group_of(&settings.pinned_to(name)?))
     }
 
+    /// Returns the groups other than `own` that a sink is pinned to.
+    pub(crate) fn other_pinned_groups(&self, own: InboxGroup) -> Vec<InboxGroup> {
+        let sinks = self.sinks.load();
+        let groups = sinks.keys().filter_map(|name| self.pinned_group(&SpoolId::Sink(name.clone())));
+        let distinct: BTreeSet<_> = groups.filter(|group| *group != own).collect();
+        Vec::from_iter(distinct)
+    }
+
     /// Returns the group for each record and spool.
     pub(crate) fn groups_of(&self, planned: &PlannedExports) -> impl Iterator<Item = InboxGroup> {
         let spools = planned.exports.iter().flat_map(|export| &export.spools);
@@ -24,7 +32,8 @@ impl Exporter {
     }
 
     /// Returns the records that stay in the planned group, and those for other groups. `None` if all of them stay.
-    pub(crate) fn split(&self, planned: &PlannedExports) -> Option<(PlannedExports, Vec<PlannedExports>)> {
+    #[must_use]
+    pub fn split(&self, planned: &PlannedExports) -> Option<(PlannedExports, Vec<PlannedExports>)> {
         self.groups_of(planned).find(|group| *group != planned.group)?;
         let (mut exports, mut others) = (planned.exports.clone(), Vec::<PlannedExports>::new());
         for Export { record, unix_ms, spools, .. } in &mut exports {
@@ -64,7 +73,7 @@ impl Exporter {
     }
 
     /// The outcome is `Done` once every sink has its records.
-    pub(crate) fn propose_parts<'a>(
+    fn propose_parts<'a>(
         &self,
         parts: impl Iterator<Item = &'a PlannedExports>,
         incarnation: Incarnation,

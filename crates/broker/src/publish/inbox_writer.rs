@@ -10,7 +10,10 @@ use crate::{
         outcome::{DeliveryResult, PublishOutcomeFuture, PublishProgress, require_lease},
         shared::SharedDispatcher,
     },
-    export::{Exporter, PlannedExports},
+    export::{
+        Exporter, PlannedExports,
+        receipts::{Receipts, fingerprint},
+    },
     inboxes::Inboxes,
     metrics::{DropReason, Metrics},
     publish::origin::Origin,
@@ -124,15 +127,17 @@ impl InboxWriter {
         let accept = Operation::Accept { attachment: link.attachment, packet_id, publish, other_groups };
         let split = exports.and_then(|planned| self.exporter.split(planned));
         // Records for other groups cannot be atomic with the packet identifier, so they are stored before it.
-        let direct = match &split {
+        let (direct, receipts) = match &split {
             Some((_, others)) => {
-                let publisher = Some((from.client_id.clone(), from.epoch));
-                let stored = self.exporter.propose_parts(others.iter(), from.incarnation, publisher);
-                direct.also_wait_for(Box::pin(async move {
-                    matches!(stored.await, Ok(Outcome::Done)).then_some(()).ok_or(PublishOutcome::Failed)
-                }))
+                others.iter().for_each(|part| self.exporter.charge(part));
+                let (log, client_id) = (link.group.log.clone(), from.client_id.clone());
+                let receipts = Receipts { log, client_id, epoch: from.epoch, incarnation: from.incarnation };
+                let stored = receipts.store(others, packet_id, fingerprint(link.session, &message));
+                let stored = Box::pin(async move { stored.await.then_some(()).ok_or(PublishOutcome::Failed) });
+                let groups: Vec<_> = others.iter().map(|part| part.group).collect();
+                (direct.also_wait_for(stored), Some((receipts, groups)))
             }
-            None => direct,
+            None => (direct, None),
         };
         let accept = match split.as_ref().map(|(own, _)| own).or(exports) {
             Some(planned) => self.exporter.operation(planned, None, Some(accept)),
@@ -141,7 +146,14 @@ impl InboxWriter {
         let proposed = self.propose_in_order(link, accept, direct);
         let (this, began) = (self.clone(), Instant::now());
         let deliveries = Box::pin(async move {
-            let outcome = proposed.await;
+            let mut outcome = proposed.await;
+            // After any other outcome, the client resends the message.
+            if let Some((receipts, groups)) = receipts
+                && matches!(outcome, Ok(Outcome::Queued(_)) | Err(PublishOutcome::QueueFull { .. }))
+                && !receipts.release(&groups, &[packet_id]).await
+            {
+                outcome = Err(PublishOutcome::Failed);
+            }
             if let Ok(Outcome::Queued(queued)) = &outcome {
                 let mut pressure = queued.pressure;
                 for other in probed {

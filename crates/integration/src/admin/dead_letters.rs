@@ -101,7 +101,12 @@ async fn clear_spools(
                 }
             }
             let to = advance.to;
-            let change = InboxMaintenance::Spool(Box::new(SpoolChange::Advance(advance).with_resyncs(resyncs)));
+            let change = SpoolChange::Advance(advance).with_resyncs(resyncs);
+            let change = match &id {
+                SpoolId::DeadLetters(sink) if is_retry => retried_records::mark(node, sink, change),
+                _ => change,
+            };
+            let change = InboxMaintenance::Spool(Box::new(change));
             match node.replication.inboxes().propose_maintenance(group.group, change).await {
                 Ok(Outcome::Done) => from = to,
                 // Another request has handled them.

@@ -4,7 +4,7 @@ mod blocking;
 mod connection_test;
 mod dead_letters;
 mod history;
-mod retried_records;
+pub(crate) mod retried_records;
 mod rule_counts;
 mod scan;
 pub(crate) mod status;

@@ -1,6 +1,6 @@
 //! Prepares dead letters for a retry, so that none replaces a newer retained message at another broker.
 
-use crate::Integration;
+use crate::{Integration, leader::GroupLeader};
 use futures_util::future::try_join_all;
 use rollcall_contracts::{
     RetainedPosition, RetainedStore as _,
@@ -9,20 +9,19 @@ use rollcall_contracts::{
         encode_record,
     },
 };
+use rollcall_inbox::{PinnedChange, Spool, SpoolChange, SpoolId};
 use rollcall_types::{EncodedRecord, Message, Record};
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 const CONCURRENT_READS_MAX: usize = 64;
+const RETRY_MARK_FORMAT: u8 = 8;
 
 pub(super) async fn of_letters(
     node: &Integration,
     sink: &str,
     letters: &[EncodedRecord],
 ) -> Result<Vec<Arc<EncodedRecord>>, IntegrationError> {
-    let sinks = node.sinks.load_full();
-    let retains =
-        sinks.get(sink).is_some_and(|one| matches!(&one.target, SinkTarget::Mqtt(mqtt) if !mqtt.clear_retain));
-    if !retains {
+    if !retains(node, sink) {
         return Ok(letters.iter().filter_map(DeadLetter::decode).map(|letter| Arc::new(letter.record)).collect());
     }
     let mut records = Vec::new();
@@ -34,6 +33,52 @@ pub(super) async fn of_letters(
         records.extend(try_join_all(reads).await?);
     }
     Ok(records)
+}
+
+fn retains(node: &Integration, sink: &str) -> bool {
+    node.sinks.load().get(sink).is_some_and(|one| matches!(&one.target, SinkTarget::Mqtt(mqtt) if !mqtt.clear_retain))
+}
+
+/// Makes the group remember which records the retry appends, for [`check_again`].
+pub(super) fn mark(node: &Integration, sink: &str, retry: SpoolChange) -> SpoolChange {
+    if !retains(node, sink) || !node.replication.groups().can_write_format(RETRY_MARK_FORMAT) {
+        return retry;
+    }
+    SpoolChange::Pinned(PinnedChange::Retry { spool: SpoolId::Sink(sink.into()), change: Box::new(retry) })
+}
+
+/// Repeats the check for the retried records among those read from `offset`. A newer message may have reached the spool
+/// before the retry committed. One that is retained after this check follows the record.
+pub(crate) async fn check_again(
+    leader: &GroupLeader,
+    sink: &str,
+    spool: &Spool,
+    mut offset: u64,
+    records: &mut [EncodedRecord],
+) -> io::Result<()> {
+    let retried = leader.inspect(|spools| spools.retried_offsets(spool.number).to_vec());
+    if retried.last().is_none_or(|offsets| offsets.end <= offset) {
+        return Ok(());
+    }
+    for chunk in records.chunks_mut(CONCURRENT_READS_MAX) {
+        let mut checks = Vec::new();
+        for record in chunk {
+            let is_retried = retried.iter().any(|offsets| offsets.contains(&offset));
+            offset += record.spool_bytes();
+            if is_retried {
+                checks.push(check_in_place(&leader.node, sink, record));
+            }
+        }
+        try_join_all(checks).await.map_err(|_| io::Error::other("the retained messages are unavailable"))?;
+    }
+    Ok(())
+}
+
+async fn check_in_place(node: &Integration, sink: &str, record: &mut EncodedRecord) -> Result<(), IntegrationError> {
+    let checked = clear_outdated_retain(node, sink, record.clone()).await?;
+    // The flag does not change the size, from which the sink computes its offsets.
+    *record = Arc::unwrap_or_clone(checked);
+    Ok(())
 }
 
 async fn clear_outdated_retain(
@@ -99,6 +144,9 @@ mod tests {
                 message: Arc::new(event_message("t", retried.to_owned())),
             };
             assert_eq!(is_current(&record, retained.into(), "out", &rules), expected, "{retried} and {retained}");
+            let mut flipped = record.clone();
+            Arc::make_mut(&mut flipped.message).retain = !record.message.retain;
+            assert_eq!(encode_record(&flipped).spool_bytes(), encode_record(&record).spool_bytes());
         }
     }
 }

@@ -3,10 +3,11 @@
 //! The broker stores all records of such a sink in one inbox group: the source's group, if there is a source. That group's
 //! leader therefore runs both directions, and they fail over together.
 
+mod feed;
 mod relay;
 mod retained;
 
-pub(crate) use relay::store_pinned;
+pub(crate) use feed::{PinnedEvents, store_page};
 
 use crate::{Clock, SinkLog, deliver, leader::GroupLeader, supervisor::CHECK_INTERVAL};
 use rollcall_connectors::{

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// Stores the records that belong in other groups, at least once, and returns the rest.
-pub(crate) async fn store_pinned(leader: &GroupLeader, exports: Vec<Export>) -> Vec<Export> {
+async fn store_pinned(leader: &GroupLeader, exports: Vec<Export>) -> Vec<Export> {
     let broker = &leader.node.broker;
     loop {
         leader.stop_if_deposed().await;

@@ -3,10 +3,12 @@
 //! Requests and progress are in the inbox group's state. The statuses come from the client records and not from the feed,
 //! whose length is limited. The task that exports the feed stores them, so they are in order with its events.
 
+mod hold;
 mod page;
 mod resyncer;
 pub(crate) mod triggers;
 
+pub(crate) use hold::ResyncHold;
 pub(crate) use resyncer::{PAGE_INTERVAL, Resyncer};
 
 use crate::{Integration, feed_records::RESYNC_PROPERTY};

@@ -50,7 +50,7 @@ impl Resyncer {
         self.page = None;
     }
 
-    /// Returns records and their progress, which the caller must store atomically with `cursor` as the feed offset.
+    /// Returns records and their progress, which the caller must store before any event after `cursor`.
     pub(crate) async fn next_page(&mut self, cursor: FeedPosition) -> Option<(Vec<Export>, ResyncUpdate)> {
         let (node, partition) = (self.leader.node.clone(), self.partition);
         if self.page.is_none() {
@@ -124,8 +124,9 @@ impl Resyncer {
     async fn is_ready(&self, name: &Arc<str>) -> bool {
         let Some(spool) = self.spool_of(name).await else { return false };
         let node = &self.leader.node;
+        // The last delivered record stays pending until the next page arrives.
         let is_reached =
-            |sent: &SentPage| sent.spool_number != spool.number || spool.head.sequence >= sent.first_sequence;
+            |sent: &SentPage| sent.spool_number != spool.number || spool.head.sequence + 1 >= sent.first_sequence;
         self.sent.get(name).is_none_or(is_reached)
             && node.sinks.load().get(name).is_some_and(|sink| !node.broker.exporter.is_full(name, sink, false))
     }

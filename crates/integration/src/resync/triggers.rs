@@ -2,7 +2,11 @@
 
 use super::{clients_of, eligible_sinks, propose, requests_for, status_sinks};
 use crate::{Integration, leader::GroupLeader, supervisor::CHECK_INTERVAL};
-use rollcall_inbox::{Advance, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SinkSpools, SpoolChange, SpoolId};
+use rollcall_contracts::InboxLog as _;
+use rollcall_inbox::{
+    Advance, InboxMaintenance, PinnedChange, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SinkSpools, SpoolChange,
+    SpoolId,
+};
 use rollcall_types::{InboxGroup, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -115,6 +119,11 @@ async fn forward_requests(leader: &GroupLeader, sink: &Arc<str>, partitions: &[P
         });
         let Some(resync) = stored else { continue };
         let update = |action| ResyncUpdate { partition, sink: sink.clone(), action };
+        // The progress of a page from before the retry would remove these requests.
+        let invalidate =
+            InboxMaintenance::Spool(Box::new(SpoolChange::Pinned(PinnedChange::InvalidatePages(partition))));
+        let group = InboxGroup::for_partition(partition);
+        leader.node.replication.inboxes().propose_maintenance(group, invalidate).await.ok()?;
         if resync.scan.is_some() {
             request_or_scan(&leader.node, update(ResyncAction::RequestAll)).await?;
         }

@@ -1,21 +1,16 @@
 //! What the sink loop needs from its inbox group, and the implementation on Raft.
 
-use crate::leader::GroupLeader;
+use crate::{admin::retried_records, leader::GroupLeader, resync::ResyncHold};
 use async_trait::async_trait;
-use rollcall_inbox::{Advance, Health, Spool, SpoolChange, SpoolId, Spools};
+use rollcall_inbox::{Advance, Health, Spool, SpoolChange, SpoolId};
 use rollcall_raft::AppliedPosition;
-use rollcall_types::{EncodedRecord, InboxGroup, PartitionId};
+use rollcall_types::{EncodedRecord, InboxGroup};
 use std::{io, time::Duration};
-use tokio::{
-    sync::watch,
-    time::{Instant, timeout},
-};
+use tokio::{sync::watch, time::Instant};
 
 /// After this time without a commit, the leadership is confirmed before a send. A node that was paused or cut off thus
 /// does not send old records after its successor's newer ones.
 const CONFIRMATION_VALIDITY: Duration = Duration::from_secs(1);
-/// How long the last delivered records stay pending while a resync prepares its next page.
-const RESYNC_PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 const ADVANCE_EXPIRED_FORMAT: u8 = 8;
 
 /// One sink's spool in one inbox group, during one term of its leader. After the term, a call may never return.
@@ -51,24 +46,12 @@ pub(crate) struct ReplicatedLog {
     id: SpoolId,
     changes: watch::Receiver<AppliedPosition>,
     confirmed_at: Instant,
+    hold: ResyncHold,
 }
 
 impl ReplicatedLog {
     pub(crate) fn new(leader: GroupLeader, id: SpoolId) -> Self {
-        ReplicatedLog { changes: leader.watch(), leader, id, confirmed_at: Instant::now() }
-    }
-
-    /// Waits while the advance would empty the spool although a resync has more to add. Operators take a sink without
-    /// pending records to be current.
-    async fn wait_for_resync(&mut self, advance: &Advance) {
-        let SpoolId::Sink(name) = &advance.spool else { return };
-        let partitions = self.leader.node.replication.groups().topology().partitions;
-        let is_resyncing = |spools: &Spools| {
-            (0..partitions).any(|number| spools.resyncs().of(PartitionId(number)).any(|(sink, _)| sink == name))
-        };
-        while self.observe().tail == advance.to && self.leader.inspect(is_resyncing) {
-            self.changed().await;
-        }
+        ReplicatedLog { changes: leader.watch(), leader, id, confirmed_at: Instant::now(), hold: ResyncHold::default() }
     }
 }
 
@@ -90,7 +73,11 @@ impl SinkLog for ReplicatedLog {
     }
 
     async fn read(&mut self, spool: &Spool, offset: u64, bytes_max: usize) -> io::Result<Vec<EncodedRecord>> {
-        self.leader.read(spool, offset, bytes_max).await
+        let mut records = self.leader.read(spool, offset, bytes_max).await?;
+        if let SpoolId::Sink(name) = &self.id {
+            retried_records::check_again(&self.leader, name, spool, offset, &mut records).await?;
+        }
+        Ok(records)
     }
 
     async fn confirm(&mut self) {
@@ -103,7 +90,7 @@ impl SinkLog for ReplicatedLog {
     }
 
     async fn advance(&mut self, advance: Advance) {
-        let _ = timeout(RESYNC_PAGE_TIMEOUT, self.wait_for_resync(&advance)).await;
+        let advance = self.hold.wait(&self.leader, advance).await;
         let began = Instant::now();
         self.leader.change(SpoolChange::Advance(advance)).await;
         self.confirmed_at = began;

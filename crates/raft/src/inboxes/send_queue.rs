@@ -13,7 +13,7 @@ use crate::{
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use rollcall_contracts::InboxError;
-use rollcall_inbox::{Batch, Operation, Outcome, SpoolId, Step, StepOutcome};
+use rollcall_inbox::{Batch, Operation, Outcome, ReceiptAction, SpoolId, Step, StepOutcome};
 use rollcall_types::{InboxGroup, OperationNumber, Owner};
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -180,7 +180,14 @@ impl SendQueue {
 
 /// Returns the spool and the size of each record that the operation stores.
 fn spool_records(operation: &Operation) -> impl Iterator<Item = (&SpoolId, u64)> {
-    let exports = if let Operation::Export(all) = operation { all.exports.as_slice() } else { &[] };
+    let exports = match operation {
+        Operation::Export(all) => all.exports.as_slice(),
+        Operation::Receipt(change) => match &change.action {
+            ReceiptAction::Store { exports, .. } => exports.as_slice(),
+            ReceiptAction::Release(_) => &[],
+        },
+        _ => &[],
+    };
     exports.iter().flat_map(|export| export.spools.iter().map(move |spool| (spool, export.record.spool_bytes())))
 }
 
