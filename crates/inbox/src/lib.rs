@@ -50,6 +50,7 @@ pub use spool::coverage::{COVERAGE_FORMAT, COVERAGE_HEARTBEAT_MS, Coverage, Cove
 pub use spool::pinned::{PinnedChange, ReceiptAction, ReceiptChange};
 pub use spool::resync::{RESYNC_FORMAT, Resync, ResyncAction, ResyncScan, ResyncUpdate, Resyncs};
 pub use spool::retries::{Deferred, SinkSpools};
+pub use spool::source_state::{SOURCE_STATE_FORMAT, SourceSession, SourceState};
 pub use spool::{Advance, Export, Exports, Health, Spool, SpoolAppend, SpoolChange, SpoolId, SpoolPosition, Spools};
 pub use state::InboxState;
 pub use user_limits::{USER_LIMITS_FORMAT, UserLimit, UserLimits};

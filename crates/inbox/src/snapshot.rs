@@ -16,7 +16,9 @@ use crate::parts::drops::Drops;
 use crate::parts::inbox::{Slot, Slots};
 use crate::parts::recent::RecentMap;
 use crate::recipients::Recipients;
-use crate::spool::{SpoolId, Spools, coverage::Coverage, pinned::PinnedState, resync::Resyncs};
+use crate::spool::{
+    SpoolId, Spools, coverage::Coverage, pinned::PinnedState, resync::Resyncs, source_state::SourceState,
+};
 use crate::user_limits::UserLimits;
 
 /// A group's state at one log entry, without its in-memory indexes. It serializes to the same bytes as the full state.
@@ -94,6 +96,7 @@ enum Section {
     Resyncs(Resyncs),
     Coverage(Coverage),
     Pinned(PinnedState),
+    Sources(BTreeMap<Arc<str>, SourceState>),
 }
 
 impl Sections {
@@ -108,6 +111,7 @@ impl Sections {
                     | Section::UserLimits(_)
                     | Section::Resyncs(_)
                     | Section::Coverage(_)
+                    | Section::Sources(_)
                     | Section::Pinned(_)
             ),
         })
@@ -146,6 +150,9 @@ impl Snapshot {
         if self.spools.pinned != PinnedState::default() {
             sections.push(Section::Pinned(self.spools.pinned.clone()));
         }
+        if !self.spools.sources.is_empty() {
+            sections.push(Section::Sources(self.spools.sources.clone()));
+        }
         (!sections.is_empty()).then_some(Sections(sections))
     }
 
@@ -165,6 +172,7 @@ impl Snapshot {
                 Section::QueueQos0(detached_at) => self.detached_at = Some(detached_at),
                 Section::UserLimits(limits) => self.user_limits = Some(limits),
                 Section::Resyncs(resyncs) => self.spools.resyncs = resyncs,
+                Section::Sources(sources) => self.spools.sources = sources,
                 Section::Coverage(coverage) => self.spools.coverage = coverage,
                 Section::Pinned(pinned) => self.spools.pinned = pinned,
             }

@@ -7,6 +7,7 @@ pub(crate) mod coverage;
 pub(crate) mod pinned;
 pub(crate) mod resync;
 pub(crate) mod retries;
+pub(crate) mod source_state;
 mod transitions;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -20,6 +21,7 @@ use crate::command::Operation;
 use coverage::{Coverage, CoverageChange};
 use pinned::{PinnedChange, PinnedState};
 use resync::{ResyncUpdate, Resyncs};
+use source_state::SourceState;
 
 /// A block of a history ends after this many bytes or this much time, whichever comes first.
 const BLOCK_BYTES: u64 = 1 << 20;
@@ -203,6 +205,8 @@ pub enum SpoolChange {
     },
     /// Added in storage format 8.
     Pinned(PinnedChange),
+    /// Replaces the state of the named source. Added in storage format 8.
+    SourceState(Arc<str>, SourceState),
 }
 
 impl SpoolChange {
@@ -247,6 +251,8 @@ pub struct Spools {
     pub(crate) coverage: Coverage,
     #[serde(skip)]
     pub(crate) pinned: PinnedState,
+    #[serde(skip)]
+    pub(crate) sources: BTreeMap<Arc<str>, SourceState>,
 }
 
 impl Spools {
@@ -258,6 +264,11 @@ impl Spools {
     #[must_use]
     pub fn coverage(&self) -> &Coverage {
         &self.coverage
+    }
+
+    #[must_use]
+    pub fn source_state(&self, name: &str) -> Option<&SourceState> {
+        self.sources.get(name)
     }
 
     #[must_use]

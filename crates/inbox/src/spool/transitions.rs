@@ -60,6 +60,9 @@ impl InboxState {
                     spools.blocks.remove(id);
                     spools.pinned.spools.remove(id);
                 }
+                if let SpoolId::Source(name) = id {
+                    spools.sources.remove(name);
+                }
                 if let SpoolId::Sink(name) = id {
                     spools.by_id.remove(&SpoolId::Retries(name.clone()));
                     spools.resyncs.remove_sink(name);
@@ -88,6 +91,11 @@ impl InboxState {
                 updates.iter().for_each(|update| self.stored.spools.resyncs.apply(update));
             }
             SpoolChange::Pinned(change) => self.change_pinned(change)?,
+            SpoolChange::SourceState(name, state) => {
+                // The state is removed with this spool.
+                spools.get_or_create(&SpoolId::Source(name.clone()));
+                spools.sources.insert(name.clone(), state.clone());
+            }
             SpoolChange::Coverage(change) => spools.coverage.apply(*change),
             SpoolChange::AdvanceExpired(advance, expired) => {
                 let dead_letters = advance.spool.counterpart()?;

@@ -14,6 +14,7 @@ mod questions;
 mod resyncs;
 mod sessions;
 mod shared;
+mod source_state;
 mod spools;
 mod stored;
 mod suspensions;

@@ -1,0 +1,25 @@
+//! The stored state of a source.
+
+use rollcall_test_stored_bytes::{hold_in, stored_in};
+
+use crate::world::*;
+
+#[test]
+fn the_state_of_a_source_keeps_its_bytes_and_is_removed_with_the_source() {
+    let mut world = World::limited(10, 1 << 20, u64::MAX).with_policy(QueuePolicy::default());
+    let session = SourceSession { endpoint: "h:1".into(), client_id: "c".into(), substitute_id: Some("c-in".into()) };
+    let state = SourceState { has_started: true, filters: vec!["t/#".into()], session: Some(session) };
+    let change = SpoolChange::SourceState("in".into(), state.clone());
+    assert_eq!(world.housekeep(InboxMaintenance::Spool(change.clone().into())), Outcome::Done);
+    assert_eq!(world.state.spools().source_state("in"), Some(&state));
+    assert!(world.log.last().unwrap().steps[0].needs_format_8());
+    assert!(world.state.snapshot().sections().unwrap().needs_format_8());
+
+    hold_in(8, "source-state", &[("change", change)]);
+    let snapshot = stored_bytes(&world.state);
+    assert_eq!(stored_in(8, "source-state-snapshot", &[("after the change", snapshot.clone())]), [snapshot]);
+
+    let remove = SpoolChange::Remove { spool: SpoolId::Source("in".into()), tail: SpoolPosition::default() };
+    assert_eq!(world.housekeep(InboxMaintenance::Spool(remove.into())), Outcome::Done);
+    assert_eq!(world.state.spools().source_state("in"), None);
+}
