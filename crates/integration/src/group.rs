@@ -1,6 +1,9 @@
 //! Keeps one task running for each sink, source and feed of an inbox group, and restarts it when its settings change.
 
-use crate::{feeds, leader::GroupLeader, maintenance, sink, source, supervisor::CHECK_INTERVAL};
+use crate::{
+    client_ids, feeds, leader::GroupLeader, maintenance, sink, source, source_state, supervisor::CHECK_INTERVAL,
+};
+use rollcall_contracts::integration::{CompiledSink, CompiledSource};
 use rollcall_types::{InboxGroup, PartitionId};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::{task::JoinSet, time::sleep};
@@ -32,6 +35,12 @@ impl<K: Ord + Clone, S: PartialEq + Clone> Tasks<K, S> {
     }
 }
 
+async fn run_source(leader: GroupLeader, name: Arc<str>, settings: Arc<CompiledSource>, is_changed: bool) {
+    // A disabled source takes its client id too.
+    source_state::store(&leader, &name, &settings.target, false).await;
+    source::run(leader, name, settings, is_changed).await;
+}
+
 pub(crate) async fn run(leader: GroupLeader) {
     let node = &leader.node;
     // With outdated settings, this node could skip events or send records to a target that has been replaced.
@@ -44,11 +53,16 @@ pub(crate) async fn run(leader: GroupLeader) {
     let reconcile = async {
         loop {
             let wanted = BTreeMap::clone(&node.sinks.load());
-            sinks.reconcile(wanted, |name, sink, is_changed| sink::run(leader.clone(), name, sink, is_changed)).await;
+            sinks
+                .reconcile(wanted, |name: Arc<str>, sink: Arc<CompiledSink>, is_changed| {
+                    let task = sink::run(leader.clone(), name.clone(), sink.clone(), is_changed);
+                    client_ids::guard_sink(leader.clone(), name, sink, task)
+                })
+                .await;
             let mut wanted = BTreeMap::clone(&node.sources.load());
             wanted.retain(|name: &Arc<str>, _| source::group_of(node, name) == leader.group);
             sources
-                .reconcile(wanted, |name, source, is_changed| source::run(leader.clone(), name, source, is_changed))
+                .reconcile(wanted, |name, source, is_changed| run_source(leader.clone(), name, source, is_changed))
                 .await;
             let wanted = own_feeds().filter(|_| node.exports_feeds()).map(|partition| (partition, ())).collect();
             feeds.reconcile(wanted, |partition, (), _| feeds::run(leader.clone(), partition)).await;

@@ -11,6 +11,7 @@ mod admin;
 mod alarms;
 mod backoff;
 mod bridge;
+mod client_ids;
 mod clock;
 mod coverage;
 mod feed_records;
@@ -22,6 +23,7 @@ mod metrics;
 mod resync;
 mod sink;
 mod source;
+mod source_state;
 mod supervisor;
 
 pub use alarms::IntegrationAlarms;

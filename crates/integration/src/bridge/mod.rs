@@ -9,7 +9,7 @@ mod retained;
 
 pub(crate) use feed::{PinnedEvents, store_page};
 
-use crate::{Clock, SinkLog, deliver, leader::GroupLeader, supervisor::CHECK_INTERVAL};
+use crate::{Clock, SinkLog, client_ids, deliver, leader::GroupLeader, source_state, supervisor::CHECK_INTERVAL};
 use rollcall_connectors::{
     Context,
     mqtt::{self, Client, FilterHistory},
@@ -32,11 +32,16 @@ pub(crate) struct SourceClients {
     histories: Mutex<BTreeMap<Arc<str>, FilterHistory>>,
 }
 
-fn filter_history(leader: &GroupLeader, name: Arc<str>) -> FilterHistory {
+pub(crate) fn filter_history(leader: &GroupLeader, name: Arc<str>) -> FilterHistory {
     let mut histories = leader.source_clients.histories.lock().unwrap_or_else(PoisonError::into_inner);
     let sources = leader.node.sources.load();
     histories.retain(|known, _| sources.contains_key(known));
-    histories.entry(name).or_default().clone()
+    let restore = |name: &Arc<str>| {
+        let history = FilterHistory::default();
+        history.remember(&leader.inspect(|spools| spools.source_state(name).cloned()).unwrap_or_default().filters);
+        history
+    };
+    histories.entry(name).or_insert_with_key(restore).clone()
 }
 
 /// Returns the client of an MQTT source, with the source's current settings.
@@ -45,6 +50,7 @@ fn source_client(leader: &GroupLeader, name: &str) -> Option<Arc<Client>> {
     let sources = leader.node.sources.load();
     let (name, source) = sources.get_key_value(name)?;
     let SourceTarget::Mqtt(settings) = &source.target else { return None };
+    let settings = &client_ids::effective_settings(leader, name, settings);
     if let Some(client) = clients.get(name).and_then(Weak::upgrade) {
         client.reconfigure(settings);
         return Some(client);
@@ -57,12 +63,14 @@ fn source_client(leader: &GroupLeader, name: &str) -> Option<Arc<Client>> {
 
 /// Creates the connector of a source. Sinks can share the connection of an MQTT source.
 pub(crate) fn source(leader: &GroupLeader, target: &SourceTarget, context: Context) -> Box<dyn Source> {
-    match (target, source_client(leader, &context.name)) {
+    let name = context.name.clone();
+    let connector = match (target, source_client(leader, &name)) {
         (SourceTarget::Mqtt(settings), Some(client)) => {
             mqtt::source_with_history(settings, client, filter_history(leader, context.name))
         }
         _ => rollcall_connectors::source(target, context),
-    }
+    };
+    source_state::tracked(leader, &name, target, connector)
 }
 
 /// Does this group's work for a sink that is pinned to the group of `owner`.

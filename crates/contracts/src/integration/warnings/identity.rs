@@ -55,7 +55,7 @@ impl Identity {
         let of_sources = sources.iter().filter_map(|(name, source)| Identity::of_source(name, source));
         let other = of_sources.chain(of_sinks).find(|other| self.conflicts_with(other))?;
         let (code, problem) = if self.field == CLIENT_ID {
-            ("shared_client_id", "client id at this broker, so they can disconnect each other and lose messages")
+            ("shared_client_id", "client id at this broker, which allows only one connection for it")
         } else {
             ("shared_group", "consumer group, so each may get only part of its messages")
         };
