@@ -143,17 +143,23 @@ impl InboxWriter {
             Some(planned) => self.exporter.operation(planned, None, Some(accept)),
             None => accept,
         };
-        let proposed = self.propose_in_order(link, accept, direct);
+        let mut proposed = self.propose_in_order(link, accept, direct);
+        if let Some((receipts, groups)) = receipts {
+            // Runs as a task, because a connection polls only its oldest publish.
+            let task = self.publish_tasks.spawn(async move {
+                let outcome = proposed.await;
+                // After any other outcome, the client resends the message.
+                let is_final = matches!(outcome, Ok(Outcome::Queued(_)) | Err(PublishOutcome::QueueFull { .. }));
+                if is_final && !receipts.release(&groups, &[packet_id]).await {
+                    return Err(PublishOutcome::Failed);
+                }
+                outcome
+            });
+            proposed = Box::pin(async move { task.await.unwrap_or(Err(PublishOutcome::Failed)) });
+        }
         let (this, began) = (self.clone(), Instant::now());
         let deliveries = Box::pin(async move {
-            let mut outcome = proposed.await;
-            // After any other outcome, the client resends the message.
-            if let Some((receipts, groups)) = receipts
-                && matches!(outcome, Ok(Outcome::Queued(_)) | Err(PublishOutcome::QueueFull { .. }))
-                && !receipts.release(&groups, &[packet_id]).await
-            {
-                outcome = Err(PublishOutcome::Failed);
-            }
+            let outcome = proposed.await;
             if let Ok(Outcome::Queued(queued)) = &outcome {
                 let mut pressure = queued.pressure;
                 for other in probed {
