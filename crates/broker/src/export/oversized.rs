@@ -1,5 +1,6 @@
-//! Keeps a message as a dead letter if the rules make more records of it than one proposal can hold.
+//! Handles a message whose records exceed what one proposal can hold.
 
+use super::PlannedExports;
 use rollcall_contracts::integration::encode_undeliverable;
 use rollcall_inbox::{Export, STEP_BYTES_MAX};
 use rollcall_types::{EncodedRecord, Record};
@@ -31,12 +32,28 @@ pub(super) fn replace(exports: &mut Vec<Export>, original: &Record, bytes_max: u
     exports.push(Export { record, unix_ms: original.id.unix_ms(), spools, dropped: Vec::new() });
 }
 
+impl PlannedExports {
+    /// Returns true if the records fit into one proposal with an operation of this size.
+    pub(crate) fn fits_with(&self, operation_bytes: usize) -> bool {
+        operation_bytes + self.exports.iter().map(Export::bytes).sum::<usize>() <= RECORD_BYTES_MAX
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use rollcall_contracts::integration::{decode_deliverable, decode_record};
     use rollcall_inbox::SpoolId;
-    use rollcall_types::{ClientId, Message, MessageId, MessageProperties, QoS};
+    use rollcall_types::{ClientId, InboxGroup, Message, MessageId, MessageProperties, QoS};
+
+    #[test]
+    fn a_large_message_does_not_share_a_proposal_with_its_record() {
+        let record = Arc::new(EncodedRecord(vec![0; 13 << 20]));
+        let export = Export { record, unix_ms: 0, spools: vec![SpoolId::Sink("a".into())], dropped: Vec::new() };
+        let planned = PlannedExports { group: InboxGroup(1), exports: vec![export] };
+        assert!(planned.fits_with(1 << 20));
+        assert!(!planned.fits_with(13 << 20));
+    }
 
     #[test]
     fn only_the_sinks_of_the_largest_records_get_the_message_as_a_dead_letter() {

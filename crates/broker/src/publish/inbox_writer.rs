@@ -139,9 +139,12 @@ impl InboxWriter {
             }
             None => (direct, None),
         };
-        let accept = match split.as_ref().map(|(own, _)| own).or(exports) {
-            Some(planned) => self.exporter.operation(planned, None, Some(accept)),
-            None => accept,
+        let (accept, direct) = match split.as_ref().map(|(own, _)| own).or(exports) {
+            Some(planned) if planned.fits_with(accept.bytes()) => {
+                (self.exporter.operation(planned, None, Some(accept)), direct)
+            }
+            Some(planned) => (accept, self.store_separately(&from, planned, direct)),
+            None => (accept, direct),
         };
         let mut proposed = self.propose_in_order(link, accept, direct);
         if let Some((receipts, groups)) = receipts {
@@ -180,6 +183,20 @@ impl InboxWriter {
             Err(PublishOutcome::Failed)
         });
         PublishProgress::Pending(PublishOutcomeFuture { matched: true, deliveries })
+    }
+
+    /// Stores records that are too large to share a proposal with their message. The result also waits for them.
+    fn store_separately(
+        &self,
+        from: &Connection,
+        planned: &PlannedExports,
+        direct: PublishProgress,
+    ) -> PublishProgress {
+        let publisher = Some((from.client_id.clone(), from.epoch));
+        let Some(stored) = self.exporter.propose(planned, from.incarnation, publisher) else { return direct };
+        direct.also_wait_for(Box::pin(async move {
+            matches!(stored.await, Ok(Outcome::Done)).then_some(()).ok_or(PublishOutcome::Failed)
+        }))
     }
 
     /// Proposes the operation after the client's earlier messages, and only once `direct`, the delivery to sessions
