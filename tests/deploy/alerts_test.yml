@@ -162,6 +162,7 @@ tests:
       - { series: 'rollcall_sink_spool_limit_bytes{cluster="c",node="n3",sink="out",group="inboxes-1"}', values: "100x60" }
       - { series: 'rollcall_sink_dead_letters{cluster="c",node="n1",sink="out",group="inboxes-0"}', values: "0x5 2x14 0x40" }
       - { series: 'rollcall_sink_dead_letters{cluster="c",node="n2",sink="out",group="inboxes-0"}', values: "_x22 2x10 0x30" }
+      - { series: 'rollcall_source_dead_letters{cluster="c",node="n1",source="in",group="inboxes-0"}', values: "0x5 2x14 0x40" }
       - { series: 'rollcall_source_failing{cluster="c",node="n1",source="in",group="inboxes-0"}', values: "1x20 0x40" }
       - { series: 'rollcall_source_failing{cluster="c",node="n2",source="in",group="inboxes-0"}', values: "_x22 1x40" }
       - { series: 'rollcall_quota_limited_total{cluster="c",node="n1",kind="spool_full"}', values: "0+5x60" }
@@ -185,6 +186,10 @@ tests:
         alertname: RollcallSinkDeadLetters
         exp_alerts: [{ exp_labels: { severity: warning, cluster: c, sink: out } }]
       - { eval_time: 20m, alertname: RollcallSinkDeadLetters }
+      - eval_time: 5m
+        alertname: RollcallSourceDeadLetters
+        exp_alerts: [{ exp_labels: { severity: warning, cluster: c, source: in } }]
+      - { eval_time: 20m, alertname: RollcallSourceDeadLetters }
       - eval_time: 11m
         alertname: RollcallSinkFailing
         exp_alerts: [{ exp_labels: { severity: warning, cluster: c, sink: out } }]

@@ -232,6 +232,13 @@ groups:
         annotations:
           summary: "The source {{ $labels.source }} drops records that it cannot publish"
           description: The node that runs the source logs the reason, such as an invalid topic or an oversized payload.
+      - alert: RollcallSourceDeadLetters
+        expr: max by (cluster, source) (max_over_time(rollcall_source_dead_letters[1m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The source {{ $labels.source }} has dead letters"
+          description: The source could not publish these records. `rollcall sources dead-letters {{ $labels.source }}` lists them.
       - alert: RollcallRuleSkipsMessages
         expr: |
           sum by (cluster, rule) (

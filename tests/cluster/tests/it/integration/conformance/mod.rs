@@ -112,6 +112,9 @@ fn run<C: Connector>(start_server: impl FnOnce() -> Option<C>) {
     assert!(transferred < 3 * (sinks::BACKLOG_BYTES + sources::BACKLOG_BYTES), "{transferred} bytes crossed the link");
     await_alarm(cluster, "sink_failing", &[]);
     await_alarm(cluster, "source_failing", &[]);
+    if let Some((origin, collector)) = connector.origin().zip(collector) {
+        sources::a_dead_letter_is_published_after_a_correction(cluster, origin, &collector);
+    }
 }
 
 fn every_type_is_registered(cluster: &Cluster) {
