@@ -8,6 +8,7 @@
 mod id_table;
 mod levels;
 mod matching;
+mod overlap;
 mod session_filters;
 mod subscribers;
 mod table;

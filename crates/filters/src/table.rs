@@ -1,7 +1,7 @@
 //! The subscription table, which maps filters to sessions and sessions to filters. `trie.rs` stores and matches the
 //! filters.
 
-use crate::{id_table::NONE, session_filters::SessionFilters, subscribers::Subscribers, trie::Trie};
+use crate::{id_table::NONE, overlap::overlaps, session_filters::SessionFilters, subscribers::Subscribers, trie::Trie};
 use std::collections::BTreeMap;
 
 /// A set of subscriptions. `S` is the session id and `O` holds the subscription options.
@@ -152,6 +152,30 @@ impl<S: Ord + Clone, O> SubscriptionTable<S, O> {
                 end.visit(&mut visit);
             }
         });
+    }
+
+    /// Returns true if `test` accepts a session that subscribes to a topic that one of the filters matches. Filters with
+    /// wildcards need a scan of the table.
+    pub fn any_overlapping(&self, filters: &[String], test: impl Fn(&S) -> bool) -> bool {
+        let (mut found, mut patterns) = (false, Vec::<Vec<&str>>::new());
+        for filter in filters {
+            if filter.contains(['+', '#']) {
+                patterns.push(filter.split('/').collect());
+            } else {
+                self.for_each_match(filter, |session, _| found = found || test(session));
+            }
+        }
+        if found || patterns.is_empty() {
+            return found;
+        }
+        self.filters.any_filter(|levels, slot| {
+            if patterns.iter().any(|pattern| overlaps(pattern, levels))
+                && let Some(subscribers) = self.subscriber_slots.get(slot as usize)
+            {
+                subscribers.visit(&mut |session, _| found = found || test(session));
+            }
+            found
+        })
     }
 
     fn is_subscribed_at(&self, node: u32, session: &S) -> bool {

@@ -216,9 +216,24 @@ impl Trie {
         }
     }
 
-    /// Returns the text of the filter that ends at node `id`.
-    pub(crate) fn filter_text(&self, mut id: u32) -> String {
+    /// Returns true if `test` accepts the levels and the subscriber list index of any stored filter.
+    pub(crate) fn any_filter(&self, mut test: impl FnMut(&[&str], u32) -> bool) -> bool {
         let mut levels = Vec::new();
+        (0_u32..).zip(&self.nodes).filter(|(_, node)| node.slot != NONE).any(|(id, node)| {
+            self.read_levels(id, &mut levels);
+            test(&levels, node.slot)
+        })
+    }
+
+    /// Returns the text of the filter that ends at node `id`.
+    pub(crate) fn filter_text(&self, id: u32) -> String {
+        let mut levels = Vec::new();
+        self.read_levels(id, &mut levels);
+        levels.join("/")
+    }
+
+    fn read_levels<'a>(&'a self, mut id: u32, levels: &mut Vec<&'a str>) {
+        levels.clear();
         while id != ROOT {
             let node = &self.nodes[id as usize];
             levels.push(match node.level {
@@ -229,7 +244,6 @@ impl Trie {
             id = node.parent;
         }
         levels.reverse();
-        levels.join("/")
     }
 
     /// Returns the number of nodes in use, including the root, and the number allocated.

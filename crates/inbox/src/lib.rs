@@ -40,9 +40,9 @@ pub use contents::counted_bytes;
 pub use fill_report::{Fill, FillReport, QueueFill};
 pub use outcome::{AttachResult, EndedSession, EnqueueResult, Outcome, StepOutcome, UNREPORTED_MAX};
 pub use query::{
-    Audience, ChangedAttachments, FillLevel, FillQuery, FillTarget, FilterSubscribers, InboxQueryResponse,
-    InboxReadRequest, InboxStats, Item, LogPosition, Member, MemberCapacity, Overflow, Page, Query, Reader, Route,
-    RouteChanges, SessionView, SharedBacklog,
+    Audience, ChangedAttachments, ClientBacklog, FillLevel, FillQuery, FillTarget, FilterSubscribers,
+    InboxQueryResponse, InboxReadRequest, InboxStats, Item, LogPosition, Member, MemberCapacity, Overflow, Page, Query,
+    Reader, Route, RouteChanges, SessionView, SharedBacklog,
 };
 pub use recipients::{MemberChoice, Recipients};
 pub use snapshot::{Sections, Snapshot};

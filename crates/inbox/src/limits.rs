@@ -14,7 +14,7 @@ use crate::outcome::UNREPORTED_MAX;
 use crate::parts::delivery::Delivery;
 use crate::parts::filter_index::Options;
 use crate::parts::inbox::{Inbox, Slot};
-use crate::query::{Audience, FillLevel, FillQuery, FillTarget};
+use crate::query::{Audience, ClientBacklog, FillLevel, FillQuery, FillTarget};
 use crate::state::InboxState;
 use crate::user_limits::UserLimits;
 
@@ -95,6 +95,25 @@ impl InboxState {
             found
         };
         audience.clients.iter().find(is_slow_client).cloned().or_else(|| audience.topics.iter().find_map(of_topic))
+    }
+
+    pub(crate) fn client_backlogs(&self, audience: &Audience, now: ClusterTime) -> Vec<ClientBacklog> {
+        let backlog_of = |inbox: &Inbox, allowance: Allowance| {
+            let (messages, bytes) = inbox.usage();
+            let is_congested = self.pressure_unless_stalled(inbox, allowance, now, audience.stalled_after_ms) > 0;
+            ClientBacklog { messages, bytes, client_id: inbox.client_id.clone(), is_congested }
+        };
+        let listed = audience.clients.iter().filter_map(|id| self.inbox_of(id));
+        let mut backlogs: Vec<_> = listed.map(|(_, inbox)| backlog_of(inbox, Allowance::Normal)).collect();
+        for topic in &audience.topics {
+            self.for_each_subscriber(topic, |inbox, allowance| {
+                let backlog = backlog_of(inbox, allowance);
+                if backlog.is_congested {
+                    backlogs.push(backlog);
+                }
+            });
+        }
+        ClientBacklog::shortest(backlogs)
     }
 
     /// Visits the inboxes with a matching QoS 1 or 2 subscription, except offline members of shared subscriptions.

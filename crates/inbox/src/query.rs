@@ -154,6 +154,8 @@ pub enum Query {
     SlowSubscriber(Box<Audience>),
     /// Returns whether a sink has an unfinished resync. Added in storage format 8.
     HasResync(Arc<str>),
+    /// Returns the backlogs of the congested subscribers and of the listed clients. Added in storage format 8.
+    Backlogs(Box<Audience>),
 }
 
 /// The recipients of some messages: the subscribers of their topics, and the clients that they address directly.
@@ -163,6 +165,29 @@ pub struct Audience {
     pub clients: Vec<ClientId>,
     /// Leaves out the clients that have consumed nothing for this long.
     pub stalled_after_ms: u64,
+}
+
+/// The QoS 1 and 2 messages in a client's queue.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ClientBacklog {
+    pub messages: u64,
+    pub bytes: u64,
+    pub client_id: ClientId,
+    /// The client is connected and consuming, and its queue is more than half full.
+    pub is_congested: bool,
+}
+
+impl ClientBacklog {
+    const LISTED_MAX: usize = 1024;
+
+    /// Bounds a response. It keeps the shortest queues, because a source can still keep those from overflowing.
+    #[must_use]
+    pub fn shortest(mut backlogs: Vec<Self>) -> Vec<Self> {
+        backlogs.sort_unstable();
+        backlogs.dedup();
+        backlogs.truncate(Self::LISTED_MAX);
+        backlogs
+    }
 }
 
 /// Describes a message that is about to be published, without its payload.
@@ -253,6 +278,7 @@ pub enum InboxQueryResponse {
     Coverage(Coverage),
     SlowSubscriber(Option<ClientId>),
     HasResync(bool),
+    Backlogs(Vec<ClientBacklog>),
 }
 
 /// The details of a session that are shown to operators.

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::{InvalidResource, ResourceWrite};
 use rollcall_expression::Template;
-use rollcall_routing::filter_matches;
+use rollcall_routing::{filter_matches, split_shared};
 use rollcall_types::{Message, QoS, check_topic_name, is_disallowed_in_mqtt};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
@@ -167,6 +167,32 @@ impl CompiledSource {
         }
     }
 
+    /// Returns filters that cover the topics to which the source can publish.
+    #[must_use]
+    pub fn published_filters(&self) -> Vec<String> {
+        let remote: Vec<String> = match &self.target {
+            SourceTarget::Kafka(settings) => settings.topics.clone(),
+            SourceTarget::RocketMq(settings) => settings.topics.clone(),
+            SourceTarget::Mqtt(settings) => {
+                let subscribed = settings
+                    .filters
+                    .iter()
+                    .map(|filter| split_shared(filter).map_or(filter.as_str(), |(_, rest)| rest));
+                subscribed
+                    .chain(settings.prefixes.mapped_filters())
+                    .map(|filter| settings.prefixes.apply(filter))
+                    .collect()
+            }
+        };
+        let rendered = remote.iter().filter_map(|topic| {
+            self.topic.render(|variable| Some(if *variable == Variable::Topic { topic.as_str() } else { "#" }))
+        });
+        let mut filters: Vec<String> = rendered.map(|pattern| widen_wildcards(&pattern)).collect();
+        filters.sort_unstable();
+        filters.dedup();
+        filters
+    }
+
     /// Converts a record to an MQTT message. Fails with the reason if its topic is invalid.
     pub fn message(&self, record: SourceRecord) -> Result<Message, String> {
         let SourceRecord { topic, key, payload, qos, retain, mut properties, .. } = record;
@@ -192,6 +218,19 @@ impl CompiledSource {
     }
 }
 
+/// Makes a valid filter of a pattern that has wildcards within levels, or text after a `#`.
+fn widen_wildcards(pattern: &str) -> String {
+    let mut levels = Vec::new();
+    for level in pattern.split('/') {
+        if level.contains('#') {
+            levels.push("#");
+            break;
+        }
+        levels.push(if level.contains('+') { "+" } else { level });
+    }
+    levels.join("/")
+}
+
 fn check_topic(topic: &str) -> Result<(), String> {
     check_topic_name(topic).map_err(|error| error.to_string())?;
     if topic.contains(is_disallowed_in_mqtt) {
@@ -200,5 +239,24 @@ fn check_topic(topic: &str) -> Result<(), String> {
     match topic.starts_with('$') {
         true => Err("a source cannot publish to a topic that starts with $".to_owned()),
         false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_published_filters_follow_from_the_remote_filters_and_the_template() {
+        for (filter, topic, expected) in [
+            ("$share/g/d/#", "${topic}", "d/#"),
+            ("+/cmd", "in-${topic}/x", "+/cmd/x"),
+            ("d", "${topic}/car-${key}/cmd", "d/#"),
+            ("d/#", "out", "out"),
+        ] {
+            let body = json!({"type": "mqtt", "url": "mqtt://127.0.0.1:1", "filters": [filter], "topic": topic});
+            let settings: SourceSettings = serde_json::from_value(body).unwrap();
+            assert_eq!(settings.compile().unwrap().published_filters(), [expected]);
+        }
     }
 }

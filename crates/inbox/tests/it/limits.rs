@@ -102,3 +102,23 @@ fn a_congested_subscriber_is_slow_until_it_stalls_or_disconnects() {
     world.detach(car, 0, 10);
     assert!(!is_slow(&mut world, "t", "car"));
 }
+
+#[test]
+fn a_backlog_is_returned_if_it_is_congested_or_its_client_is_listed() {
+    let backlogs = |world: &mut World, client_id: &str| {
+        let (topics, clients) = (vec!["t".to_owned()], vec![client(client_id)]);
+        world.answer(Query::Backlogs(Box::new(rollcall_inbox::Audience { topics, clients, stalled_after_ms: 10_000 })))
+    };
+    let of_car = |messages: u64, is_congested: bool| {
+        let (bytes, client_id) = (100 * messages, client("car"));
+        InboxQueryResponse::Backlogs(vec![rollcall_inbox::ClientBacklog { messages, bytes, client_id, is_congested }])
+    };
+    let mut world = World::limited(1000, 2000, u64::MAX);
+    world.subscriber("car", "t");
+    world.publish_times(10, sized("t", 100));
+    assert_eq!(backlogs(&mut world, "other"), InboxQueryResponse::Backlogs(Vec::new()));
+    assert_eq!(backlogs(&mut world, "car"), of_car(10, false));
+    world.publish_times(2, sized("t", 100));
+    assert_eq!(backlogs(&mut world, "other"), of_car(12, true));
+    assert_eq!(backlogs(&mut world, "car"), of_car(12, true));
+}

@@ -39,6 +39,10 @@ impl PrefixMappings {
         }
     }
 
+    pub(crate) fn mapped_filters(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|mapping| mapping.filter.as_str())
+    }
+
     /// Returns true if an added prefix has the same first level as the topic.
     pub(crate) fn adds_root_of(&self, topic: &str) -> bool {
         self.0.iter().any(|mapping| mapping.add.split('/').next() == topic.split('/').next())
