@@ -81,6 +81,12 @@ impl PeerServer {
             PeerRequest::FindSlowSubscriber(audience) => {
                 encode(&PeerReply::SlowSubscriber(self.slow_subscribers.find_local(&audience)))
             }
+            PeerRequest::ListBacklogs(audience) => {
+                encode(&PeerReply::Backlogs(self.slow_subscribers.local_backlogs(&audience)))
+            }
+            PeerRequest::FindIdleSubscriber { filters, except } => {
+                encode(&PeerReply::HasIdleSubscriber(self.slow_subscribers.has_local_idle(&filters, &except)))
+            }
             PeerRequest::FlushInboxWrites => {
                 let flushed = tokio::time::timeout(self.inboxes.change_timeout(), self.inboxes.flush_writes());
                 encode_flushed(flushed.await.is_ok())

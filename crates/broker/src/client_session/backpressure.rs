@@ -8,7 +8,7 @@
 use crate::metrics::Metrics;
 use rollcall_contracts::LeaseGate;
 use rollcall_session::{DeliveryCharge, MessageCharge, QueueLimits, QueueMemory};
-use rollcall_types::{BootTime, Message, QoS};
+use rollcall_types::{BootTime, ClientId, Message, QoS};
 use std::{
     sync::{
         Arc,
@@ -27,6 +27,12 @@ const ACK_DELAY_MAX: Duration = Duration::from_millis(500);
 const EVENT_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of congested local sessions that one acknowledgement waits for.
 const AWAITED_SESSIONS_MAX: usize = 16;
+
+/// A source decides itself which subscribers it waits for, so its acknowledgements are not delayed. Other nodes know
+/// only the client id of a publisher.
+pub(crate) fn is_source_id(publisher: &ClientId) -> bool {
+    publisher.as_str().starts_with("$source/")
+}
 
 /// Returns how long to delay a publisher's acknowledgement. `pressure` is the fill level of the subscriber's queue,
 /// from 0 (half full) to 1000 (full).
@@ -158,6 +164,13 @@ impl Backpressure {
     /// all its deliveries.
     pub(crate) fn charge_memory(&mut self, message: &Message, memory: &Arc<QueueMemory>) -> DeliveryCharge {
         self.memory_charge.get_or_insert_with(|| memory.charge_message(message)).charge_delivery()
+    }
+
+    /// Forgets the congested sessions if the publisher is a source.
+    pub(crate) fn exempt_source(&mut self, publisher: Option<&ClientId>) {
+        if publisher.is_some_and(is_source_id) {
+            self.congestions.clear();
+        }
     }
 
     pub(crate) fn is_uncongested(&self) -> bool {

@@ -319,6 +319,17 @@ impl ClientSession {
         })
     }
 
+    /// Returns the size of the queued QoS 1 and 2 messages.
+    pub(crate) fn backlog(&self) -> QueueUsage {
+        self.inner.lock().session.queue_usage(false)
+    }
+
+    /// Counts the messages in memory that are queued or unacknowledged.
+    pub(crate) fn outstanding_messages(&self) -> usize {
+        let inner = self.inner.lock();
+        inner.session.queue_usage(true).messages + inner.session.in_flight_count()
+    }
+
     /// Polls for the next packet to send, if the caller has capacity for one. Counts in `noticed` the expired messages
     /// and the times that the client's in-flight window was full.
     pub(crate) fn poll_outgoing(

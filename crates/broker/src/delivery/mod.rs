@@ -154,6 +154,7 @@ impl LocalDelivery {
         let missing = |named: &&Arc<str>| !sessions.iter().any(|one| one.group.as_ref() == Some(*named));
         let mut unserved: Vec<Arc<str>> = part.groups.iter().filter(missing).cloned().collect();
         unserved.extend(self.enqueue_matches(message, part, sessions, slow));
+        slow.exempt_source(part.publisher.as_ref());
         if message.qos == QoS::AtMostOnce {
             unserved.drain(..).for_each(|_| self.metrics.record_dropped(DropReason::NoMember));
         }

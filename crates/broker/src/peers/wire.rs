@@ -7,7 +7,7 @@ use rollcall_contracts::{
     ConnectionRecord, PacketFilter, PolicyImpact, Refusal, RefusalQuery, RefusalRecord, TracedPacket,
     integration::NodeTrace,
 };
-use rollcall_inbox::Audience;
+use rollcall_inbox::{Audience, ClientBacklog};
 use rollcall_types::{ClientId, Epoch, FeedPosition, InboxGroup, MessageId, NodeId, PartitionId, Subscription};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
@@ -124,6 +124,13 @@ pub(crate) enum PeerRequest {
     PolicyImpact(ProposedPolicies),
     /// Returns a client of the node that is consuming but has a congested queue. Read-only.
     FindSlowSubscriber(Audience),
+    /// Returns the backlogs of the node's congested subscribers and of the listed clients. Read-only.
+    ListBacklogs(Audience),
+    /// Returns whether the node has an idle recipient of a topic that these filters match. Read-only.
+    FindIdleSubscriber {
+        filters: Vec<String>,
+        except: Vec<ClientId>,
+    },
 }
 
 /// Identifies the session to locate for a handover.
@@ -172,6 +179,8 @@ pub(crate) enum PeerReply {
     /// The counts, and the inbox groups whose offline sessions they include.
     PolicyImpact(PolicyImpact, Vec<InboxGroup>),
     SlowSubscriber(Option<ClientId>),
+    Backlogs(Vec<ClientBacklog>),
+    HasIdleSubscriber(bool),
 }
 
 /// The packets that one node traced between two polls.

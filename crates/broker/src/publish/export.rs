@@ -9,10 +9,11 @@ use crate::{
     },
 };
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rollcall_contracts::Account;
 use rollcall_inbox::{Outcome, counted_bytes};
 use rollcall_session::PublishOutcome;
-use rollcall_types::{ClientId, Message, MessageId, QoS, Record};
+use rollcall_types::{ClientId, Incarnation, Message, MessageId, QoS, Record};
 use std::sync::Arc;
 
 /// Rules run on another thread if the message's size times their number exceeds this.
@@ -24,6 +25,15 @@ pub struct SourceIdentity {
     pub account: Account,
     /// The address of the external system.
     pub endpoint: Arc<str>,
+    /// This node's incarnation at the previous publish.
+    incarnation: Mutex<Option<Incarnation>>,
+}
+
+impl SourceIdentity {
+    #[must_use]
+    pub fn new(client_id: ClientId, account: Account, endpoint: Arc<str>) -> Self {
+        SourceIdentity { client_id, account, endpoint, incarnation: Mutex::new(None) }
+    }
 }
 
 impl Publisher {
@@ -33,6 +43,10 @@ impl Publisher {
         let Some(incarnation) = self.lease.serving() else {
             return PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false });
         };
+        // The pending messages of an ended incarnation fail, and the source must repeat them before this one.
+        if from.incarnation.lock().replace(incarnation).is_some_and(|previous| previous != incarnation) {
+            return PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false });
+        }
         self.metrics.record_received(message.qos);
         let origin = ConnectionlessOrigin { incarnation, client_id: from.client_id.clone() };
         let sender = Sender { account: &from.account, address: None, id: None, source: Some(&from.endpoint) };

@@ -61,7 +61,7 @@ impl InboxWriter {
         id: u64,
         wanting: TargetGroups,
     ) -> BoxFuture<'static, DeliveryResult> {
-        let (incarnation, client_hash) = (from.incarnation(), from.client_hash());
+        let (incarnation, client_hash, is_source) = (from.incarnation(), from.client_hash(), from.is_source());
         let propose = |(group, to)| {
             let publish = Publish { message: message.clone(), publisher: from.connection_id(), id, to };
             (group, self.inboxes.propose_publish(group, incarnation, publish))
@@ -79,7 +79,9 @@ impl InboxWriter {
                     taken = taken.and(Box::pin(this.shared.redispatch_or_reject(&message, unserved)).await);
                 }
             }
-            this.apply_backpressure(began, pressure).await;
+            if !is_source {
+                this.apply_backpressure(began, pressure).await;
+            }
             taken.and(require_lease(&*this.lease, incarnation))
         })
     }

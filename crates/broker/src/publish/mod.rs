@@ -268,6 +268,7 @@ impl Publisher {
         {
             return PublishProgress::Complete(verdict);
         }
+        slow.exempt_source(Some(from.client_id()));
         let spread = self.route(from, message);
         match sent {
             None => spread,

@@ -1,6 +1,6 @@
 //! The information about a publisher that the publish path needs after authorization.
 
-use crate::{connection::Connection, export::PlannedExports};
+use crate::{client_session::backpressure::is_source_id, connection::Connection, export::PlannedExports};
 use rollcall_contracts::Account;
 use rollcall_routing::hash_of_client;
 use rollcall_session::Receipt;
@@ -17,6 +17,10 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
     fn incarnation(&self) -> Incarnation;
 
     fn client_id(&self) -> &ClientId;
+
+    fn is_source(&self) -> bool {
+        self.connection().is_none() && is_source_id(self.client_id())
+    }
 
     /// Returns the hash of the client id, for shared subscriptions that choose a member by publisher.
     fn client_hash(&self) -> u64 {

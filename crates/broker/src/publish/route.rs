@@ -17,7 +17,7 @@ use futures_util::FutureExt as _;
 use rollcall_contracts::{FanOut, MessageFields, PeerAcks, PendingAcks};
 use rollcall_inbox::counted_bytes;
 use rollcall_session::PublishOutcome;
-use rollcall_types::{Incarnation, Message, QoS};
+use rollcall_types::{Incarnation, Message, QoS, QueuePolicy};
 use std::{
     collections::HashSet,
     pin::Pin,
@@ -62,6 +62,10 @@ impl Publisher {
             && let Some(progress) = self.try_route(from, &MessageFields::inline(message, publisher))
         {
             return progress;
+        }
+        // In the background, this message could time out while the source's next one succeeds.
+        if from.is_source() {
+            return PublishProgress::Preparing(self.route_in_turn(from, message));
         }
         let (this, origin, queued, (dispatched, progress)) =
             (self.clone(), from.clone(), message.clone(), oneshot::channel());
@@ -189,7 +193,14 @@ impl Publisher {
         let mut queued = self.peers.clone().publish(message.clone(), spread);
         let (this, message, incarnation) = (self.clone(), message.clone(), from.incarnation());
         let here = LocalResult { matched, unserved, client_hash: from.client_hash(), backpressure, is_rejected };
-        let follow = move |charge: PendingAcks| this.acknowledge(charge, here, message, incarnation);
+        // Another node can still reject the message. A source then repeats it, so its next one must not be sent yet.
+        let must_settle = self.config.queue_policy == QueuePolicy::Reject && from.is_source();
+        let follow = move |charge: PendingAcks| match this.acknowledge(charge, here, message, incarnation) {
+            PublishProgress::Pending(outcome) if must_settle => {
+                PublishProgress::Preparing(PreDispatchFuture(Box::pin(outcome.map(PublishProgress::Complete))))
+            }
+            progress => progress,
+        };
         // The peer queues usually have capacity, so poll once before allocating a future.
         match Pin::new(&mut queued).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(charge) => follow(charge),

@@ -1,5 +1,5 @@
-//! Finds the subscribers that a source should wait for. Delayed acknowledgements only slow a publisher down, but a source
-//! can pause without loss.
+//! Finds the subscribers that a source can wait for, and those that its wait delays. Delayed acknowledgements only slow
+//! a publisher down, but a source can pause without loss.
 
 use crate::{
     client_session::ClientSession,
@@ -15,17 +15,20 @@ use crate::{
 };
 use futures_util::future::{join, join_all};
 use rollcall_contracts::{InboxLog, LeaseGate};
-use rollcall_inbox::{Audience, InboxQueryResponse, Query};
-use rollcall_types::{ClientId, InboxGroup};
-use std::{sync::Arc, time::Duration};
+use rollcall_inbox::{Audience, ClientBacklog, InboxQueryResponse, Query};
+use rollcall_types::{ClientId, InboxGroup, QueuePolicy};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 use tokio::time::timeout;
 
 /// A source does not wait for a subscriber that has consumed nothing for this long.
 const STALLED_AFTER_MS: u64 = 10_000;
 /// A node or an inbox group that takes longer counts as having no slow subscriber.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// A client with at most this many outstanding messages is idle. It may have steady traffic from other publishers.
+const IDLE_MESSAGES_MAX: usize = 16;
 
 pub struct SlowSubscribers {
+    may_drop: bool,
     lease: Arc<dyn LeaseGate>,
     peer_client: PeerClient,
     registry: Arc<Registry>,
@@ -36,6 +39,7 @@ pub struct SlowSubscribers {
 impl SlowSubscribers {
     pub(crate) fn new(resources: &Resources, inboxes: &Arc<Inboxes>) -> Self {
         SlowSubscribers {
+            may_drop: resources.config.queue_policy != QueuePolicy::Reject,
             lease: resources.lease.clone(),
             peer_client: resources.peer_client.clone(),
             registry: resources.registry.clone(),
@@ -47,12 +51,21 @@ impl SlowSubscribers {
     /// Returns a recipient of these topics, on any node, that is connected and consuming, and whose QoS 1 and 2 messages
     /// fill more than half of its queue.
     pub async fn find(&self, topics: Vec<String>) -> Option<ClientId> {
-        let clients = topics.iter().filter_map(|topic| ClientId::new(target_client(topic)?).ok()).collect();
-        let audience = Audience { topics, clients, stalled_after_ms: STALLED_AFTER_MS };
+        let audience = audience_of(topics, Vec::new());
         if let Some(found) = self.find_local(&audience) {
             return Some(found);
         }
-        let (stored, remote) = join(self.find_in_inboxes(audience.clone()), self.find_on_peers(audience)).await;
+        let query = Query::SlowSubscriber(Box::new(audience.clone()));
+        let (stored, remote) =
+            join(self.query_inboxes(query), self.query_peers(PeerRequest::FindSlowSubscriber(audience))).await;
+        let stored = stored.into_iter().find_map(|response| match response {
+            InboxQueryResponse::SlowSubscriber(found) => found,
+            _ => None,
+        });
+        let remote = remote.into_iter().find_map(|reply| match reply {
+            PeerReply::SlowSubscriber(found) => found,
+            _ => None,
+        });
         stored.or(remote)
     }
 
@@ -65,33 +78,94 @@ impl SlowSubscribers {
         addressed.chain(subscribed).find(is_slow).map(|session| session.client_id.clone())
     }
 
-    async fn find_on_peers(&self, audience: Audience) -> Option<ClientId> {
-        let (peers, request) =
-            (self.peer_client.links.as_ref()?.live_peers(), PeerRequest::FindSlowSubscriber(audience));
-        let calls: Vec<_> =
-            peers.into_iter().map(|node| self.peer_client.request_one(node, &request, QUERY_TIMEOUT)).collect();
-        join_all(calls).await.into_iter().find_map(|reply| match reply {
-            Some(PeerReply::SlowSubscriber(found)) => found,
-            _ => None,
-        })
+    /// Returns the backlogs of the congested recipients of these topics, and of the `watched` clients.
+    pub async fn backlogs(&self, topics: Vec<String>, watched: Vec<ClientId>) -> Vec<ClientBacklog> {
+        let audience = audience_of(topics, watched);
+        let (mut backlogs, query) = (self.local_backlogs(&audience), Query::Backlogs(Box::new(audience.clone())));
+        let (stored, remote) =
+            join(self.query_inboxes(query), self.query_peers(PeerRequest::ListBacklogs(audience))).await;
+        for response in stored {
+            if let InboxQueryResponse::Backlogs(found) = response {
+                backlogs.extend(found);
+            }
+        }
+        for reply in remote {
+            if let PeerReply::Backlogs(found) = reply {
+                backlogs.extend(found);
+            }
+        }
+        backlogs
     }
 
-    async fn find_in_inboxes(&self, audience: Audience) -> Option<ClientId> {
-        let (log, query) = (self.inboxes.bootstrapped_log()?, Query::SlowSubscriber(Box::new(audience)));
-        let queries: Vec<_> =
-            log.groups().into_iter().map(|group| find_in_group(log.as_ref(), group, &query)).collect();
-        join_all(queries).await.into_iter().flatten().next()
+    pub(crate) fn local_backlogs(&self, audience: &Audience) -> Vec<ClientBacklog> {
+        let (now, stalled_after) = (self.lease.now(), Duration::from_millis(audience.stalled_after_ms));
+        let listed = audience.clients.iter().filter_map(|id| Some(self.registry.connection_of(id)?.session.clone()));
+        let subscribed = audience.topics.iter().flat_map(|topic| self.subscriptions.possible_recipients(topic));
+        let congested = subscribed.filter(|session| session.is_slow(stalled_after, now));
+        let backlogs = listed.chain(congested).filter(|session| !session.has_inbox()).map(|session| {
+            let usage = session.backlog();
+            ClientBacklog {
+                messages: usage.messages as u64,
+                bytes: usage.bytes as u64,
+                client_id: session.client_id.clone(),
+                is_congested: session.is_slow(stalled_after, now),
+            }
+        });
+        ClientBacklog::shortest(backlogs.collect())
+    }
+
+    /// Returns true if a wait for the `slow` clients delays another one: a connected and idle recipient of a topic that
+    /// the filters match. Under the policy `reject` it never does, because the full queue would stop the source anyway.
+    pub async fn delays_others(&self, filters: Vec<String>, slow: Vec<ClientId>) -> bool {
+        if !self.may_drop {
+            return false;
+        }
+        if self.has_local_idle(&filters, &slow) {
+            return true;
+        }
+        let replies = self.query_peers(PeerRequest::FindIdleSubscriber { filters, except: slow }).await;
+        replies.iter().any(|reply| matches!(reply, PeerReply::HasIdleSubscriber(true)))
+    }
+
+    /// Includes the sessions with an inbox, which read ahead into memory while they have a backlog.
+    pub(crate) fn has_local_idle(&self, filters: &[String], except: &[ClientId]) -> bool {
+        let except: HashSet<&ClientId> = except.iter().collect();
+        let is_idle = |session: &Arc<ClientSession>| {
+            session.is_connected()
+                && !except.contains(&session.client_id)
+                && session.outstanding_messages() <= IDLE_MESSAGES_MAX
+        };
+        let targets: Vec<&str> = filters.iter().filter_map(|filter| target_client(filter)).collect();
+        if targets.iter().any(|target| target.contains(['+', '#'])) {
+            return self.registry.connections().iter().any(|connection| is_idle(&connection.session));
+        }
+        let mut addressed = targets.into_iter().filter_map(|id| self.registry.connection_of(&ClientId::new(id).ok()?));
+        addressed.any(|connection| is_idle(&connection.session)) || self.subscriptions.any_overlapping(filters, is_idle)
+    }
+
+    async fn query_peers(&self, request: PeerRequest) -> Vec<PeerReply> {
+        let Some(links) = self.peer_client.links.as_ref() else { return Vec::new() };
+        let peers = links.live_peers();
+        let calls: Vec<_> =
+            peers.into_iter().map(|node| self.peer_client.request_one(node, &request, QUERY_TIMEOUT)).collect();
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+
+    async fn query_inboxes(&self, query: Query) -> Vec<InboxQueryResponse> {
+        let Some(log) = self.inboxes.bootstrapped_log() else { return Vec::new() };
+        let queries: Vec<_> = log.groups().into_iter().map(|group| query_group(log.as_ref(), group, &query)).collect();
+        join_all(queries).await.into_iter().flatten().collect()
     }
 }
 
-async fn find_in_group(log: &dyn InboxLog, group: InboxGroup, query: &Query) -> Option<ClientId> {
-    let response = match log.query_local(group, query) {
-        Some(response) => response,
-        None if log.has_format_8() => timeout(QUERY_TIMEOUT, log.query(group, query.clone())).await.ok()?.ok()?.1,
-        None => return None,
-    };
-    match response {
-        InboxQueryResponse::SlowSubscriber(found) => found,
-        _ => None,
+fn audience_of(topics: Vec<String>, mut clients: Vec<ClientId>) -> Audience {
+    clients.extend(topics.iter().filter_map(|topic| ClientId::new(target_client(topic)?).ok()));
+    Audience { topics, clients, stalled_after_ms: STALLED_AFTER_MS }
+}
+
+async fn query_group(log: &dyn InboxLog, group: InboxGroup, query: &Query) -> Option<InboxQueryResponse> {
+    match log.query_local(group, query) {
+        None if log.has_format_8() => Some(timeout(QUERY_TIMEOUT, log.query(group, query.clone())).await.ok()?.ok()?.1),
+        local => local,
     }
 }

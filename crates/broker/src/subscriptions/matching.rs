@@ -144,6 +144,15 @@ impl Subscriptions {
         sessions
     }
 
+    /// Returns true if `test` accepts a session that subscribes to a topic that one of the filters matches.
+    pub(crate) fn any_overlapping(&self, filters: &[String], test: impl Fn(&Arc<ClientSession>) -> bool) -> bool {
+        let inner = self.inner.read();
+        let has_member =
+            |group: &u64| inner.groups.name(*group).is_some_and(|name| inner.groups.sessions_of(name).any(&test));
+        inner.table.any_overlapping(filters, |subscriber| test(&subscriber.0))
+            || inner.shared.any_overlapping(filters, has_member)
+    }
+
     /// Offers the conditions of this node's shared subscriptions to `check`, so that the caller can evaluate the
     /// expensive ones before it routes the message.
     pub(crate) fn check_shared_conditions(&self, topic: &str, check: &dyn ConditionCheck) {

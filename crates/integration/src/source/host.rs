@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_broker::{PublishProgress, SourceIdentity};
 use rollcall_contracts::{Account, InboxLog as _, Role, integration::CompiledSource};
-use rollcall_inbox::{Health, Spool, SpoolChange, SpoolId};
+use rollcall_inbox::{ClientBacklog, Health, Spool, SpoolChange, SpoolId};
 use rollcall_session::PublishOutcome;
 use rollcall_types::{ClientId, InboxGroup, Message};
 use std::{sync::Arc, time::Duration};
@@ -33,6 +33,12 @@ pub trait SourceHost: Send + Sync + 'static {
     /// Returns a recipient of these topics that is connected and consuming, but whose queue is more than half full.
     async fn slow_subscriber(&self, topics: Vec<String>) -> Option<ClientId>;
 
+    /// Returns the backlogs of all such recipients, and of the `watched` clients. A client may appear twice.
+    async fn backlogs(&self, topics: Vec<String>, watched: Vec<ClientId>) -> Vec<ClientBacklog>;
+
+    /// Returns true if a wait for the `slow` clients delays an idle recipient of a topic that the filters match.
+    async fn delays_others(&self, filters: Vec<String>, slow: Vec<ClientId>) -> bool;
+
     /// Returns the stored health and counters.
     fn stored(&self) -> Spool;
 
@@ -56,8 +62,7 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
         leader.report(&id, Health::Connecting).await;
     }
     let Some(client_id) = client_id_of(&name).filter(|_| settings.enabled) else { return std::future::pending().await };
-    let identity =
-        SourceIdentity { client_id, account: Account::new("", Role::Client), endpoint: settings.endpoint().into() };
+    let identity = SourceIdentity::new(client_id, Account::new("", Role::Client), settings.endpoint().into());
     let (context, limits) = (leader.context(&name, 0), leader.node.config.source_limits);
     let connect = || crate::bridge::source(&leader, &settings.target, context.clone());
     let host = LeaderHost { leader: leader.clone(), id, name: name.clone(), identity };
@@ -98,6 +103,14 @@ impl SourceHost for LeaderHost {
 
     async fn slow_subscriber(&self, topics: Vec<String>) -> Option<ClientId> {
         self.leader.node.broker.slow_subscribers.find(topics).await
+    }
+
+    async fn backlogs(&self, topics: Vec<String>, watched: Vec<ClientId>) -> Vec<ClientBacklog> {
+        self.leader.node.broker.slow_subscribers.backlogs(topics, watched).await
+    }
+
+    async fn delays_others(&self, filters: Vec<String>, slow: Vec<ClientId>) -> bool {
+        self.leader.node.broker.slow_subscribers.delays_others(filters, slow).await
     }
 
     fn stored(&self) -> Spool {

@@ -2,6 +2,7 @@
 
 mod host;
 mod limits;
+mod pace;
 mod status;
 mod waits;
 mod window;
@@ -53,12 +54,13 @@ pub async fn consume(
     limits: SourceLimits,
 ) {
     let stored = host.stored();
+    let window = Window::new(&limits, settings.published_filters());
     let mut consumer = Consumer {
         host: host.clone(),
         settings,
         limits,
         status: Status::new(host.clone(), name),
-        window: Window::new(&limits),
+        window,
         waits: Waits::new(),
         fetch_size: FetchSize::new(),
         has_started: stored.health == Health::Connected || stored.moved + stored.dropped > 0,

@@ -195,3 +195,30 @@ async fn a_source_waits_for_a_congested_consumer_unless_it_has_stalled() {
     take(&consumer, 1);
     assert!(!is_slow("t").await);
 }
+
+#[tokio::test]
+async fn a_wait_of_a_source_delays_the_idle_clients_that_it_can_reach() {
+    let (world, _consumer, other) = world().await;
+    world.subscribe_at(&other, "d/cmd", QoS::AtMostOnce);
+    for (filter, expected) in
+        [("t", false), ("e/#", false), ("d/#", true), ("e/p2p/#", true), ("e/p2p/consumer", false)]
+    {
+        let slow = vec![rollcall_types::ClientId::new("consumer").unwrap()];
+        let delays = world.broker.slow_subscribers.delays_others(vec![filter.to_owned()], slow).await;
+        assert_eq!(delays, expected, "{filter}");
+    }
+}
+
+#[tokio::test]
+async fn a_source_sees_the_backlog_of_a_congested_consumer_and_is_acknowledged_at_once() {
+    let (world, _consumer, _publisher) = world().await;
+    let account = rollcall_contracts::Account::new("", rollcall_contracts::Role::Client);
+    let client_id = rollcall_types::ClientId::new("$source/in").unwrap();
+    let source = rollcall_broker::SourceIdentity::new(client_id, account, "remote".into());
+    for _ in 0..6 {
+        let progress = world.broker.publisher.publish_from_source(&source, &message_at("t", QoS::AtLeastOnce));
+        assert!(matches!(progress, PublishProgress::Complete(ACCEPTED)), "{progress:?}");
+    }
+    let backlogs = world.broker.slow_subscribers.backlogs(vec!["t".to_owned()], Vec::new()).await;
+    assert!(matches!(&backlogs[..], [backlog] if backlog.messages == 6 && backlog.is_congested), "{backlogs:?}");
+}

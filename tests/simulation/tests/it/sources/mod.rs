@@ -1,5 +1,6 @@
 //! The source loop in simulated time, against a scripted external system.
 
+mod pace;
 mod world;
 
 use rollcall_contracts::integration::{SourceOptions, SourceReport};

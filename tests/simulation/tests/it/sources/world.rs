@@ -1,10 +1,10 @@
-//! A scripted external system, and a cluster with one subscriber.
+//! A scripted external system, and a cluster with subscribers.
 
 use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
 use rollcall_contracts::integration::{ConnectorError, Source, SourceOptions, SourceRecord, SourceReport};
 use rollcall_contracts::{ResourceKind as _, SourceKind};
-use rollcall_inbox::{Health, Spool};
+use rollcall_inbox::{ClientBacklog, Health, Spool};
 use rollcall_integration::{Clock, Dispatched, SourceHost, SourceLimits, consume};
 use rollcall_session::PublishOutcome;
 use rollcall_types::{ClientId, Message};
@@ -38,6 +38,15 @@ pub(super) enum Link {
     RefusesCommits,
 }
 
+/// A connected client that consumes at a fixed rate.
+#[derive(Default)]
+pub(super) struct Subscriber {
+    pub(super) topic: String,
+    pub(super) per_100_ms: usize,
+    pub(super) queue: usize,
+    pub(super) dropped: usize,
+}
+
 #[derive(Default)]
 pub(super) struct State {
     pub(super) records: Vec<SourceRecord>,
@@ -51,11 +60,25 @@ pub(super) struct State {
     pub(super) published: Vec<usize>,
     /// The length of the subscriber's queue, or `None` while it is offline.
     pub(super) queue: Option<usize>,
+    /// Further subscribers. Their client ids are their positions.
+    pub(super) subscribers: Vec<Subscriber>,
     pub(super) stored: Spool,
     term: u64,
 }
 
 impl State {
+    /// Returns the topic and the backlog of each connected subscriber.
+    fn backlogs(&self) -> Vec<(String, ClientBacklog)> {
+        let worker = self.queue.map(|length| ("worker".to_owned(), "t".to_owned(), length));
+        let others =
+            self.subscribers.iter().enumerate().map(|(id, one)| (id.to_string(), one.topic.clone(), one.queue));
+        let backlogs = others.chain(worker).filter_map(|(id, topic, length)| {
+            let (client_id, is_congested) = (ClientId::new(&id).ok()?, length > LIMITS.queue_messages / 2);
+            Some((topic, ClientBacklog { messages: length as u64, bytes: 0, client_id, is_congested }))
+        });
+        backlogs.collect()
+    }
+
     pub(super) fn reports(&self, text: &str) -> bool {
         matches!(&self.stored.health, Health::Failing(problem) if problem.contains(text))
     }
@@ -194,6 +217,10 @@ impl SourceHost for Leader {
                     let mut state = state.lock();
                     state.published.extend(number);
                     state.queue = state.queue.map(|length| length + usize::from(message.topic == "t"));
+                    for subscriber in state.subscribers.iter_mut().filter(|one| one.topic == message.topic) {
+                        subscriber.dropped += usize::from(subscriber.queue == LIMITS.queue_messages);
+                        subscriber.queue = (subscriber.queue + 1).min(LIMITS.queue_messages);
+                    }
                 }
                 Dispatched::Pending(Box::pin(async move {
                     sleep(LATENCY).await;
@@ -204,8 +231,18 @@ impl SourceHost for Leader {
     }
 
     async fn slow_subscriber(&self, topics: Vec<String>) -> Option<ClientId> {
-        let is_slow = self.state.lock().queue > Some(LIMITS.queue_messages / 2);
-        ClientId::new("worker").ok().filter(|_| is_slow && topics.iter().any(|topic| topic == "t"))
+        self.backlogs(topics, Vec::new()).await.pop().map(|backlog| backlog.client_id)
+    }
+
+    async fn backlogs(&self, topics: Vec<String>, watched: Vec<ClientId>) -> Vec<ClientBacklog> {
+        let mut all = self.state.lock().backlogs();
+        all.retain(|(topic, one)| (one.is_congested && topics.contains(topic)) || watched.contains(&one.client_id));
+        all.into_iter().map(|(_, backlog)| backlog).collect()
+    }
+
+    async fn delays_others(&self, _filters: Vec<String>, slow: Vec<ClientId>) -> bool {
+        let all = self.state.lock().backlogs();
+        all.iter().any(|(_, backlog)| backlog.messages <= 16 && !slow.contains(&backlog.client_id))
     }
 
     fn stored(&self) -> Spool {
