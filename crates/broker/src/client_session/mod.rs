@@ -324,10 +324,10 @@ impl ClientSession {
         self.inner.lock().session.queue_usage(false)
     }
 
-    /// Counts the messages in memory that are queued or unacknowledged.
-    pub(crate) fn outstanding_messages(&self) -> usize {
+    /// Returns the usage of the queue in memory. Its message count includes the unacknowledged ones.
+    pub(crate) fn outstanding(&self) -> QueueUsage {
         let inner = self.inner.lock();
-        inner.session.queue_usage(true).messages + inner.session.in_flight_count()
+        inner.session.queue_usage(true) + QueueUsage { messages: inner.session.in_flight_count(), bytes: 0 }
     }
 
     /// Polls for the next packet to send, if the caller has capacity for one. Counts in `noticed` the expired messages

@@ -26,6 +26,8 @@ const STALLED_AFTER_MS: u64 = 10_000;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// A client with at most this many outstanding messages is idle. It may have steady traffic from other publishers.
 const IDLE_MESSAGES_MAX: usize = 16;
+/// Less than a session reads ahead from its inbox, so that a backlog of large messages is seen.
+const IDLE_BYTES_MAX: usize = 32 << 10;
 
 pub struct SlowSubscribers {
     may_drop: bool,
@@ -131,9 +133,11 @@ impl SlowSubscribers {
     pub(crate) fn has_local_idle(&self, filters: &[String], except: &[ClientId]) -> bool {
         let except: HashSet<&ClientId> = except.iter().collect();
         let is_idle = |session: &Arc<ClientSession>| {
+            let outstanding = session.outstanding();
             session.is_connected()
                 && !except.contains(&session.client_id)
-                && session.outstanding_messages() <= IDLE_MESSAGES_MAX
+                && outstanding.messages <= IDLE_MESSAGES_MAX
+                && outstanding.bytes <= IDLE_BYTES_MAX
         };
         let targets: Vec<&str> = filters.iter().filter_map(|filter| target_client(filter)).collect();
         if targets.iter().any(|target| target.contains(['+', '#'])) {
