@@ -83,9 +83,9 @@ impl Client {
             // With variables, the path and the credentials differ between records.
             300..=399 | 401 | 405 if parts.is_some() => Ok(RecordOutcome::Refused(message)),
             // These codes are about the sink's settings, which are the same for every record.
-            ..=399 | 401 | 405 | 407 | 425 => Err(ConnectorError { message, retry_after }),
+            ..=399 | 401 | 405 | 407 | 425 => Err(ConnectorError { message, retry_after, is_rate_limit: true }),
             403 | 404 | 408 | 410 | 429 | 500.. if retry_after.is_some() => {
-                Err(ConnectorError { message, retry_after })
+                Err(ConnectorError { message, retry_after, is_rate_limit: code == 429 })
             }
             408 | 429 | 502..=504 => Ok(RecordOutcome::Unavailable(message)),
             // A suspended account, a misrouting proxy or a failed dependency can cause these for every record.

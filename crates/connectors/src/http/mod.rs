@@ -73,8 +73,9 @@ impl HttpSink {
             }
             let Some((index, result)) = in_flight.next().await else { break };
             if let Some(new) = possible_outage(&result) {
-                // The longest Retry-After wins.
-                error = error.filter(|old| old.retry_after >= new.retry_after).or(Some(new));
+                // A rate limit wins, and then the longest Retry-After.
+                let rank = |one: &ConnectorError| (one.is_rate_limit && one.retry_after.is_some(), one.retry_after);
+                error = error.filter(|old| rank(old) >= rank(&new)).or(Some(new));
             }
             pipeline.settle(index, record_outcome(result));
         }
@@ -99,6 +100,10 @@ impl HttpSink {
             let began = Instant::now();
             let result = client.post(request, first.request.as_ref(), largest).await;
             error = possible_outage(&result);
+            if let Some(error) = error.as_mut().filter(|error| count > 1 && !error.is_rate_limit) {
+                // The delay may be meant for one record, which splitting the request finds.
+                error.retry_after = None;
+            }
             let outcome = record_outcome(result);
             self.update_suspects(&next[..count], &outcome, began.elapsed() >= client.timeout);
             match outcome {
@@ -142,7 +147,7 @@ impl HttpSink {
     }
 }
 
-/// `Retry-After` pauses all records, but may be due to this one, so other keys must be able to pass it afterwards.
+/// `Retry-After` may be due to this record, so other keys must be able to pass it.
 fn record_outcome(result: Result<RecordOutcome, ConnectorError>) -> RecordOutcome {
     match result {
         Ok(outcome) => outcome,

@@ -163,7 +163,9 @@ async fn retry_after_is_read_as_seconds_or_as_a_date() {
     ] {
         let server = responding(status).await;
         let outcome = sink(&server, json!({})).send(&numbered("", 1)).await;
-        assert_eq!(outcome.error.unwrap().retry_after, seconds.map(Duration::from_secs));
+        let error = outcome.error.unwrap();
+        assert_eq!(error.is_rate_limit, seconds == Some(7));
+        assert_eq!(error.retry_after, seconds.map(Duration::from_secs));
     }
 }
 

@@ -32,11 +32,13 @@ pub struct ConnectorError {
     pub message: String,
     /// The delay that the other side asked for.
     pub retry_after: Option<Duration>,
+    /// The delay applies to all records, even if only some have failed.
+    pub is_rate_limit: bool,
 }
 
 impl ConnectorError {
     pub fn new(message: impl Into<String>) -> Self {
-        ConnectorError { message: message.into(), retry_after: None }
+        ConnectorError { message: message.into(), retry_after: None, is_rate_limit: false }
     }
 }
 

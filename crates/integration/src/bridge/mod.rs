@@ -99,7 +99,7 @@ pub(crate) async fn run_sink(
     };
     let connector = mqtt::sink_with_client(settings, client.clone());
     tokio::select! {
-        () = deliver(log, connector, Clock::system(), name.clone(), sink.clone()) => {}
+        () = deliver(log, connector.into(), Clock::system(), name.clone(), sink.clone()) => {}
         () = retained::run(leader, name, sink, settings, &client), if settings.resend_retained => {}
         () = follow_source => {}
     }

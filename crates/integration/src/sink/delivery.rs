@@ -1,25 +1,29 @@
 //! The sink loop: reads, sends, retries and commits.
 //!
-//! One batch is in flight at a time, which keeps the order. The spool's head advances only over records that the target
-//! has settled, so the next leader loses none.
+//! A key is in one batch at a time, which keeps the order. The spool's head advances only over records that are settled
+//! or move to the retry spool, so the next leader loses none.
 
 use super::{
     batch_size::{BatchSize, INITIAL_BYTES},
     log::SinkLog,
+    render::Renderer,
+    retry_spool::RetrySpool,
     triage::Triage,
-    window::{BatchLimit, Window},
+    window::{BatchLimit, Defer, Removal, Window},
 };
 use crate::{backoff::Backoff, clock::Clock, metrics};
 use rollcall_contracts::{
     integration::{
         BatchOutcome, CompiledSink, ConnectorError, DeadLetter, RecordOutcome, Sink, SinkRecord, SinkTarget,
-        decode_deliverable,
     },
     mutants::Mutant,
 };
 use rollcall_inbox::{Advance, Health, Spool, SpoolId};
-use std::{mem, sync::Arc, time::Duration};
-use tokio::time::{Instant, timeout_at};
+use std::{io, mem, panic, sync::Arc, time::Duration};
+use tokio::{
+    task::{JoinError, JoinSet},
+    time::{Instant, timeout_at},
+};
 
 /// The smallest read, and the size of a read beyond the limits of the read-ahead.
 const READ_BYTES_MIN: usize = 64 << 10;
@@ -34,6 +38,50 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const SLOW_RETRY_FACTOR: u32 = 4;
 const SLOW_RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 const DEAD_LETTER_LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a failing record stays at the head before it is deferred. Most failures pass sooner.
+const DEFER_DELAY: Duration = Duration::from_secs(30);
+/// While keys wait, their new records are deferred and their timers are checked this often.
+const DEFER_INTERVAL: Duration = Duration::from_secs(1);
+/// Records are deferred at once when the read-ahead of one group takes this fraction of the sink's space.
+const SPOOL_SHARE_DIVISOR: u64 = 32;
+/// How long a delivery shows that the target works.
+const WORKING_TIME: Duration = Duration::from_secs(15);
+/// While it works, the backoff applies to rounds over all blocked keys, and this to the batches of a round.
+const ROUND_BATCH_DELAY: Duration = Duration::from_millis(100);
+
+/// The connections of one sink loop.
+pub struct Connectors {
+    pub main: Box<dyn Sink>,
+    /// Retries failed records concurrently with the other batches. Without it, they take turns.
+    pub retries: Option<Box<dyn Sink>>,
+}
+
+impl From<Box<dyn Sink>> for Connectors {
+    fn from(main: Box<dyn Sink>) -> Self {
+        Connectors { main, retries: None }
+    }
+}
+
+struct Sent {
+    batch: Vec<SinkRecord>,
+    outcome: BatchOutcome,
+    elapsed: Duration,
+}
+
+struct Retried {
+    sink: Box<dyn Sink>,
+    sent: Sent,
+}
+
+async fn send_timed(sink: &mut dyn Sink, batch: Vec<SinkRecord>) -> Sent {
+    let began = Instant::now();
+    let outcome = sink.send(&batch).await;
+    Sent { batch, outcome, elapsed: began.elapsed() }
+}
+
+fn read_error(error: io::Error) -> ConnectorError {
+    ConnectorError::new(format!("cannot read the spool: {error}"))
+}
 
 /// When the next attempt may start.
 struct Schedule {
@@ -55,10 +103,24 @@ impl Schedule {
 struct Delivery<L> {
     log: L,
     sink: Box<dyn Sink>,
+    /// Moves into `retrying` for the duration of a retry.
+    retry_sink: Option<Box<dyn Sink>>,
+    retrying: JoinSet<Retried>,
     clock: Clock,
     name: Arc<str>,
     settings: Arc<CompiledSink>,
+    /// The number of the spool that the window describes. `None` if the window must be rebuilt.
+    number: Option<u64>,
     window: Window,
+    retry_spool: RetrySpool,
+    /// Batches with deferred records alternate with others, so that a key that catches up starves none.
+    was_catch_up: bool,
+    /// The number of keys that were retried in this round.
+    retried_keys: usize,
+    working_until: Instant,
+    /// The end of a delay that the target has asked for. A concurrent success does not shorten it.
+    paused_until: Instant,
+    defer_at: Instant,
     size: BatchSize,
     /// For any use of the target.
     attempts: Schedule,
@@ -82,12 +144,13 @@ struct Delivery<L> {
 /// Delivers the spool of the sink `name` until the future is dropped.
 pub async fn deliver(
     log: impl SinkLog,
-    sink: Box<dyn Sink>,
+    connectors: Connectors,
     clock: Clock,
     name: Arc<str>,
     settings: Arc<CompiledSink>,
 ) {
     let now = Instant::now();
+    let Connectors { main: sink, retries: retry_sink } = connectors;
     let mut delivery = Delivery {
         attempts: Schedule { backoff: clock.backoff(), due: now },
         retries: Schedule { backoff: clock.backoff(), due: now },
@@ -96,7 +159,16 @@ pub async fn deliver(
         clock,
         name,
         settings,
+        retry_sink,
+        retrying: JoinSet::new(),
+        number: None,
         window: Window::default(),
+        retry_spool: RetrySpool::new(Spool::default()),
+        was_catch_up: false,
+        retried_keys: 0,
+        working_until: now,
+        paused_until: now,
+        defer_at: now,
         size: BatchSize::new(),
         was_retry: false,
         has_delivered_since_retry: false,
@@ -117,47 +189,145 @@ pub async fn deliver(
 
 impl<L: SinkLog> Delivery<L> {
     async fn step(&mut self) {
+        if let Some(result) = self.retrying.try_join_next() {
+            self.finish_retry(result);
+        }
         let spool = self.log.observe();
+        if self.number != Some(spool.number) || !self.retry_spool.matches(&self.log.retry_spool()) {
+            return self.rebuild(spool.number).await;
+        }
         if self.window.follow(&spool) {
             self.attempts.reset();
-            self.is_report_due = true;
+            (self.is_report_due, self.paused_until) = (true, Instant::now());
         }
-        let (to, moved) = self.window.settled_prefix();
+        let has_maintained = match self.maintain_retry_spool(&spool).await {
+            Ok(has_maintained) => has_maintained,
+            Err(error) => {
+                self.log.report(Health::Failing(read_error(error).message)).await;
+                self.is_report_due = true;
+                return tokio::time::sleep(DEFER_INTERVAL).await;
+            }
+        };
+        if self.number.is_none() || !self.retry_spool.is_scanned() {
+            return;
+        }
+        let removal = self.next_removal(&spool);
+        let can_advance = removal.to != spool.head;
         let failure = self.error.as_ref().or(self.window.blocking_reason()).cloned();
         // Operators take the head for the record that has failed, so it advances before a failure is reported.
-        if to != spool.head && (Instant::now() >= self.commit_at || !moved.is_empty() || failure.is_some()) {
-            return self.commit(&spool).await;
+        let is_urgent = !removal.dead.is_empty()
+            || !removal.deferred.is_empty()
+            || (failure.is_some() && self.retry_spool.is_empty());
+        if can_advance && (is_urgent || Instant::now() >= self.commit_at) {
+            return self.commit(&spool, removal).await;
         }
         if mem::take(&mut self.is_report_due) {
             return self.log.report(failure.map_or(Health::Connected, Health::Failing)).await;
         }
-        if let Some(due) = self.attempt(&spool).await {
-            let wake_at = if to == spool.head { due } else { due.min(self.commit_at) };
-            let _ = timeout_at(wake_at, self.log.changed()).await;
+        if let Some(due) = self.attempt(&spool).await.filter(|_| !has_maintained) {
+            self.wait(if can_advance { due.min(self.commit_at) } else { due }).await;
         }
+    }
+
+    async fn wait(&mut self, mut until: Instant) {
+        if self.has_waiting_keys() {
+            until = until.min(Instant::now() + DEFER_INTERVAL);
+        }
+        let result = tokio::select! {
+            biased;
+            Some(result) = self.retrying.join_next() => result,
+            _ = timeout_at(until, self.log.changed()) => return,
+        };
+        self.finish_retry(result);
+    }
+
+    fn has_waiting_keys(&self) -> bool {
+        self.window.has_blocked() || !self.retry_spool.is_empty()
+    }
+
+    fn renderer(&self, spool: &Spool) -> Renderer {
+        Renderer::new(self.log.origin(), &self.name, self.settings.clone(), spool)
+    }
+
+    /// Starts again from the stored state, like a new leader.
+    async fn rebuild(&mut self, number: u64) {
+        // A retry in flight could otherwise arrive after later records of its key.
+        if let Some(result) = self.retrying.join_next().await {
+            self.finish_retry(result);
+        }
+        (self.number, self.window) = (Some(number), Window::default());
+        self.retry_spool = RetrySpool::new(self.log.retry_spool());
+        self.attempts.reset();
+        self.retries.reset();
+        self.check_at = Instant::now();
+    }
+
+    /// Does one step of scanning or cleaning the retry spool. Returns false if none is due.
+    async fn maintain_retry_spool(&mut self, spool: &Spool) -> io::Result<bool> {
+        if self.retry_spool.is_empty() {
+            return Ok(false);
+        }
+        let renderer = self.renderer(spool);
+        if !self.retry_spool.is_scanned() {
+            self.retry_spool.scan(&mut self.log, &mut self.window, &renderer).await?;
+            return Ok(true);
+        }
+        let Some(removal) = self.retry_spool.clean(&mut self.log, &mut self.window, &renderer).await? else {
+            return Ok(false);
+        };
+        let before = self.retry_spool.spool.clone();
+        self.propose(SpoolId::Retries(self.name.clone()), &before, &removal).await;
+        if self.retry_spool.changed(removal.to, &removal.deferred, self.log.retry_spool()) {
+            self.count(&before, &removal);
+        } else {
+            self.number = None;
+        }
+        Ok(true)
+    }
+
+    fn next_removal(&mut self, spool: &Spool) -> Removal {
+        let (now, read_ahead) = (Instant::now(), self.window.read_position().offset - spool.head.offset);
+        let defer = if !self.has_waiting_keys() {
+            self.defer_at = now + DEFER_DELAY;
+            Defer::Nothing
+        } else if self.retry_spool.is_compacting() || !self.log.can_defer() {
+            Defer::Nothing
+        } else if self.window.is_half_full() {
+            Defer::FailingKeys
+        } else if now >= self.defer_at || read_ahead >= self.settings.spool_bytes_max / SPOOL_SHARE_DIVISOR {
+            Defer::Overtaken
+        } else {
+            Defer::Nothing
+        };
+        self.window.removal(defer)
     }
 
     /// Does the next read, send or check. If none is due, returns when one will be.
     async fn attempt(&mut self, spool: &Spool) -> Option<Instant> {
-        let now = Instant::now();
-        if now < self.attempts.due {
-            return Some(self.attempts.due);
+        let (now, due) = (Instant::now(), self.attempts.due.max(self.paused_until));
+        if now < due {
+            return Some(due);
         }
         // In MQTT, the order across keys decides which message stays retained.
         let may_reorder = !matches!(self.settings.target, SinkTarget::Mqtt(_));
         let mut limit = BatchLimit { records: self.settings.batch_records, bytes: self.size.bytes(), may_reorder };
-        let read = self.read(spool, limit).await;
+        let read = match self.read(spool, limit).await {
+            Ok(has_read) => self.load(spool, limit).await.map(|has_loaded| has_read || has_loaded),
+            Err(error) => Err(error),
+        };
         let (has_ready, has_blocked) = (self.window.has_ready(), self.window.has_blocked());
-        let is_retry = has_blocked && now >= self.retries.due && !(self.was_retry && has_ready);
-        if !is_retry && self.suspects_keys && self.window.triage.is_some() {
-            // Only retries shrink further. If the size was the cause, one of them succeeds and ends the triage.
+        let can_retry = self.retrying.is_empty() && self.window.has_retries(now);
+        let is_retry = can_retry && now >= self.retries.due && !(self.was_retry && has_ready);
+        if self.suspects_keys && self.window.triage.is_some() && (!is_retry || now < self.working_until) {
+            // Only retries shrink further, while nothing is delivered. If the size was the cause, one of them succeeds.
             limit.bytes = limit.bytes.max(INITIAL_BYTES);
         }
         match read {
             _ if is_retry || has_ready => self.send(spool, is_retry, limit).await,
-            Err(error) => self.finish_attempt(Some(error)),
+            Err(error) => self.finish_attempt(Some(read_error(error))),
             Ok(true) => {}
-            Ok(false) if has_blocked => return Some(self.retries.due),
+            Ok(false) if can_retry => return Some(self.retries.due),
+            Ok(false) if has_blocked => return Some(now + DEFER_INTERVAL),
             Ok(false) if self.error.is_none() && now < self.check_at => return Some(self.check_at),
             Ok(false) => {
                 let result = self.sink.check().await;
@@ -168,7 +338,7 @@ impl<L: SinkLog> Delivery<L> {
     }
 
     /// Adds records to the window, with the sink's templates applied. Returns false if it needs or can take none.
-    async fn read(&mut self, spool: &Spool, limit: BatchLimit) -> Result<bool, ConnectorError> {
+    async fn read(&mut self, spool: &Spool, limit: BatchLimit) -> io::Result<bool> {
         let from = self.window.read_position();
         let is_triage = self.window.triage.is_some();
         if from == spool.tail || (!is_triage && self.window.has_full_batch(limit)) {
@@ -181,18 +351,10 @@ impl<L: SinkLog> Delivery<L> {
         } else {
             return Ok(false);
         };
-        let read = self.log.read(spool, from.offset, bytes_max).await;
-        let stored = read.map_err(|error| ConnectorError::new(format!("cannot read the spool: {error}")))?;
-        let (cluster_id, group) = self.log.origin();
-        let stream: Arc<str> = format!("{}-{}-{}", group.0, spool.number, spool.created_ms).into();
-        let via: Arc<str> = format!("{cluster_id}/{}", self.name).into();
-        let unix_ms = self.clock.unix_ms();
+        let stored = self.log.read(spool, from.offset, bytes_max).await?;
+        let (renderer, unix_ms) = (self.renderer(spool), self.clock.unix_ms());
         for (encoded, sequence) in stored.into_iter().zip(from.sequence..) {
-            let rendered = decode_deliverable(&encoded).and_then(|record| {
-                let request = self.settings.render_request(&record)?;
-                let (topic, key, record) = self.settings.render(record)?;
-                Ok(SinkRecord { stream: stream.clone(), sequence, via: via.clone(), topic, key, record, request })
-            });
+            let rendered = renderer.render(sequence, &encoded);
             self.window.push(encoded, rendered, unix_ms);
             // A template can make a record much larger than it is stored.
             if !self.window.has_capacity(factor) {
@@ -202,30 +364,81 @@ impl<L: SinkLog> Delivery<L> {
         Ok(true)
     }
 
+    /// Like [`Self::read`], for the retry spool.
+    async fn load(&mut self, spool: &Spool, limit: BatchLimit) -> io::Result<bool> {
+        if self.retry_spool.is_empty()
+            || self.retry_spool.is_compacting()
+            || (self.was_catch_up && self.window.has_ready())
+        {
+            return Ok(false);
+        }
+        let (renderer, unix_ms) = (self.renderer(spool), self.clock.unix_ms());
+        self.retry_spool.load(&mut self.log, &mut self.window, &renderer, limit, unix_ms).await
+    }
+
     async fn send(&mut self, spool: &Spool, is_retry: bool, limit: BatchLimit) {
         let batch = self.window.take_batch(is_retry, limit);
         self.was_retry = is_retry;
+        if !is_retry {
+            self.was_catch_up = batch.iter().any(|record| record.sequence < spool.head.sequence);
+        }
         self.log.confirm().await;
         if Mutant::CursorBeforeSinkAcknowledges.is_on() {
             self.window.settle(&batch, BatchOutcome::delivered(batch.len()).records, Instant::now(), 0);
-            self.commit(spool).await;
+            let removal = self.window.removal(Defer::Nothing);
+            self.commit(spool, removal).await;
         }
-        let began = Instant::now();
-        let BatchOutcome { records, error } = self.sink.send(&batch).await;
-        let (elapsed, has_delivered) = (began.elapsed(), records.contains(&RecordOutcome::Delivered));
+        if let Some(mut sink) = self.retry_sink.take_if(|_| is_retry) {
+            self.retrying.spawn(async move {
+                let sent = send_timed(&mut *sink, batch).await;
+                Retried { sink, sent }
+            });
+        } else {
+            let sent = send_timed(&mut *self.sink, batch).await;
+            self.finish_send(is_retry, sent);
+        }
+    }
+
+    fn finish_retry(&mut self, result: Result<Retried, JoinError>) {
+        match result.map_err(JoinError::try_into_panic) {
+            Ok(Retried { sink, sent }) => {
+                self.retry_sink = Some(sink);
+                self.finish_send(true, sent);
+            }
+            Err(Ok(payload)) => panic::resume_unwind(payload),
+            // The runtime is shutting down.
+            Err(Err(_)) => self.number = None,
+        }
+    }
+
+    fn finish_send(&mut self, is_retry: bool, sent: Sent) {
+        let Sent { batch, outcome: BatchOutcome { records, error }, elapsed } = sent;
+        let (now, has_delivered) = (Instant::now(), records.contains(&RecordOutcome::Delivered));
+        let is_concurrent = is_retry && self.retry_sink.is_some();
+        if has_delivered {
+            self.working_until = now + WORKING_TIME;
+        }
+        let failed = batch
+            .iter()
+            .zip(&records)
+            .filter(|(_, outcome)| matches!(outcome, RecordOutcome::Refused(_) | RecordOutcome::Unavailable(_)));
+        let failed: Vec<u64> = failed.map(|(record, _)| record.sequence).collect();
         let answered = batch.iter().zip(&records).filter(|(_, outcome)| **outcome != RecordOutcome::Unsettled);
         let bytes: usize = answered.map(|(record, _)| record.size()).sum();
-        let error = error.or_else(|| (bytes == 0).then(|| ConnectorError::new("the target responded to no record")));
+        let mut error =
+            error.or_else(|| (bytes == 0).then(|| ConnectorError::new("the target responded to no record")));
         match error {
             None => self.size.after_response(bytes, elapsed),
+            Some(_) if is_retry && !failed.is_empty() && now < self.working_until => {}
             Some(_) => self.size.after_error(has_delivered),
         }
-        let pause = error.as_ref().and_then(|error| error.retry_after);
         self.update_triage(is_retry, &records, error.is_some());
         let had_blocked = self.window.has_blocked();
         let has_settled = self.window.settle(&batch, records, Instant::now(), self.clock.unix_ms());
+        let pause = error.as_mut().and_then(|error| self.apply_retry_after(error, is_retry, &failed));
         if is_retry {
-            self.schedule_retry(has_settled, elapsed, pause.unwrap_or_default());
+            let occupied = if is_concurrent { Duration::ZERO } else { elapsed };
+            self.schedule_retry(has_settled, failed.len(), occupied, pause.unwrap_or_default());
         } else if !had_blocked {
             self.retries.reset();
             self.retries.postpone(None);
@@ -234,15 +447,30 @@ impl<L: SinkLog> Delivery<L> {
             self.has_delivered_since_retry |= has_delivered;
         }
         let have_keys_failed = error.is_some() && self.suspects_keys;
-        let may_be_up = self.window.triage.as_ref().is_some_and(|triage| !triage.suspects_outage());
+        // An MQTT sink cannot look ahead for keys that work, so it must try each key once to reach them.
+        let may_be_up = matches!(self.settings.target, SinkTarget::Mqtt(_))
+            || self.window.triage.as_ref().is_some_and(|triage| !triage.suspects_outage());
         if has_settled || (have_keys_failed && !is_retry && may_be_up) {
             // The target has made progress, or may accept the next keys.
             self.attempts.reset();
-        } else if have_keys_failed && is_retry && pause.is_none() {
+        } else if is_concurrent || (have_keys_failed && is_retry && pause.is_none()) {
             // Retries have their own backoff, which must not delay the other keys.
             return self.set_error(error);
         }
         self.finish_attempt(error);
+    }
+
+    /// Returns the delay that the target has asked for if it applies to all keys, and otherwise takes it from the error.
+    fn apply_retry_after(&mut self, error: &mut ConnectorError, is_retry: bool, failed: &[u64]) -> Option<Duration> {
+        let until = Instant::now() + error.retry_after?;
+        let do_all_fail = !is_retry && self.window.triage.as_ref().is_some_and(Triage::pauses_all);
+        if error.is_rate_limit || !self.suspects_keys || do_all_fail {
+            self.paused_until = self.paused_until.max(until);
+        } else {
+            self.window.pause(failed, until);
+            error.retry_after = None;
+        }
+        error.retry_after
     }
 
     fn update_triage(&mut self, is_retry: bool, outcomes: &[RecordOutcome], has_failed: bool) {
@@ -263,14 +491,19 @@ impl<L: SinkLog> Delivery<L> {
         }
     }
 
-    fn schedule_retry(&mut self, has_settled: bool, elapsed: Duration, pause: Duration) {
-        let delays_others = mem::take(&mut self.has_delivered_since_retry);
+    /// `occupied` is how long the retry has kept the other keys waiting.
+    fn schedule_retry(&mut self, has_settled: bool, failed_keys: usize, occupied: Duration, pause: Duration) {
+        let (now, delays_others) = (Instant::now(), mem::take(&mut self.has_delivered_since_retry));
+        let for_others = pause + SLOW_RETRY_DELAY_MAX.min((occupied + pause) * SLOW_RETRY_FACTOR);
         self.may_probe = !has_settled;
+        self.retried_keys += failed_keys;
         if has_settled {
             self.retries.reset();
+        } else if failed_keys > 0 && self.retried_keys < self.window.blocked_keys() && now < self.working_until {
+            self.retries.due = now + for_others.max(ROUND_BATCH_DELAY);
         } else {
-            let for_others = SLOW_RETRY_DELAY_MAX.min((elapsed + pause) * SLOW_RETRY_FACTOR);
-            self.retries.postpone(delays_others.then_some(pause + for_others));
+            self.retried_keys = 0;
+            self.retries.postpone(delays_others.then_some(for_others));
         }
     }
 
@@ -287,26 +520,55 @@ impl<L: SinkLog> Delivery<L> {
         (self.is_report_due, self.check_at) = (true, Instant::now() + IDLE_CHECK_INTERVAL);
     }
 
-    async fn commit(&mut self, spool: &Spool) {
-        let ((to, moved), from) = (self.window.settled_prefix(), spool.head);
-        let (dead, sample) = (moved.len() as u64, moved.first().cloned());
-        let id = SpoolId::Sink(self.name.clone());
-        let advance = Advance { spool: id, number: spool.number, from, to, moved };
-        let expired = self.window.expired_before(to);
-        if expired == 0 {
-            self.log.advance(advance).await;
-        } else {
-            self.log.advance_expired(advance, expired).await;
-        }
+    async fn commit(&mut self, spool: &Spool, removal: Removal) {
+        self.propose(SpoolId::Sink(self.name.clone()), spool, &removal).await;
         let (after, now) = (self.log.observe(), Instant::now());
         self.commit_at = now + COMMIT_INTERVAL;
-        if after.head.sequence < to.sequence {
+        if after.head.sequence < removal.to.sequence {
             return;
         }
-        metrics::count_settled(&self.name, to.sequence - from.sequence - dead - expired, dead, expired);
-        if let Some(letter) = sample.filter(|_| now >= self.log_at).and_then(|letter| DeadLetter::decode(&letter)) {
+        if !removal.deferred.is_empty() {
+            let head = self.retry_spool.spool.head;
+            if !self.retry_spool.changed(head, &removal.deferred, self.log.retry_spool()) {
+                self.number = None;
+                return;
+            }
+            self.window.advance(removal.to);
+            self.defer_at = if removal.is_full { now } else { now + DEFER_INTERVAL };
+        }
+        self.count(spool, &removal);
+    }
+
+    async fn propose(&mut self, id: SpoolId, spool: &Spool, removal: &Removal) {
+        let uses_retry_spool = matches!(id, SpoolId::Retries(_)) || !removal.deferred.is_empty();
+        let advance =
+            Advance { spool: id, number: spool.number, from: spool.head, to: removal.to, moved: removal.dead.clone() };
+        if uses_retry_spool {
+            let deferred = removal.deferred.iter().map(|(_, record)| record.clone()).collect();
+            self.log.defer(advance, removal.expired, deferred).await;
+        } else if removal.expired == 0 {
+            self.log.advance(advance).await;
+        } else {
+            self.log.advance_expired(advance, removal.expired).await;
+        }
+    }
+
+    /// Updates the metrics and logs dead letters after a removal from a spool.
+    fn count(&mut self, before: &Spool, removal: &Removal) {
+        let (now, dead, expired) = (Instant::now(), removal.dead.len() as u64, removal.expired);
+        let settled = removal.to.sequence - before.head.sequence - removal.deferred.len() as u64;
+        metrics::count_settled(&self.name, settled - dead - expired, dead, expired);
+        if let Some(letter) =
+            removal.dead.first().filter(|_| now >= self.log_at).and_then(|letter| DeadLetter::decode(letter))
+        {
             let (sink, (_, group), reason) = (&*self.name, self.log.origin(), letter.reason);
-            tracing::warn!(sink, group = group.0, total = after.moved, ?reason, "moved records to the dead letters");
+            tracing::warn!(
+                sink,
+                group = group.0,
+                total = before.moved + dead,
+                ?reason,
+                "moved records to the dead letters"
+            );
             self.log_at = now + DEAD_LETTER_LOG_INTERVAL;
         }
     }

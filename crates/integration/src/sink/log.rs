@@ -5,13 +5,14 @@ use async_trait::async_trait;
 use rollcall_inbox::{Advance, Health, Spool, SpoolChange, SpoolId};
 use rollcall_raft::AppliedPosition;
 use rollcall_types::{EncodedRecord, InboxGroup};
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::Instant};
 
 /// After this time without a commit, the leadership is confirmed before a send. A node that was paused or cut off thus
 /// does not send old records after its successor's newer ones.
 const CONFIRMATION_VALIDITY: Duration = Duration::from_secs(1);
 const ADVANCE_EXPIRED_FORMAT: u8 = 8;
+const RETRY_SPOOL_FORMAT: u8 = 8;
 
 /// One sink's spool in one inbox group, during one term of its leader. After the term, a call may never return.
 #[async_trait]
@@ -37,6 +38,15 @@ pub trait SinkLog: Send {
     /// Like [`Self::advance`], and counts some of the removed records as expired.
     async fn advance_expired(&mut self, advance: Advance, expired: u64);
 
+    /// Returns the current state of the sink's retry spool.
+    fn retry_spool(&self) -> Spool;
+
+    /// Returns true if all nodes can store a retry spool.
+    fn can_defer(&self) -> bool;
+
+    /// Like [`Self::advance_expired`] for either spool, and atomically appends records to the retry spool.
+    async fn defer(&mut self, advance: Advance, expired: u64, deferred: Vec<Arc<EncodedRecord>>);
+
     /// Stores the health if it has changed.
     async fn report(&mut self, health: Health);
 }
@@ -44,14 +54,23 @@ pub trait SinkLog: Send {
 pub(crate) struct ReplicatedLog {
     leader: GroupLeader,
     id: SpoolId,
+    retries: SpoolId,
     changes: watch::Receiver<AppliedPosition>,
     confirmed_at: Instant,
     hold: ResyncHold,
 }
 
 impl ReplicatedLog {
-    pub(crate) fn new(leader: GroupLeader, id: SpoolId) -> Self {
-        ReplicatedLog { changes: leader.watch(), leader, id, confirmed_at: Instant::now(), hold: ResyncHold::default() }
+    pub(crate) fn new(leader: GroupLeader, name: Arc<str>) -> Self {
+        let (id, retries) = (SpoolId::Sink(name.clone()), SpoolId::Retries(name));
+        ReplicatedLog {
+            changes: leader.watch(),
+            leader,
+            id,
+            retries,
+            confirmed_at: Instant::now(),
+            hold: ResyncHold::default(),
+        }
     }
 }
 
@@ -109,6 +128,18 @@ impl SinkLog for ReplicatedLog {
             let (spool, health) = (SpoolId::DeadLetters(name.clone()), Health::default());
             self.leader.try_change(SpoolChange::Report { spool, health, published: 0, dropped: expired }).await;
         }
+    }
+
+    fn retry_spool(&self) -> Spool {
+        self.leader.spool(&self.retries)
+    }
+
+    fn can_defer(&self) -> bool {
+        self.leader.node.replication.groups().can_write_format(RETRY_SPOOL_FORMAT)
+    }
+
+    async fn defer(&mut self, advance: Advance, expired: u64, deferred: Vec<Arc<EncodedRecord>>) {
+        self.leader.change(SpoolChange::Defer { advance, expired, deferred }).await;
     }
 
     async fn report(&mut self, health: Health) {

@@ -2,19 +2,20 @@
 //!
 //! `delivery.rs` is the loop. It takes its log, connector and clock as parameters, so that it also runs in a simulation.
 //! `window.rs` selects the records to send, `batch_size.rs` limits their size, and `refusals.rs` decides when to give up.
-//! `triage.rs` finds the keys that work among many that fail.
+//! `triage.rs` finds the keys that work among many that fail. `retry_spool.rs` keeps the records of failing keys on disk.
 
 mod batch_size;
+mod deferred_keys;
 mod delivery;
 mod log;
-mod memory_log;
 mod refusals;
+mod render;
+mod retry_spool;
 mod triage;
 mod window;
 
-pub use delivery::deliver;
+pub use delivery::{Connectors, deliver};
 pub use log::SinkLog;
-pub use memory_log::MemoryLog;
 
 use crate::{clock::Clock, leader::GroupLeader};
 use log::ReplicatedLog;
@@ -30,12 +31,15 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     if !settings.enabled {
         return std::future::pending().await;
     }
-    let log = ReplicatedLog::new(leader.clone(), id);
+    let log = ReplicatedLog::new(leader.clone(), name.clone());
     if let SinkTarget::Mqtt(mqtt) = &settings.target
         && let Some(owner) = mqtt.pinned_to(&name)
     {
         return crate::bridge::run_sink(&leader, &name, &settings, mqtt, owner, log).await;
     }
-    let sink = rollcall_connectors::sink(&settings.target, leader.context(&name, leader.group.0));
-    deliver(log, sink, Clock::system(), name, settings).await;
+    let connect = || rollcall_connectors::sink(&settings.target, leader.context(&name, leader.group.0));
+    // The other types report a failing key without a timeout, and their order depends on using one connection.
+    let is_concurrent = matches!(&settings.target, SinkTarget::Http(http) if http.concurrency > 1);
+    let connectors = Connectors { main: connect(), retries: is_concurrent.then(connect) };
+    deliver(log, connectors, Clock::system(), name, settings).await;
 }

@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 /// When this many keys have failed without a delivery in between, the target is taken to be down.
 const FAILED_KEYS_MAX: usize = 256;
+/// From this many, a delay that the target asks for applies to all keys.
+const PAUSED_KEYS_MAX: usize = 32;
 /// A success this long after the last failure ends the triage, so that a backlog cannot starve old records.
 const QUIET_TIME: Duration = Duration::from_secs(30);
 /// After one in this many failures the oldest keys go first, because they may precede the failing ones.
@@ -52,6 +54,10 @@ impl Triage {
 
     pub(super) fn suspects_outage(&self) -> bool {
         self.failed_keys >= FAILED_KEYS_MAX
+    }
+
+    pub(super) fn pauses_all(&self) -> bool {
+        self.failed_keys >= PAUSED_KEYS_MAX
     }
 
     pub(super) fn is_quiet(&self, now: Instant) -> bool {

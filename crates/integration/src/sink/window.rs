@@ -2,17 +2,22 @@
 //!
 //! A record that fails blocks its key, which here includes the topic. The key's later records wait in memory while other
 //! keys continue. A delivered record takes no memory, and is sent again only by the next leader.
+//!
+//! Waiting records can be deferred: moved to the retry spool, so that the head passes them. Every record here with a
+//! sequence number before the head is a deferred one. Of those, only the first of each blocked key must stay in memory.
 
 use super::{
+    deferred_keys::DeferredKeys,
     refusals::{RefusalPolicy, Refusals},
     triage::Triage,
 };
 use rollcall_contracts::integration::{DeadLetter, RecordOutcome, SinkRecord};
-use rollcall_inbox::{STEP_BYTES_MAX, Spool, SpoolPosition};
+use rollcall_inbox::{Deferred, STEP_BYTES_MAX, Spool, SpoolPosition};
 use rollcall_types::EncodedRecord;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     hash::{BuildHasher as _, RandomState},
+    mem,
     sync::Arc,
 };
 use tokio::time::Instant;
@@ -21,13 +26,58 @@ use tokio::time::Instant;
 const HELD_BYTES_MAX: usize = 8 << 20;
 /// Limits what the next leader sends again.
 const READ_AHEAD_RECORDS_MAX: u64 = 500_000;
-/// The size of the dead letters in one proposal, unless it has only one.
+/// Nothing more is deferred while deferred records take this much memory, and nothing is loaded at twice as much.
+const DEFERRED_BYTES_MAX: usize = 32 << 20;
+/// Deferred records are dropped from memory whenever they have grown by this much.
+const UNLOAD_INTERVAL_BYTES: usize = 4 << 20;
+/// If no more keys than this fill the window, their failure is not taken for an outage.
+const FEW_KEYS_MAX: usize = 8;
+/// Stands for the key of records that cannot be rendered.
+const NO_KEY: u64 = 0;
+const INHERITED_REASON: &str = "retrying records that failed earlier";
+/// The size of the dead letters and deferred records in one proposal, unless it has only one.
 const MOVED_BYTES_MAX: usize = 256 << 10;
 const REASON_BYTES_MAX: usize = 512;
 /// With its reason, a larger record would exceed the limit of a proposal, and could never leave the spool.
 const DEAD_RECORD_BYTES_MAX: usize = STEP_BYTES_MAX - 2 * REASON_BYTES_MAX;
 
+/// What one proposal removes from the head of a spool.
+#[derive(Default)]
+pub(super) struct Removal {
+    pub(super) to: SpoolPosition,
+    pub(super) dead: Vec<Arc<EncodedRecord>>,
+    /// The records for the retry spool, with their sequence numbers.
+    pub(super) deferred: Vec<(u64, Arc<EncodedRecord>)>,
+    pub(super) expired: u64,
+    pub(super) is_full: bool,
+    bytes: usize,
+}
+
+impl Removal {
+    pub(super) fn up_to(to: SpoolPosition) -> Self {
+        Removal { to, ..Removal::default() }
+    }
+
+    /// Returns false if the record must wait for the next proposal.
+    pub(super) fn reserve(&mut self, record: &EncodedRecord) -> bool {
+        self.is_full = self.bytes > 0 && self.bytes + record.0.len() > MOVED_BYTES_MAX;
+        self.bytes += record.0.len();
+        !self.is_full
+    }
+}
+
+/// Which waiting records a removal defers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Defer {
+    Nothing,
+    /// Those before a delivered record. An outage has none.
+    Overtaken,
+    /// Also the later records of their keys, to make room.
+    FailingKeys,
+}
+
 struct Pending {
+    /// The offset has no meaning once the record is deferred.
     start: SpoolPosition,
     stored: EncodedRecord,
     record: SinkRecord,
@@ -60,10 +110,9 @@ pub(super) struct BatchLimit {
 
 #[derive(Default)]
 pub(super) struct Window {
-    number: u64,
     head: SpoolPosition,
     read_position: SpoolPosition,
-    /// By sequence number. Each is either in `ready` or waits in `blocked`.
+    /// By sequence number. Each is in `ready`, or waits in `blocked` or `deferred`.
     pending: BTreeMap<u64, Pending>,
     ready: BTreeSet<u64>,
     blocked: HashMap<u64, BlockedKey>,
@@ -73,7 +122,19 @@ pub(super) struct Window {
     dead: BTreeMap<u64, (SpoolPosition, Arc<EncodedRecord>)>,
     /// The sequence numbers of the expired records that are not committed.
     expired: BTreeSet<u64>,
+    /// The blocked keys for which the target has asked for a delay, by its end and the sequence number.
+    paused: BTreeMap<(Instant, u64), u64>,
+    /// The memory of the records from the head on, and of those before it.
     held_bytes: usize,
+    deferred_bytes: usize,
+    /// The lowest value of `deferred_bytes` since records were last unloaded.
+    deferred_bytes_low: usize,
+    deferred: DeferredKeys,
+    /// False if all keys with unloaded records are known to be blocked.
+    may_load: bool,
+    settled_deferred: u64,
+    /// The highest delivered sequence number, and its key.
+    newest_delivered: Option<(u64, u64)>,
     policy: RefusalPolicy,
     pub(super) triage: Option<Triage>,
     hasher: RandomState,
@@ -86,30 +147,59 @@ impl Window {
 
     /// Forgets what is before the spool's head. Returns true if that includes a pending record, which an operator skipped.
     pub(super) fn follow(&mut self, spool: &Spool) -> bool {
-        if spool.number != self.number {
-            *self = Window { number: spool.number, ..Window::default() };
-        }
-        self.head = spool.head;
-        self.expired = self.expired.split_off(&spool.head.sequence);
-        if self.read_position.sequence < spool.head.sequence {
-            self.read_position = spool.head;
-        }
-        while let Some(entry) = self.dead.first_entry().filter(|entry| *entry.key() < spool.head.sequence) {
-            let (_, letter) = entry.remove();
-            self.held_bytes -= letter.0.len();
-        }
-        let skipped: Vec<_> = self.pending.range(..spool.head.sequence).map(|(at, one)| (*at, one.key)).collect();
+        let passed = self.pending.range(self.head.sequence..spool.head.sequence);
+        let skipped: Vec<_> = passed.map(|(at, one)| (*at, one.key)).collect();
         for (sequence, key) in &skipped {
-            self.unblock(*key);
-            self.retries.retain(|other| other != key);
+            if self.is_first_blocked(*key, *sequence) {
+                self.unblock(*key);
+                self.retries.retain(|other| other != key);
+                self.paused.retain(|_, other| *other != *key);
+            }
+            self.queue_of(*key, *sequence).remove(sequence);
             self.remove(*sequence);
         }
+        self.advance(spool.head);
         !skipped.is_empty()
+    }
+
+    /// Moves the head. The pending records that it passes must be in the retry spool.
+    pub(super) fn advance(&mut self, to: SpoolPosition) {
+        let passed = self.head.sequence..to.sequence;
+        while let Some(&sequence) = self.expired.range(passed.clone()).next() {
+            self.expired.remove(&sequence);
+        }
+        while let Some((&sequence, (_, letter))) = self.dead.range(passed.clone()).next() {
+            self.held_bytes -= letter.0.len();
+            self.dead.remove(&sequence);
+        }
+        self.head = to;
+        if self.read_position.sequence < to.sequence {
+            self.read_position = to;
+        }
+        let deferred: Vec<_> = self.pending.range(passed).map(|(at, one)| (*at, one.key, one.held_bytes())).collect();
+        for (sequence, key, bytes) in deferred {
+            self.held_bytes -= bytes;
+            self.deferred_bytes += bytes;
+            self.deferred.added(key);
+            if self.deferred.awaits_load(key, sequence) {
+                self.deferred.unload(key, sequence).waiting.remove(&sequence);
+                self.remove(sequence);
+            }
+        }
+        self.deferred_bytes_low = self.deferred_bytes_low.min(self.deferred_bytes);
+        if self.deferred_bytes >= self.deferred_bytes_low + UNLOAD_INTERVAL_BYTES {
+            self.unload();
+        }
+    }
+
+    pub(super) fn is_half_full(&self) -> bool {
+        self.held_bytes >= HELD_BYTES_MAX / 2
+            || self.read_position.sequence - self.head.sequence >= READ_AHEAD_RECORDS_MAX / 2
     }
 
     /// Returns true if the read-ahead is below `factor` times its limits.
     pub(super) fn has_capacity(&self, factor: usize) -> bool {
-        let first = self.pending.values().next().map_or(0, Pending::held_bytes);
+        let first = self.pending.range(self.head.sequence..).next().map_or(0, |(_, one)| one.held_bytes());
         self.held_bytes - first < factor * HELD_BYTES_MAX
             && self.read_position.sequence - self.head.sequence < factor as u64 * READ_AHEAD_RECORDS_MAX
     }
@@ -127,20 +217,60 @@ impl Window {
         !self.blocked.is_empty()
     }
 
-    /// Returns why the first pending record has failed.
+    pub(super) fn blocked_keys(&self) -> usize {
+        self.blocked.len()
+    }
+
+    /// Returns true if a blocked key is neither in flight nor paused.
+    pub(super) fn has_retries(&mut self, now: Instant) -> bool {
+        while let Some(entry) = self.paused.first_entry().filter(|entry| entry.key().0 <= now) {
+            self.retries.push_back(entry.remove());
+        }
+        !self.retries.is_empty()
+    }
+
+    /// Delays the next retry of these records.
+    pub(super) fn pause(&mut self, sequences: &[u64], until: Instant) {
+        for sequence in sequences {
+            let Some(key) = self.pending.get(sequence).map(|one| one.key) else { continue };
+            if let Some(position) = self.retries.iter().position(|other| *other == key) {
+                self.retries.remove(position);
+                self.paused.insert((until, *sequence), key);
+            }
+        }
+    }
+
+    /// Returns why a deferred record or the first other pending record has failed.
     pub(super) fn blocking_reason(&self) -> Option<&String> {
-        self.blocked.get(&self.pending.values().next()?.key).map(|blocked| &blocked.reason)
+        let first = self.pending.range(self.head.sequence..).take(1);
+        let mut candidates = self.pending.range(..self.head.sequence).chain(first);
+        candidates.find_map(|(_, one)| self.blocked.get(&one.key)).map(|blocked| &blocked.reason)
+    }
+
+    pub(super) fn key_of(&self, rendered: &Result<SinkRecord, String>) -> u64 {
+        rendered.as_ref().map_or(NO_KEY, |record| self.hasher.hash_one((&record.topic, &record.key)))
     }
 
     /// Adds the record at the read position, or its dead letter if it could not be rendered.
     pub(super) fn push(&mut self, stored: EncodedRecord, rendered: Result<SinkRecord, String>, unix_ms: u64) {
         let start = self.read_position;
         self.read_position = start.after(&stored);
+        self.insert(start, stored, rendered, unix_ms);
+    }
+
+    fn insert(
+        &mut self,
+        start: SpoolPosition,
+        stored: EncodedRecord,
+        rendered: Result<SinkRecord, String>,
+        unix_ms: u64,
+    ) {
+        let key = self.key_of(&rendered);
         match rendered {
             Ok(record) => {
-                let (key, size) = (self.hasher.hash_one((&record.topic, &record.key)), record.size());
+                let size = record.size();
                 let pending = Pending { start, stored, record, key, size };
-                self.held_bytes += pending.held_bytes();
+                *self.bytes_of(start.sequence) += pending.held_bytes();
                 self.pending.insert(start.sequence, pending);
                 self.enqueue(key, start.sequence);
             }
@@ -186,7 +316,7 @@ impl Window {
         let blocked_before = self.blocked.len();
         for (&SinkRecord { sequence, .. }, outcome) in batch.iter().zip(outcomes) {
             let Some(key) = self.pending.get(&sequence).map(|pending| pending.key) else { continue };
-            let is_retry = self.blocked.get(&key).is_some_and(|blocked| blocked.waiting.first() == Some(&sequence));
+            let is_retry = self.is_first_blocked(key, sequence);
             if is_retry && outcome.is_settled() {
                 self.unblock(key);
             }
@@ -196,10 +326,11 @@ impl Window {
                     if let Some(triage) = &mut self.triage {
                         triage.delivered(key);
                     }
-                    self.remove(sequence);
+                    self.delivered(key, sequence);
                 }
                 RecordOutcome::Expired => {
                     self.expired.insert(sequence);
+                    self.settled_deferred += u64::from(sequence < self.head.sequence);
                     self.remove(sequence);
                 }
                 RecordOutcome::Rejected(reason) => self.reject(sequence, reason, unix_ms),
@@ -233,7 +364,7 @@ impl Window {
         blocked.waiting.pop_first();
         blocked.refusals = Refusals::default();
         if blocked.waiting.is_empty() {
-            self.blocked.remove(&key);
+            self.unblock(key);
         } else {
             self.retries.push_back(key);
         }
@@ -250,8 +381,33 @@ impl Window {
         });
     }
 
+    fn delivered(&mut self, key: u64, sequence: u64) {
+        let Some(pending) = self.remove(sequence) else { return };
+        self.newest_delivered = self.newest_delivered.max(Some((sequence, key)));
+        if sequence < self.head.sequence {
+            self.settled_deferred += 1;
+        } else if !self.blocked.contains_key(&key) {
+            self.deferred.delivered(key, pending.start);
+        }
+    }
+
+    fn is_first_blocked(&self, key: u64, sequence: u64) -> bool {
+        self.blocked.get(&key).is_some_and(|blocked| blocked.waiting.first() == Some(&sequence))
+    }
+
+    fn bytes_of(&mut self, sequence: u64) -> &mut usize {
+        if sequence < self.head.sequence { &mut self.deferred_bytes } else { &mut self.held_bytes }
+    }
+
+    fn queue_of(&mut self, key: u64, sequence: u64) -> &mut BTreeSet<u64> {
+        match self.deferred.unloaded.get_mut(&key).filter(|unloaded| unloaded.from <= sequence) {
+            Some(unloaded) => &mut unloaded.waiting,
+            None => self.blocked.get_mut(&key).map_or(&mut self.ready, |blocked| &mut blocked.waiting),
+        }
+    }
+
     fn enqueue(&mut self, key: u64, sequence: u64) {
-        self.blocked.get_mut(&key).map_or(&mut self.ready, |blocked| &mut blocked.waiting).insert(sequence);
+        self.queue_of(key, sequence).insert(sequence);
     }
 
     fn block(&mut self, key: u64, sequence: u64, reason: String) {
@@ -263,19 +419,25 @@ impl Window {
         let blocked = self.blocked.entry(key).or_default();
         if blocked.waiting.first().is_none_or(|first| *first == sequence) {
             blocked.reason = reason;
-            self.retries.push_back(key);
+            // A first failure often passes, so it does not wait for the keys that have failed for long.
+            if blocked.waiting.is_empty() && !self.deferred.is_empty() && !self.deferred.contains(key) {
+                self.retries.push_front(key);
+            } else {
+                self.retries.push_back(key);
+            }
         }
         blocked.waiting.insert(sequence);
     }
 
     fn unblock(&mut self, key: u64) {
+        self.may_load |= self.deferred.unloaded.contains_key(&key);
         self.ready.extend(self.blocked.remove(&key).into_iter().flat_map(|blocked| blocked.waiting));
     }
 
     fn remove(&mut self, sequence: u64) -> Option<Pending> {
         let pending = self.pending.remove(&sequence)?;
         self.ready.remove(&sequence);
-        self.held_bytes -= pending.held_bytes();
+        *self.bytes_of(sequence) -= pending.held_bytes();
         Some(pending)
     }
 
@@ -292,25 +454,167 @@ impl Window {
         }
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
         let letter = DeadLetter { failed_at_ms: unix_ms, reason, record }.encode();
-        self.held_bytes += letter.0.len();
+        self.settled_deferred += u64::from(start.sequence < self.head.sequence);
+        *self.bytes_of(start.sequence) += letter.0.len();
         self.dead.insert(start.sequence, (start, Arc::new(letter)));
     }
 
-    pub(super) fn expired_before(&self, position: SpoolPosition) -> u64 {
-        self.expired.range(..position.sequence).count() as u64
+    /// Returns how far one proposal can advance the head.
+    pub(super) fn removal(&self, defer: Defer) -> Removal {
+        let mut removal = Removal::up_to(self.deferred.barrier(self.head).unwrap_or(self.read_position));
+        let range = self.head.sequence..removal.to.sequence;
+        let (mut pending, mut dead) = (self.pending.range(range.clone()).peekable(), self.dead.range(range).peekable());
+        removal.to = loop {
+            let sequence = pending.peek().map_or(u64::MAX, |(at, _)| **at);
+            if let Some((_, (start, letter))) = dead.next_if(|(at, _)| **at < sequence) {
+                if !removal.reserve(letter) {
+                    break *start;
+                }
+                removal.dead.push(letter.clone());
+                continue;
+            }
+            let Some((_, one)) = pending.next() else { break removal.to };
+            if !self.may_defer(one, defer) || !removal.reserve(&one.stored) {
+                break one.start;
+            }
+            removal.deferred.push((sequence, Arc::new(Deferred { sequence, record: one.stored.clone() }.encode())));
+        };
+        removal.expired = self.expired.range(self.head.sequence..removal.to.sequence).count() as u64;
+        removal
+    }
+}
+
+/// The deferred records.
+impl Window {
+    fn may_defer(&self, one: &Pending, defer: Defer) -> bool {
+        let (key, sequence) = (one.key, one.start.sequence);
+        let has_room = self.deferred_bytes < DEFERRED_BYTES_MAX || self.deferred.contains(key);
+        if defer == Defer::Nothing
+            || !has_room
+            || self.ready.contains(&sequence)
+            || one.stored.0.len() > DEAD_RECORD_BYTES_MAX
+        {
+            return false;
+        }
+        let is_overtaken = self.newest_delivered.is_some_and(|(newest, _)| sequence < newest);
+        let do_few_fail = self.blocked.len() <= FEW_KEYS_MAX
+            && self.ready.is_empty()
+            && self.newest_delivered.is_some_and(|(_, working)| !self.blocked.contains_key(&working));
+        is_overtaken || (defer == Defer::FailingKeys && (do_few_fail || self.deferred.contains(key)))
     }
 
-    /// Returns the position to which one proposal can advance the head, and the dead letters before it.
-    pub(super) fn settled_prefix(&self) -> (SpoolPosition, Vec<Arc<EncodedRecord>>) {
-        let end = self.pending.values().next().map_or(self.read_position, |first| first.start);
-        let (mut moved, mut bytes) = (Vec::new(), 0);
-        for (_, (start, letter)) in self.dead.range(..end.sequence) {
-            bytes += letter.0.len();
-            if bytes > MOVED_BYTES_MAX && !moved.is_empty() {
-                return (*start, moved);
+    /// Drops the deferred records of blocked keys from memory, except for the first of each.
+    fn unload(&mut self) {
+        let (head, mut later) = (self.head.sequence, Vec::new());
+        for (key, blocked) in &mut self.blocked {
+            if let Some(second) = blocked.waiting.iter().nth(1).copied().filter(|second| *second < head) {
+                later.extend(blocked.waiting.split_off(&second).into_iter().map(|sequence| (*key, sequence)));
             }
-            moved.push(letter.clone());
         }
-        (end, moved)
+        for (key, sequence) in later {
+            if sequence < head {
+                self.deferred.unload(key, sequence);
+                self.remove(sequence);
+            } else {
+                self.enqueue(key, sequence);
+            }
+        }
+        self.deferred_bytes_low = self.deferred_bytes;
+    }
+
+    /// Notes a record that an earlier leader has deferred. All of them must precede the first [`Self::push`].
+    pub(super) fn inherit(&mut self, key: u64, sequence: u64) {
+        self.deferred.added(key);
+        self.deferred.unload(key, sequence).is_inherited = true;
+        self.may_load = true;
+    }
+
+    fn has_ready_deferred(&self) -> bool {
+        self.ready.first().is_some_and(|first| *first < self.head.sequence)
+    }
+
+    pub(super) fn is_catching_up(&mut self) -> bool {
+        self.has_ready_deferred() || self.next_to_load().is_some()
+    }
+
+    /// Returns the sequence number from which deferred records are needed now.
+    pub(super) fn next_to_load(&mut self) -> Option<u64> {
+        if !self.may_load || self.has_ready_deferred() || self.deferred_bytes >= 2 * DEFERRED_BYTES_MAX {
+            return None;
+        }
+        let wanted = self.deferred.unloaded.iter().filter(|(key, _)| !self.blocked.contains_key(*key));
+        let from = wanted.map(|(_, unloaded)| unloaded.from).min();
+        self.may_load = from.is_some();
+        from
+    }
+
+    /// Takes a record from the retry spool if its key needs it. Returns the size that it adds to a batch.
+    pub(super) fn load(
+        &mut self,
+        sequence: u64,
+        stored: EncodedRecord,
+        rendered: Result<SinkRecord, String>,
+        unix_ms: u64,
+    ) -> usize {
+        let key = self.key_of(&rendered);
+        if self.blocked.contains_key(&key) || self.is_discarded(sequence) {
+            return 0;
+        }
+        let Some(unloaded) = self.deferred.unloaded.get_mut(&key).filter(|one| one.from <= sequence) else { return 0 };
+        unloaded.from = sequence + 1;
+        if mem::take(&mut unloaded.is_inherited) && rendered.is_ok() {
+            self.blocked.insert(key, BlockedKey { reason: INHERITED_REASON.to_owned(), ..BlockedKey::default() });
+            self.retries.push_back(key);
+        }
+        let size = rendered.as_ref().map_or(0, SinkRecord::size);
+        self.insert(SpoolPosition { sequence, offset: 0 }, stored, rendered, unix_ms);
+        size
+    }
+
+    /// Notes that [`Self::load`] has seen all records from [`Self::next_to_load`] up to this sequence number.
+    pub(super) fn loaded_before(&mut self, end: u64) {
+        self.deferred.unloaded.retain(|key, unloaded| {
+            let blocked = self.blocked.get_mut(key);
+            if blocked.is_none() {
+                unloaded.from = unloaded.from.max(end);
+            }
+            let has_more = unloaded.from <= unloaded.last;
+            if !has_more {
+                blocked.map_or(&mut self.ready, |blocked| &mut blocked.waiting).extend(&unloaded.waiting);
+            }
+            has_more
+        });
+    }
+
+    /// Returns the number of deferred records that were settled since the last call.
+    pub(super) fn take_settled_deferred(&mut self) -> u64 {
+        mem::take(&mut self.settled_deferred)
+    }
+
+    /// Returns true if the head waits for the removal of settled records from the retry spool.
+    pub(super) fn has_barrier(&self) -> bool {
+        self.deferred.barrier(self.head).is_some()
+    }
+
+    pub(super) fn is_pending(&self, key: u64, sequence: u64) -> bool {
+        self.pending.contains_key(&sequence) || self.deferred.awaits_load(key, sequence)
+    }
+
+    pub(super) fn is_discarded(&self, sequence: u64) -> bool {
+        self.dead.contains_key(&sequence) || self.expired.contains(&sequence)
+    }
+
+    /// Hands a settled record of the retry spool over to the removal. Returns false if that is full.
+    pub(super) fn remove_deferred(&mut self, key: u64, sequence: u64, removal: &mut Removal) -> bool {
+        if self.dead.get(&sequence).is_some_and(|(_, letter)| !removal.reserve(letter)) {
+            return false;
+        }
+        if let Some((_, letter)) = self.dead.remove(&sequence) {
+            self.deferred_bytes -= letter.0.len();
+            removal.dead.push(letter);
+        }
+        removal.expired += u64::from(self.expired.remove(&sequence));
+        self.deferred.removed(key);
+        true
     }
 }

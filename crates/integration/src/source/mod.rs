@@ -71,7 +71,7 @@ pub async fn consume(
         host.confirm().await;
         let result = consumer.use_connection(connect()).await;
         consumer.status.store_counts().await;
-        if let Err(ConnectorError { message, retry_after }) = result {
+        if let Err(ConnectorError { message, retry_after, .. }) = result {
             host.store_health(Health::Failing(message)).await;
             sleep(consumer.connect_backoff.next(retry_after)).await;
         }

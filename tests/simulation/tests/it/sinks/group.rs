@@ -1,10 +1,13 @@
 //! One inbox group with a sink, whose leader can change at any moment, and the invariants of its deliveries.
 
-use super::target::Target;
+use super::{memory_log::MemoryLog, target::Target};
 use async_trait::async_trait;
-use rollcall_contracts::{ResourceKind as _, SinkKind, integration::decode_record};
+use rollcall_contracts::{
+    ResourceKind as _, SinkKind,
+    integration::{Sink, decode_record},
+};
 use rollcall_inbox::{Advance, Health, Spool};
-use rollcall_integration::{Clock, MemoryLog, SinkLog, deliver};
+use rollcall_integration::{Clock, Connectors, SinkLog, deliver};
 use rollcall_types::{ClientId, EncodedRecord, InboxGroup, Message, MessageId, MessageProperties, QoS, Record};
 use std::{
     collections::{BTreeSet, HashMap},
@@ -55,6 +58,21 @@ impl SinkLog for DelayedLog {
         self.0.advance_expired(advance, expired).await;
     }
 
+    fn retry_spool(&self) -> Spool {
+        self.0.retry_spool()
+    }
+
+    fn can_defer(&self) -> bool {
+        self.0.can_defer()
+    }
+
+    async fn defer(&mut self, advance: Advance, expired: u64, deferred: Vec<Arc<EncodedRecord>>) {
+        assert!(advance.moved.iter().chain(&deferred).map(|one| one.spool_bytes()).sum::<u64>() <= PROPOSAL_BYTES_MAX);
+        sleep(REPLICATION_DELAY).await;
+        self.0.defer(advance, expired, deferred).await;
+        sleep(REPLICATION_DELAY).await;
+    }
+
     async fn report(&mut self, health: Health) {
         self.0.report(health).await;
     }
@@ -63,14 +81,30 @@ impl SinkLog for DelayedLog {
 pub(super) struct Group {
     pub(super) log: MemoryLog,
     pub(super) target: Target,
+    has_retry_connector: bool,
     clock: Clock,
     leader: JoinSet<()>,
 }
 
 impl Group {
+    /// With an even seed, retries have their own connector.
     pub(super) fn start(target: Target, seed: u64) -> Self {
-        let mut group =
-            Group { log: MemoryLog::new(SINK), target, clock: Clock::simulated(seed), leader: JoinSet::new() };
+        Self::on(MemoryLog::new(SINK, true), target, seed)
+    }
+
+    /// As during a rolling upgrade.
+    pub(super) fn without_retry_spool() -> Self {
+        Self::on(MemoryLog::new(SINK, false), Target::default(), 1)
+    }
+
+    fn on(log: MemoryLog, target: Target, seed: u64) -> Self {
+        let mut group = Group {
+            log,
+            target,
+            has_retry_connector: seed & 1 == 0,
+            clock: Clock::simulated(seed),
+            leader: JoinSet::new(),
+        };
         group.change_leader();
         group
     }
@@ -79,9 +113,10 @@ impl Group {
         assert!(self.leader.try_join_next().is_none(), "the sink loop has panicked");
         let sinks = vec![(SINK.to_owned(), serde_json::from_value(SinkKind::example()).unwrap())];
         let (name, settings) = SinkKind::compile(sinks).pop_first().unwrap();
-        let (log, sink) = (DelayedLog(self.log.clone()), Box::new(self.target.clone()));
+        let connect = || -> Box<dyn Sink> { Box::new(self.target.clone()) };
+        let connectors = Connectors { main: connect(), retries: self.has_retry_connector.then(connect) };
         self.leader = JoinSet::new();
-        self.leader.spawn(deliver(log, sink, self.clock.clone(), name, settings));
+        self.leader.spawn(deliver(DelayedLog(self.log.clone()), connectors, self.clock.clone(), name, settings));
     }
 
     /// Appends a record whose MQTT topic is its sequence number.
@@ -110,10 +145,15 @@ impl Group {
         drained.map_err(|_| format!("not drained: {:?}", self.log.spool()))
     }
 
-    /// Returns the sequence numbers of the dead letters.
+    /// Returns the sequence numbers of the dead letters, sorted.
     pub(super) fn dead(&self) -> Vec<u64> {
         let letters = self.log.dead_letters();
-        letters.iter().map(|letter| decode_record(&letter.record).unwrap().message.topic.parse().unwrap()).collect()
+        let mut dead: Vec<u64> = letters
+            .iter()
+            .map(|letter| decode_record(&letter.record).unwrap().message.topic.parse().unwrap())
+            .collect();
+        dead.sort_unstable();
+        dead
     }
 
     /// Checks that no record is lost, and that each key's records first arrive in order and end with the newest one.

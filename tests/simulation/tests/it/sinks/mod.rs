@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "in a harness, a failure is the failure of the test")]
 
+mod failing_keys;
 mod group;
+mod memory_log;
 mod seeds;
 mod target;
 
@@ -60,6 +62,7 @@ async fn a_long_outage_makes_no_dead_letter_and_few_attempts() {
         sleep(HOUR).await;
         assert!(matches!(group.log.spool().health, Health::Failing(_)));
         assert!(group.target.script.lock().batches < 800);
+        assert_eq!(group.log.retry_spool().tail.sequence, 0);
         // The target does not recover for all keys at once.
         group.target.set_mode(Mode::Up);
         group.target.fail(Refused("500".into()), |record| record.key == "0");
@@ -75,10 +78,11 @@ async fn an_unavailable_partition_neither_delays_nor_repeats_other_keys() {
     let group = start();
     group.target.fail(Unavailable("no leader".into()), |record| record.key == "1");
     group.publish_for(300, 3).await;
+    sleep(Duration::from_secs(2)).await;
     let spool = group.log.spool();
     assert_eq!(
-        (group.target.count(), spool.head.sequence, spool.health),
-        (600, 1, Health::Failing("no leader".into()))
+        (group.target.count(), group.log.pending(), spool.health),
+        (600, 300, Health::Failing("no leader".into()))
     );
     group.target.recover();
     group.drain(11).await.unwrap();
@@ -98,7 +102,7 @@ async fn a_record_that_keeps_failing_delays_only_its_key_and_becomes_a_dead_lett
 
 #[tokio::test(start_paused = true)]
 async fn a_key_whose_records_all_fail_does_not_fill_the_read_ahead_permanently() {
-    let group = start();
+    let group = Group::without_retry_spool();
     group.target.fail(Refused("500".into()), |record| record.key == "0");
     (0..1_000).for_each(|number| group.publish(number % 2, 20_000));
     group.drain(200).await.unwrap();
@@ -107,7 +111,7 @@ async fn a_key_whose_records_all_fail_does_not_fill_the_read_ahead_permanently()
 
 #[tokio::test(start_paused = true)]
 async fn the_read_ahead_is_bounded_and_dead_letters_are_committed_in_small_proposals() {
-    let group = start();
+    let group = Group::without_retry_spool();
     let respond = |key: &str| if key == "0" { Rejected("400".into()) } else { Delivered };
     group
         .target
@@ -128,7 +132,7 @@ async fn the_read_ahead_is_bounded_and_dead_letters_are_committed_in_small_propo
 async fn skipping_the_blocking_record_releases_its_key_and_repeats_nothing() {
     let mut group = start();
     group.target.fail(Refused("500".into()), |record| record.sequence == 4);
-    group.publish_for(30, 3).await;
+    group.publish_for(20, 3).await;
     let spool = group.log.spool();
     let record = group.log.read(&spool, spool.head.offset, 1).await.unwrap().remove(0);
     let (number, from, to) = (spool.number, spool.head, spool.head.after(&record));

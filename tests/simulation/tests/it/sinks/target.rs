@@ -34,6 +34,9 @@ pub(super) struct Script {
     pub(super) bytes_per_second: Option<usize>,
     /// As with HTTP, failing records take this long, fail the batch, and end it when they occupy all connections.
     pub(super) failure_time: Option<Duration>,
+    /// Part of the error of such a batch.
+    pub(super) retry_after: Option<Duration>,
+    pub(super) is_rate_limit: bool,
     respond: Option<Respond>,
     /// Keys and sequence numbers, in the order of arrival.
     pub(super) stored: Vec<(String, u64)>,
@@ -69,6 +72,10 @@ impl Target {
         self.script.lock().stored.len()
     }
 
+    pub(super) fn count_of(&self, key: &str) -> usize {
+        self.script.lock().stored.iter().filter(|(other, _)| other == key).collect::<HashSet<_>>().len()
+    }
+
     async fn exchange(&self, batch: &[SinkRecord]) -> BatchOutcome {
         let rate = self.script.lock().bytes_per_second;
         if let Some(rate) = rate {
@@ -95,6 +102,7 @@ impl Target {
         };
         let (mut records, mut failed) = (Vec::new(), HashSet::new());
         for record in batch {
+            assert_eq!(record.record.message.topic, record.sequence.to_string(), "the sequence number has changed");
             if script.failure_time.is_some() && failed.len() == CONCURRENCY {
                 break;
             }
@@ -110,7 +118,11 @@ impl Target {
             }
             records.push(outcome);
         }
-        let error = (script.failure_time.is_some() && !failed.is_empty()).then(|| ConnectorError::new("unavailable"));
+        let error = (script.failure_time.is_some() && !failed.is_empty()).then(|| ConnectorError {
+            message: "unavailable".into(),
+            retry_after: script.retry_after,
+            is_rate_limit: script.is_rate_limit,
+        });
         (mode != Mode::LosesResponses).then_some(BatchOutcome { records, error })
     }
 }

@@ -1,11 +1,11 @@
-//! A sink's spool in memory, on the inbox state machine. Simulations and tests of connectors run the sink loop on it.
+//! A sink's spool in memory, on the inbox state machine.
 
-use super::log::SinkLog;
 use async_trait::async_trait;
 use rollcall_contracts::integration::{DeadLetter, encode_record};
 use rollcall_inbox::{
     Advance, Command, Export, Health, InboxMaintenance, InboxState, Spool, SpoolChange, SpoolId, Step,
 };
+use rollcall_integration::SinkLog;
 use rollcall_types::{ClusterTime, EncodedRecord, InboxGroup, LogIndex, PartitionId, Record};
 use std::{collections::BTreeMap, io, sync::Arc};
 use tokio::sync::watch;
@@ -32,46 +32,47 @@ impl Replica {
 
 /// Clones share the spool.
 #[derive(Clone)]
-pub struct MemoryLog {
+pub(super) struct MemoryLog {
     name: Arc<str>,
+    can_defer: bool,
     replica: watch::Sender<Replica>,
     changes: watch::Receiver<Replica>,
 }
 
 impl MemoryLog {
-    #[must_use]
-    pub fn new(name: &str) -> Self {
+    pub(super) fn new(name: &str, can_defer: bool) -> Self {
         let (replica, changes) = watch::channel(Replica::default());
-        MemoryLog { name: name.into(), replica, changes }
+        MemoryLog { name: name.into(), can_defer, replica, changes }
     }
 
-    pub fn append(&self, record: &Record) {
+    pub(super) fn append(&self, record: &Record) {
         let (unix_ms, record) = (record.id.unix_ms(), Arc::new(encode_record(record)));
         let exports = vec![Export { record, unix_ms, spools: vec![self.id()], dropped: Vec::new() }];
         self.apply(SpoolChange::Feed { partition: PartitionId(0), after: None, through: None, exports });
     }
 
-    #[must_use]
-    pub fn spool(&self) -> Spool {
+    pub(super) fn spool(&self) -> Spool {
         self.replica.borrow().spool(&self.id())
     }
 
-    #[must_use]
-    pub fn dead_letters(&self) -> Vec<DeadLetter> {
+    pub(super) fn dead_letters(&self) -> Vec<DeadLetter> {
         let replica = self.replica.borrow();
         let spool = replica.spool(&SpoolId::DeadLetters(self.name.clone()));
         replica.read(&spool, spool.head.offset, usize::MAX).iter().filter_map(DeadLetter::decode).collect()
     }
 
-    #[must_use]
-    pub fn expired(&self) -> u64 {
+    pub(super) fn expired(&self) -> u64 {
         self.replica.borrow().spool(&SpoolId::DeadLetters(self.name.clone())).dropped
     }
 
+    pub(super) fn pending(&self) -> u64 {
+        self.spool().pending_records() + self.retry_spool().pending_records()
+    }
+
     /// Returns when no record is pending.
-    pub async fn drained(&self) {
+    pub(super) async fn drained(&self) {
         let mut log = self.clone();
-        while log.observe().pending_records() > 0 {
+        while log.observe().pending_records() + log.retry_spool().pending_records() > 0 {
             log.changed().await;
         }
     }
@@ -118,6 +119,18 @@ impl SinkLog for MemoryLog {
 
     async fn advance_expired(&mut self, advance: Advance, expired: u64) {
         self.apply(SpoolChange::AdvanceExpired(advance, expired));
+    }
+
+    fn retry_spool(&self) -> Spool {
+        self.replica.borrow().spool(&SpoolId::Retries(self.name.clone()))
+    }
+
+    fn can_defer(&self) -> bool {
+        self.can_defer
+    }
+
+    async fn defer(&mut self, advance: Advance, expired: u64, deferred: Vec<Arc<EncodedRecord>>) {
+        self.apply(SpoolChange::Defer { advance, expired, deferred });
     }
 
     async fn report(&mut self, health: Health) {

@@ -1,0 +1,28 @@
+//! Applies a sink's templates to stored records.
+
+use rollcall_contracts::integration::{CompiledSink, SinkRecord, decode_deliverable};
+use rollcall_inbox::Spool;
+use rollcall_types::{EncodedRecord, InboxGroup};
+use std::sync::Arc;
+
+pub(super) struct Renderer {
+    settings: Arc<CompiledSink>,
+    stream: Arc<str>,
+    via: Arc<str>,
+}
+
+impl Renderer {
+    /// The sink's own spool names the stream, also for deferred records.
+    pub(super) fn new(origin: (&str, InboxGroup), name: &str, settings: Arc<CompiledSink>, spool: &Spool) -> Self {
+        let (cluster_id, group) = origin;
+        let stream = format!("{}-{}-{}", group.0, spool.number, spool.created_ms).into();
+        Renderer { settings, stream, via: format!("{cluster_id}/{name}").into() }
+    }
+
+    pub(super) fn render(&self, sequence: u64, encoded: &EncodedRecord) -> Result<SinkRecord, String> {
+        let record = decode_deliverable(encoded)?;
+        let request = self.settings.render_request(&record)?;
+        let (topic, key, record) = self.settings.render(record)?;
+        Ok(SinkRecord { stream: self.stream.clone(), sequence, via: self.via.clone(), topic, key, record, request })
+    }
+}

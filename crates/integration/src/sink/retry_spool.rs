@@ -1,0 +1,219 @@
+//! Reads and cleans the retry spool, which holds the records of failing keys so that the sink's spool can advance.
+//!
+//! Its records are in the order of their original sequence numbers. Settled records at its head are trimmed. Those behind
+//! a pending record need a compaction, which moves all pending records from the head to the tail. Nothing is deferred or
+//! loaded meanwhile, so the order holds again at its end. A new leader finds an unfinished compaction by the one place
+//! where the numbers descend.
+
+use super::{
+    log::SinkLog,
+    render::Renderer,
+    window::{BatchLimit, Removal, Window},
+};
+use rollcall_inbox::{Deferred, Spool, SpoolPosition};
+use rollcall_types::EncodedRecord;
+use std::{
+    collections::{BTreeMap, HashSet},
+    io,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::Instant;
+
+const READ_BYTES: usize = 1 << 20;
+const INDEX_INTERVAL_BYTES: u64 = 64 << 10;
+/// The pause after a compaction is this many times its duration, which limits the extra writes.
+const COMPACTION_PAUSE_FACTOR: u32 = 10;
+const COMPACTION_PAUSE_MIN: Duration = Duration::from_secs(1);
+
+struct Compaction {
+    end: SpoolPosition,
+    began: Instant,
+    /// The keys with a moved record. Their later records stay too, so that a new leader never repeats only an older one.
+    kept: HashSet<u64>,
+}
+
+impl Compaction {
+    fn until(end: SpoolPosition) -> Self {
+        Compaction { end, began: Instant::now(), kept: HashSet::new() }
+    }
+}
+
+pub(super) struct RetrySpool {
+    /// The state after this loop's last change.
+    pub(super) spool: Spool,
+    /// The end of the records that the window knows, and the sequence number of the last one.
+    scanned: SpoolPosition,
+    last_sequence: u64,
+    /// The offsets of some sequence numbers.
+    index: BTreeMap<u64, u64>,
+    /// At least the number of settled records that no running compaction removes.
+    settled: u64,
+    is_trim_due: bool,
+    compaction: Option<Compaction>,
+    compact_at: Instant,
+}
+
+impl RetrySpool {
+    pub(super) fn new(spool: Spool) -> Self {
+        RetrySpool {
+            scanned: spool.head,
+            spool,
+            last_sequence: 0,
+            index: BTreeMap::new(),
+            settled: 0,
+            is_trim_due: false,
+            compaction: None,
+            compact_at: Instant::now(),
+        }
+    }
+
+    /// Returns false if someone else has changed the spool, such as an operator who skipped a record.
+    pub(super) fn matches(&self, spool: &Spool) -> bool {
+        (spool.number, spool.head, spool.tail) == (self.spool.number, self.spool.head, self.spool.tail)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.spool.pending_records() == 0
+    }
+
+    pub(super) fn is_scanned(&self) -> bool {
+        self.scanned == self.spool.tail
+    }
+
+    pub(super) fn is_compacting(&self) -> bool {
+        self.compaction.is_some()
+    }
+
+    /// Tells the window about the next records that an earlier leader has deferred.
+    pub(super) async fn scan(
+        &mut self,
+        log: &mut impl SinkLog,
+        window: &mut Window,
+        renderer: &Renderer,
+    ) -> io::Result<()> {
+        for stored in log.read(&self.spool, self.scanned.offset, READ_BYTES).await? {
+            let Deferred { sequence, record } = decode(&stored)?;
+            if sequence < self.last_sequence {
+                self.index.clear();
+                self.compaction = Some(Compaction::until(self.scanned));
+            }
+            window.inherit(window.key_of(&renderer.render(sequence, &record)), sequence);
+            self.add_to_index(sequence, &stored);
+        }
+        Ok(())
+    }
+
+    fn add_to_index(&mut self, sequence: u64, stored: &EncodedRecord) {
+        if self.index.last_key_value().is_none_or(|(_, offset)| self.scanned.offset >= offset + INDEX_INTERVAL_BYTES) {
+            self.index.insert(sequence, self.scanned.offset);
+        }
+        (self.scanned, self.last_sequence) = (self.scanned.after(stored), sequence);
+    }
+
+    /// Loads up to one batch for the keys that are no longer blocked. Returns false if there are none.
+    pub(super) async fn load(
+        &self,
+        log: &mut impl SinkLog,
+        window: &mut Window,
+        renderer: &Renderer,
+        limit: BatchLimit,
+        unix_ms: u64,
+    ) -> io::Result<bool> {
+        let Some(from) = window.next_to_load() else { return Ok(false) };
+        let indexed = self.index.range(..=from).next_back().map_or(0, |(_, offset)| *offset);
+        let (mut offset, mut next, mut bytes) = (indexed.max(self.spool.head.offset), from, 0);
+        while next == from && offset < self.spool.tail.offset {
+            let page = log.read(&self.spool, offset, READ_BYTES).await?;
+            if page.is_empty() {
+                return Ok(true);
+            }
+            for stored in page {
+                let Deferred { sequence, record } = decode(&stored)?;
+                offset += stored.spool_bytes();
+                if sequence >= from {
+                    let rendered = renderer.render(sequence, &record);
+                    bytes += window.load(sequence, record, rendered, unix_ms);
+                    next = sequence + 1;
+                }
+                if bytes >= limit.bytes {
+                    break;
+                }
+            }
+        }
+        window.loaded_before(if offset < self.spool.tail.offset { next } else { u64::MAX });
+        Ok(true)
+    }
+
+    /// Returns the next step of a trim or compaction. The window forgets the removed records at once, so it must be
+    /// rebuilt if the step is not applied.
+    pub(super) async fn clean(
+        &mut self,
+        log: &mut impl SinkLog,
+        window: &mut Window,
+        renderer: &Renderer,
+    ) -> io::Result<Option<Removal>> {
+        let settled = window.take_settled_deferred();
+        self.settled += settled;
+        self.is_trim_due |= settled > 0;
+        if !self.is_trim_due && !self.is_compacting() {
+            if !self.is_compaction_due(window) {
+                return Ok(None);
+            }
+            self.index.clear();
+            (self.settled, self.compaction) = (0, Some(Compaction::until(self.spool.tail)));
+        }
+        let page = log.read(&self.spool, self.spool.head.offset, READ_BYTES).await?;
+        let decoded = page.iter().map(decode).collect::<io::Result<Vec<_>>>()?;
+        let mut removal = Removal::up_to(self.spool.head);
+        for (stored, Deferred { sequence, record }) in page.into_iter().zip(decoded) {
+            let (key, end) = (window.key_of(&renderer.render(sequence, &record)), removal.to.after(&stored));
+            let is_kept = self.compaction.as_ref().is_some_and(|compaction| compaction.kept.contains(&key));
+            if window.is_discarded(sequence) || !(is_kept || window.is_pending(key, sequence)) {
+                if !window.remove_deferred(key, sequence, &mut removal) {
+                    break;
+                }
+                self.settled = self.settled.saturating_sub(u64::from(!self.is_compacting()));
+            } else if let Some(compaction) = &mut self.compaction {
+                if !removal.reserve(&stored) {
+                    break;
+                }
+                compaction.kept.insert(key);
+                removal.deferred.push((sequence, Arc::new(stored)));
+            } else {
+                self.is_trim_due = false;
+                break;
+            }
+            removal.to = end;
+            if self.compaction.as_ref().is_some_and(|compaction| compaction.end == end) {
+                break;
+            }
+        }
+        Ok((removal.to != self.spool.head).then_some(removal))
+    }
+
+    /// Keys that catch up go first, because a trim may then be enough.
+    fn is_compaction_due(&self, window: &mut Window) -> bool {
+        let (has_barrier, may_start) = (window.has_barrier(), Instant::now() >= self.compact_at);
+        (has_barrier && window.is_half_full())
+            || ((has_barrier || self.settled > 0) && may_start && !window.is_catching_up())
+    }
+
+    /// Notes a change by this loop. Returns false if the resulting state is not the expected one.
+    pub(super) fn changed(&mut self, head: SpoolPosition, added: &[(u64, Arc<EncodedRecord>)], after: Spool) -> bool {
+        for (sequence, stored) in added {
+            self.add_to_index(*sequence, stored);
+        }
+        self.index.retain(|_, offset| *offset >= head.offset);
+        if let Some(compaction) = self.compaction.take_if(|compaction| compaction.end == head) {
+            let pause = COMPACTION_PAUSE_MIN.max(compaction.began.elapsed() * COMPACTION_PAUSE_FACTOR);
+            self.compact_at = Instant::now() + pause;
+        }
+        self.spool = after;
+        self.spool.head == head && self.is_scanned()
+    }
+}
+
+fn decode(stored: &EncodedRecord) -> io::Result<Deferred> {
+    Deferred::decode(stored).ok_or_else(|| io::Error::other("a deferred record is invalid"))
+}

@@ -1,0 +1,132 @@
+//! Keys that fail for long, next to keys that work.
+
+use super::{
+    group::{Group, SINK},
+    target::Target,
+};
+use rollcall_contracts::integration::{
+    DeadLetter,
+    RecordOutcome::{Refused, Unavailable},
+};
+use rollcall_inbox::{Advance, Deferred, Health, SpoolId};
+use rollcall_integration::SinkLog as _;
+use std::{sync::Arc, time::Duration};
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn fail(group: &Group, keys: &'static [&'static str]) {
+    group.target.fail(Unavailable("503".into()), move |record| keys.contains(&record.key.as_str()));
+}
+
+/// The keys 1 and 2 have 100 deferred records each, which exceed the read-ahead.
+async fn with_backlog(seed: u64) -> Group {
+    let group = Group::start(Target::default(), seed);
+    fail(&group, &["1", "2"]);
+    for round in 1..=100 {
+        group.publish(1, 50_000);
+        group.publish(2, 50_000);
+        group.publish(0, 10);
+        sleep(SECOND).await;
+        assert_eq!(group.target.count(), round);
+    }
+    sleep(3 * SECOND).await;
+    assert_eq!((group.log.pending(), group.log.retry_spool().tail.sequence), (200, 200));
+    group
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_catches_up_while_another_keeps_failing() {
+    let group = with_backlog(0).await;
+    fail(&group, &["1"]);
+    group.publish_for(40, 3).await;
+    sleep(3 * SECOND).await;
+    assert_eq!((group.target.count(), group.log.pending()), (280, 140));
+    assert_eq!(group.log.spool().health, Health::Failing("503".into()));
+    group.target.recover();
+    group.drain(20).await.unwrap();
+    assert_eq!((group.check(), group.dead()), (Ok(0), vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_finishes_a_compaction_and_keeps_the_order() {
+    for (seed, moved) in [(0, 1), (1, 50)] {
+        let mut group = with_backlog(seed).await;
+        fail(&group, &["1"]);
+        group.publish(2, 10);
+        let compacting = async {
+            while group.log.retry_spool().tail.sequence <= 200 + moved {
+                group.log.changed().await;
+            }
+        };
+        tokio::time::timeout(60 * SECOND, compacting).await.unwrap();
+        group.change_leader();
+        group.publish_for(30, 2).await;
+        assert_eq!((group.target.count_of("0"), group.target.count_of("2")), (130, 101));
+        group.target.recover();
+        group.change_leader();
+        group.drain(20).await.unwrap();
+        group.check().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_a_refused_key_delays_no_other_and_becomes_dead_letters() {
+    let group = Group::start(Target::default(), 0);
+    group.target.fail(Refused("500".into()), |record| record.key == "1");
+    group.publish(0, 10);
+    (0..200).for_each(|_| group.publish(1, 50_000));
+    group.publish_for(5, 1).await;
+    assert_eq!(group.target.count(), 6);
+    group.publish_for(250, 1).await;
+    assert_eq!((group.check(), group.dead().len(), group.log.pending()), (Ok(0), 200, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn skipping_a_deferred_record_releases_its_key() {
+    let mut group = Group::start(Target::default(), 0);
+    group.target.fail(Unavailable("503".into()), |record| record.sequence == 4);
+    group.publish_for(40, 3).await;
+    sleep(3 * SECOND).await;
+    let spool = group.log.retry_spool();
+    let stored = group.log.read(&spool, spool.head.offset, 1).await.unwrap().remove(0);
+    let (number, from, to) = (spool.number, spool.head, spool.head.after(&stored));
+    let record = Deferred::decode(&stored).unwrap().record;
+    let moved = vec![Arc::new(DeadLetter { failed_at_ms: 0, reason: "skipped".into(), record }.encode())];
+    group.log.defer(Advance { spool: SpoolId::Retries(SINK.into()), number, from, to, moved }, 0, Vec::new()).await;
+    group.drain(2).await.unwrap();
+    assert_eq!((group.check(), group.dead()), (Ok(0), vec![4]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_that_time_out_delay_no_other_key_even_after_a_failover() {
+    let mut group = Group::start(Target::default(), 0);
+    group.target.script.lock().failure_time = Some(7 * SECOND);
+    fail(&group, &["1"]);
+    group.publish_for(10, 2).await;
+    for second in 11..=120 {
+        if second == 60 {
+            group.change_leader();
+        }
+        group.publish_for(1, 2).await;
+        assert_eq!(group.target.count_of("0"), second);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_after_pauses_all_keys_only_for_a_rate_limit_or_an_outage() {
+    for (failing, is_rate_limit, delivered) in [(1, false, 50), (1, true, 0), (100, false, 0)] {
+        let group = Group::start(Target::default(), 0);
+        group.target.script.lock().failure_time = Some(Duration::from_millis(5));
+        group.target.script.lock().retry_after = Some(60 * SECOND);
+        group.target.script.lock().is_rate_limit = is_rate_limit;
+        group.target.fail(Unavailable("503".into()), |_| true);
+        (1..=failing).for_each(|key| group.publish(key, 10));
+        sleep(2 * SECOND).await;
+        group.target.recover();
+        group.publish_for(50, 1).await;
+        assert_eq!(group.target.count(), delivered);
+        group.drain(15).await.unwrap();
+        assert_eq!(group.check(), Ok(0));
+    }
+}
