@@ -1,15 +1,19 @@
 //! What the source loop needs from its node, and the implementation on the leader of an inbox group.
 
-use crate::{Clock, Integration, leader::GroupLeader, metrics};
+use super::dead_letters::{self, RetryQueue};
+use crate::{Clock, Integration, leader::GroupLeader, metrics, supervisor::CHECK_INTERVAL};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_broker::{PublishProgress, SourceIdentity};
-use rollcall_contracts::{Account, InboxLog as _, Role, integration::CompiledSource};
+use rollcall_contracts::{
+    Account, InboxLog as _, Role,
+    integration::{CompiledSource, Source},
+};
 use rollcall_inbox::{ClientBacklog, Health, Spool, SpoolChange, SpoolId};
 use rollcall_session::PublishOutcome;
-use rollcall_types::{ClientId, InboxGroup, Message};
+use rollcall_types::{ClientId, EncodedRecord, InboxGroup, Message};
 use std::{sync::Arc, time::Duration};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// After this wait for quota, the loop gets control back to update the status.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,6 +49,9 @@ pub trait SourceHost: Send + Sync + 'static {
     async fn store_health(&self, health: Health);
 
     async fn add_counts(&self, published: u64, dropped: u64);
+
+    /// Returns once the records may be acknowledged. It never waits for space.
+    async fn store_dead_letters(&self, letters: Vec<EncodedRecord>);
 }
 
 fn client_id_of(name: &str) -> Option<ClientId> {
@@ -62,18 +69,38 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
         leader.report(&id, Health::Connecting).await;
     }
     let Some(client_id) = client_id_of(&name).filter(|_| settings.enabled) else { return std::future::pending().await };
-    let identity = SourceIdentity::new(client_id, Account::new("", Role::Client), settings.endpoint().into());
+    let host = |id: SpoolId| -> Arc<dyn SourceHost> {
+        let identity =
+            SourceIdentity::new(client_id.clone(), Account::new("", Role::Client), settings.endpoint().into());
+        Arc::new(LeaderHost { leader: leader.clone(), id, name: name.clone(), identity })
+    };
+    let (own_host, retry_host) = (host(id.clone()), host(SpoolId::SourceDeadLetters(name.clone())));
     let (context, limits) = (leader.context(&name, 0), leader.node.config.source_limits);
     let connect = || crate::bridge::source(&leader, &settings.target, context.clone());
-    let host = LeaderHost { leader: leader.clone(), id, name: name.clone(), identity };
-    super::consume(Arc::new(host), connect, Clock::system(), name, settings.clone(), limits).await;
+    let consume = super::consume(own_host, connect, Clock::system(), name.clone(), settings.clone(), limits);
+    let retry = async {
+        // Storing the health of retries needs format 8, which a queued dead letter implies.
+        while leader.spool(&id).pending_records() == 0 {
+            sleep(CHECK_INTERVAL).await;
+        }
+        let open = || -> Box<dyn Source> { Box::new(RetryQueue::new(leader.clone(), name.clone())) };
+        super::consume(retry_host, open, Clock::system(), name.clone(), settings.clone(), limits).await;
+    };
+    tokio::join!(consume, retry);
 }
 
 struct LeaderHost {
     leader: GroupLeader,
+    /// The spool that has the health of this loop.
     id: SpoolId,
     name: Arc<str>,
     identity: SourceIdentity,
+}
+
+impl LeaderHost {
+    fn is_retry(&self) -> bool {
+        matches!(self.id, SpoolId::SourceDeadLetters(_))
+    }
 }
 
 #[async_trait]
@@ -122,9 +149,16 @@ impl SourceHost for LeaderHost {
     }
 
     async fn add_counts(&self, published: u64, dropped: u64) {
+        // A dead letter was counted as dropped when it first failed.
+        let dropped = if self.is_retry() { 0 } else { dropped };
         metrics::count_consumed(&self.name, published, dropped);
-        let health = self.stored().health;
+        let spool = SpoolId::Source(self.name.clone());
+        let health = self.leader.spool(&spool).health;
         // Not repeated, because that could count twice.
-        self.leader.try_change(SpoolChange::Report { spool: self.id.clone(), health, published, dropped }).await;
+        self.leader.try_change(SpoolChange::Report { spool, health, published, dropped }).await;
+    }
+
+    async fn store_dead_letters(&self, letters: Vec<EncodedRecord>) {
+        dead_letters::store(&self.leader, &self.name, letters, self.is_retry()).await;
     }
 }

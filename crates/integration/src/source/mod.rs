@@ -1,5 +1,6 @@
 //! Runs one source: publishes each batch from the external system, and only then acknowledges it there.
 
+mod dead_letters;
 mod host;
 mod limits;
 mod pace;
@@ -15,11 +16,12 @@ use crate::{Clock, backoff::Backoff};
 use futures_util::future::{Either, join_all, ready};
 use limits::FetchSize;
 use rollcall_contracts::integration::{
-    CompiledSource, ConnectorError, Source, SourceOptions, SourceRecord, SourceTarget,
+    CompiledSource, ConnectorError, POINT_TO_POINT_DROPPED, Source, SourceDeadLetter, SourceOptions, SourceRecord,
+    SourceTarget,
 };
 use rollcall_inbox::{Health, counted_bytes};
 use rollcall_session::PublishOutcome;
-use rollcall_types::Message;
+use rollcall_types::{EncodedRecord, Message};
 use status::{REPORT_INTERVAL, Status, report_if_stalled};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
@@ -36,6 +38,9 @@ struct Consumer {
     settings: Arc<CompiledSource>,
     limits: SourceLimits,
     status: Status,
+    clock: Clock,
+    /// Those of the current batch.
+    dead_letters: Vec<EncodedRecord>,
     window: Window,
     waits: Waits,
     fetch_size: FetchSize,
@@ -60,6 +65,8 @@ pub async fn consume(
         settings,
         limits,
         status: Status::new(host.clone(), name),
+        clock: clock.clone(),
+        dead_letters: Vec::new(),
         window,
         waits: Waits::new(),
         fetch_size: FetchSize::new(),
@@ -125,8 +132,13 @@ impl Consumer {
                 self.connect_backoff.reset();
                 continue;
             }
-            let messages: Vec<_> = records.into_iter().filter_map(|record| self.convert(record)).collect();
-            self.publish_all(&messages).await;
+            let (messages, records): (Vec<_>, Vec<_>) =
+                records.into_iter().filter_map(|record| self.convert(record)).unzip();
+            self.publish_all(&messages, &records).await;
+            if !self.dead_letters.is_empty() {
+                let stored = self.host.store_dead_letters(std::mem::take(&mut self.dead_letters));
+                report_if_stalled(&*self.host, CLUSTER_UNAVAILABLE, stored).await;
+            }
             let acknowledged = call(&*self.host, source.acknowledge()).await;
             self.status.acknowledge_problem = acknowledged.as_ref().err().map(|error| error.message.clone());
             acknowledged?;
@@ -140,15 +152,28 @@ impl Consumer {
         }
     }
 
-    /// Drops and counts a record that can never be published.
-    fn convert(&mut self, record: SourceRecord) -> Option<Arc<Message>> {
-        let (topic, position) = (record.topic.clone(), record.offset);
-        let message = self.settings.message(record).and_then(|message| self.limits.check(message));
-        message.inspect_err(|problem| self.status.record_drop(&topic, position, problem)).ok().map(Arc::new)
+    /// Returns the record too, because its publish may still be rejected.
+    fn convert(&mut self, record: SourceRecord) -> Option<(Arc<Message>, SourceRecord)> {
+        match self.settings.message(record.clone()).and_then(|message| self.limits.check(message)) {
+            Ok(message) => Some((Arc::new(message), record)),
+            Err(reason) => {
+                self.reject(record, reason);
+                None
+            }
+        }
+    }
+
+    /// Counts a record that cannot be published, and makes it a dead letter.
+    fn reject(&mut self, record: SourceRecord, reason: String) {
+        self.status.record_drop(&record.topic, record.offset, &reason);
+        if reason != POINT_TO_POINT_DROPPED {
+            let letter = SourceDeadLetter { failed_at_ms: self.clock.unix_ms(), reason, record, is_truncated: false };
+            self.dead_letters.push(letter.encode());
+        }
     }
 
     /// Publishes the messages in order. After a failure it continues with the first one that was not acknowledged.
-    async fn publish_all(&mut self, mut messages: &[Arc<Message>]) {
+    async fn publish_all(&mut self, mut messages: &[Arc<Message>], mut records: &[SourceRecord]) {
         let host = self.host.clone();
         let mut is_retry = false;
         while !messages.is_empty() {
@@ -158,8 +183,8 @@ impl Consumer {
             // A failure may be known only after later messages have succeeded, and each retry would repeat those.
             let next = if is_retry { &messages[..1] } else { messages };
             let outcomes = report_if_stalled(&*host, CLUSTER_UNAVAILABLE, self.publish_window(next)).await;
-            let (settled, failure) = self.settle(messages, outcomes);
-            messages = &messages[settled..];
+            let (settled, failure) = self.settle(records, outcomes);
+            (messages, records) = (&messages[settled..], &records[settled..]);
             is_retry = failure.is_some();
             if settled > 0 {
                 self.publish_backoff.reset();
@@ -209,13 +234,13 @@ impl Consumer {
     /// Counts the messages before the first one that needs a retry. Returns their number, and the failure of that one.
     fn settle(
         &mut self,
-        messages: &[Arc<Message>],
+        records: &[SourceRecord],
         outcomes: Vec<PublishOutcome>,
     ) -> (usize, Option<(PublishOutcome, &'static str)>) {
-        for (position, (message, outcome)) in messages.iter().zip(&outcomes).enumerate() {
+        for (position, (record, outcome)) in records.iter().zip(&outcomes).enumerate() {
             match verdict(*outcome) {
                 Verdict::Published => self.status.published += 1,
-                Verdict::Drop(problem) => self.status.record_drop(&message.topic, None, problem),
+                Verdict::Drop(problem) => self.reject(record.clone(), problem.to_owned()),
                 Verdict::Retry(problem) => return (position, Some((*outcome, problem))),
             }
         }

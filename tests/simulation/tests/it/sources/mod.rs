@@ -47,7 +47,7 @@ async fn a_partial_failure_is_reported_while_the_other_records_flow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_that_can_never_be_published_are_counted_and_block_no_others() {
+async fn records_that_can_never_be_published_become_dead_letters_and_block_no_others() {
     let world = World::new(8);
     world.state().records[1].topic = "a/#".to_owned();
     world.state().records[2].topic = "a/b/c/d".to_owned();
@@ -57,6 +57,27 @@ async fn records_that_can_never_be_published_are_counted_and_block_no_others() {
     world.state().records[6].properties.user.push(("header".to_owned(), "x".repeat(2_000)));
     world.until_drained(1).await;
     world.until(2, |now| now.published == [0, 7] && now.stored.dropped == 6).await;
+    let state = world.state();
+    let expected =
+        [(1, "topic"), (2, "levels"), (3, "topic_bytes"), (5, "payload_bytes"), (6, "packet_bytes"), (4, "offline")];
+    assert_eq!(state.dead_letters.len(), expected.len());
+    for (letter, (number, reason)) in state.dead_letters.iter().zip(expected) {
+        assert_eq!(letter.record, state.records[number]);
+        assert!(letter.reason.contains(reason), "{}", letter.reason);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_at_any_moment_loses_no_dead_letter() {
+    for crash_ms in 1..80 {
+        let mut world = World::new(3);
+        world.state().records[1].topic = "a/#".to_owned();
+        sleep(Duration::from_millis(crash_ms)).await;
+        world.leaders.shutdown().await;
+        world.elect();
+        world.until_drained(3).await;
+        assert!(!world.state().dead_letters.is_empty(), "crash after {crash_ms} ms");
+    }
 }
 
 #[tokio::test(start_paused = true)]

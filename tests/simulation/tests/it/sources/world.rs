@@ -2,12 +2,14 @@
 
 use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
-use rollcall_contracts::integration::{ConnectorError, Source, SourceOptions, SourceRecord, SourceReport};
+use rollcall_contracts::integration::{
+    ConnectorError, Source, SourceDeadLetter, SourceOptions, SourceRecord, SourceReport,
+};
 use rollcall_contracts::{ResourceKind as _, SourceKind};
 use rollcall_inbox::{ClientBacklog, Health, Spool};
 use rollcall_integration::{Clock, Dispatched, SourceHost, SourceLimits, consume};
 use rollcall_session::PublishOutcome;
-use rollcall_types::{ClientId, Message};
+use rollcall_types::{ClientId, EncodedRecord, Message};
 use serde_json::json;
 use std::{future::pending, sync::Arc, time::Duration};
 use tokio::{
@@ -63,6 +65,7 @@ pub(super) struct State {
     /// Further subscribers. Their client ids are their positions.
     pub(super) subscribers: Vec<Subscriber>,
     pub(super) stored: Spool,
+    pub(super) dead_letters: Vec<SourceDeadLetter>,
     term: u64,
 }
 
@@ -252,6 +255,12 @@ impl SourceHost for Leader {
     async fn store_health(&self, health: Health) {
         self.stop_if_deposed().await;
         self.state.lock().stored.health = health;
+    }
+
+    async fn store_dead_letters(&self, letters: Vec<EncodedRecord>) {
+        sleep(LATENCY).await;
+        self.stop_if_deposed().await;
+        self.state.lock().dead_letters.extend(letters.iter().filter_map(SourceDeadLetter::decode));
     }
 
     async fn add_counts(&self, published: u64, dropped: u64) {

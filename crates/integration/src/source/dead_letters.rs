@@ -1,0 +1,126 @@
+//! Stores the dead letters of a source, and reads those that an operator has queued for a retry.
+
+use crate::leader::{GroupLeader, RETRY_DELAY};
+use crate::{supervisor::CHECK_INTERVAL, unix_ms};
+use async_trait::async_trait;
+use rollcall_contracts::integration::{ConnectorError, Source, SourceDeadLetter, SourceRecord};
+use rollcall_inbox::{Advance, SpoolChange, SpoolId};
+use rollcall_types::EncodedRecord;
+use std::sync::Arc;
+use tokio::time::sleep;
+
+const DEAD_LETTERS_FORMAT: u8 = 8;
+/// A log entry or a read ends with the dead letter that reaches this size.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Returns once each letter is stored, or counted for lack of space. Retried letters already had their space.
+pub(super) async fn store(leader: &GroupLeader, source: &Arc<str>, letters: Vec<EncodedRecord>, is_retry: bool) {
+    if !is_retry && !leader.node.replication.groups().can_write_format(DEAD_LETTERS_FORMAT) {
+        return;
+    }
+    let (id, queue) = (SpoolId::SourceDeadLetters(source.clone()), SpoolId::Source(source.clone()));
+    let mut letters = letters.into_iter();
+    while !letters.as_slice().is_empty() {
+        let used = leader.spool(&id).pending_bytes() + leader.spool(&queue).pending_bytes();
+        let free = if is_retry { u64::MAX } else { leader.node.broker.exporter.source_limit().saturating_sub(used) };
+        let (records, dropped) = next_batch(&mut letters, free);
+        let change = SpoolChange::Append { spool: id.clone(), records, dropped };
+        while leader.try_change(change.clone()).await.is_none() {
+            // Each attempt may store a copy, so none is made without a quorum.
+            sleep(RETRY_DELAY).await;
+            leader.confirm().await;
+        }
+    }
+}
+
+/// Returns the letters for one log entry, and the number of those that it skipped because they do not fit.
+fn next_batch(letters: impl Iterator<Item = EncodedRecord>, free_bytes: u64) -> (Vec<Arc<EncodedRecord>>, u64) {
+    let (mut batch, mut bytes, mut skipped) = (Vec::new(), 0_u64, 0);
+    for letter in letters {
+        if bytes + letter.spool_bytes() > free_bytes {
+            skipped += 1;
+            continue;
+        }
+        bytes += letter.spool_bytes();
+        batch.push(Arc::new(letter));
+        if bytes >= BATCH_BYTES as u64 {
+            break;
+        }
+    }
+    (batch, skipped)
+}
+
+/// Presents the queued dead letters as an external system, so that they get the same pacing as other records.
+pub(super) struct RetryQueue {
+    leader: GroupLeader,
+    source: Arc<str>,
+    /// Removes the letters that were read and are not acknowledged.
+    unacknowledged: Option<Advance>,
+    /// Those of them that must not be published.
+    kept: Vec<EncodedRecord>,
+}
+
+impl RetryQueue {
+    pub(super) fn new(leader: GroupLeader, source: Arc<str>) -> Self {
+        RetryQueue { leader, source, unacknowledged: None, kept: Vec::new() }
+    }
+}
+
+#[async_trait]
+impl Source for RetryQueue {
+    async fn check(&mut self) -> Result<(), ConnectorError> {
+        Ok(())
+    }
+
+    async fn receive(&mut self) -> Result<Vec<SourceRecord>, ConnectorError> {
+        let id = SpoolId::Source(self.source.clone());
+        let spool = self.leader.spool(&id);
+        let start = self.unacknowledged.as_ref().map_or(spool.head, |advance| advance.to);
+        let mut letters = Vec::new();
+        if start.offset < spool.tail.offset {
+            let read = self.leader.read(&spool, start.offset, BATCH_BYTES).await;
+            letters = read.map_err(|error| ConnectorError::new(format!("cannot read the dead letters: {error}")))?;
+        }
+        if letters.is_empty() {
+            sleep(CHECK_INTERVAL).await;
+            return Ok(Vec::new());
+        }
+        let to = letters.iter().fold(start, |position, letter| position.after(letter));
+        self.unacknowledged =
+            Some(Advance { spool: id, number: spool.number, from: spool.head, to, moved: Vec::new() });
+        let mut records = Vec::new();
+        for letter in letters {
+            match SourceDeadLetter::retry(letter, unix_ms()) {
+                Ok(record) => records.push(record),
+                Err(letter) => self.kept.push(letter),
+            }
+        }
+        // The caller does not acknowledge an empty batch.
+        if records.is_empty() && start == spool.head {
+            self.acknowledge().await?;
+        }
+        Ok(records)
+    }
+
+    async fn acknowledge(&mut self) -> Result<(), ConnectorError> {
+        store(&self.leader, &self.source, std::mem::take(&mut self.kept), true).await;
+        if let Some(advance) = self.unacknowledged.take() {
+            self.leader.change(SpoolChange::Advance(advance)).await;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_bounded_and_skips_only_the_letters_that_do_not_fit() {
+        let mut letters = [10, BATCH_BYTES, 40, 60, 40, 1].map(|bytes| EncodedRecord(vec![0; bytes])).into_iter();
+        for (free_bytes, expected) in [(u64::MAX, (2, 0)), (100, (2, 2)), (100, (0, 0))] {
+            let (batch, skipped) = next_batch(&mut letters, free_bytes);
+            assert_eq!((batch.len(), skipped), expected);
+        }
+    }
+}
