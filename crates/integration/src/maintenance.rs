@@ -42,6 +42,11 @@ fn orphans(leader: &GroupLeader) -> Vec<SpoolChange> {
     let needs_feeds = leader.node.exports_feeds();
     leader.inspect(|spools| {
         let removed = spools.all().iter().filter(|(id, _)| is_orphan(id));
+        // Removing a source's own spool also removes its dead letters and its other state.
+        let removed = removed.filter(|(id, _)| match id {
+            SpoolId::SourceDeadLetters(name) => !spools.all().contains_key(&SpoolId::Source(name.clone())),
+            _ => true,
+        });
         let removed = removed.map(|(id, spool)| SpoolChange::Remove { spool: id.clone(), tail: spool.tail });
         // Without this, a later rule would start with old events.
         let offsets = spools.feed_offsets().iter().filter(|_| !needs_feeds);
