@@ -1,6 +1,7 @@
 //! The broker's access to the inbox groups, which store the subscriptions and the QoS 1 and 2 messages of persistent
 //! sessions. QoS 0 messages go directly to the connection, as for any session.
 
+pub(crate) mod pending_writes;
 pub(crate) mod pressure;
 pub(crate) mod queries;
 pub(crate) mod readers;
@@ -10,7 +11,9 @@ pub(crate) mod write;
 
 use crate::{
     client_session::inbox_link::GroupLink,
-    inboxes::{readers::GroupReaders, routing_barrier::RoutingBarrier, tagging::MessageTagger},
+    inboxes::{
+        pending_writes::PendingWrites, readers::GroupReaders, routing_barrier::RoutingBarrier, tagging::MessageTagger,
+    },
     resources::Resources,
     session_events::SessionEvents,
     subscriptions::Subscriptions,
@@ -26,6 +29,7 @@ pub(crate) struct Inboxes {
     subscriptions: Arc<Subscriptions>,
     session_events: Arc<SessionEvents>,
     pub(crate) routing: RoutingBarrier,
+    pub(crate) pending_writes: PendingWrites,
     pub(crate) tagger: MessageTagger,
     pub(crate) log: Option<Arc<dyn InboxLog>>,
     pub(crate) groups: BTreeMap<InboxGroup, Arc<GroupReaders>>,
@@ -44,6 +48,7 @@ impl Inboxes {
             subscriptions: resources.subscriptions.clone(),
             session_events: session_events.clone(),
             routing: RoutingBarrier::new(),
+            pending_writes: PendingWrites::default(),
             tagger: MessageTagger::new(),
             log: inbox_log,
             groups,

@@ -31,6 +31,7 @@ impl Inboxes {
     /// Waits until the messages that this node has accepted so far are in their inbox groups. The caller sets a timeout.
     pub(crate) async fn flush_writes(&self) {
         self.routing.wait().await;
+        self.pending_writes.wait().await;
         if let Some(log) = self.bootstrapped_log() {
             log.flush().await;
         }

@@ -14,7 +14,7 @@ use crate::{
         Exporter, PlannedExports,
         receipts::{Receipts, fingerprint},
     },
-    inboxes::Inboxes,
+    inboxes::{Inboxes, pending_writes::PendingWrite},
     metrics::{DropReason, Metrics},
     publish::origin::Origin,
     resources::Resources,
@@ -115,6 +115,7 @@ impl InboxWriter {
         mut other_groups: TargetGroups,
         exports: Option<&PlannedExports>,
         direct: PublishProgress,
+        pending: Option<PendingWrite>,
     ) -> PublishProgress {
         let Some(link) = from.session.inbox.as_deref() else { return direct };
         let publish = (!other_groups.is_empty()).then(|| {
@@ -148,7 +149,7 @@ impl InboxWriter {
             Some(planned) => (accept, self.store_separately(&from, planned, direct)),
             None => (accept, direct),
         };
-        let mut proposed = self.propose_in_order(link, accept, direct);
+        let mut proposed = self.propose_in_order(link, accept, direct, pending);
         if let Some((receipts, groups)) = receipts {
             // Runs as a task, because a connection polls only its oldest publish.
             let task = self.publish_tasks.spawn(async move {
@@ -208,6 +209,7 @@ impl InboxWriter {
         link: &InboxLink,
         accept: Operation,
         direct: PublishProgress,
+        pending: Option<PendingWrite>,
     ) -> BoxFuture<'static, Result<Outcome, PublishOutcome>> {
         let mut accepting = link.qos_2_proposed.lock();
         let earlier = accepting.take().filter(|earlier| !earlier.is_cancelled());
@@ -222,7 +224,7 @@ impl InboxWriter {
             OptionFuture::from(earlier.map(CancellationToken::cancelled_owned)).await;
             let PublishOutcome::Accepted { .. } = verdict else { return Err(verdict) };
             let proposed = group.log.propose(group.id, incarnation, accept);
-            drop(turn);
+            drop((turn, pending));
             proposed.await.or(Err(PublishOutcome::Failed))
         });
         Box::pin(async move { task.await.unwrap_or(Err(PublishOutcome::Failed)) })

@@ -157,10 +157,11 @@ impl Publisher {
             return commits
                 .fold(self.route_to_nodes(from, fields, spread, has_inboxes), PublishProgress::also_wait_for);
         };
+        let pending = has_inboxes.then(|| self.inboxes.pending_writes.begin());
         let direct = self.route_to_nodes(from, fields, spread, has_inboxes);
         let (this, message, exports) = (self.clone(), message.clone(), from.exports().cloned());
         direct.after_dispatch(move |direct| {
-            this.inbox_writer.commit_qos_2(noted, (message, id), wanting, exports.as_deref(), direct)
+            this.inbox_writer.commit_qos_2(noted, (message, id), wanting, exports.as_deref(), direct, pending)
         })
     }
 

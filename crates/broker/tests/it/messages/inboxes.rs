@@ -118,6 +118,22 @@ async fn qos_2_messages_that_wait_for_another_node_are_noted_in_order_before_the
     assert_eq!(topics(next.await.connection()), ["1", "2"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_change_to_qos_0_keeps_a_qos_2_message_that_waits_for_another_node() {
+    let node = Node::new(Some(Epoch(1)));
+    let held = node.connect().await;
+    node.subscribe(&held, QoS::ExactlyOnce).await;
+    let (answer, awaited) = oneshot::channel();
+    *node.world.peers.answer.lock().unwrap() = Some(awaited);
+    let verdict = node.publish(&held, "t", QoS::ExactlyOnce, 1);
+    let mut change = Box::pin(node.subscribe(&held, QoS::AtMostOnce));
+    assert!(tokio::time::timeout(std::time::Duration::from_secs(1), &mut change).await.is_err());
+    answer.send(true).unwrap();
+    change.await;
+    assert_eq!(verdict.await, ACCEPTED);
+    assert_eq!(arrived(held.connection(), 1).await[0].qos, QoS::ExactlyOnce);
+}
+
 #[tokio::test]
 async fn a_qos_2_publisher_is_slowed_for_a_pressed_inbox_of_another_group() {
     let node = Node::new(Some(Epoch(1)));
