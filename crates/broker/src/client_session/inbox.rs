@@ -177,6 +177,10 @@ impl ClientSession {
         }
     }
 
+    pub(crate) fn may_be_overtaken(&self, topic: &str) -> bool {
+        self.has_inbox() && self.inner.lock().session.may_be_overtaken(topic)
+    }
+
     /// Makes later QoS 0 messages wait for the inbox messages with a number below `end`.
     pub(crate) fn place_barrier_at(&self, end: u64) {
         self.update_state(false, |inner| {

@@ -15,8 +15,8 @@ impl DeliveryTarget for LocalDelivery {
 
     fn deliver_part(&self, message: Arc<Message>, part: &NodeDelivery) -> LocalDeliveryOutcome {
         if *part == NodeDelivery::none() {
-            self.place_barriers(&message);
-            return LocalDeliveryOutcome::default();
+            let rejected = !self.place_barriers(&message);
+            return LocalDeliveryOutcome { rejected, ..LocalDeliveryOutcome::default() };
         }
         let (mut slow, publisher) = (Backpressure::default(), part.publisher.as_ref());
         let unserved =

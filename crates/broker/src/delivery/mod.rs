@@ -106,21 +106,25 @@ impl LocalDelivery {
     }
 
     /// Keeps later QoS 0 messages from overtaking a will, in each local session that receives the will through its
-    /// inbox. `marker` has the will's topic and QoS.
-    pub(crate) fn place_barriers(&self, marker: &Message) {
-        if self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7()) {
-            let wanted =
-                self.subscriptions.matching_sessions(marker, &IgnoreConditions, None, &NodeDelivery::plain()).sessions;
-            for one in wanted.iter().filter(|one| one.session.reads_from_inbox(one.qos.min(marker.qos))) {
-                one.session.place_barrier();
-            }
-            if marker.qos > QoS::AtMostOnce {
-                // Only the inbox group knows which member has the will.
-                for member in self.subscriptions.members_with_inbox(&marker.topic) {
-                    member.place_barrier();
-                }
-            }
+    /// inbox. `marker` has the will's topic and QoS. Returns false if the marker must be repeated, because a QoS 0 will
+    /// waits behind an earlier barrier, where new inbox messages could overtake it.
+    pub(crate) fn place_barriers(&self, marker: &Message) -> bool {
+        if !self.inboxes.bootstrapped_log().is_some_and(|log| log.has_format_7()) {
+            return true;
         }
+        let wanted =
+            self.subscriptions.matching_sessions(marker, &IgnoreConditions, None, &NodeDelivery::plain()).sessions;
+        if marker.qos == QoS::AtMostOnce {
+            return !wanted.iter().any(|one| one.session.may_be_overtaken(&marker.topic));
+        }
+        for one in wanted.iter().filter(|one| one.session.reads_from_inbox(one.qos)) {
+            one.session.place_barrier();
+        }
+        // Only the inbox group knows which member has the will.
+        for member in self.subscriptions.members_with_inbox(&marker.topic) {
+            member.place_barrier();
+        }
+        true
     }
 
     /// Proposes a message for this session's inbox only. If the proposal queue is full, counts a drop and returns

@@ -8,7 +8,12 @@ use crate::wills::Wills;
 use rollcall_contracts::{FanOut, NodeDelivery};
 use rollcall_routing::IgnoreConditions;
 use rollcall_types::{ClientId, Destination, Message, MessageProperties, QoS};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
+
+/// Doubles with each attempt.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(5);
+/// About five seconds in total. Other clients' messages on the will's topic could have every marker rejected.
+const MARKER_ATTEMPTS_MAX: u32 = 10;
 
 impl Wills {
     /// Sends a marker message to the nodes of a will's subscribers, and returns when no later message can overtake the
@@ -20,13 +25,24 @@ impl Wills {
         {
             return;
         }
+        for attempt in 0..MARKER_ATTEMPTS_MAX {
+            if self.try_ordering_marker(topic, qos).await {
+                return;
+            }
+            tokio::time::sleep(FIRST_RETRY_DELAY * 2_u32.pow(attempt)).await;
+        }
+    }
+
+    /// Returns false if a node has rejected the marker, because the will could still be overtaken there.
+    async fn try_ordering_marker(&self, topic: &str, qos: QoS) -> bool {
         let marker = marker_for(topic, qos);
-        self.delivery.place_barriers(&marker);
+        let is_ordered_here = self.delivery.place_barriers(&marker);
         let subscribed = self.peers.plan_fan_out(topic, QoS::AtMostOnce, 0, &IgnoreConditions).peers;
         let nodes = subscribed.into_iter().filter(|(_, part)| part.plain);
         let peers = nodes.map(|(node, _)| (node, NodeDelivery::none())).collect();
         let spread = FanOut { local: NodeDelivery::none(), peers, inboxes: Vec::new(), routes_version: None };
-        self.peers.clone().publish(Arc::new(marker), spread).await.acks.await;
+        let acks = self.peers.clone().publish(Arc::new(marker), spread).await.acks.await;
+        is_ordered_here && !acks.rejected
     }
 
     /// Like [`Self::send_ordering_marker`], for a will that may be in the inbox of a shared subscription's member. That

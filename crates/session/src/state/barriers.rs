@@ -52,6 +52,11 @@ impl Barriers {
         }
     }
 
+    pub(crate) fn holds_unresolved(&self, topic: &str) -> bool {
+        let mut behind = self.waiting.iter().skip_while(|item| !matches!(item, BarrierQueueItem::Unresolved(_)));
+        behind.any(|item| matches!(item, BarrierQueueItem::Message(held) if held.message.topic == topic))
+    }
+
     pub(crate) fn hold(&mut self, delivery: Delivery, limits: QueueLimits) -> OfferResult {
         if !self.usage.has_capacity(limits) {
             return OfferResult::Full;

@@ -119,6 +119,13 @@ impl Session {
         }
     }
 
+    /// Returns true if a QoS 0 message on this topic waits behind a barrier whose position is not known yet. A message
+    /// that enters the inbox now could be sent before it.
+    #[must_use]
+    pub fn may_be_overtaken(&self, topic: &str) -> bool {
+        self.barriers.as_ref().is_some_and(|barriers| barriers.holds_unresolved(topic))
+    }
+
     fn release_held(&mut self, read: u64) {
         while let Some(delivery) = self.barriers.as_mut().and_then(|barriers| barriers.release(read)) {
             self.queue.offer(delivery, UNLIMITED);

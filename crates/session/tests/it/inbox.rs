@@ -169,7 +169,9 @@ fn a_qos_0_message_behind_a_barrier_comes_at_the_position_of_the_barrier() {
     machine.session.place_barrier();
     machine.session.offer(delivery("online", QoS::AtMostOnce), QueueLimits { messages: 9, bytes: 999 }, at(1));
     assert!(sent(&mut machine).is_empty());
+    assert!(machine.session.may_be_overtaken("online") && !machine.session.may_be_overtaken("other"));
     machine.session.resolve_barriers(machine.session.barriers_placed(), 1);
+    assert!(!machine.session.may_be_overtaken("online"));
     assert!(sent(&mut machine).is_empty());
     machine.session.enqueue_from_inbox(vec![item(0, QoS::AtLeastOnce), item(1, QoS::AtLeastOnce)], 2);
     assert_eq!(sent(&mut machine), ["1", "online", "2"]);
