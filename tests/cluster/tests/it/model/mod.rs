@@ -14,6 +14,7 @@ mod history;
 mod operator;
 mod plan;
 mod reference;
+mod rounds;
 mod session;
 mod shared;
 mod violation;
@@ -29,6 +30,8 @@ use std::time::Duration;
 /// The first seed and the number of seeds, in place of the first test's fixed seed. `cargo xtask model` sets them.
 const FIRST_VARIABLE: &str = "ROLLCALL_MODEL_FIRST";
 const SEEDS_VARIABLE: &str = "ROLLCALL_MODEL_SEEDS";
+/// Runs only these rounds of each seed, such as `5,10x50`.
+const ROUNDS_VARIABLE: &str = "ROLLCALL_MODEL_ROUNDS";
 
 /// One fixed seed for each policy. The first withholds one acknowledgement in a deep backlog, and disconnects one of two stalled
 /// members of a group. The others overflow an offline client's inbox. Together they stop, kill, add and remove a node. Choose them
@@ -40,7 +43,11 @@ const REJECT_SEED: u64 = 215;
 const CONDITIONS_SEED: u64 = 1;
 
 fn run_seed(seed: u64) {
-    run_plan(seed, &generator::generate(seed));
+    let mut plan = generator::generate(seed);
+    if let Ok(selection) = std::env::var(ROUNDS_VARIABLE) {
+        plan.operations = rounds::select(&plan.operations, &selection).expect(ROUNDS_VARIABLE);
+    }
+    run_plan(seed, &plan);
 }
 
 /// Returns the history, or panics if it breaks a rule.
@@ -51,8 +58,10 @@ fn run_plan(seed: u64, plan: &Plan) -> Vec<Event> {
     }
     let driver::Outcome { violations, history, started } = driver::run(&mut cluster, plan);
     let mut operations = String::new();
-    for (index, (operation, at)) in plan.operations.iter().zip(&started).enumerate() {
-        writeln!(operations, "{index:4} {:6.2} s  {operation:?}", at.as_secs_f64()).unwrap();
+    let rounds = rounds::split(&plan.operations).into_iter().zip(1_u32..);
+    let numbered = rounds.flat_map(|(round, number)| round.iter().map(move |operation| (number, operation)));
+    for (index, ((round, operation), at)) in numbered.zip(&started).enumerate() {
+        writeln!(operations, "{index:4} {:6.2} s  round {round:<2} {operation:?}", at.as_secs_f64()).unwrap();
     }
     if violations.is_empty() {
         let (operations, seconds) = (started.len(), started.last().map_or(0, Duration::as_secs));
