@@ -9,6 +9,7 @@
 mod campaign;
 mod descendants;
 mod earlier_release;
+mod failures;
 mod fleet;
 mod plan;
 mod properties;

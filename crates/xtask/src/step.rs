@@ -1,7 +1,7 @@
 //! Runs the external commands (steps) that make up an xtask command. Shows each one's output, its duration, and a hint
 //! if it fails.
 
-use crate::descendants::Descendants;
+use crate::{descendants::Descendants, failures};
 use std::ffi::OsString;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -161,7 +161,12 @@ fn run(step: &Step) -> StepOutcome {
     if step.program.is_none() {
         command.envs(COMPILER_ENVIRONMENT);
     }
+    let mut failures_file = None;
     if let StepTimeout::BetweenTests(silent_at_most) = step.timeout {
+        let file = failures_file.insert(sibling_binary(&format!("xtask-failures-{}", std::process::id())));
+        // An interrupted run with the same process id may have left it.
+        drop(std::fs::remove_file(&*file));
+        command.env(failures::FILE_VARIABLE, file);
         command.arg("--config").arg(runner_config(silent_at_most, step.timings));
     }
     command.args(&step.arguments).envs(step.environment.iter().map(|(name, value)| (name, value)));
@@ -189,9 +194,14 @@ fn run(step: &Step) -> StepOutcome {
         },
         StepTimeout::None | StepTimeout::BetweenTests(_) => ended.recv().ok(),
     };
+    let mut summary = String::new();
+    if let Some(file) = failures_file {
+        summary = std::fs::read_to_string(&file).unwrap_or_default();
+        drop(std::fs::remove_file(file));
+    }
     match output {
         Some(Ok(output)) if output.status.success() => StepOutcome::Passed(began.elapsed()),
-        Some(Ok(output)) => StepOutcome::Failed(Some(String::from_utf8_lossy(&output.stderr).into_owned())),
+        Some(Ok(output)) => StepOutcome::Failed(Some(String::from_utf8_lossy(&output.stderr).into_owned() + &summary)),
         Some(Err(error)) => {
             StepOutcome::Failed(Some(format!("xtask: cannot get the command's exit status: {error}\n")))
         }

@@ -5,6 +5,7 @@
 
 use crate::{
     descendants::Descendants,
+    failures::Failures,
     timings::{self, Timings},
 };
 use std::collections::BTreeSet;
@@ -80,6 +81,7 @@ pub(crate) fn run(
                 return Ok(FAILURE_EXIT_CODE);
             }
             Err(_) => {
+                tests.failures.save()?;
                 if let Some(timings) = tests.timings {
                     writeln!(out, "xtask: {name} took {timings}")?;
                 }
@@ -107,6 +109,7 @@ struct TestTracker {
     slow: BTreeSet<String>,
     /// The durations of the finished tests, collected only if `--timings` was given.
     timings: Option<Timings>,
+    failures: Failures,
 }
 
 impl TestTracker {
@@ -122,6 +125,7 @@ impl TestTracker {
     fn finish_line(&mut self) {
         let line = std::mem::take(&mut self.partial_line);
         let line = String::from_utf8_lossy(&line);
+        self.failures.record_line(&line);
         self.timings.iter_mut().for_each(|timings| timings.record_line(&line));
         let Some(rest) = line.strip_prefix("test ") else { return };
         if let Some((name, _)) = rest.split_once(" has been running for over ") {

@@ -11,7 +11,7 @@ use crate::{
     config::{Addresses, FORBIDDEN_USER, Options, USER, toml},
     mqtt::user_connect,
 };
-use crate::{metrics, ports};
+use crate::{last_panic, metrics, ports};
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl Answer {
 }
 
 /// A cluster of real nodes. Everything is killed and taken away when it is dropped; in a failing test the logs' ends are
-/// printed first.
+/// printed first, followed by the end of the panic message.
 pub struct Cluster {
     /// The nodes, `n1` first.
     pub nodes: Vec<Node>,
@@ -133,6 +133,7 @@ impl Cluster {
     }
 
     fn prepared(mut options: Options, namespaces: bool, disks: bool) -> Self {
+        last_panic::install_hook();
         // A process in a network namespace holds on to every file system that was mounted when it started, so that disks
         // could not lose their power: these run alone in any case.
         let is_alone = options.alone || namespaces || disks;
@@ -370,6 +371,7 @@ impl Drop for Cluster {
             for node in &self.nodes {
                 drop(writeln!(stderr, "----- the end of the log of {} -----\n{}", node.name, node.log_end()));
             }
+            drop(stderr.write_all(last_panic::take_report().as_bytes()));
         }
         for node in &mut self.nodes {
             node.kill();

@@ -17,6 +17,7 @@ pub mod ending;
 pub mod event_stream;
 pub mod http;
 pub mod http_target;
+mod last_panic;
 pub mod metrics;
 pub mod mqtt;
 pub mod network;
