@@ -6,7 +6,8 @@
 //! subscriber, because no publishing client is delayed and a subscriber has to fetch missed events separately.
 
 use crate::metrics::Metrics;
-use rollcall_contracts::LeaseGate;
+use rollcall_contracts::{LeaseGate, NodeDelivery};
+use rollcall_routing::hash_of_client;
 use rollcall_session::{DeliveryCharge, MessageCharge, QueueLimits, QueueMemory};
 use rollcall_types::{BootTime, ClientId, Message, QoS};
 use std::{
@@ -28,10 +29,14 @@ const EVENT_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of congested local sessions that one acknowledgement waits for.
 const AWAITED_SESSIONS_MAX: usize = 16;
 
-/// A source decides itself which subscribers it waits for, so its acknowledgements are not delayed. Other nodes know
-/// only the client id of a publisher.
-pub(crate) fn is_source_id(publisher: &ClientId) -> bool {
-    publisher.as_str().starts_with("$source/")
+/// Returns the `client_hash` that marks the deliveries of a source. A client may have the same id, but its deliveries
+/// carry the plain hash or 0.
+pub(crate) fn source_hash(client_id: &ClientId) -> u64 {
+    !hash_of_client(client_id.as_str()) | 1
+}
+
+pub(crate) fn is_from_source(part: &NodeDelivery) -> bool {
+    part.publisher.as_ref().is_some_and(|id| id.as_str().starts_with("$source/") && part.client_hash == source_hash(id))
 }
 
 /// Returns how long to delay a publisher's acknowledgement. `pressure` is the fill level of the subscriber's queue,
@@ -166,9 +171,9 @@ impl Backpressure {
         self.memory_charge.get_or_insert_with(|| memory.charge_message(message)).charge_delivery()
     }
 
-    /// Forgets the congested sessions if the publisher is a source.
-    pub(crate) fn exempt_source(&mut self, publisher: Option<&ClientId>) {
-        if publisher.is_some_and(is_source_id) {
+    /// Forgets the congested sessions if the publisher is a source, which decides itself which ones it waits for.
+    pub(crate) fn exempt_source(&mut self, is_source: bool) {
+        if is_source {
             self.congestions.clear();
         }
     }

@@ -8,7 +8,9 @@ pub(crate) mod shared;
 
 use crate::{
     client_session::{
-        ClientSession, SessionClosed, SessionIdentity, backpressure::Backpressure, inbox_link::InboxLink,
+        ClientSession, SessionClosed, SessionIdentity,
+        backpressure::{Backpressure, is_from_source},
+        inbox_link::InboxLink,
     },
     conditions::ConditionEvaluator,
     config::BrokerConfig,
@@ -158,7 +160,7 @@ impl LocalDelivery {
         let missing = |named: &&Arc<str>| !sessions.iter().any(|one| one.group.as_ref() == Some(*named));
         let mut unserved: Vec<Arc<str>> = part.groups.iter().filter(missing).cloned().collect();
         unserved.extend(self.enqueue_matches(message, part, sessions, slow));
-        slow.exempt_source(part.publisher.as_ref());
+        slow.exempt_source(is_from_source(part));
         if message.qos == QoS::AtMostOnce {
             unserved.drain(..).for_each(|_| self.metrics.record_dropped(DropReason::NoMember));
         }

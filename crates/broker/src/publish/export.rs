@@ -48,7 +48,7 @@ impl Publisher {
             return PublishProgress::Complete(PublishOutcome::Unavailable { may_have_happened: false });
         }
         self.metrics.record_received(message.qos);
-        let origin = ConnectionlessOrigin { incarnation, client_id: from.client_id.clone() };
+        let origin = ConnectionlessOrigin { incarnation, client_id: from.client_id.clone(), is_source: true };
         let sender = Sender { account: &from.account, address: None, id: None, source: Some(&from.endpoint) };
         self.enrich(&origin, &sender, message, true)
     }

@@ -268,7 +268,7 @@ impl Publisher {
         {
             return PublishProgress::Complete(verdict);
         }
-        slow.exempt_source(Some(from.client_id()));
+        slow.exempt_source(from.is_source());
         let spread = self.route(from, message);
         match sent {
             None => spread,

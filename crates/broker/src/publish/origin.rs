@@ -1,6 +1,6 @@
 //! The information about a publisher that the publish path needs after authorization.
 
-use crate::{client_session::backpressure::is_source_id, connection::Connection, export::PlannedExports};
+use crate::{client_session::backpressure::source_hash, connection::Connection, export::PlannedExports};
 use rollcall_contracts::Account;
 use rollcall_routing::hash_of_client;
 use rollcall_session::Receipt;
@@ -19,12 +19,12 @@ pub(crate) trait Origin: Clone + Send + Sync + 'static {
     fn client_id(&self) -> &ClientId;
 
     fn is_source(&self) -> bool {
-        self.connection().is_none() && is_source_id(self.client_id())
+        false
     }
 
     /// Returns the hash of the client id, for shared subscriptions that choose a member by publisher.
     fn client_hash(&self) -> u64 {
-        hash_of_client(self.client_id().as_str())
+        if self.is_source() { source_hash(self.client_id()) } else { hash_of_client(self.client_id().as_str()) }
     }
 
     /// Returns the packet identifier of a QoS 2 message if the publisher's inbox must record it.
@@ -70,6 +70,7 @@ impl Origin for MqttOrigin {
 pub(crate) struct ConnectionlessOrigin {
     pub(crate) incarnation: Incarnation,
     pub(crate) client_id: ClientId,
+    pub(crate) is_source: bool,
 }
 
 impl Origin for ConnectionlessOrigin {
@@ -83,6 +84,10 @@ impl Origin for ConnectionlessOrigin {
 
     fn client_id(&self) -> &ClientId {
         &self.client_id
+    }
+
+    fn is_source(&self) -> bool {
+        self.is_source
     }
 }
 
@@ -101,6 +106,10 @@ impl<O: Origin> Origin for Exporting<O> {
 
     fn client_id(&self) -> &ClientId {
         self.0.client_id()
+    }
+
+    fn is_source(&self) -> bool {
+        self.0.is_source()
     }
 
     fn packet_id_to_record(&self) -> Option<NonZeroU16> {

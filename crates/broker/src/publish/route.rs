@@ -115,6 +115,11 @@ impl Publisher {
     ) -> PublishProgress {
         let message = fields.message();
         let mut spread = spread.with_publisher(from.client_id());
+        if from.is_source() {
+            // Every node recognizes a source by this hash, which the plan has only for shared subscriptions.
+            spread.local.client_hash = from.client_hash();
+            spread.peers.iter_mut().for_each(|(_, part)| part.client_hash = from.client_hash());
+        }
         if message.qos == QoS::ExactlyOnce {
             spread = spread.with_message_id(self.next_message_id.fetch_add(1, Ordering::Relaxed).max(1));
         }

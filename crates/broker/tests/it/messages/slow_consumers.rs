@@ -1,10 +1,12 @@
 //! Consumers that read more slowly than others publish: who waits for them, and for how long.
 
-use crate::world::{World, deliveries, message_at, next, poll};
-use rollcall_broker::{BrokerConfig, ConnectionCommand, HeldClaim, PublishOutcomeFuture, PublishProgress};
-use rollcall_contracts::{DeliveryTarget, OnlineStatus};
+use crate::world::{World, deliveries, id, message_at, next, poll};
+use rollcall_broker::{
+    BrokerConfig, ConnectionCommand, HeldClaim, PublishOutcomeFuture, PublishProgress, SourceIdentity,
+};
+use rollcall_contracts::{Account, DeliveryTarget, OnlineStatus, Role};
 use rollcall_session::{Outgoing, PublishOutcome};
-use rollcall_types::{DisconnectReason, LogIndex, PartitionId, QoS};
+use rollcall_types::{DisconnectReason, LogIndex, PartitionId, QoS, QueuePolicy};
 use std::{
     task::Poll,
     time::{Duration, Instant},
@@ -40,6 +42,10 @@ fn slowed(world: &World, from: &HeldClaim) -> PublishOutcomeFuture {
         }
         other => panic!("{other:?}"),
     }
+}
+
+fn source() -> SourceIdentity {
+    SourceIdentity::new(id("$source/in"), Account::new("", Role::Client), "remote".into())
 }
 
 /// Takes so many messages.
@@ -212,13 +218,50 @@ async fn a_wait_of_a_source_delays_the_idle_clients_that_it_can_reach() {
 #[tokio::test]
 async fn a_source_sees_the_backlog_of_a_congested_consumer_and_is_acknowledged_at_once() {
     let (world, _consumer, _publisher) = world().await;
-    let account = rollcall_contracts::Account::new("", rollcall_contracts::Role::Client);
-    let client_id = rollcall_types::ClientId::new("$source/in").unwrap();
-    let source = rollcall_broker::SourceIdentity::new(client_id, account, "remote".into());
+    let source = source();
     for _ in 0..6 {
         let progress = world.broker.publisher.publish_from_source(&source, &message_at("t", QoS::AtLeastOnce));
         assert!(matches!(progress, PublishProgress::Complete(ACCEPTED)), "{progress:?}");
     }
     let backlogs = world.broker.slow_subscribers.backlogs(vec!["t".to_owned()], Vec::new()).await;
     assert!(matches!(&backlogs[..], [backlog] if backlog.messages == 6 && backlog.is_congested), "{backlogs:?}");
+}
+
+#[tokio::test]
+async fn a_client_with_the_id_of_a_source_is_slowed_down() {
+    let (world, _consumer, _publisher) = world().await;
+    let client = world.connect("$source/in").await;
+    publish(&world, &client, 4);
+    let _delayed = slowed(&world, &client);
+}
+
+#[tokio::test]
+async fn a_source_cannot_continue_while_another_node_may_reject_its_message() {
+    let world = World::new(BrokerConfig { queue_policy: QueuePolicy::Reject, ..BrokerConfig::default() });
+    let (acknowledge, acknowledged) = tokio::sync::oneshot::channel();
+    *world.peers.answer.lock().unwrap() = Some(acknowledged);
+    let mut dispatched = Box::pin(async {
+        let mut progress = world.broker.publisher.publish_from_source(&source(), &message_at("t", QoS::AtLeastOnce));
+        while let PublishProgress::Preparing(step) = progress {
+            progress = step.await;
+        }
+        progress
+    });
+    assert!(poll(&mut dispatched).is_pending());
+    acknowledge.send(true).unwrap();
+    assert!(matches!(dispatched.await, PublishProgress::Complete(ACCEPTED)));
+}
+
+#[tokio::test]
+async fn a_source_must_repeat_its_pending_messages_after_its_node_has_lost_the_lease() {
+    let (world, source) = (World::new(BrokerConfig::default()), source());
+    let send = || world.broker.publisher.publish_from_source(&source, &message_at("t", QoS::AtLeastOnce));
+    let (acknowledge, acknowledged) = tokio::sync::oneshot::channel();
+    *world.peers.answer.lock().unwrap() = Some(acknowledged);
+    let PublishProgress::Pending(first) = send() else { panic!("the publish did not wait for the other node") };
+    world.lease.begin_next();
+    assert!(matches!(send(), PublishProgress::Complete(PublishOutcome::Unavailable { .. })));
+    acknowledge.send(true).unwrap();
+    assert!(!matches!(first.await, PublishOutcome::Accepted { .. }));
+    assert!(matches!(send(), PublishProgress::Complete(PublishOutcome::Accepted { .. })));
 }
