@@ -85,7 +85,7 @@ impl PeerServer {
                 encode(&PeerReply::Backlogs(self.slow_subscribers.local_backlogs(&audience)))
             }
             PeerRequest::FindIdleSubscriber { filters, except } => {
-                encode(&PeerReply::HasIdleSubscriber(self.slow_subscribers.has_local_idle(&filters, &except)))
+                encode(&PeerReply::IdleSubscribers(self.slow_subscribers.local_idle(&filters, &except)))
             }
             PeerRequest::FlushInboxWrites => {
                 let flushed = tokio::time::timeout(self.inboxes.change_timeout(), self.inboxes.flush_writes());

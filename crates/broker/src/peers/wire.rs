@@ -10,7 +10,10 @@ use rollcall_contracts::{
 use rollcall_inbox::{Audience, ClientBacklog};
 use rollcall_types::{ClientId, Epoch, FeedPosition, InboxGroup, MessageId, NodeId, PartitionId, Subscription};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 pub(crate) fn parse_client_id(client_id: &str) -> Result<ClientId, String> {
     ClientId::new(client_id).map_err(|error| error.to_string())
@@ -180,7 +183,17 @@ pub(crate) enum PeerReply {
     PolicyImpact(PolicyImpact, Vec<InboxGroup>),
     SlowSubscriber(Option<ClientId>),
     Backlogs(Vec<ClientBacklog>),
-    HasIdleSubscriber(bool),
+    IdleSubscribers(IdleSubscribers),
+}
+
+/// The recipients on one node that a waiting source delays.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct IdleSubscribers {
+    /// An idle client receives the source's messages without a shared subscription. The lists are then empty.
+    pub(crate) has_unshared: bool,
+    /// The keys of the shared subscriptions with an idle member, and of those with a slow one.
+    pub(crate) idle_groups: BTreeSet<Arc<str>>,
+    pub(crate) slow_groups: BTreeSet<Arc<str>>,
 }
 
 /// The packets that one node traced between two polls.
@@ -269,7 +282,7 @@ mod tests {
     use super::*;
     use rollcall_session::{DeliveryMetadata, SessionMessageMetadata, SessionState, StoredDelivery, StoredInFlight};
     use rollcall_types::{LogIndex, Message, MessageProperties, QoS};
-    use std::{num::NonZeroU32, sync::Arc};
+    use std::num::NonZeroU32;
 
     fn message(bytes: usize) -> StoredDelivery {
         let message = Message {
@@ -412,6 +425,34 @@ mod tests {
         }
         assert!(decode::<PeerRequest>(&[2, 1, 3]).unwrap_err().contains("version 2"));
         assert!(decode::<PeerRequest>(&[]).is_err() && decode::<PeerRequest>(&[1, 77]).is_err());
+    }
+
+    #[test]
+    fn the_requests_of_a_waiting_source_keep_their_bytes() {
+        let client = || ClientId::new("c").unwrap();
+        let audience = || Audience { topics: vec!["t".to_owned()], clients: vec![client()], stalled_after_ms: 300 };
+        let find_idle = PeerRequest::FindIdleSubscriber { filters: vec!["f".to_owned()], except: vec![client()] };
+        let requests: [(PeerRequest, &[u8]); 3] = [
+            (PeerRequest::FindSlowSubscriber(audience()), &[1, 23, 1, 1, b't', 1, 1, b'c', 172, 2]),
+            (PeerRequest::ListBacklogs(audience()), &[1, 24, 1, 1, b't', 1, 1, b'c', 172, 2]),
+            (find_idle, &[1, 25, 1, 1, b'f', 1, 1, b'c']),
+        ];
+        for (request, bytes) in requests {
+            assert_eq!(encode(&request).unwrap(), bytes);
+            assert_eq!(decode::<PeerRequest>(bytes).unwrap(), request);
+        }
+        let backlog = ClientBacklog { messages: 2, bytes: 300, client_id: client(), is_congested: true };
+        let [idle_groups, slow_groups] = ["i", "s"].map(|key| BTreeSet::from([Arc::<str>::from(key)]));
+        let idle = IdleSubscribers { has_unshared: false, idle_groups, slow_groups };
+        let replies: [(PeerReply, &[u8]); 3] = [
+            (PeerReply::SlowSubscriber(Some(client())), &[1, 16, 1, 1, b'c']),
+            (PeerReply::Backlogs(vec![backlog]), &[1, 17, 1, 2, 172, 2, 1, b'c', 1]),
+            (PeerReply::IdleSubscribers(idle), &[1, 18, 0, 1, 1, b'i', 1, 1, b's']),
+        ];
+        for (reply, bytes) in replies {
+            assert_eq!(encode(&reply).unwrap(), bytes);
+            assert_eq!(decode::<PeerReply>(bytes).unwrap(), reply);
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::{
     inboxes::Inboxes,
     peers::{
         PeerClient,
-        wire::{PeerReply, PeerRequest},
+        wire::{IdleSubscribers, PeerReply, PeerRequest},
     },
     permissions::target_client,
     resources::Resources,
@@ -17,7 +17,11 @@ use futures_util::future::{join, join_all};
 use rollcall_contracts::{InboxLog, LeaseGate};
 use rollcall_inbox::{Audience, ClientBacklog, InboxQueryResponse, Query};
 use rollcall_types::{ClientId, InboxGroup, QueuePolicy};
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeSet, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::time::timeout;
 
 /// A source does not wait for a subscriber that has consumed nothing for this long.
@@ -28,6 +32,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const IDLE_MESSAGES_MAX: usize = 16;
 /// Less than a session reads ahead from its inbox, so that a backlog of large messages is seen.
 const IDLE_BYTES_MAX: usize = 32 << 10;
+/// Bounds each list of shared subscriptions in a reply.
+const LISTED_GROUPS_MAX: usize = 1024;
 
 pub struct SlowSubscribers {
     may_drop: bool,
@@ -122,16 +128,24 @@ impl SlowSubscribers {
         if !self.may_drop {
             return false;
         }
-        if self.has_local_idle(&filters, &slow) {
+        let mut all = self.local_idle(&filters, &slow);
+        if all.has_unshared {
             return true;
         }
-        let replies = self.query_peers(PeerRequest::FindIdleSubscriber { filters, except: slow }).await;
-        replies.iter().any(|reply| matches!(reply, PeerReply::HasIdleSubscriber(true)))
+        for reply in self.query_peers(PeerRequest::FindIdleSubscriber { filters, except: slow }).await {
+            if let PeerReply::IdleSubscribers(remote) = reply {
+                all.has_unshared |= remote.has_unshared;
+                all.idle_groups.extend(remote.idle_groups);
+                all.slow_groups.extend(remote.slow_groups);
+            }
+        }
+        // A shared subscription is one consumer, which would lose the messages of its slow member.
+        all.has_unshared || !all.idle_groups.is_subset(&all.slow_groups)
     }
 
     /// Includes the sessions with an inbox, which read ahead into memory while they have a backlog.
-    pub(crate) fn has_local_idle(&self, filters: &[String], except: &[ClientId]) -> bool {
-        let except: HashSet<&ClientId> = except.iter().collect();
+    pub(crate) fn local_idle(&self, filters: &[String], slow: &[ClientId]) -> IdleSubscribers {
+        let except: HashSet<&ClientId> = slow.iter().collect();
         let is_idle = |session: &Arc<ClientSession>| {
             let outstanding = session.outstanding();
             session.is_connected()
@@ -139,6 +153,20 @@ impl SlowSubscribers {
                 && outstanding.messages <= IDLE_MESSAGES_MAX
                 && outstanding.bytes <= IDLE_BYTES_MAX
         };
+        if self.has_unshared_recipient(filters, is_idle) {
+            return IdleSubscribers { has_unshared: true, ..IdleSubscribers::default() };
+        }
+        let connections = slow.iter().filter_map(|id| self.registry.connection_of(id));
+        let keys = connections.flat_map(|connection| self.subscriptions.share_keys_of(&connection.session));
+        let slow_groups: BTreeSet<_> = keys.collect();
+        IdleSubscribers {
+            has_unshared: false,
+            idle_groups: self.subscriptions.overlapping_groups(filters, LISTED_GROUPS_MAX, is_idle),
+            slow_groups: slow_groups.into_iter().take(LISTED_GROUPS_MAX).collect(),
+        }
+    }
+
+    fn has_unshared_recipient(&self, filters: &[String], is_idle: impl Fn(&Arc<ClientSession>) -> bool) -> bool {
         let targets: Vec<&str> = filters.iter().filter_map(|filter| target_client(filter)).collect();
         if targets.iter().any(|target| target.contains(['+', '#'])) {
             return self.registry.connections().iter().any(|connection| is_idle(&connection.session));

@@ -11,7 +11,12 @@ use parking_lot::RwLockReadGuard;
 use rollcall_contracts::{EVENTS_ROOT, NodeDelivery, client_of_event};
 use rollcall_routing::{Affinity, ConditionCheck, SubscriptionCondition};
 use rollcall_types::{Message, QoS};
-use std::{cell::LazyCell, num::NonZeroU32, sync::Arc};
+use std::{
+    cell::{LazyCell, RefCell},
+    collections::BTreeSet,
+    num::NonZeroU32,
+    sync::Arc,
+};
 
 /// A session that should receive a message. Its matching non-shared subscriptions are merged into one entry, and each
 /// shared subscription has its own.
@@ -144,13 +149,30 @@ impl Subscriptions {
         sessions
     }
 
-    /// Returns true if `test` accepts a session that subscribes to a topic that one of the filters matches.
+    /// Returns true if `test` accepts a session with a non-shared subscription to a topic that one of the filters matches.
     pub(crate) fn any_overlapping(&self, filters: &[String], test: impl Fn(&Arc<ClientSession>) -> bool) -> bool {
-        let inner = self.inner.read();
-        let has_member =
-            |group: &u64| inner.groups.name(*group).is_some_and(|name| inner.groups.sessions_of(name).any(&test));
-        inner.table.any_overlapping(filters, |subscriber| test(&subscriber.0))
-            || inner.shared.any_overlapping(filters, has_member)
+        self.inner.read().table.any_overlapping(filters, |subscriber| test(&subscriber.0))
+    }
+
+    /// Returns the keys of up to `max` shared subscriptions to such a topic in which `test` accepts a member.
+    pub(crate) fn overlapping_groups(
+        &self,
+        filters: &[String],
+        max: usize,
+        test: impl Fn(&Arc<ClientSession>) -> bool,
+    ) -> BTreeSet<Arc<str>> {
+        let (inner, found) = (self.inner.read(), RefCell::new(BTreeSet::<Arc<str>>::new()));
+        inner.shared.any_overlapping(filters, |group| {
+            let mut found = found.borrow_mut();
+            found.extend(inner.groups.name(*group).filter(|name| inner.groups.sessions_of(name).any(&test)).cloned());
+            found.len() >= max
+        });
+        found.into_inner()
+    }
+
+    /// Returns the keys of the session's shared subscriptions.
+    pub(crate) fn share_keys_of(&self, session: &ClientSession) -> Vec<Arc<str>> {
+        self.inner.read().groups.filters_of(session.number).to_vec()
     }
 
     /// Offers the conditions of this node's shared subscriptions to `check`, so that the caller can evaluate the

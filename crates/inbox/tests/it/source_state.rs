@@ -23,3 +23,11 @@ fn the_state_of_a_source_keeps_its_bytes_and_is_removed_with_the_source() {
     assert_eq!(world.housekeep(InboxMaintenance::Spool(remove.into())), Outcome::Done);
     assert_eq!(world.state.spools().source_state("in"), None);
 }
+
+#[test]
+fn the_query_for_backlogs_keeps_its_bytes() {
+    let audience = Audience { topics: vec!["t".into()], clients: vec![client("car")], stalled_after_ms: 300 };
+    let backlog = ClientBacklog { messages: 2, bytes: 300, client_id: client("car"), is_congested: true };
+    let exchange = (Query::Backlogs(Box::new(audience)), InboxQueryResponse::Backlogs(vec![backlog]));
+    hold_in(8, "backlogs-query", &[("backlogs", exchange)]);
+}

@@ -265,3 +265,14 @@ async fn a_source_must_repeat_its_pending_messages_after_its_node_has_lost_the_l
     assert!(!matches!(first.await, PublishOutcome::Accepted { .. }));
     assert!(matches!(send(), PublishProgress::Complete(PublishOutcome::Accepted { .. })));
 }
+
+#[tokio::test]
+async fn an_idle_member_of_the_slow_subscribers_own_group_does_not_count_as_delayed() {
+    let (world, consumer, other) = world().await;
+    world.subscribe_at(&consumer, "$share/own/s", QoS::AtLeastOnce);
+    for (filter, expected) in [("$share/own/s", false), ("$share/other/s", true)] {
+        world.subscribe_at(&other, filter, QoS::AtLeastOnce);
+        let delays = world.broker.slow_subscribers.delays_others(vec!["#".to_owned()], vec![id("consumer")]).await;
+        assert_eq!(delays, expected, "{filter}");
+    }
+}
