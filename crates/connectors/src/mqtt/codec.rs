@@ -8,7 +8,7 @@ use rumqttc::{
     v5::mqttbytes::{Error as Error5, QoS as QoS5, v5},
 };
 
-/// The largest packet that is accepted from the broker.
+/// The largest packet that is accepted from the broker, except for a PUBLISH of MQTT 3.1.1.
 pub(super) const INCOMING_BYTES_MAX: u32 = 16 * 1024 * 1024;
 /// The number of unacknowledged messages that an MQTT 5 broker may send.
 const RECEIVE_MAXIMUM: u16 = 1024;
@@ -276,7 +276,9 @@ fn check_size(bytes: usize, limit: usize) -> Result<(), String> {
 /// Removes the first packet from the input, if it is complete. Reason codes are read here, because the library fails on
 /// codes that brokers do send, such as 0x95 in PUBACK, and on the short forms of DISCONNECT.
 pub(super) fn decode(version: MqttVersion, input: &mut BytesMut) -> Result<Option<Incoming>, String> {
-    let mut frame = match v5::check(input.iter(), Some(INCOMING_BYTES_MAX)) {
+    // The connection bounds these packets with `discard_excess`.
+    let is_bounded = version == MqttVersion::V311 && input.first().is_some_and(|first| *first >> 4 == 3);
+    let mut frame = match v5::check(input.iter(), (!is_bounded).then_some(INCOMING_BYTES_MAX)) {
         Ok(header) => input.split_to(header.frame_length()),
         Err(Error5::InsufficientBytes(_)) => return Ok(None),
         Err(error) => return Err(error.to_string()),

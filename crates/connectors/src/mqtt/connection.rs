@@ -2,6 +2,7 @@
 
 use super::{
     codec::{self, CONNACK_BYTE, Connect, Incoming, Limits},
+    oversized::discard_excess,
     reason,
 };
 use crate::{
@@ -81,6 +82,8 @@ pub(super) struct Connection {
     /// Whole packets. They are written while the caller waits on the connection.
     pub(super) output: BytesMut,
     input: BytesMut,
+    /// What was removed from the input of the packet that is arriving.
+    discarded_bytes: usize,
     reader: ReadHalf<Box<dyn Socket>>,
     writer: WriteHalf<Box<dyn Socket>>,
     /// TLS may hold back bytes until it is flushed.
@@ -146,8 +149,16 @@ impl Connection {
             client_id: options.client_id.clone(),
             accepted_at: None,
         };
-        let mut connection =
-            Connection { peer, output, input: BytesMut::new(), reader, writer, needs_flush: false, write_error: None };
+        let mut connection = Connection {
+            peer,
+            output,
+            input: BytesMut::new(),
+            discarded_bytes: 0,
+            reader,
+            writer,
+            needs_flush: false,
+            write_error: None,
+        };
         let code =
             timeout(limit, connection.handshake(url.tls)).await.map_err(|_| connection.peer.timed_out("CONNACK"))??;
         Ok((connection, code))
@@ -173,12 +184,19 @@ impl Connection {
 
     /// Returns the next packet that was read completely.
     pub(super) fn decode(&mut self) -> Result<Option<Incoming>, ConnectorError> {
-        codec::decode(self.peer.version, &mut self.input)
-            .map_err(|problem| self.peer.error(format!("sent an invalid packet: {problem}")))
+        if self.peer.version == MqttVersion::V311 {
+            self.discarded_bytes += discard_excess(&mut self.input);
+        }
+        let packet = codec::decode(self.peer.version, &mut self.input)
+            .map_err(|problem| self.peer.error(format!("sent an invalid packet: {problem}")))?;
+        if packet.is_some() {
+            self.discarded_bytes = 0;
+        }
+        Ok(packet)
     }
 
     pub(super) fn undecoded_bytes(&self) -> usize {
-        self.input.len()
+        self.input.len() + self.discarded_bytes
     }
 
     pub(super) fn is_flushed(&self) -> bool {

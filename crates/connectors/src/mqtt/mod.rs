@@ -6,6 +6,7 @@ mod connection;
 mod exact_id;
 mod filter_history;
 mod loops;
+mod oversized;
 mod reason;
 mod shared;
 mod sink;
