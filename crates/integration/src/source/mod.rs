@@ -4,6 +4,7 @@ mod dead_letters;
 mod host;
 mod limits;
 mod pace;
+mod retried_retained;
 mod status;
 mod waits;
 mod window;
