@@ -28,6 +28,10 @@ async fn remove_orphans(leader: &GroupLeader) {
 
 /// Uses the stored resources and not the compiled ones, so that settings that fail to compile cost no records.
 fn orphans(leader: &GroupLeader) -> Vec<SpoolChange> {
+    // A restore stores the state of a source before its settings take effect.
+    if leader.node.replication.groups().cluster().replica().read().state.is_restoring() {
+        return Vec::new();
+    }
     let resources = leader.node.replication.groups().cluster().replica().read().state.resources().clone();
     let has_history = resources.count(HistoryKind::PATH) > 0;
     let is_orphan = |id: &SpoolId| match id {

@@ -35,7 +35,7 @@ mod writes;
 pub use backup::offline_replica::load_offline_replica;
 pub use backup::restore::{RestoreOutcome, RestorePart, account_steps, partition_parts};
 pub use backup::restore_client::{RestoreClient, RestoreProposal, RestoreUnavailable};
-pub use backup::session_parts::decode_sessions_part;
+pub use backup::session_parts::{decode_sessions_part, decode_source_state};
 pub use backup::session_reads::SessionBackupReader;
 pub use backup::state_reads::GroupStateReader;
 pub use clock::boot_time;

@@ -23,9 +23,12 @@ use rollcall_contracts::{
     RetainedPosition, RetainedStore as _,
 };
 use rollcall_identities::{IDENTITIES_FORMAT, IdentityPageQuery, IdentityState};
-use rollcall_inbox::{InboxMaintenance, Outcome, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SpoolChange};
+use rollcall_inbox::{
+    InboxMaintenance, Outcome, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SOURCE_STATE_FORMAT, SpoolChange,
+};
 use rollcall_raft::{
-    Replication, RestoreOutcome, RestorePart, RestoreProposal, account_steps, decode_sessions_part, partition_parts,
+    Replication, RestoreOutcome, RestorePart, RestoreProposal, account_steps, decode_sessions_part,
+    decode_source_state, partition_parts,
 };
 use rollcall_types::{BackupId, ClusterTime, InboxGroup, Incarnation, NodeId, PartitionId};
 use std::{sync::Arc, time::Duration};
@@ -276,7 +279,15 @@ impl RestoreJob {
             return Err(RestoreError::Damaged);
         }
         let now = self.replication.groups().cluster().replica().real_now();
-        let part = decode_blocking(move || decode_sessions_part(&part, now)).await?;
+        let (part, source) =
+            decode_blocking(move || Ok((decode_sessions_part(&part, now)?, decode_source_state(&part)?))).await?;
+        // A cluster that keeps an older format runs its sources without a stored state.
+        if let Some((name, state)) = source
+            && self.wait_for_format(SOURCE_STATE_FORMAT).await.is_ok()
+        {
+            let change = SpoolChange::SourceState(name, state);
+            self.propose_to_inboxes(group, InboxMaintenance::Spool(Box::new(change))).await?;
+        }
         if part.has_suspensions() {
             self.wait_for_format(SUSPENSIONS_FORMAT).await?;
         }

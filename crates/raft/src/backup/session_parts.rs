@@ -7,7 +7,7 @@ use crate::{
 };
 use rollcall_inbox::{
     InboxQueryResponse, InboxReadRequest, InboxState, Item, LogPosition, Query, Reader, Restore, RestoredDelivery,
-    RestoredSession, SessionView, mark_suspended,
+    RestoredSession, SessionView, SourceState, SpoolId, mark_suspended,
 };
 use rollcall_types::{ClientId, ClusterTime, Message};
 use serde::Serialize;
@@ -36,13 +36,27 @@ pub(crate) struct SessionParts {
     sessions: VecDeque<RestoredSession>,
     /// The messages still to be written, sorted in a way that preserves the message order of every inbox.
     queued: VecDeque<QueuedMessage>,
+    /// Each part ends with at most one of these. Releases before format 8 ignore it.
+    sources: Vec<(Arc<str>, SourceState)>,
 }
 
 impl SessionParts {
     /// Collects the sessions and queued messages of `state`. `at` is the wall-clock time of its last log entry.
     pub(crate) fn from_state(state: &InboxState, taken_at: ClusterTime) -> Self {
-        let mut parts =
-            SessionParts { taken_at, next_part_number: 0, sessions: VecDeque::new(), queued: VecDeque::new() };
+        let mut parts = SessionParts {
+            taken_at,
+            next_part_number: 0,
+            sessions: VecDeque::new(),
+            queued: VecDeque::new(),
+            sources: Vec::new(),
+        };
+        for id in state.spools().all().keys() {
+            if let SpoolId::Source(name) = id
+                && let Some(source) = state.spools().source_state(name)
+            {
+                parts.sources.push((name.clone(), source.clone()));
+            }
+        }
         let mut after = None;
         while let InboxQueryResponse::Sessions(sessions) =
             state.execute_query(&Query::Sessions(after, PAGE_SIZE), state.time())
@@ -108,7 +122,7 @@ impl SessionParts {
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.sessions.is_empty() && self.queued.is_empty()
+        self.sessions.is_empty() && self.queued.is_empty() && self.sources.is_empty()
     }
 
     /// Returns the log positions of the remaining messages in write order. A position appears once per inbox that holds
@@ -167,7 +181,7 @@ impl SessionParts {
         } else {
             INBOX_FORMAT_VERSION
         };
-        payload::encode_as(version, &(self.taken_at, part))
+        payload::encode_with_tail_as(version, &(self.taken_at, part), self.sources.pop().as_ref())
     }
 }
 
@@ -198,6 +212,13 @@ pub fn decode_sessions_part(bytes: &[u8], now: ClusterTime) -> Result<Restore, S
     Ok(part)
 }
 
+/// Returns the name and the state of the source that a sessions part ends with, if any.
+pub fn decode_source_state(bytes: &[u8]) -> Result<Option<(Arc<str>, SourceState)>, String> {
+    let (_, body) = payload::split_version(bytes, NEWEST_INBOX_FORMAT_VERSION).map_err(|error| error.to_string())?;
+    let decoded = payload::decode_body_with_tail::<(ClusterTime, Restore), (Arc<str>, SourceState)>(body);
+    decoded.map(|(_, source)| source).map_err(|error| error.to_string())
+}
+
 fn ceil_seconds(ms: u64) -> u32 {
     u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX)
 }
@@ -209,7 +230,7 @@ fn encoded_size(item: &impl Serialize) -> Result<usize, PayloadError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rollcall_inbox::{Command, InboxLimits, InboxMaintenance, Step, Subscription};
+    use rollcall_inbox::{Command, InboxLimits, InboxMaintenance, SourceSession, SpoolChange, Step, Subscription};
     use rollcall_test_stored_bytes::stored_in;
     use rollcall_types::{ClientId, Epoch, LogIndex, MessageProperties, NodeId, QoS, QueuePolicy};
     use std::num::NonZeroU32;
@@ -283,6 +304,24 @@ mod tests {
         let written = backed_up(&held);
         assert_eq!(stored_in(8, "backup-suspensions", &[("a part", written[0].clone())]), written);
         assert_eq!(decode_sessions_part(&written[0], AT), Ok(held));
+    }
+
+    #[test]
+    fn a_group_without_sessions_backs_up_the_state_of_its_source() {
+        let session =
+            SourceSession { endpoint: "h:1".into(), client_id: "c".into(), substitute_id: Some("c-in".into()) };
+        let source = SourceState { has_started: true, filters: vec!["t/#".into()], session: Some(session) };
+        let mut state = InboxState::new(InboxLimits { messages: 10, bytes: 1 << 30, group_bytes: 1 << 30 });
+        let store = InboxMaintenance::Spool(Box::new(SpoolChange::SourceState("in".into(), source.clone())));
+        let steps = [InboxMaintenance::SetPolicy(QueuePolicy::DropNewest), store].map(Step::Maintenance).into();
+        state.apply(LogIndex(1), &Command { now: ClusterTime(50), steps });
+        let mut parts = SessionParts::from_state(&state, AT);
+        assert!(!parts.is_done());
+        let written = parts.next_part(|_| MessageLookup::NotLoaded).unwrap();
+        assert!(parts.is_done() && decode_sessions_part(&written, AT).is_ok());
+        assert_eq!(decode_source_state(&written), Ok(Some((Arc::from("in"), source))));
+        assert_eq!(decode_source_state(&backed_up(&two_sessions())[0]), Ok(None));
+        assert_eq!(stored_in(8, "backup-source", &[("a part", written.clone())]), [written]);
     }
 
     #[test]
