@@ -319,6 +319,10 @@ impl ClientSession {
         })
     }
 
+    pub(crate) fn has_dup_flag(&self, packet_id: NonZeroU16) -> bool {
+        self.inner.lock().session.has_dup_flag(packet_id)
+    }
+
     /// Returns the size of the queued QoS 1 and 2 messages.
     pub(crate) fn backlog(&self) -> QueueUsage {
         self.inner.lock().session.queue_usage(false)

@@ -135,9 +135,14 @@ impl InboxWriter {
                 others.iter().for_each(|part| self.exporter.charge(part));
                 let (log, client_id) = (link.group.log.clone(), from.client_id.clone());
                 let receipts = Receipts { log, client_id, epoch: from.epoch, incarnation: from.incarnation };
+                let groups: Vec<_> = others.iter().map(|part| part.group).collect();
+                // A client that gave up an equal message has left its receipt, which must not suppress this new one.
+                // A group applies both operations in order, so the second outcome covers the first.
+                if !from.session.has_dup_flag(packet_id) {
+                    drop(receipts.release(&groups, &[packet_id]));
+                }
                 let stored = receipts.store(others, packet_id, fingerprint(link.session, &message));
                 let stored = Box::pin(async move { stored.await.then_some(()).ok_or(PublishOutcome::Failed) });
-                let groups: Vec<_> = others.iter().map(|part| part.group).collect();
                 (direct.also_wait_for(stored), Some((receipts, groups)))
             }
             None => (direct, None),

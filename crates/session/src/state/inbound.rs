@@ -24,6 +24,8 @@ pub(crate) enum Stage {
         exactly_once: bool,
         /// True if the client resent the message on a later connection, which must get the acknowledgement.
         resent: bool,
+        /// The DUP flag of the PUBLISH that is being dispatched.
+        dup: bool,
     },
     /// QoS 2: the broker sent PUBREC and is waiting for PUBREL (MQTT-4.3.3-10).
     Received {
@@ -83,8 +85,10 @@ impl Inbound {
             None if in_flight >= max.saturating_add(self.carried_over) => InboundDecision::TooManyInFlight,
             None if self.is_closing && publish.exactly_once => InboundDecision::Pending,
             None => {
-                self.waiting
-                    .insert(packet_id, Stage::Dispatching { exactly_once: publish.exactly_once, resent: false });
+                self.waiting.insert(
+                    packet_id,
+                    Stage::Dispatching { exactly_once: publish.exactly_once, resent: false, dup: publish.dup },
+                );
                 InboundDecision::New
             }
         }
@@ -103,11 +107,15 @@ impl Inbound {
     /// Records the result of routing a QoS 2 message whose publisher disconnected in the meantime. Returns true if the
     /// client has resent the message on a later connection and is waiting for the acknowledgement.
     pub(crate) fn finish_late_dispatch(&mut self, packet_id: NonZeroU16, accepted: bool) -> bool {
-        let Some(Stage::Dispatching { exactly_once: true, resent }) = self.waiting.get(&packet_id).copied() else {
+        let Some(Stage::Dispatching { exactly_once: true, resent, .. }) = self.waiting.get(&packet_id).copied() else {
             return false;
         };
         self.finish_dispatch(packet_id, accepted);
         resent
+    }
+
+    pub(crate) fn has_dup_flag(&self, packet_id: NonZeroU16) -> bool {
+        matches!(self.waiting.get(&packet_id), Some(Stage::Dispatching { dup: true, .. }))
     }
 
     /// Handles PUBREL by freeing the identifier. Returns false if no PUBREL was expected.

@@ -220,6 +220,12 @@ impl Session {
         self.inbound.is_dispatching()
     }
 
+    /// Returns true if the message that is being dispatched with this packet identifier arrived with the DUP flag.
+    #[must_use]
+    pub fn has_dup_flag(&self, packet_id: NonZeroU16) -> bool {
+        self.inbound.has_dup_flag(packet_id)
+    }
+
     /// Stops responding to new QoS 2 messages, so that the client resends them on its next connection.
     pub fn stop_new_handshakes(&mut self) {
         self.inbound.is_closing = true;

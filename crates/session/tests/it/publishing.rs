@@ -239,3 +239,12 @@ fn a_publish_that_breaks_a_rule_ends_the_connection_with_its_code() {
         assert_eq!(ending.disconnect_packet, DisconnectPacket::Disconnect(code), "{bad:?}");
     }
 }
+
+#[test]
+fn the_dup_flag_is_known_while_a_message_is_dispatched() {
+    for dup in [false, true] {
+        let mut connection = open(Protocol::V5);
+        packet(&mut connection, Packet::Publish(Publish { dup, ..publish("a", QoS::ExactlyOnce, Some(3)) }));
+        assert_eq!(connection.session.has_dup_flag(id(3)), dup);
+    }
+}
