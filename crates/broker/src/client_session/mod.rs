@@ -319,7 +319,7 @@ impl ClientSession {
         })
     }
 
-    pub(crate) fn has_dup_flag(&self, packet_id: NonZeroU16) -> bool {
+    pub(crate) fn has_dup_flag(&self, packet_id: std::num::NonZeroU16) -> bool {
         self.inner.lock().session.has_dup_flag(packet_id)
     }
 
