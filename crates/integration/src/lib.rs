@@ -28,7 +28,7 @@ mod supervisor;
 
 pub use alarms::IntegrationAlarms;
 pub use clock::Clock;
-pub use sink::{Connectors, SinkLog, deliver};
+pub use sink::{Connectors, SinkLog, Straggler, deliver};
 pub use source::{Dispatched, SourceHost, SourceLimits, consume};
 pub use supervisor::{CatchUp, Integration, IntegrationConfig};
 

@@ -3,6 +3,9 @@
 mod client;
 mod dates;
 mod event;
+mod stragglers;
+
+pub use stragglers::Straggler;
 
 use crate::{
     context::Context,
@@ -15,8 +18,15 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use rollcall_contracts::integration::{
     BatchOutcome, ConnectorError, HttpMode, HttpSinkSettings, RecordOutcome, Sink, SinkRecord,
 };
-use std::collections::{HashMap, VecDeque};
-use tokio::time::Instant;
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+};
+use stragglers::Stragglers;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout},
+};
 
 /// A request that timed out is split into more parts than two, because each further step costs another timeout.
 const PARTS_AFTER_TIMEOUT: usize = 8;
@@ -24,6 +34,20 @@ const SUSPECTS_MAX: usize = 100_000;
 
 #[must_use]
 pub fn sink(settings: &HttpSinkSettings, context: Context) -> Box<dyn Sink> {
+    new_sink(settings, context, Stragglers::default())
+}
+
+/// Like [`sink`], but a batch does not wait for its stragglers. The caller must receive them after each batch.
+#[must_use]
+pub fn sink_with_stragglers(
+    settings: &HttpSinkSettings,
+    context: Context,
+) -> (Box<dyn Sink>, mpsc::Receiver<Straggler>) {
+    let (sender, receiver) = mpsc::channel(usize::from(settings.concurrency).max(1));
+    (new_sink(settings, context, Stragglers::sent_to(sender)), receiver)
+}
+
+fn new_sink(settings: &HttpSinkSettings, context: Context, stragglers: Stragglers) -> Box<dyn Sink> {
     Box::new(HttpSink {
         settings: settings.clone(),
         source: event::source(&context),
@@ -31,6 +55,7 @@ pub fn sink(settings: &HttpSinkSettings, context: Context) -> Box<dyn Sink> {
         client: None,
         events_per_request: usize::MAX,
         suspects: HashMap::new(),
+        stragglers,
     })
 }
 
@@ -40,23 +65,25 @@ struct HttpSink {
     /// The CloudEvents attribute `source`.
     source: String,
     /// Dropped after an error, so that the next attempt reads the secret files again.
-    client: Option<Client>,
+    client: Option<Arc<Client>>,
     /// The limit in batch mode. A rejection halves it, which isolates the bad record; a success doubles it.
     events_per_request: usize,
     /// The limits for the records of requests that found the endpoint unavailable, by sequence number. Such a request
     /// ends the call, and the next batch may start with other records.
     suspects: HashMap<u64, usize>,
+    stragglers: Stragglers,
 }
 
 impl HttpSink {
-    async fn send_singly(&mut self, client: &Client, batch: &[SinkRecord]) -> BatchOutcome {
+    async fn send_singly(&mut self, client: &Arc<Client>, batch: &[SinkRecord]) -> BatchOutcome {
+        let (concurrency, threshold) = (usize::from(self.settings.concurrency), self.stragglers.threshold());
         let deadline = Instant::now() + SEND_TIME_MAX;
         let mut pipeline = Pipeline::new(batch, Exclusive::Key);
         let mut in_flight = FuturesUnordered::new();
         let mut error: Option<ConnectorError> = None;
         loop {
             while error.is_none()
-                && in_flight.len() < usize::from(self.settings.concurrency)
+                && in_flight.len() < concurrency
                 && Instant::now() < deadline
                 && let Some((index, record)) = pipeline.start()
             {
@@ -65,13 +92,20 @@ impl HttpSink {
                     HttpMode::Structured | HttpMode::Batch => Ok(event::structured(&self.source, record)),
                 };
                 match request {
-                    Ok(request) => in_flight.push(async move {
-                        (index, client.post(request, record.request.as_ref(), record.size()).await)
-                    }),
+                    Ok(request) => {
+                        let (client, parts, size) = (client.clone(), record.request.clone(), record.size());
+                        let post = async move { client.post(request, parts.as_ref(), size).await };
+                        in_flight.push(self.stragglers.track(index, post));
+                    }
                     Err(reason) => pipeline.settle(index, RecordOutcome::Rejected(reason)),
                 }
             }
-            let Some((index, result)) = in_flight.next().await else { break };
+            let next = timeout(threshold, in_flight.next()).await;
+            let (index, result) = match next {
+                Ok(Some(response)) => response,
+                Err(_) if !self.stragglers.detach(&mut in_flight, concurrency) => continue,
+                Ok(None) | Err(_) => break,
+            };
             if let Some(new) = possible_outage(&result) {
                 // A rate limit wins, and then the longest Retry-After.
                 let rank = |one: &ConnectorError| (one.is_rate_limit && one.retry_after.is_some(), one.retry_after);
@@ -169,16 +203,17 @@ fn possible_outage(result: &Result<RecordOutcome, ConnectorError>) -> Option<Con
 impl Sink for HttpSink {
     async fn check(&mut self) -> Result<(), ConnectorError> {
         // A new client reports unreadable secrets, and picks up rotated ones.
-        let client = self.client.insert(Client::new(&self.settings, &self.context)?);
+        let client = self.client.insert(Arc::new(Client::new(&self.settings, &self.context)?));
         let socket = dial(&client.target, self.settings.tls.as_ref(), &self.context, client.timeout).await?;
         close(&client.target, socket).await
     }
 
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
-        let client = match self.client.take().map_or_else(|| Client::new(&self.settings, &self.context), Ok) {
-            Ok(client) => client,
-            Err(error) => return BatchOutcome::failed(error),
-        };
+        let client =
+            match self.client.take().map_or_else(|| Client::new(&self.settings, &self.context).map(Arc::new), Ok) {
+                Ok(client) => client,
+                Err(error) => return BatchOutcome::failed(error),
+            };
         let outcome = match self.settings.mode {
             HttpMode::Binary | HttpMode::Structured => self.send_singly(&client, batch).await,
             HttpMode::Batch => self.send_batched(&client, batch).await,

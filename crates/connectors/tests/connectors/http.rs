@@ -316,3 +316,23 @@ async fn an_unavailable_record_is_isolated_although_new_records_precede_it() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_batch_leaves_a_limited_number_of_stragglers_in_flight() {
+    let server = responding(SILENCE).await;
+    let url = format!("http://127.0.0.1:{}/", server.port);
+    let limits = json!({"concurrency": 2, "timeout_ms": 1500});
+    let (mut sink, mut stragglers) =
+        http::sink_with_stragglers(&settings(json!({"url": url}), limits), context("here"));
+    let batch = [(0, "a"), (1, "a"), (2, "b"), (3, "c")].map(|(sequence, key)| record(sequence, "", key, vec![0_u8]));
+    let outcome = sink.send(&batch).await;
+    assert_eq!((outcome.records, outcome.error), (vec![RecordOutcome::Unsettled; 4], None));
+    assert!(sink.send(&batch[3..]).await.error.is_some());
+    let mut indexes = Vec::new();
+    while let Ok(straggler) = stragglers.try_recv() {
+        indexes.push(straggler.index);
+        assert!(straggler.outcome.await.error.is_some());
+    }
+    indexes.sort_unstable();
+    assert_eq!(indexes, [0, 2]);
+}

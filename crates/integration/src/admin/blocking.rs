@@ -1,7 +1,7 @@
 //! Lists the records that block a sink, and moves one of them to the dead letters.
 
 use super::GroupSpools;
-use crate::{Integration, metrics, unix_ms};
+use crate::{Integration, leader::RETRY_DELAY, metrics, sink::compaction_mark, unix_ms};
 use rollcall_contracts::{
     InboxLog as _,
     integration::{BlockingRecord, DeadLetter, IntegrationError, decode_record},
@@ -9,10 +9,13 @@ use rollcall_contracts::{
 use rollcall_inbox::{Advance, Deferred, Health, InboxMaintenance, Outcome, SinkSpools, Spool, SpoolChange, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
 use rollcall_types::EncodedRecord;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
 
 /// A record without an error is listed once it has waited this long, as it does for a silent target.
 const WAIT_MS_MIN: u64 = 5_000;
+/// How long a skip waits for a compaction to return its record to the head.
+const SKIP_TIMEOUT: Duration = Duration::from_secs(3);
 const SKIP_REASON: &str = "skipped by an operator";
 
 /// The oldest pending record of a sink in one group.
@@ -22,7 +25,8 @@ struct Oldest {
     error: Option<String>,
     pending: u64,
     /// Removes the record. It applies only if the head is unchanged, so it cannot remove another one.
-    advance: Advance,
+    /// `None` while a compaction has moved the record away from the head.
+    advance: Option<Advance>,
 }
 
 async fn groups_of(node: &Integration, sink: &str) -> Result<Vec<GroupSpools>, IntegrationError> {
@@ -38,12 +42,12 @@ fn error_of(spool: &Spool) -> Option<String> {
 }
 
 /// Returns `None` if nothing is pending, or if the head has advanced since the query.
-async fn read_head(
+async fn read_stored(
     node: &Integration,
     group: &GroupSpools,
     id: &SpoolId,
 ) -> Result<Option<EncodedRecord>, IntegrationError> {
-    let read = group.pending(id, 0);
+    let read = group.oldest(id);
     if read.offsets.is_empty() {
         return Ok(None);
     }
@@ -57,14 +61,15 @@ async fn read_head(
 async fn read_oldest(node: &Integration, group: &GroupSpools, sink: &str) -> Result<Option<Oldest>, IntegrationError> {
     let spools = SinkSpools::of(&group.spools, sink);
     let (id, &Spool { number, head: from, .. }) = spools.oldest(sink);
-    let Some(stored) = read_head(node, group, &id).await? else { return Ok(None) };
+    let Some(stored) = read_stored(node, group, &id).await? else { return Ok(None) };
     let to = from.after(&stored);
     let deferred = if matches!(id, SpoolId::Retries(_)) { Deferred::decode(&stored) } else { None };
     let (sequence, record) = deferred.map_or((from.sequence, stored), |one| (one.sequence, one.record));
     // The number differs for a sink that was created again, and the time for a restored cluster. A record keeps its
     // position in the retry spool.
     let position = format!("{}-{}-{}-{sequence}", group.group.0, spools.main.number, spools.main.created_ms);
-    let advance = Advance { spool: id, number, from, to, moved: Vec::new() };
+    let is_at_head = compaction_mark::moved_oldest(&spools.retries).is_none();
+    let advance = is_at_head.then(|| Advance { spool: id, number, from, to, moved: Vec::new() });
     Ok(Some(Oldest { position, record, error: error_of(&spools.main), pending: spools.pending(), advance }))
 }
 
@@ -84,11 +89,24 @@ pub(super) async fn list(node: &Integration, sink: &str) -> Result<Vec<BlockingR
 }
 
 pub(super) async fn skip(node: &Integration, sink: &str, position: &str) -> Result<(), IntegrationError> {
+    let deadline = Instant::now() + SKIP_TIMEOUT;
+    while !try_skip(node, sink, position).await? {
+        if Instant::now() >= deadline {
+            return Err(IntegrationError::Unavailable);
+        }
+        sleep(RETRY_DELAY).await;
+    }
+    Ok(())
+}
+
+/// Returns false if the record may have moved in a compaction.
+async fn try_skip(node: &Integration, sink: &str, position: &str) -> Result<bool, IntegrationError> {
     let groups = groups_of(node, sink).await?;
     let group = groups.iter().find(|group| position.starts_with(&format!("{}-", group.group.0)));
     let group = group.ok_or(IntegrationError::NotBlocking)?;
     let oldest = read_oldest(node, group, sink).await?.filter(|oldest| oldest.position == position);
-    let Oldest { record, error, mut advance, .. } = oldest.ok_or(IntegrationError::NotBlocking)?;
+    let Oldest { record, error, advance, .. } = oldest.ok_or(IntegrationError::NotBlocking)?;
+    let Some(mut advance) = advance else { return Ok(false) };
     let reason = error.map_or_else(|| SKIP_REASON.to_owned(), |error| format!("{SKIP_REASON}: {error}"));
     advance.moved.push(Arc::new(DeadLetter { failed_at_ms: unix_ms(), reason, record }.encode()));
     let change = InboxMaintenance::Spool(Box::new(SpoolChange::Advance(advance)));
@@ -96,9 +114,9 @@ pub(super) async fn skip(node: &Integration, sink: &str, position: &str) -> Resu
         Ok(Outcome::Done) => {
             metrics::count_settled(&Arc::from(sink), 0, 1, 0);
             tracing::info!(sink, position, "moved a blocking record to the dead letters");
-            Ok(())
+            Ok(true)
         }
-        Ok(_) => Err(IntegrationError::NotBlocking),
+        Ok(_) => Ok(false),
         Err(_) => Err(IntegrationError::Unavailable),
     }
 }

@@ -10,7 +10,7 @@ mod scan;
 pub(crate) mod status;
 mod time_online;
 
-use crate::{Integration, leader::RETRY_DELAY, source};
+use crate::{Integration, leader::RETRY_DELAY, sink::compaction_mark, source};
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use rollcall_contracts::{
@@ -58,6 +58,17 @@ impl GroupSpools {
     fn pending(&self, id: &SpoolId, bytes_max: usize) -> SpoolRead {
         let Spool { number, head, tail, .. } = self.get(id);
         SpoolRead { group: self.group, at_least: self.index, number, offsets: head.offset..tail.offset, bytes_max }
+    }
+
+    /// Returns a request for the oldest pending record of a spool.
+    fn oldest(&self, id: &SpoolId) -> SpoolRead {
+        let mut read = self.pending(id, 0);
+        if matches!(id, SpoolId::Retries(_))
+            && let Some(offset) = compaction_mark::moved_oldest(&self.get(id))
+        {
+            read.offsets.start = offset;
+        }
+        read
     }
 }
 

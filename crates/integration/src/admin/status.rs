@@ -61,7 +61,7 @@ pub(crate) fn of_source(node: &Integration, name: &str, source: &CompiledSource,
 
 /// Returns `None` if the oldest pending record cannot be read.
 async fn lag_ms(node: &Integration, group: &GroupSpools, id: SpoolId) -> Option<u64> {
-    let mut read = group.pending(&id, 0);
+    let mut read = group.oldest(&id);
     while !read.offsets.is_empty() {
         match read_spool(node.replication.groups(), &read).await.ok()? {
             SpoolPage::Records(records) => {

@@ -2,11 +2,12 @@
 
 use crate::{
     leader::{GroupLeader, RETRY_DELAY},
+    sink::compaction_mark,
     supervisor::CHECK_INTERVAL,
     unix_ms,
 };
 use rollcall_broker::PlannedExports;
-use rollcall_inbox::{Advance, Export, SinkSpools, SpoolChange, SpoolId};
+use rollcall_inbox::{Advance, Export, SinkSpools, Spool, SpoolChange, SpoolId};
 use std::sync::Arc;
 use tokio::time::sleep;
 
@@ -39,6 +40,9 @@ async fn move_batch(leader: &GroupLeader, id: &SpoolId) -> Option<()> {
     let spools = leader.inspect(|spools| SinkSpools::of(spools.all(), name));
     let (oldest, spool) = spools.oldest(name);
     (spool.head != spool.tail).then_some(())?;
+    if let Some(end) = compaction_mark::moved_oldest(&spools.retries) {
+        return continue_compaction(leader, oldest, spool, end).await;
+    }
     let (mut to, mut exports) = (spool.head, Vec::new());
     for record in leader.read(spool, spool.head.offset, BATCH_BYTES_MAX).await.ok()? {
         to = to.after(&record);
@@ -53,5 +57,17 @@ async fn move_batch(leader: &GroupLeader, id: &SpoolId) -> Option<()> {
     (to != spool.head && store_pinned(leader, exports).await.is_empty()).then_some(())?;
     let advance = Advance { spool: oldest, number: spool.number, from: spool.head, to, moved: Vec::new() };
     leader.change(SpoolChange::Advance(advance)).await;
+    Some(())
+}
+
+/// Moves records before the offset `end` to the tail, which restores the order after an interrupted compaction.
+async fn continue_compaction(leader: &GroupLeader, id: SpoolId, spool: &Spool, end: u64) -> Option<()> {
+    let mut unmoved = spool.clone();
+    unmoved.tail.offset = end;
+    let records = leader.read(&unmoved, spool.head.offset, BATCH_BYTES_MAX).await.ok()?;
+    let to = records.iter().fold(spool.head, |position, record| position.after(record));
+    let advance = Advance { spool: id, number: spool.number, from: spool.head, to, moved: Vec::new() };
+    let deferred = records.into_iter().map(Arc::new).collect();
+    leader.change(SpoolChange::Defer { advance, expired: 0, deferred }).await;
     Some(())
 }

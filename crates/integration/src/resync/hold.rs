@@ -3,7 +3,7 @@
 
 use crate::leader::{GroupLeader, RETRY_DELAY};
 use rollcall_contracts::InboxLog as _;
-use rollcall_inbox::{Advance, InboxQueryResponse, Query, SpoolChange, SpoolId, SpoolPosition};
+use rollcall_inbox::{Advance, InboxQueryResponse, Query, SinkSpools, SpoolChange, SpoolId, SpoolPosition};
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
@@ -18,13 +18,15 @@ pub(crate) struct ResyncHold {
 }
 
 impl ResyncHold {
-    /// Waits while the advance would empty the spool too early. Returns the part that the caller must still apply.
+    /// Waits while the advance would empty the sink too early. Returns the part that the caller must still apply.
     pub(crate) async fn wait(&mut self, leader: &GroupLeader, mut advance: Advance) -> Advance {
         if !timeout(PAGE_TIMEOUT, self.must_wait(leader, &advance)).await.unwrap_or(false) {
             return advance;
         }
         // A resync sends its next page only once the head has reached the previous one.
-        if let Some(last) = start_of_last_record(leader, &advance).await {
+        if matches!(advance.spool, SpoolId::Sink(_))
+            && let Some(last) = start_of_last_record(leader, &advance).await
+        {
             leader.change(SpoolChange::Advance(Advance { to: last, ..advance.clone() })).await;
             advance.from = last;
         }
@@ -41,17 +43,18 @@ impl ResyncHold {
     }
 
     async fn must_wait(&mut self, leader: &GroupLeader, advance: &Advance) -> bool {
-        let SpoolId::Sink(name) = &advance.spool else { return false };
-        if leader.spool(&advance.spool).tail != advance.to {
+        let (SpoolId::Sink(name) | SpoolId::Retries(name)) = &advance.spool else { return false };
+        let pending = leader.inspect(|spools| SinkSpools::of(spools.all(), name).pending());
+        if pending != advance.to.sequence - advance.from.sequence {
             return false;
         }
-        let (is_local, pages) =
-            leader.inspect(|spools| (spools.resyncs().has_sink(name), spools.received_pages(&advance.spool)));
+        let id = SpoolId::Sink(name.clone());
+        let (is_local, pages) = leader.inspect(|spools| (spools.resyncs().has_sink(name), spools.received_pages(&id)));
         if is_local {
             self.idle_at = None;
             return true;
         }
-        if self.idle_at == Some(pages) || leader.node.broker.exporter.pinned_group(&advance.spool).is_none() {
+        if self.idle_at == Some(pages) || leader.node.broker.exporter.pinned_group(&id).is_none() {
             return false;
         }
         // Set first, so that a group that does not respond delays only one advance.

@@ -8,27 +8,26 @@ use super::{
     log::SinkLog,
     render::Renderer,
     retry_spool::RetrySpool,
+    sender::{Connectors, SendKind, Sender, Sent},
     triage::Triage,
     window::{BatchLimit, Defer, Removal, Window},
 };
 use crate::{backoff::Backoff, clock::Clock, metrics};
 use rollcall_contracts::{
-    integration::{
-        BatchOutcome, CompiledSink, ConnectorError, DeadLetter, RecordOutcome, Sink, SinkRecord, SinkTarget,
-    },
+    integration::{BatchOutcome, CompiledSink, ConnectorError, DeadLetter, RecordOutcome, SinkTarget},
     mutants::Mutant,
 };
 use rollcall_inbox::{Advance, Health, Spool, SpoolId};
-use std::{io, mem, panic, sync::Arc, time::Duration};
-use tokio::{
-    task::{JoinError, JoinSet},
-    time::{Instant, timeout_at},
-};
+use std::{io, mem, sync::Arc, time::Duration};
+use tokio::time::{Instant, timeout_at};
 
 /// The smallest read, and the size of a read beyond the limits of the read-ahead.
 const READ_BYTES_MIN: usize = 64 << 10;
 /// How far such reads may exceed the limits.
 const PROBE_CAPACITY_FACTOR: usize = 2;
+/// How far the read-ahead may exceed its limits because of a compaction, during which nothing is deferred.
+const COMPACTION_CAPACITY_FACTOR: usize = 8;
+const SEARCH_READ_BYTES: usize = 256 << 10;
 /// A triage reads beyond the next batch, to find other keys.
 const TRIAGE_READ_BYTES: usize = 1 << 20;
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
@@ -48,36 +47,6 @@ const SPOOL_SHARE_DIVISOR: u64 = 32;
 const WORKING_TIME: Duration = Duration::from_secs(15);
 /// While it works, the backoff applies to rounds over all blocked keys, and this to the batches of a round.
 const ROUND_BATCH_DELAY: Duration = Duration::from_millis(100);
-
-/// The connections of one sink loop.
-pub struct Connectors {
-    pub main: Box<dyn Sink>,
-    /// Retries failed records concurrently with the other batches. Without it, they take turns.
-    pub retries: Option<Box<dyn Sink>>,
-}
-
-impl From<Box<dyn Sink>> for Connectors {
-    fn from(main: Box<dyn Sink>) -> Self {
-        Connectors { main, retries: None }
-    }
-}
-
-struct Sent {
-    batch: Vec<SinkRecord>,
-    outcome: BatchOutcome,
-    elapsed: Duration,
-}
-
-struct Retried {
-    sink: Box<dyn Sink>,
-    sent: Sent,
-}
-
-async fn send_timed(sink: &mut dyn Sink, batch: Vec<SinkRecord>) -> Sent {
-    let began = Instant::now();
-    let outcome = sink.send(&batch).await;
-    Sent { batch, outcome, elapsed: began.elapsed() }
-}
 
 fn read_error(error: io::Error) -> ConnectorError {
     ConnectorError::new(format!("cannot read the spool: {error}"))
@@ -102,10 +71,7 @@ impl Schedule {
 
 struct Delivery<L> {
     log: L,
-    sink: Box<dyn Sink>,
-    /// Moves into `retrying` for the duration of a retry.
-    retry_sink: Option<Box<dyn Sink>>,
-    retrying: JoinSet<Retried>,
+    sender: Sender,
     clock: Clock,
     name: Arc<str>,
     settings: Arc<CompiledSink>,
@@ -115,6 +81,10 @@ struct Delivery<L> {
     retry_spool: RetrySpool,
     /// Batches with deferred records alternate with others, so that a key that catches up starves none.
     was_catch_up: bool,
+    /// Proposals that defer records alternate with batches too.
+    has_deferred: bool,
+    /// Set from the start of a compaction until the records that it has kept in memory are deferred.
+    has_extra_capacity: bool,
     /// The number of keys that were retried in this round.
     retried_keys: usize,
     working_until: Instant,
@@ -150,21 +120,20 @@ pub async fn deliver(
     settings: Arc<CompiledSink>,
 ) {
     let now = Instant::now();
-    let Connectors { main: sink, retries: retry_sink } = connectors;
     let mut delivery = Delivery {
         attempts: Schedule { backoff: clock.backoff(), due: now },
         retries: Schedule { backoff: clock.backoff(), due: now },
         log,
-        sink,
+        sender: Sender::new(connectors),
         clock,
         name,
         settings,
-        retry_sink,
-        retrying: JoinSet::new(),
         number: None,
         window: Window::default(),
         retry_spool: RetrySpool::new(Spool::default()),
         was_catch_up: false,
+        has_deferred: false,
+        has_extra_capacity: false,
         retried_keys: 0,
         working_until: now,
         paused_until: now,
@@ -189,16 +158,18 @@ pub async fn deliver(
 
 impl<L: SinkLog> Delivery<L> {
     async fn step(&mut self) {
-        if let Some(result) = self.retrying.try_join_next() {
-            self.finish_retry(result);
+        while let Some(sent) = self.sender.try_join_next() {
+            self.finish_send(sent);
         }
         let spool = self.log.observe();
         if self.number != Some(spool.number) || !self.retry_spool.matches(&self.log.retry_spool()) {
             return self.rebuild(spool.number).await;
         }
         if self.window.follow(&spool) {
+            self.finish_background().await;
             self.attempts.reset();
             (self.is_report_due, self.paused_until) = (true, Instant::now());
+            return;
         }
         let has_maintained = match self.maintain_retry_spool(&spool).await {
             Ok(has_maintained) => has_maintained,
@@ -211,6 +182,9 @@ impl<L: SinkLog> Delivery<L> {
         if self.number.is_none() || !self.retry_spool.is_scanned() {
             return;
         }
+        self.has_extra_capacity =
+            self.retry_spool.is_compacting() || (self.has_extra_capacity && self.window.is_half_full());
+        let has_deferred = mem::take(&mut self.has_deferred);
         let removal = self.next_removal(&spool);
         let can_advance = removal.to != spool.head;
         let failure = self.error.as_ref().or(self.window.blocking_reason()).cloned();
@@ -218,13 +192,13 @@ impl<L: SinkLog> Delivery<L> {
         let is_urgent = !removal.dead.is_empty()
             || !removal.deferred.is_empty()
             || (failure.is_some() && self.retry_spool.is_empty());
-        if can_advance && (is_urgent || Instant::now() >= self.commit_at) {
+        if can_advance && !has_deferred && (is_urgent || Instant::now() >= self.commit_at) {
             return self.commit(&spool, removal).await;
         }
         if mem::take(&mut self.is_report_due) {
             return self.log.report(failure.map_or(Health::Connected, Health::Failing)).await;
         }
-        if let Some(due) = self.attempt(&spool).await.filter(|_| !has_maintained) {
+        if let Some(due) = self.attempt(&spool).await.filter(|_| !has_maintained && !has_deferred) {
             self.wait(if can_advance { due.min(self.commit_at) } else { due }).await;
         }
     }
@@ -233,12 +207,19 @@ impl<L: SinkLog> Delivery<L> {
         if self.has_waiting_keys() {
             until = until.min(Instant::now() + DEFER_INTERVAL);
         }
-        let result = tokio::select! {
+        let sent = tokio::select! {
             biased;
-            Some(result) = self.retrying.join_next() => result,
+            Some(sent) = self.sender.join_next() => sent,
             _ = timeout_at(until, self.log.changed()) => return,
         };
-        self.finish_retry(result);
+        self.finish_send(sent);
+    }
+
+    /// A record in flight that the window forgets could otherwise arrive after later records of its key.
+    async fn finish_background(&mut self) {
+        while let Some(sent) = self.sender.join_next().await {
+            self.finish_send(sent);
+        }
     }
 
     fn has_waiting_keys(&self) -> bool {
@@ -251,10 +232,7 @@ impl<L: SinkLog> Delivery<L> {
 
     /// Starts again from the stored state, like a new leader.
     async fn rebuild(&mut self, number: u64) {
-        // A retry in flight could otherwise arrive after later records of its key.
-        if let Some(result) = self.retrying.join_next().await {
-            self.finish_retry(result);
-        }
+        self.finish_background().await;
         (self.number, self.window) = (Some(number), Window::default());
         self.retry_spool = RetrySpool::new(self.log.retry_spool());
         self.attempts.reset();
@@ -272,9 +250,9 @@ impl<L: SinkLog> Delivery<L> {
             self.retry_spool.scan(&mut self.log, &mut self.window, &renderer).await?;
             return Ok(true);
         }
-        let Some(removal) = self.retry_spool.clean(&mut self.log, &mut self.window, &renderer).await? else {
-            return Ok(false);
-        };
+        let removal = self.retry_spool.clean(&mut self.log, &mut self.window, &renderer).await?;
+        self.retry_spool.update_mark(&mut self.log).await;
+        let Some(removal) = removal else { return Ok(false) };
         let before = self.retry_spool.spool.clone();
         self.propose(SpoolId::Retries(self.name.clone()), &before, &removal).await;
         if self.retry_spool.changed(removal.to, &removal.deferred, self.log.retry_spool()) {
@@ -316,7 +294,7 @@ impl<L: SinkLog> Delivery<L> {
             Err(error) => Err(error),
         };
         let (has_ready, has_blocked) = (self.window.has_ready(), self.window.has_blocked());
-        let can_retry = self.retrying.is_empty() && self.window.has_retries(now);
+        let can_retry = !self.sender.is_retrying() && self.window.has_retries(now);
         let is_retry = can_retry && now >= self.retries.due && !(self.was_retry && has_ready);
         if self.suspects_keys && self.window.triage.is_some() && (!is_retry || now < self.working_until) {
             // Only retries shrink further, while nothing is delivered. If the size was the cause, one of them succeeds.
@@ -330,7 +308,7 @@ impl<L: SinkLog> Delivery<L> {
             Ok(false) if has_blocked => return Some(now + DEFER_INTERVAL),
             Ok(false) if self.error.is_none() && now < self.check_at => return Some(self.check_at),
             Ok(false) => {
-                let result = self.sink.check().await;
+                let result = self.sender.check().await;
                 self.finish_attempt(result.err());
             }
         }
@@ -346,10 +324,15 @@ impl<L: SinkLog> Delivery<L> {
         }
         let (factor, bytes_max) = if self.window.has_capacity(1) {
             (1, limit.bytes.max(if is_triage { TRIAGE_READ_BYTES } else { READ_BYTES_MIN }))
+        } else if self.has_extra_capacity
+            && self.window.has_capacity(COMPACTION_CAPACITY_FACTOR)
+            && !self.window.has_full_batch(limit)
+        {
+            (COMPACTION_CAPACITY_FACTOR, limit.bytes.max(READ_BYTES_MIN))
         } else if mem::take(&mut self.may_probe) && self.window.has_capacity(PROBE_CAPACITY_FACTOR) {
             (PROBE_CAPACITY_FACTOR, READ_BYTES_MIN)
         } else {
-            return Ok(false);
+            return self.search(spool).await;
         };
         let stored = self.log.read(spool, from.offset, bytes_max).await?;
         let (renderer, unix_ms) = (self.renderer(spool), self.clock.unix_ms());
@@ -361,6 +344,18 @@ impl<L: SinkLog> Delivery<L> {
                 break;
             }
         }
+        Ok(true)
+    }
+
+    /// Looks beyond a full window for a key that may work. Without one, deferring records would only copy them.
+    async fn search(&mut self, spool: &Spool) -> io::Result<bool> {
+        let is_useful = self.has_waiting_keys() && self.log.can_defer();
+        let Some(from) = self.window.search_position().filter(|from| is_useful && *from != spool.tail) else {
+            return Ok(false);
+        };
+        let records = self.log.read(spool, from.offset, SEARCH_READ_BYTES).await?;
+        let renderer = self.renderer(spool);
+        self.window.search(&records, &renderer);
         Ok(true)
     }
 
@@ -388,33 +383,19 @@ impl<L: SinkLog> Delivery<L> {
             let removal = self.window.removal(Defer::Nothing);
             self.commit(spool, removal).await;
         }
-        if let Some(mut sink) = self.retry_sink.take_if(|_| is_retry) {
-            self.retrying.spawn(async move {
-                let sent = send_timed(&mut *sink, batch).await;
-                Retried { sink, sent }
-            });
-        } else {
-            let sent = send_timed(&mut *self.sink, batch).await;
-            self.finish_send(is_retry, sent);
+        if let Some(sent) = self.sender.send(batch, is_retry).await {
+            self.finish_send(sent);
         }
     }
 
-    fn finish_retry(&mut self, result: Result<Retried, JoinError>) {
-        match result.map_err(JoinError::try_into_panic) {
-            Ok(Retried { sink, sent }) => {
-                self.retry_sink = Some(sink);
-                self.finish_send(true, sent);
-            }
-            Err(Ok(payload)) => panic::resume_unwind(payload),
-            // The runtime is shutting down.
-            Err(Err(_)) => self.number = None,
-        }
-    }
-
-    fn finish_send(&mut self, is_retry: bool, sent: Sent) {
-        let Sent { batch, outcome: BatchOutcome { records, error }, elapsed } = sent;
+    fn finish_send(&mut self, sent: Sent) {
+        let Sent { kind, batch, outcome: BatchOutcome { records, error }, elapsed, stragglers } = sent;
         let (now, has_delivered) = (Instant::now(), records.contains(&RecordOutcome::Delivered));
-        let is_concurrent = is_retry && self.retry_sink.is_some();
+        let (is_retry, is_concurrent, is_straggler) =
+            (kind.is_retry(), kind == SendKind::ConcurrentRetry, kind == SendKind::Straggler);
+        if is_straggler {
+            batch.iter().for_each(|record| self.window.end_straggler(record.sequence));
+        }
         if has_delivered {
             self.working_until = now + WORKING_TIME;
         }
@@ -425,21 +406,28 @@ impl<L: SinkLog> Delivery<L> {
         let failed: Vec<u64> = failed.map(|(record, _)| record.sequence).collect();
         let answered = batch.iter().zip(&records).filter(|(_, outcome)| **outcome != RecordOutcome::Unsettled);
         let bytes: usize = answered.map(|(record, _)| record.size()).sum();
+        if bytes == 0 && error.is_none() && !stragglers.is_empty() {
+            // Nothing is known about the target yet.
+            self.window.settle(&batch, records, now, self.clock.unix_ms());
+            return self.window.start_stragglers(&stragglers);
+        }
         let mut error =
             error.or_else(|| (bytes == 0).then(|| ConnectorError::new("the target responded to no record")));
         match error {
+            None if is_straggler => {}
             None => self.size.after_response(bytes, elapsed),
-            Some(_) if is_retry && !failed.is_empty() && now < self.working_until => {}
+            Some(_) if kind != SendKind::Batch && !failed.is_empty() && now < self.working_until => {}
             Some(_) => self.size.after_error(has_delivered),
         }
-        self.update_triage(is_retry, &records, error.is_some());
-        let had_blocked = self.window.has_blocked();
+        self.update_triage(kind, &records, error.is_some());
+        let had_failing = self.window.failing_keys() > 0;
         let has_settled = self.window.settle(&batch, records, Instant::now(), self.clock.unix_ms());
+        self.window.start_stragglers(&stragglers);
         let pause = error.as_mut().and_then(|error| self.apply_retry_after(error, is_retry, &failed));
         if is_retry {
             let occupied = if is_concurrent { Duration::ZERO } else { elapsed };
             self.schedule_retry(has_settled, failed.len(), occupied, pause.unwrap_or_default());
-        } else if !had_blocked {
+        } else if !had_failing {
             self.retries.reset();
             self.retries.postpone(None);
             self.has_delivered_since_retry = false;
@@ -450,6 +438,10 @@ impl<L: SinkLog> Delivery<L> {
         // An MQTT sink cannot look ahead for keys that work, so it must try each key once to reach them.
         let may_be_up = matches!(self.settings.target, SinkTarget::Mqtt(_))
             || self.window.triage.as_ref().is_some_and(|triage| !triage.suspects_outage());
+        if is_straggler && !has_settled && ((have_keys_failed && may_be_up) || now < self.attempts.due) {
+            // It delays other keys only in an outage, and stragglers that fail together count as one attempt.
+            return self.set_error(error);
+        }
         if has_settled || (have_keys_failed && !is_retry && may_be_up) {
             // The target has made progress, or may accept the next keys.
             self.attempts.reset();
@@ -473,19 +465,24 @@ impl<L: SinkLog> Delivery<L> {
         error.retry_after
     }
 
-    fn update_triage(&mut self, is_retry: bool, outcomes: &[RecordOutcome], has_failed: bool) {
+    fn update_triage(&mut self, kind: SendKind, outcomes: &[RecordOutcome], has_failed: bool) {
         let (now, triage) = (Instant::now(), &mut self.window.triage);
         if has_failed {
             self.suspects_keys = outcomes.iter().any(|outcome| matches!(outcome, RecordOutcome::Unavailable(_)));
         }
-        if is_retry {
+        if kind.is_retry() {
             if outcomes.contains(&RecordOutcome::Delivered) {
                 *triage = None;
             }
         } else if has_failed && self.suspects_keys {
             // The other keys get a turn before the first retry.
             self.was_retry = triage.is_none();
-            triage.get_or_insert_with(|| Triage::new(now)).batch_failed(now);
+            let is_new_round = kind == SendKind::Batch || triage.is_none();
+            let triage = triage.get_or_insert_with(|| Triage::new(now));
+            triage.request_failed(now);
+            if is_new_round {
+                triage.next_round();
+            }
         } else if !has_failed && triage.as_ref().is_some_and(|triage| triage.is_quiet(now)) {
             *triage = None;
         }
@@ -499,7 +496,7 @@ impl<L: SinkLog> Delivery<L> {
         self.retried_keys += failed_keys;
         if has_settled {
             self.retries.reset();
-        } else if failed_keys > 0 && self.retried_keys < self.window.blocked_keys() && now < self.working_until {
+        } else if failed_keys > 0 && self.retried_keys < self.window.failing_keys() && now < self.working_until {
             self.retries.due = now + for_others.max(ROUND_BATCH_DELAY);
         } else {
             self.retried_keys = 0;
@@ -534,6 +531,7 @@ impl<L: SinkLog> Delivery<L> {
                 return;
             }
             self.window.advance(removal.to);
+            self.has_deferred = true;
             self.defer_at = if removal.is_full { now } else { now + DEFER_INTERVAL };
         }
         self.count(spool, &removal);

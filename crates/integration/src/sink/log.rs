@@ -49,6 +49,9 @@ pub trait SinkLog: Send {
 
     /// Stores the health if it has changed.
     async fn report(&mut self, health: Health);
+
+    /// Stores the health of the retry spool, which marks a running compaction.
+    async fn mark_compaction(&mut self, mark: Health);
 }
 
 pub(crate) struct ReplicatedLog {
@@ -117,6 +120,7 @@ impl SinkLog for ReplicatedLog {
 
     async fn advance_expired(&mut self, advance: Advance, expired: u64) {
         if self.leader.node.replication.groups().can_write_format(ADVANCE_EXPIRED_FORMAT) {
+            let advance = self.hold.wait(&self.leader, advance).await;
             return self.leader.change(SpoolChange::AdvanceExpired(advance, expired)).await;
         }
         // Older nodes need two entries, so a failover between them loses the count.
@@ -139,10 +143,16 @@ impl SinkLog for ReplicatedLog {
     }
 
     async fn defer(&mut self, advance: Advance, expired: u64, deferred: Vec<Arc<EncodedRecord>>) {
+        let advance = if deferred.is_empty() { self.hold.wait(&self.leader, advance).await } else { advance };
         self.leader.change(SpoolChange::Defer { advance, expired, deferred }).await;
     }
 
     async fn report(&mut self, health: Health) {
         self.leader.report(&self.id, health).await;
+    }
+
+    async fn mark_compaction(&mut self, mark: Health) {
+        let spool = self.retries.clone();
+        self.leader.change(SpoolChange::Report { spool, health: mark, published: 0, dropped: 0 }).await;
     }
 }

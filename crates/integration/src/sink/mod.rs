@@ -5,17 +5,21 @@
 //! `triage.rs` finds the keys that work among many that fail. `retry_spool.rs` keeps the records of failing keys on disk.
 
 mod batch_size;
+pub(crate) mod compaction_mark;
 mod deferred_keys;
 mod delivery;
 mod log;
 mod refusals;
 mod render;
 mod retry_spool;
+mod sender;
 mod triage;
 mod window;
 
-pub use delivery::{Connectors, deliver};
+pub use delivery::deliver;
 pub use log::SinkLog;
+pub use rollcall_connectors::http::Straggler;
+pub use sender::Connectors;
 
 use crate::{clock::Clock, leader::GroupLeader};
 use log::ReplicatedLog;
@@ -37,9 +41,15 @@ pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<Compi
     {
         return crate::bridge::run_sink(&leader, &name, &settings, mqtt, owner, log).await;
     }
-    let connect = || rollcall_connectors::sink(&settings.target, leader.context(&name, leader.group.0));
-    // The other types report a failing key without a timeout, and their order depends on using one connection.
-    let is_concurrent = matches!(&settings.target, SinkTarget::Http(http) if http.concurrency > 1);
-    let connectors = Connectors { main: connect(), retries: is_concurrent.then(connect) };
+    let context = leader.context(&name, leader.group.0);
+    let connectors = match &settings.target {
+        SinkTarget::Http(http) if http.concurrency > 1 => {
+            let (main, stragglers) = rollcall_connectors::http::sink_with_stragglers(http, context.clone());
+            let retries = rollcall_connectors::http::sink(http, context);
+            Connectors { main, stragglers: Some(stragglers), retries: Some(retries) }
+        }
+        // The other types report a failing key without a timeout, and their order depends on using one connection.
+        target => Connectors::from(rollcall_connectors::sink(target, context)),
+    };
     deliver(log, connectors, Clock::system(), name, settings).await;
 }

@@ -6,9 +6,10 @@
 //! where the numbers descend.
 
 use super::{
+    compaction_mark,
     log::SinkLog,
     render::Renderer,
-    window::{BatchLimit, Removal, Window},
+    window::{BatchLimit, MOVED_BYTES_MAX, Removal, Window},
 };
 use rollcall_inbox::{Deferred, Spool, SpoolPosition};
 use rollcall_types::EncodedRecord;
@@ -83,6 +84,14 @@ impl RetrySpool {
 
     pub(super) fn is_compacting(&self) -> bool {
         self.compaction.is_some()
+    }
+
+    /// Stores the start of a compaction, or withdraws one in which an earlier leader moved nothing.
+    pub(super) async fn update_mark(&self, log: &mut impl SinkLog) {
+        let end = self.compaction.as_ref().map(|compaction| compaction.end.offset);
+        if compaction_mark::decode(&log.retry_spool()) != end {
+            log.mark_compaction(compaction_mark::encode(end)).await;
+        }
     }
 
     /// Tells the window about the next records that an earlier leader has deferred.
@@ -163,7 +172,8 @@ impl RetrySpool {
             self.index.clear();
             (self.settled, self.compaction) = (0, Some(Compaction::until(self.spool.tail)));
         }
-        let page = log.read(&self.spool, self.spool.head.offset, READ_BYTES).await?;
+        let bytes_max = if self.is_compacting() { MOVED_BYTES_MAX } else { READ_BYTES };
+        let page = log.read(&self.spool, self.spool.head.offset, bytes_max).await?;
         let decoded = page.iter().map(decode).collect::<io::Result<Vec<_>>>()?;
         let mut removal = Removal::up_to(self.spool.head);
         for (stored, Deferred { sequence, record }) in page.into_iter().zip(decoded) {
@@ -195,7 +205,7 @@ impl RetrySpool {
     /// Keys that catch up go first, because a trim may then be enough.
     fn is_compaction_due(&self, window: &mut Window) -> bool {
         let (has_barrier, may_start) = (window.has_barrier(), Instant::now() >= self.compact_at);
-        (has_barrier && window.is_half_full())
+        (window.is_at_barrier() && window.is_half_full())
             || ((has_barrier || self.settled > 0) && may_start && !window.is_catching_up())
     }
 

@@ -47,8 +47,11 @@ impl Triage {
         self.failed_keys += 1;
     }
 
-    pub(super) fn batch_failed(&mut self, now: Instant) {
+    pub(super) fn next_round(&mut self) {
         self.round = (self.round + 1) % OLDEST_FIRST_PERIOD;
+    }
+
+    pub(super) fn request_failed(&mut self, now: Instant) {
         self.failed_at = now;
     }
 

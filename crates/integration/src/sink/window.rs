@@ -9,13 +9,14 @@
 use super::{
     deferred_keys::DeferredKeys,
     refusals::{RefusalPolicy, Refusals},
+    render::Renderer,
     triage::Triage,
 };
 use rollcall_contracts::integration::{DeadLetter, RecordOutcome, SinkRecord};
 use rollcall_inbox::{Deferred, STEP_BYTES_MAX, Spool, SpoolPosition};
 use rollcall_types::EncodedRecord;
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque},
     hash::{BuildHasher as _, RandomState},
     mem,
     sync::Arc,
@@ -31,12 +32,12 @@ const DEFERRED_BYTES_MAX: usize = 32 << 20;
 /// Deferred records are dropped from memory whenever they have grown by this much.
 const UNLOAD_INTERVAL_BYTES: usize = 4 << 20;
 /// If no more keys than this fill the window, their failure is not taken for an outage.
-const FEW_KEYS_MAX: usize = 8;
+const FEW_KEYS_MAX: usize = 32;
 /// Stands for the key of records that cannot be rendered.
 const NO_KEY: u64 = 0;
 const INHERITED_REASON: &str = "retrying records that failed earlier";
 /// The size of the dead letters and deferred records in one proposal, unless it has only one.
-const MOVED_BYTES_MAX: usize = 256 << 10;
+pub(super) const MOVED_BYTES_MAX: usize = 256 << 10;
 const REASON_BYTES_MAX: usize = 512;
 /// With its reason, a larger record would exceed the limit of a proposal, and could never leave the spool.
 const DEAD_RECORD_BYTES_MAX: usize = STEP_BYTES_MAX - 2 * REASON_BYTES_MAX;
@@ -72,7 +73,7 @@ pub(super) enum Defer {
     Nothing,
     /// Those before a delivered record. An outage has none.
     Overtaken,
-    /// Also the later records of their keys, to make room.
+    /// Also later ones, if they keep the window from reaching another key.
     FailingKeys,
 }
 
@@ -116,6 +117,8 @@ pub(super) struct Window {
     pending: BTreeMap<u64, Pending>,
     ready: BTreeSet<u64>,
     blocked: HashMap<u64, BlockedKey>,
+    /// The blocked keys that have not failed: their first attempt is still in flight.
+    straggling: HashSet<u64>,
     /// The blocked keys that are not in flight, in the order of their next retry.
     retries: VecDeque<u64>,
     /// The dead letters that are not committed, with the start of their records.
@@ -133,8 +136,12 @@ pub(super) struct Window {
     /// False if all keys with unloaded records are known to be blocked.
     may_load: bool,
     settled_deferred: u64,
-    /// The highest delivered sequence number, and its key.
-    newest_delivered: Option<(u64, u64)>,
+    /// The highest delivered sequence number.
+    newest_delivered: Option<u64>,
+    /// The records from the read position up to this one belong to blocked keys.
+    searched: SpoolPosition,
+    /// The record at `searched` does not.
+    has_found_key: bool,
     policy: RefusalPolicy,
     pub(super) triage: Option<Triage>,
     hasher: RandomState,
@@ -217,8 +224,8 @@ impl Window {
         !self.blocked.is_empty()
     }
 
-    pub(super) fn blocked_keys(&self) -> usize {
-        self.blocked.len()
+    pub(super) fn failing_keys(&self) -> usize {
+        self.blocked.len() - self.straggling.len()
     }
 
     /// Returns true if a blocked key is neither in flight nor paused.
@@ -243,8 +250,9 @@ impl Window {
     /// Returns why a deferred record or the first other pending record has failed.
     pub(super) fn blocking_reason(&self) -> Option<&String> {
         let first = self.pending.range(self.head.sequence..).take(1);
-        let mut candidates = self.pending.range(..self.head.sequence).chain(first);
-        candidates.find_map(|(_, one)| self.blocked.get(&one.key)).map(|blocked| &blocked.reason)
+        let candidates = self.pending.range(..self.head.sequence).chain(first);
+        let mut failing = candidates.filter(|(_, one)| !self.straggling.contains(&one.key));
+        failing.find_map(|(_, one)| self.blocked.get(&one.key)).map(|blocked| &blocked.reason)
     }
 
     pub(super) fn key_of(&self, rendered: &Result<SinkRecord, String>) -> u64 {
@@ -355,6 +363,29 @@ impl Window {
         self.pending.len() < before
     }
 
+    /// Blocks the keys of these records, which their batch has returned as unsettled although they are in flight.
+    pub(super) fn start_stragglers(&mut self, sequences: &[u64]) {
+        if sequences.is_empty() {
+            return;
+        }
+        for sequence in sequences {
+            let Some(key) = self.pending.get(sequence).map(|one| one.key) else { continue };
+            self.straggling.insert(key);
+            self.blocked.entry(key).or_default();
+        }
+        self.hold_back();
+        if let Some(triage) = &mut self.triage {
+            triage.next_round();
+        }
+    }
+
+    /// Unblocks the key of a straggler, which the caller must pass to [`Self::settle`].
+    pub(super) fn end_straggler(&mut self, sequence: u64) {
+        let Some(key) = self.pending.get(&sequence).map(|one| one.key) else { return };
+        self.unblock(key);
+        self.ready.remove(&sequence);
+    }
+
     /// Returns true if the key's first record becomes a dead letter. The next one is then retried in its place.
     fn gives_up(&mut self, key: u64, now: Instant) -> bool {
         let Some(blocked) = self.blocked.get_mut(&key) else { return false };
@@ -383,7 +414,7 @@ impl Window {
 
     fn delivered(&mut self, key: u64, sequence: u64) {
         let Some(pending) = self.remove(sequence) else { return };
-        self.newest_delivered = self.newest_delivered.max(Some((sequence, key)));
+        self.newest_delivered = self.newest_delivered.max(Some(sequence));
         if sequence < self.head.sequence {
             self.settled_deferred += 1;
         } else if !self.blocked.contains_key(&key) {
@@ -430,6 +461,8 @@ impl Window {
     }
 
     fn unblock(&mut self, key: u64) {
+        self.straggling.remove(&key);
+        (self.searched, self.has_found_key) = (self.read_position, false);
         self.may_load |= self.deferred.unloaded.contains_key(&key);
         self.ready.extend(self.blocked.remove(&key).into_iter().flat_map(|blocked| blocked.waiting));
     }
@@ -496,11 +529,31 @@ impl Window {
         {
             return false;
         }
-        let is_overtaken = self.newest_delivered.is_some_and(|(newest, _)| sequence < newest);
-        let do_few_fail = self.blocked.len() <= FEW_KEYS_MAX
-            && self.ready.is_empty()
-            && self.newest_delivered.is_some_and(|(_, working)| !self.blocked.contains_key(&working));
-        is_overtaken || (defer == Defer::FailingKeys && (do_few_fail || self.deferred.contains(key)))
+        let is_overtaken = self.newest_delivered.is_some_and(|newest| sequence < newest);
+        if self.straggling.contains(&key) {
+            return is_overtaken && defer == Defer::FailingKeys;
+        }
+        let do_few_fail = self.blocked.len() <= FEW_KEYS_MAX && self.ready.is_empty();
+        let delays_other_key = defer == Defer::FailingKeys && self.search_position().is_none();
+        is_overtaken || (delays_other_key && (do_few_fail || self.deferred.contains(key)))
+    }
+
+    /// Returns where the search for an unread record of a key that is not blocked continues, or `None` if it has one.
+    pub(super) fn search_position(&self) -> Option<SpoolPosition> {
+        if self.searched.sequence < self.read_position.sequence {
+            return Some(self.read_position);
+        }
+        (!self.has_found_key).then_some(self.searched)
+    }
+
+    /// Examines the next records from [`Self::search_position`], without keeping them.
+    pub(super) fn search(&mut self, records: &[EncodedRecord], renderer: &Renderer) {
+        for stored in records {
+            let Some(start) = self.search_position() else { break };
+            let key = self.key_of(&renderer.render(start.sequence, stored));
+            self.has_found_key = key != NO_KEY && !self.blocked.contains_key(&key);
+            self.searched = if self.has_found_key { start } else { start.after(stored) };
+        }
     }
 
     /// Drops the deferred records of blocked keys from memory, except for the first of each.
@@ -594,6 +647,10 @@ impl Window {
     /// Returns true if the head waits for the removal of settled records from the retry spool.
     pub(super) fn has_barrier(&self) -> bool {
         self.deferred.barrier(self.head).is_some()
+    }
+
+    pub(super) fn is_at_barrier(&self) -> bool {
+        self.deferred.barrier(self.head) == Some(self.head)
     }
 
     pub(super) fn is_pending(&self, key: u64, sequence: u64) -> bool {

@@ -60,6 +60,11 @@ async fn a_new_leader_finishes_a_compaction_and_keeps_the_order() {
             }
         };
         tokio::time::timeout(60 * SECOND, compacting).await.unwrap();
+        let retries = group.log.retry_spool();
+        let Health::Failing(mark) = &retries.health else { panic!("the compaction is not marked") };
+        let offset: u64 = mark.rsplit(' ').next().unwrap().parse().unwrap();
+        let oldest = group.log.read(&retries, offset, 1).await.unwrap().remove(0);
+        assert_eq!(Deferred::decode(&oldest).unwrap().sequence, 0);
         group.change_leader();
         group.publish_for(30, 2).await;
         assert_eq!((group.target.count_of("0"), group.target.count_of("2")), (130, 101));
@@ -129,4 +134,62 @@ async fn retry_after_pauses_all_keys_only_for_a_rate_limit_or_an_outage() {
         group.drain(15).await.unwrap();
         assert_eq!(group.check(), Ok(0));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_working_key_stays_current_while_new_keys_keep_timing_out() {
+    let group = Group::start(Target::default(), 0);
+    group.target.script.lock().failure_time = Some(3 * SECOND);
+    group.target.script.lock().straggles = Some(|record| record.key != "0");
+    group.target.fail(Unavailable("timed out".into()), |record| record.key != "0");
+    for round in 1..=60_usize {
+        group.publish(round as u64, 10);
+        group.publish_for(1, 1).await;
+        assert_eq!(group.target.count(), round);
+    }
+    group.target.recover();
+    group.drain(60).await.unwrap();
+    assert_eq!((group.check(), group.dead()), (Ok(0), vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_straggler_delays_only_its_key_and_is_no_failure() {
+    let group = Group::start(Target::default(), 0);
+    group.target.script.lock().straggles = Some(|record| record.sequence == 1);
+    group.publish_for(5, 2).await;
+    assert_eq!((group.target.count(), group.log.spool().health), (5, Health::Connected));
+    group.drain(5).await.unwrap();
+    assert_eq!(group.check(), Ok(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_moves_only_when_another_key_waits_behind_it() {
+    for last_delivered_key in [0, 1] {
+        let group = Group::start(Target::default(), 0);
+        group.publish(last_delivered_key, 10);
+        group.drain(1).await.unwrap();
+        fail(&group, &["1"]);
+        (0..200).for_each(|_| group.publish(1, 50_000));
+        sleep(60 * SECOND).await;
+        assert_eq!(group.log.retry_spool().tail.sequence, 0);
+        group.publish_for(3, 1).await;
+        assert_eq!(group.target.count(), 4);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_working_key_passes_a_full_read_ahead_during_a_compaction() {
+    let mut group = with_backlog(0).await;
+    fail(&group, &["1"]);
+    let compacting = async {
+        while group.log.retry_spool().tail.sequence == 200 {
+            group.log.changed().await;
+        }
+    };
+    tokio::time::timeout(60 * SECOND, compacting).await.unwrap();
+    (0..10).for_each(|_| group.publish(1, 600_000));
+    group.publish(0, 10);
+    sleep(SECOND / 2).await;
+    assert!(group.log.retry_spool().head.sequence < 200, "the compaction has ended");
+    assert_eq!(group.target.count_of("0"), 101);
 }

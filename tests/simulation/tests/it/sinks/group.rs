@@ -73,6 +73,10 @@ impl SinkLog for DelayedLog {
         sleep(REPLICATION_DELAY).await;
     }
 
+    async fn mark_compaction(&mut self, mark: Health) {
+        self.0.mark_compaction(mark).await;
+    }
+
     async fn report(&mut self, health: Health) {
         self.0.report(health).await;
     }
@@ -114,7 +118,9 @@ impl Group {
         let sinks = vec![(SINK.to_owned(), serde_json::from_value(SinkKind::example()).unwrap())];
         let (name, settings) = SinkKind::compile(sinks).pop_first().unwrap();
         let connect = || -> Box<dyn Sink> { Box::new(self.target.clone()) };
-        let connectors = Connectors { main: connect(), retries: self.has_retry_connector.then(connect) };
+        let (main, stragglers) = self.target.with_stragglers();
+        let connectors =
+            Connectors { main, stragglers: Some(stragglers), retries: self.has_retry_connector.then(connect) };
         self.leader = JoinSet::new();
         self.leader.spawn(deliver(DelayedLog(self.log.clone()), connectors, self.clock.clone(), name, settings));
     }

@@ -133,6 +133,11 @@ impl SinkLog for MemoryLog {
         self.apply(SpoolChange::Defer { advance, expired, deferred });
     }
 
+    async fn mark_compaction(&mut self, mark: Health) {
+        let spool = SpoolId::Retries(self.name.clone());
+        self.apply(SpoolChange::Report { spool, health: mark, published: 0, dropped: 0 });
+    }
+
     async fn report(&mut self, health: Health) {
         if self.spool().health != health {
             self.apply(SpoolChange::Report { spool: self.id(), health, published: 0, dropped: 0 });

@@ -5,13 +5,19 @@ use parking_lot::Mutex;
 use rollcall_contracts::integration::{
     BatchOutcome, ConnectorError, RecordOutcome, Sink, SinkRecord, transfer_timeout,
 };
+use rollcall_integration::Straggler;
 use std::{collections::HashSet, sync::Arc, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 const LATENCY: Duration = Duration::from_millis(5);
 /// Connections take turns on the link, with this many bytes each.
 const SEGMENT_BYTES: usize = 4_096;
+const STRAGGLER_THRESHOLD: Duration = Duration::from_millis(250);
+const STRAGGLER_DELAY: Duration = Duration::from_secs(7);
 const CONCURRENCY: usize = 8;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -37,6 +43,8 @@ pub(super) struct Script {
     /// Part of the error of such a batch.
     pub(super) retry_after: Option<Duration>,
     pub(super) is_rate_limit: bool,
+    /// Selects the records whose first attempt outlasts its batch.
+    pub(super) straggles: Option<fn(&SinkRecord) -> bool>,
     respond: Option<Respond>,
     /// Keys and sequence numbers, in the order of arrival.
     pub(super) stored: Vec<(String, u64)>,
@@ -50,6 +58,11 @@ pub(super) struct Target {
 }
 
 impl Target {
+    pub(super) fn with_stragglers(&self) -> (Box<dyn Sink>, mpsc::Receiver<Straggler>) {
+        let (stragglers, receiver) = mpsc::channel(1);
+        (Box::new(WithStragglers { target: self.clone(), stragglers }), receiver)
+    }
+
     pub(super) fn set_mode(&self, mode: Mode) {
         self.script.lock().mode = mode;
     }
@@ -137,5 +150,36 @@ impl Sink for Target {
         let limit = transfer_timeout(TIMEOUT, batch.iter().map(SinkRecord::size).max().unwrap_or_default());
         let outcome = timeout(limit, self.exchange(batch)).await;
         outcome.unwrap_or_else(|_| BatchOutcome::failed(ConnectorError::new("timed out")))
+    }
+}
+
+/// Ends a batch at its first straggler.
+struct WithStragglers {
+    target: Target,
+    stragglers: mpsc::Sender<Straggler>,
+}
+
+#[async_trait]
+impl Sink for WithStragglers {
+    async fn check(&mut self) -> Result<(), ConnectorError> {
+        self.target.check().await
+    }
+
+    async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
+        let straggles = self.target.script.lock().straggles;
+        let Some(index) = straggles.and_then(|straggles| batch.iter().position(straggles)) else {
+            return self.target.send(batch).await;
+        };
+        let outcome = self.target.send(&batch[..index]).await;
+        if outcome.settled() == index {
+            let (mut target, late) = (self.target.clone(), vec![batch[index].clone()]);
+            let request = async move {
+                sleep(STRAGGLER_DELAY).await;
+                target.send(&late).await
+            };
+            sleep(STRAGGLER_THRESHOLD).await;
+            assert!(self.stragglers.try_send(Straggler { index, outcome: Box::pin(request) }).is_ok());
+        }
+        outcome
     }
 }
