@@ -1,7 +1,7 @@
 //! Delivers one inbox group's spool to a sink.
 //!
-//! `delivery.rs` is the loop. It takes its log, connector and clock as parameters, so that it also runs in a simulation.
-//! `window.rs` selects the records to send, `batch_size.rs` limits their size, and `refusals.rs` decides when to give up.
+//! `delivery` is the loop. It takes its log, connector and clock as parameters, so that it also runs in a simulation.
+//! `window` selects the records to send, `batch_size.rs` limits their size, and `refusals.rs` decides when to give up.
 //! `triage.rs` finds the keys that work among many that fail. `retry_spool.rs` keeps the records of failing keys on disk.
 
 mod batch_size;

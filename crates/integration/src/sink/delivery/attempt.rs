@@ -1,0 +1,135 @@
+//! Fills the window and starts the next batch, retry or connection check.
+
+use super::{DEFER_INTERVAL, Delivery, read_error};
+use crate::sink::{
+    batch_size::INITIAL_BYTES,
+    log::SinkLog,
+    window::{BatchLimit, Defer},
+};
+use rollcall_contracts::{
+    integration::{BatchOutcome, SinkTarget},
+    mutants::Mutant,
+};
+use rollcall_inbox::Spool;
+use std::{io, mem};
+use tokio::time::Instant;
+
+/// The smallest read, and the size of a read beyond the limits of the read-ahead.
+const READ_BYTES_MIN: usize = 64 << 10;
+/// How far such reads may exceed the limits.
+const PROBE_CAPACITY_FACTOR: usize = 2;
+/// How far the read-ahead may exceed its limits because of a compaction, during which nothing is deferred.
+const COMPACTION_CAPACITY_FACTOR: usize = 8;
+const SEARCH_READ_BYTES: usize = 256 << 10;
+/// A triage reads beyond the next batch, to find other keys.
+const TRIAGE_READ_BYTES: usize = 1 << 20;
+
+impl<L: SinkLog> Delivery<L> {
+    /// Does the next read, send or check. If none is due, returns when one will be.
+    pub(super) async fn attempt(&mut self, spool: &Spool) -> Option<Instant> {
+        let (now, due) = (Instant::now(), self.attempts.due.max(self.paused_until));
+        if now < due {
+            return Some(due);
+        }
+        // In MQTT, the order across keys decides which message stays retained.
+        let may_reorder = !matches!(self.settings.target, SinkTarget::Mqtt(_));
+        let mut limit = BatchLimit { records: self.settings.batch_records, bytes: self.size.bytes(), may_reorder };
+        let read = match self.read(spool, limit).await {
+            Ok(has_read) => self.load(spool, limit).await.map(|has_loaded| has_read || has_loaded),
+            Err(error) => Err(error),
+        };
+        let (has_ready, has_blocked) = (self.window.has_ready(), self.window.has_blocked());
+        let can_retry = !self.sender.is_retrying() && self.window.has_retries(now);
+        let is_retry = can_retry && now >= self.retries.due && !(self.was_retry && has_ready);
+        if self.suspects_keys && self.window.triage.is_some() && (!is_retry || now < self.working_until) {
+            // Only retries shrink further, while nothing is delivered. If the size was the cause, one of them succeeds.
+            limit.bytes = limit.bytes.max(INITIAL_BYTES);
+        }
+        match read {
+            _ if is_retry || has_ready => self.send(spool, is_retry, limit).await,
+            Err(error) => self.finish_attempt(Some(read_error(error))),
+            Ok(true) => {}
+            Ok(false) if can_retry => return Some(self.retries.due),
+            Ok(false) if has_blocked => return Some(now + DEFER_INTERVAL),
+            Ok(false) if self.error.is_none() && now < self.check_at => return Some(self.check_at),
+            Ok(false) => {
+                let result = self.sender.check().await;
+                self.finish_attempt(result.err());
+            }
+        }
+        None
+    }
+
+    /// Adds records to the window, with the sink's templates applied. Returns false if it needs or can take none.
+    async fn read(&mut self, spool: &Spool, limit: BatchLimit) -> io::Result<bool> {
+        let from = self.window.read_position();
+        let is_triage = self.window.triage.is_some();
+        if from == spool.tail || (!is_triage && self.window.has_full_batch(limit)) {
+            return Ok(false);
+        }
+        let (factor, bytes_max) = if self.window.has_capacity(1) {
+            (1, limit.bytes.max(if is_triage { TRIAGE_READ_BYTES } else { READ_BYTES_MIN }))
+        } else if self.has_extra_capacity
+            && self.window.has_capacity(COMPACTION_CAPACITY_FACTOR)
+            && !self.window.has_full_batch(limit)
+        {
+            (COMPACTION_CAPACITY_FACTOR, limit.bytes.max(READ_BYTES_MIN))
+        } else if mem::take(&mut self.may_probe) && self.window.has_capacity(PROBE_CAPACITY_FACTOR) {
+            (PROBE_CAPACITY_FACTOR, READ_BYTES_MIN)
+        } else {
+            return self.search(spool).await;
+        };
+        let stored = self.log.read(spool, from.offset, bytes_max).await?;
+        let (renderer, unix_ms) = (self.renderer(spool), self.clock.unix_ms());
+        for (encoded, sequence) in stored.into_iter().zip(from.sequence..) {
+            let rendered = renderer.render(sequence, &encoded);
+            self.window.push(encoded, rendered, unix_ms);
+            // A template can make a record much larger than it is stored.
+            if !self.window.has_capacity(factor) {
+                break;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Looks beyond a full window for a key that may work. Without one, deferring records would only copy them.
+    async fn search(&mut self, spool: &Spool) -> io::Result<bool> {
+        let is_useful = self.has_waiting_keys() && self.log.can_defer();
+        let Some(from) = self.window.search_position().filter(|from| is_useful && *from != spool.tail) else {
+            return Ok(false);
+        };
+        let records = self.log.read(spool, from.offset, SEARCH_READ_BYTES).await?;
+        let renderer = self.renderer(spool);
+        self.window.search(&records, &renderer);
+        Ok(true)
+    }
+
+    /// Like [`Self::read`], for the retry spool.
+    async fn load(&mut self, spool: &Spool, limit: BatchLimit) -> io::Result<bool> {
+        if self.retry_spool.is_empty()
+            || self.retry_spool.is_compacting()
+            || (self.was_catch_up && self.window.has_ready())
+        {
+            return Ok(false);
+        }
+        let (renderer, unix_ms) = (self.renderer(spool), self.clock.unix_ms());
+        self.retry_spool.load(&mut self.log, &mut self.window, &renderer, limit, unix_ms).await
+    }
+
+    async fn send(&mut self, spool: &Spool, is_retry: bool, limit: BatchLimit) {
+        let batch = self.window.take_batch(is_retry, limit);
+        self.was_retry = is_retry;
+        if !is_retry {
+            self.was_catch_up = batch.iter().any(|record| record.sequence < spool.head.sequence);
+        }
+        self.log.confirm().await;
+        if Mutant::CursorBeforeSinkAcknowledges.is_on() {
+            self.window.settle(&batch, BatchOutcome::delivered(batch.len()).records, Instant::now(), 0);
+            let removal = self.window.removal(Defer::Nothing);
+            self.commit(spool, removal).await;
+        }
+        if let Some(sent) = self.sender.send(batch, is_retry).await {
+            self.finish_send(sent);
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Stores the progress: removes records from the sink's spool and from its retry spool.
+
+use super::{DEFER_INTERVAL, Delivery};
+use crate::{
+    metrics,
+    sink::{
+        log::SinkLog,
+        window::{Defer, Removal},
+    },
+};
+use rollcall_contracts::integration::DeadLetter;
+use rollcall_inbox::{Advance, Spool, SpoolId};
+use std::{io, time::Duration};
+use tokio::time::Instant;
+
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+const DEAD_LETTER_LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a failing record stays at the head before it is deferred. Most failures pass sooner.
+const DEFER_DELAY: Duration = Duration::from_secs(30);
+/// Records are deferred at once when the read-ahead of one group takes this fraction of the sink's space.
+const SPOOL_SHARE_DIVISOR: u64 = 32;
+
+impl<L: SinkLog> Delivery<L> {
+    /// Does one step of scanning or cleaning the retry spool. Returns false if none is due.
+    pub(super) async fn maintain_retry_spool(&mut self, spool: &Spool) -> io::Result<bool> {
+        if self.retry_spool.is_empty() {
+            return Ok(false);
+        }
+        let renderer = self.renderer(spool);
+        if !self.retry_spool.is_scanned() {
+            self.retry_spool.scan(&mut self.log, &mut self.window, &renderer).await?;
+            return Ok(true);
+        }
+        let removal = self.retry_spool.clean(&mut self.log, &mut self.window, &renderer).await?;
+        self.retry_spool.update_mark(&mut self.log).await;
+        let Some(removal) = removal else { return Ok(false) };
+        let before = self.retry_spool.spool.clone();
+        self.propose(SpoolId::Retries(self.name.clone()), &before, &removal).await;
+        if self.retry_spool.changed(removal.to, &removal.deferred, self.log.retry_spool()) {
+            self.count(&before, &removal);
+        } else {
+            self.number = None;
+        }
+        Ok(true)
+    }
+
+    pub(super) fn next_removal(&mut self, spool: &Spool) -> Removal {
+        let (now, read_ahead) = (Instant::now(), self.window.read_position().offset - spool.head.offset);
+        let defer = if !self.has_waiting_keys() {
+            self.defer_at = now + DEFER_DELAY;
+            Defer::Nothing
+        } else if self.retry_spool.is_compacting() || !self.log.can_defer() {
+            Defer::Nothing
+        } else if self.window.is_half_full() {
+            Defer::FailingKeys
+        } else if now >= self.defer_at || read_ahead >= self.settings.spool_bytes_max / SPOOL_SHARE_DIVISOR {
+            Defer::Overtaken
+        } else {
+            Defer::Nothing
+        };
+        self.window.removal(defer)
+    }
+
+    pub(super) async fn commit(&mut self, spool: &Spool, removal: Removal) {
+        self.propose(SpoolId::Sink(self.name.clone()), spool, &removal).await;
+        let (after, now) = (self.log.observe(), Instant::now());
+        self.commit_at = now + COMMIT_INTERVAL;
+        if after.head.sequence < removal.to.sequence {
+            return;
+        }
+        if !removal.deferred.is_empty() {
+            let head = self.retry_spool.spool.head;
+            if !self.retry_spool.changed(head, &removal.deferred, self.log.retry_spool()) {
+                self.number = None;
+                return;
+            }
+            self.window.advance(removal.to);
+            self.has_deferred = true;
+            self.defer_at = if removal.is_full { now } else { now + DEFER_INTERVAL };
+        }
+        self.count(spool, &removal);
+    }
+
+    async fn propose(&mut self, id: SpoolId, spool: &Spool, removal: &Removal) {
+        let uses_retry_spool = matches!(id, SpoolId::Retries(_)) || !removal.deferred.is_empty();
+        let advance =
+            Advance { spool: id, number: spool.number, from: spool.head, to: removal.to, moved: removal.dead.clone() };
+        if uses_retry_spool {
+            let deferred = removal.deferred.iter().map(|(_, record)| record.clone()).collect();
+            self.log.defer(advance, removal.expired, deferred).await;
+        } else if removal.expired == 0 {
+            self.log.advance(advance).await;
+        } else {
+            self.log.advance_expired(advance, removal.expired).await;
+        }
+    }
+
+    /// Updates the metrics and logs dead letters after a removal from a spool.
+    fn count(&mut self, before: &Spool, removal: &Removal) {
+        let (now, dead, expired) = (Instant::now(), removal.dead.len() as u64, removal.expired);
+        let settled = removal.to.sequence - before.head.sequence - removal.deferred.len() as u64;
+        metrics::count_settled(&self.name, settled - dead - expired, dead, expired);
+        if let Some(letter) =
+            removal.dead.first().filter(|_| now >= self.log_at).and_then(|letter| DeadLetter::decode(letter))
+        {
+            let (sink, (_, group), reason) = (&*self.name, self.log.origin(), letter.reason);
+            tracing::warn!(
+                sink,
+                group = group.0,
+                total = before.moved + dead,
+                ?reason,
+                "moved records to the dead letters"
+            );
+            self.log_at = now + DEAD_LETTER_LOG_INTERVAL;
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Selects the records of the next batch or retry.
+
+use super::{BatchLimit, Window};
+use rollcall_contracts::integration::SinkRecord;
+use tokio::time::Instant;
+
+impl Window {
+    pub(in crate::sink) fn has_full_batch(&self, limit: BatchLimit) -> bool {
+        let sizes = self.ready.iter().filter_map(|sequence| self.pending.get(sequence)).map(|one| one.size);
+        self.ready.len() >= limit.records || sizes.sum::<usize>() >= limit.bytes
+    }
+
+    pub(in crate::sink) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Returns true if a blocked key is neither in flight nor paused.
+    pub(in crate::sink) fn has_retries(&mut self, now: Instant) -> bool {
+        while let Some(entry) = self.paused.first_entry().filter(|entry| entry.key().0 <= now) {
+            self.retries.push_back(entry.remove());
+        }
+        !self.retries.is_empty()
+    }
+
+    /// Delays the next retry of these records.
+    pub(in crate::sink) fn pause(&mut self, sequences: &[u64], until: Instant) {
+        for sequence in sequences {
+            let Some(key) = self.pending.get(sequence).map(|one| one.key) else { continue };
+            if let Some(position) = self.retries.iter().position(|other| *other == key) {
+                self.retries.remove(position);
+                self.paused.insert((until, *sequence), key);
+            }
+        }
+    }
+
+    /// Takes the first records of blocked keys for a retry, and otherwise records of the other keys. The caller must
+    /// pass them to [`Self::settle`].
+    pub(in crate::sink) fn take_batch(&mut self, is_retry: bool, limit: BatchLimit) -> Vec<SinkRecord> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut preferred = self.triage.as_ref().filter(|_| limit.may_reorder && !is_retry).map(|triage| {
+            let ready = self.ready.iter().filter_map(|at| self.pending.get(at).map(|one| (*at, one.key)));
+            triage.order(ready).into_iter()
+        });
+        while batch.len() < limit.records && bytes < limit.bytes {
+            let next = match &mut preferred {
+                Some(preferred) => preferred.next().and_then(|sequence| self.ready.take(&sequence)),
+                None if is_retry => self.next_retry(),
+                None => self.ready.pop_first(),
+            };
+            let Some(pending) = next.and_then(|sequence| self.pending.get(&sequence)) else { break };
+            bytes += pending.size;
+            batch.push(pending.record.clone());
+        }
+        batch
+    }
+
+    fn next_retry(&mut self) -> Option<u64> {
+        self.blocked.get(&self.retries.pop_front()?)?.waiting.first().copied()
+    }
+}

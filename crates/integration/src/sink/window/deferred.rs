@@ -1,0 +1,130 @@
+//! Tracks the records of the retry spool: which are in memory, which to load, and which are settled.
+
+use super::{BlockedKey, DEFERRED_BYTES_MAX, Removal, Window};
+use rollcall_contracts::integration::SinkRecord;
+use rollcall_inbox::SpoolPosition;
+use rollcall_types::EncodedRecord;
+use std::mem;
+
+const INHERITED_REASON: &str = "retrying records that failed earlier";
+
+impl Window {
+    /// Drops the deferred records of blocked keys from memory, except for the first of each.
+    pub(super) fn unload(&mut self) {
+        let (head, mut later) = (self.head.sequence, Vec::new());
+        for (key, blocked) in &mut self.blocked {
+            if let Some(second) = blocked.waiting.iter().nth(1).copied().filter(|second| *second < head) {
+                later.extend(blocked.waiting.split_off(&second).into_iter().map(|sequence| (*key, sequence)));
+            }
+        }
+        for (key, sequence) in later {
+            if sequence < head {
+                self.deferred.unload(key, sequence);
+                self.remove(sequence);
+            } else {
+                self.enqueue(key, sequence);
+            }
+        }
+        self.deferred_bytes_low = self.deferred_bytes;
+    }
+
+    /// Notes a record that an earlier leader has deferred. All of them must precede the first [`Self::push`].
+    pub(in crate::sink) fn inherit(&mut self, key: u64, sequence: u64) {
+        self.deferred.added(key);
+        self.deferred.unload(key, sequence).is_inherited = true;
+        self.may_load = true;
+    }
+
+    fn has_ready_deferred(&self) -> bool {
+        self.ready.first().is_some_and(|first| *first < self.head.sequence)
+    }
+
+    pub(in crate::sink) fn is_catching_up(&mut self) -> bool {
+        self.has_ready_deferred() || self.next_to_load().is_some()
+    }
+
+    /// Returns the sequence number from which deferred records are needed now.
+    pub(in crate::sink) fn next_to_load(&mut self) -> Option<u64> {
+        if !self.may_load || self.has_ready_deferred() || self.deferred_bytes >= 2 * DEFERRED_BYTES_MAX {
+            return None;
+        }
+        let wanted = self.deferred.unloaded.iter().filter(|(key, _)| !self.blocked.contains_key(*key));
+        let from = wanted.map(|(_, unloaded)| unloaded.from).min();
+        self.may_load = from.is_some();
+        from
+    }
+
+    /// Takes a record from the retry spool if its key needs it. Returns the size that it adds to a batch.
+    pub(in crate::sink) fn load(
+        &mut self,
+        sequence: u64,
+        stored: EncodedRecord,
+        rendered: Result<SinkRecord, String>,
+        unix_ms: u64,
+    ) -> usize {
+        let key = self.key_of(&rendered);
+        if self.blocked.contains_key(&key) || self.is_discarded(sequence) {
+            return 0;
+        }
+        let Some(unloaded) = self.deferred.unloaded.get_mut(&key).filter(|one| one.from <= sequence) else { return 0 };
+        unloaded.from = sequence + 1;
+        if mem::take(&mut unloaded.is_inherited) && rendered.is_ok() {
+            self.blocked.insert(key, BlockedKey { reason: INHERITED_REASON.to_owned(), ..BlockedKey::default() });
+            self.retries.push_back(key);
+        }
+        let size = rendered.as_ref().map_or(0, SinkRecord::size);
+        self.insert(SpoolPosition { sequence, offset: 0 }, stored, rendered, unix_ms);
+        size
+    }
+
+    /// Notes that [`Self::load`] has seen all records from [`Self::next_to_load`] up to this sequence number.
+    pub(in crate::sink) fn loaded_before(&mut self, end: u64) {
+        self.deferred.unloaded.retain(|key, unloaded| {
+            let blocked = self.blocked.get_mut(key);
+            if blocked.is_none() {
+                unloaded.from = unloaded.from.max(end);
+            }
+            let has_more = unloaded.from <= unloaded.last;
+            if !has_more {
+                blocked.map_or(&mut self.ready, |blocked| &mut blocked.waiting).extend(&unloaded.waiting);
+            }
+            has_more
+        });
+    }
+
+    /// Returns the number of deferred records that were settled since the last call.
+    pub(in crate::sink) fn take_settled_deferred(&mut self) -> u64 {
+        mem::take(&mut self.settled_deferred)
+    }
+
+    /// Returns true if the head waits for the removal of settled records from the retry spool.
+    pub(in crate::sink) fn has_barrier(&self) -> bool {
+        self.deferred.barrier(self.head).is_some()
+    }
+
+    pub(in crate::sink) fn is_at_barrier(&self) -> bool {
+        self.deferred.barrier(self.head) == Some(self.head)
+    }
+
+    pub(in crate::sink) fn is_pending(&self, key: u64, sequence: u64) -> bool {
+        self.pending.contains_key(&sequence) || self.deferred.awaits_load(key, sequence)
+    }
+
+    pub(in crate::sink) fn is_discarded(&self, sequence: u64) -> bool {
+        self.dead.contains_key(&sequence) || self.expired.contains(&sequence)
+    }
+
+    /// Hands a settled record of the retry spool over to the removal. Returns false if that is full.
+    pub(in crate::sink) fn remove_deferred(&mut self, key: u64, sequence: u64, removal: &mut Removal) -> bool {
+        if self.dead.get(&sequence).is_some_and(|(_, letter)| !removal.reserve(letter)) {
+            return false;
+        }
+        if let Some((_, letter)) = self.dead.remove(&sequence) {
+            self.deferred_bytes -= letter.0.len();
+            removal.dead.push(letter);
+        }
+        removal.expired += u64::from(self.expired.remove(&sequence));
+        self.deferred.removed(key);
+        true
+    }
+}

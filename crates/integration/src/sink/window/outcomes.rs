@@ -1,0 +1,176 @@
+//! Applies the outcomes of a batch: settles its records, or blocks their keys.
+
+use super::{DEAD_RECORD_BYTES_MAX, Pending, REASON_BYTES_MAX, Window};
+use crate::sink::refusals::Refusals;
+use rollcall_contracts::integration::{DeadLetter, RecordOutcome, SinkRecord};
+use rollcall_inbox::SpoolPosition;
+use rollcall_types::EncodedRecord;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+impl Window {
+    /// Applies the outcomes of a batch. Returns true if a record was settled.
+    pub(in crate::sink) fn settle(
+        &mut self,
+        batch: &[SinkRecord],
+        mut outcomes: Vec<RecordOutcome>,
+        now: Instant,
+        unix_ms: u64,
+    ) -> bool {
+        outcomes.resize(batch.len(), RecordOutcome::Unsettled);
+        let (before, has_delivered) = (self.pending.len(), outcomes.contains(&RecordOutcome::Delivered));
+        let blocked_before = self.blocked.len();
+        for (&SinkRecord { sequence, .. }, outcome) in batch.iter().zip(outcomes) {
+            let Some(key) = self.pending.get(&sequence).map(|pending| pending.key) else { continue };
+            let is_retry = self.is_first_blocked(key, sequence);
+            if is_retry && outcome.is_settled() {
+                self.unblock(key);
+            }
+            match outcome {
+                RecordOutcome::Delivered => {
+                    self.policy.delivered(key);
+                    if let Some(triage) = &mut self.triage {
+                        triage.delivered(key);
+                    }
+                    self.delivered(key, sequence);
+                }
+                RecordOutcome::Expired => {
+                    self.expired.insert(sequence);
+                    self.settled_deferred += u64::from(sequence < self.head.sequence);
+                    self.remove(sequence);
+                }
+                RecordOutcome::Rejected(reason) => self.reject(sequence, reason, unix_ms),
+                // It goes first next time, so that a record that ends each batch early cannot starve it.
+                RecordOutcome::Unsettled if is_retry => self.retries.push_front(key),
+                RecordOutcome::Unsettled => self.enqueue(key, sequence),
+                RecordOutcome::Refused(reason) if is_retry && self.gives_up(key, now) => {
+                    self.reject(sequence, format!("kept failing while other records were accepted: {reason}"), unix_ms);
+                }
+                RecordOutcome::Refused(reason) | RecordOutcome::Unavailable(reason) => {
+                    if !is_retry {
+                        self.policy.failed(key);
+                    }
+                    self.block(key, sequence, reason);
+                }
+            }
+        }
+        if self.blocked.len() > blocked_before {
+            self.hold_back();
+        }
+        self.policy.finish_batch(has_delivered, now);
+        self.pending.len() < before
+    }
+
+    /// Blocks the keys of these records, which their batch has returned as unsettled although they are in flight.
+    pub(in crate::sink) fn start_stragglers(&mut self, sequences: &[u64]) {
+        if sequences.is_empty() {
+            return;
+        }
+        for sequence in sequences {
+            let Some(key) = self.pending.get(sequence).map(|one| one.key) else { continue };
+            self.straggling.insert(key);
+            self.blocked.entry(key).or_default();
+        }
+        self.hold_back();
+        if let Some(triage) = &mut self.triage {
+            triage.next_round();
+        }
+    }
+
+    /// Unblocks the key of a straggler, which the caller must pass to [`Self::settle`].
+    pub(in crate::sink) fn end_straggler(&mut self, sequence: u64) {
+        let Some(key) = self.pending.get(&sequence).map(|one| one.key) else { return };
+        self.unblock(key);
+        self.ready.remove(&sequence);
+    }
+
+    /// Returns true if the key's first record becomes a dead letter. The next one is then retried in its place.
+    fn gives_up(&mut self, key: u64, now: Instant) -> bool {
+        let Some(blocked) = self.blocked.get_mut(&key) else { return false };
+        if !self.policy.gives_up(key, &mut blocked.refusals, now) {
+            return false;
+        }
+        blocked.waiting.pop_first();
+        blocked.refusals = Refusals::default();
+        if blocked.waiting.is_empty() {
+            self.unblock(key);
+        } else {
+            self.retries.push_back(key);
+        }
+        true
+    }
+
+    /// Moves the records of blocked keys out of `ready`.
+    fn hold_back(&mut self) {
+        self.ready.retain(|sequence| {
+            let blocked = self.pending.get(sequence).and_then(|pending| self.blocked.get_mut(&pending.key));
+            let Some(blocked) = blocked else { return true };
+            blocked.waiting.insert(*sequence);
+            false
+        });
+    }
+
+    fn delivered(&mut self, key: u64, sequence: u64) {
+        let Some(pending) = self.remove(sequence) else { return };
+        self.newest_delivered = self.newest_delivered.max(Some(sequence));
+        if sequence < self.head.sequence {
+            self.settled_deferred += 1;
+        } else if !self.blocked.contains_key(&key) {
+            self.deferred.delivered(key, pending.start);
+        }
+    }
+
+    pub(super) fn is_first_blocked(&self, key: u64, sequence: u64) -> bool {
+        self.blocked.get(&key).is_some_and(|blocked| blocked.waiting.first() == Some(&sequence))
+    }
+
+    fn block(&mut self, key: u64, sequence: u64, reason: String) {
+        if let Some(triage) = &mut self.triage
+            && !self.blocked.contains_key(&key)
+        {
+            triage.key_failed();
+        }
+        let blocked = self.blocked.entry(key).or_default();
+        if blocked.waiting.first().is_none_or(|first| *first == sequence) {
+            blocked.reason = reason;
+            // A first failure often passes, so it does not wait for the keys that have failed for long.
+            if blocked.waiting.is_empty() && !self.deferred.is_empty() && !self.deferred.contains(key) {
+                self.retries.push_front(key);
+            } else {
+                self.retries.push_back(key);
+            }
+        }
+        blocked.waiting.insert(sequence);
+    }
+
+    pub(super) fn unblock(&mut self, key: u64) {
+        self.straggling.remove(&key);
+        (self.searched, self.has_found_key) = (self.read_position, false);
+        self.may_load |= self.deferred.unloaded.contains_key(&key);
+        self.ready.extend(self.blocked.remove(&key).into_iter().flat_map(|blocked| blocked.waiting));
+    }
+
+    fn reject(&mut self, sequence: u64, reason: String, unix_ms: u64) {
+        if let Some(Pending { start, stored, .. }) = self.remove(sequence) {
+            self.add_dead_letter(start, stored, reason, unix_ms);
+        }
+    }
+
+    pub(super) fn add_dead_letter(
+        &mut self,
+        start: SpoolPosition,
+        mut record: EncodedRecord,
+        mut reason: String,
+        unix_ms: u64,
+    ) {
+        if record.0.len() > DEAD_RECORD_BYTES_MAX {
+            reason = format!("the record of {} bytes is too large to keep: {reason}", record.0.len());
+            record.0.clear();
+        }
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        let letter = DeadLetter { failed_at_ms: unix_ms, reason, record }.encode();
+        self.settled_deferred += u64::from(start.sequence < self.head.sequence);
+        *self.bytes_of(start.sequence) += letter.0.len();
+        self.dead.insert(start.sequence, (start, Arc::new(letter)));
+    }
+}
