@@ -1,6 +1,6 @@
 //! The metrics of sinks and sources. Only a group's leader reports its gauges, so a sum over all nodes counts it once.
 
-use crate::{leader::GroupLeader, unix_ms};
+use crate::{leader::GroupLeader, sink::compaction_mark, unix_ms};
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use rollcall_contracts::integration::decode_record;
 use rollcall_inbox::{Health, SinkSpools, Spool, SpoolId};
@@ -142,6 +142,8 @@ async fn oldest_pending_ms(leader: &GroupLeader, (id, spool): (SpoolId, &Spool))
     if spool.head == spool.tail {
         return Some(unix_ms());
     }
-    let records = timeout(REPORT_INTERVAL, leader.read(spool, spool.head.offset, 0)).await.ok()?.ok()?;
+    let moved = compaction_mark::moved_oldest(spool).filter(|_| matches!(id, SpoolId::Retries(_)));
+    let records =
+        timeout(REPORT_INTERVAL, leader.read(spool, moved.unwrap_or(spool.head.offset), 0)).await.ok()?.ok()?;
     Some(decode_record(&id.original_record(records.into_iter().next()?))?.id.unix_ms())
 }
