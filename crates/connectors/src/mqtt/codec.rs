@@ -8,8 +8,8 @@ use rumqttc::{
     v5::mqttbytes::{Error as Error5, QoS as QoS5, v5},
 };
 
-/// The largest packet that is accepted from the broker, except for a PUBLISH of MQTT 3.1.1.
-pub(super) const INCOMING_BYTES_MAX: u32 = 16 * 1024 * 1024;
+/// The largest packet that is accepted from the broker, except for a PUBLISH.
+const INCOMING_BYTES_MAX: u32 = 16 * 1024 * 1024;
 /// The number of unacknowledged messages that an MQTT 5 broker may send.
 const RECEIVE_MAXIMUM: u16 = 1024;
 /// The largest Remaining Length (MQTT 5.0, 1.5.5).
@@ -110,7 +110,6 @@ pub(super) fn connect(version: MqttVersion, connect: Connect, out: &mut BytesMut
     let properties = Some(v5::ConnectProperties {
         session_expiry_interval: session_expiry_s,
         receive_maximum: Some(RECEIVE_MAXIMUM),
-        max_packet_size: Some(INCOMING_BYTES_MAX),
         ..v5::ConnectProperties::new()
     });
     let packet = v5::Connect { keep_alive, client_id, clean_start: clean, properties };
@@ -277,7 +276,7 @@ fn check_size(bytes: usize, limit: usize) -> Result<(), String> {
 /// codes that brokers do send, such as 0x95 in PUBACK, and on the short forms of DISCONNECT.
 pub(super) fn decode(version: MqttVersion, input: &mut BytesMut) -> Result<Option<Incoming>, String> {
     // The connection bounds these packets with `discard_excess`.
-    let is_bounded = version == MqttVersion::V311 && input.first().is_some_and(|first| *first >> 4 == 3);
+    let is_bounded = input.first().is_some_and(|first| *first >> 4 == 3);
     let mut frame = match v5::check(input.iter(), (!is_bounded).then_some(INCOMING_BYTES_MAX)) {
         Ok(header) => input.split_to(header.frame_length()),
         Err(Error5::InsufficientBytes(_)) => return Ok(None),
@@ -323,7 +322,9 @@ fn delivery(version: MqttVersion, frame: &mut BytesMut) -> Result<Delivery, Stri
         2 => (QoS::AtLeastOnce, Some(PUBREC_BYTE)),
         _ => return Err("PUBLISH with QoS 3".to_owned()),
     };
-    let (id, topic, payload, properties) = if version == MqttVersion::V311 {
+    // The cut may be inside the properties, so they count as payload.
+    let is_shortened = frame.len() > super::oversized::KEPT_BYTES_MAX;
+    let (id, topic, payload, properties) = if version == MqttVersion::V311 || is_shortened {
         let packet = v4::Packet::read(frame, PACKET_BYTES_MAX).map_err(|error| error.to_string())?;
         let v4::Packet::Publish(publish) = packet else { return Err("expected PUBLISH".to_owned()) };
         (publish.pkid, publish.topic, publish.payload, v5::PublishProperties::default())

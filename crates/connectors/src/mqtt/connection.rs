@@ -184,9 +184,7 @@ impl Connection {
 
     /// Returns the next packet that was read completely.
     pub(super) fn decode(&mut self) -> Result<Option<Incoming>, ConnectorError> {
-        if self.peer.version == MqttVersion::V311 {
-            self.discarded_bytes += discard_excess(&mut self.input);
-        }
+        self.discarded_bytes += discard_excess(&mut self.input);
         let packet = codec::decode(self.peer.version, &mut self.input)
             .map_err(|problem| self.peer.error(format!("sent an invalid packet: {problem}")))?;
         if packet.is_some() {

@@ -1,11 +1,11 @@
-//! Shortens a very large PUBLISH while it arrives. An MQTT 3.1.1 client cannot announce a size limit, and the broker sends
-//! the message on every connection until it is acknowledged.
+//! Shortens a very large PUBLISH while it arrives. The broker sends it on every connection until it is acknowledged.
+//! An MQTT 5 client could announce a size limit, but the broker would then discard the message silently.
 
 use bytes::BytesMut;
 
 /// The largest Remaining Length that is kept. It exceeds both the largest message and the largest dead letter, so a
 /// shortened message always becomes a dead letter that is marked as truncated.
-const KEPT_BYTES_MAX: usize = 18 << 20;
+pub(super) const KEPT_BYTES_MAX: usize = 18 << 20;
 /// The fixed header of a packet above 2 MiB.
 const HEADER_BYTES: usize = 5;
 
@@ -35,6 +35,11 @@ mod tests {
 
     #[test]
     fn an_oversized_message_can_be_acknowledged_and_becomes_a_truncated_dead_letter() {
+        check_oversized(MqttVersion::V311);
+        check_oversized(MqttVersion::V5);
+    }
+
+    fn check_oversized(version: MqttVersion) {
         let start: [u8; 10] = [0x32, 0x80, 0x80, 0x80, 10, 0, 1, b't', 0, 7];
         let mut stream = vec![0_u8; HEADER_BYTES + (20 << 20)];
         stream[..start.len()].copy_from_slice(&start);
@@ -43,7 +48,7 @@ mod tests {
         for chunk in stream.chunks(700_001) {
             input.extend_from_slice(chunk);
             discard_excess(&mut input);
-            while let Some(packet) = decode(MqttVersion::V311, &mut input).unwrap() {
+            while let Some(packet) = decode(version, &mut input).unwrap() {
                 packets.push(packet);
             }
             assert!(input.len() <= HEADER_BYTES + KEPT_BYTES_MAX);
