@@ -103,7 +103,7 @@ impl GroupLeader {
             (Health::Failing(_), Health::Connected) => {
                 tracing::info!(connector = ?id, group = self.group.0, "connected again")
             }
-            (Health::Failing(_), _) | (_, Health::Connected | Health::Connecting) => {}
+            (Health::Failing(_), _) | (_, Health::Connected | Health::Connecting | Health::Compacting(_)) => {}
             (_, Health::Failing(error)) => {
                 tracing::warn!(connector = ?id, group = self.group.0, ?error, "failed; retrying")
             }

@@ -86,6 +86,8 @@ pub enum Health {
     Connecting,
     Connected,
     Failing(String),
+    /// Only for a retry spool, which has no connection: its records before this offset are moving to its tail.
+    Compacting(u64),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -243,7 +243,9 @@ fn retry_spools_need_format_8_and_keep_their_bytes() {
     assert!(!world.state.snapshot().sections().unwrap().needs_format_8());
     counts_after(deferring(advance(&world, sink(), &["a", "b", "c"], &[]), 1, &["a", "b"]), &mut world);
     counts_after(advance(&world, retries(), &["a"], &["dead a"]), &mut world);
-    assert!(world.log.iter().rev().take(4).all(|entry| entry.steps[0].needs_format_8()));
+    let health = Health::Compacting(9);
+    assert!(change(&mut world, SpoolChange::Report { spool: retries(), health, published: 0, dropped: 0 }));
+    assert!(world.log.iter().rev().take(5).all(|entry| entry.steps[0].needs_format_8()));
     assert!(world.state.snapshot().sections().unwrap().needs_format_8());
     hold_in(8, "retries-log", &world.log.iter().map(|entry| ("entry", entry.clone())).collect::<Vec<_>>());
     let snapshot = stored_bytes(&world.state);

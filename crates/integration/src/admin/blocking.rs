@@ -37,7 +37,7 @@ async fn groups_of(node: &Integration, sink: &str) -> Result<Vec<GroupSpools>, I
 fn error_of(spool: &Spool) -> Option<String> {
     match &spool.health {
         Health::Failing(error) => Some(error.clone()),
-        Health::Connecting | Health::Connected => None,
+        Health::Connecting | Health::Connected | Health::Compacting(_) => None,
     }
 }
 

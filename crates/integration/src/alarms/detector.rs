@@ -161,7 +161,7 @@ impl SourceWatch {
             None => Some(GROUP_UNAVAILABLE),
             Some(Health::Connecting) => Some("it is still connecting"),
             Some(Health::Failing(error)) => Some(error.as_str()),
-            Some(Health::Connected) => None,
+            Some(Health::Connected | Health::Compacting(_)) => None,
         };
         let is_enabled = status.as_ref().or(self.status.as_ref()).is_none_or(|status| status.is_enabled);
         self.failure.observe(cause.filter(|_| is_enabled), now);

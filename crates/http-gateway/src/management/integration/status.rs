@@ -88,7 +88,7 @@ fn state_of(is_enabled: bool, health: Health) -> (&'static str, Option<String>) 
     match health {
         _ if !is_enabled => ("disabled", None),
         Health::Connecting => ("connecting", None),
-        Health::Connected => ("connected", None),
+        Health::Connected | Health::Compacting(_) => ("connected", None),
         Health::Failing(error) => ("failing", Some(error)),
     }
 }

@@ -61,8 +61,7 @@ async fn a_new_leader_finishes_a_compaction_and_keeps_the_order() {
         };
         tokio::time::timeout(60 * SECOND, compacting).await.unwrap();
         let retries = group.log.retry_spool();
-        let Health::Failing(mark) = &retries.health else { panic!("the compaction is not marked") };
-        let offset: u64 = mark.rsplit(' ').next().unwrap().parse().unwrap();
+        let Health::Compacting(offset) = retries.health else { panic!("the compaction is not marked") };
         let oldest = group.log.read(&retries, offset, 1).await.unwrap().remove(0);
         assert_eq!(Deferred::decode(&oldest).unwrap().sequence, 0);
         group.change_leader();
