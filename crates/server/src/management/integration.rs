@@ -199,7 +199,7 @@ pub(crate) fn sinks(command: &SinksCommand) -> Result<(), Failure> {
 pub(crate) fn sources(command: &SourcesCommand) -> Result<(), Failure> {
     match command {
         SourcesCommand::Status(arguments) => {
-            let header = ["name", "state", "published", "dropped", "dead", "retrying", "error"];
+            let header = ["name", "state", "published", "dropped", "error"];
             status("sources", arguments, &header, |source| header.map(|field| history::cell(&source[field])).to_vec())
         }
         SourcesCommand::Test(arguments) => test_connection("sources", arguments),
