@@ -96,7 +96,7 @@ pub use drain::{
     shedding::{Shed, Shedder},
 };
 pub use events::{EventBackpressure, Events};
-pub use export::{Exporter, IfFull, PlannedExports, RuleCounters, shares::DiskLimit};
+pub use export::{Exporter, IfFull, PlannedExports, RuleCounters, SinkKey, SinkProgress, shares::DiskLimit};
 pub use inbox_tasks::shared_lag::SharedLag;
 pub use instance_limits::InstanceLimits;
 pub use metrics::describe_metrics;

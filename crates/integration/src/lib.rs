@@ -14,6 +14,7 @@ mod bridge;
 mod client_ids;
 mod clock;
 mod coverage;
+mod failing_keys;
 mod feed_records;
 mod feeds;
 mod group;

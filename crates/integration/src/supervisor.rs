@@ -1,6 +1,6 @@
 //! Starts and stops the work for each inbox group as this node gains and loses its leadership.
 
-use crate::{group, leader::GroupLeader, source::SourceLimits};
+use crate::{failing_keys, group, leader::GroupLeader, source::SourceLimits};
 use async_trait::async_trait;
 use rollcall_broker::Broker;
 use rollcall_contracts::{CompiledResource, HistoryKind, ResourceCatalog, RuleKind, SinkKind, SourceKind};
@@ -104,7 +104,7 @@ impl Integration {
     /// Runs until the future is dropped.
     pub async fn run(self: Arc<Self>) {
         self.replication.groups().until_inboxes_bootstrapped().await;
-        tokio::join!(self.supervise(), self.track_usage());
+        tokio::join!(self.supervise(), self.track_usage(), failing_keys::run(&self));
     }
 
     async fn supervise(self: &Arc<Self>) {
@@ -140,7 +140,17 @@ impl Integration {
     async fn track_usage(&self) {
         loop {
             if !self.sinks.load().is_empty() {
-                self.broker.exporter.refresh_usage().await;
+                let groups = self.replication.groups();
+                let nodes = groups
+                    .cluster()
+                    .replica()
+                    .read()
+                    .state
+                    .members()
+                    .values()
+                    .filter_map(|one| one.live_incarnation())
+                    .count();
+                self.broker.exporter.refresh_usage(nodes).await;
             }
             sleep(CHECK_INTERVAL).await;
         }

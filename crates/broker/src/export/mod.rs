@@ -1,6 +1,7 @@
 //! Applies the rules and the history settings to messages, wills and events, and writes the resulting records to the
 //! spools of the client's inbox group.
 
+mod near_limit;
 mod oversized;
 mod pinned;
 pub(crate) mod receipts;
@@ -8,7 +9,9 @@ mod rule_counters;
 pub(crate) mod shares;
 mod usage;
 
+pub use near_limit::SinkKey;
 pub use rule_counters::RuleCounters;
+pub use usage::SinkProgress;
 
 use crate::{
     config::BrokerConfig,
@@ -151,13 +154,14 @@ impl Exporter {
         for rule in rules.iter().filter(|rule| rule.statement.matches_topic(&record.message.topic)) {
             let output = rule.statement.evaluate(&fields);
             results.push((&rule.name, RuleResult::of(&output)));
+            let mut transformed = None;
             let export = match output {
                 Ok(RuleOutput::Filtered) => continue,
                 Ok(RuleOutput::Unchanged) => &mut unchanged,
                 Ok(RuleOutput::Json(output)) => {
                     let payload = serde_json::to_vec(&output).unwrap_or_default();
                     exports.push_mut(Export {
-                        record: Arc::new(encode_record(&with_json(record, payload))),
+                        record: Arc::new(encode_record(transformed.insert(with_json(record, payload)))),
                         ..empty.clone()
                     })
                 }
@@ -174,7 +178,7 @@ impl Exporter {
                 {
                     continue;
                 }
-                match self.is_full(name, sink, if_full == IfFull::Overdraw) {
+                match self.is_full_for(name, sink, transformed.as_ref().unwrap_or(record), if_full) {
                     false => export.spools.push(id),
                     true if if_full == IfFull::Reject && sink.when_full == WhenFull::Reject => return None,
                     true => export.dropped.push(id),
@@ -323,7 +327,8 @@ impl Exporter {
     }
 
     /// Asks every inbox group for the sizes of its spools. Call it periodically while there are sinks.
-    pub async fn refresh_usage(&self) {
+    pub async fn refresh_usage(&self, serving_nodes: usize) {
+        self.usage.lock().nodes = serving_nodes as u64;
         let Some(log) = self.log.as_ref().filter(|log| log.has_format_7()) else { return };
         let refresh = async |group| {
             let response = match log.query_local(group, &Query::Spools) {

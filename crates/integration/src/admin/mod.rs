@@ -55,7 +55,7 @@ impl GroupSpools {
     }
 
     /// Returns a request for the pending records of a spool.
-    fn pending(&self, id: &SpoolId, bytes_max: usize) -> SpoolRead {
+    pub(crate) fn pending(&self, id: &SpoolId, bytes_max: usize) -> SpoolRead {
         let Spool { number, head, tail, .. } = self.get(id);
         SpoolRead { group: self.group, at_least: self.index, number, offsets: head.offset..tail.offset, bytes_max }
     }

@@ -37,7 +37,8 @@ pub(crate) async fn of_sink(node: &Integration, name: &str, sink: &CompiledSink,
         status.health = worse(status.health, spools.main.health);
     }
     status.oldest_pending_age_ms = longest(join_all(lags).await.into_iter().map(|lag| lag.ok().flatten()));
-    status.is_full = status.spool_bytes >= status.spool_bytes_max || node.broker.exporter.is_full(name, sink, false);
+    status.is_full =
+        status.spool_bytes >= status.spool_bytes_max || node.broker.exporter.is_full_for_any_key(name, sink);
     status
 }
 

@@ -1,0 +1,112 @@
+//! The rules for the last quarter of a sink's limit: the nodes share it, and failing keys may not use it.
+
+use super::{Exporter, IfFull, SinkProgress};
+use rollcall_contracts::integration::CompiledSink;
+use rollcall_types::Record;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    sync::Arc,
+};
+
+const LAST_PART_DIVISOR: u64 = 4;
+/// The nodes together may always have this fraction of the limit unreported, so that a spool fills completely.
+const UNREPORTED_DIVISOR: u64 = 32;
+/// Lets one burst fill a small spool.
+const UNREPORTED_BYTES_MIN: u64 = 1 << 20;
+
+/// A hash of a record's topic and key in the target. Records for which it is equal wait for each other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct SinkKey(u64);
+
+impl SinkKey {
+    /// Returns `None` if the record cannot be rendered.
+    #[must_use]
+    pub fn of(sink: &CompiledSink, record: Record) -> Option<Self> {
+        let (topic, key, _) = sink.render(record).ok()?;
+        let mut hasher = DefaultHasher::new();
+        (topic, key).hash(&mut hasher);
+        Some(SinkKey(hasher.finish()))
+    }
+}
+
+impl Exporter {
+    /// Returns true if the sink has no space for this record, which is the output of a rule.
+    pub(super) fn is_full_for(&self, name: &str, sink: &CompiledSink, record: &Record, if_full: IfFull) -> bool {
+        if if_full == IfFull::Overdraw {
+            return self.is_full(name, sink, true);
+        }
+        let mut usage = self.usage.lock();
+        let (limit, used) = (self.share_of(name, &mut usage).min(sink.spool_bytes_max), usage.of_sink(name));
+        if !is_near(used, limit) {
+            return false;
+        }
+        if used >= limit || is_share_used(used, usage.unreported(name), limit, usage.nodes) {
+            return true;
+        }
+        let failing = usage.failing_keys.get(name).filter(|keys| !keys.is_empty()).cloned();
+        drop(usage);
+        failing.is_some_and(|keys| SinkKey::of(sink, record.clone()).is_some_and(|key| keys.contains(&key)))
+    }
+
+    /// Returns true if the sink is full, at least for its failing keys.
+    #[must_use]
+    pub fn is_full_for_any_key(&self, name: &str, sink: &CompiledSink) -> bool {
+        let limit = self.spool_limit(name, sink);
+        let usage = self.usage.lock();
+        let used = usage.of_sink(name);
+        used >= limit || (is_near(used, limit) && usage.failing_keys.get(name).is_some_and(|keys| !keys.is_empty()))
+    }
+
+    #[must_use]
+    pub fn progress(&self, name: &str) -> SinkProgress {
+        self.usage.lock().progress(name)
+    }
+
+    /// Sets, for each sink, the keys that may not use the last quarter of its limit.
+    pub fn set_failing_keys(&self, keys: BTreeMap<Arc<str>, Arc<BTreeSet<SinkKey>>>) {
+        self.usage.lock().failing_keys = keys;
+    }
+}
+
+fn is_near(used: u64, limit: u64) -> bool {
+    used >= limit - limit / LAST_PART_DIVISOR
+}
+
+/// Returns true if this node has used up its share of the remaining space. `used` includes `unreported`.
+fn is_share_used(used: u64, unreported: u64, limit: u64, nodes: u64) -> bool {
+    let remaining = limit.saturating_sub(used - unreported).max(limit / UNREPORTED_DIVISOR);
+    is_near(used, limit) && unreported >= (remaining / nodes.max(1)).max(UNREPORTED_BYTES_MIN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn a_flood_through_three_nodes_ends_close_to_the_limit() {
+        let (limit, mut stored, mut queues) = (1024 * MIB, 0, [0_u64; 3]);
+        for _ in 0..200 {
+            for queued in &mut queues {
+                while *queued < 128 * MIB
+                    && stored + *queued < limit
+                    && !is_share_used(stored + *queued, *queued, limit, 3)
+                {
+                    *queued += MIB;
+                }
+            }
+            stored += queues.iter().map(|queued| (*queued).min(4 * MIB)).sum::<u64>();
+            queues = queues.map(|queued| queued.saturating_sub(4 * MIB));
+        }
+        assert!((limit..limit + limit / 32).contains(&stored), "{stored}");
+    }
+
+    #[test]
+    fn a_burst_fits_a_spool_that_is_far_from_full_or_small_or_on_one_node() {
+        for (burst, limit, nodes) in [(700 * MIB, 1024 * MIB, 9), (MIB - 1, MIB, 3), (63 * MIB, 64 * MIB, 1)] {
+            assert!(!is_share_used(burst, burst, limit, nodes));
+        }
+    }
+}

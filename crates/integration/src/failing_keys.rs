@@ -1,0 +1,144 @@
+//! Tells this node's exporter which keys fill a sink's spool while the sink still delivers others.
+
+use crate::{Integration, admin::GroupSpools, supervisor::CHECK_INTERVAL};
+use futures_util::future::join_all;
+use rollcall_broker::{SinkKey, SinkProgress};
+use rollcall_contracts::integration::{CompiledSink, decode_record};
+use rollcall_inbox::{Health, SpoolId};
+use rollcall_raft::{SpoolPage, read_spool};
+use rollcall_types::InboxGroup;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+/// Keys are read once failing groups hold this fraction of the limit, so that they are known before they are needed.
+const PRESSURE_DIVISOR: u64 = 8;
+/// A failing sink that delivers nothing for this long has an outage. Deliveries behind a failing key count up to 30 s late.
+const OUTAGE_TIME: Duration = Duration::from_secs(60);
+const READ_BYTES: usize = 256 << 10;
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+const GROUP_KEYS_MAX: usize = 16_384;
+
+pub(crate) async fn run(node: &Integration) {
+    let mut watches: BTreeMap<Arc<str>, SinkWatch> = BTreeMap::new();
+    loop {
+        let sinks = node.sinks.load_full();
+        watches.retain(|name, _| sinks.contains_key(name));
+        for (name, sink) in sinks.iter() {
+            watches.entry(name.clone()).or_default().update(node, name, sink).await;
+        }
+        node.broker
+            .exporter
+            .set_failing_keys(watches.iter().map(|(name, watch)| (name.clone(), watch.keys.clone())).collect());
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+#[derive(Default)]
+struct SinkWatch {
+    previous: SinkProgress,
+    /// The last delivery since the sink began to fail.
+    delivered_at: Option<Instant>,
+    groups: BTreeMap<InboxGroup, GroupKeys>,
+    /// The keys of all groups.
+    keys: Arc<BTreeSet<SinkKey>>,
+}
+
+impl SinkWatch {
+    /// Returns true if failing keys take much space while others are delivered.
+    fn observe(&mut self, progress: SinkProgress, limit: u64, now: Instant) -> bool {
+        if self.previous.failing_bytes == 0 {
+            self.delivered_at = None;
+        } else if progress.delivered > self.previous.delivered {
+            self.delivered_at = Some(now);
+        }
+        self.previous = progress;
+        progress.failing_bytes > limit / PRESSURE_DIVISOR && self.delivered_at.is_some_and(|at| now - at < OUTAGE_TIME)
+    }
+
+    async fn update(&mut self, node: &Integration, name: &str, sink: &CompiledSink) {
+        let exporter = &node.broker.exporter;
+        if !self.observe(exporter.progress(name), exporter.spool_limit(name, sink), Instant::now()) {
+            self.groups.clear();
+            self.keys = Arc::default();
+            return;
+        }
+        for group in node.replication.groups().inbox_groups() {
+            self.groups.entry(group).or_default();
+        }
+        let mut reads = Vec::new();
+        for (group, keys) in &mut self.groups {
+            reads.push(timeout(READ_TIMEOUT, keys.update(node, *group, name, sink)));
+        }
+        if join_all(reads).await.contains(&Ok(true)) {
+            self.keys = Arc::new(self.groups.values().flat_map(|group| &group.keys).copied().collect());
+        }
+    }
+}
+
+#[derive(Default)]
+struct GroupKeys {
+    /// The number and the head of the spool that was read. The head moves when keys recover, so they are then read anew.
+    origin: Option<(u64, u64)>,
+    /// The spool's tail at the last read.
+    tail: u64,
+    keys: BTreeSet<SinkKey>,
+}
+
+impl GroupKeys {
+    /// Samples what the retry spool has gained. Returns true if the keys may have changed.
+    async fn update(&mut self, node: &Integration, group: InboxGroup, name: &str, sink: &CompiledSink) -> bool {
+        let Ok(spools) = GroupSpools::of(node, group).await else { return false };
+        let (main, retries) = (SpoolId::Sink(name.into()), SpoolId::Retries(name.into()));
+        // A failing key that no other key has passed is still at the head of the main spool.
+        let has_retries = spools.get(&retries).pending_records() > 0;
+        let (id, bytes_max) = if has_retries { (&retries, READ_BYTES) } else { (&main, 0) };
+        let mut read = spools.pending(id, bytes_max);
+        if read.offsets.is_empty() || !matches!(spools.get(&main).health, Health::Failing(_)) {
+            return std::mem::take(self).origin.is_some();
+        }
+        let origin = Some((read.number, read.offsets.start));
+        if self.origin == origin {
+            read.offsets.start = self.tail;
+            if !has_retries || read.offsets.is_empty() {
+                return false;
+            }
+        }
+        let Ok(SpoolPage::Records(records)) = read_spool(node.replication.groups(), &read).await else { return false };
+        if self.origin != origin {
+            self.keys.clear();
+        }
+        (self.origin, self.tail) = (origin, read.offsets.end);
+        let free = GROUP_KEYS_MAX - self.keys.len();
+        let keys =
+            records.into_iter().filter_map(|stored| SinkKey::of(sink, decode_record(&id.original_record(stored))?));
+        self.keys.extend(keys.take(free));
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each sample is the second, the failing bytes and the delivered records.
+    fn observe<const N: usize>(samples: [(u64, u64, u64); N]) -> [bool; N] {
+        let (mut watch, start) = (SinkWatch::default(), Instant::now());
+        samples.map(|(second, failing_bytes, delivered)| {
+            watch.observe(SinkProgress { failing_bytes, delivered }, 100, start + Duration::from_secs(second))
+        })
+    }
+
+    #[test]
+    fn keys_are_limited_only_under_pressure_and_while_others_are_delivered() {
+        assert_eq!(observe([(0, 1, 0), (1, 1, 5), (2, 80, 5), (61, 80, 5)]), [false, false, true, false]);
+    }
+
+    #[test]
+    fn deliveries_before_an_outage_do_not_count() {
+        assert_eq!(observe([(0, 1, 0), (1, 0, 5), (2, 80, 9), (3, 90, 9)]), [false; 4]);
+    }
+}
