@@ -27,6 +27,13 @@ impl SessionLimits {
         self.queue(username, self.persistent_queue)
     }
 
+    /// Returns the limits of a queue in memory if its message limit is only the default, which sources may exceed. A
+    /// configured limit would also apply to a persistent queue.
+    pub(crate) fn extensible_queue(&self, username: &str) -> Option<QueueLimits> {
+        let limits = self.memory_queue(username);
+        (limits.bytes < usize::MAX && limits.messages < self.persistent_queue(username).messages).then_some(limits)
+    }
+
     pub(crate) fn inflight(&self, username: &str, configured: InflightLimit) -> InflightLimit {
         self.users.load().of(username).inflight.map_or(configured, InflightLimit::Fixed)
     }

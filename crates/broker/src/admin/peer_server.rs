@@ -84,6 +84,9 @@ impl PeerServer {
             PeerRequest::ListBacklogs(audience) => {
                 encode(&PeerReply::Backlogs(self.slow_subscribers.local_backlogs(&audience)))
             }
+            PeerRequest::FindFullSubscriber(clients) => {
+                encode(&PeerReply::SlowSubscriber(self.slow_subscribers.find_local_full(&clients)))
+            }
             PeerRequest::FindIdleSubscriber { filters, except } => {
                 encode(&PeerReply::IdleSubscribers(self.slow_subscribers.local_idle(&filters, &except)))
             }

@@ -12,7 +12,21 @@ impl ClientSession {
 
     /// Drops the oldest messages until the delivery fits, and returns how many were dropped.
     pub(crate) fn drop_oldest_for(&self, delivery: &Delivery, limits: QueueLimits) -> usize {
-        self.inner.lock().session.drop_oldest_for(delivery, limits)
+        let mut inner = self.inner.lock();
+        let limits = inner.extended_limits(limits);
+        inner.session.drop_oldest_for(delivery, limits)
+    }
+
+    /// Raises the message limit by one for a message from a source, if the node has memory for that.
+    pub(crate) fn extend_queue(&self, limits: QueueLimits, has_memory: bool) {
+        let mut inner = self.inner.lock();
+        inner.extension = inner.extension.saturating_add(u32::from(has_memory));
+        // The last third holds what the source publishes before it checks again.
+        inner.is_extension_exhausted = !has_memory || inner.session.queue_usage(false).bytes > limits.bytes / 3 * 2;
+    }
+
+    pub(crate) fn is_extension_exhausted(&self) -> bool {
+        self.inner.lock().is_extension_exhausted
     }
 
     /// Records that the full queue dropped messages. Returns true only the first time for this session.

@@ -80,6 +80,10 @@ struct Inner {
     ended: bool,
     /// The number of messages that the full in-memory queue has dropped.
     dropped_count: u32,
+    /// How far sources have raised the queue's message limit. It shrinks with the queue.
+    extension: u32,
+    /// True if the last message from a source found little space for a further extension.
+    is_extension_exhausted: bool,
     held_back: Option<Box<HeldBackQueue>>,
     /// The topics whose retained message is outdated by a queued live message. Set only while retained messages are
     /// being read.
@@ -279,7 +283,8 @@ impl ClientSession {
             }
             // Events are never retained, so they need not wait for retained messages.
             let waits = !delivery.message.topic.starts_with(EVENTS_ROOT);
-            let within = |filled| if memory_is_full { limits.capped_at(filled) } else { limits };
+            let extended = inner.extended_limits(limits);
+            let within = |filled| if memory_is_full { extended.capped_at(filled) } else { extended };
             let offered = match inner.held_back.as_mut().filter(|_| waits) {
                 Some(held_back) => {
                     // The session's queue and the delayed live messages share one limit, so that all delayed messages
@@ -468,6 +473,14 @@ impl Inner {
         };
         let held_back = self.held_back.as_ref().map_or_else(QueueUsage::default, |held_back| held_back.usage(of_all));
         (self.session.online_queue_usage(of_all) + held_back).pressure(limits)
+    }
+
+    /// Shrinks the extension to the current backlog, and adds it to the limits.
+    fn extended_limits(&mut self, limits: QueueLimits) -> QueueLimits {
+        let held_back = self.held_back.as_ref().map_or(0, |held_back| held_back.usage(false).messages);
+        let backlog = self.session.queue_usage(false).messages + held_back;
+        self.extension = self.extension.min(u32::try_from(backlog).unwrap_or(u32::MAX));
+        QueueLimits { messages: limits.messages.saturating_add(self.extension as usize), ..limits }
     }
 
     fn has_held_back_messages(&self) -> bool {

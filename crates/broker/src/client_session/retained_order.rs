@@ -113,6 +113,7 @@ impl ClientSession {
             if !inner.held_back.as_mut().is_some_and(|held_back| is_over(held_back)) {
                 return 0;
             }
+            let limits = inner.extended_limits(limits);
             let waiting = inner.held_back.take().map_or_else(Vec::new, |held_back| held_back.into_deliveries());
             if inner.ended {
                 return 0;

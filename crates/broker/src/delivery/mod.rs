@@ -53,6 +53,8 @@ pub(crate) type BackpressureWait = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Maximum local members of a shared subscription that are tried for one message.
 const MEMBER_ATTEMPTS_MAX: usize = 4;
+/// Sources extend queues only while less than this fraction of the node's queue memory is in use.
+const EXTENSION_MEMORY_DIVISOR: usize = 2;
 
 /// Puts messages into the queues of this node's sessions.
 pub struct LocalDelivery {
@@ -176,6 +178,7 @@ impl LocalDelivery {
         slow: &mut Backpressure,
     ) -> Vec<Arc<str>> {
         let (now, mut unserved) = (self.lease.now(), Vec::new());
+        let extends_queues = self.config.queue_policy != QueuePolicy::Reject && is_from_source(part);
         for MatchedSession { session, qos, retain_as_published, subscription_ids, group } in wanted {
             if session.reads_from_inbox(qos.min(message.qos)) {
                 continue;
@@ -187,6 +190,10 @@ impl LocalDelivery {
                 id: part.id,
                 ..Delivery::new(message.clone(), qos.min(message.qos), now)
             };
+            // A full member of a shared subscription passes the message to another one instead.
+            if extends_queues && group.is_none() && delivery.qos > QoS::AtMostOnce {
+                self.extend_queue(&session);
+            }
             match group {
                 None => drop(self.charge_and_enqueue(&session, delivery, now, slow)),
                 Some(group) if self.enqueue_shared(&session, delivery, part.client_hash, now, slow) => drop(group),
@@ -194,6 +201,17 @@ impl LocalDelivery {
             }
         }
         unserved
+    }
+
+    /// Makes space for a message from a source, so that a connected client loses nothing if the source runs ahead.
+    fn extend_queue(&self, session: &ClientSession) {
+        if session.is_connected()
+            && session.is_memory_charged()
+            && let Some(limits) = self.session_limits.extensible_queue(&session.username)
+        {
+            let has_memory = self.memory.used() < self.config.queue_memory_bytes / EXTENSION_MEMORY_DIVISOR;
+            session.extend_queue(limits, has_memory);
+        }
     }
 
     /// Offers `check` the conditions that must be known before a message is routed; see

@@ -134,6 +134,8 @@ pub(crate) enum PeerRequest {
         filters: Vec<String>,
         except: Vec<ClientId>,
     },
+    /// Returns one of these clients whose queue sources have extended almost as far as they can. Read-only.
+    FindFullSubscriber(Vec<ClientId>),
 }
 
 /// Identifies the session to locate for a handover.
@@ -432,10 +434,11 @@ mod tests {
         let client = || ClientId::new("c").unwrap();
         let audience = || Audience { topics: vec!["t".to_owned()], clients: vec![client()], stalled_after_ms: 300 };
         let find_idle = PeerRequest::FindIdleSubscriber { filters: vec!["f".to_owned()], except: vec![client()] };
-        let requests: [(PeerRequest, &[u8]); 3] = [
+        let requests: [(PeerRequest, &[u8]); 4] = [
             (PeerRequest::FindSlowSubscriber(audience()), &[1, 23, 1, 1, b't', 1, 1, b'c', 172, 2]),
             (PeerRequest::ListBacklogs(audience()), &[1, 24, 1, 1, b't', 1, 1, b'c', 172, 2]),
             (find_idle, &[1, 25, 1, 1, b'f', 1, 1, b'c']),
+            (PeerRequest::FindFullSubscriber(vec![client()]), &[1, 26, 1, 1, b'c']),
         ];
         for (request, bytes) in requests {
             assert_eq!(encode(&request).unwrap(), bytes);

@@ -122,6 +122,22 @@ impl SlowSubscribers {
         ClientBacklog::shortest(backlogs.collect())
     }
 
+    /// Returns one of these clients, on any node, whose queue sources have extended almost as far as they can.
+    pub async fn find_full(&self, clients: Vec<ClientId>) -> Option<ClientId> {
+        if let Some(found) = self.find_local_full(&clients) {
+            return Some(found);
+        }
+        self.query_peers(PeerRequest::FindFullSubscriber(clients)).await.into_iter().find_map(|reply| match reply {
+            PeerReply::SlowSubscriber(found) => found,
+            _ => None,
+        })
+    }
+
+    pub(crate) fn find_local_full(&self, clients: &[ClientId]) -> Option<ClientId> {
+        let mut connections = clients.iter().filter_map(|id| self.registry.connection_of(id));
+        connections.find(|one| one.session.is_extension_exhausted()).map(|one| one.session.client_id.clone())
+    }
+
     /// Returns true if a wait for the `slow` clients delays another one: a connected and idle recipient of a topic that
     /// the filters match. Under the policy `reject` it never does, because the full queue would stop the source anyway.
     pub async fn delays_others(&self, filters: Vec<String>, slow: Vec<ClientId>) -> bool {

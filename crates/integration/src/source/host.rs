@@ -49,6 +49,9 @@ pub trait SourceHost: Send + Sync + 'static {
     /// Returns true if a wait for the `slow` clients delays an idle recipient of a topic that the filters match.
     async fn delays_others(&self, filters: Vec<String>, slow: Vec<ClientId>) -> bool;
 
+    /// Returns one of these clients whose queue sources have extended almost as far as they can.
+    async fn full_subscriber(&self, clients: Vec<ClientId>) -> Option<ClientId>;
+
     /// Returns the stored health and counters.
     fn stored(&self) -> Spool;
 
@@ -164,6 +167,10 @@ impl SourceHost for LeaderHost {
 
     async fn delays_others(&self, filters: Vec<String>, slow: Vec<ClientId>) -> bool {
         self.leader.node.broker.slow_subscribers.delays_others(filters, slow).await
+    }
+
+    async fn full_subscriber(&self, clients: Vec<ClientId>) -> Option<ClientId> {
+        self.leader.node.broker.slow_subscribers.find_full(clients).await
     }
 
     fn stored(&self) -> Spool {

@@ -137,6 +137,8 @@ impl Consumer {
                 records.into_iter().filter_map(|record| self.convert(record)).unzip();
             self.publish_all(&messages, &records).await;
             if !self.dead_letters.is_empty() {
+                // Counted first, so that a failover cannot leave more dead letters than drops.
+                self.status.store_counts().await;
                 let stored = self.host.store_dead_letters(std::mem::take(&mut self.dead_letters));
                 report_if_stalled(&*self.host, CLUSTER_UNAVAILABLE, stored).await;
             }

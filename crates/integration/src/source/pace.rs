@@ -2,12 +2,13 @@
 //!
 //! A wait is free if it delays no other client, or if the subscriber has credit, which it earns by consuming fast. Other
 //! waits use one budget for all subscribers, so that a series of slow ones cannot add up. When that is spent, the
-//! subscriber is exempted from pacing, and its queue policy applies.
+//! subscriber is exempted from pacing, and its queue grows. Once that is almost full, an idle subscription is no longer
+//! reason enough to continue: the source must have messages for another client.
 
 use super::SourceHost;
 use rollcall_inbox::ClientBacklog;
-use rollcall_types::ClientId;
-use std::{collections::BTreeMap, time::Duration};
+use rollcall_types::{ClientId, Message};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 const BUDGET_MAX: Duration = Duration::from_millis(3_500);
@@ -31,6 +32,9 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 const EXEMPTION_HOLD: Duration = Duration::from_secs(2);
 /// A subscriber is forgotten once it has not been congested for this long.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
+/// A topic is active for this long after the source had a message for it.
+const ACTIVE_FOR: Duration = Duration::from_secs(10);
+const ACTIVE_TOPICS_MAX: usize = 64;
 const WATCHED_MAX: usize = 256;
 const POINT_TO_POINT_FILTER: &str = "+/p2p/#";
 
@@ -57,6 +61,9 @@ pub(super) struct Pace {
     /// The last search for delayed clients, and the last one that found any.
     searched_at: Option<Instant>,
     found_at: Option<Instant>,
+    active_topics: BTreeMap<String, Instant>,
+    /// Whether a wait delays a recipient of the active topics, and until when that result is reused.
+    active_search: Option<(bool, Instant)>,
 }
 
 impl Pace {
@@ -72,6 +79,8 @@ impl Pace {
             pruned_at: now,
             searched_at: None,
             found_at: None,
+            active_topics: BTreeMap::new(),
+            active_search: None,
         }
     }
 
@@ -81,6 +90,20 @@ impl Pace {
             self.has_point_to_point = true;
             if self.filters.iter().any(|filter| filter.contains(['+', '#'])) {
                 self.filters.push(POINT_TO_POINT_FILTER.to_owned());
+            }
+        }
+    }
+
+    /// Records the messages that a wait would delay.
+    pub(super) fn record_fetched(&mut self, messages: &[Arc<Message>]) {
+        let now = Instant::now();
+        self.active_topics.retain(|_, seen_at| now.duration_since(*seen_at) < ACTIVE_FOR);
+        for message in messages {
+            self.record_topic(&message.topic);
+            if let Some(seen_at) = self.active_topics.get_mut(&message.topic) {
+                *seen_at = now;
+            } else if self.active_topics.len() < ACTIVE_TOPICS_MAX {
+                self.active_topics.insert(message.topic.clone(), now);
             }
         }
     }
@@ -99,7 +122,25 @@ impl Pace {
         let is_probing = self.started_at.elapsed().as_millis() % PROBE_PERIOD_MS < PROBE_MS;
         let holds = self.found_at.is_some_and(|at| at.elapsed() < EXEMPTION_HOLD);
         let continues = !is_probing && (holds || self.delays_others(host, congested, SEARCH_INTERVAL).await);
-        (!continues).then(|| first.clone())
+        if !continues {
+            return Some(first.clone());
+        }
+        let slow: Vec<ClientId> = congested.keys().cloned().collect();
+        let full = host.full_subscriber(slow.clone()).await?;
+        (!self.has_messages_for_others(host, slow).await).then_some(full)
+    }
+
+    async fn has_messages_for_others(&mut self, host: &dyn SourceHost, slow: Vec<ClientId>) -> bool {
+        if let Some((found, until)) = self.active_search
+            && Instant::now() < until
+        {
+            return found;
+        }
+        let topics: Vec<String> = self.active_topics.keys().cloned().collect();
+        let found = host.delays_others(topics, slow).await;
+        let valid_for = if found { EXEMPTION_HOLD } else { SEARCH_INTERVAL };
+        self.active_search = Some((found, Instant::now() + valid_for));
+        found
     }
 
     /// Accounts for a wait for the subscribers in `before`, and returns those that are congested now.
@@ -115,7 +156,7 @@ impl Pace {
         let (overdrawn, congested) = (self.update_credits(before, &backlogs, waited), self.track(&backlogs));
         self.budget = (self.budget + self.refilled_at.elapsed() / REFILL_DIVISOR).min(BUDGET_MAX);
         self.refilled_at = Instant::now();
-        // An exemption loses messages, so it needs a current result.
+        // An exemption can lose messages, so it needs a current result.
         let age_max = if self.budget > BUDGET_RESERVE + waited { SEARCH_INTERVAL } else { Duration::ZERO };
         if !overdrawn.is_empty() && self.delays_others(host, before, age_max).await {
             self.budget = self.budget.saturating_sub(waited);

@@ -66,7 +66,7 @@ impl Window {
         if self.congested.len() < MESSAGES_MAX {
             self.congested.extend(last);
         }
-        next.iter().for_each(|message| self.pace.record_topic(&message.topic));
+        self.pace.record_fetched(next);
         let started = Instant::now();
         let (mut polled_at, mut congested) = (started, self.pace.congested(host, topics_of(next, 1)).await);
         while let Some(subscriber) = self.pace.awaited(host, &congested).await {

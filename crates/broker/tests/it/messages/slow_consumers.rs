@@ -276,3 +276,26 @@ async fn an_idle_member_of_the_slow_subscribers_own_group_does_not_count_as_dela
         assert_eq!(delays, expected, "{filter}");
     }
 }
+
+#[tokio::test]
+async fn a_source_extends_a_default_queue_within_its_bytes_and_leaves_space_for_other_publishers() {
+    let configured = rollcall_session::QueueLimits { messages: 1000, bytes: 1 << 20 };
+    for (config, expected, is_full) in [
+        (BrokerConfig::default(), 3001..3002, false),
+        (BrokerConfig { queue_policy: QueuePolicy::DropOldest, ..BrokerConfig::default() }, 3001..3002, false),
+        (BrokerConfig { persistent_queue: configured, ..BrokerConfig::default() }, 1000..1001, false),
+        (BrokerConfig { client_queue_bytes: 130_000, ..BrokerConfig::default() }, 1001..2001, true),
+        (BrokerConfig { queue_memory_bytes: 500_000, ..BrokerConfig::default() }, 1001..2400, true),
+    ] {
+        let (world, source, message) = (World::new(config), source(), message_at("t", QoS::AtLeastOnce));
+        let (consumer, publisher) = (world.connect("consumer").await, world.connect("publisher").await);
+        world.subscribe_at(&consumer, "t", QoS::AtLeastOnce);
+        for _ in 0..3000 {
+            drop(world.broker.publisher.publish_from_source(&source, &message));
+        }
+        drop(world.broker.publisher.publish(publisher.connection(), &message, None));
+        let backlogs = world.broker.slow_subscribers.backlogs(vec!["t".to_owned()], Vec::new()).await;
+        assert!(expected.contains(&backlogs[0].messages), "{backlogs:?}, expected {expected:?}");
+        assert_eq!(world.broker.slow_subscribers.find_full(vec![id("consumer")]).await.is_some(), is_full);
+    }
+}

@@ -22,9 +22,9 @@ async fn slow_devices_delay_a_command_that_is_not_fetched_yet_only_by_seconds() 
     for devices in [1, 8] {
         let world = World::new(devices * 2_000 + 1);
         for (number, record) in world.state().records.iter_mut().enumerate() {
-            record.topic = format!("d/{}", number / 2_000);
+            record.topic = format!("d{}", number / 2_000);
         }
-        (0..=devices).for_each(|device| subscribe(&world, &format!("d/{device}"), 10));
+        (0..=devices).for_each(|device| subscribe(&world, &format!("d{device}"), 10));
         assert_eq!(drain(&world, 8).await.last(), Some(&false));
     }
 }
@@ -55,4 +55,15 @@ async fn a_source_waits_again_for_a_subscriber_that_has_recovered() {
     drain(&world, 20).await;
     world.produce(5_000);
     assert_eq!(drain(&world, 10).await, [false, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extended_queue_overflows_only_if_the_source_has_messages_for_another_client() {
+    for (other_topic, seconds, loses) in [("idle", 125, false), ("t", 10, true)] {
+        let world = World::new(12_000);
+        subscribe(&world, "t", 100);
+        subscribe(&world, other_topic, 10_000);
+        world.state().subscribers[0].extension = 3_000;
+        assert_eq!(drain(&world, seconds).await, [loses, false], "{other_topic}");
+    }
 }

@@ -47,6 +47,8 @@ pub(super) struct Subscriber {
     pub(super) per_100_ms: usize,
     pub(super) queue: usize,
     pub(super) dropped: usize,
+    /// How far the source may extend the queue; 0 as with a configured limit.
+    pub(super) extension: usize,
 }
 
 #[derive(Default)]
@@ -115,7 +117,7 @@ impl World {
 
     /// Starts a leader. Earlier ones keep running until they notice it.
     pub(super) fn elect(&mut self) {
-        let body = json!({"type": "kafka", "bootstrap_servers": ["127.0.0.1:1"], "topics": ["t"]});
+        let body = json!({"type": "kafka", "bootstrap_servers": ["127.0.0.1:1"], "topics": ["t", "idle", "d1", "d8"]});
         let Ok(body) = serde_json::from_value(body) else { panic!("invalid settings") };
         let settings = SourceKind::compile(vec![("in".to_owned(), body)])["in"].clone();
         self.state().term += 1;
@@ -221,8 +223,9 @@ impl SourceHost for Leader {
                     state.published.extend(number);
                     state.queue = state.queue.map(|length| length + usize::from(message.topic == "t"));
                     for subscriber in state.subscribers.iter_mut().filter(|one| one.topic == message.topic) {
-                        subscriber.dropped += usize::from(subscriber.queue == LIMITS.queue_messages);
-                        subscriber.queue = (subscriber.queue + 1).min(LIMITS.queue_messages);
+                        let limit = LIMITS.queue_messages + subscriber.extension;
+                        subscriber.dropped += usize::from(subscriber.queue == limit);
+                        subscriber.queue = (subscriber.queue + 1).min(limit);
                     }
                 }
                 Dispatched::Pending(Box::pin(async move {
@@ -243,9 +246,18 @@ impl SourceHost for Leader {
         all.into_iter().map(|(_, backlog)| backlog).collect()
     }
 
-    async fn delays_others(&self, _filters: Vec<String>, slow: Vec<ClientId>) -> bool {
-        let all = self.state.lock().backlogs();
+    async fn delays_others(&self, filters: Vec<String>, slow: Vec<ClientId>) -> bool {
+        let mut all = self.state.lock().backlogs();
+        all.retain(|(topic, _)| filters.contains(topic));
         all.iter().any(|(_, backlog)| backlog.messages <= 16 && !slow.contains(&backlog.client_id))
+    }
+
+    async fn full_subscriber(&self, clients: Vec<ClientId>) -> Option<ClientId> {
+        let state = self.state.lock();
+        clients.into_iter().find(|id| {
+            let subscriber = id.as_str().parse::<usize>().ok().and_then(|position| state.subscribers.get(position));
+            subscriber.is_some_and(|one| one.extension > 0 && one.queue > one.extension)
+        })
     }
 
     fn stored(&self) -> Spool {
