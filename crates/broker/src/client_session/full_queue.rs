@@ -25,8 +25,10 @@ impl ClientSession {
         inner.is_extension_exhausted = !has_memory || inner.session.queue_usage(false).bytes > limits.bytes / 3 * 2;
     }
 
-    pub(crate) fn is_extension_exhausted(&self) -> bool {
-        self.inner.lock().is_extension_exhausted
+    /// Returns true if sources are extending the queue, and have space to continue.
+    pub(crate) fn can_extend_further(&self) -> bool {
+        let inner = self.inner.lock();
+        inner.extension > 0 && !inner.is_extension_exhausted
     }
 
     /// Records that the full queue dropped messages. Returns true only the first time for this session.

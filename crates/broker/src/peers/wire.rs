@@ -134,7 +134,7 @@ pub(crate) enum PeerRequest {
         filters: Vec<String>,
         except: Vec<ClientId>,
     },
-    /// Returns one of these clients whose queue sources have extended almost as far as they can. Read-only.
+    /// Returns one of these clients whose queue sources cannot extend further. Read-only.
     FindFullSubscriber(Vec<ClientId>),
 }
 

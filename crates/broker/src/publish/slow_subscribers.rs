@@ -122,7 +122,7 @@ impl SlowSubscribers {
         ClientBacklog::shortest(backlogs.collect())
     }
 
-    /// Returns one of these clients, on any node, whose queue sources have extended almost as far as they can.
+    /// Returns one of these clients, on any node, whose queue sources cannot extend further.
     pub async fn find_full(&self, clients: Vec<ClientId>) -> Option<ClientId> {
         if let Some(found) = self.find_local_full(&clients) {
             return Some(found);
@@ -135,7 +135,7 @@ impl SlowSubscribers {
 
     pub(crate) fn find_local_full(&self, clients: &[ClientId]) -> Option<ClientId> {
         let mut connections = clients.iter().filter_map(|id| self.registry.connection_of(id));
-        connections.find(|one| one.session.is_extension_exhausted()).map(|one| one.session.client_id.clone())
+        connections.find(|one| !one.session.can_extend_further()).map(|one| one.session.client_id.clone())
     }
 
     /// Returns true if a wait for the `slow` clients delays another one: a connected and idle recipient of a topic that

@@ -283,7 +283,7 @@ async fn a_source_extends_a_default_queue_within_its_bytes_and_leaves_space_for_
     for (config, expected, is_full) in [
         (BrokerConfig::default(), 3001..3002, false),
         (BrokerConfig { queue_policy: QueuePolicy::DropOldest, ..BrokerConfig::default() }, 3001..3002, false),
-        (BrokerConfig { persistent_queue: configured, ..BrokerConfig::default() }, 1000..1001, false),
+        (BrokerConfig { persistent_queue: configured, ..BrokerConfig::default() }, 1000..1001, true),
         (BrokerConfig { client_queue_bytes: 130_000, ..BrokerConfig::default() }, 1001..2001, true),
         (BrokerConfig { queue_memory_bytes: 500_000, ..BrokerConfig::default() }, 1001..2400, true),
     ] {
