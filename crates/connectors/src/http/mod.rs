@@ -30,6 +30,8 @@ use tokio::{
 
 /// A request that timed out is split into more parts than two, because each further step costs another timeout.
 const PARTS_AFTER_TIMEOUT: usize = 8;
+/// Where stragglers are possible, records are instead sent singly for this many timeouts, which finds the keys that hang.
+const SINGLE_PERIOD_TIMEOUTS: u32 = 3;
 const SUSPECTS_MAX: usize = 100_000;
 
 #[must_use]
@@ -55,6 +57,7 @@ fn new_sink(settings: &HttpSinkSettings, context: Context, stragglers: Straggler
         client: None,
         events_per_request: usize::MAX,
         suspects: HashMap::new(),
+        single_until: Instant::now(),
         stragglers,
     })
 }
@@ -71,6 +74,8 @@ struct HttpSink {
     /// The limits for the records of requests that found the endpoint unavailable, by sequence number. Such a request
     /// ends the call, and the next batch may start with other records.
     suspects: HashMap<u64, usize>,
+    /// Until then, batch mode sends one event per request.
+    single_until: Instant,
     stragglers: Stragglers,
 }
 
@@ -89,7 +94,8 @@ impl HttpSink {
             {
                 let request = match self.settings.mode {
                     HttpMode::Binary => event::binary(&self.source, record),
-                    HttpMode::Structured | HttpMode::Batch => Ok(event::structured(&self.source, record)),
+                    HttpMode::Batch => Ok(event::batch(&self.source, std::iter::once(record)).0),
+                    HttpMode::Structured => Ok(event::structured(&self.source, record)),
                 };
                 match request {
                     Ok(request) => {
@@ -139,7 +145,12 @@ impl HttpSink {
                 error.retry_after = None;
             }
             let outcome = record_outcome(result);
-            self.update_suspects(&next[..count], &outcome, began.elapsed() >= client.timeout);
+            let has_timed_out = matches!(outcome, RecordOutcome::Unavailable(_)) && began.elapsed() >= client.timeout;
+            if has_timed_out && self.stragglers.is_enabled() {
+                self.single_until = Instant::now() + client.timeout * SINGLE_PERIOD_TIMEOUTS;
+            } else {
+                self.update_suspects(&next[..count], &outcome, has_timed_out);
+            }
             match outcome {
                 RecordOutcome::Delivered => {
                     remaining.drain(..count).for_each(|(position, _)| records[position] = RecordOutcome::Delivered);
@@ -215,8 +226,8 @@ impl Sink for HttpSink {
                 Err(error) => return BatchOutcome::failed(error),
             };
         let outcome = match self.settings.mode {
-            HttpMode::Binary | HttpMode::Structured => self.send_singly(&client, batch).await,
-            HttpMode::Batch => self.send_batched(&client, batch).await,
+            HttpMode::Batch if Instant::now() >= self.single_until => self.send_batched(&client, batch).await,
+            HttpMode::Binary | HttpMode::Structured | HttpMode::Batch => self.send_singly(&client, batch).await,
         };
         let is_working = outcome.error.is_none() && outcome.records.iter().any(RecordOutcome::is_settled);
         self.client = is_working.then_some(client);

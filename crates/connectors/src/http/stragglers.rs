@@ -18,9 +18,10 @@ use tokio::{sync::mpsc, time::Instant};
 const THRESHOLD_FACTOR: u32 = 4;
 const THRESHOLD_MIN: Duration = Duration::from_millis(250);
 const SAMPLES_MAX: usize = 15;
-/// The stragglers are limited to the concurrency, or to this multiple of it while the endpoint accepts records.
+/// The stragglers are limited to the concurrency until the endpoint has accepted a record, and then to this multiple.
 const WORKING_LIMIT_FACTOR: usize = 4;
-const WORKING_TIME: Duration = Duration::from_secs(10);
+/// More than can start within one timeout with the default settings.
+const WORKING_LIMIT_MIN: usize = 512;
 
 type Response = Result<RecordOutcome, ConnectorError>;
 
@@ -51,8 +52,8 @@ impl Future for InFlight {
 pub(super) struct Stragglers {
     /// Without it, a batch waits for all its requests.
     sender: Option<mpsc::Sender<Straggler>>,
-    /// The ends and latencies of the last deliveries.
-    samples: Arc<Mutex<VecDeque<(Instant, Duration)>>>,
+    /// The latencies of the last deliveries.
+    samples: Arc<Mutex<VecDeque<Duration>>>,
     /// Each straggler holds a clone, which counts them.
     token: Arc<()>,
 }
@@ -62,6 +63,10 @@ impl Stragglers {
         Stragglers { sender: Some(sender), ..Stragglers::default() }
     }
 
+    pub(super) fn is_enabled(&self) -> bool {
+        self.sender.is_some()
+    }
+
     /// Measures the latency of a request.
     pub(super) fn track(&self, index: usize, request: impl Future<Output = Response> + Send + 'static) -> InFlight {
         let (samples, began) = (self.samples.clone(), Instant::now());
@@ -69,7 +74,7 @@ impl Stragglers {
             let response = request.await;
             if matches!(response, Ok(RecordOutcome::Delivered)) {
                 let mut samples = samples.lock();
-                samples.push_front((Instant::now(), began.elapsed()));
+                samples.push_front(began.elapsed());
                 samples.truncate(SAMPLES_MAX);
             }
             response
@@ -78,7 +83,7 @@ impl Stragglers {
     }
 
     pub(super) fn threshold(&self) -> Duration {
-        let mut latencies: Vec<Duration> = self.samples.lock().iter().map(|(_, latency)| *latency).collect();
+        let mut latencies: Vec<Duration> = self.samples.lock().iter().copied().collect();
         latencies.sort_unstable();
         let median = latencies.get(latencies.len() / 2).copied().unwrap_or_default();
         THRESHOLD_MIN.max(median * THRESHOLD_FACTOR)
@@ -86,8 +91,8 @@ impl Stragglers {
 
     /// Passes all requests to the caller. Returns false and passes none if that would exceed the limit.
     pub(super) fn detach(&self, requests: &mut FuturesUnordered<InFlight>, concurrency: usize) -> bool {
-        let is_working = self.samples.lock().front().is_some_and(|(at, _)| at.elapsed() < WORKING_TIME);
-        let limit = if is_working { WORKING_LIMIT_FACTOR * concurrency } else { concurrency };
+        let is_working = !self.samples.lock().is_empty();
+        let limit = if is_working { WORKING_LIMIT_MIN.max(WORKING_LIMIT_FACTOR * concurrency) } else { concurrency };
         let total = Arc::strong_count(&self.token) - 1 + requests.len();
         let Some(sender) = self.sender.as_ref().filter(|_| total <= limit) else { return false };
         let Ok(permits) = sender.try_reserve_many(requests.len()) else { return false };

@@ -336,3 +336,21 @@ async fn a_batch_leaves_a_limited_number_of_stragglers_in_flight() {
     indexes.sort_unstable();
     assert_eq!(indexes, [0, 2]);
 }
+
+#[tokio::test]
+async fn after_a_timeout_in_batch_mode_only_the_hanging_key_waits() {
+    let server = Server::start(|one| if one.text().contains("a!") { SILENCE } else { "200 OK" }.to_owned()).await;
+    let url = format!("http://127.0.0.1:{}/", server.port);
+    let more = json!({"mode": "batch", "timeout_ms": 1500});
+    let (mut sink, mut stragglers) = http::sink_with_stragglers(&settings(json!({"url": url}), more), context("here"));
+    let batch = [record(0, "", "a", "a!"), record(1, "", "b", "b")];
+    assert!(sink.send(&batch).await.error.is_some());
+    let mut outcome = sink.send(&batch).await;
+    // On a busy machine, the healthy request is a straggler too.
+    while let Ok(straggler) = stragglers.try_recv() {
+        if straggler.index == 1 {
+            outcome.records[1] = straggler.outcome.await.records.remove(0);
+        }
+    }
+    assert_eq!((outcome.records, outcome.error), (vec![RecordOutcome::Unsettled, RecordOutcome::Delivered], None));
+}

@@ -9,23 +9,17 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// When this many keys have failed without a delivery in between, the target is taken to be down.
-const FAILED_KEYS_MAX: usize = 256;
-/// From this many, a delay that the target asks for applies to all keys.
-const PAUSED_KEYS_MAX: usize = 32;
 /// A success this long after the last failure ends the triage, so that a backlog cannot starve old records.
 const QUIET_TIME: Duration = Duration::from_secs(30);
 /// After one in this many failures the oldest keys go first, because they may precede the failing ones.
 const OLDEST_FIRST_PERIOD: usize = 4;
 /// Untried keys take turns with this many records, so that one cannot fill a batch.
 const RECORDS_PER_TURN: usize = 4;
-const WORKING_KEYS_MAX: usize = 100_000;
+pub(super) const WORKING_KEYS_MAX: usize = 100_000;
 
 pub(super) struct Triage {
     /// The keys with a delivery during the triage.
     working: HashSet<u64>,
-    /// Since the last delivery.
-    failed_keys: usize,
     /// Counts failed batches modulo [`OLDEST_FIRST_PERIOD`].
     round: usize,
     failed_at: Instant,
@@ -33,18 +27,13 @@ pub(super) struct Triage {
 
 impl Triage {
     pub(super) fn new(now: Instant) -> Self {
-        Triage { working: HashSet::new(), failed_keys: 0, round: 0, failed_at: now }
+        Triage { working: HashSet::new(), round: 0, failed_at: now }
     }
 
     pub(super) fn delivered(&mut self, key: u64) {
-        self.failed_keys = 0;
         if self.working.len() < WORKING_KEYS_MAX {
             self.working.insert(key);
         }
-    }
-
-    pub(super) fn key_failed(&mut self) {
-        self.failed_keys += 1;
     }
 
     pub(super) fn next_round(&mut self) {
@@ -55,21 +44,13 @@ impl Triage {
         self.failed_at = now;
     }
 
-    pub(super) fn suspects_outage(&self) -> bool {
-        self.failed_keys >= FAILED_KEYS_MAX
-    }
-
-    pub(super) fn pauses_all(&self) -> bool {
-        self.failed_keys >= PAUSED_KEYS_MAX
-    }
-
     pub(super) fn is_quiet(&self, now: Instant) -> bool {
         now - self.failed_at >= QUIET_TIME
     }
 
     /// Takes ascending sequence numbers with their keys. Returns those of working keys, and then those of the keys that
-    /// appeared last. Each key keeps its order.
-    pub(super) fn order(&self, records: impl Iterator<Item = (u64, u64)>) -> Vec<u64> {
+    /// appeared last. Every second round prefers the keys that were `accepted` earlier. Each key keeps its order.
+    pub(super) fn order(&self, records: impl Iterator<Item = (u64, u64)>, accepted: &HashSet<u64>) -> Vec<u64> {
         let (mut ordered, mut untried) = (Vec::new(), Vec::new());
         let mut keys: HashMap<u64, (u64, usize)> = HashMap::new();
         for (sequence, key) in records {
@@ -79,11 +60,12 @@ impl Triage {
             }
             let (first, count) = keys.entry(key).or_insert((sequence, 0));
             let rank = if self.round == 0 { *first } else { u64::MAX - *first };
-            untried.push((*count / RECORDS_PER_TURN, rank, sequence));
+            let goes_last = self.round % 2 == 1 && !accepted.contains(&key);
+            untried.push((*count / RECORDS_PER_TURN, goes_last, rank, sequence));
             *count += 1;
         }
         untried.sort_unstable();
-        ordered.extend(untried.into_iter().map(|(_, _, sequence)| sequence));
+        ordered.extend(untried.into_iter().map(|(.., sequence)| sequence));
         ordered
     }
 }

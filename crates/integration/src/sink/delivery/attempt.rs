@@ -112,6 +112,7 @@ impl<L: SinkLog> Delivery<L> {
         {
             return Ok(false);
         }
+        self.window.reload_evicted();
         let (renderer, unix_ms) = (self.renderer(spool), self.clock.unix_ms());
         self.retry_spool.load(&mut self.log, &mut self.window, &renderer, limit, unix_ms).await
     }

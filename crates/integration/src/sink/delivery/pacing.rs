@@ -19,6 +19,11 @@ const SLOW_RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 const WORKING_TIME: Duration = Duration::from_secs(15);
 /// While it works, the backoff applies to rounds over all blocked keys, and this to the batches of a round.
 const ROUND_BATCH_DELAY: Duration = Duration::from_millis(100);
+/// What each newly failed key adds to the time between batches. This protects a target that fails everything.
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+const WORKING_PROBE_INTERVAL: Duration = Duration::from_millis(1);
+const MQTT_PROBE_DELAY: Duration = Duration::from_millis(75);
+const PROBE_DELAY_MAX: Duration = Duration::from_secs(1);
 
 impl<L: SinkLog> Delivery<L> {
     pub(super) fn finish_send(&mut self, sent: Sent) {
@@ -42,24 +47,25 @@ impl<L: SinkLog> Delivery<L> {
         if bytes == 0 && error.is_none() && !stragglers.is_empty() {
             // Nothing is known about the target yet.
             self.window.settle(&batch, records, now, self.clock.unix_ms());
-            return self.window.start_stragglers(&stragglers);
+            return self.window.start_stragglers(&stragglers, now);
         }
         let mut error =
             error.or_else(|| (bytes == 0).then(|| ConnectorError::new("the target responded to no record")));
         match error {
             None if is_straggler => {}
             None => self.size.after_response(bytes, elapsed),
-            Some(_) if kind != SendKind::Batch && !failed.is_empty() && now < self.working_until => {}
+            Some(_)
+                if (is_concurrent || (kind != SendKind::Batch && !failed.is_empty())) && now < self.working_until => {}
             Some(_) => self.size.after_error(has_delivered),
         }
         self.update_triage(kind, &records, error.is_some());
         let had_failing = self.window.failing_keys() > 0;
         let has_settled = self.window.settle(&batch, records, Instant::now(), self.clock.unix_ms());
-        self.window.start_stragglers(&stragglers);
+        self.window.start_stragglers(&stragglers, now);
         let pause = error.as_mut().and_then(|error| self.apply_retry_after(error, is_retry, &failed));
         if is_retry {
             let occupied = if is_concurrent { Duration::ZERO } else { elapsed };
-            self.schedule_retry(has_settled, failed.len(), occupied, pause.unwrap_or_default());
+            self.schedule_retry(has_settled, failed.len(), occupied);
         } else if !had_failing {
             self.retries.reset();
             self.retries.postpone(None);
@@ -68,15 +74,17 @@ impl<L: SinkLog> Delivery<L> {
             self.has_delivered_since_retry |= has_delivered;
         }
         let have_keys_failed = error.is_some() && self.suspects_keys;
-        // An MQTT sink cannot look ahead for keys that work, so it must try each key once to reach them.
-        let may_be_up = matches!(self.settings.target, SinkTarget::Mqtt(_))
-            || self.window.triage.as_ref().is_some_and(|triage| !triage.suspects_outage());
-        if is_straggler && !has_settled && ((have_keys_failed && may_be_up) || now < self.attempts.due) {
+        if is_straggler && !has_settled && (have_keys_failed || now < self.attempts.due) {
             // It delays other keys only in an outage, and stragglers that fail together count as one attempt.
             return self.set_error(error);
         }
-        if has_settled || (have_keys_failed && !is_retry && may_be_up) {
-            // The target has made progress, or may accept the next keys.
+        if have_keys_failed && kind == SendKind::Batch {
+            // However many keys have failed, the target may accept the next ones.
+            self.attempts.reset();
+            self.attempts.due += self.probe_delay(failed.len()).saturating_sub(elapsed);
+            return self.set_error(error);
+        }
+        if has_settled {
             self.attempts.reset();
         } else if is_concurrent || (have_keys_failed && is_retry && pause.is_none()) {
             // Retries have their own backoff, which must not delay the other keys.
@@ -85,11 +93,21 @@ impl<L: SinkLog> Delivery<L> {
         self.finish_attempt(error);
     }
 
+    fn probe_delay(&self, failed_keys: usize) -> Duration {
+        if matches!(self.settings.target, SinkTarget::Mqtt(_)) {
+            // Each failure may have cost a connection.
+            return MQTT_PROBE_DELAY;
+        }
+        let interval = if Instant::now() < self.working_until { WORKING_PROBE_INTERVAL } else { PROBE_INTERVAL };
+        interval.mul_f64(failed_keys as f64).min(PROBE_DELAY_MAX)
+    }
+
     /// Returns the delay that the target has asked for if it applies to all keys, and otherwise takes it from the error.
     fn apply_retry_after(&mut self, error: &mut ConnectorError, is_retry: bool, failed: &[u64]) -> Option<Duration> {
         let until = Instant::now() + error.retry_after?;
-        let do_all_fail = !is_retry && self.window.triage.as_ref().is_some_and(Triage::pauses_all);
-        if error.is_rate_limit || !self.suspects_keys || do_all_fail {
+        // If the rate limit is for all keys after all, their next batch gets it too.
+        let is_key_limit = is_retry && self.has_delivered_since_retry;
+        if (error.is_rate_limit && !is_key_limit) || !self.suspects_keys {
             self.paused_until = self.paused_until.max(until);
         } else {
             self.window.pause(failed, until);
@@ -122,9 +140,9 @@ impl<L: SinkLog> Delivery<L> {
     }
 
     /// `occupied` is how long the retry has kept the other keys waiting.
-    fn schedule_retry(&mut self, has_settled: bool, failed_keys: usize, occupied: Duration, pause: Duration) {
+    fn schedule_retry(&mut self, has_settled: bool, failed_keys: usize, occupied: Duration) {
         let (now, delays_others) = (Instant::now(), mem::take(&mut self.has_delivered_since_retry));
-        let for_others = pause + SLOW_RETRY_DELAY_MAX.min((occupied + pause) * SLOW_RETRY_FACTOR);
+        let for_others = SLOW_RETRY_DELAY_MAX.min(occupied * SLOW_RETRY_FACTOR);
         self.may_probe = !has_settled;
         self.retried_keys += failed_keys;
         if has_settled {

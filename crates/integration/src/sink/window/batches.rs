@@ -19,7 +19,7 @@ impl Window {
         while let Some(entry) = self.paused.first_entry().filter(|entry| entry.key().0 <= now) {
             self.retries.push_back(entry.remove());
         }
-        !self.retries.is_empty()
+        self.peek_retry().is_some()
     }
 
     /// Delays the next retry of these records.
@@ -39,7 +39,7 @@ impl Window {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         let mut preferred = self.triage.as_ref().filter(|_| limit.may_reorder && !is_retry).map(|triage| {
             let ready = self.ready.iter().filter_map(|at| self.pending.get(at).map(|one| (*at, one.key)));
-            triage.order(ready).into_iter()
+            triage.order(ready, &self.accepted).into_iter()
         });
         while batch.len() < limit.records && bytes < limit.bytes {
             let next = match &mut preferred {
@@ -55,6 +55,8 @@ impl Window {
     }
 
     fn next_retry(&mut self) -> Option<u64> {
-        self.blocked.get(&self.retries.pop_front()?)?.waiting.first().copied()
+        let sequence = self.peek_retry()?;
+        self.retries.pop_front();
+        Some(sequence)
     }
 }

@@ -68,7 +68,10 @@ impl Window {
         }
         let Some(unloaded) = self.deferred.unloaded.get_mut(&key).filter(|one| one.from <= sequence) else { return 0 };
         unloaded.from = sequence + 1;
-        if mem::take(&mut unloaded.is_inherited) && rendered.is_ok() {
+        if let Some(blocked) = self.reloading.remove(&key) {
+            self.blocked.insert(key, blocked);
+            self.retries.push_front(key);
+        } else if mem::take(&mut unloaded.is_inherited) && rendered.is_ok() {
             self.blocked.insert(key, BlockedKey { reason: INHERITED_REASON.to_owned(), ..BlockedKey::default() });
             self.retries.push_back(key);
         }

@@ -4,10 +4,12 @@
 //! keys continue. A delivered record takes no memory, and is sent again only by the next leader.
 //!
 //! Waiting records can be deferred: moved to the retry spool, so that the head passes them. Every record here with a
-//! sequence number before the head is a deferred one. Of those, only the first of each blocked key must stay in memory.
+//! sequence number before the head is a deferred one. Of those, only the first of each blocked key stays in memory,
+//! unless the key is evicted.
 
 mod batches;
 mod deferred;
+mod eviction;
 mod outcomes;
 mod removal;
 
@@ -60,7 +62,7 @@ impl Pending {
 
 #[derive(Default)]
 struct BlockedKey {
-    /// Sequence numbers. Only the first record is retried.
+    /// Sequence numbers. Only the first record is retried. Empty while the key is evicted.
     waiting: BTreeSet<u64>,
     reason: String,
     refusals: Refusals,
@@ -86,6 +88,10 @@ pub(super) struct Window {
     straggling: HashSet<u64>,
     /// The blocked keys that are not in flight, in the order of their next retry.
     retries: VecDeque<u64>,
+    /// The evicted keys whose first record is being loaded for a retry.
+    reloading: HashMap<u64, BlockedKey>,
+    /// Keys with a recent delivery.
+    accepted: HashSet<u64>,
     /// The dead letters that are not committed, with the start of their records.
     dead: BTreeMap<u64, (SpoolPosition, Arc<EncodedRecord>)>,
     /// The sequence numbers of the expired records that are not committed.
@@ -162,6 +168,7 @@ impl Window {
         if self.deferred_bytes >= self.deferred_bytes_low + UNLOAD_INTERVAL_BYTES {
             self.unload();
         }
+        self.evict();
     }
 
     pub(super) fn is_half_full(&self) -> bool {

@@ -1,7 +1,10 @@
 //! Applies the outcomes of a batch: settles its records, or blocks their keys.
 
 use super::{DEAD_RECORD_BYTES_MAX, Pending, REASON_BYTES_MAX, Window};
-use crate::sink::refusals::Refusals;
+use crate::sink::{
+    refusals::Refusals,
+    triage::{Triage, WORKING_KEYS_MAX},
+};
 use rollcall_contracts::integration::{DeadLetter, RecordOutcome, SinkRecord};
 use rollcall_inbox::SpoolPosition;
 use rollcall_types::EncodedRecord;
@@ -62,7 +65,7 @@ impl Window {
     }
 
     /// Blocks the keys of these records, which their batch has returned as unsettled although they are in flight.
-    pub(in crate::sink) fn start_stragglers(&mut self, sequences: &[u64]) {
+    pub(in crate::sink) fn start_stragglers(&mut self, sequences: &[u64], now: Instant) {
         if sequences.is_empty() {
             return;
         }
@@ -72,9 +75,7 @@ impl Window {
             self.blocked.entry(key).or_default();
         }
         self.hold_back();
-        if let Some(triage) = &mut self.triage {
-            triage.next_round();
-        }
+        self.triage.get_or_insert_with(|| Triage::new(now)).next_round();
     }
 
     /// Unblocks the key of a straggler, which the caller must pass to [`Self::settle`].
@@ -112,6 +113,10 @@ impl Window {
 
     fn delivered(&mut self, key: u64, sequence: u64) {
         let Some(pending) = self.remove(sequence) else { return };
+        if self.accepted.len() >= WORKING_KEYS_MAX {
+            self.accepted.clear();
+        }
+        self.accepted.insert(key);
         self.newest_delivered = self.newest_delivered.max(Some(sequence));
         if sequence < self.head.sequence {
             self.settled_deferred += 1;
@@ -125,11 +130,6 @@ impl Window {
     }
 
     fn block(&mut self, key: u64, sequence: u64, reason: String) {
-        if let Some(triage) = &mut self.triage
-            && !self.blocked.contains_key(&key)
-        {
-            triage.key_failed();
-        }
         let blocked = self.blocked.entry(key).or_default();
         if blocked.waiting.first().is_none_or(|first| *first == sequence) {
             blocked.reason = reason;

@@ -6,8 +6,6 @@ use rollcall_inbox::{Deferred, SpoolPosition};
 use rollcall_types::EncodedRecord;
 use std::sync::Arc;
 
-/// If no more keys than this fill the window, their failure is not taken for an outage.
-const FEW_KEYS_MAX: usize = 32;
 /// The size of the dead letters and deferred records in one proposal, unless it has only one.
 pub(in crate::sink) const MOVED_BYTES_MAX: usize = 256 << 10;
 
@@ -82,12 +80,11 @@ impl Window {
             return false;
         }
         let is_overtaken = self.newest_delivered.is_some_and(|newest| sequence < newest);
-        if self.straggling.contains(&key) {
-            return is_overtaken && defer == Defer::FailingKeys;
+        if defer == Defer::FailingKeys {
+            is_overtaken || self.search_position().is_none()
+        } else {
+            is_overtaken && !self.straggling.contains(&key)
         }
-        let do_few_fail = self.blocked.len() <= FEW_KEYS_MAX && self.ready.is_empty();
-        let delays_other_key = defer == Defer::FailingKeys && self.search_position().is_none();
-        is_overtaken || (delays_other_key && (do_few_fail || self.deferred.contains(key)))
     }
 
     /// Returns where the search for an unread record of a key that is not blocked continues, or `None` if it has one.

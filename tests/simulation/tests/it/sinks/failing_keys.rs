@@ -118,8 +118,8 @@ async fn retries_that_time_out_delay_no_other_key_even_after_a_failover() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retry_after_pauses_all_keys_only_for_a_rate_limit_or_an_outage() {
-    for (failing, is_rate_limit, delivered) in [(1, false, 50), (1, true, 0), (100, false, 0)] {
+async fn retry_after_pauses_all_keys_only_for_a_rate_limit() {
+    for (failing, is_rate_limit, delivered) in [(1, false, 50), (1, true, 0), (100, false, 50)] {
         let group = Group::start(Target::default(), 0);
         group.target.script.lock().failure_time = Some(Duration::from_millis(5));
         group.target.script.lock().retry_after = Some(60 * SECOND);

@@ -4,6 +4,7 @@
 
 mod failing_keys;
 mod group;
+mod many_keys;
 mod memory_log;
 mod seeds;
 mod target;
@@ -169,13 +170,16 @@ async fn working_keys_pass_any_number_of_keys_that_fail_their_batches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_target_that_is_unavailable_for_all_keys_gets_few_attempts() {
+async fn a_target_that_is_unavailable_for_all_keys_is_probed_at_a_bounded_rate() {
     let group = start();
     group.target.script.lock().failure_time = Some(Duration::from_millis(5));
     group.target.fail(Unavailable("503".into()), |_| true);
     (0..3_000).for_each(|key| group.publish(key, 10));
-    sleep(Duration::from_secs(300)).await;
-    assert!(group.target.script.lock().batches < 170);
+    // A batch has 8 requests. Each key is tried once, and retries back off.
+    sleep(Duration::from_secs(10)).await;
+    assert!(group.target.script.lock().batches < 1_000 / 8 + 12);
+    sleep(Duration::from_secs(290)).await;
+    assert!(group.target.script.lock().batches < 3_000 / 8 + 60);
     group.target.recover();
     group.drain(15).await.unwrap();
     assert_eq!((group.check(), group.dead()), (Ok(0), vec![]));

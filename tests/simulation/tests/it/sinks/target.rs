@@ -59,7 +59,7 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) fn with_stragglers(&self) -> (Box<dyn Sink>, mpsc::Receiver<Straggler>) {
-        let (stragglers, receiver) = mpsc::channel(1);
+        let (stragglers, receiver) = mpsc::channel(CONCURRENCY);
         (Box::new(WithStragglers { target: self.clone(), stragglers }), receiver)
     }
 
@@ -153,7 +153,7 @@ impl Sink for Target {
     }
 }
 
-/// Ends a batch at its first straggler.
+/// Ends a batch when stragglers occupy all connections.
 struct WithStragglers {
     target: Target,
     stragglers: mpsc::Sender<Straggler>,
@@ -167,19 +167,34 @@ impl Sink for WithStragglers {
 
     async fn send(&mut self, batch: &[SinkRecord]) -> BatchOutcome {
         let straggles = self.target.script.lock().straggles;
-        let Some(index) = straggles.and_then(|straggles| batch.iter().position(straggles)) else {
+        let Some(straggles) = straggles.filter(|straggles| batch.iter().any(straggles)) else {
             return self.target.send(batch).await;
         };
-        let outcome = self.target.send(&batch[..index]).await;
-        if outcome.settled() == index {
+        let (mut slow, mut quick) = (Vec::<usize>::new(), Vec::new());
+        for (index, record) in batch.iter().enumerate() {
+            if slow.len() < CONCURRENCY && slow.iter().all(|other| batch[*other].key != record.key) {
+                if straggles(record) {
+                    slow.push(index);
+                } else {
+                    quick.push(index);
+                }
+            }
+        }
+        let sent: Vec<_> = quick.iter().map(|index| batch[*index].clone()).collect();
+        let outcome = self.target.send(&sent).await;
+        let mut records = vec![RecordOutcome::Unsettled; batch.len()];
+        for (index, one) in quick.into_iter().zip(outcome.records) {
+            records[index] = one;
+        }
+        sleep(STRAGGLER_THRESHOLD).await;
+        for index in slow {
             let (mut target, late) = (self.target.clone(), vec![batch[index].clone()]);
             let request = async move {
                 sleep(STRAGGLER_DELAY).await;
                 target.send(&late).await
             };
-            sleep(STRAGGLER_THRESHOLD).await;
             assert!(self.stragglers.try_send(Straggler { index, outcome: Box::pin(request) }).is_ok());
         }
-        outcome
+        BatchOutcome { records, error: outcome.error }
     }
 }
