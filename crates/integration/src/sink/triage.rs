@@ -13,8 +13,6 @@ use tokio::time::Instant;
 const QUIET_TIME: Duration = Duration::from_secs(30);
 /// After one in this many failures the oldest keys go first, because they may precede the failing ones.
 const OLDEST_FIRST_PERIOD: usize = 4;
-/// Untried keys take turns with this many records, so that one cannot fill a batch.
-const RECORDS_PER_TURN: usize = 4;
 pub(super) const WORKING_KEYS_MAX: usize = 100_000;
 
 pub(super) struct Triage {
@@ -61,7 +59,8 @@ impl Triage {
             let (first, count) = keys.entry(key).or_insert((sequence, 0));
             let rank = if self.round == 0 { *first } else { u64::MAX - *first };
             let goes_last = self.round % 2 == 1 && !accepted.contains(&key);
-            untried.push((*count / RECORDS_PER_TURN, goes_last, rank, sequence));
+            // Untried keys take turns, so that a batch tries as many as possible.
+            untried.push((*count, goes_last, rank, sequence));
             *count += 1;
         }
         untried.sort_unstable();
