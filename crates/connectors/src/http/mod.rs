@@ -72,7 +72,7 @@ struct HttpSink {
     /// The limit in batch mode. A rejection halves it, which isolates the bad record; a success doubles it.
     events_per_request: usize,
     /// The limits for the records of requests that found the endpoint unavailable, by sequence number. Such a request
-    /// ends the call, and the next batch may start with other records.
+    /// can end the call, and the next batch may start with other records.
     suspects: HashMap<u64, usize>,
     /// Until then, batch mode sends one event per request.
     single_until: Instant,
@@ -157,7 +157,10 @@ impl HttpSink {
                     self.events_per_request = self.events_per_request.saturating_mul(2);
                 }
                 RecordOutcome::Unsettled => {}
-                RecordOutcome::Unavailable(_) if count > 1 => {}
+                RecordOutcome::Unavailable(_) if count > 1 => {
+                    // An error that names no record makes all keys back off, so the first attempts split at once.
+                    error = error.filter(|one| one.is_rate_limit || has_timed_out || !self.stragglers.is_enabled());
+                }
                 _ if count > 1 => self.events_per_request = count / 2,
                 outcome => {
                     remaining.pop_front();

@@ -354,3 +354,13 @@ async fn after_a_timeout_in_batch_mode_only_the_hanging_key_waits() {
     }
     assert_eq!((outcome.records, outcome.error), (vec![RecordOutcome::Unsettled, RecordOutcome::Delivered], None));
 }
+
+#[tokio::test]
+async fn a_first_attempt_in_batch_mode_finds_the_unavailable_record() {
+    let server = Server::start(|one| if one.text().contains("a!") { "503 X" } else { "200 OK" }.to_owned()).await;
+    let url = format!("http://127.0.0.1:{}/", server.port);
+    let (mut sink, _stragglers) =
+        http::sink_with_stragglers(&settings(json!({"url": url}), json!({"mode": "batch"})), context("here"));
+    let outcome = sink.send(&[record(0, "", "b", "b"), record(1, "", "a", "a!")]).await;
+    assert!(matches!(outcome.records[..], [RecordOutcome::Delivered, RecordOutcome::Unavailable(_)]), "{outcome:?}");
+}

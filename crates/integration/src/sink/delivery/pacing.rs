@@ -6,7 +6,7 @@ use crate::sink::{
     sender::{SendKind, Sent},
     triage::Triage,
 };
-use rollcall_contracts::integration::{BatchOutcome, ConnectorError, RecordOutcome, SinkTarget};
+use rollcall_contracts::integration::{BatchOutcome, ConnectorError, RecordOutcome};
 use std::{mem, time::Duration};
 use tokio::time::Instant;
 
@@ -22,7 +22,6 @@ const ROUND_BATCH_DELAY: Duration = Duration::from_millis(100);
 /// What each newly failed key adds to the time between batches. This protects a target that fails everything.
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 const WORKING_PROBE_INTERVAL: Duration = Duration::from_millis(1);
-const MQTT_PROBE_DELAY: Duration = Duration::from_millis(75);
 const PROBE_DELAY_MAX: Duration = Duration::from_secs(1);
 
 impl<L: SinkLog> Delivery<L> {
@@ -94,10 +93,6 @@ impl<L: SinkLog> Delivery<L> {
     }
 
     fn probe_delay(&self, failed_keys: usize) -> Duration {
-        if matches!(self.settings.target, SinkTarget::Mqtt(_)) {
-            // Each failure may have cost a connection.
-            return MQTT_PROBE_DELAY;
-        }
         let interval = if Instant::now() < self.working_until { WORKING_PROBE_INTERVAL } else { PROBE_INTERVAL };
         interval.mul_f64(failed_keys as f64).min(PROBE_DELAY_MAX)
     }
