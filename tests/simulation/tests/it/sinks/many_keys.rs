@@ -163,7 +163,9 @@ async fn no_seed_delays_healthy_keys_beyond_one_attempt_per_failing_key() {
         let group = start(failure);
         assert_current(&group, healthy / 2, 1).await;
         burst(&group, failing.into(), rounds, bytes);
-        let keys_per_second = if matches!(failure, Failure::Hang) { 30 } else { 100 };
+        // A batch of 16 KiB with hanging keys takes 250 ms.
+        let keys_per_batch = (16_000 / bytes as u32).clamp(1, 7);
+        let keys_per_second = if matches!(failure, Failure::Hang) { 4 * keys_per_batch } else { 100 };
         for bound in [3 + failing / keys_per_second, 2] {
             let delay = delay(&group, healthy).await;
             assert!(delay <= bound * SECOND, "seed {seed}, {failing} keys, {failure:?}, {bytes} bytes: {delay:?}");
