@@ -136,9 +136,11 @@ impl Consumer {
             let (messages, records): (Vec<_>, Vec<_>) =
                 records.into_iter().filter_map(|record| self.convert(record)).unzip();
             self.publish_all(&messages, &records).await;
-            if !self.dead_letters.is_empty() {
-                // Counted first, so that a failover cannot leave more dead letters than drops.
+            // Counted first, so that a failover cannot leave more dead letters than drops.
+            if !self.dead_letters.is_empty() || self.status.published >= status::UNCOUNTED_MAX {
                 self.status.store_counts().await;
+            }
+            if !self.dead_letters.is_empty() {
                 let stored = self.host.store_dead_letters(std::mem::take(&mut self.dead_letters));
                 report_if_stalled(&*self.host, CLUSTER_UNAVAILABLE, stored).await;
             }

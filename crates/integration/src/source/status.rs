@@ -8,6 +8,8 @@ use tokio::time::{Instant, sleep};
 
 /// How often the counters are stored while messages arrive.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// This many published messages are counted before they are acknowledged, which bounds what a failover leaves uncounted.
+pub(super) const UNCOUNTED_MAX: u64 = 100;
 /// A source that waits this long for anything is reported as failing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a message that could not be retained is reported. It is long enough to raise the alarm.
