@@ -7,9 +7,10 @@ use crate::{
 };
 use rollcall_contracts::{
     Admission, ClaimEndListener, ClaimEndReason, DeviceIdentities, EnhancedAuthenticator, EventProgress, InboxLog,
-    LeaseGate, OwnerLinks, PeerPublisher, PresenceStore, ResourceCatalog, RetainedStore, RouteAnnouncer, SessionLinks,
+    LeaseGate, OwnerLinks, PeerPublisher, PresenceStore, RetainedStore, RouteAnnouncer, SessionLinks,
 };
 use rollcall_quota::FileBudget;
+use rollcall_resources::ResourceCatalog;
 use rollcall_session::CloseReason;
 use rollcall_types::{ClientId, Epoch};
 use std::sync::Arc;

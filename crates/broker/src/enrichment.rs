@@ -1,7 +1,8 @@
 //! Adds the properties of the publisher's device identity to messages and wills, then applies the enhancement rules.
 
 use crate::metrics::Metrics;
-use rollcall_contracts::{Account, CompiledResource, EnhancementRuleKind};
+use rollcall_contracts::Account;
+use rollcall_resources::{CompiledResource, EnhancementRuleKind};
 use rollcall_routing::hash_of_client;
 use rollcall_rules::ClientInfo;
 use rollcall_types::{ClientId, Envelope, Message, MessageId, MessageProperties, Will};

@@ -104,7 +104,7 @@ pub use overload::{MemoryProbe, OverloadControl};
 pub use publish::{Publisher, export::SourceIdentity, point_to_point::PointToPoint, slow_subscribers::SlowSubscribers};
 pub use reconcile::{ReconcileReport, Reconciler};
 pub use retained::Retained;
-pub use rollcall_contracts::integration::TraceEvent;
+pub use rollcall_resources::integration::TraceEvent;
 pub use session_events::{SessionEvents, event_message};
 pub use sessions::{
     Sessions,

@@ -1,7 +1,7 @@
 //! Combines the configured limits of a session with those of its user.
 
 use crate::config::BrokerConfig;
-use rollcall_contracts::{CompiledResource, UserLimitKind};
+use rollcall_resources::{CompiledResource, UserLimitKind};
 use rollcall_session::{InflightLimit, QueueLimits};
 
 pub(crate) struct SessionLimits {

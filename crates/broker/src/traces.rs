@@ -11,7 +11,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use rollcall_contracts::integration::{MessageTraces, NodeTrace, TraceEvent, TraceStep};
+use rollcall_resources::integration::{MessageTraces, NodeTrace, TraceEvent, TraceStep};
 use rollcall_types::{ClientId, MessageId, NodeId};
 use std::{collections::VecDeque, sync::Arc};
 

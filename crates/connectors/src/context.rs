@@ -1,7 +1,7 @@
 //! What a sink or source needs from its node: its identity, secrets and TLS configuration.
 
 use parking_lot::Mutex;
-use rollcall_contracts::integration::{ConnectorError, Secret, TlsSettings};
+use rollcall_resources::integration::{ConnectorError, Secret, TlsSettings};
 use rustls::{
     ClientConfig, RootCertStore,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},

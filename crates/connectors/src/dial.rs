@@ -1,7 +1,7 @@
 //! Opens TCP and TLS connections for the HTTP and MQTT connectors, and explains why one failed.
 
 use crate::context::Context;
-use rollcall_contracts::integration::{ConnectorError, TargetUrl, TlsSettings};
+use rollcall_resources::integration::{ConnectorError, TargetUrl, TlsSettings};
 use rustls::{CertificateError, pki_types::ServerName};
 use std::{error::Error, io, sync::Arc, time::Duration};
 use tokio::{

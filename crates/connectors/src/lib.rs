@@ -1,6 +1,6 @@
 //! The sinks and sources: clients for Apache Kafka, Apache RocketMQ, HTTP endpoints and other MQTT brokers.
 //!
-//! Each implements a trait of [`rollcall_contracts::integration`]. They keep no backlog and do not retry: the caller does.
+//! Each implements a trait of [`rollcall_resources::integration`]. They keep no backlog and do not retry: the caller does.
 
 #![forbid(unsafe_code)]
 
@@ -15,7 +15,7 @@ pub mod rocketmq;
 
 pub use context::Context;
 
-use rollcall_contracts::integration::{Sink, SinkTarget, Source, SourceTarget};
+use rollcall_resources::integration::{Sink, SinkTarget, Source, SourceTarget};
 
 /// Creates the connector for a target. It connects when it is first used.
 #[must_use]

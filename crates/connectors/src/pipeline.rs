@@ -1,6 +1,6 @@
 //! Decides which records of a batch may be in flight together, and collects their outcomes.
 
-use rollcall_contracts::integration::{BatchOutcome, ConnectorError, RecordOutcome, SinkRecord};
+use rollcall_resources::integration::{BatchOutcome, ConnectorError, RecordOutcome, SinkRecord};
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
     time::Duration,

@@ -1,6 +1,6 @@
 //! Tracks a batch whose records are settled out of order, because they go to different partitions or queues.
 
-use rollcall_contracts::integration::{BatchOutcome, ConnectorError, RecordOutcome};
+use rollcall_resources::integration::{BatchOutcome, ConnectorError, RecordOutcome};
 
 /// A rejection quotes at most this many characters of a name that a client controls.
 const QUOTED_CHARS_MAX: usize = 100;

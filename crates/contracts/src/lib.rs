@@ -1,8 +1,7 @@
 //! Traits that decouple the protocol front ends (MQTT, HTTP) from the cluster services behind them. The `node` crate
 //! connects the two sides at startup.
 //!
-//! Keep implementations, business logic and third-party types out of this crate. The exceptions are `resources` and
-//! `integration`, whose settings both sides need.
+//! Keep implementations, business logic and third-party types out of this crate.
 
 #![forbid(unsafe_code)]
 
@@ -16,7 +15,6 @@ mod data_plane;
 mod diagnostics;
 mod events;
 mod health;
-pub mod integration;
 mod membership;
 mod mesh;
 mod messages;
@@ -24,7 +22,6 @@ pub mod mutants;
 mod presence;
 mod quota;
 mod rebalance;
-mod resources;
 mod statistics;
 pub mod trace;
 
@@ -59,13 +56,14 @@ pub use events::certificate::CertificateEvent;
 pub use events::client::{ClientEvent, EventKind};
 pub use events::gap::{EventsGap, MissingEvents};
 pub use events::progress::EventProgress;
+pub use events::schema as event_schema;
 pub use events::session::{
     EVENTS_ROOT, QueueOverflowed, SessionEnded, SessionEvent, SubscriptionChange, client_of_event,
 };
 pub use health::{LeaseGate, LogLevel, Readiness, ReadinessReport};
 pub use membership::{ClusterHealth, LeaveError, MemberView, Membership, PartitionView};
 pub use mesh::{CallError, PeerCall, PeerHandler, PeerLinks};
-pub use messages::fields::{ConditionResults, MessageFields};
+pub use messages::fields::{ConditionResults, MessageFields, value_of};
 pub use messages::filter_advice::filter_advice;
 pub use messages::inboxes::{CapacityWait, FetchedPage, InboxError, InboxLog, PendingOutcome};
 pub use messages::interests::{
@@ -96,7 +94,5 @@ pub use rebalance::{
     NodeConnections, REBALANCE_RATE_DEFAULT, REBALANCE_RATE_MAX, RebalanceError, RebalanceOptions, RebalanceProgress,
     RebalanceState, RebalanceStatus, Rebalancer,
 };
-// A glob, so that a new kind needs no line here.
-pub use resources::*;
 pub use rollcall_routing::{ConditionCheck, filter_matches};
 pub use statistics::{ClusterStatistics, Load, Statistics, StatisticsQuery};

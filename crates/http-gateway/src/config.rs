@@ -5,9 +5,9 @@ use rollcall_contracts::{
     AccessControl, Admission, Alarms, Backups, ClientControl, ConfiguredAuthenticator, DataPlane, DeviceIdentities,
     Diagnostics, Interests, LogLevel, Membership, PresenceFeeds, PresenceQueries, PresenceStore, QuotaInspector,
     Readiness, Rebalancer, Refusals, RetainedStore, Statistics,
-    integration::{IntegrationAdmin, MessageTraces},
 };
 use rollcall_quota::FileBudget;
+use rollcall_resources::integration::{IntegrationAdmin, MessageTraces};
 use rollcall_tls::Certificates;
 use rollcall_types::CLIENT_ID_BYTES_MAX;
 use std::{

@@ -5,11 +5,12 @@
 
 use crate::{leader::GroupLeader, supervisor::CHECK_INTERVAL};
 use rollcall_cluster::ResourceKey;
-use rollcall_contracts::integration::{
+use rollcall_contracts::InboxLog as _;
+use rollcall_inbox::{Health, SOURCE_STATE_FORMAT, SourceSession, SpoolId};
+use rollcall_resources::integration::{
     CompiledSink, MqttSourceSettings, SinkTarget, SourceTarget, TargetSettings as _,
 };
-use rollcall_contracts::{InboxLog as _, ResourceKind as _, SourceKind};
-use rollcall_inbox::{Health, SOURCE_STATE_FORMAT, SourceSession, SpoolId};
+use rollcall_resources::{ResourceKind as _, SourceKind};
 use std::sync::Arc;
 use tokio::time::sleep;
 

@@ -3,9 +3,9 @@
 use crate::{Integration, admin::GroupSpools, supervisor::CHECK_INTERVAL};
 use futures_util::future::join_all;
 use rollcall_broker::{SinkKey, SinkProgress};
-use rollcall_contracts::integration::{CompiledSink, decode_record};
 use rollcall_inbox::{Health, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
+use rollcall_resources::integration::{CompiledSink, decode_record};
 use rollcall_types::InboxGroup;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -3,7 +3,7 @@
 use crate::{
     client_ids, feeds, leader::GroupLeader, maintenance, sink, source, source_state, supervisor::CHECK_INTERVAL,
 };
-use rollcall_contracts::integration::{CompiledSink, CompiledSource};
+use rollcall_resources::integration::{CompiledSink, CompiledSource};
 use rollcall_types::{InboxGroup, PartitionId};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::{task::JoinSet, time::sleep};

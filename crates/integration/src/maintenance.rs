@@ -2,8 +2,8 @@
 
 use crate::{leader::GroupLeader, supervisor::CHECK_INTERVAL, unix_ms};
 use rollcall_cluster::ResourceKey;
-use rollcall_contracts::{HistoryKind, ResourceKind as _, SinkKind, SourceKind};
 use rollcall_inbox::{SpoolChange, SpoolId};
+use rollcall_resources::{HistoryKind, ResourceKind as _, SinkKind, SourceKind};
 use tokio::time::sleep;
 
 pub(crate) async fn run(leader: &GroupLeader) {

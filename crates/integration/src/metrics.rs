@@ -2,8 +2,8 @@
 
 use crate::{leader::GroupLeader, sink::compaction_mark, unix_ms};
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
-use rollcall_contracts::integration::decode_record;
 use rollcall_inbox::{Health, SinkSpools, Spool, SpoolId};
+use rollcall_resources::integration::decode_record;
 use rollcall_types::PartitionId;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -2,10 +2,10 @@
 
 use crate::{bridge::filter_history, client_ids, leader::GroupLeader};
 use async_trait::async_trait;
-use rollcall_contracts::integration::{
+use rollcall_inbox::{Health, SOURCE_STATE_FORMAT, SourceState, SpoolChange, SpoolId};
+use rollcall_resources::integration::{
     ConnectorError, Source, SourceOptions, SourceRecord, SourceReport, SourceTarget,
 };
-use rollcall_inbox::{Health, SOURCE_STATE_FORMAT, SourceState, SpoolChange, SpoolId};
 use std::sync::Arc;
 
 /// A source from before format 8 has no stored state, and only its status shows whether it has started.

@@ -3,8 +3,8 @@
 use crate::{failing_keys, group, leader::GroupLeader, source::SourceLimits};
 use async_trait::async_trait;
 use rollcall_broker::Broker;
-use rollcall_contracts::{CompiledResource, HistoryKind, ResourceCatalog, RuleKind, SinkKind, SourceKind};
 use rollcall_raft::Replication;
+use rollcall_resources::{CompiledResource, HistoryKind, ResourceCatalog, RuleKind, SinkKind, SourceKind};
 use rollcall_types::{FeedPosition, InboxGroup, PartitionId};
 use std::{
     collections::BTreeMap,

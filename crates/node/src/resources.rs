@@ -1,9 +1,10 @@
 //! Keeps the [`ResourceCatalog`] in step with this node's replica of the cluster state.
 
 use async_trait::async_trait;
-use rollcall_contracts::{ChangeUnavailable, ResourceCatalog};
+use rollcall_contracts::ChangeUnavailable;
 use rollcall_integration::CatchUp;
 use rollcall_raft::Replication;
+use rollcall_resources::ResourceCatalog;
 use rollcall_types::Incarnation;
 use std::sync::{
     Arc,

@@ -9,8 +9,9 @@ use crate::{
     delivery::{BackpressureWait, LocalDelivery},
     subscriptions::matching::{MatchedSession, Undecided, merge_by_session},
 };
-use rollcall_contracts::{MessageFields, NodeDelivery, integration::TraceEvent};
+use rollcall_contracts::{MessageFields, NodeDelivery};
 use rollcall_inbox::counted_bytes;
+use rollcall_resources::integration::TraceEvent;
 use rollcall_routing::ConditionCheck as _;
 use rollcall_types::{ClientId, Message, QoS, QueuePolicy};
 use std::{collections::HashSet, sync::Arc};

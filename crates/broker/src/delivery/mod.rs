@@ -28,8 +28,9 @@ use crate::{
     traces::TraceLog,
 };
 use parking_lot::Mutex;
-use rollcall_contracts::{Admission, EVENTS_ROOT, LeaseGate, NodeDelivery, integration::TraceEvent};
+use rollcall_contracts::{Admission, EVENTS_ROOT, LeaseGate, NodeDelivery};
 use rollcall_inbox::{DirectMessage, Operation, Overflow};
+use rollcall_resources::integration::TraceEvent;
 use rollcall_routing::{ConditionCheck, IgnoreConditions};
 use rollcall_session::{Delivery, OfferResult, QueueMemory};
 use rollcall_types::{BootTime, Message, QoS, QueuePolicy};

@@ -24,12 +24,12 @@ use crate::{
 };
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rollcall_contracts::{
-    Admission, CompiledResource, EventKind, HistoryKind, InboxLog, PendingOutcome, ResourceCatalog, RuleKind, SinkKind,
-    SourceKind,
+use rollcall_contracts::{Admission, EventKind, InboxLog, PendingOutcome};
+use rollcall_inbox::{Export, Exports, InboxQueryResponse, Operation, Query, SpoolId};
+use rollcall_resources::{
+    CompiledResource, HistoryKind, ResourceCatalog, RuleKind, SinkKind, SourceKind,
     integration::{CompiledSink, RecordFields, RuleOutput, SinkTarget, VIA_PROPERTY, WhenFull, encode_record},
 };
-use rollcall_inbox::{Export, Exports, InboxQueryResponse, Operation, Query, SpoolId};
 use rollcall_types::{ClientId, EncodedRecord, Epoch, InboxGroup, Incarnation, Message, MessageProperties, Record};
 use std::sync::{
     Arc,

@@ -1,7 +1,7 @@
 //! The rules for the last quarter of a sink's limit: the nodes share it, and failing keys may not use it.
 
 use super::{Exporter, IfFull, SinkProgress};
-use rollcall_contracts::integration::CompiledSink;
+use rollcall_resources::integration::CompiledSink;
 use rollcall_types::Record;
 use std::{
     collections::{BTreeMap, BTreeSet},

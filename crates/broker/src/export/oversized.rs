@@ -1,8 +1,8 @@
 //! Handles a message whose records exceed what one proposal can hold.
 
 use super::PlannedExports;
-use rollcall_contracts::integration::encode_undeliverable;
 use rollcall_inbox::{Export, STEP_BYTES_MAX};
+use rollcall_resources::integration::encode_undeliverable;
 use rollcall_types::{EncodedRecord, Record};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -42,8 +42,8 @@ impl PlannedExports {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rollcall_contracts::integration::{decode_deliverable, decode_record};
     use rollcall_inbox::SpoolId;
+    use rollcall_resources::integration::{decode_deliverable, decode_record};
     use rollcall_types::{ClientId, InboxGroup, Message, MessageId, MessageProperties, QoS};
 
     #[test]

@@ -2,8 +2,9 @@
 
 use super::{Exporter, PlannedExports};
 use futures_util::future::join_all;
-use rollcall_contracts::{PendingOutcome, integration::SinkTarget};
+use rollcall_contracts::PendingOutcome;
 use rollcall_inbox::{Export, Exports, Operation, Outcome, SpoolId};
+use rollcall_resources::integration::SinkTarget;
 use rollcall_types::{ClientId, Epoch, InboxGroup, Incarnation};
 use std::{collections::BTreeSet, iter::once, sync::Arc};
 

@@ -3,7 +3,7 @@
 use crate::metrics::Metrics;
 use metrics::Counter;
 use parking_lot::RwLock;
-use rollcall_contracts::integration::{RuleCounts, RuleOutput};
+use rollcall_resources::integration::{RuleCounts, RuleOutput};
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},

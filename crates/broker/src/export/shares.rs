@@ -1,6 +1,6 @@
 //! Divides the space for spools among the sinks and the histories, so that no sink can take all of it.
 
-use rollcall_contracts::{HistoryKind, ResourceKind};
+use rollcall_resources::{HistoryKind, ResourceKind};
 
 /// Each history may use this fraction of the total.
 const HISTORY_SHARE_DIVISOR: u64 = 4;

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use rollcall_cluster::ProposedPolicies;
 use rollcall_contracts::{
     ConnectionRecord, PacketFilter, PolicyImpact, Refusal, RefusalQuery, RefusalRecord, TracedPacket,
-    integration::NodeTrace,
 };
 use rollcall_inbox::{Audience, ClientBacklog};
+use rollcall_resources::integration::NodeTrace;
 use rollcall_types::{ClientId, Epoch, FeedPosition, InboxGroup, MessageId, NodeId, PartitionId, Subscription};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{

@@ -11,7 +11,7 @@ use reqwest::{
     header::{AUTHORIZATION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER},
     redirect::Policy,
 };
-use rollcall_contracts::integration::{
+use rollcall_resources::integration::{
     ConnectorError, HttpSinkSettings, RecordOutcome, RequestParts, TargetUrl, transfer_timeout,
 };
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -4,7 +4,7 @@ use super::dates::rfc3339;
 use crate::context::Context;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use rollcall_contracts::integration::SinkRecord;
+use rollcall_resources::integration::SinkRecord;
 use rollcall_types::{Message, Record};
 use serde_json::{Value, json};
 

@@ -15,7 +15,7 @@ use crate::{
 use async_trait::async_trait;
 use client::Client;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use rollcall_contracts::integration::{
+use rollcall_resources::integration::{
     BatchOutcome, ConnectorError, HttpMode, HttpSinkSettings, RecordOutcome, Sink, SinkRecord,
 };
 use std::{

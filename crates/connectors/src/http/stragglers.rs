@@ -3,7 +3,7 @@
 use super::{possible_outage, record_outcome};
 use futures_util::{future::BoxFuture, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use rollcall_contracts::integration::{BatchOutcome, ConnectorError, RecordOutcome};
+use rollcall_resources::integration::{BatchOutcome, ConnectorError, RecordOutcome};
 use std::{
     collections::VecDeque,
     mem,

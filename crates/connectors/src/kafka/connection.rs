@@ -9,7 +9,7 @@ use krafka::{
     consumer::Consumer,
     error::ErrorCode,
 };
-use rollcall_contracts::integration::{ConnectorError, KafkaConnectionSettings, KafkaSaslMechanism};
+use rollcall_resources::integration::{ConnectorError, KafkaConnectionSettings, KafkaSaslMechanism};
 use std::{collections::HashMap, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 

@@ -12,7 +12,7 @@ use krafka::{
     ConsumerRecord, KrafkaError,
     consumer::{AutoOffsetReset, Consumer, IsolationLevel, TopicPartition},
 };
-use rollcall_contracts::integration::{
+use rollcall_resources::integration::{
     ConnectorError, KafkaSourceSettings, Source, SourceOptions, SourceRecord, SourceReport,
 };
 use rollcall_types::MessageProperties;

@@ -9,7 +9,7 @@ mod runtime;
 mod topics;
 
 use crate::Context;
-use rollcall_contracts::integration::{KafkaSinkSettings, KafkaSourceSettings, Sink, Source};
+use rollcall_resources::integration::{KafkaSinkSettings, KafkaSourceSettings, Sink, Source};
 
 #[must_use]
 pub fn sink(settings: &KafkaSinkSettings, context: Context) -> Box<dyn Sink> {

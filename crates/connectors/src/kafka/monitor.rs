@@ -9,7 +9,7 @@ use krafka::{
     consumer::TopicPartition,
     error::ErrorCode,
 };
-use rollcall_contracts::integration::ConnectorError;
+use rollcall_resources::integration::ConnectorError;
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,

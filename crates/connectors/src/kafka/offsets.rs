@@ -13,7 +13,7 @@ use krafka::{
     error::ErrorCode,
     producer::murmur2,
 };
-use rollcall_contracts::integration::KafkaStartFrom;
+use rollcall_resources::integration::KafkaStartFrom;
 use std::collections::{HashMap, HashSet};
 
 /// The timestamp that stands for the start of a partition in an offset query.

@@ -20,7 +20,7 @@ use krafka::{
     error::ErrorCode,
     producer::{Acks, Producer, murmur2},
 };
-use rollcall_contracts::integration::{
+use rollcall_resources::integration::{
     BatchOutcome, ConnectorError, KafkaCompression, KafkaSinkSettings, Sink, SinkRecord, kafka_topic_problem,
     transfer_timeout,
 };

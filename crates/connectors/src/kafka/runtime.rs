@@ -3,7 +3,7 @@
 //! `krafka` spawns detached tasks, which keep retrying after their client is dropped. On a runtime of their own they all
 //! stop at once, and their sockets close.
 
-use rollcall_contracts::integration::ConnectorError;
+use rollcall_resources::integration::ConnectorError;
 use std::{future::poll_fn, pin::pin};
 use tokio::runtime::{Builder, Handle, Runtime};
 

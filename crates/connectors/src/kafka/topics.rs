@@ -8,7 +8,7 @@ use krafka::{
     error::ErrorCode,
     producer::Producer,
 };
-use rollcall_contracts::integration::{ConnectorError, KafkaSinkSettings};
+use rollcall_resources::integration::{ConnectorError, KafkaSinkSettings};
 use std::{
     collections::{HashMap, HashSet},
     sync::Arc,

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::context::Context;
 use parking_lot::Mutex;
-use rollcall_contracts::integration::{ConnectorError, MqttSinkSettings, MqttSourceSettings};
+use rollcall_resources::integration::{ConnectorError, MqttSinkSettings, MqttSourceSettings};
 use std::sync::Arc;
 use tokio::sync::Mutex as AsyncMutex;
 

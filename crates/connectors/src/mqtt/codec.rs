@@ -1,7 +1,7 @@
 //! Encodes and decodes the packets of a client, and hides the differences between MQTT 3.1.1 and MQTT 5.
 
 use bytes::{Bytes, BytesMut};
-use rollcall_contracts::integration::{MqttNotification, MqttVersion, SinkRecord, SourceRecord};
+use rollcall_resources::integration::{MqttNotification, MqttVersion, SinkRecord, SourceRecord};
 use rollcall_types::{MessageProperties, QoS, check_topic_name, is_disallowed_in_mqtt, split_shared};
 use rumqttc::{
     mqttbytes::{QoS as QoS3, v4},

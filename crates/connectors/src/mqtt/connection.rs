@@ -10,7 +10,7 @@ use crate::{
     dial::{Socket, dial, explain},
 };
 use bytes::BytesMut;
-use rollcall_contracts::integration::{ConnectorError, MqttConnectionSettings, MqttVersion};
+use rollcall_resources::integration::{ConnectorError, MqttConnectionSettings, MqttVersion};
 use std::{fmt::Display, future::pending, io, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf},

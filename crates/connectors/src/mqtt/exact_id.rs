@@ -2,7 +2,7 @@
 
 use super::connection::{ConnectOptions, Connection};
 use crate::context::Context;
-use rollcall_contracts::integration::ConnectorError;
+use rollcall_resources::integration::ConnectorError;
 
 /// For settings without a session. An interval of 0 would delete an existing one.
 const SESSION_EXPIRY_S: u32 = 7 * 24 * 3_600;

@@ -3,7 +3,7 @@
 //! Only its content and timing show that a message has returned, and a device may repeat itself. A repeated message is
 //! therefore paused: a loop falls silent until the message is sent, while a device continues.
 
-use rollcall_contracts::integration::{SinkRecord, VIA_MQTT_3_BRIDGE, VIA_PROPERTY};
+use rollcall_resources::integration::{SinkRecord, VIA_MQTT_3_BRIDGE, VIA_PROPERTY};
 use std::{
     collections::HashMap,
     hash::{BuildHasher as _, RandomState},

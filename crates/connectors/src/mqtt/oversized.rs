@@ -31,7 +31,7 @@ pub(super) fn discard_excess(input: &mut BytesMut) -> usize {
 mod tests {
     use super::*;
     use crate::mqtt::codec::{Incoming, decode};
-    use rollcall_contracts::integration::{MqttVersion, SourceDeadLetter};
+    use rollcall_resources::integration::{MqttVersion, SourceDeadLetter};
 
     #[test]
     fn an_oversized_message_can_be_acknowledged_and_becomes_a_truncated_dead_letter() {

@@ -8,7 +8,7 @@ use super::{
 };
 use bytes::BytesMut;
 use parking_lot::Mutex;
-use rollcall_contracts::integration::ConnectorError;
+use rollcall_resources::integration::ConnectorError;
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
     convert::Infallible,

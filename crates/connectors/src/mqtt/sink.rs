@@ -14,7 +14,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use rollcall_contracts::EVENTS_ROOT;
-use rollcall_contracts::integration::{
+use rollcall_resources::integration::{
     BatchOutcome, ConnectorError, MqttSinkSettings, MqttVersion, RecordOutcome, Sink, SinkRecord, TargetSettings as _,
     transfer_timeout,
 };

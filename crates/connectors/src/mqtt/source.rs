@@ -10,7 +10,7 @@ use super::{
 };
 use crate::context::Context;
 use async_trait::async_trait;
-use rollcall_contracts::integration::{
+use rollcall_resources::integration::{
     ConnectorError, MqttSourceSettings, MqttVersion, Source, SourceRecord, SourceReport, VIA_PROPERTY,
 };
 use rollcall_types::split_shared;

@@ -5,7 +5,7 @@ use super::{
     signature::{Signer, date_time},
 };
 use crate::Context;
-use rollcall_contracts::integration::{ConnectorError, RocketMqConnectionSettings, TlsSettings, split_host_port};
+use rollcall_resources::integration::{ConnectorError, RocketMqConnectionSettings, TlsSettings, split_host_port};
 use std::{
     error::Error,
     net::IpAddr,

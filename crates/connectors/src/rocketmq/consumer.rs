@@ -10,7 +10,7 @@ use super::{
 use crate::Context;
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use rollcall_contracts::integration::{ConnectorError, RocketMqSourceSettings, Source, SourceRecord, SourceReport};
+use rollcall_resources::integration::{ConnectorError, RocketMqSourceSettings, Source, SourceRecord, SourceReport};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

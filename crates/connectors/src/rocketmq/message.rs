@@ -3,7 +3,7 @@
 use super::protocol::{self, Message, Resource, SystemProperties};
 use bytes::Bytes;
 use flate2::read::{GzDecoder, ZlibDecoder};
-use rollcall_contracts::integration::{SinkRecord, SourceRecord, VIA_PROPERTY};
+use rollcall_resources::integration::{SinkRecord, SourceRecord, VIA_PROPERTY};
 use rollcall_types::MessageProperties;
 use sha1::{Digest as _, Sha1};
 use std::{

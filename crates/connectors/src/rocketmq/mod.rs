@@ -11,7 +11,7 @@ mod routes;
 mod signature;
 
 use crate::Context;
-use rollcall_contracts::integration::{RocketMqSinkSettings, RocketMqSourceSettings, Sink, Source};
+use rollcall_resources::integration::{RocketMqSinkSettings, RocketMqSourceSettings, Sink, Source};
 
 #[must_use]
 pub fn sink(settings: &RocketMqSinkSettings, context: Context) -> Box<dyn Sink> {

@@ -18,7 +18,7 @@ use crate::{
 use async_trait::async_trait;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use prost::Message as _;
-use rollcall_contracts::integration::{
+use rollcall_resources::integration::{
     BatchOutcome, ConnectorError, RocketMqSinkSettings, Sink, SinkRecord, rocketmq_topic_problem, transfer_timeout,
 };
 use std::{

@@ -8,7 +8,7 @@ use super::{
     protocol::{self, code},
 };
 use futures_util::future::join_all;
-use rollcall_contracts::integration::ConnectorError;
+use rollcall_resources::integration::ConnectorError;
 use std::{
     collections::HashMap,
     time::{Duration, Instant},

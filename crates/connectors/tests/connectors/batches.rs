@@ -1,7 +1,7 @@
 //! What the tests of Kafka and RocketMQ share: records, and the retry loops of a sink's or source's caller.
 
 use rollcall_connectors::Context;
-use rollcall_contracts::integration::{
+use rollcall_resources::integration::{
     BatchOutcome, RecordOutcome, Sink, SinkRecord, Source, SourceRecord, TargetSettings,
 };
 use rollcall_test_servers::{PASSWORD, StoredRecord, TlsIdentity};

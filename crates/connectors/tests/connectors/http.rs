@@ -7,7 +7,7 @@ use fixtures::{
     Certificates, assert_waits, closed_port, context, delivered, invalid, message, numbered, record, rejected, settings,
 };
 use rollcall_connectors::{Context, http};
-use rollcall_contracts::integration::{
+use rollcall_resources::integration::{
     HttpSinkSettings, RecordOutcome, RequestParts, Secret, Sink, TargetSettings as _,
 };
 use serde_json::{Value, json};

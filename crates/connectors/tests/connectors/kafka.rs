@@ -3,7 +3,7 @@
 use crate::batches::*;
 use futures_util::future::join_all;
 use rollcall_connectors::kafka;
-use rollcall_contracts::integration::{KafkaSinkSettings, KafkaSourceSettings, RecordOutcome, Sink, Source};
+use rollcall_resources::integration::{KafkaSinkSettings, KafkaSourceSettings, RecordOutcome, Sink, Source};
 use rollcall_test_servers::{Kafka, KafkaOptions, PASSWORD, StoredRecord, USERNAME, free_port};
 use serde_json::{Value, json};
 use std::{

@@ -9,7 +9,7 @@ use crate::http::fixtures::{
 };
 use mosquitto::Mosquitto;
 use rollcall_connectors::mqtt;
-use rollcall_contracts::integration::{
+use rollcall_resources::integration::{
     MqttSinkSettings, MqttSourceSettings, Sink, Source, SourceRecord, TargetSettings as _,
 };
 use rollcall_types::{MessageId, MessageProperties, QoS};

@@ -3,7 +3,7 @@
 use crate::batches::*;
 use futures_util::future::join_all;
 use rollcall_connectors::rocketmq;
-use rollcall_contracts::integration::{RecordOutcome, RocketMqSinkSettings, RocketMqSourceSettings, Sink, Source};
+use rollcall_resources::integration::{RecordOutcome, RocketMqSinkSettings, RocketMqSourceSettings, Sink, Source};
 use rollcall_test_servers::{PASSWORD, RocketMq, RocketMqOptions, StoredRecord, USERNAME, free_port};
 use rollcall_types::MessageId;
 use serde_json::{Value, json};

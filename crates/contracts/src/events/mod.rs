@@ -8,5 +8,5 @@ pub(crate) mod gap;
 #[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
 mod page_test;
 pub(crate) mod progress;
-pub(crate) mod schema;
+pub mod schema;
 pub(crate) mod session;

@@ -4,10 +4,10 @@ use crate::AlarmKind;
 use rollcall_cluster::CertificateState;
 use std::collections::BTreeSet;
 
-pub(crate) struct EventSchema {
-    pub(crate) topic: &'static str,
+pub struct EventSchema {
+    pub topic: &'static str,
     /// The value of the field `event`.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     field_groups: &'static [&'static str],
 }
 
@@ -18,7 +18,7 @@ const SUBSCRIPTION: &str = "peerhost topic qos";
 const CERTIFICATE: &str = "clientid timestamp certificate serial common_name authority state";
 const ALARM: &str = "name subject severity message not_ready since timestamp";
 
-pub(crate) static EVENTS: [EventSchema; 11] = [
+pub static EVENTS: [EventSchema; 11] = [
     event("$events/client_connected", "client.connected", &[SESSION, CONNECTION, CLIENT]),
     event(
         "$events/client_disconnected",
@@ -37,7 +37,7 @@ pub(crate) static EVENTS: [EventSchema; 11] = [
 ];
 
 /// The values of the field `reason`.
-pub(crate) const DISCONNECT_REASONS: &[&str] = &[
+pub const DISCONNECT_REASONS: &[&str] = &[
     "normal",
     "takeovered",
     "discarded",
@@ -53,7 +53,7 @@ pub(crate) const DISCONNECT_REASONS: &[&str] = &[
 ];
 
 /// Returns the values of an enumerated field of alarm and certificate events.
-pub(crate) fn values_of(field: &str) -> Option<BTreeSet<&'static str>> {
+pub fn values_of(field: &str) -> Option<BTreeSet<&'static str>> {
     use CertificateState::{Active, Inactive, PendingActivation, Revoked};
     match field {
         "name" => Some(AlarmKind::ALL.map(AlarmKind::name).into()),
@@ -68,12 +68,12 @@ const fn event(topic: &'static str, name: &'static str, field_groups: &'static [
 }
 
 impl EventSchema {
-    pub(crate) fn fields(&self) -> impl Iterator<Item = &'static str> {
+    pub fn fields(&self) -> impl Iterator<Item = &'static str> {
         ["event", "node"].into_iter().chain(self.field_groups.iter().copied().flat_map(str::split_whitespace))
     }
 }
 
-pub(crate) fn is_subscription_event(topic: &str) -> bool {
+pub fn is_subscription_event(topic: &str) -> bool {
     matches!(topic, "$events/session_subscribed" | "$events/session_unsubscribed")
 }
 

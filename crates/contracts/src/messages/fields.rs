@@ -124,7 +124,7 @@ impl<'a> MessageFields<'a> {
         text
     }
 
-    pub(crate) fn payload_field(&self, path: &[Segment]) -> Option<&Json> {
+    pub fn payload_field(&self, path: &[Segment]) -> Option<&Json> {
         let payload = self.message.payload.as_slice();
         let is_affordable = |limit: &InlineLimit<'_>| limit.spend(payload.len() * JSON_BYTE_COST);
         if payload.len() > JSON_BYTES_MAX
@@ -143,7 +143,7 @@ impl<'a> MessageFields<'a> {
     }
 
     /// Returns the value of the last user property with this name.
-    pub(crate) fn user_property(&self, path: &[Segment]) -> Option<&str> {
+    pub fn user_property(&self, path: &[Segment]) -> Option<&str> {
         let properties = &self.message.properties.user;
         if path.iter().any(|segment| matches!(segment, Segment::Index(_))) {
             return None;
@@ -245,7 +245,8 @@ fn compare_name(name: &str, path: &[Segment]) -> Ordering {
     name.bytes().cmp(dotted.skip(1).flat_map(str::bytes))
 }
 
-pub(crate) fn value_of(json: &Json) -> Value<'_> {
+/// Converts JSON to the value that an expression reads.
+pub fn value_of(json: &Json) -> Value<'_> {
     match json {
         Json::Null => Value::Null,
         Json::Bool(truth) => Value::Bool(*truth),

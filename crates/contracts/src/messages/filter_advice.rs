@@ -1,6 +1,6 @@
 //! Recognizes valid topic filters that have a meaning in other brokers, but receive nothing here.
 
-use crate::{ResourceWarning, events::schema::EVENTS};
+use crate::events::schema::EVENTS;
 use rollcall_routing::filter_matches;
 use rollcall_types::split_shared;
 
@@ -41,12 +41,6 @@ pub fn filter_advice(filter: &str) -> Option<&'static str> {
         }
         _ => return None,
     })
-}
-
-/// Returns the advice as a warning about a field of a resource.
-pub(crate) fn filter_warning(field: &str, filter: &str) -> Option<ResourceWarning> {
-    let advice = filter_advice(filter)?;
-    Some(ResourceWarning::new("unsupported_filter", field, format_args!("{filter:?}: {advice}")))
 }
 
 #[cfg(test)]

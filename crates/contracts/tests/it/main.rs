@@ -1,8 +1,4 @@
 //! Tests of the public interface of this crate.
 #![allow(clippy::unwrap_used)]
 
-mod bridges;
-mod integration;
 mod message_fields;
-mod request_templates;
-mod rule_names;

@@ -42,7 +42,7 @@ use actix_http::{HttpMessage as _, Method, Request, Response};
 use bytes::Bytes;
 use caller::Caller;
 use path::{Endpoint, Route};
-use rollcall_contracts::decode_json;
+use rollcall_resources::decode_json;
 use serde::de::DeserializeOwned;
 
 /// The path prefix of all management endpoints.

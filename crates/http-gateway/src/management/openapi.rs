@@ -18,7 +18,7 @@ use crate::{
 };
 use actix_http::{Method, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::RESOURCE_KINDS;
+use rollcall_resources::RESOURCE_KINDS;
 use std::sync::LazyLock;
 use utoipa::{
     Modify, OpenApi,

@@ -6,7 +6,8 @@ use crate::{
     request::client_id_path::percent_decoded,
 };
 use actix_http::Method;
-use rollcall_contracts::{DynResourceKind, RESOURCE_KINDS, Role};
+use rollcall_contracts::Role;
+use rollcall_resources::{DynResourceKind, RESOURCE_KINDS};
 
 const GET_PUT_DELETE_METHODS: &str = "GET, HEAD, PUT, DELETE";
 const GET_POST_METHODS: &str = "GET, HEAD, POST";

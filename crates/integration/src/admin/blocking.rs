@@ -2,12 +2,10 @@
 
 use super::GroupSpools;
 use crate::{Integration, leader::RETRY_DELAY, metrics, sink::compaction_mark, unix_ms};
-use rollcall_contracts::{
-    InboxLog as _,
-    integration::{BlockingRecord, DeadLetter, IntegrationError, decode_record},
-};
+use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{Advance, Deferred, Health, InboxMaintenance, Outcome, SinkSpools, Spool, SpoolChange, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
+use rollcall_resources::integration::{BlockingRecord, DeadLetter, IntegrationError, decode_record};
 use rollcall_types::EncodedRecord;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};

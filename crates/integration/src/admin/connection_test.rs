@@ -2,7 +2,7 @@
 
 use crate::Integration;
 use rollcall_connectors::{Context, mqtt::Client};
-use rollcall_contracts::integration::{ConnectorError, ConnectorSettings, SinkTarget, SourceTarget};
+use rollcall_resources::integration::{ConnectorError, ConnectorSettings, SinkTarget, SourceTarget};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 

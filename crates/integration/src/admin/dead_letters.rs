@@ -2,12 +2,10 @@
 
 use super::{GroupSpools, retried_records, scan};
 use crate::{Integration, resync, source::group_of};
-use rollcall_contracts::{
-    InboxLog as _,
-    integration::{DeadLetter, DeadLetterAction, IntegrationError, Page, SourceDeadLetter},
-};
+use rollcall_contracts::InboxLog as _;
 use rollcall_inbox::{Advance, InboxMaintenance, Outcome, SpoolChange, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
+use rollcall_resources::integration::{DeadLetter, DeadLetterAction, IntegrationError, Page, SourceDeadLetter};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 

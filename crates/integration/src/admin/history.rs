@@ -6,12 +6,10 @@ use super::{
 };
 use crate::{Integration, unix_ms};
 use futures_util::future::try_join_all;
-use rollcall_contracts::{
-    InboxLog as _, PresenceQueries as _,
-    integration::{ConnectionHistory, HistoryQuery, IntegrationError, Page, decode_record},
-};
+use rollcall_contracts::{InboxLog as _, PresenceQueries as _};
 use rollcall_inbox::{COVERAGE_FORMAT, CoverageChange, CoverageGap, InboxQueryResponse, Query, SpoolId};
 use rollcall_raft::SpoolRead;
+use rollcall_resources::integration::{ConnectionHistory, HistoryQuery, IntegrationError, Page, decode_record};
 use rollcall_types::{ClientId, InboxGroup, Record};
 use std::{ops::RangeInclusive, sync::Arc};
 

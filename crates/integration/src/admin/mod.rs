@@ -13,16 +13,17 @@ mod time_online;
 use crate::{Integration, leader::RETRY_DELAY, sink::compaction_mark, source};
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
-use rollcall_contracts::{
-    HistoryKind, InboxLog as _, ResourceKind as _, SinkKind, SourceKind,
+use rollcall_contracts::InboxLog as _;
+use rollcall_inbox::{InboxQueryResponse, Query, Spool, SpoolId};
+use rollcall_raft::SpoolRead;
+use rollcall_resources::{
+    HistoryKind, ResourceKind as _, SinkKind, SourceKind,
     integration::{
         BlockingRecord, ClusterRuleCounts, ConnectionHistory, ConnectorError, ConnectorSettings, DeadLetter,
         DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, Page, SinkStatus, SourceDeadLetter,
         SourceStatus,
     },
 };
-use rollcall_inbox::{InboxQueryResponse, Query, Spool, SpoolId};
-use rollcall_raft::SpoolRead;
 use rollcall_types::{ClientId, InboxGroup, LogIndex, Record};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{sleep, timeout};

@@ -2,14 +2,11 @@
 
 use crate::{Integration, leader::GroupLeader};
 use futures_util::future::try_join_all;
-use rollcall_contracts::{
-    RetainedPosition, RetainedStore as _,
-    integration::{
-        CompiledRule, DeadLetter, IntegrationError, RecordFields, RuleOutput, SinkTarget, decode_deliverable,
-        encode_record,
-    },
-};
+use rollcall_contracts::{RetainedPosition, RetainedStore as _};
 use rollcall_inbox::{PinnedChange, Spool, SpoolChange, SpoolId};
+use rollcall_resources::integration::{
+    CompiledRule, DeadLetter, IntegrationError, RecordFields, RuleOutput, SinkTarget, decode_deliverable, encode_record,
+};
 use rollcall_types::{EncodedRecord, Message, Record};
 use std::{io, sync::Arc};
 
@@ -120,7 +117,7 @@ fn is_current(record: &Record, payload: Vec<u8>, sink: &str, rules: &[CompiledRu
 mod tests {
     use super::*;
     use rollcall_broker::event_message;
-    use rollcall_contracts::integration::RuleStatement;
+    use rollcall_resources::integration::RuleStatement;
     use rollcall_types::{ClientId, MessageId};
 
     #[test]

@@ -3,11 +3,11 @@
 use crate::Integration;
 use futures_util::future::join_all;
 use rollcall_cluster::ResourceSet;
-use rollcall_contracts::{
+use rollcall_proto::Kind;
+use rollcall_resources::{
     ResourceKind as _, RuleKind,
     integration::{ClusterRuleCounts, RuleCounts},
 };
-use rollcall_proto::Kind;
 use rollcall_types::NodeId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

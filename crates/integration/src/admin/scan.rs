@@ -1,8 +1,8 @@
 //! Reads a range of one spool in each inbox group, and merges the selected records by time into pages.
 
 use crate::Integration;
-use rollcall_contracts::integration::{IntegrationError, Page};
 use rollcall_raft::{SpoolPage, SpoolRead, read_spool, run_blocking};
+use rollcall_resources::integration::{IntegrationError, Page};
 use rollcall_types::EncodedRecord;
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 use tokio::time::Instant;

@@ -3,9 +3,9 @@
 use super::GroupSpools;
 use crate::{Integration, unix_ms};
 use futures_util::future::join_all;
-use rollcall_contracts::integration::{CompiledSink, CompiledSource, SinkStatus, SourceStatus, decode_record};
 use rollcall_inbox::{Health, SinkSpools, SpoolId};
 use rollcall_raft::{SpoolPage, read_spool};
+use rollcall_resources::integration::{CompiledSink, CompiledSource, SinkStatus, SourceStatus, decode_record};
 use std::time::Duration;
 use tokio::time::timeout;
 

@@ -1,10 +1,8 @@
 //! Decides from successive samples which sinks, sources, rules and partitions have an alarm.
 
 use super::trend::{Failure, Increase, Problem};
-use rollcall_contracts::{
-    Alarm, AlarmKind,
-    integration::{Health, RuleCounts, SinkStatus, SourceStatus},
-};
+use rollcall_contracts::{Alarm, AlarmKind};
+use rollcall_resources::integration::{Health, RuleCounts, SinkStatus, SourceStatus};
 use rollcall_types::{FeedPosition, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -15,8 +15,8 @@ use rollcall_connectors::{
     mqtt::{self, Client, FilterHistory},
 };
 use rollcall_contracts::InboxLog as _;
-use rollcall_contracts::integration::{CompiledSink, MqttSinkSettings, Source, SourceTarget};
 use rollcall_inbox::{Health, SpoolId};
+use rollcall_resources::integration::{CompiledSink, MqttSinkSettings, Source, SourceTarget};
 use rollcall_types::ClientId;
 use std::{
     collections::BTreeMap,

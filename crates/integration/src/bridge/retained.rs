@@ -8,11 +8,9 @@ use crate::{
     unix_ms,
 };
 use rollcall_connectors::mqtt::{self, Client};
-use rollcall_contracts::{
-    RetainedPosition, RetainedStore as _,
-    integration::{CompiledSink, MqttSinkSettings, RecordOutcome, Sink, SinkRecord, VIA_PROPERTY},
-};
+use rollcall_contracts::{RetainedPosition, RetainedStore as _};
 use rollcall_inbox::SpoolId;
+use rollcall_resources::integration::{CompiledSink, MqttSinkSettings, RecordOutcome, Sink, SinkRecord, VIA_PROPERTY};
 use rollcall_types::{ClientId, Message, MessageId, Record};
 use std::{
     collections::{BTreeMap, BTreeSet},

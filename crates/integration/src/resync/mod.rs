@@ -12,11 +12,9 @@ pub(crate) use hold::ResyncHold;
 pub(crate) use resyncer::{PAGE_INTERVAL, Resyncer};
 
 use crate::{Integration, feed_records::RESYNC_PROPERTY};
-use rollcall_contracts::{
-    EventKind, InboxLog as _,
-    integration::{DeadLetter, IntegrationError, decode_record, sinks_of_event, status_sinks_of},
-};
+use rollcall_contracts::{EventKind, InboxLog as _};
 use rollcall_inbox::{InboxMaintenance, Outcome, RESYNC_FORMAT, ResyncAction, ResyncUpdate, SpoolChange};
+use rollcall_resources::integration::{DeadLetter, IntegrationError, decode_record, sinks_of_event, status_sinks_of};
 use rollcall_types::{ClientId, EncodedRecord, InboxGroup, PartitionId};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -97,7 +95,7 @@ async fn propose(node: &Integration, update: ResyncUpdate) -> Result<bool, Integ
 mod tests {
     use super::*;
     use rollcall_broker::event_message;
-    use rollcall_contracts::integration::encode_record;
+    use rollcall_resources::integration::encode_record;
     use rollcall_types::{MessageId, Record};
 
     fn letter(client_id: &str, topic: &str, property: &str) -> EncodedRecord {

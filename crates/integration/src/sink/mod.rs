@@ -23,8 +23,8 @@ pub use sender::Connectors;
 
 use crate::{clock::Clock, leader::GroupLeader};
 use log::ReplicatedLog;
-use rollcall_contracts::integration::{CompiledSink, SinkTarget};
 use rollcall_inbox::{Health, SpoolId};
+use rollcall_resources::integration::{CompiledSink, SinkTarget};
 use std::sync::Arc;
 
 pub(crate) async fn run(leader: GroupLeader, name: Arc<str>, settings: Arc<CompiledSink>, is_changed: bool) {

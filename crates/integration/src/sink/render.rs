@@ -1,7 +1,7 @@
 //! Applies a sink's templates to stored records.
 
-use rollcall_contracts::integration::{CompiledSink, SinkRecord, decode_deliverable};
 use rollcall_inbox::Spool;
+use rollcall_resources::integration::{CompiledSink, SinkRecord, decode_deliverable};
 use rollcall_types::{EncodedRecord, InboxGroup};
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Sends batches on a sink's connections, and owns the requests that continue in the background.
 
 use rollcall_connectors::http::Straggler;
-use rollcall_contracts::integration::{BatchOutcome, ConnectorError, Sink, SinkRecord};
+use rollcall_resources::integration::{BatchOutcome, ConnectorError, Sink, SinkRecord};
 use std::{panic, time::Duration};
 use tokio::{
     sync::mpsc,

@@ -3,8 +3,8 @@
 use crate::leader::{GroupLeader, RETRY_DELAY};
 use crate::{supervisor::CHECK_INTERVAL, unix_ms};
 use async_trait::async_trait;
-use rollcall_contracts::integration::{ConnectorError, Source, SourceDeadLetter, SourceRecord};
 use rollcall_inbox::{Advance, SpoolChange, SpoolId};
+use rollcall_resources::integration::{ConnectorError, Source, SourceDeadLetter, SourceRecord};
 use rollcall_types::EncodedRecord;
 use std::sync::Arc;
 use tokio::time::sleep;

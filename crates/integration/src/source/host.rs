@@ -8,11 +8,9 @@ use crate::{Clock, Integration, leader::GroupLeader, metrics, supervisor::CHECK_
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use rollcall_broker::{PublishProgress, SourceIdentity};
-use rollcall_contracts::{
-    Account, InboxLog as _, RetainedPosition, RetainedStore as _, Role,
-    integration::{CompiledSource, Source},
-};
+use rollcall_contracts::{Account, InboxLog as _, RetainedPosition, RetainedStore as _, Role};
 use rollcall_inbox::{ClientBacklog, Health, Spool, SpoolChange, SpoolId};
+use rollcall_resources::integration::{CompiledSource, Source};
 use rollcall_session::PublishOutcome;
 use rollcall_types::{ClientId, EncodedRecord, InboxGroup, Message};
 use std::{sync::Arc, time::Duration};

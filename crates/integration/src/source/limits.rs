@@ -1,6 +1,7 @@
 //! The limits for the messages of a source, and the size of its fetches.
 
-use rollcall_contracts::{integration::SourceOptions, payload_and_property_bytes};
+use rollcall_contracts::payload_and_property_bytes;
+use rollcall_resources::integration::SourceOptions;
 use rollcall_types::{Message, topic_levels};
 use std::time::Duration;
 use tokio::time::Instant;

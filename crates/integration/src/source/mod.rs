@@ -16,11 +16,11 @@ pub use limits::SourceLimits;
 use crate::{Clock, backoff::Backoff};
 use futures_util::future::{Either, join_all, ready};
 use limits::FetchSize;
-use rollcall_contracts::integration::{
+use rollcall_inbox::{Health, counted_bytes};
+use rollcall_resources::integration::{
     CompiledSource, ConnectorError, POINT_TO_POINT_DROPPED, Source, SourceDeadLetter, SourceOptions, SourceRecord,
     SourceTarget,
 };
-use rollcall_inbox::{Health, counted_bytes};
 use rollcall_session::PublishOutcome;
 use rollcall_types::{EncodedRecord, Message};
 use status::{REPORT_INTERVAL, Status, report_if_stalled};

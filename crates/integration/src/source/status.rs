@@ -1,8 +1,8 @@
 //! Collects the problems and counters of a source, logs them and stores them.
 
 use super::SourceHost;
-use rollcall_contracts::integration::SourceReport;
 use rollcall_inbox::Health;
+use rollcall_resources::integration::SourceReport;
 use std::{future::pending, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 

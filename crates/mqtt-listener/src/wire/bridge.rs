@@ -1,6 +1,6 @@
 //! Mosquitto's extension of MQTT 3, with which another broker connects as a bridge.
 
-use rollcall_contracts::integration::{VIA_MQTT_3_BRIDGE, VIA_PROPERTY};
+use rollcall_resources::integration::{VIA_MQTT_3_BRIDGE, VIA_PROPERTY};
 use rollcall_session::Packet;
 use rollcall_types::split_shared;
 use std::sync::Arc;

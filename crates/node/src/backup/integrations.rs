@@ -1,8 +1,9 @@
 //! The parts of a restore that concern sinks and sources.
 
 use rollcall_cluster::{ResourceBody, ResourceKey, RestoreStep, RestoredItem, StoredResource};
-use rollcall_contracts::{
-    EventKind, ResourceKind as _, RestoreError, RuleKind, SinkKind, SourceKind,
+use rollcall_contracts::{EventKind, RestoreError};
+use rollcall_resources::{
+    ResourceKind as _, RuleKind, SinkKind, SourceKind,
     integration::{RuleSettings, sinks_of_event},
 };
 use rollcall_types::BackupId;

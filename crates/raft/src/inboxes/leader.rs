@@ -12,8 +12,8 @@ use crate::{
 };
 use futures_util::future::{join_all, join4};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use rollcall_contracts::{ResourceCatalog, ResourceKind as _, UserLimitKind};
 use rollcall_inbox::{InboxLimits, InboxMaintenance, InboxStats, USER_LIMITS_FORMAT};
+use rollcall_resources::{ResourceCatalog, ResourceKind as _, UserLimitKind};
 use rollcall_types::InboxGroup;
 use std::{sync::Arc, time::Duration};
 use tokio::{

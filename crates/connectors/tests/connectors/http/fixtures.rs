@@ -2,7 +2,7 @@
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rollcall_connectors::Context;
-use rollcall_contracts::integration::{BatchOutcome, SinkRecord, TargetSettings};
+use rollcall_resources::integration::{BatchOutcome, SinkRecord, TargetSettings};
 use rollcall_types::{ClientId, Message, MessageId, MessageProperties, QoS, Record};
 use serde_json::Value;
 use std::sync::Arc;

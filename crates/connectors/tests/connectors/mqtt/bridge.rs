@@ -3,7 +3,7 @@
 use super::{mosquitto::Mosquitto, payloads, received_ago, sink, subscribed, take};
 use crate::http::fixtures::{assert_waits, context, delivered, message, numbered, record, settings};
 use rollcall_connectors::mqtt::{self, Client};
-use rollcall_contracts::integration::{RecordOutcome, Sink, SinkRecord, Source, VIA_MQTT_3_BRIDGE, VIA_PROPERTY};
+use rollcall_resources::integration::{RecordOutcome, Sink, SinkRecord, Source, VIA_MQTT_3_BRIDGE, VIA_PROPERTY};
 use serde_json::{Value, json};
 use std::sync::Arc;
 

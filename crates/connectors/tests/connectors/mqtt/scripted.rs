@@ -3,7 +3,7 @@
 use super::{sink, source};
 use crate::http::fixtures::{assert_waits, delivered, message, numbered, record, rejected};
 use bytes::BytesMut;
-use rollcall_contracts::integration::RecordOutcome;
+use rollcall_resources::integration::RecordOutcome;
 use rumqttc::v5::mqttbytes::{
     Error, QoS,
     v5::{Packet, Publish},

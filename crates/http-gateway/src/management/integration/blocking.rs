@@ -9,7 +9,7 @@ use crate::{
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::AuditAction;
-use rollcall_contracts::integration::BlockingRecord;
+use rollcall_resources::integration::BlockingRecord;
 use serde::Serialize;
 use utoipa::ToSchema;
 

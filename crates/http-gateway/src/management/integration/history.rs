@@ -9,11 +9,9 @@ use crate::{
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::{
-    filter_matches,
-    integration::{HistoryQuery, RecordFields},
-};
+use rollcall_contracts::filter_matches;
 use rollcall_expression::Condition;
+use rollcall_resources::integration::{HistoryQuery, RecordFields};
 use rollcall_types::{MessageId, Record, check_topic_filter};
 use serde::Serialize;
 use serde_json::Value;

@@ -13,7 +13,7 @@ use crate::{error_response::Problem, in_runtime::InRuntime, request::parameters:
 use actix_http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::{AuditAction, ClusterState};
-use rollcall_contracts::integration::IntegrationError;
+use rollcall_resources::integration::IntegrationError;
 use rollcall_types::{Message, Record};
 use serde::Serialize;
 use std::pin::pin;

@@ -9,7 +9,7 @@ use crate::{
 };
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::integration::{ClusterRuleCounts, RecordFields, RuleCounts, RuleOutput, RuleStatement};
+use rollcall_resources::integration::{ClusterRuleCounts, RecordFields, RuleCounts, RuleOutput, RuleStatement};
 use rollcall_types::Record;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -6,7 +6,7 @@ use crate::management::{Call, messaging::message::MessageResponse};
 use crate::{error_response::Problem, request::parameters::Parameters, response::json};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::integration::{DeadLetterAction, SourceDeadLetter, SourceRecord};
+use rollcall_resources::integration::{DeadLetterAction, SourceDeadLetter, SourceRecord};
 use rollcall_types::{Message, QoS};
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -5,7 +5,7 @@ use crate::{error_response::Problem, management::Call, request::parameters::Para
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::AuditAction;
-use rollcall_contracts::integration::{DeadLetter, DeadLetterAction, Health, decode_record};
+use rollcall_resources::integration::{DeadLetter, DeadLetterAction, Health, decode_record};
 use serde::Serialize;
 use utoipa::ToSchema;
 

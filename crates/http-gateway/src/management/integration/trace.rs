@@ -10,11 +10,9 @@ use crate::{
 };
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
-use rollcall_contracts::{
-    ControlError, MessageFields, filter_matches,
-    integration::{TraceEvent, TraceStep},
-};
+use rollcall_contracts::{ControlError, MessageFields, filter_matches};
 use rollcall_expression::Condition;
+use rollcall_resources::integration::{TraceEvent, TraceStep};
 use rollcall_types::{ClientId, QoS, Record, Subscription, split_shared};
 use serde::Serialize;
 use std::{collections::BTreeMap, pin::pin};

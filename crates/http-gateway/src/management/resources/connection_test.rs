@@ -13,7 +13,7 @@ use crate::{
 use actix_http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::AuditAction;
-use rollcall_contracts::{DynResourceKind, ResourceKind, SinkKind, SourceKind, integration::ConnectorSettings};
+use rollcall_resources::{DynResourceKind, ResourceKind, SinkKind, SourceKind, integration::ConnectorSettings};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -13,9 +13,9 @@ use rollcall_cluster::{
     ClusterState, Condition, DirectoryId, ManagedRequest, NodeAddresses, ResourceKey,
 };
 use rollcall_contracts::{
-    AccessChangeRequest, AccessControl, Account, ChangeUnavailable, DynResourceKind, HashedPassword, InvalidResource,
-    IssuedToken, ResourceCatalog, ResourceKind, Role,
+    AccessChangeRequest, AccessControl, Account, ChangeUnavailable, HashedPassword, IssuedToken, Role,
 };
+use rollcall_resources::{DynResourceKind, InvalidResource, ResourceCatalog, ResourceKind};
 use rollcall_types::{ClusterTime, LogIndex, NodeId, NodeName, PartitionId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

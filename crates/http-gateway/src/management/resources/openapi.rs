@@ -1,7 +1,7 @@
 //! Generates the OpenAPI paths and schemas of a kind of resource.
 
 use crate::{management::PREFIX, response::JSON};
-use rollcall_contracts::{DynResourceKind, RESOURCE_NAME_CHARS_MAX};
+use rollcall_resources::{DynResourceKind, RESOURCE_NAME_CHARS_MAX};
 use serde_json::{Map, Value, json};
 use utoipa::openapi::{
     Content, ObjectBuilder, OpenApi, Ref, RefOr, Required, Response, ResponseBuilder, Schema,

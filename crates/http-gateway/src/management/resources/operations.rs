@@ -6,9 +6,9 @@ use rollcall_cluster::{
     ClusterOutcome, ClusterRefusal, ClusterState, Condition, ManagedChange, ResourceContent, ResourceKey, ResourcePut,
     StoredResource,
 };
-use rollcall_contracts::{
-    AccessChangeRequest, AccessControl, Account, DynResourceKind, InvalidResource, ResourceSnapshot, ResourceWarning,
-    ResourceWrite, Role, validate_resource_name,
+use rollcall_contracts::{AccessChangeRequest, AccessControl, Account, Role};
+use rollcall_resources::{
+    DynResourceKind, InvalidResource, ResourceSnapshot, ResourceWarning, ResourceWrite, validate_resource_name,
 };
 use serde::Serialize;
 use serde_json::{Map, Value};

@@ -5,7 +5,7 @@ use crate::{error_response::Problem, management::caller::refusal_problem};
 use actix_http::{Response, StatusCode};
 use bytes::Bytes;
 use rollcall_cluster::{ClusterRefusal, RESOURCE_USES_MAX};
-use rollcall_contracts::DynResourceKind;
+use rollcall_resources::DynResourceKind;
 
 /// The maximum length of a detail, which may quote a name or a field of the request.
 const DETAIL_BYTES_MAX: usize = 1024;

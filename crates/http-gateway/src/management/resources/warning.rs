@@ -1,6 +1,6 @@
 //! The JSON form of a warning about a resource.
 
-use rollcall_contracts::ResourceWarning;
+use rollcall_resources::ResourceWarning;
 use serde::Serialize;
 use utoipa::ToSchema;
 

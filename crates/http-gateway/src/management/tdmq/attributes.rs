@@ -5,7 +5,7 @@ use super::{
     error::{ApiError, NOT_FOUND},
 };
 use rollcall_cluster::{ClusterState, ResourceKey};
-use rollcall_contracts::{ResourceKind, TdmqAttributesKind};
+use rollcall_resources::{ResourceKind, TdmqAttributesKind};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 

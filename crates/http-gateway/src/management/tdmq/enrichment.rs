@@ -10,7 +10,7 @@ use super::{
 };
 use actix_http::Method;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use rollcall_contracts::{EnhancementRuleKind, ResourceKind as _};
+use rollcall_resources::{EnhancementRuleKind, ResourceKind as _};
 use serde_json::{Map, Value, json};
 
 const ACTIVE: u8 = 1;

@@ -8,7 +8,8 @@ use super::{
 };
 use crate::management::integration::run;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use rollcall_contracts::{filter_matches, integration::HistoryQuery};
+use rollcall_contracts::filter_matches;
+use rollcall_resources::integration::HistoryQuery;
 use rollcall_types::{Record, check_topic_filter, check_topic_name};
 use serde_json::{Value, json};
 use std::{

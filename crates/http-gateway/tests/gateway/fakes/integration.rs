@@ -1,13 +1,13 @@
 //! A cluster without sinks, sources or a history.
 
 use async_trait::async_trait;
-use rollcall_contracts::integration::{
+use rollcall_contracts::{Alarms, ClusterAlarms, DeviceIdentities, IdentitiesUnavailable};
+use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
+use rollcall_resources::integration::{
     BlockingRecord, ClusterRuleCounts, ConnectionHistory, ConnectorError, ConnectorSettings, DeadLetter,
     DeadLetterAction, HistoryQuery, IntegrationAdmin, IntegrationError, MessageTraces, NodeTrace, Page, SinkStatus,
     SourceDeadLetter, SourceStatus,
 };
-use rollcall_contracts::{Alarms, ClusterAlarms, DeviceIdentities, IdentitiesUnavailable};
-use rollcall_identities::{Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery};
 use rollcall_types::{ClientId, MessageId, NodeId, PartitionId, Record};
 
 pub(super) struct Unconfigured;

@@ -6,7 +6,8 @@ use crate::{
     raw_http::{Connection, parsed},
 };
 use rollcall_cluster::{ClusterChange, ClusterCommand};
-use rollcall_contracts::{RESOURCE_KINDS, Role};
+use rollcall_contracts::Role;
+use rollcall_resources::RESOURCE_KINDS;
 use rollcall_types::{LogIndex, NodeId};
 use serde_json::{Value, json};
 

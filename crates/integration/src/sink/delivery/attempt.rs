@@ -6,11 +6,9 @@ use crate::sink::{
     log::SinkLog,
     window::{BatchLimit, Defer},
 };
-use rollcall_contracts::{
-    integration::{BatchOutcome, SinkTarget},
-    mutants::Mutant,
-};
+use rollcall_contracts::mutants::Mutant;
 use rollcall_inbox::Spool;
+use rollcall_resources::integration::{BatchOutcome, SinkTarget};
 use std::{io, mem};
 use tokio::time::Instant;
 

@@ -8,8 +8,8 @@ use crate::{
         window::{Defer, Removal},
     },
 };
-use rollcall_contracts::integration::DeadLetter;
 use rollcall_inbox::{Advance, Spool, SpoolId};
+use rollcall_resources::integration::DeadLetter;
 use std::{io, time::Duration};
 use tokio::time::Instant;
 

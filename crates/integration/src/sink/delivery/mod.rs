@@ -16,8 +16,8 @@ use super::{
     window::Window,
 };
 use crate::{backoff::Backoff, clock::Clock};
-use rollcall_contracts::integration::{CompiledSink, ConnectorError};
 use rollcall_inbox::{Health, Spool};
+use rollcall_resources::integration::{CompiledSink, ConnectorError};
 use std::{io, mem, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
 

@@ -6,7 +6,7 @@ use crate::sink::{
     sender::{SendKind, Sent},
     triage::Triage,
 };
-use rollcall_contracts::integration::{BatchOutcome, ConnectorError, RecordOutcome};
+use rollcall_resources::integration::{BatchOutcome, ConnectorError, RecordOutcome};
 use std::{mem, time::Duration};
 use tokio::time::Instant;
 

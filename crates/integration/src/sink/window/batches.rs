@@ -1,7 +1,7 @@
 //! Selects the records of the next batch or retry.
 
 use super::{BatchLimit, Window};
-use rollcall_contracts::integration::SinkRecord;
+use rollcall_resources::integration::SinkRecord;
 use tokio::time::Instant;
 
 impl Window {

@@ -1,8 +1,8 @@
 //! Tracks the records of the retry spool: which are in memory, which to load, and which are settled.
 
 use super::{BlockedKey, DEFERRED_BYTES_MAX, Removal, Window};
-use rollcall_contracts::integration::SinkRecord;
 use rollcall_inbox::SpoolPosition;
+use rollcall_resources::integration::SinkRecord;
 use rollcall_types::EncodedRecord;
 use std::mem;
 

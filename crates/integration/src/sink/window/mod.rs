@@ -20,8 +20,8 @@ use super::{
     refusals::{RefusalPolicy, Refusals},
     triage::Triage,
 };
-use rollcall_contracts::integration::SinkRecord;
 use rollcall_inbox::{STEP_BYTES_MAX, Spool, SpoolPosition};
+use rollcall_resources::integration::SinkRecord;
 use rollcall_types::EncodedRecord;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque},

@@ -5,8 +5,8 @@ use crate::sink::{
     refusals::Refusals,
     triage::{Triage, WORKING_KEYS_MAX},
 };
-use rollcall_contracts::integration::{DeadLetter, RecordOutcome, SinkRecord};
 use rollcall_inbox::SpoolPosition;
+use rollcall_resources::integration::{DeadLetter, RecordOutcome, SinkRecord};
 use rollcall_types::EncodedRecord;
 use std::sync::Arc;
 use tokio::time::Instant;

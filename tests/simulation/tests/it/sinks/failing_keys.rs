@@ -4,12 +4,12 @@ use super::{
     group::{Group, SINK},
     target::Target,
 };
-use rollcall_contracts::integration::{
+use rollcall_inbox::{Advance, Deferred, Health, SpoolId};
+use rollcall_integration::SinkLog as _;
+use rollcall_resources::integration::{
     DeadLetter,
     RecordOutcome::{Refused, Unavailable},
 };
-use rollcall_inbox::{Advance, Deferred, Health, SpoolId};
-use rollcall_integration::SinkLog as _;
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 

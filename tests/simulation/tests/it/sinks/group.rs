@@ -2,12 +2,12 @@
 
 use super::{memory_log::MemoryLog, target::Target};
 use async_trait::async_trait;
-use rollcall_contracts::{
+use rollcall_inbox::{Advance, Health, Spool};
+use rollcall_integration::{Clock, Connectors, SinkLog, deliver};
+use rollcall_resources::{
     ResourceKind as _, SinkKind,
     integration::{Sink, decode_record},
 };
-use rollcall_inbox::{Advance, Health, Spool};
-use rollcall_integration::{Clock, Connectors, SinkLog, deliver};
 use rollcall_types::{ClientId, EncodedRecord, InboxGroup, Message, MessageId, MessageProperties, QoS, Record};
 use std::{
     collections::{BTreeSet, HashMap},

@@ -4,11 +4,11 @@ use super::{
     group::Group,
     target::{Mode, Target},
 };
-use rollcall_contracts::integration::{
+use rollcall_integration::SinkLog as _;
+use rollcall_resources::integration::{
     RecordOutcome::{Refused, Unavailable},
     SinkRecord,
 };
-use rollcall_integration::SinkLog as _;
 use rollcall_test_simulation::chance::Chance;
 use std::time::Duration;
 use tokio::time::sleep;

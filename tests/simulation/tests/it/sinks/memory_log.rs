@@ -1,11 +1,11 @@
 //! A sink's spool in memory, on the inbox state machine.
 
 use async_trait::async_trait;
-use rollcall_contracts::integration::{DeadLetter, encode_record};
 use rollcall_inbox::{
     Advance, Command, Export, Health, InboxMaintenance, InboxState, Spool, SpoolChange, SpoolId, Step,
 };
 use rollcall_integration::SinkLog;
+use rollcall_resources::integration::{DeadLetter, encode_record};
 use rollcall_types::{ClusterTime, EncodedRecord, InboxGroup, LogIndex, PartitionId, Record};
 use std::{collections::BTreeMap, io, sync::Arc};
 use tokio::sync::watch;

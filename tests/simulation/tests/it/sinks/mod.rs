@@ -10,12 +10,12 @@ mod seeds;
 mod target;
 
 use group::{Group, SINK};
-use rollcall_contracts::integration::{
+use rollcall_inbox::{Advance, Health, SpoolId};
+use rollcall_integration::SinkLog as _;
+use rollcall_resources::integration::{
     DeadLetter,
     RecordOutcome::{Delivered, Expired, Refused, Rejected, Unavailable},
 };
-use rollcall_inbox::{Advance, Health, SpoolId};
-use rollcall_integration::SinkLog as _;
 use std::{sync::Arc, time::Duration};
 use target::{Mode, Target};
 use tokio::time::sleep;

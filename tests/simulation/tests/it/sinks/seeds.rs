@@ -4,10 +4,8 @@ use super::{
     group::Group,
     target::{Mode, Target},
 };
-use rollcall_contracts::{
-    integration::RecordOutcome,
-    mutants::{Mutant, SIMULATED},
-};
+use rollcall_contracts::mutants::{Mutant, SIMULATED};
+use rollcall_resources::integration::RecordOutcome;
 use rollcall_test_simulation::chance::Chance;
 use std::time::Duration;
 use tokio::time::sleep;

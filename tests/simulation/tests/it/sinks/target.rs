@@ -2,10 +2,10 @@
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use rollcall_contracts::integration::{
+use rollcall_integration::Straggler;
+use rollcall_resources::integration::{
     BatchOutcome, ConnectorError, RecordOutcome, Sink, SinkRecord, transfer_timeout,
 };
-use rollcall_integration::Straggler;
 use std::{collections::HashSet, sync::Arc, time::Duration};
 use tokio::{
     sync::mpsc,

@@ -3,7 +3,7 @@
 mod pace;
 mod world;
 
-use rollcall_contracts::integration::{SourceOptions, SourceReport};
+use rollcall_resources::integration::{SourceOptions, SourceReport};
 use rollcall_session::PublishOutcome;
 use rollcall_test_simulation::chance::Chance;
 use std::time::Duration;

@@ -2,12 +2,12 @@
 
 use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
-use rollcall_contracts::integration::{
-    ConnectorError, Source, SourceDeadLetter, SourceOptions, SourceRecord, SourceReport,
-};
-use rollcall_contracts::{ResourceKind as _, SourceKind};
 use rollcall_inbox::{ClientBacklog, Health, Spool};
 use rollcall_integration::{Clock, Dispatched, SourceHost, SourceLimits, consume};
+use rollcall_resources::integration::{
+    ConnectorError, Source, SourceDeadLetter, SourceOptions, SourceRecord, SourceReport,
+};
+use rollcall_resources::{ResourceKind as _, SourceKind};
 use rollcall_session::PublishOutcome;
 use rollcall_types::{ClientId, EncodedRecord, Message};
 use serde_json::json;

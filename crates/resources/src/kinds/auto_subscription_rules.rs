@@ -1,8 +1,6 @@
 //! Defines auto-subscription rules as a kind of resource.
 
-use crate::{
-    InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, messages::filter_advice::filter_warning,
-};
+use crate::{InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, resource::filter_warning};
 use rollcall_rules::{
     AutoSubscriptionRule, AutoSubscriptionRules, FILTER_BYTES_MAX, REMARK_CHARACTERS_MAX, SUBSCRIPTIONS_PER_RULE_MAX,
 };

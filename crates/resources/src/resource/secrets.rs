@@ -1,6 +1,6 @@
 //! Removes write-only fields from a body, and carries them over to its next version.
 
-use crate::Role;
+use rollcall_contracts::Role;
 use serde_json::{Map, Value};
 
 pub(super) type Object = Map<String, Value>;

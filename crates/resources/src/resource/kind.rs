@@ -1,8 +1,8 @@
 //! The trait that defines a kind of resource.
 
 use super::{RedactedField, ResourceSnapshot, ResourceWarning};
-use crate::Role;
 use rollcall_cluster::{RESOURCES_FORMAT, ResourceKey};
+use rollcall_contracts::Role;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use std::fmt;

@@ -2,8 +2,9 @@
 
 use super::record_fields::{NAMES, RecordFields, USER_PROPERTIES, first_key, is_built_in, to_json};
 use super::rule_fields::{Aliases, RuleFields, WhereFields};
-use crate::events::schema::{EVENTS, EventSchema, is_subscription_event};
-use crate::{EVENTS_ROOT, EventKind, InvalidResource, ResourceWarning, validate_resource_name};
+use crate::{InvalidResource, ResourceWarning, validate_resource_name};
+use rollcall_contracts::event_schema::{EVENTS, EventSchema, is_subscription_event};
+use rollcall_contracts::{EVENTS_ROOT, EventKind};
 use rollcall_expression::{Expression, Operand, Segment, SelectItem, Statement};
 use rollcall_routing::filter_matches;
 use rollcall_types::{check_topic_filter, split_shared};

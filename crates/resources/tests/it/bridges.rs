@@ -1,6 +1,6 @@
 //! The settings with which an MQTT sink and source form a bridge.
 
-use rollcall_contracts::{ResourceKind as _, ResourceWrite, SinkKind, SourceKind, integration::SourceRecord};
+use rollcall_resources::{ResourceKind as _, ResourceWrite, SinkKind, SourceKind, integration::SourceRecord};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

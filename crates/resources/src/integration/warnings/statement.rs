@@ -2,14 +2,14 @@
 
 use crate::{
     ResourceWarning,
-    events::schema::{DISCONNECT_REASONS, is_subscription_event, values_of},
     integration::{
         RuleStatement,
         record_fields::{NAMES, USER_PROPERTIES, first_key, is_built_in},
         rule::{event_field, own_reason},
     },
-    messages::filter_advice::filter_warning,
+    resource::filter_warning,
 };
+use rollcall_contracts::event_schema::{DISCONNECT_REASONS, is_subscription_event, values_of};
 use rollcall_expression::{Condition, Operand, Segment};
 use std::collections::BTreeSet;
 

@@ -2,6 +2,7 @@
 
 use super::{ResourceKind, catalog::compile};
 use rollcall_cluster::Resources;
+use rollcall_contracts::filter_advice;
 use std::{
     any::{Any, TypeId},
     cell::RefCell,
@@ -47,6 +48,12 @@ impl fmt::Display for ResourceWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.field, self.message)
     }
+}
+
+/// Returns the advice as a warning about a field of a resource.
+pub(crate) fn filter_warning(field: &str, filter: &str) -> Option<ResourceWarning> {
+    let advice = filter_advice(filter)?;
+    Some(ResourceWarning::new("unsupported_filter", field, format_args!("{filter:?}: {advice}")))
 }
 
 /// One version of all resources, for warnings that involve several. Each kind is compiled at most once.

@@ -1,7 +1,7 @@
 //! Variables in the URL and the headers of an HTTP sink.
 
 use crate::integration::record;
-use rollcall_contracts::{ResourceKind, SinkKind};
+use rollcall_resources::{ResourceKind, SinkKind};
 use serde_json::{Value, json};
 
 /// Returns the URL and the header for a payload whose field `v` has this value.

@@ -1,7 +1,7 @@
 //! What the names in a rule mean, and the warnings about those that mean something unexpected.
 
 use crate::integration::{output, record};
-use rollcall_contracts::integration::{OverWorkLimit, RecordFields, RuleOutput, RuleStatement};
+use rollcall_resources::integration::{OverWorkLimit, RecordFields, RuleOutput, RuleStatement};
 use rollcall_types::Record;
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Warns about connects and disconnects that go to different sinks.
 
+use crate::ResourceWarning;
 use crate::integration::{CompiledRule, sinks_of_event};
-use crate::{EventKind, ResourceWarning};
+use rollcall_contracts::EventKind;
 
 const KINDS: [EventKind; 2] = [EventKind::Connected, EventKind::Disconnected];
 

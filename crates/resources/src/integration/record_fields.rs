@@ -1,7 +1,7 @@
 //! The fields of a record that rules, templates and history queries can read.
 
-use crate::{EVENTS_ROOT, MessageFields, events::schema::is_subscription_event, messages::fields::value_of};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use rollcall_contracts::{EVENTS_ROOT, MessageFields, event_schema::is_subscription_event, value_of};
 use rollcall_expression::{Fields, Segment, Value};
 use rollcall_types::Record;
 use serde_json::{Map, Value as Json};

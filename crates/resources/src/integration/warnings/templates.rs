@@ -2,13 +2,14 @@
 
 use super::statement::missing_event_field;
 use crate::{
-    EVENTS_ROOT, ResourceWarning,
+    ResourceWarning,
     integration::{
         CompiledRule, CompiledSink, RecordFields, RuleStatement, SinkTarget, kafka_topic_problem,
         record_fields::{first_key, is_built_in},
         rocketmq_topic_problem,
     },
 };
+use rollcall_contracts::EVENTS_ROOT;
 use rollcall_expression::{Segment, SelectItem};
 use rollcall_types::{ClientId, Message, MessageId, MessageProperties, QoS, Record};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Registers the kinds of resources.
 
-use super::DynResourceKind;
+use crate::DynResourceKind;
 
 /// Declares each kind's module, exports its type from the crate, and lists it in [`RESOURCE_KINDS`].
 macro_rules! register {

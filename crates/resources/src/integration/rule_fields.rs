@@ -1,7 +1,7 @@
 //! The names that only a rule's statement has: the fields of a subscription, and aliases.
 
 use super::record_fields::{RecordFields, first_key};
-use crate::events::schema::is_subscription_event;
+use rollcall_contracts::event_schema::is_subscription_event;
 use rollcall_expression::{Expression, Fields, Segment, SelectList, Value};
 use serde_json::Value as Json;
 use std::{borrow::Cow, cell::OnceCell, collections::BTreeMap};

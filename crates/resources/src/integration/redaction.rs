@@ -1,6 +1,7 @@
 //! Hides the secrets inside URLs and PEM text, and ties stored credentials to their destination.
 
-use crate::{RedactedField, Role};
+use crate::RedactedField;
+use rollcall_contracts::Role;
 use serde_json::{Map, Value};
 
 /// Stands for the path and query of a URL. It is invalid in a URL, so it cannot be stored by accident.

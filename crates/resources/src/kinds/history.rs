@@ -1,8 +1,6 @@
 //! Defines the settings of the message and connection history as a kind of resource.
 
-use crate::{
-    InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, messages::filter_advice::filter_warning,
-};
+use crate::{InvalidResource, ResourceKind, ResourceSnapshot, ResourceWarning, resource::filter_warning};
 use rollcall_routing::filter_matches;
 use rollcall_types::{check_topic_filter, split_shared};
 use serde::{Deserialize, Serialize};

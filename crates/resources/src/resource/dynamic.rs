@@ -6,8 +6,8 @@ use super::{
     decode::decode,
     secrets::{self, Object},
 };
-use crate::Role;
 use rollcall_cluster::{RESOURCE_BYTES_MAX, ResourceBody, ResourceContent};
+use rollcall_contracts::Role;
 use serde_json::{Map, Value};
 
 /// The constants and functions of one [`ResourceKind`].
@@ -56,7 +56,7 @@ impl DynResourceKind {
     /// Returns the registered kind with this path.
     #[must_use]
     pub fn find(path: &str) -> Option<&'static DynResourceKind> {
-        super::RESOURCE_KINDS.iter().find(|kind| kind.path == path)
+        crate::RESOURCE_KINDS.iter().find(|kind| kind.path == path)
     }
 
     /// Validates a body and returns what to store, with all defaults filled in.

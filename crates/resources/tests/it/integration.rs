@@ -1,9 +1,9 @@
 //! Rules and sink templates over records, and the stored form of records.
 
-use rollcall_contracts::integration::{
+use rollcall_resources::integration::{
     DeadLetter, RecordFields, RuleOutput, RuleStatement, SourceDeadLetter, SourceRecord, decode_record, encode_record,
 };
-use rollcall_contracts::{ResourceKind, ResourceWrite, SinkKind, SourceKind};
+use rollcall_resources::{ResourceKind, ResourceWrite, SinkKind, SourceKind};
 use rollcall_test_stored_bytes::stored_in;
 use rollcall_types::{ClientId, EncodedRecord, Message, MessageId, MessageProperties, QoS, Record};
 use serde_json::{Value, json};

@@ -1,0 +1,7 @@
+//! Tests of the public interface of this crate.
+#![allow(clippy::unwrap_used)]
+
+mod bridges;
+mod integration;
+mod request_templates;
+mod rule_names;
