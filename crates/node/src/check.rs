@@ -2,10 +2,10 @@
 
 use crate::{
     access::{authenticators, bootstrap_access},
-    config::Config,
     errors::StartError,
     settings,
 };
+use rollcall_config::Config;
 
 /// Returns the errors that loading a configuration does not detect, such as invalid keys and certificates.
 #[must_use]

@@ -11,7 +11,6 @@ use crate::{
     },
     alarms::{AlarmMonitor, AlarmSources},
     backup::create::ReplicatedBackups,
-    config::Config,
     disk::SpoolSpaceMonitor,
     errors::StartError,
     membership::{join_readiness::JoinReadiness, management::ReplicatedMembership},
@@ -25,6 +24,7 @@ use crate::{
 use rollcall_admission::Admission;
 use rollcall_broker::{Broker, BrokerConfig, Connections, Extensions, MemorySessions};
 use rollcall_cluster::{ClusterBootstrap, RejoinRequest};
+use rollcall_config::Config;
 use rollcall_contracts::{ConfiguredAuthenticator, EnhancedAuthenticator, LogLevel};
 use rollcall_controller::NodeLeaseGate;
 use rollcall_forwarding::{Forwarder, MeshOwnerLinks, MeshSessionLinks, StreamReceiver};

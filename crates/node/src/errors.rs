@@ -7,7 +7,7 @@ use rollcall_serving::ServeError;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("{0}")]
-    Config(#[from] crate::config::ConfigError),
+    Config(#[from] rollcall_config::ConfigError),
     #[error("{0}")]
     Directory(#[from] rollcall_storage::DirectoryError),
     #[error("{0}")]

@@ -1,6 +1,7 @@
 //! Warns about settings that have no effect because this node already belongs to a cluster.
 
-use crate::{config::Config, membership::formation};
+use crate::membership::formation;
+use rollcall_config::Config;
 use rollcall_mesh::Mesh;
 use rollcall_raft::Replication;
 use std::sync::Arc;

@@ -10,7 +10,6 @@ mod alarms;
 mod backup;
 mod check;
 mod components;
-pub mod config;
 mod disk;
 mod errors;
 mod ignored_settings;

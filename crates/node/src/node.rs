@@ -12,7 +12,6 @@ use crate::{
     access::{accounts, authenticators::Authenticators},
     alarms::AlarmSources,
     components::{ComponentInputs, Components},
-    config::Config,
     errors::StartError,
     ignored_settings,
     listeners::NodeListeners,
@@ -32,6 +31,7 @@ use futures_util::future::BoxFuture;
 use rollcall_cluster::{
     BootstrapMember, ClusterBootstrap, DirectoryId, FormedCluster, Hello, KnownMember, ProcessIdentity, RejoinRequest,
 };
+use rollcall_config::Config;
 use rollcall_contracts::{EnhancedAuthenticator, LogLevel, Readiness as _};
 use rollcall_forwarding::ROUTE_DIGEST_INTERVAL;
 use rollcall_http_gateway::{Addresses, Dependencies, Gateway, GatewayConfig, Probes};

@@ -1,14 +1,10 @@
 //! Converts the node's configuration into the settings of each component.
 
-use crate::{
-    config::{Authenticator, BindClientId, Config, ListenerTls, PolicyEffect, Profile, SharedStrategy},
-    disk::scale_to_disk,
-    errors::StartError,
-    memory,
-};
+use crate::{disk::scale_to_disk, errors::StartError, memory};
 use rollcall_admission::{AdmissionConfig, ClientIdBinding, Share, VERIFIER_SECRET_BYTES_MIN, VerifierSecrets};
 use rollcall_broker::BrokerConfig;
 use rollcall_cluster::{ClusterBootstrap, DirectoryId, Hello, LeaseTerms, Network, NodeAddresses, RejoinRequest};
+use rollcall_config::{Authenticator, BindClientId, Config, ListenerTls, PolicyEffect, Profile, SharedStrategy};
 use rollcall_contracts::{CapacityLimit, InstanceRate, PerCapacity, PerRate, RateLimitedPacket};
 use rollcall_http_gateway::{GatewayConfig, PublishLimits};
 use rollcall_inbox::InboxLimits;
@@ -206,7 +202,7 @@ pub(crate) fn mesh(config: &Config) -> Result<MeshConfig, StartError> {
     Ok(mesh)
 }
 
-pub(crate) fn mesh_certificates(files: &crate::config::MeshTls) -> Result<MeshTls, StartError> {
+pub(crate) fn mesh_certificates(files: &rollcall_config::MeshTls) -> Result<MeshTls, StartError> {
     let of = |path: &Path, wanted: fn(&Pem) -> Result<String, PemError>| {
         let pem = Pem::parse(&read_tls_file(path)?).and_then(|pem| wanted(&pem));
         let pem = pem.map_err(|error| MeshError::Tls(format!("{}: {error}", path.display())))?;

@@ -4,7 +4,7 @@ use crate::{
     cli::{CheckArguments, ShowArguments},
     telemetry,
 };
-use rollcall_node::config::{Config, LoadedConfig};
+use rollcall_config::{Config, LoadedConfig};
 use rollcall_terminal::{failure::Failure, output};
 use serde_json::json;
 use std::path::Path;

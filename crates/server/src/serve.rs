@@ -3,7 +3,8 @@
 mod systemd;
 
 use crate::{cli::ServerArguments, configuration, signals::StopRequests, telemetry};
-use rollcall_node::{LogHooks, Node, ShutdownOutcome, StartError, config::Config};
+use rollcall_config::Config;
+use rollcall_node::{LogHooks, Node, ShutdownOutcome, StartError};
 use rollcall_terminal::{failure::Failure, open_files};
 use std::{env, future::Future, os::unix::process::CommandExt as _, process::Command};
 use tokio::sync::oneshot;

@@ -5,10 +5,8 @@
 //! `/readyz` reports that. Threads that serve clients never wait for the reader.
 
 use crate::log_directives;
-use rollcall_node::{
-    LogHooks, LogLevel, ProcessHealthCheck,
-    config::{Config, LogFormat, TelemetryConfig},
-};
+use rollcall_config::{Config, LogFormat, TelemetryConfig};
+use rollcall_node::{LogHooks, LogLevel, ProcessHealthCheck};
 use rollcall_terminal::failure::Failure;
 use rollcall_traces::{ExporterGuard, TraceSettings};
 use std::{

@@ -167,7 +167,7 @@ const GENERATOR_TEST_ARGUMENTS: [&str; 18] = [
     "--test",
     "it",
     "--",
-    "config::tests::reference",
+    "tests::reference::",
     "the_page_about_the_program",
     "the_page_about_conformance",
     "every_metric_that_the_code_counts",

@@ -4,14 +4,7 @@
 //! To add an authenticator, implement [`Authenticator`] in its own crate and add it here. To add a method, implement
 //! [`EnhancedAuthenticator`] and add it to [`enhanced_methods`].
 
-use crate::{
-    access::devices::ReplicatedDevices,
-    config::{
-        self, AuthConfig, DeviceSecretConfig, DeviceUsernameFrom, HttpAuthConfig, HttpBodyFormat, HttpWhenDown,
-        JwksConfig, JwtAlgorithm, JwtConfig, SecretPair, TokenFrom, UsernameFrom, X509Config, X509Devices,
-    },
-    errors::StartError,
-};
+use crate::{access::devices::ReplicatedDevices, errors::StartError};
 use rollcall_admission::{Admission, ChainEntry, ScramSha256};
 use rollcall_authenticators::{
     BodyFormat, ClaimRules, DevicePolicy, DeviceSecret, DeviceUsername, FetchedKeys, HmacSecretEncoding,
@@ -19,6 +12,10 @@ use rollcall_authenticators::{
     OutboundTls, SetupError, TokenField, VerifyingKeys, X509,
 };
 use rollcall_cluster::CertificateState;
+use rollcall_config::{
+    self as config, AuthConfig, DeviceSecretConfig, DeviceUsernameFrom, HttpAuthConfig, HttpBodyFormat, HttpWhenDown,
+    JwksConfig, JwtAlgorithm, JwtConfig, SecretPair, TokenFrom, UsernameFrom, X509Config, X509Devices,
+};
 use rollcall_contracts::{
     Authenticator, ConfiguredAuthenticator, DeviceIdentities, DeviceRegistry, EnhancedAuthenticator,
 };
@@ -248,8 +245,8 @@ fn read_file(path: &Path) -> Result<Vec<u8>, SectionError> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::config::Secret;
     use config::Authenticator;
+    use rollcall_config::Secret;
 
     fn problem(change: impl FnOnce(&mut AuthConfig)) -> String {
         let mut auth = AuthConfig { authenticators: vec![Authenticator::Users], ..AuthConfig::default() };

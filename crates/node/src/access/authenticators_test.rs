@@ -2,12 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::{
-    LogHooks, LogLevel, Node,
-    config::{BootstrapUser, Config, Secret},
-};
+use crate::{LogHooks, LogLevel, Node};
 use async_trait::async_trait;
 use rollcall_client::mqtt::packet;
+use rollcall_config::{BootstrapUser, Config, Secret};
 use rollcall_contracts::{
     Account, AuthError, AuthenticatingClient, AuthenticationExchange, AuthenticationStep, EnhancedAuthenticator, Role,
 };

@@ -1,12 +1,8 @@
 //! Builds the initial users and policies of a new cluster from the configuration of the node that bootstraps it.
 
-use crate::{
-    access::control::hash_for_storage,
-    config::{BootstrapUser, Config, PolicyAction, PolicyEffect, Profile, Secret},
-    errors::StartError,
-    settings,
-};
-use rollcall_cluster::{Action, Effect, Policy, RetainCondition, ScramKeys, User};
+use crate::{access::control::hash_for_storage, errors::StartError, settings};
+use rollcall_cluster::{Action, Effect, Policy, RetainCondition, Role, ScramKeys, User};
+use rollcall_config::{BootstrapUser, Config, PolicyAction, PolicyEffect, Profile, Secret};
 
 /// The initial users and policies of a new cluster.
 #[derive(Clone, Default)]
@@ -26,7 +22,7 @@ pub(crate) async fn build_bootstrap_access(config: &Config) -> Result<BootstrapA
     }
     if let Some(password) = &config.auth.admin_password {
         if !named.iter().any(|(name, ..)| name == "admin") {
-            named.push(("admin".to_owned(), password.reveal().to_owned(), rollcall_contracts::Role::Admin));
+            named.push(("admin".to_owned(), password.reveal().to_owned(), Role::Admin));
         }
     } else if named.is_empty() && !config.auth.anonymous && config.node.profile != Profile::Conformance {
         let password = Secret::new(random_password());
@@ -34,7 +30,7 @@ pub(crate) async fn build_bootstrap_access(config: &Config) -> Result<BootstrapA
         {
             println!("no users are configured: created user `admin` with password {}", password.reveal());
         }
-        named.push(("admin".to_owned(), password.reveal().to_owned(), rollcall_contracts::Role::Admin));
+        named.push(("admin".to_owned(), password.reveal().to_owned(), Role::Admin));
     }
     let with_scram = settings::is_scram_enabled(config);
     let made = tokio::task::spawn_blocking(move || {
@@ -42,7 +38,7 @@ pub(crate) async fn build_bootstrap_access(config: &Config) -> Result<BootstrapA
             .into_iter()
             .map(|(username, password, role)| {
                 let hashed = hash_for_storage(&password, with_scram).map_err(|e| StartError::Auth(e.to_string()))?;
-                Ok((User { username, password_hash: hashed.hash, role: convert_role(role) }, hashed.scram_keys))
+                Ok((User { username, password_hash: hashed.hash, role }, hashed.scram_keys))
             })
             .collect::<Result<Vec<_>, StartError>>()
     })
@@ -74,16 +70,7 @@ fn random_password() -> String {
     (0..20).map(|_| char::from(LETTERS[random.random_range(0..LETTERS.len())])).collect()
 }
 
-fn convert_role(role: rollcall_contracts::Role) -> rollcall_cluster::Role {
-    match role {
-        rollcall_contracts::Role::Client => rollcall_cluster::Role::Client,
-        rollcall_contracts::Role::Viewer => rollcall_cluster::Role::Viewer,
-        rollcall_contracts::Role::Operator => rollcall_cluster::Role::Operator,
-        rollcall_contracts::Role::Admin => rollcall_cluster::Role::Admin,
-    }
-}
-
-fn convert_policy(policy: &crate::config::BootstrapPolicy) -> Result<Policy, StartError> {
+fn convert_policy(policy: &rollcall_config::BootstrapPolicy) -> Result<Policy, StartError> {
     let retain = RetainCondition::try_from(policy.retain)
         .map_err(|e| StartError::Auth(format!("policy {:?}: {e}", policy.name)))?;
     let policy = Policy {

@@ -1,11 +1,12 @@
 //! Replicates what logins produce, verifiers and upgraded hashes, and keeps the verifier key wrapped under the
 //! cluster secret.
 
-use crate::{config::Config, settings::verifier_secrets};
+use crate::settings::verifier_secrets;
 use rollcall_admission::{Admission, VERIFIER_SECRET_BYTES_MIN, VerifierKeyPlan, VerifierSecrets};
 use rollcall_cluster::{
     ClusterChange, ClusterOutcome, ClusterRefusal, VERIFIERS_FORMAT, VerifierChange, VerifierKeyId, WrappedVerifierKey,
 };
+use rollcall_config::Config;
 use rollcall_raft::Replication;
 use std::{sync::Arc, time::Duration};
 use tokio::{task::spawn_blocking, time::sleep};

@@ -1,6 +1,7 @@
 //! Checks the free disk space and the expiry of certificates. The checks may block.
 
-use crate::{access::devices::active_authorities, config::Config};
+use crate::access::devices::active_authorities;
+use rollcall_config::Config;
 use rollcall_contracts::{Alarm, AlarmKind, certificate_id};
 use rollcall_raft::Replication;
 use rollcall_text_files::Pem;

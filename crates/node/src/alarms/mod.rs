@@ -8,7 +8,7 @@ mod counters;
 mod files;
 mod queues;
 
-use crate::{config::Config, readiness::NodeReadiness, wall_clock::unix_ms};
+use crate::{readiness::NodeReadiness, wall_clock::unix_ms};
 use async_trait::async_trait;
 use board::{AlarmBoard, Announcer};
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use counters::CounterWatch;
 use files::FileChecks;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use rollcall_config::Config;
 use rollcall_contracts::{ActiveAlarm, Alarm, AlarmKind, Alarms, ClusterAlarms, LeaseGate as _};
 use rollcall_http_gateway::RenderMetrics;
 use rollcall_integration::{Integration, IntegrationAlarms};

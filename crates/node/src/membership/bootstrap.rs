@@ -5,10 +5,10 @@ use crate::{
         bootstrap_access::{BootstrapAccess, build_bootstrap_access},
         control::commit_managed_change,
     },
-    config::Config,
     errors::StartError,
 };
 use rollcall_cluster::{ClusterBootstrap, Condition, ManagedChange, PasswordHash};
+use rollcall_config::Config;
 use rollcall_contracts::AccessChangeRequest;
 use rollcall_raft::Replication;
 use std::{sync::Arc, time::Duration};

@@ -2,12 +2,12 @@
 //! node's share of the cluster-wide limits, and the self-description that this node gives to new nodes.
 
 use crate::{
-    config::Config,
     membership::formation::AdvertisedHello,
     quota::rate_share::NodeQuota,
     settings::{equal_capacity_shares, equal_rate_shares},
 };
 use rollcall_cluster::{ClusterState, Hello};
+use rollcall_config::Config;
 use rollcall_forwarding::{Forwarder, MemberLiveness};
 use rollcall_mesh::Mesh;
 use rollcall_raft::Replication;

@@ -4,8 +4,9 @@
 //! not bootstrap, and a node that has bootstrapped alone exits. A cluster with several members ignores such dials, so
 //! that a leftover node of an earlier cluster cannot stop it.
 
-use crate::{config::Config, errors::StartError};
+use crate::errors::StartError;
 use rollcall_cluster::ClusterBootstrap;
+use rollcall_config::Config;
 use rollcall_mesh::{BACKOFF_MAX, ForeignDial, Mesh};
 use rollcall_raft::Groups;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Reloads the certificates for TLS between nodes when their files change.
 
-use crate::{config, errors::StartError, settings};
+use crate::{errors::StartError, settings};
+use rollcall_config as config;
 use rollcall_mesh::Mesh;
 use rollcall_tls::FileWatch;
 use std::{path::PathBuf, sync::Arc, time::Duration};

@@ -164,7 +164,7 @@ fn configuration(name: &str, data: &Path, ports: NodePorts, all: &[NodePorts]) -
 mod tests {
     use super::NodeProcess;
     use crate::demo::ports::NodePorts;
-    use rollcall_node::config::Config;
+    use rollcall_config::Config;
 
     #[test]
     fn the_configuration_of_each_node_is_valid_and_draws_no_warning() {

@@ -1,8 +1,12 @@
 //! Rejects authenticator settings that conflict or are out of range. Invalid keys and templates are detected later,
 //! when the node starts or `rollcall config check` builds the authenticators.
 
-use super::{
-    AuthConfig, Authenticator, ListenerTls, ListenersConfig,
+use crate::{
+    sections::{
+        auth::AuthConfig,
+        authenticators::Authenticator,
+        listeners::{ListenerTls, ListenersConfig},
+    },
     validate::{Validator, is_loopback_host},
 };
 use std::collections::BTreeSet;
@@ -14,7 +18,7 @@ const HTTP_TIMEOUT_S_RANGE: (u32, u32) = (1, 30);
 const HTTP_REQUESTS_RANGE: (u32, u32) = (1, 1_000);
 
 impl Validator {
-    pub(super) fn check_authenticators(&mut self, auth: &AuthConfig, listeners: &ListenersConfig) {
+    pub(crate) fn check_authenticators(&mut self, auth: &AuthConfig, listeners: &ListenersConfig) {
         let mut seen = BTreeSet::new();
         for authenticator in auth.authenticators.iter().filter(|one| !seen.insert(**one)) {
             self.add_error(format!("auth.authenticators lists {:?} twice", authenticator.name()));

@@ -7,7 +7,7 @@ use std::{
 };
 
 /// The configuration value that disables a listener.
-pub(in crate::config) const OFF: &str = "off";
+pub(crate) const OFF: &str = "off";
 
 /// `[listeners]`: the listen addresses. `None` disables a listener.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -118,19 +118,14 @@ pub struct ListenerTls {
 mod address_or_off {
     use super::{Deserialize, Deserializer, OFF, Serialize, Serializer, SocketAddr, de};
 
-    pub(in crate::config) fn serialize<S: Serializer>(
-        address: &Option<SocketAddr>,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(address: &Option<SocketAddr>, serializer: S) -> Result<S::Ok, S::Error> {
         match address {
             Some(address) => address.serialize(serializer),
             None => serializer.serialize_str(OFF),
         }
     }
 
-    pub(in crate::config) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Option<SocketAddr>, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SocketAddr>, D::Error> {
         let text = String::deserialize(deserializer)?;
         if text == OFF {
             return Ok(None);

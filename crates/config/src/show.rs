@@ -1,6 +1,11 @@
 //! Lists the effective configuration with the origin of each value. Secrets are redacted.
 
-use super::{KEYS, LoadedConfig, Origin, ValueKind, environment::variable_name};
+use crate::{
+    environment::variable_name,
+    keys::{KEYS, Key, ValueKind},
+    load::LoadedConfig,
+    origin::Origin,
+};
 use toml::{Table, Value};
 
 /// The effective value of one key.
@@ -57,14 +62,14 @@ impl LoadedConfig {
 }
 
 /// Returns the value at a dotted path that contains no list indexes.
-pub(super) fn value_at<'a>(table: &'a Table, path: &str) -> Option<&'a Value> {
+pub(crate) fn value_at<'a>(table: &'a Table, path: &str) -> Option<&'a Value> {
     match path.split_once('.') {
         None => table.get(path),
         Some((first, rest)) => value_at(table.get(first)?.as_table()?, rest),
     }
 }
 
-impl super::Key {
+impl Key {
     /// Returns the environment variable that sets this key. `N` stands for an index in a list of tables.
     #[must_use]
     pub fn variable(&self) -> String {

@@ -5,10 +5,12 @@
 //! Strings are used verbatim. A list is either TOML or comma-separated, and a list of tables must be TOML. The caller
 //! passes the variables in; this module never reads the process environment.
 
-use super::{
-    IntegrationConfig, Origin, Secret,
+use crate::{
     file::MergedConfig,
     keys::{self, KEYS, Key, ValueKind},
+    origin::Origin,
+    secret::Secret,
+    sections::integration::IntegrationConfig,
 };
 use rollcall_quota::Limits;
 use std::path::PathBuf;
@@ -39,14 +41,14 @@ const LIST_ENTRIES_MAX: usize = 1_000;
 
 /// Settings that exist only as environment variables.
 #[derive(Default)]
-pub(super) struct EnvOnlySettings {
-    pub(super) admin_password: Option<Secret>,
-    pub(super) admin_password_file: Option<PathBuf>,
-    pub(super) admin_firewalled: bool,
+pub(crate) struct EnvOnlySettings {
+    pub(crate) admin_password: Option<Secret>,
+    pub(crate) admin_password_file: Option<PathBuf>,
+    pub(crate) admin_firewalled: bool,
 }
 
 /// Applies the variables on top of the values from the file, sorted by name.
-pub(super) fn apply(
+pub(crate) fn apply(
     merged: &mut MergedConfig,
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> EnvOnlySettings {
@@ -185,7 +187,7 @@ fn apply_variable(merged: &mut MergedConfig, variable: &str, text: &str) -> Resu
 }
 
 /// Returns the name of the variable that sets a key. `N` stands for a list index.
-pub(super) fn variable_name(path: &str) -> String {
+pub(crate) fn variable_name(path: &str) -> String {
     format!("{PREFIX}{}", path.replace("[]", ".N").replace('.', "__").to_uppercase())
 }
 

@@ -6,4 +6,5 @@ pub(crate) mod broker;
 pub(crate) mod cluster;
 pub(crate) mod integration;
 pub(crate) mod listeners;
+pub(crate) mod node;
 pub(crate) mod telemetry;

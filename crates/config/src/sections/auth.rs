@@ -1,7 +1,10 @@
 //! The `[auth]` section, including the initial users and policies of a new cluster.
 
-use crate::config::{Authenticator, DeviceSecretConfig, HttpAuthConfig, JwksConfig, JwtConfig, Secret, X509Config};
-use rollcall_contracts::Role;
+use crate::{
+    secret::Secret,
+    sections::authenticators::{Authenticator, DeviceSecretConfig, HttpAuthConfig, JwksConfig, JwtConfig, X509Config},
+};
+use rollcall_cluster::Role;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -164,19 +167,19 @@ impl Default for BootstrapPolicy {
 }
 
 /// Maps each role's name in the configuration to the role.
-pub(in crate::config) const ROLES: [(&str, Role); 4] =
+pub(crate) const ROLES: [(&str, Role); 4] =
     [("admin", Role::Admin), ("operator", Role::Operator), ("viewer", Role::Viewer), ("client", Role::Client)];
 
 mod role {
     use super::{ROLES, Role};
     use serde::{Deserialize, Deserializer, Serializer, de};
 
-    pub(in crate::config) fn serialize<S: Serializer>(role: &Role, serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(role: &Role, serializer: S) -> Result<S::Ok, S::Error> {
         let name = ROLES.iter().find(|(_, known)| known == role).map_or("client", |(name, _)| name);
         serializer.serialize_str(name)
     }
 
-    pub(in crate::config) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Role, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Role, D::Error> {
         let text = String::deserialize(deserializer)?;
         ROLES
             .iter()

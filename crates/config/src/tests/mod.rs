@@ -7,7 +7,7 @@ mod reference;
 mod refusals;
 mod typing_mistakes;
 
-use super::{Config, ConfigError, LoadedConfig};
+use crate::{config::Config, error::ConfigError, load::LoadedConfig};
 use std::{
     fs,
     path::PathBuf,

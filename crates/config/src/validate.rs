@@ -2,7 +2,17 @@
 //!
 //! All errors are collected before any is reported, so that the operator can fix them in one pass.
 
-use super::{BootstrapPolicy, BootstrapUser, ClusterConfig, Config, ConfigError, Limits, Profile};
+use crate::{
+    config::Config,
+    error::ConfigError,
+    sections::{
+        auth::{BootstrapPolicy, BootstrapUser},
+        cluster::ClusterConfig,
+        listeners::ListenerTls,
+        node::Profile,
+    },
+};
+use rollcall_quota::Limits;
 use std::{
     collections::BTreeSet,
     net::{IpAddr, SocketAddr},
@@ -65,17 +75,17 @@ impl Config {
 }
 
 #[derive(Default)]
-pub(super) struct Validator {
+pub(crate) struct Validator {
     errors: Vec<String>,
     warnings: Vec<String>,
 }
 
 impl Validator {
-    pub(super) fn add_error(&mut self, sentence: impl Into<String>) {
+    pub(crate) fn add_error(&mut self, sentence: impl Into<String>) {
         self.errors.push(sentence.into());
     }
 
-    pub(super) fn add_warning(&mut self, sentence: impl Into<String>) {
+    pub(crate) fn add_warning(&mut self, sentence: impl Into<String>) {
         self.warnings.push(sentence.into());
     }
 
@@ -261,9 +271,8 @@ impl Validator {
                  set ROLLCALL_ADMIN_FIREWALLED=true"
             ));
         }
-        let authorities = |tls: &super::ListenerTls| {
-            (tls.client_ca_file.clone(), tls.client_ca_registered, tls.client_certificate_optional)
-        };
+        let authorities =
+            |tls: &ListenerTls| (tls.client_ca_file.clone(), tls.client_ca_registered, tls.client_certificate_optional);
         if listeners.https.is_some()
             && listeners.tls.windows(2).any(|pair| authorities(&pair[0]) != authorities(&pair[1]))
         {
@@ -418,7 +427,7 @@ impl Validator {
         }
     }
 
-    pub(super) fn check_range<N: PartialOrd + std::fmt::Display>(
+    pub(crate) fn check_range<N: PartialOrd + std::fmt::Display>(
         &mut self,
         key: &str,
         number: N,
@@ -461,7 +470,7 @@ fn is_loopback(address: &str) -> bool {
     split_host_port(address).is_some_and(|(host, _)| is_loopback_host(host))
 }
 
-pub(super) fn is_loopback_host(host: &str) -> bool {
+pub(crate) fn is_loopback_host(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 

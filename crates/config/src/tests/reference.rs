@@ -3,11 +3,19 @@
 //! The two files are written by these tests when `ROLLCALL_TEST_REWRITE=1` is set, and compared otherwise.
 
 use super::{Scratch, load};
-use crate::config::{
-    BootstrapPolicy, BootstrapUser, ClusterConfig, Config, JwtConfig, KEYS, Key, ListenerTls, MeshTls, Secret,
-    ValueKind, show::value_at,
+use crate::{
+    config::Config,
+    keys::{KEYS, Key, ValueKind},
+    secret::Secret,
+    sections::{
+        auth::{BootstrapPolicy, BootstrapUser},
+        authenticators::JwtConfig,
+        cluster::{ClusterConfig, MeshTls},
+        listeners::ListenerTls,
+    },
+    show::value_at,
 };
-use rollcall_contracts::Role;
+use rollcall_cluster::Role;
 use std::{collections::BTreeSet, fmt::Write, fs, path::Path};
 use toml::{Table, Value};
 

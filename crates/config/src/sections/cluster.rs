@@ -1,6 +1,6 @@
 //! The `[cluster]` section: settings that all nodes share, and the credentials with which they authenticate each other.
 
-use crate::config::Secret;
+use crate::secret::Secret;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 

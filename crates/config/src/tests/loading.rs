@@ -1,8 +1,18 @@
 //! What a configuration is read from, and what wins.
 
 use super::{Scratch, load, refused};
-use crate::config::{Config, ConfigError, Origin, PolicyAction, PolicyEffect, Preset, Profile, Secret};
-use rollcall_contracts::Role;
+use crate::{
+    config::Config,
+    error::ConfigError,
+    origin::Origin,
+    secret::Secret,
+    sections::{
+        auth::{PolicyAction, PolicyEffect},
+        node::Profile,
+    },
+};
+use rollcall_cluster::Role;
+use rollcall_quota::Preset;
 use std::path::PathBuf;
 
 #[test]

@@ -1,23 +1,28 @@
 //! Reads and parses the configuration file, and checks that each key is known and its value has the right type.
 
-use super::{
-    ConfigError, FILE_BYTES_MAX, Origin, advice,
+use crate::{
+    advice,
+    error::ConfigError,
     keys::{self, Key, ValueKind},
+    origin::Origin,
 };
 use std::{collections::BTreeMap, fs, io::Read, path::Path};
 use toml::{Table, Value};
 
+/// Maximum size of the configuration file.
+pub const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
 /// The values set so far, first by the file and then by the environment.
 #[derive(Default)]
-pub(super) struct MergedConfig {
-    pub(super) table: Table,
+pub(crate) struct MergedConfig {
+    pub(crate) table: Table,
     /// The origin of each value, by key path.
-    pub(super) origins: BTreeMap<String, Origin>,
+    pub(crate) origins: BTreeMap<String, Origin>,
     /// One message per error found so far.
-    pub(super) problems: Vec<String>,
+    pub(crate) problems: Vec<String>,
 }
 
-pub(super) fn read(path: &Path) -> Result<MergedConfig, ConfigError> {
+pub(crate) fn read(path: &Path) -> Result<MergedConfig, ConfigError> {
     let unreadable = |reason: String| ConfigError::Unreadable { path: path.to_owned(), reason };
     let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(|error| unreadable(error.to_string()))?;

@@ -3,7 +3,7 @@
 //!
 //! `[]` in a path stands for any index in a list of tables. `validate.rs` checks the relations between keys.
 
-use super::{
+use crate::{
     nearest::{nearest, suggestion},
     sections::listeners::OFF,
 };
@@ -225,18 +225,18 @@ pub const KEYS: &[Key] = &[
     key("telemetry.sys_interval_s", U32, "Interval at which `$SYS/broker/` values are sent to subscribers. 0 sends them only on subscribe."),
 ];
 
-pub(super) fn find(path: &str) -> Option<&'static Key> {
+pub(crate) fn find(path: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.path == path)
 }
 
 /// Returns true if `path` names a table, meaning that some key starts with `path` and a dot.
-pub(super) fn is_table(path: &str) -> bool {
+pub(crate) fn is_table(path: &str) -> bool {
     KEYS.iter().any(|key| key.path.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
 }
 
 /// Suggests a known path for an unknown one. It prefers the same name in another section, then a similar name in the
 /// same section, then the most similar path overall.
-pub(super) fn nearest_path(unknown: &str) -> Option<&'static str> {
+pub(crate) fn nearest_path(unknown: &str) -> Option<&'static str> {
     let paths = || KEYS.iter().map(|key| key.path);
     let (section, name) = unknown.rsplit_once('.').unwrap_or(("", unknown));
     let name_of = |path: &'static str| path.rsplit_once('.').map_or(path, |(_, name)| name);
@@ -252,7 +252,7 @@ pub(super) fn nearest_path(unknown: &str) -> Option<&'static str> {
 }
 
 /// Checks that a value has the key's type. The error message names `place`, the key or variable as the user wrote it.
-pub(super) fn check(key: &Key, place: &str, value: &Value) -> Result<(), String> {
+pub(crate) fn check(key: &Key, place: &str, value: &Value) -> Result<(), String> {
     match (key.kind, value) {
         (ValueKind::Text | ValueKind::Secret | ValueKind::Path, Value::String(_))
         | (ValueKind::Boolean, Value::Boolean(_)) => Ok(()),

@@ -1,7 +1,7 @@
 //! The sections `[auth.jwt]`, `[auth.jwks]`, `[auth.http]`, `[auth.x509]` and `[auth.device_secret]`. Each takes effect only if
 //! `auth.authenticators` lists its authenticator.
 
-use crate::config::{Secret, SecretPair, SecretUrl};
+use crate::secret::{Secret, SecretPair, SecretUrl};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 

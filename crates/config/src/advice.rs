@@ -10,7 +10,7 @@ const BACKSLASH_ADVICE: &str = "in double quotes a backslash starts an escape se
                                 the text in single quotes; paths use forward slashes";
 
 /// Returns the likely cause of a TOML syntax error, given the line and the parser's message.
-pub(super) fn for_syntax_error(line: &str, message: &str) -> Option<String> {
+pub(crate) fn for_syntax_error(line: &str, message: &str) -> Option<String> {
     if message.contains("carriage return") {
         return Some("save the file with LF or CRLF line endings".to_owned());
     }
@@ -60,7 +60,7 @@ fn invisible_name(character: char) -> Option<String> {
 
 /// Returns the likely reason why a string was rejected. `is_valid_unquoted` says whether the key accepts the same text
 /// without quotes.
-pub(super) fn for_rejected_string(text: &str, is_valid_unquoted: bool) -> Option<String> {
+pub(crate) fn for_rejected_string(text: &str, is_valid_unquoted: bool) -> Option<String> {
     if is_valid_unquoted {
         return Some("remove the quotes".to_owned());
     }
@@ -68,7 +68,7 @@ pub(super) fn for_rejected_string(text: &str, is_valid_unquoted: bool) -> Option
 }
 
 /// Rejects a path that was written for a shell or for Windows. It would silently name a file in the working directory.
-pub(super) fn check_path(place: &str, path: &str) -> Result<(), String> {
+pub(crate) fn check_path(place: &str, path: &str) -> Result<(), String> {
     let has_drive = matches!(path.as_bytes(), [letter, b':', b'/' | b'\\', ..] if letter.is_ascii_alphabetic());
     let problem = if path.starts_with('~') {
         "starts with ~, which only a shell expands; write the full path"

@@ -5,7 +5,7 @@ const WORD_BYTES_MIN: usize = 3;
 
 /// Returns the candidate with the smallest edit distance to `given`, or `None` if all are too different. The first
 /// candidate wins a tie.
-pub(super) fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let mut best: Option<(usize, &str)> = None;
     for candidate in candidates {
         let distance = if is_truncation_of(given, candidate) { 1 } else { edit_distance(given, candidate) };
@@ -18,7 +18,7 @@ pub(super) fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a 
 }
 
 /// Returns `; did you mean …?`, or an empty string if no candidate is similar.
-pub(super) fn suggestion<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> String {
+pub(crate) fn suggestion<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -> String {
     nearest(given, candidates).map(|name| format!("; did you mean {name}?")).unwrap_or_default()
 }
 

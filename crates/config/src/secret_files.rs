@@ -1,0 +1,55 @@
+//! Reads passwords and shared secrets from the files that the configuration names.
+
+use crate::{config::Config, error::ConfigError, secret::Secret, sections::cluster::ClusterConfig};
+use std::path::Path;
+
+/// Reads the secret files that the configuration and the environment name. Setting a secret both inline and as a file
+/// is an error, because it would be unclear which one applies.
+pub(crate) fn read_files(config: &mut Config, admin_password_file: Option<&Path>) -> Result<(), ConfigError> {
+    let cluster = &mut config.cluster;
+    fill_from_file(&mut cluster.secret, cluster.secret_file.as_deref(), "cluster.secret", "cluster.secret_file")?;
+    fill_accepted_secrets(cluster)?;
+    for (index, user) in config.auth.bootstrap_users.iter_mut().enumerate() {
+        let place = format!("auth.bootstrap_users[{index}].password");
+        fill_from_file(&mut user.password, user.password_file.as_deref(), &place, &format!("{place}_file"))?;
+    }
+    let jwt = &mut config.auth.jwt;
+    fill_from_file(&mut jwt.secret, jwt.secret_file.as_deref(), "auth.jwt.secret", "auth.jwt.secret_file")?;
+    let admin = &mut config.auth.admin_password;
+    fill_from_file(admin, admin_password_file, "ROLLCALL_ADMIN_PASSWORD", "ROLLCALL_ADMIN_PASSWORD_FILE")
+}
+
+fn fill_accepted_secrets(cluster: &mut ClusterConfig) -> Result<(), ConfigError> {
+    const FILE_KEY: &str = "cluster.accepted_secrets_file";
+    let Some(path) = &cluster.accepted_secrets_file else { return Ok(()) };
+    if !cluster.accepted_secrets.is_empty() {
+        return Err(ConfigError::Invalid {
+            problems: vec![format!("cluster.accepted_secrets and {FILE_KEY} are both set; set one of them")],
+        });
+    }
+    // The file is not split into lines, because a secret may have several, as long Base64 output does.
+    cluster.accepted_secrets = vec![read_secret(FILE_KEY, path)?];
+    Ok(())
+}
+
+fn fill_from_file(
+    secret: &mut Option<Secret>,
+    file: Option<&Path>,
+    key: &str,
+    file_key: &str,
+) -> Result<(), ConfigError> {
+    let Some(path) = file else { return Ok(()) };
+    if secret.is_some() {
+        return Err(ConfigError::Invalid {
+            problems: vec![format!("{key} and {file_key} are both set; set one of them")],
+        });
+    }
+    *secret = Some(read_secret(file_key, path)?);
+    Ok(())
+}
+
+/// Reads a secret file and strips the trailing newline. Fails if the file is unreadable, empty, too long or not text.
+fn read_secret(named_by: &str, path: &Path) -> Result<Secret, ConfigError> {
+    let failed = |reason: String| ConfigError::SecretFile { key: named_by.to_owned(), path: path.to_owned(), reason };
+    rollcall_text_files::read_secret_file(path).map(Secret::new).map_err(failed)
+}
