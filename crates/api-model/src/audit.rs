@@ -1,0 +1,23 @@
+//! The audit log.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct AuditPage {
+    pub audit: Vec<AuditRecord>,
+    /// The value of `before` for the next page; null if no older records are retained.
+    pub next: Option<u64>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct AuditRecord {
+    pub number: u64,
+    pub at: u64,
+    pub by: String,
+    pub source: String,
+    pub node: String,
+    pub action: String,
+    pub object: String,
+    pub detail: String,
+}

@@ -1,0 +1,39 @@
+//! The client authenticators of a node.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct Authenticators {
+    pub authenticators: Vec<Authenticator>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, ToSchema)]
+pub struct Authenticator {
+    /// The name used in the configuration key `auth.authenticators`.
+    pub name: String,
+    /// The authentication method: `password`, `token`, `certificate` or `service`.
+    pub kind: String,
+    pub state: AuthenticatorState,
+    /// Age in seconds of the keys that the authenticator fetched; null if it has fetched none.
+    pub keys_age_s: Option<u64>,
+    /// The error of the authenticator's last attempt; null if that attempt succeeded.
+    pub last_error: Option<AuthenticatorError>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum AuthenticatorState {
+    /// The authenticator can verify credentials.
+    Ready,
+    /// The authenticator's last attempt failed. The keys that it already has remain in use.
+    Failing,
+    /// The authenticator has no keys yet. Clients must retry later.
+    Waiting,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct AuthenticatorError {
+    pub detail: String,
+    pub age_s: u64,
+}

@@ -1,0 +1,151 @@
+//! The status and dead letters of sinks and sources.
+
+use crate::history::Record;
+use crate::messages::Message;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// `accepted` is the sum of `delivered`, `dead`, `pending` and all of `dropped`.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SinkStatus {
+    pub name: String,
+    pub endpoint: String,
+    /// `connecting`, `connected`, `failing` or `disabled`.
+    pub state: String,
+    /// Why the sink is failing.
+    pub error: Option<String>,
+    /// The age of the oldest pending record; null if there is none, or if it cannot be read.
+    pub oldest_pending_age_ms: Option<u64>,
+    pub accepted: u64,
+    pub delivered: u64,
+    pub dead: u64,
+    pub pending: u64,
+    pub dropped: SinkDrops,
+    /// The size of the pending records and the dead letters.
+    pub spool_bytes: u64,
+    pub spool_bytes_max: u64,
+    /// True if the spool has reached the limit that is in effect.
+    pub spool_full: bool,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SinkDrops {
+    pub spool_full: u64,
+    /// Dead letters that an operator deleted.
+    pub deleted: u64,
+    /// Messages that expired before an MQTT sink could send them.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub expired: u64,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SourceStatus {
+    pub name: String,
+    pub endpoint: String,
+    /// `connecting`, `connected`, `failing` or `disabled`.
+    pub state: String,
+    pub error: Option<String>,
+    pub published: u64,
+    /// Records that could not be published, including those that became dead letters.
+    pub dropped: u64,
+    /// The current number of dead letters.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub dead: u64,
+    /// Dead letters that are queued for a retry. They are not part of `dead`.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub retrying: u64,
+    /// Dropped records for which the dead letters had no space.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub not_stored: u64,
+    /// The size of the dead letters, including the queued ones.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub spool_bytes: u64,
+    #[serde(default)]
+    #[schema(required = true)]
+    pub spool_bytes_max: u64,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct DeadLetters {
+    pub dead_letters: Vec<DeadLetter>,
+    /// The cursor of the next page; null on the last one.
+    pub next: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct DeadLetter {
+    pub failed_at: u64,
+    pub reason: String,
+    pub record: Option<Record>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ClearedDeadLetters {
+    pub count: u64,
+    /// Those that were not handled in time. Repeat the request for them.
+    pub remaining: u64,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SourceDeadLetters {
+    pub dead_letters: Vec<SourceDeadLetter>,
+    /// The cursor of the next page; null on the last one.
+    pub next: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SourceDeadLetter {
+    pub failed_at: u64,
+    pub reason: String,
+    /// True if only the start of the record is stored. A retry does not publish it.
+    pub truncated: bool,
+    pub record: SourceRecord,
+}
+
+/// A record as the other system sent it, with its topic there.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SourceRecord {
+    pub key: String,
+    /// Set for Kafka, like `offset`.
+    pub partition: Option<i32>,
+    pub offset: Option<i64>,
+    #[serde(flatten)]
+    pub message: Message,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct BlockingRecords {
+    pub blocking_records: Vec<BlockingRecord>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct BlockingRecord {
+    /// Identifies the record in a request to skip it.
+    pub position: String,
+    /// The target's last answer, or why the target cannot be reached; null if no attempt has failed.
+    pub error: Option<String>,
+    /// The pending records of the same inbox group, including this one.
+    pub pending: u64,
+    pub record: Option<Record>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Resync {
+    /// At most 1000 client ids. Without any, all clients are exported.
+    #[serde(default)]
+    pub client_ids: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ConnectionTest {
+    pub connected: bool,
+    pub endpoint: String,
+    /// Why the connection failed.
+    pub error: Option<String>,
+}

@@ -1,0 +1,60 @@
+//! The request and response bodies of the management API, shared by the handlers and the commands.
+//!
+//! A type's name and doc comments are its name and descriptions in the OpenAPI document. Fields are serialized in the
+//! order of their declaration.
+//!
+//! The commands also talk to nodes of other releases. Therefore:
+//!
+//! * A response allows unknown fields. A new field has `#[serde(default)]`, and `#[schema(required = true)]` if this
+//!   release always sends it.
+//! * A request rejects unknown fields. A new field is not serialized while it has its default value.
+
+#![forbid(unsafe_code)]
+
+mod audit;
+mod authenticators;
+mod backup;
+mod block_rules;
+mod certificates;
+mod clients;
+mod cluster;
+mod conversions;
+mod diagnostics;
+mod explain;
+mod history;
+mod identities;
+mod integration;
+mod known_fields;
+mod messages;
+mod monitoring;
+mod names;
+mod policies;
+mod problem;
+mod resources;
+mod rules;
+mod sessions;
+mod subscriptions;
+mod users;
+
+pub use audit::*;
+pub use authenticators::*;
+pub use backup::*;
+pub use block_rules::*;
+pub use certificates::*;
+pub use clients::*;
+pub use cluster::*;
+pub use diagnostics::*;
+pub use explain::*;
+pub use history::*;
+pub use identities::*;
+pub use integration::*;
+pub use messages::*;
+pub use monitoring::*;
+pub use policies::*;
+pub use problem::*;
+pub use resources::*;
+pub use rollcall_cluster::RetainCondition;
+pub use rules::*;
+pub use sessions::*;
+pub use subscriptions::*;
+pub use users::*;

@@ -1,0 +1,140 @@
+//! Users, their roles, and API tokens.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A role, which determines the management calls that a user or token may make.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    Client,
+    Viewer,
+    Operator,
+    Admin,
+}
+
+/// One user.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, ToSchema)]
+pub struct UserAlone {
+    pub username: String,
+    pub role: Role,
+    /// Whether the user can authenticate with SCRAM-SHA-256.
+    pub scram: bool,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct Users {
+    pub users: Vec<User>,
+    /// The value of `after` for the next page; null on the last page.
+    pub next: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, ToSchema)]
+pub struct User {
+    pub username: String,
+    pub role: Role,
+}
+
+/// A user to create or update. A new user requires a password.
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)] // No `Debug`: it holds secrets.
+#[serde(deny_unknown_fields)]
+pub struct GivenUser {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub username: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<Role>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)] // No `Debug`: it holds secrets.
+#[serde(deny_unknown_fields)]
+pub struct GivenPassword {
+    pub password: String,
+}
+
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)] // No `Debug`: it holds secrets.
+#[serde(deny_unknown_fields)]
+pub struct GivenUserImport {
+    #[schema(max_items = 2000)]
+    pub users: Vec<GivenImportedUser>,
+    /// Also sets the passwords of existing users with role `client`, and creates deleted users again.
+    #[serde(default)]
+    pub replace: bool,
+    /// Returns the results without changing anything.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// A user with exactly one of `password` and `password_hash`.
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize, ToSchema)] // No `Debug`: it holds secrets.
+#[serde(deny_unknown_fields)]
+pub struct GivenImportedUser {
+    pub username: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<String>,
+    /// A hash from Mosquitto or EMQX.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_hash: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ImportedUsers {
+    /// In the order of the request.
+    pub users: Vec<ImportedUser>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ImportedUser {
+    pub username: String,
+    /// `created`, `replaced`, `unchanged`, `exists`, `deleted` or `invalid`.
+    pub result: String,
+    /// The role of the user that was kept, if the result is `exists`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<Role>,
+    /// The cause, if the result is `invalid`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GivenUserDeletion {
+    #[schema(max_items = 2000)]
+    pub usernames: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct Tokens {
+    pub tokens: Vec<Token>,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, ToSchema)]
+pub struct Token {
+    pub id: String,
+    pub role: Role,
+    pub remark: String,
+    pub created_by: String,
+    pub created_at: u64,
+    pub expires_at: Option<u64>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize, ToSchema)] // No `Debug`: it holds secrets.
+pub struct Issued {
+    /// The bearer token. It is returned only in this response.
+    pub token: String,
+    #[serde(flatten)]
+    pub shown: Token,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GivenToken {
+    pub role: Role,
+    #[serde(default)]
+    pub remark: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_in_s: Option<u64>,
+}
