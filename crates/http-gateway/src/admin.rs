@@ -2,18 +2,18 @@
 
 use crate::{
     body::Body,
-    config::Probes,
+    config::RenderMetrics,
     console,
     data_plane::worker::{WorkerFactory, WorkerThread, into_buffered},
     error_response::{Problem, READ_METHODS},
-    management,
     request::proxies::apply_forwarded_for,
     response::{json, uncached_response},
 };
 use actix_http::{ConnectionType, Method, Request, Response, StatusCode};
 use actix_web::dev::{Service, ServiceFactory};
 use bytes::Bytes;
-use rollcall_contracts::ReadinessReport;
+use futures_util::future::LocalBoxFuture;
+use rollcall_contracts::{Readiness, ReadinessReport};
 use rollcall_quota::{FileBudget, SocketKind};
 use serde::Serialize;
 use std::{
@@ -26,6 +26,26 @@ use std::{
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// Provides the admin listener's responses, which are available as soon as the gateway starts.
+#[derive(Clone)]
+pub struct Probes {
+    /// Provides the `/readyz` response.
+    pub readiness: Arc<dyn Readiness>,
+    /// Provides the `/metrics` response.
+    pub metrics: RenderMetrics,
+    pub management: ManagementApi,
+}
+
+/// The entry points of the management API, which a higher layer implements.
+#[derive(Clone, Copy)]
+pub struct ManagementApi {
+    /// Returns true if the request is for this API.
+    pub accepts: fn(&Request) -> bool,
+    pub respond: fn(Rc<WorkerThread>, Request) -> ResponseFuture,
+}
+
+type ResponseFuture = LocalBoxFuture<'static, Response<Body>>;
 
 #[derive(Clone)]
 pub(crate) struct AdminFactory {
@@ -85,13 +105,9 @@ impl Service<Request> for AdminService {
 impl AdminService {
     fn route(&self, mut request: Request) -> <Self as Service<Request>>::Future {
         apply_forwarded_for(&mut request, &self.worker.factory.proxies);
-        if request.path().starts_with(management::PREFIX) {
-            let worker = Rc::clone(&self.worker);
-            return Box::pin(async move { Ok(management::respond(&worker, &mut request).await) });
-        }
-        if management::tdmq::is_request(&request) {
-            let worker = Rc::clone(&self.worker);
-            return Box::pin(async move { Ok(into_buffered(management::tdmq::respond(&worker, &mut request).await)) });
+        if (self.probes.management.accepts)(&request) {
+            let response = (self.probes.management.respond)(Rc::clone(&self.worker), request);
+            return Box::pin(async move { Ok(response.await) });
         }
         let response = console::respond(&request).unwrap_or_else(|| self.respond(request.method(), request.path()));
         Box::pin(ready(Ok(into_buffered(response))))

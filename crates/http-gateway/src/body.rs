@@ -10,7 +10,7 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-pub(crate) enum Body {
+pub enum Body {
     Buffered(Bytes),
     Events(Box<EventStream>),
     /// An error in the stream aborts the connection, so the client cannot mistake a truncated file for a complete one.

@@ -4,7 +4,7 @@ use rollcall_cluster::Network;
 use rollcall_contracts::{
     AccessControl, Admission, Alarms, Backups, ClientControl, ConfiguredAuthenticator, DataPlane, DeviceIdentities,
     Diagnostics, Interests, LogLevel, Membership, PresenceFeeds, PresenceQueries, PresenceStore, QuotaInspector,
-    Readiness, Rebalancer, Refusals, RetainedStore, Statistics,
+    Rebalancer, Refusals, RetainedStore, Statistics,
 };
 use rollcall_quota::FileBudget;
 use rollcall_resources::integration::{IntegrationAdmin, MessageTraces};
@@ -136,15 +136,6 @@ impl Default for PublishLimits {
 
 /// Renders all metrics as Prometheus text, format 0.0.4.
 pub type RenderMetrics = Arc<dyn Fn() -> String + Send + Sync>;
-
-/// Provides the readiness and metrics responses, which are available as soon as the gateway starts.
-#[derive(Clone)]
-pub struct Probes {
-    /// Provides the `/readyz` response.
-    pub readiness: Arc<dyn Readiness>,
-    /// Provides the `/metrics` response.
-    pub metrics: RenderMetrics,
-}
 
 /// The services that the gateway calls. They become available once the node has joined its cluster.
 #[derive(Clone)]

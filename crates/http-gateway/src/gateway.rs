@@ -2,8 +2,8 @@
 //! listener.
 
 use crate::{
-    admin::AdminFactory,
-    config::{Dependencies, GatewayConfig, Listen, Probes},
+    admin::{AdminFactory, Probes},
+    config::{Dependencies, GatewayConfig, Listen},
     data_plane::worker::WorkerFactory,
     error::GatewayError,
     server::{self, Listener, PortSettings},

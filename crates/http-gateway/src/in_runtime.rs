@@ -8,9 +8,9 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-pub(crate) struct InRuntime<'a, F> {
-    pub(crate) runtime: &'a Handle,
-    pub(crate) future: Pin<&'a mut F>,
+pub struct InRuntime<'a, F> {
+    pub runtime: &'a Handle,
+    pub future: Pin<&'a mut F>,
 }
 
 impl<F: Future> Future for InRuntime<'_, F> {

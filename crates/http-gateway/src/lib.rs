@@ -1,5 +1,5 @@
 //! The HTTP servers. The data plane serves presence queries and accepts published messages. The admin listener serves
-//! health probes, metrics, the management API and the console.
+//! health probes, metrics, the console and a [`ManagementApi`]. The public modules exist for that API's handlers.
 //!
 //! This crate handles the HTTP protocol, parses raw request paths and maps each error to a status and a stable code.
 //! Other crates implement credentials, policies and quotas (`Admission`), status lookups (`PresenceStore`) and
@@ -11,26 +11,23 @@
 
 mod activity;
 mod admin;
-mod body;
+pub mod body;
 mod config;
 mod connection_limit;
 mod console;
-mod data_plane;
+pub mod data_plane;
 mod error;
-mod error_response;
-mod events;
+pub mod error_response;
+pub mod events;
 mod gateway;
-mod in_runtime;
-mod management;
+pub mod in_runtime;
 mod metrics;
-mod permits;
-#[cfg(test)]
-#[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
-mod reference_test;
-mod request;
-mod response;
+pub mod permits;
+pub mod request;
+pub mod response;
 mod server;
 
-pub use config::{Dependencies, GatewayConfig, Listen, Probes, PublishLimits, RenderMetrics};
+pub use admin::{ManagementApi, Probes};
+pub use config::{Dependencies, GatewayConfig, Listen, PublishLimits, RenderMetrics};
 pub use error::GatewayError;
 pub use gateway::{Addresses, Gateway};

@@ -8,13 +8,13 @@ use std::sync::{
 
 /// Permits shared by all workers.
 #[derive(Clone)]
-pub(crate) struct Permits {
+pub struct Permits {
     in_use: Arc<AtomicUsize>,
     capacity: usize,
 }
 
 /// One or more permits, released on drop.
-pub(crate) struct Permit {
+pub struct Permit {
     in_use: Arc<AtomicUsize>,
     count: usize,
 }
@@ -24,12 +24,12 @@ impl Permits {
         Permits { in_use: Arc::default(), capacity }
     }
 
-    pub(crate) fn try_acquire(&self) -> Option<Permit> {
+    pub fn try_acquire(&self) -> Option<Permit> {
         self.try_acquire_many(1)
     }
 
     /// Acquires all `count` permits, or none.
-    pub(crate) fn try_acquire_many(&self, count: usize) -> Option<Permit> {
+    pub fn try_acquire_many(&self, count: usize) -> Option<Permit> {
         let more = |taken: usize| taken.checked_add(count).filter(|taken| *taken <= self.capacity);
         self.in_use.fetch_update(Ordering::SeqCst, Ordering::SeqCst, more).ok()?;
         Some(Permit { in_use: Arc::clone(&self.in_use), count })

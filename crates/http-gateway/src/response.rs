@@ -7,13 +7,13 @@ use actix_http::{
 use bytes::Bytes;
 use serde::Serialize;
 
-pub(crate) const JSON: &str = "application/json";
-pub(crate) const JSON_LINES: &str = "application/x-ndjson";
+pub const JSON: &str = "application/json";
+pub const JSON_LINES: &str = "application/x-ndjson";
 
 /// Tells nginx and compatible proxies to forward each chunk without buffering.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-pub(crate) fn uncached_response(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Bytes> {
+pub fn uncached_response(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Bytes> {
     let mut response = Response::with_body(status, body);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -22,7 +22,7 @@ pub(crate) fn uncached_response(status: StatusCode, content_type: &'static str, 
 }
 
 /// Sets the headers of a response whose chunks must reach the caller without delay.
-pub(crate) fn prepare_for_streaming<B>(response: &mut Response<B>, request: &Request) {
+pub fn prepare_for_streaming<B>(response: &mut Response<B>, request: &Request) {
     if request.version() < Version::HTTP_11 {
         // HTTP/1.0 has no chunked encoding, so closing the connection ends the stream.
         response.head_mut().no_chunking(true);
@@ -32,7 +32,7 @@ pub(crate) fn prepare_for_streaming<B>(response: &mut Response<B>, request: &Req
 }
 
 /// Builds an uncached JSON response.
-pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response<Bytes> {
+pub fn json(status: StatusCode, body: &impl Serialize) -> Response<Bytes> {
     // Serializing strings, numbers and booleans cannot fail, and even an empty body would carry the right status.
     uncached_response(status, JSON, Bytes::from(serde_json::to_vec(body).unwrap_or_default()))
 }

@@ -129,7 +129,7 @@ impl Node {
             AlarmSources { readiness: readiness.clone(), metrics: metrics.clone(), certificates: certificates.clone() };
         let files = open_files::budget(config.listeners.https.is_some());
         let gateway = GatewayConfig { files: files.clone(), ..settings::gateway(&config, certificates.clone()) };
-        let probes = Probes { readiness: readiness.clone(), metrics };
+        let probes = Probes { readiness: readiness.clone(), metrics, management: rollcall_management::API };
         let gateway = Gateway::start(gateway, probes, Arc::clone(&gateway_dependencies))?;
         let (advertised_hello, calls) =
             (Arc::new(AdvertisedHello::default()), Arc::new(PeerCallDispatcher(Arc::clone(&parts))));

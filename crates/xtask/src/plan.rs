@@ -433,7 +433,7 @@ fn openapi_drill() -> Step {
         ..step(
             "openapi",
             &["target/debug/rollcall"],
-            "fix either the OpenAPI description in crates/http-gateway/src/management or the response",
+            "fix either the OpenAPI description in crates/management/src or the response",
         )
     }
 }

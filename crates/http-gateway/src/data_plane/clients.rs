@@ -66,7 +66,7 @@ impl Worker {
     }
 
     /// Lists clients for the management API, which has already authorized the caller and charges no quota.
-    pub(crate) async fn clients_for_management(&self, query: Option<&str>) -> Result<Response<Bytes>, Problem> {
+    pub async fn clients_for_management(&self, query: Option<&str>) -> Result<Response<Bytes>, Problem> {
         let parameters = Parameters::parse(query, MANAGEMENT_PARAMETERS, true).map_err(|error| match error {
             BadParameter::Unknown => BadParameter::Invalid(UNKNOWN_MANAGEMENT_PARAMETER_ERROR),
             other => other,

@@ -3,11 +3,11 @@
 pub(crate) mod batch;
 pub(crate) mod clients;
 pub(crate) mod keep_alive;
-pub(crate) mod presence;
-pub(crate) mod publish;
-pub(crate) mod publish_parameters;
-pub(crate) mod route;
+pub mod presence;
+pub mod publish;
+pub mod publish_parameters;
+pub mod route;
 pub(crate) mod status;
 pub(crate) mod status_batcher;
 pub(crate) mod wait;
-pub(crate) mod worker;
+pub mod worker;

@@ -35,7 +35,7 @@ struct LastDisconnect {
 }
 
 #[derive(Serialize)]
-pub(crate) struct PresenceResponse<'a> {
+pub struct PresenceResponse<'a> {
     #[serde(flatten)]
     client: ClientView<'a>,
     partition: u16,
@@ -64,7 +64,7 @@ impl<'a> ClientView<'a> {
 }
 
 impl<'a> PresenceResponse<'a> {
-    pub(crate) fn new(client_id: &'a ClientId, answer: &'a PresenceQueryResult) -> Self {
+    pub fn new(client_id: &'a ClientId, answer: &'a PresenceQueryResult) -> Self {
         let client = match &answer.client {
             Some(client) => ClientView::new(client),
             None => ClientView { client_id: client_id.as_str(), ..ClientView::default() },
@@ -92,7 +92,7 @@ impl Worker {
     }
 
     /// Returns a client's details for the management API, where an unknown client gets 404.
-    pub(crate) async fn presence_for_management(&self, client_id: ClientId) -> Result<Response<Bytes>, Problem> {
+    pub async fn presence_for_management(&self, client_id: ClientId) -> Result<Response<Bytes>, Problem> {
         let answer = self.query_presence(client_id.clone()).await?;
         if answer.client.is_none() {
             return Err(Problem::NO_SUCH_CLIENT);

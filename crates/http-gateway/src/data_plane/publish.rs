@@ -27,7 +27,7 @@ use std::{
 };
 
 /// Each message counts as at least this many bytes against the limit on in-flight payloads.
-pub(crate) const MESSAGE_BYTES_MIN: usize = 1024;
+pub const MESSAGE_BYTES_MIN: usize = 1024;
 
 const MESSAGE_ID: HeaderName = HeaderName::from_static("x-message-id");
 const MATCHED: HeaderName = HeaderName::from_static("rollcall-matched");
@@ -107,7 +107,7 @@ fn decode_topic(raw: &str, limits: PublishLimits) -> Result<String, Problem> {
 }
 
 /// Checks that the topic is a valid MQTT topic name within the configured limits.
-pub(crate) fn validate_topic(topic: &str, limits: PublishLimits) -> Result<(), Problem> {
+pub fn validate_topic(topic: &str, limits: PublishLimits) -> Result<(), Problem> {
     check_topic_name(topic).map_err(|error| {
         Problem::bad_topic(match error {
             TopicNameError::Empty => "the topic is empty",
@@ -119,7 +119,7 @@ pub(crate) fn validate_topic(topic: &str, limits: PublishLimits) -> Result<(), P
     check_topic_limits(topic, limits).map_err(Problem::bad_topic)
 }
 
-pub(crate) fn validate_size(message: &Message, limits: PublishLimits) -> Result<(), Problem> {
+pub fn validate_size(message: &Message, limits: PublishLimits) -> Result<(), Problem> {
     if payload_and_property_bytes(message) > limits.packet_bytes_max {
         record_limit_hit("packet_bytes_max");
         return Err(
@@ -130,7 +130,7 @@ pub(crate) fn validate_size(message: &Message, limits: PublishLimits) -> Result<
 }
 
 /// Checks a topic name or filter against the limits that apply to MQTT clients.
-pub(crate) fn check_topic_limits(topic: &str, limits: PublishLimits) -> Result<(), &'static str> {
+pub fn check_topic_limits(topic: &str, limits: PublishLimits) -> Result<(), &'static str> {
     if limits.topic_bytes_max > 0 && topic.len() > limits.topic_bytes_max {
         record_limit_hit("topic_bytes_max");
         return Err("the topic is longer than topic_bytes_max");
@@ -143,7 +143,7 @@ pub(crate) fn check_topic_limits(topic: &str, limits: PublishLimits) -> Result<(
 }
 
 /// Returns an id with 80 random bits, so that the gateway's workers need no shared counter.
-pub(crate) fn new_message_id() -> MessageId {
+pub fn new_message_id() -> MessageId {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     MessageId::new(u64::try_from(now.as_millis()).unwrap_or(u64::MAX), rand::random(), rand::random())
 }

@@ -10,7 +10,7 @@ pub(crate) const READ_METHODS: &str = "GET, HEAD, OPTIONS";
 
 /// A data plane endpoint.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Route {
+pub enum Route {
     /// `/client-id/{client-id}/status`
     Status,
     /// `/client-ids/status`
@@ -27,12 +27,12 @@ pub(crate) enum Route {
     KeepAlive,
 }
 
-#[cfg(test)]
-pub(crate) const ROUTES: [Route; 7] =
+/// All endpoints of the data plane.
+pub const ROUTES: [Route; 7] =
     [Route::Status, Route::Batch, Route::Presence, Route::Clients, Route::Events, Route::Publish, Route::KeepAlive];
 
 impl Route {
-    pub(crate) fn from_path(path: &str) -> Option<Route> {
+    pub fn from_path(path: &str) -> Option<Route> {
         if status_segment(path).is_some() {
             return Some(Route::Status);
         }

@@ -101,11 +101,11 @@ impl WorkerFactory {
 
 /// Limits for the publish and keep-alive endpoints.
 #[derive(Clone)]
-pub(crate) struct WriteLimits {
-    pub(crate) publish: PublishLimits,
+pub struct WriteLimits {
+    pub publish: PublishLimits,
     pub(crate) keep_alive_max_s: u16,
     /// One permit per byte of in-flight payload.
-    pub(crate) payload_permits: Permits,
+    pub payload_permits: Permits,
     /// One permit per in-flight keep-alive change.
     pub(crate) keep_alive_permits: Permits,
 }
@@ -138,7 +138,7 @@ impl ServiceFactory<Request> for WorkerFactory {
 pub(crate) struct DataPlaneService(Rc<WorkerThread>);
 
 /// The state of one gateway thread. Its [`Worker`] is created once the node has started.
-pub(crate) struct WorkerThread {
+pub struct WorkerThread {
     pub(crate) factory: WorkerFactory,
     worker: OnceCell<Worker>,
     status_metrics: StatusMetrics,
@@ -146,20 +146,20 @@ pub(crate) struct WorkerThread {
 }
 
 /// The services and limits that one thread's request handlers use.
-pub(crate) struct Worker {
-    pub(crate) deps: Dependencies,
-    pub(crate) client_id_bytes_max: usize,
-    pub(crate) queue_qos_0: bool,
+pub struct Worker {
+    pub deps: Dependencies,
+    pub client_id_bytes_max: usize,
+    pub queue_qos_0: bool,
     identities_reserve_client_ids: bool,
     pub(crate) cluster_name: Arc<str>,
     pub(crate) batch_permits: Permits,
-    pub(crate) list_permits: Permits,
+    pub list_permits: Permits,
     pub(crate) long_poll_permits: Permits,
-    pub(crate) live_stream_permits: Permits,
+    pub live_stream_permits: Permits,
     pub(crate) streams: StreamPool,
     /// Heartbeat interval of event streams.
-    pub(crate) heartbeat: Duration,
-    pub(crate) write_limits: WriteLimits,
+    pub heartbeat: Duration,
+    pub write_limits: WriteLimits,
     pub(crate) request_metrics: RequestMetrics,
     pub(crate) batcher: StatusBatcher,
 }
@@ -191,7 +191,7 @@ impl WorkerThread {
     }
 
     /// Returns this thread's worker, or a 503 error while the node is starting.
-    pub(crate) fn worker(&self) -> Result<&Worker, Problem> {
+    pub fn worker(&self) -> Result<&Worker, Problem> {
         let parts = self.factory.deps.get().ok_or(StatusError::NotReady)?;
         Ok(self.worker.get_or_init(|| Worker::new(&self.factory, parts)))
     }
@@ -342,6 +342,6 @@ fn traceparent(request: &Request) -> Option<&str> {
     request.head().headers().get("traceparent").and_then(|value| value.to_str().ok())
 }
 
-pub(crate) fn into_buffered(response: Response<Bytes>) -> Response<Body> {
+pub fn into_buffered(response: Response<Bytes>) -> Response<Body> {
     response.map_body(|_, bytes| Body::Buffered(bytes))
 }

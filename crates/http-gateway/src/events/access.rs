@@ -48,7 +48,7 @@ pub(crate) fn check_presence_access(
 
 /// The credentials of an event stream's client and what it may read, kept to repeat the authorization while the stream
 /// is open.
-pub(crate) struct StreamReader {
+pub struct StreamReader {
     deps: Dependencies,
     credentials: Credentials,
     scope: ReadScope,
@@ -93,7 +93,7 @@ impl StreamReader {
     }
 
     /// Creates the reader for a management API request that is already authorized.
-    pub(crate) fn for_management(parts: &Dependencies, request: &Request, role: Role, every: Duration) -> Self {
+    pub fn for_management(parts: &Dependencies, request: &Request, role: Role, every: Duration) -> Self {
         StreamReader::new(parts, request, ReadScope::Management(role), every)
     }
 
@@ -139,7 +139,7 @@ impl StreamReader {
 
     /// Returns false if the reader has lost access. Skips the check while the rules are unchanged and the last check is
     /// recent.
-    pub(crate) async fn is_still_authorized(&mut self) -> bool {
+    pub async fn is_still_authorized(&mut self) -> bool {
         let (version, now) = (self.deps.admission.access_version(), Instant::now());
         if version == self.access_version && now.saturating_duration_since(self.checked_at) < self.recheck_interval {
             return true;

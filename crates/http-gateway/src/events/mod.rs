@@ -1,7 +1,7 @@
 //! `GET /presence/events`: authorizes the caller, parses the filter and start position, and opens an event stream. Both
 //! the data plane and the management API use it.
 
-pub(crate) mod access;
+pub mod access;
 pub(crate) mod json;
 pub(crate) mod stream;
 pub(crate) mod streams;
@@ -55,7 +55,7 @@ impl Worker {
     }
 
     /// Opens a stream for an authorized reader. Data plane requests set `is_charged` and count against the quota.
-    pub(crate) async fn event_stream(
+    pub async fn event_stream(
         &self,
         request: &Request,
         reader: StreamReader,

@@ -71,7 +71,7 @@ pub(crate) struct StreamContext {
 }
 
 /// An event stream as an HTTP response body.
-pub(crate) struct EventStream {
+pub struct EventStream {
     chunks: Pin<Box<dyn Stream<Item = Bytes>>>,
     /// The runtime that provides the timers for feed reads.
     runtime: Handle,

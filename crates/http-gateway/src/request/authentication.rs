@@ -24,10 +24,7 @@ enum Tokens {
 }
 
 /// Authenticates a query or a management request, by an API token or as a user.
-pub(crate) fn authenticate(
-    parts: &Dependencies,
-    request: &Request,
-) -> impl Future<Output = Result<Arc<Account>, AuthError>> {
+pub fn authenticate(parts: &Dependencies, request: &Request) -> impl Future<Output = Result<Arc<Account>, AuthError>> {
     authenticate_request(parts, request, Tokens::Accepted)
 }
 
@@ -58,11 +55,11 @@ async fn authenticate_request(
 }
 
 /// Returns true if a block rule matches this user or source address.
-pub(crate) fn is_blocked(parts: &Dependencies, account: &Account, source: SourceAddress) -> bool {
+pub fn is_blocked(parts: &Dependencies, account: &Account, source: SourceAddress) -> bool {
     parts.admission.explain(account, &PermissionRequest::connect(None, source)).decided_by == BLOCK_RULE
 }
 
-pub(crate) fn source_address(request: &Request) -> SourceAddress {
+pub fn source_address(request: &Request) -> SourceAddress {
     // Only a Unix socket has no peer address, and the gateway opens none.
     request.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())
 }

@@ -16,19 +16,19 @@ pub(crate) const IGNORED_BODY_BYTES_MAX: usize = 64 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads and discards the request body.
-pub(crate) async fn ignore(request: &mut Request) -> Result<(), Problem> {
+pub async fn ignore(request: &mut Request) -> Result<(), Problem> {
     for_each_chunk(request, IGNORED_BODY_BYTES_MAX, Problem::BODY_TOO_LARGE, |_| {}).await
 }
 
 /// Reads the whole request body. Returns the error `too_large` if the body exceeds `bytes_max`.
-pub(crate) async fn read(request: &mut Request, bytes_max: usize, too_large: Problem) -> Result<Vec<u8>, Problem> {
+pub async fn read(request: &mut Request, bytes_max: usize, too_large: Problem) -> Result<Vec<u8>, Problem> {
     let mut body = Vec::new();
     for_each_chunk(request, bytes_max, too_large, |chunk| body.extend_from_slice(chunk)).await?;
     Ok(body)
 }
 
 /// Strips the UTF-8 byte-order mark that a JSON file may start with (RFC 8259, 8.1).
-pub(crate) fn strip_bom(body: &[u8]) -> &[u8] {
+pub fn strip_bom(body: &[u8]) -> &[u8] {
     body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body)
 }
 
@@ -68,6 +68,6 @@ async fn for_each_chunk(
 }
 
 /// Returns the value of `Content-Length`, if present and valid.
-pub(crate) fn declared_length(headers: &HeaderMap) -> Option<u64> {
+pub fn declared_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.trim().parse().ok()
 }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 /// The reason why a path segment or query parameter is not a valid client id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum BadClientId {
+pub enum BadClientId {
     Empty,
     BadEscape,
     NotUtf8,
@@ -22,7 +22,7 @@ pub(crate) fn decode_segment(raw: &str, bytes_max: usize) -> Result<ClientId, Ba
 }
 
 /// Validates an already decoded client id.
-pub(crate) fn parse_client_id(text: &str, bytes_max: usize) -> Result<ClientId, BadClientId> {
+pub fn parse_client_id(text: &str, bytes_max: usize) -> Result<ClientId, BadClientId> {
     if text.len() > bytes_max {
         return Err(BadClientId::TooLong);
     }
@@ -34,7 +34,7 @@ pub(crate) fn parse_client_id(text: &str, bytes_max: usize) -> Result<ClientId, 
 }
 
 /// Percent-decodes once and checks that the result is UTF-8.
-pub(crate) fn percent_decoded(raw: &str, plus_is_space: bool) -> Result<Cow<'_, str>, BadClientId> {
+pub fn percent_decoded(raw: &str, plus_is_space: bool) -> Result<Cow<'_, str>, BadClientId> {
     match percent_decoded_bytes(raw, plus_is_space)? {
         Cow::Borrowed(_) => Ok(Cow::Borrowed(raw)),
         Cow::Owned(decoded) => String::from_utf8(decoded).map(Cow::Owned).map_err(|_| BadClientId::NotUtf8),

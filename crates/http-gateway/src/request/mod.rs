@@ -1,13 +1,13 @@
 //! Request parsing for all listeners: credentials, path, query parameters and body.
 
-pub(crate) mod authentication;
-pub(crate) mod body;
+pub mod authentication;
+pub mod body;
 pub(crate) mod client_certificate;
-pub(crate) mod client_id_path;
+pub mod client_id_path;
 pub(crate) mod connection_number;
 pub(crate) mod cursor;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
 mod fuzz;
-pub(crate) mod parameters;
+pub mod parameters;
 pub(crate) mod proxies;

@@ -7,7 +7,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 /// The reason why a query string was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum BadParameter {
+pub enum BadParameter {
     /// The value of `client_id` is not a valid client id.
     ClientId(BadClientId),
     /// This parameter appears with different values.
@@ -20,12 +20,12 @@ pub(crate) enum BadParameter {
 
 /// The decoded values of an endpoint's known query parameters.
 #[derive(Debug)]
-pub(crate) struct Parameters<'a>(BTreeMap<&'static str, Cow<'a, str>>);
+pub struct Parameters<'a>(BTreeMap<&'static str, Cow<'a, str>>);
 
 impl<'a> Parameters<'a> {
     /// Parses the query parameters named in `known`. If `others_are_refused` is set, any other parameter is an error.
     /// Set it where ignoring a misspelled parameter, such as a filter, would give a misleading result.
-    pub(crate) fn parse(
+    pub fn parse(
         query: Option<&'a str>,
         known: &'static [&'static str],
         others_are_refused: bool,
@@ -34,7 +34,7 @@ impl<'a> Parameters<'a> {
     }
 
     /// Parses the query parameters named in `known`, and rejects any other one with the detail `unknown_error`.
-    pub(crate) fn parse_known(
+    pub fn parse_known(
         query: Option<&'a str>,
         known: &'static [&'static str],
         unknown_error: &'static str,
@@ -46,7 +46,7 @@ impl<'a> Parameters<'a> {
     }
 
     /// Like `parse`, but `is_refused` decides for each unknown name whether to reject it.
-    pub(crate) fn parse_with(
+    pub fn parse_with(
         query: Option<&'a str>,
         known: &'static [&'static str],
         is_refused: impl Fn(&str) -> bool,
@@ -71,12 +71,12 @@ impl<'a> Parameters<'a> {
         Ok(Parameters(found))
     }
 
-    pub(crate) fn get(&self, name: &'static str) -> Option<&str> {
+    pub fn get(&self, name: &'static str) -> Option<&str> {
         self.0.get(name).map(|value| &**value)
     }
 
     /// Parses a parameter as an integer within `bounds`. `sentence` is the error detail for an invalid value.
-    pub(crate) fn number(
+    pub fn number(
         &self,
         name: &'static str,
         bounds: std::ops::RangeInclusive<u64>,
@@ -97,7 +97,7 @@ pub(crate) fn pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Parses the optional query parameter `client_id`.
-pub(crate) fn query_client_id(query: Option<&str>, bytes_max: usize) -> Result<Option<ClientId>, BadParameter> {
+pub fn query_client_id(query: Option<&str>, bytes_max: usize) -> Result<Option<ClientId>, BadParameter> {
     let parameters = Parameters::parse(query, &["client_id"], false)?;
     let text = parameters.get("client_id");
     text.map(|text| parse_client_id(text, bytes_max).map_err(BadParameter::ClientId)).transpose()

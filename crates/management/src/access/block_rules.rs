@@ -1,0 +1,170 @@
+//! Endpoints for block rules, which deny connections by client id, user name or address.
+
+use crate::{
+    access::policies::{policy_error_detail, with_invalid_value},
+    call::Call,
+    condition,
+    json_body::body,
+    schemas::BlockKindName,
+};
+use actix_http::{Request, Response, StatusCode};
+use bytes::Bytes;
+use rollcall_cluster::{BlockKind, BlockRule, CompiledBlockRules, ManagedChange};
+use rollcall_http_gateway::{error_response::Problem, response::json};
+use rollcall_types::ClusterTime;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+const BODY_ERROR: &str = "the body must be {\"kind\":\"client_id|username|address\",\"include\":\"…\",\"excludes\":[…],\"expires_in_s\":60,\"remark\":\"…\"}; kind and include are required; expires_at (Unix time in milliseconds) may replace expires_in_s";
+/// Maximum lifetime of a block rule or token that is set with `expires_in_s`.
+const EXPIRES_IN_S_MAX: u64 = 10 * 366 * 24 * 3_600;
+
+#[derive(Serialize, ToSchema)]
+struct BlockRules {
+    block_rules: Vec<BlockRuleResponse>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = BlockRule)]
+struct BlockRuleResponse {
+    name: String,
+    #[schema(value_type = BlockKindName)]
+    kind: BlockKind,
+    include: String,
+    excludes: Vec<String>,
+    expires_at: Option<u64>,
+    remark: String,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct GivenBlockRule {
+    #[serde(default)]
+    name: Option<String>,
+    #[schema(value_type = BlockKindName)]
+    kind: BlockKind,
+    include: String,
+    #[serde(default)]
+    excludes: Vec<String>,
+    #[serde(default)]
+    expires_at: Option<u64>,
+    #[serde(default)]
+    expires_in_s: Option<u64>,
+    #[serde(default)]
+    remark: String,
+}
+
+fn view(rule: &BlockRule) -> BlockRuleResponse {
+    BlockRuleResponse {
+        name: rule.name.clone(),
+        kind: rule.kind,
+        include: rule.include.clone(),
+        excludes: rule.excludes.clone(),
+        expires_at: rule.expires_at.map(|at| at.0),
+        remark: rule.remark.clone(),
+    }
+}
+
+/// Returns the expiry time for an absolute `at` or a relative `in_s`, or `None` if neither is set.
+pub(crate) fn resolve_expiry(
+    call: &Call<'_>,
+    at: Option<u64>,
+    in_s: Option<u64>,
+) -> Result<Option<ClusterTime>, Problem> {
+    let wrong = Problem::invalid(
+        "invalid_expiry",
+        "expires_in_s must be from 1 to 316224000, expires_at must be in the future, and only one of them may be set",
+    );
+    let now = call.deps.access.now();
+    match (at, in_s) {
+        (None, None) => Ok(None),
+        (Some(at), None) if at > now.0 => Ok(Some(ClusterTime(at))),
+        (None, Some(seconds)) if (1..=EXPIRES_IN_S_MAX).contains(&seconds) => Ok(Some(now.plus_ms(seconds * 1_000))),
+        _ => Err(wrong),
+    }
+}
+
+/// Lists the block rules that have not expired.
+#[utoipa::path(
+    get,
+    path = "/api/v1/block-rules",
+    responses((status = 200, description = "success", body = BlockRules)),
+)]
+pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
+    let now = call.deps.access.now();
+    let block_rules = call.read_state(|state| {
+        let rules = state.access().block_rules().values();
+        rules.filter(|rule| !rule.is_expired(now)).map(view).collect()
+    })?;
+    Ok(json(StatusCode::OK, &BlockRules { block_rules }))
+}
+
+/// Returns one block rule.
+#[utoipa::path(
+    get,
+    path = "/api/v1/block-rules/{name}",
+    params(("name" = String, Path, description = "the name of the block rule", min_length = 1)),
+    responses((status = 200, description = "success", body = BlockRuleResponse)),
+)]
+pub(crate) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
+    object_response(call, request, StatusCode::OK, name)
+}
+
+fn object_response(
+    call: &Call<'_>,
+    request: &Request,
+    status: StatusCode,
+    name: &str,
+) -> Result<Response<Bytes>, Problem> {
+    let now = call.deps.access.now();
+    let found = call.read_state(|state| state.access().block_rules().get(name).cloned())?;
+    let rule = found.filter(|rule| !rule.is_expired(now)).ok_or(Problem::NO_SUCH_BLOCK_RULE)?;
+    Ok(condition::json_with_etag(request, status, rule.tag(), &view(&rule)))
+}
+
+/// Creates or replaces a block rule.
+#[utoipa::path(
+    put,
+    path = "/api/v1/block-rules/{name}",
+    params(("name" = String, Path, description = "the name of the block rule", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
+    request_body = GivenBlockRule,
+    responses((status = 200, description = "replaced", body = BlockRuleResponse), (status = 201, description = "created", body = BlockRuleResponse)),
+)]
+pub(crate) async fn put(call: &Call<'_>, request: &mut Request, name: String) -> Result<Response<Bytes>, Problem> {
+    let only_if = condition::from_request(request)?;
+    let given: GivenBlockRule = body(request, BODY_ERROR).await?;
+    if given.name.as_ref().is_some_and(|other| *other != name) {
+        return Err(Problem::invalid("invalid_block_rule", "the name in the body does not match the name in the path"));
+    }
+    let rule = BlockRule {
+        name: name.clone(),
+        kind: given.kind,
+        include: given.include,
+        excludes: given.excludes,
+        expires_at: resolve_expiry(call, given.expires_at, given.expires_in_s)?,
+        remark: given.remark,
+    };
+    rule.validate().map_err(|error| {
+        with_invalid_value(request, &error, Problem::invalid("invalid_block_rule", policy_error_detail(&error)))
+    })?;
+    let (now, caller) = (call.deps.access.now(), &call.caller);
+    if CompiledBlockRules::new([&rule]).find_blocking_rule(None, caller.name(), caller.address(), now).is_some() {
+        return Err(Problem::RULE_BLOCKS_CALLER);
+    }
+    let exists = call.read_state(|state| state.access().block_rules().contains_key(&name))?;
+    call.submit_change(only_if, ManagedChange::PutBlockRule(Box::new(rule))).await?;
+    object_response(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &name)
+}
+
+/// Deletes a block rule.
+#[utoipa::path(
+    delete,
+    path = "/api/v1/block-rules/{name}",
+    params(("name" = String, Path, description = "the name of the block rule", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
+    responses((status = 204, description = "success")),
+)]
+pub(crate) async fn delete(call: &Call<'_>, request: &mut Request, name: String) -> Result<Response<Bytes>, Problem> {
+    let only_if = condition::from_request(request)?;
+    call.submit_change(only_if, ManagedChange::DeleteBlockRule { name }).await?;
+    Ok(condition::no_content())
+}

@@ -1,0 +1,193 @@
+//! Endpoints for the certificate authorities that sign device certificates.
+
+use crate::{call::Call, condition, json_body::body};
+use actix_http::{Request, Response, StatusCode};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use rollcall_cluster::{Authority, ManagedChange};
+use rollcall_contracts::certificate_id;
+use rollcall_http_gateway::{error_response::Problem, response::json};
+use rollcall_tls::{is_signed_by, parse_uploaded_certificate};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+const BODY_ERROR: &str = "the body must be {\"certificate\":\"-----BEGIN CERTIFICATE-----…\",\"verification_certificate\":\"…\",\"state\":\"ACTIVE|INACTIVE\"}; only certificate is required; state defaults to ACTIVE";
+const VERIFICATION_ERROR: &str = "the verification certificate must be signed by this authority, and its common name must be the cluster id \
+ from GET /api/v1/cluster";
+const STATE_BODY_ERROR: &str = "the body must be {\"state\":\"ACTIVE|INACTIVE\"}";
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+#[schema(as = AuthorityState)]
+enum State {
+    #[default]
+    Active,
+    Inactive,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Authorities {
+    certificate_authorities: Vec<AuthorityResponse>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = CertificateAuthority)]
+struct AuthorityResponse {
+    id: String,
+    common_name: String,
+    state: State,
+    /// The start of the certificate's validity. This and `not_after` are Unix times in seconds.
+    not_before: u64,
+    not_after: u64,
+    /// When the authority was registered. This and `changed_at` are Unix times in milliseconds.
+    registered_at: u64,
+    changed_at: u64,
+    /// The certificate in PEM format.
+    certificate: String,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = GivenAuthority)]
+struct AuthorityRequest {
+    certificate: String,
+    /// Proves possession of the private key: a certificate signed by this authority, with the cluster id as its common
+    /// name.
+    #[serde(default)]
+    verification_certificate: Option<String>,
+    #[serde(default)]
+    state: State,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = GivenAuthorityState)]
+struct AuthorityStateRequest {
+    state: State,
+}
+
+fn view(id: &str, authority: &Authority) -> AuthorityResponse {
+    AuthorityResponse {
+        id: id.to_owned(),
+        common_name: authority.common_name.clone(),
+        state: if authority.active { State::Active } else { State::Inactive },
+        not_before: authority.not_before_s,
+        not_after: authority.not_after_s,
+        registered_at: authority.registered_at.0,
+        changed_at: authority.changed_at.0,
+        certificate: pem(&authority.der),
+    }
+}
+
+/// Encodes a DER certificate as PEM (RFC 7468).
+fn pem(der: &[u8]) -> String {
+    let text = STANDARD.encode(der);
+    let lines: Vec<&str> = text.as_bytes().chunks(64).filter_map(|line| std::str::from_utf8(line).ok()).collect();
+    format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
+}
+
+/// Lists the certificate authorities.
+#[utoipa::path(
+    get,
+    path = "/api/v1/certificate-authorities",
+    responses((status = 200, description = "success", body = Authorities)),
+)]
+pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
+    let certificate_authorities = call
+        .read_state(|state| state.access().authorities().iter().map(|(id, authority)| view(id, authority)).collect())?;
+    Ok(json(StatusCode::OK, &Authorities { certificate_authorities }))
+}
+
+/// Returns one certificate authority.
+#[utoipa::path(
+    get,
+    path = "/api/v1/certificate-authorities/{id}",
+    params(("id" = String, Path, description = "the id of the certificate authority", min_length = 1)),
+    responses((status = 200, description = "success", body = AuthorityResponse)),
+)]
+pub(crate) fn get(call: &Call<'_>, request: &Request, id: &str) -> Result<Response<Bytes>, Problem> {
+    object_response(call, request, StatusCode::OK, id)
+}
+
+fn object_response(
+    call: &Call<'_>,
+    request: &Request,
+    status: StatusCode,
+    id: &str,
+) -> Result<Response<Bytes>, Problem> {
+    let found = call.read_state(|state| state.access().authorities().get(id).cloned())?;
+    let authority = found.ok_or(Problem::NO_SUCH_AUTHORITY)?;
+    Ok(condition::json_with_etag(request, status, authority.tag(), &view(id, &authority)))
+}
+
+/// Registers a certificate authority.
+#[utoipa::path(
+    post,
+    path = "/api/v1/certificate-authorities",
+    params(("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
+    request_body = AuthorityRequest,
+    responses((status = 200, description = "already registered", body = AuthorityResponse), (status = 201, description = "created", body = AuthorityResponse)),
+)]
+pub(crate) async fn register(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
+    let only_if = condition::from_request(request)?;
+    let given: AuthorityRequest = body(request, BODY_ERROR).await?;
+    let wrong = |detail| Problem::invalid("invalid_certificate", detail);
+    let read = parse_uploaded_certificate(&given.certificate)
+        .ok_or(wrong("certificate must be exactly one X.509 certificate in PEM format"))?;
+    if !read.is_authority {
+        return Err(wrong(
+            "the certificate is not a CA certificate: its basic constraints do not allow signing certificates",
+        ));
+    }
+    if let Some(proof) = &given.verification_certificate {
+        let cluster = call.read_state(|state| state.settings().map(|facts| facts.cluster_id.clone()))?;
+        let proof = parse_uploaded_certificate(proof).filter(|proof| is_signed_by(&proof.der, &read.der));
+        let named = proof.and_then(|proof| proof.certificate.fields.common_name.as_deref().map(str::to_owned));
+        if named.is_none() || named != cluster {
+            return Err(wrong(VERIFICATION_ERROR));
+        }
+    }
+    let id = certificate_id(&read.certificate.fingerprint);
+    let authority = Authority {
+        der: read.der,
+        common_name: read.certificate.fields.common_name.as_deref().unwrap_or_default().to_owned(),
+        active: matches!(given.state, State::Active),
+        not_before_s: read.certificate.not_before_s,
+        not_after_s: read.certificate.not_after_s,
+        registered_at: Default::default(),
+        changed_at: Default::default(),
+    };
+    let exists = call.read_state(|state| state.access().authorities().contains_key(&id))?;
+    call.submit_change(only_if, ManagedChange::RegisterAuthority { id: id.clone(), authority: Box::new(authority) })
+        .await?;
+    object_response(call, request, if exists { StatusCode::OK } else { StatusCode::CREATED }, &id)
+}
+
+/// Sets the state of a certificate authority. Deactivating it closes the connections that depend on it.
+#[utoipa::path(
+    put,
+    path = "/api/v1/certificate-authorities/{id}",
+    params(("id" = String, Path, description = "the id of the certificate authority", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
+    request_body = AuthorityStateRequest,
+    responses((status = 200, description = "success", body = AuthorityResponse)),
+)]
+pub(crate) async fn set_state(call: &Call<'_>, request: &mut Request, id: String) -> Result<Response<Bytes>, Problem> {
+    let only_if = condition::from_request(request)?;
+    let given: AuthorityStateRequest = body(request, STATE_BODY_ERROR).await?;
+    let active = matches!(given.state, State::Active);
+    call.submit_change(only_if, ManagedChange::SetAuthorityActive { id: id.clone(), active }).await?;
+    object_response(call, request, StatusCode::OK, &id)
+}
+
+/// Deletes a certificate authority.
+#[utoipa::path(
+    delete,
+    path = "/api/v1/certificate-authorities/{id}",
+    params(("id" = String, Path, description = "the id of the certificate authority", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
+    responses((status = 204, description = "success")),
+)]
+pub(crate) async fn delete(call: &Call<'_>, request: &mut Request, id: String) -> Result<Response<Bytes>, Problem> {
+    let only_if = condition::from_request(request)?;
+    call.submit_change(only_if, ManagedChange::DeleteAuthority { id }).await?;
+    Ok(condition::no_content())
+}

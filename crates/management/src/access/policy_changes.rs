@@ -1,0 +1,166 @@
+//! The endpoint that applies one change to the policy list, or reports its effects as a dry run.
+//!
+//! A dry run is not a parameter of the other policy endpoints, because a node of an older release would ignore the
+//! parameter and apply the change.
+
+use super::policies::{
+    GivenPolicy, UnreachablePolicy, check_storable, find_unreachable, invalid_value, policy_error_detail,
+    reject_dry_run_parameter,
+};
+use crate::{
+    call::Call,
+    caller::refusal_problem,
+    json_body::{import_body, with_cause},
+    node_names::NodeNames,
+};
+use actix_http::{Request, Response, StatusCode};
+use bytes::Bytes;
+use rollcall_cluster::{Condition, ManagedChange, Policy, PolicyChange, PolicyError, PolicySet, ProposedPolicies};
+use rollcall_contracts::ClusterPolicyImpact;
+use rollcall_http_gateway::{error_response::Problem, response::json};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+const BODY_ERROR: &str = "the body must be {\"set\":[{\"name\":\"…\",\"effect\":\"allow|deny\",\"actions\":[…],…}]} with an optional place, {\"move\":\"NAME\",\"place\":0} or {\"delete\":\"NAME\"}, each with an optional \"dry_run\":true";
+
+/// Exactly one of `set`, `move` and `delete` is required.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct GivenPolicyChange {
+    /// Named policies to add or replace atomically, in evaluation order. Other policies stay.
+    set: Option<Vec<GivenPolicy>>,
+    /// The name of the policy to move to `place`.
+    #[serde(rename = "move")]
+    moved: Option<String>,
+    /// The name of the policy to delete.
+    delete: Option<String>,
+    /// The number of other policies that precede the set or the moved policy.
+    place: Option<u32>,
+    /// Changes nothing, and counts the affected clients.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct PolicyChangeResult {
+    /// The names of all policies after the change, in evaluation order.
+    order: Vec<String>,
+    unreachable: Vec<UnreachablePolicy>,
+    /// The policies with a resource that starts with `$share/`. Subscriptions are checked without that prefix.
+    with_share_prefix: Vec<String>,
+    /// Null except in a dry run.
+    impact: Option<PolicyImpact>,
+}
+
+/// Counts over the connected clients and offline sessions of the whole cluster.
+#[derive(Serialize, ToSchema)]
+struct PolicyImpact {
+    clients_checked: u64,
+    clients_affected: u64,
+    clients_losing_connect: u64,
+    /// A lower bound, from sample topics of the policies.
+    clients_losing_publish: u64,
+    subscriptions_suspended: u64,
+    /// Persistent sessions lose a denied subscription until the cluster adopts stored format 8.
+    subscriptions_removed: u64,
+    subscriptions_resumed: u64,
+    /// The ids of a few affected clients.
+    examples: Vec<String>,
+    /// False if some clients could not be checked.
+    complete: bool,
+    /// The nodes that did not respond.
+    unanswered: Vec<String>,
+}
+
+/// Sets, moves or deletes policies. A dry run counts the affected clients instead.
+#[utoipa::path(
+    post,
+    path = "/api/v1/policy-changes",
+    request_body = GivenPolicyChange,
+    responses(
+        (status = 200, description = "success", body = PolicyChangeResult),
+        (status = 404, description = "no such policy"),
+    ),
+)]
+pub(crate) async fn change(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
+    reject_dry_run_parameter(request)?;
+    let GivenPolicyChange { set, moved, delete, place, dry_run } = import_body(request, BODY_ERROR).await?;
+    let change = match (set, moved, delete, place) {
+        (Some(policies), None, None, position) => {
+            let set = PolicySet { policies: policies.into_iter().map(GivenPolicy::into_policy).collect(), position };
+            validate(call, request, &set)?;
+            PolicyChange::Set(set)
+        }
+        (None, Some(name), None, Some(to)) => PolicyChange::Move { name, to },
+        (None, None, Some(name), None) => PolicyChange::Delete { name },
+        _ => return Err(Problem::invalid("invalid_policy", BODY_ERROR)),
+    };
+    let result = if dry_run { preview(call, &change).await? } else { apply(call, change.into()).await? };
+    Ok(json(StatusCode::OK, &result))
+}
+
+fn validate(call: &Call<'_>, request: &Request, set: &PolicySet) -> Result<(), Problem> {
+    let misnamed = set.first_misnamed();
+    for (index, policy) in set.policies.iter().enumerate() {
+        let invalid = |detail| Problem::invalid("invalid_policy", detail);
+        let blame =
+            |problem, value: &str| with_cause(request, problem, &format!("set[{index}] ({:?}){value}", policy.name));
+        if misnamed == Some(index) {
+            return Err(blame(invalid("each policy needs a unique name"), ""));
+        }
+        if let Err(error) = policy.validate() {
+            return Err(blame(invalid(policy_error_detail(&error)), &describe_value(&error)));
+        }
+        check_storable(call, policy).map_err(|problem| blame(problem, ""))?;
+    }
+    Ok(())
+}
+
+fn describe_value(error: &PolicyError) -> String {
+    invalid_value(error).map(|value| format!(": {value:?} is invalid")).unwrap_or_default()
+}
+
+async fn apply(call: &Call<'_>, change: ManagedChange) -> Result<PolicyChangeResult, Problem> {
+    let is_new_command = matches!(change, ManagedChange::SetPolicies(_));
+    if is_new_command && call.read_state(|state| state.format_version_in_use() < change.format_version())? {
+        return Err(Problem::OLDER_MEMBERS);
+    }
+    call.submit_change(Condition::Always, change).await?;
+    let policies = call.read_state(|state| state.policies().to_vec())?;
+    let unreachable = find_unreachable(&policies);
+    Ok(PolicyChangeResult {
+        with_share_prefix: find_share_prefixes(&policies),
+        order: policies.into_iter().map(|policy| policy.name).collect(),
+        unreachable,
+        impact: None,
+    })
+}
+
+fn find_share_prefixes(policies: &[Policy]) -> Vec<String> {
+    let found = policies.iter().filter(|policy| policy.resources.iter().any(|topic| topic.starts_with("$share/")));
+    found.map(|policy| policy.name.clone()).collect()
+}
+
+async fn preview(call: &Call<'_>, change: &PolicyChange) -> Result<PolicyChangeResult, Problem> {
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let (current, changed) =
+        call.read_state(|state| (state.stored_policies().to_vec(), state.policies_after(change)))?;
+    let proposed = ProposedPolicies::new(&current, changed.map_err(|refusal| refusal_problem(&refusal))?);
+    let (order, unreachable) = (proposed.names().map(str::to_owned).collect(), find_unreachable(&proposed.stored));
+    let with_share_prefix = find_share_prefixes(&proposed.stored);
+    let ClusterPolicyImpact { total, unresponsive_nodes, is_complete } =
+        call.in_runtime(call.deps.diagnostics.policy_impact(proposed)).await;
+    let impact = PolicyImpact {
+        clients_checked: total.clients_checked,
+        clients_affected: total.clients_affected,
+        clients_losing_connect: total.clients_losing_connect,
+        clients_losing_publish: total.clients_losing_publish,
+        subscriptions_suspended: total.subscriptions_suspended,
+        subscriptions_removed: total.subscriptions_removed,
+        subscriptions_resumed: total.subscriptions_resumed,
+        examples: total.examples.iter().map(ToString::to_string).collect(),
+        complete: is_complete,
+        unanswered: NodeNames::new(call).missing(&unresponsive_nodes),
+    };
+    Ok(PolicyChangeResult { order, unreachable, with_share_prefix, impact: Some(impact) })
+}

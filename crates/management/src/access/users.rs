@@ -1,0 +1,251 @@
+//! Endpoints for users and their roles. Responses never contain passwords or password hashes.
+
+use crate::{
+    call::Call,
+    condition,
+    json_body::body,
+    schemas::{RoleName, UserShape},
+};
+use actix_http::{Request, Response, StatusCode};
+use bytes::Bytes;
+use rollcall_cluster::{Condition, ManagedChange, PasswordHash, Role, User, UserError};
+use rollcall_contracts::{AuthError, HashedPassword};
+use rollcall_http_gateway::{
+    error_response::Problem, in_runtime::InRuntime, request::parameters::Parameters, response::json,
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    ops::Bound::{Excluded, Unbounded},
+    pin::pin,
+};
+use utoipa::ToSchema;
+
+/// The default and the maximum page size.
+const PAGE_SIZES: (u64, u64) = (100, 1_000);
+const PASSWORD_BYTES_MAX: usize = 1_024;
+const PARAMETERS: &[&str] = &["after", "limit"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are after and limit";
+const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
+const BODY_ERROR: &str = "the body must be {\"role\":\"client|viewer|operator|admin\",\"password\":\"…\"}; for an existing user, either field may be omitted";
+const PASSWORD_BODY_ERROR: &str = "the body must be {\"password\":\"…\"}";
+
+#[derive(Serialize)]
+struct UserResponse<'a> {
+    username: &'a str,
+    role: Role,
+    /// Whether the user can authenticate with SCRAM-SHA-256.
+    scram: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Users {
+    users: Vec<OwnedUserResponse>,
+    /// The value of `after` for the next page; null on the last page.
+    next: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = User)]
+struct OwnedUserResponse {
+    username: String,
+    #[schema(value_type = RoleName)]
+    role: Role,
+}
+
+/// A user to create or update. A new user requires a password.
+#[derive(Deserialize, ToSchema)] // No `Debug`, because this type holds a password.
+#[serde(deny_unknown_fields)]
+struct GivenUser {
+    #[serde(default)]
+    username: Option<String>,
+    #[serde(default)]
+    #[schema(value_type = Option<RoleName>)]
+    role: Option<Role>,
+    #[serde(default)]
+    password: Option<String>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct GivenPassword {
+    password: String,
+}
+
+/// Lists the users, sorted by name.
+#[utoipa::path(
+    get,
+    path = "/api/v1/users",
+    params(("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = Users)),
+)]
+pub(crate) fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
+    let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
+    let limit = parameters.number("limit", 1..=PAGE_SIZES.1, LIMIT_ERROR)?.unwrap_or(PAGE_SIZES.0);
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    let after = parameters.get("after").unwrap_or_default();
+    let page = call.read_state(|state| {
+        let mut following = state.users().range::<str, _>((Excluded(after), Unbounded)).map(|(_, user)| user);
+        let shown = |user: &User| OwnedUserResponse { username: user.username.clone(), role: user.role };
+        let users: Vec<OwnedUserResponse> = following.by_ref().take(limit).map(shown).collect();
+        let next = following.next().and_then(|_| users.last()).map(|last| last.username.clone());
+        Users { users, next }
+    })?;
+    Ok(json(StatusCode::OK, &page))
+}
+
+/// Returns one user.
+#[utoipa::path(
+    get,
+    path = "/api/v1/users/{username}",
+    params(("username" = String, Path, description = "the user name", min_length = 1)),
+    responses((status = 200, description = "success", body = UserShape)),
+)]
+pub(crate) fn get(call: &Call<'_>, request: &Request, name: &str) -> Result<Response<Bytes>, Problem> {
+    object_response(call, request, StatusCode::OK, name)
+}
+
+fn object_response(
+    call: &Call<'_>,
+    request: &Request,
+    status: StatusCode,
+    name: &str,
+) -> Result<Response<Bytes>, Problem> {
+    let found = call.read_state(|state| {
+        let scram = state.access().scram_keys(name).is_some();
+        state.user(name).map(|user| (user.tag(), user.role, scram))
+    })?;
+    let (tag, role, scram) = found.ok_or(Problem::NO_SUCH_USER)?;
+    Ok(condition::json_with_etag(request, status, tag, &UserResponse { username: name, role, scram }))
+}
+
+/// Creates or updates a user.
+#[utoipa::path(
+    put,
+    path = "/api/v1/users/{username}",
+    params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the object does not exist yet")),
+    request_body = GivenUser,
+    responses((status = 200, description = "updated", body = UserShape), (status = 201, description = "created", body = UserShape)),
+)]
+pub(crate) async fn put(call: &Call<'_>, request: &mut Request, username: String) -> Result<Response<Bytes>, Problem> {
+    let only_if = condition::from_request(request)?;
+    let given: GivenUser = body(request, BODY_ERROR).await?;
+    if given.username.as_ref().is_some_and(|name| *name != username) {
+        return Err(Problem::invalid(
+            "invalid_user",
+            "the username in the body does not match the username in the path",
+        ));
+    }
+    let present = call.read_state(|state| state.user(&username).map(|user| user.role))?;
+    let status = if present.is_some() { StatusCode::OK } else { StatusCode::CREATED };
+    let mut keys = None;
+    let change = match (given.password, given.role, present) {
+        (Some(password), role, present) => {
+            // Validate the user first, because hashing is expensive.
+            let user = |password_hash| User {
+                username: username.clone(),
+                password_hash,
+                role: role.or(present).unwrap_or_default(),
+            };
+            user("$".to_owned()).validate().map_err(user_problem)?;
+            let hashed = hash_password(call, password).await?;
+            keys = scram_keys_change(&username, &hashed);
+            ManagedChange::PutUser(user(hashed.hash))
+        }
+        (None, Some(role), Some(_)) => {
+            let user = User { username: username.clone(), password_hash: "$".to_owned(), role };
+            user.validate().map_err(user_problem)?;
+            ManagedChange::SetUserRole { username: user.username, role }
+        }
+        (None, _, None) => return Err(Problem::invalid("invalid_user", "a new user needs a password")),
+        (None, None, Some(_)) => return Err(Problem::bad_json(BODY_ERROR)),
+    };
+    call.submit_change(only_if, change).await?;
+    store_scram_keys(call, keys).await?;
+    object_response(call, request, status, &username)
+}
+
+/// Changes a user's password.
+#[utoipa::path(
+    put,
+    path = "/api/v1/users/{username}/password",
+    params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
+    request_body = GivenPassword,
+    responses((status = 204, description = "success")),
+)]
+pub(crate) async fn set_password(
+    call: &Call<'_>,
+    request: &mut Request,
+    username: String,
+) -> Result<Response<Bytes>, Problem> {
+    let only_if = condition::from_request(request)?;
+    let GivenPassword { password } = body(request, PASSWORD_BODY_ERROR).await?;
+    call.read_state(|state| state.user(&username).map(|_| ()))?.ok_or(Problem::NO_SUCH_USER)?;
+    let hashed = hash_password(call, password).await?;
+    let keys = scram_keys_change(&username, &hashed);
+    let password_hash = PasswordHash(hashed.hash);
+    call.submit_change(only_if, ManagedChange::SetUserPassword { username, password_hash }).await?;
+    store_scram_keys(call, keys).await?;
+    Ok(condition::no_content())
+}
+
+/// Deletes a user.
+#[utoipa::path(
+    delete,
+    path = "/api/v1/users/{username}",
+    params(("username" = String, Path, description = "the user name", min_length = 1), ("If-Match" = Option<String>, Header, description = "apply only if the object has this ETag; * matches any existing object")),
+    responses((status = 204, description = "success")),
+)]
+pub(crate) async fn delete(
+    call: &Call<'_>,
+    request: &mut Request,
+    username: String,
+) -> Result<Response<Bytes>, Problem> {
+    let only_if = condition::from_request(request)?;
+    call.submit_change(only_if, ManagedChange::DeleteUser { username }).await?;
+    Ok(condition::no_content())
+}
+
+/// Returns the change that stores the SCRAM-SHA-256 keys for a new password, or `None` if no keys were derived.
+fn scram_keys_change(username: &str, hashed: &HashedPassword) -> Option<ManagedChange> {
+    let (username, password_hash) = (username.to_owned(), PasswordHash(hashed.hash.clone()));
+    hashed.scram_keys.clone().map(|keys| ManagedChange::SetScramKeys { username, password_hash, keys })
+}
+
+async fn store_scram_keys(call: &Call<'_>, keys: Option<ManagedChange>) -> Result<(), Problem> {
+    match keys {
+        // A failed precondition means that the password was changed again in the meantime, so these SCRAM keys are no
+        // longer needed.
+        Some(change) => match call.submit_change(Condition::Always, change).await {
+            Err(problem) if problem == Problem::PRECONDITION_FAILED => Ok(()),
+            outcome => outcome,
+        },
+        None => Ok(()),
+    }
+}
+
+pub(super) fn check_password_length(password: &str) -> Result<(), Problem> {
+    if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
+        return Err(Problem::invalid("invalid_password", "a password must be 1 to 1024 bytes long"));
+    }
+    Ok(())
+}
+
+pub(super) async fn hash_password(call: &Call<'_>, password: String) -> Result<HashedPassword, Problem> {
+    check_password_length(&password)?;
+    let future = pin!(call.deps.access.hash_password(password));
+    let unavailable = Problem::from(AuthError::Busy);
+    InRuntime { runtime: &call.deps.runtime, future }.await.map_err(|_| unavailable)
+}
+
+pub(super) fn user_problem(error: UserError) -> Problem {
+    let detail = match error {
+        UserError::EmptyName => "the user name must not be empty",
+        UserError::NameTooLong => "a user name must be at most 256 bytes long",
+        UserError::InvalidName => "a user name must not contain a control character, or start with token: or key:",
+        UserError::ColonNeedsClientRole => {
+            "a user whose name contains a colon can use only MQTT, and must have the role client"
+        }
+        UserError::InvalidHash => "the password cannot be stored",
+    };
+    Problem::invalid("invalid_user", detail)
+}

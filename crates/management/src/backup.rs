@@ -1,0 +1,225 @@
+//! Endpoints to download a backup and to restore one into a new cluster. Both stream the file and never hold it in
+//! memory.
+
+use crate::{call::Call, caller::Caller};
+use actix_http::{
+    Method, Payload, Request, Response, StatusCode,
+    header::{CONTENT_DISPOSITION, HeaderValue},
+};
+use actix_web::rt::time::timeout;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use rollcall_cluster::AuditAction;
+use rollcall_contracts::{ChunkStream, RestoreError, RestoreOptions, StreamTruncated};
+use rollcall_http_gateway::{
+    body::Body,
+    data_plane::worker::{Worker, into_buffered},
+    error_response::Problem,
+    in_runtime::InRuntime,
+    request::{
+        body,
+        parameters::{BadParameter, Parameters},
+    },
+    response::{json, uncached_response},
+};
+use serde::Serialize;
+use std::{pin::pin, sync::Arc, time::Duration};
+use tokio::sync::mpsc;
+use utoipa::ToSchema;
+
+const CONTENT_TYPE: &str = "application/octet-stream";
+/// Sets the file name that a browser uses for the download.
+const DOWNLOAD_DISPOSITION: HeaderValue = HeaderValue::from_static("attachment; filename=\"rollcall.backup\"");
+/// Maximum number of file chunks buffered between the socket and the backup or restore task.
+const BUFFERED_CHUNKS_MAX: usize = 4;
+/// Timeout for the next chunk of an upload.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to keep discarding a rejected upload, so that the client can read the error response.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A backup file. `docs/operating/back-up.md` describes its format.
+#[derive(ToSchema)]
+#[schema(value_type = String, format = Binary)]
+#[allow(dead_code, reason = "this type exists only for its OpenAPI schema")]
+struct Backup(Vec<u8>);
+
+#[derive(Serialize, ToSchema)]
+struct Restored {
+    /// The backup's id.
+    backup: String,
+    /// Name of the cluster in which the backup was created.
+    cluster: String,
+    /// Number of restored users, policies, block rules, tokens, keys, certificates, resources and audit records.
+    accounts: u64,
+    /// Number of restored clients. All of them are offline.
+    clients: u64,
+    /// Number of restored retained messages.
+    messages: u64,
+    /// Number of restored persistent sessions, excluding expired ones.
+    sessions: u64,
+    /// Number of restored queued messages, counted once per session and excluding expired ones.
+    queued_messages: u64,
+    device_identities: u64,
+    /// What the operator must still do. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+pub(super) async fn respond(
+    worker: &Worker,
+    caller: Caller,
+    request: &mut Request,
+    method: &Method,
+) -> Result<Response<Body>, Problem> {
+    let call = Call { worker, deps: &worker.deps, caller, query: request.uri().query().map(str::to_owned) };
+    if *method == Method::POST {
+        return restore(&call, request).await.map(into_buffered);
+    }
+    let headers_only = *request.method() == Method::HEAD;
+    body::ignore(request).await?;
+    if headers_only {
+        return Ok(into_buffered(download_response(StatusCode::OK)));
+    }
+    take(&call).await
+}
+
+fn download_response(status: StatusCode) -> Response<Bytes> {
+    let mut response = uncached_response(status, CONTENT_TYPE, Bytes::new());
+    response.headers_mut().insert(CONTENT_DISPOSITION, DOWNLOAD_DISPOSITION);
+    response
+}
+
+/// Downloads a consistent backup of the whole cluster. It includes the stored password hashes, token hashes and keys.
+#[utoipa::path(
+    get,
+    path = "/api/v1/backup",
+    responses((
+        status = 200,
+        description = "the backup file; if the backup fails partway, the connection is aborted",
+        body = Backup,
+        content_type = "application/octet-stream",
+    )),
+)]
+pub(super) async fn take(call: &Call<'_>) -> Result<Response<Body>, Problem> {
+    call.record_audit(AuditAction::TakeBackup, "", "").await.map_err(|problem| match problem {
+        Problem::NO_QUORUM => {
+            problem.with_detail("a backup needs a quorum; check that a majority of the nodes is running")
+        }
+        other => other,
+    })?;
+    let future = pin!(call.deps.backups.create_backup());
+    let mut pieces = InRuntime { runtime: &call.deps.runtime, future }.await?;
+    let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
+    // The task exits when the file is complete or the response is dropped.
+    let _task = call.deps.runtime.spawn(async move {
+        while let Some(piece) = pieces.next().await
+            && sender.send(piece).await.is_ok()
+        {}
+    });
+    Ok(download_response(StatusCode::OK).map_body(|_, _| Body::File(receiver)))
+}
+
+/// Restores a backup into a new cluster, which must have no clients, retained messages or users of its own. No node
+/// serves clients until the restore completes. To resume an interrupted restore, send the same file again.
+#[utoipa::path(
+    post,
+    path = "/api/v1/backup",
+    params(("disable_integrations" = Option<bool>, Query, description = "restores all sinks and sources as disabled")),
+    request_body(content = Backup, content_type = "application/octet-stream"),
+    responses((status = 200, description = "restored; the users from the backup apply from now on", body = Restored)),
+)]
+pub(super) async fn restore(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
+    let mut payload = request.take_payload();
+    let options = match restore_options(call.query.as_deref()) {
+        Ok(options) => options,
+        Err(error) => {
+            discard_upload(&mut payload).await;
+            return Err(error.into());
+        }
+    };
+    let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
+    let backups = Arc::clone(&call.deps.backups);
+    let (by, source) = (call.caller.name().to_owned(), call.caller.source().to_owned());
+    let restoring = call
+        .deps
+        .runtime
+        .spawn(async move { backups.restore(Box::new(UploadStream(receiver)), options, &by, &source).await });
+    forward_upload(&mut payload, sender).await;
+    let done = restoring.await.map_err(|_| Problem::from(RestoreError::Unavailable))?;
+    let restored = match done {
+        Ok(restored) => restored,
+        Err(error) => {
+            discard_upload(&mut payload).await;
+            return Err(error.into());
+        }
+    };
+    let rollcall_contracts::RestoreSummary {
+        backup,
+        cluster,
+        accounts,
+        clients,
+        messages,
+        sessions,
+        queued_messages,
+        device_identities,
+        warnings,
+    } = restored;
+    Ok(json(
+        StatusCode::OK,
+        &Restored {
+            backup,
+            cluster,
+            accounts,
+            clients,
+            messages,
+            sessions,
+            queued_messages,
+            device_identities,
+            warnings,
+        },
+    ))
+}
+
+/// Other parameters are ignored, unless they look like a misspelling of the option.
+fn restore_options(query: Option<&str>) -> Result<RestoreOptions, BadParameter> {
+    let invalid = BadParameter::Invalid("the only query parameter is disable_integrations, which is true or false");
+    let is_similar = |name: &str| name.contains("disable") || name.contains("integration");
+    let parameters = Parameters::parse_with(query, &["disable_integrations"], is_similar).map_err(|_| invalid)?;
+    let value = parameters.get("disable_integrations").unwrap_or("false");
+    Ok(RestoreOptions { disable_integrations: value.parse().map_err(|_| invalid)? })
+}
+
+async fn discard_upload(payload: &mut Payload) {
+    let discarded = async { while let Some(Ok(_)) = payload.next().await {} };
+    let _rest = timeout(DISCARD_TIMEOUT, discarded).await;
+}
+
+/// Forwards the request body to the restore task until the body ends or fails, or the task stops reading.
+async fn forward_upload(payload: &mut Payload, pieces: mpsc::Sender<Result<Bytes, StreamTruncated>>) {
+    loop {
+        match timeout(CHUNK_TIMEOUT, payload.next()).await {
+            Ok(Some(Ok(piece))) => {
+                if pieces.send(Ok(piece)).await.is_err() {
+                    return;
+                }
+            }
+            Ok(None) => return,
+            Ok(Some(Err(_))) | Err(_) => {
+                let _sent = pieces.send(Err(StreamTruncated)).await;
+                return;
+            }
+        }
+    }
+}
+
+/// An uploaded backup file. The stream ends without an error if its sender is dropped; the file format itself marks a
+/// complete file.
+struct UploadStream(mpsc::Receiver<Result<Bytes, StreamTruncated>>);
+
+#[async_trait]
+impl ChunkStream for UploadStream {
+    async fn next(&mut self) -> Option<Result<Bytes, StreamTruncated>> {
+        self.0.recv().await
+    }
+}

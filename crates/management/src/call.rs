@@ -1,0 +1,64 @@
+//! The context of one management call: the node's services, and the caller on whose behalf changes are submitted.
+
+use crate::caller::{Caller, refusal_problem};
+use rollcall_cluster::{AuditAction, ClusterOutcome, Condition, ManagedChange};
+use rollcall_contracts::AccessChangeRequest;
+use rollcall_http_gateway::{Dependencies, data_plane::worker::Worker, error_response::Problem, in_runtime::InRuntime};
+use std::pin::pin;
+
+/// The context that every management handler receives.
+pub(crate) struct Call<'a> {
+    pub(crate) worker: &'a Worker,
+    pub(crate) deps: &'a Dependencies,
+    pub(crate) caller: Caller,
+    pub(crate) query: Option<String>,
+}
+
+impl Call<'_> {
+    /// Runs a function on this node's copy of the cluster state. Returns a 503 error if the node has none yet.
+    pub(crate) fn read_state<R>(
+        &self,
+        mut look: impl FnMut(&rollcall_cluster::ClusterState) -> R,
+    ) -> Result<R, Problem> {
+        let mut seen = None;
+        self.deps.access.inspect_state(&mut |state| seen = Some(look(state)));
+        seen.ok_or(Problem::NO_CLUSTER_YET)
+    }
+
+    /// Polls a future in the context of the node's runtime.
+    pub(crate) async fn in_runtime<T>(&self, future: impl Future<Output = T>) -> T {
+        InRuntime { runtime: &self.deps.runtime, future: std::pin::pin!(future) }.await
+    }
+
+    /// Writes an audit record for an action that does not change the cluster state. Call this before the action, and
+    /// skip the action if the record cannot be written.
+    pub(crate) async fn record_audit(&self, deed: AuditAction, object: &str, detail: &str) -> Result<(), Problem> {
+        let (object, detail) = (object.to_owned(), detail.to_owned());
+        self.submit_change(Condition::Always, ManagedChange::Note { deed, object, detail }).await
+    }
+
+    /// Submits a change to the cluster group and waits for the outcome.
+    pub(crate) async fn submit_change(&self, only_if: Condition, change: ManagedChange) -> Result<(), Problem> {
+        self.commit_change(only_if, change).await.map(drop)
+    }
+
+    /// Like [`Self::submit_change`], but returns whether anything changed.
+    pub(crate) async fn commit_change(
+        &self,
+        only_if: Condition,
+        change: ManagedChange,
+    ) -> Result<ClusterOutcome, Problem> {
+        let asked = AccessChangeRequest {
+            requested_by: self.caller.name().to_owned(),
+            source: self.caller.source().to_owned(),
+            only_if,
+            change,
+        };
+        let future = pin!(self.deps.access.change(asked));
+        let outcome = InRuntime { runtime: &self.deps.runtime, future }.await.map_err(|_| Problem::NO_QUORUM)?;
+        match outcome {
+            ClusterOutcome::Refused(refusal) => Err(refusal_problem(&refusal)),
+            outcome => Ok(outcome),
+        }
+    }
+}

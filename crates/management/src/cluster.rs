@@ -1,0 +1,66 @@
+//! The cluster overview endpoint, served from this node's local state.
+
+use crate::{call::Call, members::Node};
+use actix_http::{Response, StatusCode};
+use bytes::Bytes;
+use rollcall_contracts::ClusterHealth;
+use rollcall_http_gateway::{error_response::Problem, response::json};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+#[derive(Serialize, ToSchema)]
+struct Cluster {
+    name: String,
+    id: String,
+    /// The Rollcall version of the responding node.
+    version: &'static str,
+    /// The name of the responding node.
+    node: String,
+    /// The name of the cluster group's leader; null if no leader is known.
+    leader: Option<String>,
+    partitions: u16,
+    replicas: u8,
+    lease_ms: u32,
+    /// When the cluster was bootstrapped, as Unix time in milliseconds.
+    formed_at: u64,
+    members: Vec<Node>,
+    /// Present if the responding node cannot reach a quorum. `members` may then be out of date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing_quorum: Option<String>,
+    /// By node id, what must still happen before the cluster can lose another node; omitted if there is nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    missing_redundancy: Option<BTreeMap<String, String>>,
+}
+
+/// Returns the cluster's identity, settings, leader and members.
+#[utoipa::path(
+    get,
+    path = "/api/v1/cluster",
+    responses((status = 200, description = "success", body = Cluster)),
+)]
+pub(super) fn get(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
+    let (facts, lease_ms) = call.read_state(|state| (state.settings().cloned(), state.granted_lease_ms()))?;
+    let facts = facts.ok_or(Problem::NO_CLUSTER_YET)?;
+    let membership = &call.deps.membership;
+    let members = membership.members();
+    let leader = membership.leader();
+    let leader = members.iter().find(|member| Some(member.id) == leader).map(|member| member.name.0.clone());
+    let ClusterHealth { missing_quorum, missing_redundancy } = membership.health();
+    let missing: BTreeMap<_, _> = missing_redundancy.into_iter().map(|(node, why)| (node.0.to_string(), why)).collect();
+    let cluster = Cluster {
+        missing_quorum,
+        missing_redundancy: (!missing.is_empty()).then_some(missing),
+        name: facts.name,
+        id: facts.cluster_id,
+        version: env!("CARGO_PKG_VERSION"),
+        node: membership.local_node_name().0,
+        leader,
+        partitions: facts.partitions,
+        replicas: facts.replicas,
+        lease_ms,
+        formed_at: facts.formed_at.0,
+        members: members.into_iter().map(Node::from_member).collect(),
+    };
+    Ok(json(StatusCode::OK, &cluster))
+}

@@ -1,0 +1,178 @@
+//! The endpoint that gathers everything known about one client.
+
+use super::{
+    findings::{Finding, add_disconnect, add_suspensions, add_unsupported_filter, findings, is_superseded},
+    queue::{self, Queue},
+    unix_ms,
+};
+use crate::{
+    call::Call,
+    clients::path_client_id,
+    messaging::{sessions::Session, subscriptions::Subscription, will::Will},
+    node_names::NodeNames,
+    refusals::RefusalResponse,
+    schemas::ClientPresence,
+};
+use actix_http::{Response, StatusCode};
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use rollcall_contracts::{ConnectionRecord, ControlError, RefusalQuery};
+use rollcall_http_gateway::{data_plane::presence::PresenceResponse, error_response::Problem, response::json};
+use serde::Serialize;
+use std::time::Duration;
+use tokio::time::timeout;
+use utoipa::ToSchema;
+
+const REFUSALS_MAX: usize = 50;
+/// A part that takes longer is reported as unavailable, so that the other parts are still shown.
+const PART_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Serialize, ToSchema)]
+struct ClientDetails<'a> {
+    client_id: &'a str,
+    #[schema(value_type = Option<ClientPresence>)]
+    presence: Option<PresenceResponse<'a>>,
+    connection: Option<OpenConnection>,
+    session: Option<Session>,
+    subscriptions: Vec<Subscription>,
+    will: Option<Will>,
+    queue: Option<Queue>,
+    refusals: Vec<RefusalResponse>,
+    /// The open and the recently closed connections, newest first.
+    connections: Vec<RecentConnection>,
+    /// What is wrong with this client, newest first.
+    findings: Vec<Finding>,
+    /// The parts and nodes that did not respond. With `presence`, the client's status is unknown, not offline.
+    unavailable: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct OpenConnection {
+    node: String,
+    address: String,
+    /// Empty for an anonymous client.
+    username: String,
+    protocol_version: u8,
+    keep_alive: u16,
+    connected_at: u64,
+    /// Messages that were sent to the client and not acknowledged yet.
+    in_flight: u32,
+}
+
+impl OpenConnection {
+    fn new(node: String, record: &ConnectionRecord) -> Self {
+        OpenConnection {
+            node,
+            address: record.address.clone(),
+            username: record.username.clone(),
+            protocol_version: record.protocol_version,
+            keep_alive: record.keep_alive_s,
+            connected_at: record.connected_at_ms,
+            in_flight: record.in_flight,
+        }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+struct RecentConnection {
+    node: String,
+    address: String,
+    connected_at: u64,
+    /// Null while the connection is open.
+    disconnected_at: Option<u64>,
+    /// The disconnect reason; null while the connection is open.
+    reason: Option<String>,
+}
+
+impl RecentConnection {
+    fn new(node: String, record: ConnectionRecord) -> Self {
+        let (disconnected_at, reason) = record.end.map(|end| (end.at_ms, end.reason)).unzip();
+        RecentConnection {
+            node,
+            address: record.address,
+            connected_at: record.connected_at_ms,
+            disconnected_at,
+            reason,
+        }
+    }
+}
+
+/// Returns a client's presence, connections, session, queue and denials, and what is wrong with it.
+#[utoipa::path(
+    get,
+    path = "/api/v1/clients/{client_id}/details",
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1)),
+    responses((status = 200, description = "success, also for a client that never connected", body = ClientDetails)),
+)]
+pub(crate) async fn get(call: &Call<'_>, client: &str) -> Result<Response<Bytes>, Problem> {
+    let id = path_client_id(call, client)?;
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let deps = call.deps;
+    let denials = RefusalQuery { text: String::new(), client_id: Some(id.as_str().to_owned()), limit: REFUSALS_MAX };
+    let parts = async {
+        tokio::join!(
+            part("presence", deps.queries.presence(id.clone())),
+            part("session", deps.clients.persistent_session(&id).map(session_part)),
+            part("subscriptions", deps.clients.subscription_states(&id).map(session_part)),
+            part("will", deps.queries.will(id.clone())),
+            part("queue", deps.diagnostics.queued_messages(&id, queue::LIMIT_DEFAULT).map(session_part)),
+            part("refusals", deps.refusals.refusals(&denials).never_error()),
+            part("connections", deps.diagnostics.client_activity(&id).never_error()),
+        )
+    };
+    let (presence, session, subscriptions, will, queue, refusals, activity) = call.in_runtime(parts).await;
+
+    let mut unavailable = Vec::new();
+    let presence = available(presence, &mut unavailable).filter(|presence| presence.client.is_some());
+    let session = available(session, &mut unavailable).flatten();
+    let subscriptions = available(subscriptions, &mut unavailable).flatten().unwrap_or_default();
+    let will = available(will, &mut unavailable).flatten();
+    let queue = available(queue, &mut unavailable).flatten();
+    let refusals = available(refusals, &mut unavailable).unwrap_or_default();
+    let activity = available(activity, &mut unavailable).unwrap_or_default();
+    let names = NodeNames::new(call);
+    unavailable.extend(names.missing(refusals.unresponsive_nodes.iter().chain(&activity.unresponsive_nodes)));
+
+    let records =
+        refusals.refusals.iter().map(|(_, record)| record).filter(|record| !is_superseded(record, &subscriptions));
+    let mut findings = findings(records, &activity, session.as_ref(), unix_ms());
+    if let Some(facts) = presence.as_ref().and_then(|presence| Some(&presence.client.as_ref()?.facts)) {
+        add_disconnect(&mut findings, facts.ended, facts.since.0);
+    }
+    add_unsupported_filter(&mut findings, &subscriptions);
+    add_suspensions(&mut findings, &subscriptions);
+    let open = activity.connections.iter().find(|(_, record)| record.end.is_none());
+    let connection = open.map(|(node, record)| OpenConnection::new(names.node_name(*node), record));
+    let connections = activity.connections.into_iter();
+    let details = ClientDetails {
+        client_id: id.as_str(),
+        presence: presence.as_ref().map(|presence| PresenceResponse::new(&id, presence)),
+        connection,
+        session: session.map(Session::from),
+        subscriptions: subscriptions.into_iter().map(Subscription::with_state).collect(),
+        will: will.map(Will::from),
+        queue: queue.map(Queue::from),
+        refusals: refusals.refusals.into_iter().map(|record| RefusalResponse::new(record, &names)).collect(),
+        connections: connections.map(|(node, record)| RecentConnection::new(names.node_name(node), record)).collect(),
+        findings,
+        unavailable,
+    };
+    Ok(json(StatusCode::OK, &details))
+}
+
+/// Returns the part, or its name if `read` fails or times out.
+async fn part<T, E>(name: &'static str, read: impl Future<Output = Result<T, E>>) -> Result<T, &'static str> {
+    timeout(PART_TIMEOUT, read).await.ok().and_then(Result::ok).ok_or(name)
+}
+
+/// A missing session is an empty part, not a failure.
+fn session_part<T>(result: Result<T, ControlError>) -> Result<Option<T>, ControlError> {
+    match result {
+        Err(ControlError::NoSession | ControlError::NotConnected) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn available<T>(part: Result<T, &'static str>, unavailable: &mut Vec<String>) -> Option<T> {
+    part.map_err(|name| unavailable.push(name.to_owned())).ok()
+}

@@ -1,0 +1,70 @@
+//! The endpoint that shows the oldest queued messages of a persistent session.
+
+use crate::{
+    call::Call,
+    clients::path_client_id,
+    messaging::message::{MessageResponse, payload_prefix},
+};
+use actix_http::{Response, StatusCode};
+use bytes::Bytes;
+use rollcall_contracts::QueuedMessages;
+use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
+use rollcall_types::Message;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+pub(super) const LIMIT_DEFAULT: usize = 20;
+const LIMIT_MAX: u64 = 100;
+const PAYLOAD_BYTES_MAX: usize = 4096;
+const PARAMETERS: &[&str] = &["limit"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; the only valid parameter is limit";
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct Queue {
+    /// Oldest first, including those in flight. Payloads are truncated to 4 KiB.
+    messages: Vec<QueuedMessage>,
+    /// The number of messages in the whole queue.
+    total: u32,
+}
+
+#[derive(Serialize, ToSchema)]
+struct QueuedMessage {
+    #[serde(flatten)]
+    message: MessageResponse,
+    /// The size of the whole payload.
+    bytes: usize,
+}
+
+impl From<QueuedMessages> for Queue {
+    fn from(queued: QueuedMessages) -> Self {
+        Queue { messages: queued.messages.iter().map(|message| truncated(message)).collect(), total: queued.total }
+    }
+}
+
+fn truncated(message: &Message) -> QueuedMessage {
+    let shown = Message {
+        topic: message.topic.clone(),
+        payload: payload_prefix(&message.payload, PAYLOAD_BYTES_MAX).to_vec(),
+        qos: message.qos,
+        retain: message.retain,
+        properties: message.properties.clone(),
+    };
+    QueuedMessage { message: MessageResponse::from_message(shown), bytes: message.payload.len() }
+}
+
+/// Returns the oldest queued messages of a persistent session, without removing them.
+#[utoipa::path(
+    get,
+    path = "/api/v1/sessions/{client_id}/messages",
+    params(("client_id" = String, Path, description = "the client id, URL-encoded as one path segment", min_length = 1), ("limit" = Option<u32>, Query, minimum = 1, maximum = 100)),
+    responses((status = 200, description = "success", body = Queue)),
+)]
+pub(crate) async fn list(call: &Call<'_>, client: &str) -> Result<Response<Bytes>, Problem> {
+    let client_id = path_client_id(call, client)?;
+    let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
+    let limit = parameters.number("limit", 1..=LIMIT_MAX, "limit must be an integer from 1 to 100")?;
+    let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(LIMIT_DEFAULT);
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let queued = call.in_runtime(call.deps.diagnostics.queued_messages(&client_id, limit)).await?;
+    Ok(json(StatusCode::OK, &Queue::from(queued)))
+}

@@ -1,0 +1,229 @@
+//! Imports and exports device identities as JSON Lines. Both stream the data, and each writes one audit record.
+
+use super::{
+    FULL, INVALID,
+    json::{GivenIdentity, IdentityResponse, new_client_id},
+    require_format,
+};
+use crate::call::Call;
+use actix_http::{Payload, Request, Response, StatusCode};
+use actix_web::rt::time::timeout;
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use rollcall_cluster::AuditAction;
+use rollcall_contracts::{DeviceIdentities, StreamTruncated};
+use rollcall_http_gateway::{
+    body::Body,
+    error_response::Problem,
+    request::body::strip_bom,
+    response::{JSON_LINES, json, uncached_response},
+};
+use rollcall_identities::{IdentityChange, IdentityOutcome, IdentityPageQuery, Precondition};
+use rollcall_resources::decode_json;
+use rollcall_types::{ClientId, PartitionId};
+use serde::Serialize;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::mpsc;
+use utoipa::ToSchema;
+
+const LINE_BYTES_MAX: usize = 64 << 10;
+/// An import commits its lines when it has read this many, or [`BATCH_BYTES_MAX`].
+const BATCH_LINES_MAX: usize = 4000;
+const BATCH_BYTES_MAX: usize = 4 << 20;
+/// How often a batch is proposed. Repeating it has the same result, except that a key is regenerated again.
+const BATCH_ATTEMPTS: usize = 3;
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to keep discarding a rejected upload, so that the client can read the error response.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
+const EXPORT_PAGE_SIZE: u32 = 2000;
+const BUFFERED_PAGES_MAX: usize = 2;
+/// The maximum length of the part of an error that may quote the request.
+const CAUSE_BYTES_MAX: usize = 512;
+
+/// One device identity per line, each as in `PUT /api/v1/device-identities/{client_id}` and with `client_id`.
+#[derive(ToSchema)]
+#[schema(value_type = String, format = Binary)]
+#[allow(dead_code, reason = "this type exists only for its OpenAPI schema")]
+struct IdentityLines(Vec<u8>);
+
+#[derive(Default, Serialize, ToSchema)]
+struct Imported {
+    created: u64,
+    updated: u64,
+    unchanged: u64,
+}
+
+/// Why an import stopped.
+struct Stopped(Problem, String);
+
+impl From<Problem> for Stopped {
+    fn from(problem: Problem) -> Self {
+        Stopped(problem, problem.detail().to_owned())
+    }
+}
+
+struct Import<'a> {
+    call: &'a Call<'a>,
+    totals: Imported,
+    batch: Vec<(ClientId, IdentityChange)>,
+    batch_bytes: usize,
+    line_number: u64,
+}
+
+/// Creates or updates the identities in the body. It stops at the first invalid line; the lines before it are imported.
+#[utoipa::path(
+    post,
+    path = "/api/v1/device-identities",
+    request_body(content = IdentityLines, content_type = "application/x-ndjson"),
+    responses((status = 200, description = "success", body = Imported)),
+)]
+pub(crate) async fn import(call: &Call<'_>, request: &mut Request) -> Result<Response<Bytes>, Problem> {
+    let mut payload = request.take_payload();
+    let mut import = Import { call, totals: Imported::default(), batch: Vec::new(), batch_bytes: 0, line_number: 0 };
+    let Err(Stopped(problem, cause)) = import.run(&mut payload).await else {
+        return Ok(json(StatusCode::OK, &import.totals));
+    };
+    let _rest = timeout(DISCARD_TIMEOUT, async { while let Some(Ok(_)) = payload.next().await {} }).await;
+    let Imported { created, updated, unchanged } = import.totals;
+    let cause = &cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)];
+    Ok(problem.response_with_detail(&format!(
+        "{cause}; {} identities were imported before that, and importing them again is safe",
+        created + updated + unchanged
+    )))
+}
+
+impl Import<'_> {
+    async fn run(&mut self, payload: &mut Payload) -> Result<(), Stopped> {
+        require_format(self.call)?;
+        let _permit = self.call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+        self.call.record_audit(AuditAction::ImportDeviceIdentities, "", "").await?;
+        let mut line = Vec::new();
+        while let Some(chunk) = timeout(CHUNK_TIMEOUT, payload.next()).await.map_err(|_| Problem::BODY_TOO_SLOW)? {
+            for piece in chunk.map_err(|_| Problem::BAD_BODY)?.split_inclusive(|byte| *byte == b'\n') {
+                line.extend_from_slice(piece);
+                if piece.ends_with(b"\n") || line.len() > LINE_BYTES_MAX {
+                    self.add_line(&line).await?;
+                    line.clear();
+                }
+            }
+        }
+        self.add_line(&line).await?;
+        self.commit().await
+    }
+
+    async fn add_line(&mut self, line: &[u8]) -> Result<(), Stopped> {
+        self.line_number += 1;
+        match parse_line(line, self.call.worker.client_id_bytes_max) {
+            Ok(change) => self.batch.extend(change),
+            Err(problem) => {
+                self.commit().await?;
+                return Err(Stopped(INVALID, format!("line {}: {problem}", self.line_number)));
+            }
+        }
+        self.batch_bytes += line.len();
+        if self.batch.len() >= BATCH_LINES_MAX || self.batch_bytes >= BATCH_BYTES_MAX {
+            self.commit().await?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&mut self) -> Result<(), Stopped> {
+        let (batch, mut attempt) = (std::mem::take(&mut self.batch), 1);
+        self.batch_bytes = 0;
+        let outcomes = loop {
+            match self.call.in_runtime(self.call.deps.identities.change(batch.clone())).await {
+                Err(_) if attempt < BATCH_ATTEMPTS => attempt += 1,
+                result => break result.map_err(Problem::from)?,
+            }
+        };
+        let count = |wanted| outcomes.iter().filter(|outcome| **outcome == wanted).count() as u64;
+        self.totals.created += count(IdentityOutcome::Created);
+        self.totals.updated += count(IdentityOutcome::Updated);
+        self.totals.unchanged += count(IdentityOutcome::Unchanged);
+        if count(IdentityOutcome::Full) > 0 { Err(FULL.into()) } else { Ok(()) }
+    }
+}
+
+/// Returns `None` for an empty line. The error never quotes a key.
+fn parse_line(line: &[u8], client_id_bytes_max: usize) -> Result<Option<(ClientId, IdentityChange)>, String> {
+    if line.len() > LINE_BYTES_MAX {
+        return Err(format!("longer than {LINE_BYTES_MAX} bytes"));
+    }
+    let line = strip_bom(line).trim_ascii();
+    if line.is_empty() {
+        return Ok(None);
+    }
+    let given: GivenIdentity = serde_json::from_slice(line).map_err(|_| match serde_json::from_slice(line) {
+        Ok(value) => decode_json::<GivenIdentity>(&value).err().map_or("a field is repeated".into(), |e| e.to_string()),
+        Err(error) => format!("invalid JSON at column {}; each line must be one JSON object", error.column()),
+    })?;
+    let client_id = new_client_id(given.client_id.as_deref().unwrap_or_default(), client_id_bytes_max)?;
+    Ok(Some((client_id, IdentityChange::Put(given.into_update(Precondition::None)?))))
+}
+
+/// Downloads all device identities with their keys, in the format that an import accepts.
+#[utoipa::path(
+    get,
+    path = "/api/v1/device-keys",
+    responses((
+        status = 200,
+        description = "one identity per line; if the export fails partway, the connection is aborted",
+        body = IdentityLines,
+        content_type = "application/x-ndjson",
+    )),
+)]
+pub(crate) async fn export(call: &Call<'_>) -> Result<Response<Body>, Problem> {
+    require_format(call)?;
+    call.record_audit(AuditAction::ReadDeviceKeys, "", "all identities").await?;
+    let (sender, receiver) = mpsc::channel(BUFFERED_PAGES_MAX);
+    // The task exits when the export is complete or the response is dropped.
+    let _task = call.deps.runtime.spawn(send_pages(Arc::clone(&call.deps.identities), sender));
+    Ok(uncached_response(StatusCode::OK, JSON_LINES, Bytes::new()).map_body(|_, _| Body::File(receiver)))
+}
+
+async fn send_pages(store: Arc<dyn DeviceIdentities>, sender: mpsc::Sender<Result<Bytes, StreamTruncated>>) {
+    for partition in (0..store.partitions()).map(PartitionId) {
+        let mut after = Some(String::new());
+        while let Some(from) = after.take() {
+            let query = IdentityPageQuery { after: from, limit: EXPORT_PAGE_SIZE, ..IdentityPageQuery::default() };
+            let Ok(page) = store.page(partition, query).await else {
+                return drop(sender.send(Err(StreamTruncated)).await);
+            };
+            after = page.identities.last().filter(|_| page.has_more).map(|(last, _)| last.as_str().to_owned());
+            let mut lines = Vec::new();
+            for (client_id, identity) in page.identities {
+                lines
+                    .extend(serde_json::to_vec(&IdentityResponse::with_keys(&client_id, identity)).unwrap_or_default());
+                lines.push(b'\n');
+            }
+            // An empty chunk would end a chunked response.
+            if !lines.is_empty() && sender.send(Ok(lines.into())).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rollcall_test_fuzzing::{Target, run, shape};
+
+    const KEY: &str = "c2VjcmV0LXNlY3JldC1zZWNyZXQ=";
+
+    #[test]
+    fn fuzzed_import_lines_are_identities_or_errors_that_hide_the_key() {
+        let line = format!(
+            r#"{{"client_id":"a","primary_key":"{KEY}","enabled":true,"properties":[{{"name":"n","value":"v"}}]}}"#
+        );
+        assert!(matches!(parse_line(line.as_bytes(), 23), Ok(Some(_))));
+        let target =
+            Target { name: "fuzzed_import_lines", examples: &[line.into_bytes()], bytes_max: 300, cases: 20_000 };
+        run(target, |input| match parse_line(input, 23) {
+            // A field name is quoted, and a mutation can turn the key into one.
+            Err(error) if error.contains(KEY) && !error.contains("unknown") => Err(error),
+            Err(error) => Ok(shape(error.split(':').next().map(str::len))),
+            Ok(change) => Ok(shape(change.map(|(client_id, _)| client_id.as_str().len()))),
+        });
+    }
+}

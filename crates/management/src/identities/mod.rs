@@ -1,0 +1,194 @@
+//! Endpoints for device identities. Every response that contains keys requires role `admin` and is audited.
+
+pub(super) mod bulk;
+mod json;
+
+use crate::{call::Call, clients::path_client_id, condition, json_body::body};
+use actix_http::{Request, Response, StatusCode};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+pub(super) use json::IdentityResponse;
+use json::{GivenIdentity, new_client_id};
+use rollcall_cluster::{AuditAction, ClusterState, Condition};
+use rollcall_contracts::IdentitiesUnavailable;
+use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
+use rollcall_identities::{
+    IDENTITIES_FORMAT, Identity, IdentityChange, IdentityOutcome, IdentityPage, IdentityPageQuery, Precondition,
+};
+use rollcall_types::{ClientId, PartitionId};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// The default and the maximum page size.
+const PAGE_SIZES: (u64, u64) = (100, 1_000);
+/// The maximum number of partitions that one request reads concurrently.
+const PARTITION_CONCURRENCY: usize = 32;
+const PARAMETERS: &[&str] = &["prefix", "after", "limit"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are prefix, after and limit";
+const BODY_ERROR: &str = "the body must be {\"enabled\":true,\"primary_key\":\"…\",\"secondary_key\":\"…\",\"regenerate\":[\"primary_key|secondary_key\"],\"properties\":[{\"name\":\"…\",\"value\":\"…\"}]}; all fields are optional";
+
+const INVALID: Problem = Problem::invalid("invalid_identity", "the device identity is invalid");
+const NOT_FOUND: Problem =
+    Problem::new(StatusCode::NOT_FOUND, "unknown_identity", "there is no device identity with this client id");
+const FULL: Problem = Problem::new(
+    StatusCode::CONFLICT,
+    "limit_reached",
+    "the device identities of a partition have reached their limit of 256 MiB; delete some first",
+);
+
+#[derive(Serialize, ToSchema)]
+struct DeviceIdentities {
+    device_identities: Vec<IdentityResponse>,
+    /// The value of `after` for the next page; null on the last page. A page may be short and still have one.
+    next: Option<String>,
+    /// The number of all identities, regardless of the parameters.
+    total: u64,
+}
+
+/// A member that runs an earlier release could not read identities, and would not understand a query for them.
+pub(super) fn require_format(call: &Call<'_>) -> Result<(), Problem> {
+    match call.read_state(ClusterState::format_version_in_use)? {
+        IDENTITIES_FORMAT.. => Ok(()),
+        _ => Err(Problem::OLDER_MEMBERS),
+    }
+}
+
+/// Runs the query on every partition, and returns the pages in the order of the partitions.
+pub(super) async fn query_all(call: &Call<'_>, query: &IdentityPageQuery) -> Result<Vec<IdentityPage>, Problem> {
+    require_format(call)?;
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let store = &call.deps.identities;
+    let pages = stream::iter(0..store.partitions()).map(|partition| store.page(PartitionId(partition), query.clone()));
+    Ok(call.in_runtime(pages.buffered(PARTITION_CONCURRENCY).try_collect()).await?)
+}
+
+/// Lists the device identities without their keys, sorted by client id.
+#[utoipa::path(
+    get,
+    path = "/api/v1/device-identities",
+    params(("prefix" = Option<String>, Query, description = "only client ids that start with this text"), ("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = DeviceIdentities)),
+)]
+pub(super) async fn list(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
+    let parameters = Parameters::parse_known(call.query.as_deref(), PARAMETERS, UNKNOWN_PARAMETER_ERROR)?;
+    let limit = parameters.number("limit", 1..=PAGE_SIZES.1, "limit must be an integer from 1 to 1000")?;
+    let limit = limit.unwrap_or(PAGE_SIZES.0) as u32;
+    // Client ids are spread evenly, so twice the average share almost always fills the page.
+    let share = (2 * limit / u32::from(call.deps.identities.partitions().max(1)) + 16).min(limit);
+    let [prefix, after] = ["prefix", "after"].map(|name| parameters.get(name).unwrap_or_default().to_owned());
+    let pages = query_all(call, &IdentityPageQuery { prefix, after, skip: 0, limit: share }).await?;
+    let total = pages.iter().map(|page| page.total).sum();
+    let (merged, has_more) = merge(pages, limit as usize);
+    let next = merged.last().filter(|_| has_more).map(|(client_id, _)| client_id.as_str().to_owned());
+    let device_identities = merged.into_iter().map(|(id, one)| IdentityResponse::without_keys(&id, one)).collect();
+    Ok(json(StatusCode::OK, &DeviceIdentities { device_identities, next, total }))
+}
+
+/// Merges the pages up to the first client id after which a partition has more. Also returns whether more follow.
+fn merge(pages: Vec<IdentityPage>, limit: usize) -> (Vec<(ClientId, Identity)>, bool) {
+    let ends = pages.iter().filter(|page| page.has_more).filter_map(|page| page.identities.last());
+    let end = ends.map(|(client_id, _)| client_id).min().cloned();
+    let mut merged: Vec<_> = pages.into_iter().flat_map(|page| page.identities).collect();
+    merged.retain(|(client_id, _)| end.as_ref().is_none_or(|end| client_id <= end));
+    merged.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    let has_more = end.is_some() || merged.len() > limit;
+    merged.truncate(limit);
+    (merged, has_more)
+}
+
+async fn find(call: &Call<'_>, client_id: &ClientId) -> Result<Identity, Problem> {
+    require_format(call)?;
+    call.in_runtime(call.deps.identities.get(client_id)).await?.ok_or(NOT_FOUND)
+}
+
+/// Returns one device identity without its keys.
+#[utoipa::path(
+    get,
+    path = "/api/v1/device-identities/{client_id}",
+    params(("client_id" = String, Path, description = "the client id", min_length = 1)),
+    responses((status = 200, description = "success", body = IdentityResponse)),
+)]
+pub(super) async fn get(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
+    let client_id = path_client_id(call, text)?;
+    Ok(json(StatusCode::OK, &IdentityResponse::without_keys(&client_id, find(call, &client_id).await?)))
+}
+
+/// Returns one device identity with its keys.
+#[utoipa::path(
+    get,
+    path = "/api/v1/device-keys/{client_id}",
+    params(("client_id" = String, Path, description = "the client id", min_length = 1)),
+    responses((status = 200, description = "success", body = IdentityResponse)),
+)]
+pub(super) async fn keys(call: &Call<'_>, text: &str) -> Result<Response<Bytes>, Problem> {
+    let client_id = path_client_id(call, text)?;
+    let identity = find(call, &client_id).await?;
+    call.record_audit(AuditAction::ReadDeviceKeys, client_id.as_str(), "").await?;
+    Ok(json(StatusCode::OK, &IdentityResponse::with_keys(&client_id, identity)))
+}
+
+/// Creates or updates a device identity, and returns it with its keys. Disabling it disconnects the device.
+#[utoipa::path(
+    put,
+    path = "/api/v1/device-identities/{client_id}",
+    params(("client_id" = String, Path, description = "the client id", min_length = 1), ("If-Match" = Option<String>, Header, description = "* to apply only if the identity exists"), ("If-None-Match" = Option<String>, Header, description = "* to apply only if the identity does not exist yet")),
+    request_body = GivenIdentity,
+    responses((status = 200, description = "updated", body = IdentityResponse), (status = 201, description = "created", body = IdentityResponse)),
+)]
+pub(super) async fn put(call: &Call<'_>, request: &mut Request, text: &str) -> Result<Response<Bytes>, Problem> {
+    let only_if = match condition::from_request(request)? {
+        Condition::Always => Precondition::None,
+        Condition::Absent => Precondition::Absent,
+        Condition::Present => Precondition::Present,
+        // An identity has no ETag, so none matches.
+        Condition::Tagged(_) => return Err(Problem::PRECONDITION_FAILED),
+    };
+    let given: GivenIdentity = body(request, BODY_ERROR).await?;
+    if given.client_id.as_ref().is_some_and(|other| other != text) {
+        return Err(INVALID.with_detail("the client_id in the body does not match the one in the path"));
+    }
+    let summary = given.summary();
+    let checked =
+        new_client_id(text, call.worker.client_id_bytes_max).and_then(|id| Ok((id, given.into_update(only_if)?)));
+    let (client_id, update) = match checked {
+        Ok(valid) => valid,
+        Err(problem) => return Ok(INVALID.response_with_detail(&problem)),
+    };
+    let status =
+        match change(call, &client_id, IdentityChange::Put(update), AuditAction::PutDeviceIdentity, &summary).await? {
+            IdentityOutcome::Created => StatusCode::CREATED,
+            IdentityOutcome::NotFound | IdentityOutcome::AlreadyExists => return Err(Problem::PRECONDITION_FAILED),
+            IdentityOutcome::Full => return Err(FULL),
+            IdentityOutcome::Updated | IdentityOutcome::Unchanged | IdentityOutcome::Deleted => StatusCode::OK,
+        };
+    Ok(json(status, &IdentityResponse::with_keys(&client_id, find(call, &client_id).await?)))
+}
+
+/// Deletes a device identity, and disconnects the device.
+#[utoipa::path(
+    delete,
+    path = "/api/v1/device-identities/{client_id}",
+    params(("client_id" = String, Path, description = "the client id", min_length = 1)),
+    responses((status = 204, description = "success")),
+)]
+pub(super) async fn delete(call: &Call<'_>, request: &Request, text: &str) -> Result<Response<Bytes>, Problem> {
+    condition::reject_preconditions(request)?;
+    let client_id = path_client_id(call, text)?;
+    match change(call, &client_id, IdentityChange::Delete, AuditAction::DeleteDeviceIdentity, "").await? {
+        IdentityOutcome::Deleted => Ok(condition::no_content()),
+        _ => Err(NOT_FOUND),
+    }
+}
+
+async fn change(
+    call: &Call<'_>,
+    client_id: &ClientId,
+    change: IdentityChange,
+    action: AuditAction,
+    summary: &str,
+) -> Result<IdentityOutcome, Problem> {
+    require_format(call)?;
+    call.record_audit(action, client_id.as_str(), summary).await?;
+    let outcomes = call.in_runtime(call.deps.identities.change(vec![(client_id.clone(), change)])).await?;
+    Ok(outcomes.first().copied().ok_or(IdentitiesUnavailable)?)
+}

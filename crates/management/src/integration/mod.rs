@@ -1,0 +1,152 @@
+//! The endpoints of data integration, apart from the settings, which are resources.
+
+pub(super) mod blocking;
+pub(super) mod history;
+pub(super) mod resync;
+pub(super) mod rules;
+pub(super) mod source_dead_letters;
+pub(super) mod status;
+pub(super) mod trace;
+
+use crate::{call::Call, messaging::message::MessageResponse, resources::connection_test};
+use actix_http::{Method, Request, Response, StatusCode};
+use bytes::Bytes;
+use rollcall_cluster::{AuditAction, ClusterState};
+use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, request::parameters::Parameters};
+use rollcall_resources::integration::IntegrationError;
+use rollcall_types::{Message, Record};
+use serde::Serialize;
+use std::pin::pin;
+use utoipa::ToSchema;
+
+const LIMIT_DEFAULT: u64 = 100;
+const LIMIT_MAX: u64 = 1_000;
+const AUDIT_FORMAT: u8 = 8;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum IntegrationEndpoint {
+    RuleTest,
+    RuleCounters,
+    SinkTest(String),
+    SourceTest(String),
+    BlockingRecords(String),
+    /// The sink and the record's position.
+    SkipRecord(String, String),
+    Resync(String),
+    SinkStatus(String),
+    SourceStatus(String),
+    DeadLetters(String),
+    RetryDeadLetters(String),
+    SourceDeadLetters(String),
+    RetrySourceDeadLetters(String),
+    Message(String),
+    Trace(String),
+    Connections(String),
+}
+
+pub(super) async fn dispatch(
+    call: &Call<'_>,
+    request: &mut Request,
+    method: &Method,
+    endpoint: IntegrationEndpoint,
+) -> Result<Response<Bytes>, Problem> {
+    match endpoint {
+        IntegrationEndpoint::RuleTest => rules::test(call, request).await,
+        IntegrationEndpoint::RuleCounters => rules::counters(call).await,
+        IntegrationEndpoint::SinkTest(name) => Ok(connection_test::sink(call, request, &name).await),
+        IntegrationEndpoint::SourceTest(name) => Ok(connection_test::source(call, request, &name).await),
+        IntegrationEndpoint::BlockingRecords(name) => blocking::list(call, &name).await,
+        IntegrationEndpoint::SkipRecord(name, position) => blocking::skip(call, &name, &position).await,
+        IntegrationEndpoint::Resync(name) => resync::start(call, request, &name).await,
+        IntegrationEndpoint::SinkStatus(name) => status::sink(call, &name).await,
+        IntegrationEndpoint::SourceStatus(name) => status::source(call, &name).await,
+        IntegrationEndpoint::DeadLetters(name) if method == Method::DELETE => {
+            status::delete_dead_letters(call, &name).await
+        }
+        IntegrationEndpoint::DeadLetters(name) => status::dead_letters(call, &name).await,
+        IntegrationEndpoint::RetryDeadLetters(name) => status::retry_dead_letters(call, &name).await,
+        IntegrationEndpoint::SourceDeadLetters(name) if method == Method::DELETE => {
+            source_dead_letters::delete(call, &name).await
+        }
+        IntegrationEndpoint::SourceDeadLetters(name) => source_dead_letters::list(call, &name).await,
+        IntegrationEndpoint::RetrySourceDeadLetters(name) => source_dead_letters::retry(call, &name).await,
+        IntegrationEndpoint::Message(id) => history::message(call, &id).await,
+        IntegrationEndpoint::Trace(id) => trace::get(call, &id).await,
+        IntegrationEndpoint::Connections(client_id) => history::connections(call, &client_id).await,
+    }
+}
+
+/// A message with its envelope.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Record)]
+struct RecordResponse {
+    id: String,
+    /// When the broker received the message.
+    at: u64,
+    client_id: String,
+    username: String,
+    /// The publisher's IP address; empty if it is not known.
+    address: String,
+    #[serde(flatten)]
+    message: MessageResponse,
+}
+
+impl From<Record> for RecordResponse {
+    fn from(Record { id, client_id, username, address, message }: Record) -> Self {
+        RecordResponse {
+            id: id.to_string(),
+            at: id.unix_ms(),
+            client_id: client_id.to_string(),
+            username: username.to_string(),
+            address: address.to_string(),
+            message: MessageResponse::from_message(Message::clone(&message)),
+        }
+    }
+}
+
+fn limit(parameters: &Parameters<'_>) -> Result<usize, Problem> {
+    let limit = parameters.number("limit", 1..=LIMIT_MAX, "limit must be an integer from 1 to 1000")?;
+    Ok(limit.unwrap_or(LIMIT_DEFAULT) as usize)
+}
+
+/// Records an action whose audit record needs format 8. A leader of an earlier release could not decode it, so the
+/// request would time out instead of failing.
+pub(super) async fn audit(call: &Call<'_>, action: AuditAction, object: &str, detail: &str) -> Result<(), Problem> {
+    if call.read_state(ClusterState::format_version_in_use)? < AUDIT_FORMAT {
+        return Err(Problem::OLDER_MEMBERS);
+    }
+    call.record_audit(action, object, detail).await
+}
+
+/// Runs a request that queries the inbox groups and may read spools.
+pub(super) async fn run<T>(
+    call: &Call<'_>,
+    future: impl Future<Output = Result<T, IntegrationError>>,
+) -> Result<T, Problem> {
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let future = pin!(future);
+    InRuntime { runtime: &call.deps.runtime, future }.await.map_err(|error| match error {
+        IntegrationError::NotFound => {
+            Problem::new(StatusCode::NOT_FOUND, "unknown_resource", "there is no sink or source with this name")
+        }
+        IntegrationError::HistoryOff => Problem::new(
+            StatusCode::NOT_FOUND,
+            "history_off",
+            "this history is not recorded; switch it on with PUT /api/v1/history/default",
+        ),
+        IntegrationError::InvalidCursor => Problem::BAD_CURSOR,
+        IntegrationError::NotBlocking => blocking::NOT_BLOCKING,
+        IntegrationError::TooManyTests => {
+            Problem::unavailable("busy", "too many connection tests are in progress; retry")
+        }
+        IntegrationError::NoStatusRule => Problem::new(
+            StatusCode::CONFLICT,
+            "no_status_rule",
+            "no enabled rules send $events/client_connected or $events/client_disconnected to this sink",
+        ),
+        IntegrationError::FormatNotAdopted => Problem::OLDER_MEMBERS,
+        IntegrationError::Unavailable => {
+            Problem::unavailable("no_quorum", "an inbox group did not respond in time; retry")
+        }
+    })
+}

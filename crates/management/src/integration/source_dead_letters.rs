@@ -1,0 +1,91 @@
+//! Lists, retries and deletes the dead letters of a source.
+
+use super::{
+    limit, run,
+    status::{ClearedDeadLetters, Owner, clear},
+};
+use crate::{call::Call, messaging::message::MessageResponse};
+use actix_http::{Response, StatusCode};
+use bytes::Bytes;
+use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
+use rollcall_resources::integration::{DeadLetterAction, SourceDeadLetter, SourceRecord};
+use rollcall_types::{Message, QoS};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+#[derive(Serialize, ToSchema)]
+struct SourceDeadLetters {
+    dead_letters: Vec<SourceDeadLetterResponse>,
+    /// The cursor of the next page; null on the last one.
+    next: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = SourceDeadLetter)]
+struct SourceDeadLetterResponse {
+    failed_at: u64,
+    reason: String,
+    /// True if only the start of the record is stored. A retry does not publish it.
+    truncated: bool,
+    record: SourceRecordResponse,
+}
+
+/// A record as the other system sent it, with its topic there.
+#[derive(Serialize, ToSchema)]
+#[schema(as = SourceRecord)]
+struct SourceRecordResponse {
+    key: String,
+    /// Set for Kafka, like `offset`.
+    partition: Option<i32>,
+    offset: Option<i64>,
+    #[serde(flatten)]
+    message: MessageResponse,
+}
+
+impl From<SourceDeadLetter> for SourceDeadLetterResponse {
+    fn from(SourceDeadLetter { failed_at_ms, reason, record, is_truncated }: SourceDeadLetter) -> Self {
+        let SourceRecord { topic, key, payload, qos, retain, properties, offset } = record;
+        let message = Message { topic, payload, qos: qos.unwrap_or(QoS::AtLeastOnce), retain, properties };
+        let (partition, offset) = offset.unzip();
+        let record = SourceRecordResponse { key, partition, offset, message: MessageResponse::from_message(message) };
+        SourceDeadLetterResponse { failed_at: failed_at_ms, reason, truncated: is_truncated, record }
+    }
+}
+
+/// Lists the records that a source could not publish, oldest first.
+#[utoipa::path(
+    get,
+    path = "/api/v1/sources/{name}/dead-letters",
+    params(("name" = String, Path), ("cursor" = Option<String>, Query), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = SourceDeadLetters)),
+)]
+pub(crate) async fn list(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
+    let unknown = "unknown query parameter; valid parameters are cursor and limit";
+    let parameters = Parameters::parse_known(call.query.as_deref(), &["cursor", "limit"], unknown)?;
+    let (cursor, limit) = (parameters.get("cursor"), limit(&parameters)?);
+    let page = run(call, call.deps.integration.source_dead_letters(name, cursor, limit)).await?;
+    let dead_letters = page.items.into_iter().map(SourceDeadLetterResponse::from).collect();
+    Ok(json(StatusCode::OK, &SourceDeadLetters { dead_letters, next: page.next }))
+}
+
+/// Queues a source's dead letters to be published with its current settings.
+#[utoipa::path(
+    post,
+    path = "/api/v1/sources/{name}/dead-letters/retry",
+    params(("name" = String, Path)),
+    responses((status = 200, description = "success", body = ClearedDeadLetters)),
+)]
+pub(crate) async fn retry(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
+    clear(call, Owner::Source, name, DeadLetterAction::Retry).await
+}
+
+/// Deletes a source's dead letters.
+#[utoipa::path(
+    delete,
+    path = "/api/v1/sources/{name}/dead-letters",
+    params(("name" = String, Path)),
+    responses((status = 200, description = "success", body = ClearedDeadLetters)),
+)]
+pub(crate) async fn delete(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
+    clear(call, Owner::Source, name, DeadLetterAction::Delete).await
+}

@@ -1,0 +1,233 @@
+//! The status of sinks and sources, and the dead letters of a sink.
+
+use super::{RecordResponse, limit, run};
+use crate::call::Call;
+use actix_http::{Response, StatusCode};
+use bytes::Bytes;
+use rollcall_cluster::AuditAction;
+use rollcall_http_gateway::{error_response::Problem, request::parameters::Parameters, response::json};
+use rollcall_resources::integration::{DeadLetter, DeadLetterAction, Health, decode_record};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// `accepted` is the sum of `delivered`, `dead`, `pending` and all of `dropped`.
+#[derive(Serialize, ToSchema)]
+struct SinkStatus<'a> {
+    name: &'a str,
+    endpoint: String,
+    /// `connecting`, `connected`, `failing` or `disabled`.
+    state: &'static str,
+    /// Why the sink is failing.
+    error: Option<String>,
+    /// The age of the oldest pending record; null if there is none, or if it cannot be read.
+    oldest_pending_age_ms: Option<u64>,
+    accepted: u64,
+    delivered: u64,
+    dead: u64,
+    pending: u64,
+    dropped: SinkDrops,
+    /// The size of the pending records and the dead letters.
+    spool_bytes: u64,
+    spool_bytes_max: u64,
+    /// True if the spool has reached the limit that is in effect.
+    spool_full: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SinkDrops {
+    spool_full: u64,
+    /// Dead letters that an operator deleted.
+    deleted: u64,
+    /// Messages that expired before an MQTT sink could send them.
+    expired: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SourceStatus<'a> {
+    name: &'a str,
+    endpoint: String,
+    /// `connecting`, `connected`, `failing` or `disabled`.
+    state: &'static str,
+    error: Option<String>,
+    published: u64,
+    /// Records that could not be published, including those that became dead letters.
+    dropped: u64,
+    /// The current number of dead letters.
+    dead: u64,
+    /// Dead letters that are queued for a retry. They are not part of `dead`.
+    retrying: u64,
+    /// Dropped records for which the dead letters had no space.
+    not_stored: u64,
+    /// The size of the dead letters, including the queued ones.
+    spool_bytes: u64,
+    spool_bytes_max: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct DeadLetters {
+    dead_letters: Vec<DeadLetterResponse>,
+    /// The cursor of the next page; null on the last one.
+    next: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = DeadLetter)]
+struct DeadLetterResponse {
+    failed_at: u64,
+    reason: String,
+    record: Option<RecordResponse>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct ClearedDeadLetters {
+    count: u64,
+    /// Those that were not handled in time. Repeat the request for them.
+    remaining: u64,
+}
+
+fn state_of(is_enabled: bool, health: Health) -> (&'static str, Option<String>) {
+    match health {
+        _ if !is_enabled => ("disabled", None),
+        Health::Connecting => ("connecting", None),
+        Health::Connected | Health::Compacting(_) => ("connected", None),
+        Health::Failing(error) => ("failing", Some(error)),
+    }
+}
+
+/// Returns a sink's state and counters, for the whole cluster.
+#[utoipa::path(
+    get,
+    path = "/api/v1/sinks/{name}/status",
+    params(("name" = String, Path)),
+    responses((status = 200, description = "success", body = SinkStatus)),
+)]
+pub(crate) async fn sink(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
+    let status = run(call, call.deps.integration.sink_status(name)).await?;
+    let (state, error) = state_of(status.is_enabled, status.health);
+    let response = SinkStatus {
+        name,
+        endpoint: status.endpoint,
+        state,
+        error,
+        oldest_pending_age_ms: status.oldest_pending_age_ms,
+        accepted: status.accepted,
+        delivered: status.delivered,
+        dead: status.dead,
+        pending: status.pending,
+        dropped: SinkDrops {
+            spool_full: status.dropped_spool_full,
+            deleted: status.dropped_deleted,
+            expired: status.dropped_expired,
+        },
+        spool_bytes: status.spool_bytes,
+        spool_bytes_max: status.spool_bytes_max,
+        spool_full: status.is_full,
+    };
+    Ok(json(StatusCode::OK, &response))
+}
+
+/// Returns a source's state and counters.
+#[utoipa::path(
+    get,
+    path = "/api/v1/sources/{name}/status",
+    params(("name" = String, Path)),
+    responses((status = 200, description = "success", body = SourceStatus)),
+)]
+pub(crate) async fn source(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
+    let status = run(call, call.deps.integration.source_status(name)).await?;
+    let (state, error) = state_of(status.is_enabled, status.health);
+    let response = SourceStatus {
+        name,
+        endpoint: status.endpoint,
+        state,
+        error,
+        published: status.published,
+        dropped: status.dropped,
+        dead: status.dead,
+        retrying: status.retrying,
+        not_stored: status.not_stored,
+        spool_bytes: status.spool_bytes,
+        spool_bytes_max: status.spool_bytes_max,
+    };
+    Ok(json(StatusCode::OK, &response))
+}
+
+/// Lists the records that a sink's target rejected permanently, oldest first.
+#[utoipa::path(
+    get,
+    path = "/api/v1/sinks/{name}/dead-letters",
+    params(("name" = String, Path), ("cursor" = Option<String>, Query), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = DeadLetters)),
+)]
+pub(crate) async fn dead_letters(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
+    let unknown = "unknown query parameter; valid parameters are cursor and limit";
+    let parameters = Parameters::parse_known(call.query.as_deref(), &["cursor", "limit"], unknown)?;
+    let page =
+        run(call, call.deps.integration.dead_letters(name, parameters.get("cursor"), limit(&parameters)?)).await?;
+    let shown = |DeadLetter { failed_at_ms, reason, record }| DeadLetterResponse {
+        failed_at: failed_at_ms,
+        reason,
+        record: decode_record(&record).map(RecordResponse::from),
+    };
+    Ok(json(
+        StatusCode::OK,
+        &DeadLetters { dead_letters: page.items.into_iter().map(shown).collect(), next: page.next },
+    ))
+}
+
+/// Appends a sink's dead letters to its spool again.
+#[utoipa::path(
+    post,
+    path = "/api/v1/sinks/{name}/dead-letters/retry",
+    params(("name" = String, Path)),
+    responses((status = 200, description = "success", body = ClearedDeadLetters)),
+)]
+pub(crate) async fn retry_dead_letters(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
+    clear(call, Owner::Sink, name, DeadLetterAction::Retry).await
+}
+
+/// Deletes a sink's dead letters.
+#[utoipa::path(
+    delete,
+    path = "/api/v1/sinks/{name}/dead-letters",
+    params(("name" = String, Path)),
+    responses((status = 200, description = "success", body = ClearedDeadLetters)),
+)]
+pub(crate) async fn delete_dead_letters(call: &Call<'_>, name: &str) -> Result<Response<Bytes>, Problem> {
+    clear(call, Owner::Sink, name, DeadLetterAction::Delete).await
+}
+
+/// The kind of resource that has the dead letters.
+#[derive(Clone, Copy)]
+pub(super) enum Owner {
+    Sink,
+    Source,
+}
+
+pub(super) async fn clear(
+    call: &Call<'_>,
+    owner: Owner,
+    name: &str,
+    action: DeadLetterAction,
+) -> Result<Response<Bytes>, Problem> {
+    // A caller that passes a limit expects fewer than all of them to be affected.
+    Parameters::parse_known(call.query.as_deref(), &[], "this call has no parameters; it applies to all dead letters")?;
+    let integration = &call.deps.integration;
+    let (dead, object) = match owner {
+        Owner::Sink => (run(call, integration.sink_status(name)).await?.dead, name.to_owned()),
+        Owner::Source => (run(call, integration.source_status(name)).await?.dead, format!("sources/{name}")),
+    };
+    if dead == 0 {
+        return Ok(json(StatusCode::OK, &ClearedDeadLetters { count: 0, remaining: 0 }));
+    }
+    let audited = match action {
+        DeadLetterAction::Retry => AuditAction::RetryDeadLetters,
+        DeadLetterAction::Delete => AuditAction::DeleteDeadLetters,
+    };
+    call.record_audit(audited, &object, &format!("{dead} dead letters")).await?;
+    let (count, remaining) = match owner {
+        Owner::Sink => run(call, integration.clear_dead_letters(name, action)).await?,
+        Owner::Source => run(call, integration.clear_source_dead_letters(name, action)).await?,
+    };
+    Ok(json(StatusCode::OK, &ClearedDeadLetters { count, remaining }))
+}

@@ -1,0 +1,160 @@
+//! Shows who received a message from the history, and why a client did not.
+
+use super::{RecordResponse, history, run};
+use crate::call::Call;
+use actix_http::{Response, StatusCode};
+use bytes::Bytes;
+use rollcall_contracts::{ControlError, MessageFields, filter_matches};
+use rollcall_expression::Condition;
+use rollcall_http_gateway::{
+    error_response::Problem,
+    in_runtime::InRuntime,
+    request::{client_id_path::parse_client_id, parameters::Parameters},
+    response::json,
+};
+use rollcall_resources::integration::{TraceEvent, TraceStep};
+use rollcall_types::{ClientId, QoS, Record, Subscription, split_shared};
+use serde::Serialize;
+use std::{collections::BTreeMap, pin::pin};
+use utoipa::ToSchema;
+
+type Check<'a> = &'a dyn Fn(&Subscription) -> bool;
+
+#[derive(Serialize, ToSchema)]
+struct Trace {
+    message: RecordResponse,
+    recipients: Vec<Recipient>,
+    /// Nodes that did not respond. Their clients are missing.
+    unanswered: Vec<String>,
+    /// Nodes that may have forgotten steps, or have more than they returned.
+    incomplete: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Recipient {
+    client_id: String,
+    /// The furthest step: `acknowledged`, `refused`, `sent`, `queued` or `dropped`. It is `not_sent` if the client was
+    /// named in the request and has no step.
+    result: &'static str,
+    /// For `dropped`: `queue_full`, `client_offline`, `over_quota` or `too_large`. For `not_sent`, what the client's
+    /// current session suggests.
+    reason: Option<&'static str>,
+    steps: Vec<Step>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = TraceStep)]
+struct Step {
+    at: u64,
+    node: String,
+    event: &'static str,
+    reason: Option<&'static str>,
+}
+
+/// Returns how final an event is, its name, and the reason of a drop.
+fn describe(event: TraceEvent) -> (u8, &'static str, Option<&'static str>) {
+    match event {
+        TraceEvent::QueueFull => (0, "dropped", Some("queue_full")),
+        TraceEvent::ClientOffline => (0, "dropped", Some("client_offline")),
+        TraceEvent::OverQuota => (0, "dropped", Some("over_quota")),
+        TraceEvent::Queued => (1, "queued", None),
+        TraceEvent::TooLarge => (2, "dropped", Some("too_large")),
+        TraceEvent::Sent => (3, "sent", None),
+        TraceEvent::Refused => (4, "refused", None),
+        TraceEvent::Acknowledged => (5, "acknowledged", None),
+    }
+}
+
+fn recipient((client_id, mut steps): (ClientId, Vec<(String, TraceStep)>)) -> Recipient {
+    steps.sort_by_key(|(_, step)| (step.at_ms, describe(step.event).0));
+    let (_, result, reason) = steps.iter().map(|(_, step)| describe(step.event)).max().unwrap_or_default();
+    let shown = |(node, step): (String, TraceStep)| {
+        let (_, event, reason) = describe(step.event);
+        Step { at: step.at_ms, node, event, reason }
+    };
+    Recipient { client_id: client_id.to_string(), result, reason, steps: steps.into_iter().map(shown).collect() }
+}
+
+/// Shows what happened to a message for each recipient, or for one client.
+#[utoipa::path(
+    get,
+    path = "/api/v1/messages/{id}/trace",
+    params(("id" = String, Path), ("client_id" = Option<String>, Query, description = "only this client, with the reason if the message was not sent to it")),
+    responses((status = 200, description = "success", body = Trace)),
+)]
+pub(crate) async fn get(call: &Call<'_>, id: &str) -> Result<Response<Bytes>, Problem> {
+    let parameters =
+        Parameters::parse_known(call.query.as_deref(), &["client_id"], "the only query parameter is client_id")?;
+    let only =
+        parameters.get("client_id").map(|id| parse_client_id(id, call.worker.client_id_bytes_max)).transpose()?;
+    let record = history::find(call, id).await?;
+    let traces = run(call, async { Ok(call.deps.traces.trace(record.id, only.as_ref()).await) }).await?;
+    let membership = &call.deps.membership;
+    let mut silent: BTreeMap<_, _> =
+        membership.members().into_iter().map(|member| (member.id, member.name.0)).collect();
+    silent.retain(|_, name| *name != membership.local_node_name().0);
+    let (mut by_client, mut incomplete) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+    for (node, trace) in traces {
+        let Some(trace) = trace else { continue };
+        let name = node
+            .map_or_else(|| membership.local_node_name().0, |id| silent.remove(&id).unwrap_or_else(|| id.to_string()));
+        incomplete.extend((!trace.is_complete).then(|| name.clone()));
+        trace
+            .steps
+            .into_iter()
+            .for_each(|step| by_client.entry(step.client_id.clone()).or_default().push((name.clone(), step)));
+    }
+    let mut recipients: Vec<_> = by_client.into_iter().map(recipient).collect();
+    if let Some(client_id) = only.filter(|_| recipients.is_empty()) {
+        let future = pin!(explain(call, &record, &client_id));
+        let reason = Some(InRuntime { runtime: &call.deps.runtime, future }.await?);
+        recipients.push(Recipient { client_id: client_id.to_string(), result: "not_sent", reason, steps: Vec::new() });
+    }
+    Ok(json(
+        StatusCode::OK,
+        &Trace { message: record.into(), recipients, unanswered: silent.into_values().collect(), incomplete },
+    ))
+}
+
+/// Returns the reason that the client's current session gives for a message that no node has sent to it.
+async fn explain(call: &Call<'_>, record: &Record, client_id: &ClientId) -> Result<&'static str, Problem> {
+    let states = match call.deps.clients.subscription_states(client_id).await {
+        Err(ControlError::NoSession | ControlError::NotConnected) => return Ok("no_session"),
+        states => states?,
+    };
+    let mut subscriptions: Vec<_> = states.iter().map(|state| state.subscription.clone()).collect();
+    let is_active =
+        |one: &Subscription| states.iter().any(|state| state.subscription == *one && state.suspension.is_none());
+    let fields = MessageFields::new(&record.message, Some(&record.client_id));
+    let topics = |one: &Subscription| {
+        filter_matches(split_shared(&one.filter).map_or(&one.filter, |(_, rest)| rest), &record.message.topic)
+    };
+    let passes = |one: &Subscription| {
+        one.condition.as_deref().is_none_or(|text| Condition::parse(text).is_ok_and(|it| it.is_true(&fields)))
+    };
+    let checks: [(&str, Check<'_>); 4] = [
+        ("no_matching_subscription", &topics),
+        ("subscription_suspended", &is_active),
+        ("condition_not_met", &passes),
+        ("no_local", &|one| !one.no_local || *client_id != record.client_id),
+    ];
+    for (reason, check) in checks {
+        subscriptions.retain(check);
+        if subscriptions.is_empty() {
+            return Ok(reason);
+        }
+    }
+    let session = match call.deps.clients.persistent_session(client_id).await {
+        Err(ControlError::NoSession) => None,
+        session => Some(session?),
+    };
+    let is_stored =
+        call.worker.queue_qos_0 || subscriptions.iter().any(|one| one.qos.min(record.message.qos) > QoS::AtMostOnce);
+    Ok(match session {
+        _ if subscriptions.iter().all(|one| split_shared(&one.filter).is_some()) => "shared_subscription",
+        Some(session) if !is_stored && session.expires_in_ms.is_some() => "qos_0_not_stored",
+        Some(session) if is_stored && session.dropped_messages > 0 => "queue_overflowed",
+        Some(session) if is_stored && session.queued_messages > 0 => "waiting_in_session",
+        _ => "subscribed_later_or_expired",
+    })
+}

@@ -1,0 +1,61 @@
+//! The management API on the admin listener: routes each request, authorizes the caller and calls the endpoint's
+//! handler.
+//!
+//! Reads require role `viewer`. Changing nodes, clients and block rules requires `operator`, as do packet traces and
+//! live subscriptions. Changing users, policies, tokens, certificates and device identities requires `admin`, as do
+//! backups and device keys. Users may change their own password. Each kind of resource defines its own roles.
+
+#![forbid(unsafe_code)]
+
+mod access;
+mod alarms;
+mod backup;
+mod call;
+mod caller;
+mod clients;
+mod cluster;
+mod condition;
+mod diagnostics;
+mod identities;
+mod integration;
+mod json_body;
+mod log_level;
+mod members;
+mod messaging;
+mod node_names;
+mod openapi;
+mod path;
+mod quota;
+mod rebalance;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
+mod reference_test;
+mod refusals;
+mod resources;
+mod router;
+mod schemas;
+mod statistics;
+mod tdmq;
+
+use actix_http::{Request, Response};
+use futures_util::future::LocalBoxFuture;
+use rollcall_http_gateway::{
+    ManagementApi,
+    body::Body,
+    data_plane::worker::{WorkerThread, into_buffered},
+};
+use std::rc::Rc;
+
+/// The management API and its TDMQ adapter, for the gateway's admin listener.
+pub const API: ManagementApi = ManagementApi { accepts, respond };
+
+fn accepts(request: &Request) -> bool {
+    request.path().starts_with(path::PREFIX) || tdmq::is_request(request)
+}
+
+fn respond(thread: Rc<WorkerThread>, mut request: Request) -> LocalBoxFuture<'static, Response<Body>> {
+    if tdmq::is_request(&request) {
+        return Box::pin(async move { into_buffered(tdmq::respond(&thread, &mut request).await) });
+    }
+    Box::pin(async move { router::respond(&thread, &mut request).await })
+}

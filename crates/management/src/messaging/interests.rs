@@ -1,0 +1,162 @@
+//! Endpoints that list subscribed topic filters and the members of shared subscriptions.
+
+use crate::{call::Call, node_names::NodeNames};
+use actix_http::{Response, StatusCode};
+use bytes::Bytes;
+use rollcall_contracts::{Interest, InterestPage, InterestQuery, NodeInterest};
+use rollcall_http_gateway::{
+    error_response::Problem,
+    in_runtime::InRuntime,
+    request::parameters::{BadParameter, Parameters},
+    response::json,
+};
+use rollcall_types::{GroupId, InboxGroup, NodeId, SHARE_PREFIX, split_share_key, split_shared};
+use serde::Serialize;
+use std::{collections::BTreeSet, pin::pin};
+use utoipa::ToSchema;
+
+/// The default and the maximum page size.
+const PAGE_SIZES: (u64, u64) = (100, 1_000);
+const PARAMETERS: &[&str] = &["prefix", "after", "limit"];
+const UNKNOWN_PARAMETER_ERROR: &str = "unknown query parameter; valid parameters are prefix, after and limit";
+const LIMIT_ERROR: &str = "limit must be an integer from 1 to 1000";
+
+#[derive(Serialize, ToSchema)]
+struct Topics {
+    topics: Vec<Topic>,
+    /// The value of `after` for the next page; null on the last page.
+    next: Option<String>,
+    /// Nodes and inbox groups that did not respond. Their subscriptions are missing from the result.
+    unanswered: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Topic {
+    filter: String,
+    /// Distinguishes shared subscriptions that differ only in their `$where` condition; omitted if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    condition_id: Option<String>,
+    nodes: Vec<String>,
+    /// The number of subscriptions across all nodes.
+    subscriptions: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = SharedGroups)]
+struct Groups {
+    shared_groups: Vec<Group>,
+    /// The value of `after` for the next page; null on the last page.
+    next: Option<String>,
+    /// Nodes and inbox groups that did not respond. Their subscriptions are missing from the result.
+    unanswered: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = SharedGroup)]
+struct Group {
+    group: String,
+    filter: String,
+    /// Distinguishes groups that differ only in their `$where` condition; omitted if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    condition_id: Option<String>,
+    members: Vec<Member>,
+    /// True if the group has more members than `members` lists.
+    more_members: bool,
+    /// The number of unacknowledged messages of the listed members.
+    lag: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = SharedGroupMember)]
+struct Member {
+    client_id: String,
+    node: String,
+    connected: bool,
+    lag: u64,
+}
+
+impl NodeNames {
+    fn unique_names(&self, at: &[NodeInterest]) -> Vec<String> {
+        let mut seen = BTreeSet::new();
+        at.iter().map(|at| self.node_name(at.node)).filter(|name| seen.insert(name.clone())).collect()
+    }
+
+    fn unresponsive_names(&self, nodes: Vec<NodeId>, groups: Vec<InboxGroup>) -> Vec<String> {
+        let groups = groups.into_iter().map(|group| GroupId::inbox_group(group).to_string());
+        nodes.into_iter().map(|node| self.node_name(Some(node))).chain(groups).collect()
+    }
+}
+
+async fn query_page(call: &Call<'_>, root: &str, with_members: bool) -> Result<InterestPage, Problem> {
+    let parameters = Parameters::parse(call.query.as_deref(), PARAMETERS, true).map_err(|error| match error {
+        BadParameter::Unknown => BadParameter::Invalid(UNKNOWN_PARAMETER_ERROR),
+        other => other,
+    })?;
+    let limit = parameters.number("limit", 1..=PAGE_SIZES.1, LIMIT_ERROR)?.unwrap_or(PAGE_SIZES.0);
+    let query = InterestQuery {
+        prefix: format!("{root}{}", parameters.get("prefix").unwrap_or_default()),
+        after: parameters.get("after").unwrap_or_default().to_owned(),
+        limit: usize::try_from(limit).unwrap_or(usize::MAX),
+        with_members,
+    };
+    let _permit = call.worker.list_permits.try_acquire().ok_or(Problem::TOO_MANY_LISTS)?;
+    let future = pin!(call.deps.interests.interests(query));
+    Ok(InRuntime { runtime: &call.deps.runtime, future }.await?)
+}
+
+/// Lists the topic filters that have at least one subscriber.
+#[utoipa::path(
+    get,
+    path = "/api/v1/topics",
+    params(("prefix" = Option<String>, Query, description = "only entries that start with this prefix"), ("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = Topics)),
+)]
+pub(crate) async fn topics(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
+    let InterestPage { interests, next, unresponsive_nodes: silent, unresponsive_groups: silent_groups } =
+        query_page(call, "", false).await?;
+    let names = NodeNames::new(call);
+    let topic = |interest: Interest| Topic {
+        filter: split_share_key(&interest.filter).0.into_owned(),
+        condition_id: split_share_key(&interest.filter).1.map(str::to_owned),
+        nodes: names.unique_names(&interest.nodes),
+        subscriptions: interest.nodes.iter().map(|at| u64::from(at.subscriptions)).sum(),
+    };
+    let topics = interests.into_iter().map(topic).collect();
+    let unanswered = names.unresponsive_names(silent, silent_groups);
+    Ok(json(StatusCode::OK, &Topics { topics, next, unanswered }))
+}
+
+/// Lists the shared subscriptions and their members.
+#[utoipa::path(
+    get,
+    path = "/api/v1/shared-groups",
+    params(("prefix" = Option<String>, Query, description = "only entries that start with this prefix"), ("after" = Option<String>, Query, description = "the `next` value from the previous page"), ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000)),
+    responses((status = 200, description = "success", body = Groups)),
+)]
+pub(crate) async fn shared_groups(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
+    let InterestPage { interests, next, unresponsive_nodes: silent, unresponsive_groups: silent_groups } =
+        query_page(call, SHARE_PREFIX, true).await?;
+    let names = NodeNames::new(call);
+    let shared_groups = interests.into_iter().filter_map(|interest| shared_group(interest, &names)).collect();
+    let unanswered = names.unresponsive_names(silent, silent_groups);
+    Ok(json(StatusCode::OK, &Groups { shared_groups, next, unanswered }))
+}
+
+fn shared_group(interest: Interest, names: &NodeNames) -> Option<Group> {
+    let (whole, condition_id) = split_share_key(&interest.filter);
+    let (group, filter) = split_shared(&whole)?;
+    let (group, filter, condition_id) = (group.to_owned(), filter.to_owned(), condition_id.map(str::to_owned));
+    let more_members = interest.more_members;
+    let mut members = Vec::new();
+    for at in interest.nodes {
+        let node = names.node_name(at.node);
+        members.extend(at.members.into_iter().map(|member| Member {
+            client_id: member.client_id.as_str().to_owned(),
+            node: node.clone(),
+            connected: member.connected,
+            lag: u64::try_from(member.lag).unwrap_or(u64::MAX),
+        }));
+    }
+    let lag = members.iter().map(|member| member.lag).sum();
+    Some(Group { group, filter, condition_id, members, more_members, lag })
+}

@@ -1,0 +1,164 @@
+//! The HTTP endpoints of replicated resources. One set of handlers serves every kind; `operations` has the rules.
+
+pub(super) mod connection_test;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "in a test, a failure is the failure of the test")]
+mod new_kind_test;
+pub(super) mod openapi;
+mod operations;
+mod problems;
+mod unique_keys;
+pub(super) mod warning;
+
+use crate::{call::Call, condition};
+use actix_http::{Method, Request, Response, StatusCode};
+use bytes::Bytes;
+use operations::{ResourceOperations, ResourceView};
+use problems::DetailedProblem;
+use rollcall_contracts::Role;
+use rollcall_http_gateway::{error_response::Problem, in_runtime::InRuntime, request::body, response::json};
+use rollcall_resources::{DynResourceKind, RESOURCE_KINDS};
+use serde::Serialize;
+use serde_json::Value;
+use std::pin::pin;
+use unique_keys::UniqueKeys;
+use utoipa::ToSchema;
+
+/// A request may be this many times the size of a stored body, which leaves space for indentation and escapes.
+const REQUEST_SIZE_FACTOR: usize = 2;
+
+#[derive(Serialize)]
+struct Items {
+    items: Vec<ResourceView>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ResourceKinds {
+    kinds: Vec<ResourceKindInfo>,
+}
+
+/// A kind of resource.
+#[derive(Serialize, ToSchema)]
+struct ResourceKindInfo {
+    /// The path segment after `/api/v1/`.
+    kind: &'static str,
+    singular: &'static str,
+    description: &'static str,
+    read_role: String,
+    write_role: String,
+    /// The number of stored resources of this kind.
+    count: usize,
+    count_max: u32,
+    /// The maximum size of a body as compact JSON.
+    body_bytes_max: usize,
+    /// The fields that responses omit.
+    secret_fields: Vec<&'static str>,
+    /// A valid body.
+    #[schema(value_type = Object)]
+    example: Value,
+}
+
+/// Lists the kinds of resources with their limits.
+#[utoipa::path(
+    get,
+    path = "/api/v1/resource-kinds",
+    responses((status = 200, description = "success", body = ResourceKinds)),
+)]
+pub(super) fn kinds(call: &Call<'_>) -> Result<Response<Bytes>, Problem> {
+    let resources = call.read_state(|state| state.resources().clone())?;
+    let info = |kind: &DynResourceKind| ResourceKindInfo {
+        kind: kind.path,
+        singular: kind.singular,
+        description: kind.description,
+        read_role: role_name(kind.read_role),
+        write_role: role_name(kind.write_role),
+        count: resources.count(kind.path),
+        count_max: kind.count_max,
+        body_bytes_max: kind.body_bytes_max,
+        secret_fields: kind.secret_fields.to_vec(),
+        example: (kind.example)(),
+    };
+    Ok(json(StatusCode::OK, &ResourceKinds { kinds: RESOURCE_KINDS.iter().map(info).collect() }))
+}
+
+fn role_name(role: Role) -> String {
+    format!("{role:?}").to_lowercase()
+}
+
+/// Handles a request for the list of a kind, or for the resource with this name.
+pub(super) async fn respond(
+    call: &Call<'_>,
+    request: &mut Request,
+    method: &Method,
+    kind: &str,
+    name: Option<&str>,
+) -> Result<Response<Bytes>, Problem> {
+    let kind = DynResourceKind::find(kind).ok_or(Problem::NO_SUCH_PATH)?;
+    match handle(call, request, method, kind, name).await {
+        Ok(response) => Ok(response),
+        Err(problem) => {
+            // Drain a small body, so that the client can read the error before the connection closes.
+            let _unread = body::ignore(request).await;
+            Ok(problem.response())
+        }
+    }
+}
+
+async fn handle(
+    call: &Call<'_>,
+    request: &mut Request,
+    method: &Method,
+    kind: &DynResourceKind,
+    name: Option<&str>,
+) -> Result<Response<Bytes>, DetailedProblem> {
+    let (access, runtime) = (&*call.deps.access, &call.deps.runtime);
+    let operations = ResourceOperations { kind, access, caller: call.caller.account(), source: call.caller.source() };
+    let failed = |error| DetailedProblem::of(error, kind, name.unwrap_or_default());
+    let Some(name) = name else {
+        return Ok(json(StatusCode::OK, &Items { items: operations.list().map_err(failed)? }));
+    };
+    let (status, resource) = match *method {
+        Method::PUT => {
+            let only_if = condition::from_request(request)?;
+            let mut body = read_json(request, kind).await?;
+            if take_dry_run(&mut body) {
+                operations.validate_put(name, body, only_if).map_err(failed)?;
+                return Ok(condition::no_content());
+            }
+            let future = pin!(operations.put(name, body, only_if));
+            let written = InRuntime { runtime, future }.await.map_err(failed)?;
+            (if written.is_new { StatusCode::CREATED } else { StatusCode::OK }, written.resource)
+        }
+        Method::DELETE => {
+            let future = pin!(operations.delete(name, condition::from_request(request)?));
+            InRuntime { runtime, future }.await.map_err(failed)?;
+            let future = pin!(call.deps.integration.wait_until_removed(kind.path, name));
+            InRuntime { runtime, future }.await;
+            return Ok(condition::no_content());
+        }
+        _ => (StatusCode::OK, operations.get(name).map_err(failed)?),
+    };
+    Ok(condition::json_with_etag(request, status, resource.tag, &resource))
+}
+
+/// Removes a boolean `dry_run` from the body and returns it. Any other value stays, and is rejected as an unknown field.
+fn take_dry_run(body: &mut Value) -> bool {
+    let Some(dry_run) = body["dry_run"].as_bool() else { return false };
+    body.as_object_mut().map(|fields| fields.remove("dry_run"));
+    dry_run
+}
+
+async fn read_json(request: &mut Request, kind: &DynResourceKind) -> Result<Value, DetailedProblem> {
+    let bytes_max = kind.body_bytes_max.saturating_mul(REQUEST_SIZE_FACTOR);
+    let bytes = body::read(request, bytes_max, Problem::JSON_BODY_TOO_LARGE).await.map_err(|problem| {
+        match problem == Problem::JSON_BODY_TOO_LARGE {
+            true => DetailedProblem::new(problem, format!("the request body is larger than {bytes_max} bytes")),
+            false => problem.into(),
+        }
+    })?;
+    // A syntax error has a line and a column, and does not quote the text.
+    let text = body::strip_bom(&bytes);
+    serde_json::from_slice::<UniqueKeys>(text)
+        .and_then(|_| serde_json::from_slice(text))
+        .map_err(|error| DetailedProblem::new(Problem::BAD_JSON, format!("the body is not valid JSON: {error}")))
+}

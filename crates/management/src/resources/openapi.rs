@@ -1,0 +1,121 @@
+//! Generates the OpenAPI paths and schemas of a kind of resource.
+
+use crate::path::PREFIX;
+use rollcall_http_gateway::response::JSON;
+use rollcall_resources::{DynResourceKind, RESOURCE_NAME_CHARS_MAX};
+use serde_json::{Map, Value, json};
+use utoipa::openapi::{
+    Content, ObjectBuilder, OpenApi, Ref, RefOr, Required, Response, ResponseBuilder, Schema,
+    path::{HttpMethod, OperationBuilder, Parameter, ParameterBuilder, ParameterIn},
+    request_body::RequestBodyBuilder,
+    schema::SchemaType,
+};
+
+pub(crate) fn describe(document: &mut OpenApi, kind: &DynResourceKind) {
+    let DynResourceKind { path, singular, description, .. } = kind;
+    let schema_name = pascal_case(singular);
+    document.components.get_or_insert_default().schemas.insert(schema_name.clone(), verbatim(resource_schema(kind)));
+    let reference = Ref::from_schema_name(&schema_name);
+    let one = || Content::new(Some(reference.clone()));
+    let items = json!({"type": "array", "items": {"$ref": reference.ref_location}});
+    let list = verbatim(json!({"type": "object", "required": ["items"], "properties": {"items": items}}));
+    let operation = |summary: String| OperationBuilder::new().summary(Some(summary));
+    let if_match = || header("If-Match", "apply only if the object has this ETag; * matches any existing object");
+
+    let list = operation(format!("Lists every {singular}, sorted by name."))
+        .response("200", response("success", Content::new(Some(list))));
+    document.paths.add_path_operation(format!("{PREFIX}{path}"), vec![HttpMethod::Get], list);
+
+    let get =
+        operation(format!("Returns one {singular}.")).parameter(name()).response("200", response("success", one()));
+    let put = operation(format!("Creates or replaces one {singular}. {description}"))
+        .parameter(name())
+        .parameter(if_match())
+        .parameter(header("If-None-Match", "* to apply only if the object does not exist yet"))
+        .request_body(Some(RequestBodyBuilder::new().required(Some(Required::True)).content(JSON, one()).build()))
+        .response("200", response("replaced", one()))
+        .response("201", response("created", one()))
+        .response("204", Response::new("valid, if the body has `\"dry_run\": true`"));
+    let delete = operation(format!("Deletes one {singular}."))
+        .parameter(name())
+        .parameter(if_match())
+        .response("204", Response::new("success"));
+    for (method, operation) in [(HttpMethod::Get, get), (HttpMethod::Put, put), (HttpMethod::Delete, delete)] {
+        document.paths.add_path_operation(format!("{PREFIX}{path}/{{name}}"), vec![method], operation);
+    }
+}
+
+/// Returns the schema of both requests and responses: the kind's own, with the fields that the API adds or hides.
+fn resource_schema(kind: &DynResourceKind) -> Value {
+    let mut schema = (kind.schema)();
+    for path in kind.secret_fields {
+        mark_write_only(&mut schema, path);
+    }
+    if let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) {
+        let revision = "Orders the resources of this kind by their last change. Ignored in a request.";
+        let name = "The name in the path. Optional in a request.";
+        properties.insert("name".to_owned(), json!({"type": "string", "description": name}));
+        properties.insert("revision".to_owned(), json!({"type": "integer", "readOnly": true, "description": revision}));
+        let warnings = json!({
+            "description": "Absent if there are none. Ignored in a request.",
+            "type": "array", "readOnly": true, "items": {"$ref": "#/components/schemas/ResourceWarning"},
+        });
+        properties.insert("warnings".to_owned(), warnings);
+    }
+    if let Some(schema) = schema.as_object_mut() {
+        schema.insert("description".to_owned(), kind.description.into());
+        schema.insert("examples".to_owned(), json!([(kind.example)()]));
+    }
+    schema
+}
+
+/// A secret is never required, because responses omit it and a request may keep the stored one.
+fn mark_write_only(schema: &mut Value, path: &str) {
+    let (field, rest) = path.split_once('.').map_or((path, None), |(field, rest)| (field, Some(rest)));
+    let Some(property) = schema.get_mut("properties").and_then(|properties| properties.get_mut(field)) else { return };
+    if let Some(rest) = rest {
+        return mark_write_only(property, rest);
+    }
+    if let Some(property) = property.as_object_mut() {
+        property.insert("writeOnly".to_owned(), true.into());
+    }
+    if let Some(required) = schema.get_mut("required").and_then(Value::as_array_mut) {
+        required.retain(|name| name != field);
+    }
+}
+
+/// Wraps a JSON Schema without converting it, because utoipa's types would drop the keywords that they do not model.
+/// Extensions are serialized as fields of the schema.
+fn verbatim(schema: Value) -> RefOr<Schema> {
+    let keywords = if let Value::Object(keywords) = schema { keywords } else { Map::new() };
+    ObjectBuilder::new().schema_type(SchemaType::AnyValue).extensions(Some(keywords.into_iter().collect())).into()
+}
+
+fn name() -> Parameter {
+    ParameterBuilder::new()
+        .name("name")
+        .parameter_in(ParameterIn::Path)
+        .required(Required::True)
+        .description(Some("letters, digits, -, _ and ., but not only dots"))
+        .schema(Some(verbatim(json!({"type": "string", "minLength": 1, "maxLength": RESOURCE_NAME_CHARS_MAX}))))
+        .build()
+}
+
+fn header(name: &str, description: &str) -> Parameter {
+    ParameterBuilder::new()
+        .name(name)
+        .parameter_in(ParameterIn::Header)
+        .required(Required::False)
+        .description(Some(description))
+        .schema(Some(verbatim(json!({"type": "string"}))))
+        .build()
+}
+
+fn response(description: &str, content: Content) -> Response {
+    ResponseBuilder::new().description(description).content(JSON, content).build()
+}
+
+fn pascal_case(words: &str) -> String {
+    let letters = words.split([' ', '-']).flat_map(|word| word.char_indices());
+    letters.map(|(at, letter)| if at == 0 { letter.to_ascii_uppercase() } else { letter }).collect()
+}

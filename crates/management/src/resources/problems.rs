@@ -1,0 +1,91 @@
+//! Error responses of the resource endpoints. Their details name fields and resources, so they are built at run time.
+
+use super::operations::ResourceError;
+use crate::caller::refusal_problem;
+use actix_http::{Response, StatusCode};
+use bytes::Bytes;
+use rollcall_cluster::{ClusterRefusal, RESOURCE_USES_MAX};
+use rollcall_http_gateway::error_response::Problem;
+use rollcall_resources::DynResourceKind;
+
+/// The maximum length of a detail, which may quote a name or a field of the request.
+const DETAIL_BYTES_MAX: usize = 1024;
+
+pub(super) const INVALID_RESOURCE: Problem = Problem::invalid("invalid_resource", "the resource is invalid");
+const UNKNOWN_RESOURCE: Problem =
+    Problem::new(StatusCode::NOT_FOUND, "unknown_resource", "there is no resource with this name");
+const RESOURCE_IN_USE: Problem =
+    Problem::new(StatusCode::CONFLICT, "resource_in_use", "another resource uses this one");
+const USED_RESOURCE_MISSING: Problem =
+    Problem::new(StatusCode::CONFLICT, "used_resource_missing", "this resource uses one that does not exist");
+
+/// A [`Problem`] whose static detail may be replaced.
+pub(super) struct DetailedProblem {
+    problem: Problem,
+    detail: Option<String>,
+}
+
+impl From<Problem> for DetailedProblem {
+    fn from(problem: Problem) -> Self {
+        DetailedProblem { problem, detail: None }
+    }
+}
+
+impl DetailedProblem {
+    pub(super) fn new(problem: Problem, detail: String) -> Self {
+        DetailedProblem { problem, detail: Some(shorten(detail)) }
+    }
+
+    pub(super) fn of(error: ResourceError, kind: &DynResourceKind, name: &str) -> Self {
+        let DynResourceKind { singular, path, .. } = kind;
+        let (problem, detail) = match error {
+            ResourceError::RoleTooLow => return Problem::ROLE_TOO_LOW.into(),
+            ResourceError::NoQuorum => return Problem::NO_QUORUM.into(),
+            ResourceError::Invalid(invalid) => (INVALID_RESOURCE, invalid.to_string()),
+            ResourceError::FormatNotAdopted(version) => (
+                Problem::OLDER_MEMBERS,
+                format!(
+                    "cannot change {path} until the cluster uses stored format {version}; upgrade all nodes, restart \
+                     them without cluster.keep_way_back, and start or remove any node that is down"
+                ),
+            ),
+            ResourceError::Refused(ClusterRefusal::UnknownResource) => {
+                (UNKNOWN_RESOURCE, format!("there is no {singular} named {name:?}"))
+            }
+            ResourceError::Refused(ClusterRefusal::ResourceInUse { by }) => {
+                (RESOURCE_IN_USE, format!("{singular} {name:?} is used by {by}; change or delete that first"))
+            }
+            ResourceError::Refused(ClusterRefusal::UsedResourceMissing { key }) => (
+                USED_RESOURCE_MISSING,
+                format!("{singular} {name:?} uses {key}, which does not exist; create it first"),
+            ),
+            ResourceError::Refused(ClusterRefusal::TooMany { limit }) => {
+                (Problem::LIMIT_REACHED, format!("the limit of {limit} {path} is reached; delete one first"))
+            }
+            // The size of the body was checked before.
+            ResourceError::Refused(ClusterRefusal::ResourceTooLarge) => {
+                (INVALID_RESOURCE, format!("body: refers to more than {RESOURCE_USES_MAX} other resources"))
+            }
+            ResourceError::Refused(refusal) => return refusal_problem(&refusal).into(),
+        };
+        DetailedProblem::new(problem, detail)
+    }
+
+    pub(super) fn response(&self) -> Response<Bytes> {
+        match &self.detail {
+            Some(detail) => self.problem.response_with_detail(detail),
+            None => self.problem.response(),
+        }
+    }
+}
+
+/// Cuts out the middle of a long detail, because the field is at its start and the problem at its end.
+fn shorten(detail: String) -> String {
+    const ELLIPSIS: &str = "…";
+    const KEPT_BYTES: usize = (DETAIL_BYTES_MAX - ELLIPSIS.len()) / 2;
+    if detail.len() <= DETAIL_BYTES_MAX {
+        return detail;
+    }
+    let (head, tail) = (detail.floor_char_boundary(KEPT_BYTES), detail.ceil_char_boundary(detail.len() - KEPT_BYTES));
+    format!("{}{ELLIPSIS}{}", &detail[..head], &detail[tail..])
+}

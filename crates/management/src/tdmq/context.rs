@@ -1,0 +1,129 @@
+//! Calls the handlers of `/api/v1` on behalf of an access key.
+
+use super::{
+    ActionResult,
+    error::{ApiError, CONFLICT},
+};
+use crate::{
+    call::Call,
+    json_body::problem_response,
+    path::{PREFIX, Route},
+};
+use actix_http::{
+    Method, Request,
+    header::{CONTENT_LENGTH, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH},
+};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use rollcall_cluster::ClusterState;
+use rollcall_contracts::Role;
+use rollcall_http_gateway::error_response::Problem;
+use serde_json::Value;
+use std::fmt::Display;
+
+pub(super) struct Context<'a> {
+    pub(super) call: Call<'a>,
+    /// The cluster id.
+    pub(super) instance_id: String,
+}
+
+/// Encodes a path segment or a query value.
+pub(super) fn encoded(text: &str) -> impl Display {
+    utf8_percent_encode(text, NON_ALPHANUMERIC)
+}
+
+/// Returns the items of a list in a response.
+pub(super) fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+impl<'a> Context<'a> {
+    pub(super) fn new(call: Call<'a>) -> Result<Self, Problem> {
+        let instance_id = call.read_state(|state| state.settings().map(|settings| settings.cluster_id.clone()))?;
+        Ok(Context { call, instance_id: instance_id.ok_or(Problem::NO_CLUSTER_YET)? })
+    }
+
+    /// Reads the cluster state, as every access key may.
+    pub(super) fn read<R>(&self, look: impl FnMut(&ClusterState) -> R) -> Result<R, ApiError> {
+        Ok(self.call.read_state(look)?)
+    }
+
+    pub(super) fn is_admin(&self) -> bool {
+        self.call.caller.account().role >= Role::Admin
+    }
+
+    pub(super) fn now_ms(&self) -> u64 {
+        self.call.deps.access.now().0
+    }
+
+    pub(super) async fn get(&self, path: &str) -> ActionResult {
+        self.send(Method::GET, path, None, None).await
+    }
+
+    pub(super) async fn delete(&self, path: &str) -> ActionResult {
+        self.send(Method::DELETE, path, None, None).await
+    }
+
+    pub(super) async fn post(&self, path: &str, body: &Value) -> ActionResult {
+        self.send(Method::POST, path, Some(body), None).await
+    }
+
+    pub(super) async fn put(&self, path: &str, body: &Value) -> ActionResult {
+        self.send(Method::PUT, path, Some(body), None).await
+    }
+
+    /// Fails with the error code `if_present` if the object exists.
+    pub(super) async fn create(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+        if_present: &'static str,
+    ) -> ActionResult {
+        self.send(method, path, Some(body), Some(IF_NONE_MATCH)).await.map_err(|error| match error.code {
+            CONFLICT => ApiError::new(if_present, "the object already exists"),
+            _ => error,
+        })
+    }
+
+    /// Fails with the error code `if_absent` if the object does not exist.
+    pub(super) async fn update(&self, path: &str, body: &Value, if_absent: &'static str) -> ActionResult {
+        self.send(Method::PUT, path, Some(body), Some(IF_MATCH)).await.map_err(|error| match error.code {
+            CONFLICT => ApiError::new(if_absent, "the object does not exist"),
+            _ => error,
+        })
+    }
+
+    /// Returns the response's JSON, or null if it has no body.
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+        precondition: Option<HeaderName>,
+    ) -> ActionResult {
+        let body = body.map(Value::to_string).unwrap_or_default().into_bytes();
+        let length = HeaderValue::from(body.len());
+        let mut request: Request = Request::with_payload(body.into());
+        let head = request.head_mut();
+        head.method = method.clone();
+        head.uri = format!("{PREFIX}{path}").parse().map_err(|_| ApiError::invalid("a parameter is too long"))?;
+        head.headers.insert(CONTENT_LENGTH, length);
+        if let Some(name) = precondition {
+            head.headers.insert(name, HeaderValue::from_static("*"));
+        }
+        let (route, endpoint) = Route::from_request(request.path(), &method)?;
+        if self.call.caller.account().role < route.required_role(&method)? {
+            return Err(Problem::ROLE_TOO_LOW.into());
+        }
+        let call =
+            Call { caller: self.call.caller.clone(), query: request.uri().query().map(str::to_owned), ..self.call };
+        let response = Box::pin(call.dispatch(&mut request, method, endpoint)).await;
+        let response = response.unwrap_or_else(|problem| problem_response(&request, problem));
+        let json: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+        let text = |name: &str| json[name].as_str().unwrap_or_default();
+        match response.status() {
+            status if status.is_success() => Ok(json),
+            status => Err(ApiError::from_problem(status, text("code"), text("detail"))),
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The actions for device identities. Only an access key with role `admin` gets their keys, and that is audited.
+
+use super::{
+    ActionResult,
+    context::{Context, encoded, items},
+    error::{ALREADY_EXISTS, ApiError, NOT_FOUND},
+    parameters::{Paging, Parameters},
+};
+use crate::identities::{IdentityResponse, query_all};
+use actix_http::Method;
+use rollcall_cluster::AuditAction;
+use rollcall_http_gateway::error_response::Problem;
+use rollcall_identities::IdentityPageQuery;
+use rollcall_types::PartitionId;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Property {
+    key: String,
+    value: String,
+}
+
+fn path(parameters: &Parameters) -> Result<String, ApiError> {
+    Ok(format!("device-identities/{}", encoded(&parameters.text("DeviceId")?)))
+}
+
+fn body(parameters: &Parameters) -> ActionResult {
+    // The SDKs declare a string, and the documentation gives both numbers and names.
+    let status =
+        parameters.optional::<Value>("Status")?.map(|status| status.as_str().map_or(status.to_string(), String::from));
+    let enabled = match status.as_deref() {
+        None | Some("") => None,
+        Some("1" | "ENABLED") => Some(true),
+        Some("2" | "DISABLE" | "DISABLED") => Some(false),
+        Some(_) => return Err(ApiError::invalid("Status must be 1 (enabled) or 2 (disabled)")),
+    };
+    let properties = parameters.optional::<Vec<Property>>("PropagatingProperties")?;
+    let renamed = |all: Vec<Property>| {
+        all.into_iter().map(|one| json!({"name": one.key, "value": one.value})).collect::<Vec<_>>()
+    };
+    Ok(json!({
+        "enabled": enabled,
+        "primary_key": parameters.optional_text("PrimaryKey")?,
+        "secondary_key": parameters.optional_text("SecondaryKey")?,
+        "properties": properties.map(renamed),
+    }))
+}
+
+fn show(context: &Context<'_>, identity: &Value) -> Value {
+    let property = |one: &Value| json!({"Key": one["name"], "Value": one["value"]});
+    json!({
+        "InstanceId": context.instance_id,
+        "DeviceId": identity["client_id"],
+        "Status": if identity["enabled"] == true { 1 } else { 2 },
+        "PrimaryKey": identity["primary_key"],
+        "SecondaryKey": identity["secondary_key"],
+        "CreatedTime": identity["created_at"],
+        "PropagatingProperties": items(&identity["properties"]).iter().map(property).collect::<Vec<_>>(),
+    })
+}
+
+pub(super) async fn create(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
+    context.create(Method::PUT, &path(parameters)?, &body(parameters)?, ALREADY_EXISTS).await.map(|_| json!({}))
+}
+
+pub(super) async fn modify(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
+    context.update(&path(parameters)?, &body(parameters)?, NOT_FOUND).await.map(|_| json!({}))
+}
+
+pub(super) async fn delete(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
+    context.delete(&path(parameters)?).await.map(|_| json!({}))
+}
+
+pub(super) async fn describe(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
+    let collection = if context.is_admin() { "device-keys" } else { "device-identities" };
+    Ok(show(context, &context.get(&format!("{collection}/{}", encoded(&parameters.text("DeviceId")?))).await?))
+}
+
+/// Lists partition by partition, so that an offset needs only the partitions' counts.
+pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
+    let (Paging { offset, limit }, call) = (parameters.paging()?, &context.call);
+    let counts = query_all(call, &IdentityPageQuery::default()).await?;
+    let (mut skip, mut found) = (offset as u64, Vec::new());
+    for (partition, count) in (0..).map(PartitionId).zip(counts) {
+        while skip < count.total && found.len() < limit {
+            let query = IdentityPageQuery { skip, limit: (limit - found.len()) as u32, ..IdentityPageQuery::default() };
+            let page = call.in_runtime(call.deps.identities.page(partition, query)).await.map_err(Problem::from)?;
+            skip = if page.has_more { skip + page.identities.len() as u64 } else { count.total };
+            found.extend(page.identities);
+        }
+        skip = skip.saturating_sub(count.total);
+    }
+    let view = if context.is_admin() && !found.is_empty() {
+        let detail = format!("{} identities from offset {offset}", found.len());
+        call.record_audit(AuditAction::ReadDeviceKeys, "", &detail).await?;
+        IdentityResponse::with_keys
+    } else {
+        IdentityResponse::without_keys
+    };
+    Ok(json!({"Data": found.into_iter().map(|(id, one)| show(context, &json!(view(&id, one)))).collect::<Vec<_>>()}))
+}

@@ -1,0 +1,164 @@
+//! The actions that publish a message or search the message history.
+
+use super::{
+    ActionResult,
+    context::{Context, encoded, items},
+    error::ApiError,
+    parameters::{Paging, Parameters},
+};
+use crate::integration::run;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use rollcall_contracts::filter_matches;
+use rollcall_resources::integration::HistoryQuery;
+use rollcall_types::{Record, check_topic_filter, check_topic_name};
+use serde_json::{Value, json};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use time::OffsetDateTime;
+
+/// The first topic level of a message that is addressed to a client.
+const POINT_TO_POINT_ROOT: &str = "management";
+const BY_TOPIC_DEFAULT: usize = 100;
+const BY_TOPIC_MAX: usize = 1024;
+/// A list stops counting at this many messages, and no page can go beyond it.
+const LISTED_MAX: usize = 10_000;
+const RECORDS_PER_PAGE: usize = 1000;
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) async fn publish(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
+    let retain = parameters.optional("Retain")?.unwrap_or(false);
+    let topic = match (parameters.optional_text("TargetTopic")?, parameters.optional_text("TargetClientId")?) {
+        (Some(topic), None) => topic,
+        (None, Some(client_id)) if !retain => format!("{POINT_TO_POINT_ROOT}/p2p/{client_id}"),
+        (None, None) => return Err(ApiError::missing("TargetTopic or TargetClientId")),
+        _ => return Err(ApiError::invalid("TargetClientId cannot be combined with TargetTopic or Retain")),
+    };
+    let field = match parameters.optional_text("Encoding")?.as_deref() {
+        None | Some("plain") => "payload",
+        Some("base64") => "payload_base64",
+        Some(_) => return Err(ApiError::invalid("Encoding must be plain or base64")),
+    };
+    let (qos, payload) = (parameters.optional("Qos")?.unwrap_or(1_u8), parameters.required::<String>("Payload")?);
+    context
+        .post("messages", &json!({"topic": topic, "qos": qos, "retain": retain, field: payload}))
+        .await
+        .map(|_| json!({}))
+}
+
+/// Returns up to `limit` matching messages, oldest first, as `show` renders them.
+async fn search(
+    context: &Context<'_>,
+    filter: String,
+    (from_ms, to_ms): (u64, u64),
+    limit: usize,
+    show: impl Fn(usize, &Record) -> Value,
+) -> Result<Vec<Value>, ApiError> {
+    if check_topic_filter(&filter).is_err() || from_ms > to_ms {
+        return Err(ApiError::invalid("Topic must be a valid topic, and StartTime must not be after EndTime"));
+    }
+    let matches = Arc::new(move |record: &Record| filter_matches(&filter, &record.message.topic));
+    let (mut found, mut cursor, began) = (Vec::new(), None, Instant::now());
+    while found.len() < limit {
+        if began.elapsed() > SEARCH_TIMEOUT {
+            return Err(ApiError::new("LimitExceeded", "the search did not finish in time; narrow the time range"));
+        }
+        let limit = (limit - found.len()).min(RECORDS_PER_PAGE);
+        let query = HistoryQuery { from_ms, to_ms, filter: matches.clone(), cursor, limit };
+        let page = run(&context.call, context.call.deps.integration.messages(query)).await?;
+        page.items.iter().for_each(|record| found.push(show(found.len(), record)));
+        cursor = page.next;
+        if cursor.is_none() {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+pub(super) async fn by_topic(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
+    if parameters.optional_text("FilterExpression")?.is_some() {
+        let message = "jq expressions are not supported; use GET /api/v1/messages?where= with an SQL condition";
+        return Err(ApiError::new("UnsupportedOperation", message));
+    }
+    let limit = parameters.optional("MaxNumber")?.unwrap_or(BY_TOPIC_DEFAULT);
+    if limit > BY_TOPIC_MAX {
+        return Err(ApiError::invalid(format!("MaxNumber must be at most {BY_TOPIC_MAX}")));
+    }
+    let show = |_, record: &Record| {
+        json!({
+            "MessageId": record.id.to_string(),
+            "ClientId": record.client_id.as_str(),
+            "Qos": (record.message.qos as u8).to_string(),
+            "StoreTimestamp": record.id.unix_ms(),
+            "OriginTopic": record.message.topic,
+        })
+    };
+    let times = (parameters.required("StartTime")?, u64::MAX);
+    Ok(json!({"Data": search(context, parameters.text("Topic")?, times, limit, show).await?}))
+}
+
+pub(super) async fn list(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
+    let (root, paging @ Paging { offset, limit }) = (parameters.text("Topic")?, parameters.paging()?);
+    if offset + limit > LISTED_MAX || check_topic_name(&root).is_err() {
+        return Err(ApiError::invalid(format!(
+            "Topic must have no wildcard, and Offset plus Limit must be at most {LISTED_MAX}"
+        )));
+    }
+    let show = |position, record: &Record| match (offset..offset + limit).contains(&position) {
+        false => Value::Null,
+        true => json!({
+            "MsgId": record.id.to_string(),
+            "ProducerAddr": &*record.address,
+            "ProduceTime": utc_time(record.id.unix_ms()),
+            "SubTopic": record.message.topic.strip_prefix(&root).map(|rest| rest.strip_prefix('/').unwrap_or(rest)),
+            "Qos": (record.message.qos as u8).to_string(),
+        }),
+    };
+    let times = (parameters.required("StartTime")?, parameters.required("EndTime")?);
+    let mut output = paging.page(search(context, format!("{root}/#"), times, LISTED_MAX, show).await?, |item| item);
+    // Every request searches again, so the id only has to be returned.
+    output["TaskRequestId"] =
+        json!(parameters.optional_text("TaskRequestId")?.unwrap_or_else(|| context.now_ms().to_string()));
+    Ok(output)
+}
+
+fn utc_time(unix_ms: u64) -> Option<String> {
+    let time = OffsetDateTime::from_unix_timestamp(i64::try_from(unix_ms / 1000).ok()?).ok()?;
+    Some(format!("{} {:02}:{:02}:{:02}", time.date(), time.hour(), time.minute(), time.second()))
+}
+
+pub(super) async fn details(context: &Context<'_>, parameters: &Parameters) -> ActionResult {
+    let message = context.get(&format!("messages/{}", encoded(&parameters.text("MessageId")?))).await?;
+    let fields = json!({
+        "MessageId": message["id"],
+        "Body": message.get("payload").unwrap_or(&message["payload_base64"]),
+        "StoreTimestamp": message["at"],
+        "ClientId": message["client_id"],
+        "Qos": message["qos"].to_string(),
+        "OriginTopic": message["topic"],
+        "Retain": message["retain"],
+    });
+    Ok(show_properties(fields, &message))
+}
+
+pub(super) fn payload_base64(message: &Value) -> Value {
+    message["payload"].as_str().map_or_else(|| message["payload_base64"].clone(), |text| json!(STANDARD.encode(text)))
+}
+
+/// Adds the MQTT 5 properties of a message from `/api/v1` to the output.
+pub(super) fn show_properties(mut output: Value, message: &Value) -> Value {
+    let properties = &message["properties"];
+    for (name, field) in [
+        ("ContentType", "content_type"),
+        ("ResponseTopic", "response_topic"),
+        ("CorrelationData", "correlation_data_base64"),
+        ("MessageExpiryInterval", "message_expiry_interval"),
+        ("PayloadFormatIndicator", "payload_format_indicator"),
+    ] {
+        output[name] = properties[field].clone();
+    }
+    let user = items(&properties["user_properties"]).iter();
+    output["UserProperties"] = user.map(|one| json!({"Key": one["name"], "Value": one["value"]})).collect();
+    output
+}
