@@ -100,9 +100,15 @@ pub fn run(
     let options = match cell.setting {
         Setting::LongQueues | Setting::Sink | Setting::Quic => {
             let quic = cell.setting == Setting::Quic;
-            Options { limits: &[("client_queue_messages", QUEUE_MESSAGES)], quic, ..Options::default() }
+            Options {
+                limits: &[("client_queue_messages", QUEUE_MESSAGES)],
+                quic,
+                ..Options::alone("measures recovery times")
+            }
         }
-        Setting::Defaults | Setting::Backlog => Options { messages_per_second: 0, ..Options::default() },
+        Setting::Defaults | Setting::Backlog => {
+            Options { messages_per_second: 0, ..Options::alone("measures recovery times") }
+        }
     };
     let recorder = Arc::new(Recorder::new(began));
     let (mut ready_ms, mut disks) = (None, BTreeMap::new());

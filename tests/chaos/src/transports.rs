@@ -27,7 +27,7 @@ struct Samples {
 /// Prints the rows of a Markdown table.
 pub fn compare(loss_percent: u32) {
     let listeners = format!("mqtts = \"0.0.0.0:{TLS_PORT}\"\n");
-    let options = Options { nodes: 1, replicas: 1, quic: true, listeners, ..Options::default() };
+    let options = Options { nodes: 1, replicas: 1, quic: true, listeners, ..Options::alone("measures latency") };
     let cluster = Cluster::in_namespaces(options);
     let (network, quic) = (cluster.network.as_ref().unwrap(), cluster.nodes[0].addresses.mqtt);
     network.disable_segmentation_offload(0);

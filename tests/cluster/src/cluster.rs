@@ -79,10 +79,10 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Three nodes on loopback with the usual options, ready.
+    /// Three nodes on loopback with the usual options, ready. No other cluster runs meanwhile, for this reason.
     #[must_use]
-    pub fn of_three() -> Self {
-        Self::start(Options::default())
+    pub fn alone(reason: &'static str) -> Self {
+        Self::start(Options::alone(reason))
     }
 
     /// The same, while another cluster may run: for scenarios that measure no times.
@@ -136,7 +136,7 @@ impl Cluster {
         last_panic::install_hook();
         // A process in a network namespace holds on to every file system that was mounted when it started, so that disks
         // could not lose their power: these run alone in any case.
-        let is_alone = options.alone || namespaces || disks;
+        let is_alone = options.alone.is_some() || namespaces || disks;
         let turn = if is_alone { Turn::alone() } else { Turn::beside_others() };
         let folder = tempfile::tempdir().expect("a temporary folder");
         if options.quic {

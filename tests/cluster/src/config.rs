@@ -45,8 +45,8 @@ pub struct Options {
     pub variables: &'static [(&'static str, &'static str)],
     /// What the nodes run, in place of the program under test.
     pub program: Option<PathBuf>,
-    /// No other cluster runs meanwhile.
-    pub alone: bool,
+    /// The reason why no other cluster may run meanwhile, if there is one.
+    pub alone: Option<&'static str>,
     /// Omits the settings from `partitions` to `shared_strategy`, so that the server's defaults apply.
     pub server_defaults: bool,
 }
@@ -67,7 +67,13 @@ impl Options {
     /// The usual ones, for a scenario that measures no times and may have company.
     #[must_use]
     pub fn beside_others() -> Self {
-        Options { alone: false, ..Options::default() }
+        Options::default()
+    }
+
+    /// The usual options, for a scenario that needs the whole machine for this reason.
+    #[must_use]
+    pub fn alone(reason: &'static str) -> Self {
+        Options { alone: Some(reason), ..Options::default() }
     }
 }
 
@@ -87,7 +93,7 @@ impl Default for Options {
             more: String::new(),
             variables: &[],
             program: None,
-            alone: true,
+            alone: None,
             server_defaults: false,
         }
     }

@@ -5,14 +5,22 @@
 //! has only so many threads, and those who wait keep theirs. What does not belong here: what a scenario does in its turn.
 
 use std::io::Write as _;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 /// Names a file that gets a line for each turn: its seconds, how many places it took, and the test.
 const TIMES_VARIABLE: &str = "ROLLCALL_SCENARIO_TIMES";
-/// Scenarios that run at once, when none of them wants to be alone.
-const AT_ONCE: usize = 4;
+const SCENARIOS_PER_CORE: usize = 2;
+/// Leaves capacity for scenarios that run two clusters.
+const AT_ONCE_MIN: usize = 4;
+/// All clusters sync to one disk, whatever the number of cores.
+const AT_ONCE_MAX: usize = 16;
 
+/// Scenarios that run at once, when none of them runs alone.
+static AT_ONCE: LazyLock<usize> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (cores * SCENARIOS_PER_CORE).clamp(AT_ONCE_MIN, AT_ONCE_MAX)
+});
 static TURNS: Mutex<Turns> = Mutex::new(Turns { taken: 0, waiting_for_a_place: 0 });
 static CHANGED: Condvar = Condvar::new();
 
@@ -36,15 +44,15 @@ impl Turn {
         while turns.taken > 0 || turns.waiting_for_a_place > 0 {
             turns = CHANGED.wait(turns).unwrap_or_else(PoisonError::into_inner);
         }
-        turns.taken = AT_ONCE;
-        Turn { places: AT_ONCE, began: Instant::now() }
+        turns.taken = *AT_ONCE;
+        Turn { places: *AT_ONCE, began: Instant::now() }
     }
 
     /// Waits until there is a place.
     pub(crate) fn beside_others() -> Turn {
         let mut turns = turns();
         turns.waiting_for_a_place += 1;
-        while turns.taken == AT_ONCE {
+        while turns.taken == *AT_ONCE {
             turns = CHANGED.wait(turns).unwrap_or_else(PoisonError::into_inner);
         }
         turns.waiting_for_a_place -= 1;

@@ -221,7 +221,8 @@ fn grown(looks: &[(Duration, Vec<u64>)]) -> Vec<String> {
 fn under_the_same_load_for_long_memory_stays_flat_and_nothing_acknowledged_is_lost() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let seconds = number(MINUTES_VARIABLE).map_or(SECONDS, |minutes| minutes * 60);
-    let cluster = Cluster::start(Options { messages_per_second: 0, ..Options::default() });
+    let cluster =
+        Cluster::start(Options { messages_per_second: 0, ..Options::alone("measures memory at a constant rate") });
     let cluster = &cluster;
     let subscriber = |id: String, node: usize, filter: &str| {
         let mut connection = cluster.connect_as(node, &user_connect(Version::V5, &id).keep_alive(0));

@@ -175,7 +175,12 @@ fn in_a_storm_with_kills_every_watcher_is_told_one_history_that_the_answers_agre
     let kills = (events / EVENTS_FOR_A_KILL).max(KILLS_MIN);
     // Of the events, half are connects.
     let share = events / 2 / (kills + 1);
-    let options = Options { partitions: 6, lease_ms: 5_000, messages_per_second: 0, ..Options::default() };
+    let options = Options {
+        partitions: 6,
+        lease_ms: 5_000,
+        messages_per_second: 0,
+        ..Options::alone("saturates the CPU with reconnects")
+    };
     let partitions = options.partitions;
     let mut cluster = Cluster::start(options);
     let http: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.http).collect();

@@ -30,7 +30,7 @@ fn cluster() -> Cluster {
     Cluster::start(Options {
         limits: &[("client_id_bytes_max", 256)],
         more: "[auth]\nauthenticators = [\"users\", \"scram\"]\n".to_owned(),
-        ..Options::default()
+        ..Options::alone("checks protocol timeouts")
     })
 }
 

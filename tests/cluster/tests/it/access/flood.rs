@@ -148,7 +148,11 @@ fn unanswered(cluster: &Cluster, cause: &str) -> f64 {
 fn ten_thousand_connections_that_never_become_clients_keep_nobody_out() {
     let sockets = SILENT + SLOW + GARBAGE + HALF_REQUESTS;
     assert!(open_files::raised() >= sockets + OTHER_FILES, "this needs so many open files: {}", sockets + OTHER_FILES);
-    let options = Options { messages_per_second: 0, connect_timeout_ms: CONNECT_TIMEOUT_MS, ..Options::default() };
+    let options = Options {
+        messages_per_second: 0,
+        connect_timeout_ms: CONNECT_TIMEOUT_MS,
+        ..Options::alone("measures latency under 10 000 connections")
+    };
     let cluster = Cluster::start(options);
     let state = Flood { over: AtomicBool::new(false), opened: AtomicUsize::new(0), standing: AtomicUsize::new(0) };
     let addresses = &cluster.nodes[0].addresses;

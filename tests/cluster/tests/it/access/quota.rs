@@ -37,7 +37,8 @@ fn assert_limited(send: impl Fn(usize) -> Response) {
 
 #[test]
 fn over_quota_a_query_gets_429_with_retry_after_and_the_sum_of_all_nodes_stays_within_the_limit() {
-    let cluster = Cluster::start(Options { messages_per_second: LIMIT, ..Options::default() });
+    let cluster =
+        Cluster::start(Options { messages_per_second: LIMIT, ..Options::alone("measures rates against the quota") });
     assert_limited(|place| cluster.status(place, "VIN0000001").unwrap());
     deadline::until("answered again", Duration::from_secs(3), || cluster.ask(1, "VIN0000001"));
 }

@@ -93,7 +93,8 @@ fn the_quota_follows_the_demand_over_moves_a_death_and_a_cut_and_is_never_exceed
     if !has_namespaces("the quota follows the demand") {
         return;
     }
-    let options = Options { messages_per_second: LIMIT, lease_ms: 3_000, ..Options::default() };
+    let options =
+        Options { messages_per_second: LIMIT, lease_ms: 3_000, ..Options::alone("measures rates against the quota") };
     let mut cluster = Cluster::in_namespaces(options);
     // A lease and its margin, until nobody else can use what a silent node had; and the election of a new leader.
     let after_a_lease = cluster.offline_within() + SETTLED_WITHIN;

@@ -67,7 +67,8 @@ fn dropped(cluster: &Cluster) -> f64 {
 
 #[test]
 fn no_second_has_more_messages_than_the_limit_and_each_version_hears_of_it_in_its_way() {
-    let cluster = Cluster::start(Options { messages_per_second: LIMIT, ..Options::default() });
+    let cluster =
+        Cluster::start(Options { messages_per_second: LIMIT, ..Options::alone("measures rates against the quota") });
     let nodes: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addresses.mqtt).collect();
     let most = (LIMIT + LIMIT * BURST_PERCENT / 100) as usize;
 

@@ -37,7 +37,8 @@ fn publish(connection: &mut Connection, last: &mut u16, lasts: Duration) -> u32 
 #[test]
 fn an_mqtt_3_publisher_over_quota_reaches_what_the_instance_may_and_is_counted_once() {
     // Alone, because it measures a rate.
-    let cluster = Cluster::start(Options { messages_per_second: LIMIT, ..Options::default() });
+    let cluster =
+        Cluster::start(Options { messages_per_second: LIMIT, ..Options::alone("measures rates against the quota") });
     let mut publisher = cluster.connect_as(0, &user_connect(Version::V311, "publisher"));
     let mut last = 0;
     let before = publish(&mut publisher, &mut last, SETTLED_WITHIN);

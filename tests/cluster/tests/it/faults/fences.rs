@@ -12,7 +12,7 @@ const WELL_PAST_THE_FENCE: Duration = Duration::from_secs(12);
 /// One entry per partition takes all clients of a dead node offline.
 #[test]
 fn three_hundred_clients_of_a_dead_node_are_offline_within_the_bound_and_a_will_is_published_once() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::alone("measures times against the lease");
     let victim = (cluster.leader() + 1) % 3;
     let survivors = cluster.others(victim);
     let clients: Vec<_> = (0..300).map(|number| cluster.connect(victim, &format!("crowd-{number}"))).collect();
@@ -45,7 +45,7 @@ fn three_hundred_clients_of_a_dead_node_are_offline_within_the_bound_and_a_will_
 /// An owner that stood still past its fence wakes up: its clients get nothing but the close.
 #[test]
 fn a_paused_owner_that_wakes_past_its_fence_only_closes() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::alone("measures times against the lease");
     for owner in [(cluster.leader() + 1) % 3, cluster.leader()] {
         let others = cluster.others(owner);
         let mut clients: Vec<_> = (0..5)
@@ -130,7 +130,7 @@ fn a_pause_shorter_than_the_lease_disturbs_nobody(cluster: &Cluster) {
 
 #[test]
 fn a_node_that_stands_still_within_its_lease_holds_nobody_up() {
-    let cluster = Cluster::of_three();
+    let cluster = Cluster::alone("measures times against the lease");
     a_pause_shorter_than_the_lease_disturbs_nobody(&cluster);
     a_client_of_a_hanging_node_connects_elsewhere_before_the_fence(&cluster);
 }

@@ -92,7 +92,7 @@ fn a_node_closes_its_clients_and_exits_when_a_rolled_back_majority_leads() {
 #[test]
 fn a_member_without_its_disk_and_its_seeds_never_serves_as_a_second_cluster() {
     // Alone, because the node waits only a fixed time for its cluster to connect.
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::alone("depends on discovery timeouts");
     let _device = cluster.connect(0, "device");
     let data_dir = cluster.data_dir(2);
     let own = cluster.nodes[2].addresses.mesh.to_string();

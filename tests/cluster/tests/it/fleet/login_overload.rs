@@ -110,7 +110,8 @@ fn at_ten_times_the_login_capacity_admissions_and_status_queries_continue() {
     let _limit = open_files::raised();
     // The hashes take all cores, so no other scenario may run meanwhile.
     let nodes = if seconds.is_some() { 3 } else { 1 };
-    let cluster = Cluster::start(Options { nodes, alone: true, ..Options::server_defaults() });
+    let cluster =
+        Cluster::start(Options { nodes, alone: Some("measures the login capacity"), ..Options::server_defaults() });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let wanted = seconds.map_or(Duration::from_millis(500), Duration::from_secs);
 

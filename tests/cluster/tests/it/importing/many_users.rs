@@ -21,7 +21,7 @@ fn password_line(number: usize) -> String {
 #[test]
 fn many_users_are_imported_while_the_cluster_serves() {
     let users = std::env::var("ROLLCALL_IMPORT_USERS").map_or(DEFAULT_USERS, |text| text.parse().unwrap());
-    let (cluster, folder) = (Cluster::of_three(), tempfile::tempdir().unwrap());
+    let (cluster, folder) = (Cluster::alone("measures latency during an import"), tempfile::tempdir().unwrap());
     let file = folder.path().join("passwords");
     std::fs::write(&file, (0..users).map(password_line).collect::<String>()).unwrap();
     let arguments = ["mosquitto", "--passwords", file.to_str().unwrap()];

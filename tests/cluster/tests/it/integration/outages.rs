@@ -215,7 +215,7 @@ fn run_two_way_bridge(cluster: &Cluster, mosquitto: &Mosquitto) {
 }
 
 fn cluster() -> Cluster {
-    start(Options { messages_per_second: 0, ..Options::default() })
+    start(Options { messages_per_second: 0, ..Options::alone("saturates the CPU with messages") })
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn reconnect(cluster: &Cluster, device: usize) -> Connection {
 
 #[test]
 fn a_retained_will_never_replaces_the_message_of_the_next_connection() {
-    let cluster = &Cluster::start(Options { nodes: NODES, ..Options::default() });
+    let cluster = &Cluster::start(Options { nodes: NODES, ..Options::alone("races wills against reconnects") });
     let mut watchers: Vec<_> = (0..NODES).map(|node| cluster.connect(node, &format!("watcher-{node}"))).collect();
     for watcher in &mut watchers {
         watcher.subscribe("plant/+/state").unwrap();

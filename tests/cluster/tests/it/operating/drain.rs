@@ -10,7 +10,7 @@ const STOPPED_WITHIN: Duration = Duration::from_secs(20);
 /// At once, not after a lease; nobody else is disturbed; the same node comes back.
 #[test]
 fn a_terminated_node_takes_its_clients_offline_at_once_and_disturbs_nobody_else() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::alone("measures the time to drain");
     // Once the leader of the cluster group, once not.
     for round in 0..2 {
         let leaving = (cluster.leader() + round) % 3;

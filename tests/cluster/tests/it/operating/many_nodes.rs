@@ -31,7 +31,12 @@ fn assert_all_serve(cluster: &Cluster, devices: &mut BTreeMap<usize, Connection>
 #[test]
 fn a_large_cluster_loses_four_nodes_one_after_another_and_recovers() {
     let nodes = std::env::var("ROLLCALL_NODES").map_or(LOSSES + 3, |count| count.parse().unwrap());
-    let mut cluster = Cluster::start(Options { nodes, partitions: 6, lease_ms: 5_000, ..Options::default() });
+    let mut cluster = Cluster::start(Options {
+        nodes,
+        partitions: 6,
+        lease_ms: 5_000,
+        ..Options::alone("measures the recovery of many nodes")
+    });
     let mut devices: BTreeMap<_, _> = (0..nodes).map(|place| (place, device_on(&cluster, place))).collect();
     let mut fleet = Fleet::away_from(&cluster, nodes - 1, "news");
     let mut lost = Vec::new();

@@ -32,7 +32,7 @@ fn a_stop_logs_no_error_and_commands_report_a_missing_quorum() {
 
 #[test]
 fn a_restarted_node_stays_ready_while_leaderships_move_back_to_it() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::alone("a stalled node would fail its readiness probe");
     let partitions_led = |cluster: &Cluster, place| {
         cluster.led_by(place).map(|groups| groups.iter().filter(|group| group.contains("partition")).count())
     };

@@ -28,7 +28,7 @@ fn longest_silence(cluster: &Cluster, asked: &[usize], id: &str, stop: &AtomicBo
 /// interrupted for less than a second each time.
 #[test]
 fn a_rolling_restart_loses_nothing_and_hardly_interrupts() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::alone("measures interruptions");
     for place in 0..3 {
         let others = cluster.others(place);
         let witness = format!("witness-{place}");
@@ -65,7 +65,7 @@ fn a_rolling_restart_loses_nothing_and_hardly_interrupts() {
 fn connects_go_on_when_a_node_dies() {
     const CLIENTS: usize = 200;
     const THREADS: usize = 20;
-    let mut cluster = Cluster::start(Options::default());
+    let mut cluster = Cluster::start(Options::alone("measures interruptions"));
     // Once the leader of the cluster group, once not.
     for round in 0..2 {
         let victim = (cluster.leader() + round) % 3;

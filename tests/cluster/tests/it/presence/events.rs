@@ -221,7 +221,7 @@ fn every_ending_is_told_once_with_its_reason_at_every_qos_on_every_node() {
 /// More clients than any queue holds, all lost at once.
 #[test]
 fn clients_of_a_killed_node_are_told_once_each_by_the_survivors() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::alone("bounds the time to fence a node");
     let mut watchers =
         [watcher(&cluster, 0, "watcher-0", "$events/#", 1), watcher(&cluster, 1, "watcher-1", "$events/#", 0)];
     let within = cluster.offline_within() + CONNECTED_WITHIN;

@@ -26,7 +26,7 @@ fn count(events: &[Value], kind: &str) -> usize {
 
 #[test]
 fn wills_and_events_of_a_killed_nodes_clients_reach_subscribers_that_are_away_once() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::alone("bounds the time to fence a node");
     let of_wills: Vec<_> = (0..SUBSCRIBERS).map(|n| persistent(Version::V5, &format!("wills-{n}"))).collect();
     let of_events: Vec<_> = (0..SUBSCRIBERS).map(|n| operator(&format!("events-{n}"))).collect();
     for (wills, events) in of_wills.iter().zip(&of_events) {

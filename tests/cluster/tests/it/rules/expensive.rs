@@ -60,7 +60,7 @@ fn a_waiting_message_goes_to_the_subscriptions_of_its_arrival(cluster: &Cluster)
 
 #[test]
 fn expensive_conditions_delay_only_their_publisher_and_keep_its_order() {
-    let cluster = Cluster::of_three();
+    let cluster = Cluster::alone("measures delivery latency");
     await_format_7(&cluster);
     // The conditions of shared subscriptions are evaluated before routing, the others on the subscriber's node.
     for (topic, filter, place) in [("local", "local", 0), ("remote", "remote", 2), ("shared", "$share/g/shared", 2)] {

@@ -34,8 +34,8 @@ struct Scenario {
 #[test]
 fn sinks_fail_alone_and_every_exported_status_ends_equal_to_the_query() {
     let (began, scaled) = (Instant::now(), scale("DEVICES"));
-    // It runs alone, because it measures the lag of the healthy sinks.
-    let mut cluster = Cluster::start(Options { alone: true, ..Options::server_defaults() });
+    let mut cluster =
+        Cluster::start(Options { alone: Some("measures the lag of sinks"), ..Options::server_defaults() });
     let Some(sinks) = Sinks::start("integration::fleet") else { return };
     let timeout = Duration::from_secs(if scaled.is_some() { 180 } else { 60 });
     let mut scenario = Scenario { sinks, devices: scaled.unwrap_or(60), is_long: scaled.is_some(), timeout, began };
