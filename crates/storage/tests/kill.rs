@@ -30,6 +30,8 @@ fn main() -> ExitCode {
         Ok("writer") => runtime().block_on(write_until_killed()),
         Ok("starved") => runtime().block_on(write_until_refused(GroupId(1))),
         Ok("starved journal") => runtime().block_on(write_until_refused(INBOXES)),
+        // Listing the workspace's tests must not run these.
+        _ if std::env::args().any(|argument| argument == "--list") => {}
         _ => {
             runtime().block_on(nothing_acknowledged_is_lost_by_kills());
             runtime().block_on(a_refused_write_ends_all_service_and_loses_nothing("starved", GroupId(1)));

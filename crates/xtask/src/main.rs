@@ -1,5 +1,5 @@
 //! `cargo xtask`: the workspace's task runner. `verify` checks a change without modifying the work tree, `fix` applies
-//! automatic fixes, and `ci` is what `.ci/run` calls. The other subcommands run cluster scenarios, chaos tests,
+//! automatic fixes, and `demo` and `test` are the README's commands. The others run cluster scenarios, chaos tests,
 //! simulations, fuzzers and deployment drills; `cargo xtask --help` lists them.
 //!
 //! This crate only decides what runs and in which order. Project rules are enforced by tests, not here.
@@ -14,13 +14,18 @@ mod fleet;
 mod plan;
 mod properties;
 mod step;
+mod test_filters;
 mod timings;
 mod tree;
 mod watchdog;
 
 use clap::{Parser, Subcommand};
+use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 use step::Step;
+
+/// If this is `1`, `demo` and `test` compile with clippy and rustdoc and deny warnings, as all other commands do.
+const LINT_VARIABLE: &str = "XTASK_LINT";
 
 /// Run the workspace's checks, tests and drills.
 #[derive(Parser)]
@@ -31,7 +36,23 @@ struct Arguments {
 }
 
 #[derive(Subcommand)]
+enum CiStage {
+    /// Run the static checks, the build with lints, a short chaos run, and the chart, console and OpenAPI drills.
+    Checks,
+    /// Run the scenarios that `test` omits, except for the longest.
+    Scenarios,
+}
+
+#[derive(Subcommand)]
 enum Command {
+    /// Build the server without optimization and run `rollcall demo`. `test` reuses the build.
+    Demo {
+        /// Exit after the demo's checks instead of keeping the cluster running.
+        #[arg(long)]
+        once: bool,
+    },
+    /// Run the crate tests, the simulation and the core scenarios. Lints only with `XTASK_LINT=1`.
+    Test,
     /// Check a change: formatting, lints, documentation, dependencies, build and tests. Writes only to `target/`.
     Verify {
         /// Run only the steps whose name starts with this prefix.
@@ -51,9 +72,9 @@ enum Command {
         #[arg(long)]
         only: Option<String>,
     },
-    /// Run the CI pipeline (called by `.ci/run`): the steps of `verify`, a short chaos run, and the chart, console and
-    /// OpenAPI drills. Prints each step's duration before the tests start.
-    Ci,
+    /// Run a stage of CI. `.ci/run` calls `ci checks`, `test` and `ci scenarios`.
+    #[command(subcommand)]
+    Ci(CiStage),
     /// Run all bug-finding tools in sequence: `verify`, simulations with new seeds, fuzzing, chaos cells, mutants,
     /// drills and long load tests. Continues after a failure, and writes `report.md` to a new directory in
     /// `target/campaign/`.
@@ -251,6 +272,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    let lints = std::env::var(LINT_VARIABLE).is_ok_and(|value| value == "1");
     let (steps, must_not_write) = match Arguments::parse().command {
         Command::Verify { only, folder, timings } => {
             let steps = folder.map_or_else(plan::verify, plan::verify_crate);
@@ -258,7 +280,10 @@ fn main() -> ExitCode {
             (filter_steps(steps, only.as_deref()), true)
         }
         Command::Fix { only } => (filter_steps(plan::fix(), only.as_deref()), false),
-        Command::Ci => (plan::ci(), true),
+        Command::Demo { once } => return run_demo(once, lints),
+        Command::Test => (plan::test(lints), true),
+        Command::Ci(CiStage::Checks) => (plan::ci_checks(), true),
+        Command::Ci(CiStage::Scenarios) => (plan::ci_scenarios(), true),
         Command::Campaign { minutes, only } => {
             return campaign::run(std::time::Duration::from_secs(60 * minutes), &only);
         }
@@ -326,6 +351,16 @@ fn run_with_earlier_releases(
     } else {
         ExitCode::FAILURE
     }
+}
+
+/// Builds the server and replaces this process with the demo, so that the demo handles Ctrl-C and sets the exit code.
+fn run_demo(once: bool, lints: bool) -> ExitCode {
+    if step::run_all(&plan::demo(lints)) {
+        let mut demo = std::process::Command::new(step::sibling_binary("rollcall"));
+        let error = demo.arg("demo").args(once.then_some("--once")).exec();
+        eprintln!("xtask: cannot start the demo: {error}");
+    }
+    ExitCode::FAILURE
 }
 
 fn run_test_binary(seconds: u64, timings: bool, line: &[std::ffi::OsString]) -> ExitCode {

@@ -27,6 +27,8 @@ pub(crate) fn step(name: &'static str, arguments: &[&str], failure_hint: &'stati
         timeout: StepTimeout::None,
         background: false,
         timings: false,
+        lints: true,
+        test_filters: Vec::new(),
     }
 }
 
@@ -120,16 +122,61 @@ const LONG_TESTS: [&str; 5] = [
     "an_http_sink_loses_nothing_through_outages",
 ];
 
-/// Returns the commands that CI runs: those of `verify` without [`LONG_TESTS`], plus a short chaos run and the
-/// end-to-end checks of the chart, the console and the OpenAPI description. These additions mostly wait, so the Rust
-/// tests compile in the background meanwhile.
-/// The Rust tests run last, so that the output ends with their results.
+/// The scenario modules that `cargo xtask test` runs. They need neither root nor other programs, and none runs alone.
+const CORE_SCENARIOS: [&str; 8] = [
+    "presence::connect::",
+    "presence::status::",
+    "presence::takeover::",
+    "faults::failover::",
+    "messages::retained::",
+    "inboxes::exactly_once::",
+    "access::policies::",
+    "operating::backup_and_restore::",
+];
+
+/// Holds space-separated filters for the scenarios' test binary only. Cargo would pass arguments to every test binary.
+pub(crate) const SCENARIO_FILTERS_VARIABLE: &str = "XTASK_SCENARIO_FILTERS";
+
+/// Builds the server as [`test()`] does. One small test target gives the dependencies the features of a full build.
+/// Those include the simulation's hooks, which act only on a thread that runs a simulation.
+pub(crate) fn demo(lints: bool) -> Vec<Step> {
+    let arguments = ["build", "--workspace", "--bin", "rollcall", "--test", "the_workspace_obeys"];
+    vec![Step { lints, ..step("build", &arguments, "fix the compiler errors") }]
+}
+
+/// Runs the Rust tests, except for [`LONG_TESTS`] and the scenarios outside [`CORE_SCENARIOS`].
+pub(crate) fn test(lints: bool) -> Vec<Step> {
+    let mut steps = verify();
+    steps.retain(|step| matches!(step.name, "build" | "tests"));
+    steps.iter_mut().for_each(|step| step.lints = lints);
+    if let Some(tests) = steps.last_mut() {
+        tests.arguments.push("--".to_owned());
+        tests.arguments.extend(LONG_TESTS.map(|name| format!("--skip={name}")));
+        tests.environment.push((SCENARIO_FILTERS_VARIABLE, CORE_SCENARIOS.join(" ")));
+        tests.test_filters = LONG_TESTS.into_iter().chain(CORE_SCENARIOS).map(str::to_owned).collect();
+    }
+    steps
+}
+
+/// Runs the scenarios that [`test()`] omits, except for [`LONG_TESTS`].
+pub(crate) fn ci_scenarios() -> Vec<Step> {
+    let mut steps = cluster(None);
+    if let Some(run) = steps.last_mut() {
+        run.arguments.push("--".to_owned());
+        run.arguments.extend(LONG_TESTS.into_iter().chain(CORE_SCENARIOS).map(|name| format!("--skip={name}")));
+    }
+    steps
+}
+
+/// Returns what CI runs before the Rust tests: the static checks of `verify`, a short chaos run and the end-to-end
+/// checks of the chart, the console and the OpenAPI description. These mostly wait, so the Rust tests compile in the
+/// background meanwhile.
 ///
 /// The Compose check is not included, because it needs a Docker engine and a base image. A missing tool fails its check
 /// instead of skipping it.
-pub(crate) fn ci() -> Vec<Step> {
+pub(crate) fn ci_checks() -> Vec<Step> {
     let mut steps = verify();
-    let tests = steps.pop();
+    steps.retain(|step| step.name != "tests");
     let build = steps.pop();
     // The static checks use one core at most, so the build starts beside them. The second call waits for cargo's lock.
     steps.insert(0, Step { name: "early build", background: true, ..build_binaries() });
@@ -143,11 +190,6 @@ pub(crate) fn ci() -> Vec<Step> {
     // The fuzzing phase takes minutes; the campaign runs it.
     let environment = vec![("ROLLCALL_OPENAPI_PHASES", "examples,coverage".to_owned())];
     steps.push(Step { environment, ..openapi_drill() });
-    steps.extend(tests.map(|mut tests| {
-        tests.arguments.push("--".to_owned());
-        tests.arguments.extend(LONG_TESTS.map(|name| format!("--skip={name}")));
-        tests
-    }));
     steps.iter_mut().for_each(|step| step.skippable = false);
     steps
 }
@@ -186,6 +228,7 @@ pub(crate) fn fix() -> Vec<Step> {
         step("format", &["fmt", "--all"], "fix the errors from rustfmt"),
         Step {
             environment: vec![("UPDATE_TRANSCRIPTS", "1".to_owned())],
+            test_filters: vec!["transcripts".to_owned()],
             ..step(
                 "transcripts",
                 &["test", "--workspace", "--test", "it", "transcripts"],
@@ -194,6 +237,12 @@ pub(crate) fn fix() -> Vec<Step> {
         },
         Step {
             environment: vec![("ROLLCALL_TEST_REWRITE", "1".to_owned())],
+            test_filters: GENERATOR_TEST_ARGUMENTS
+                .into_iter()
+                .skip_while(|argument| *argument != "--")
+                .filter(|argument| !argument.starts_with("--"))
+                .map(str::to_owned)
+                .collect(),
             ..step("generated pages", &GENERATOR_TEST_ARGUMENTS, "update the page as the test failure describes")
         },
     ]
@@ -207,6 +256,7 @@ pub(crate) fn cluster(scenario: Option<&str>) -> Vec<Step> {
         ..step("scenarios", &["test", "--workspace", "--test", "scenarios"], "read the logs printed above")
     };
     run.arguments.extend(scenario.map(str::to_owned));
+    run.test_filters.extend(scenario.map(str::to_owned));
     vec![build(), run]
 }
 
@@ -296,8 +346,13 @@ pub(crate) fn raft_simulate(first: u64, seeds: u64, seed: Option<u64>) -> Vec<St
             vec![("ROLLCALL_SIMULATION_FIRST", first.to_string()), ("ROLLCALL_SIMULATION_SEEDS", seeds.to_string())]
         }
     };
-    let test = ["test", "--workspace", "--test", "simulation", "raft::fuzz", "--", "--nocapture"];
-    vec![Step { environment, ..step("seeds", &test, "rerun a failing seed with --seed to find the cause") }]
+    let filter = "raft::fuzz";
+    let test = ["test", "--workspace", "--test", "simulation", filter, "--", "--nocapture"];
+    vec![Step {
+        environment,
+        test_filters: vec![filter.to_owned()],
+        ..step("seeds", &test, "rerun a failing seed with --seed to find the cause")
+    }]
 }
 
 /// Returns the Unix time in seconds, so that each run gets a different seed.
@@ -310,6 +365,7 @@ pub(crate) fn new_seed() -> u64 {
 pub(crate) fn properties(test: Option<String>, cases: u32) -> Vec<Step> {
     let keep = "find the cause, and commit the fix together with the failing case in proptest-regressions/";
     let mut run = step("properties", &["test", "--workspace", "--no-fail-fast", "--lib", "--test", "it", "--"], keep);
+    run.test_filters.extend(test.clone());
     run.arguments.extend(test.map_or_else(|| crate::properties::filters(&["crates", "tests"]), |test| vec![test]));
     run.environment = vec![("PROPTEST_CASES", cases.to_string()), ("PROPTEST_RNG_SEED", new_seed().to_string())];
     vec![run]
@@ -318,9 +374,11 @@ pub(crate) fn properties(test: Option<String>, cases: u32) -> Vec<Step> {
 /// Runs the fuzz targets (see `tests/fuzzing`) for a fixed time instead of a fixed number of inputs.
 pub(crate) fn fuzz(target: Option<&str>, seconds: u64, seed: Option<u64>) -> Vec<Step> {
     let seed = seed.unwrap_or_else(new_seed);
-    let test = ["test", "--workspace", "--lib", "--tests", target.unwrap_or("fuzzed_"), "--", "--nocapture"];
+    let filter = target.unwrap_or("fuzzed_");
+    let test = ["test", "--workspace", "--lib", "--tests", filter, "--", "--nocapture"];
     vec![Step {
         environment: vec![("ROLLCALL_FUZZ_SECONDS", seconds.to_string()), ("ROLLCALL_FUZZ_SEED", seed.to_string())],
+        test_filters: vec![filter.to_owned()],
         ..step("targets", &test, "replay the reported input with ROLLCALL_FUZZ_INPUT to find the cause")
     }]
 }
@@ -466,5 +524,24 @@ fn chaos_step(name: &'static str, arguments: Vec<String>) -> Step {
         program: Some(Program::Built("rollcall-chaos")),
         arguments,
         ..step(name, &[], "read the anomalies printed above; the full history is in target/chaos/")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ci_skips_only_the_long_tests_and_the_scenarios_that_already_ran() {
+        let (core, rest) = (test(true).pop().unwrap(), ci_scenarios().pop().unwrap());
+        let (_, selected) = core.environment.iter().find(|(name, _)| *name == SCENARIO_FILTERS_VARIABLE).unwrap();
+        let skipped = rest.arguments.iter().filter_map(|argument| argument.strip_prefix("--skip="));
+        assert_eq!(skipped.collect::<Vec<_>>().join(" "), format!("{} {selected}", LONG_TESTS.join(" ")));
+    }
+
+    #[test]
+    fn ci_always_lints_and_the_readme_commands_do_not() {
+        assert!([ci_checks(), test(true), ci_scenarios()].iter().flatten().all(|step| step.lints));
+        assert!([demo(false), test(false)].iter().flatten().all(|step| !step.lints));
     }
 }

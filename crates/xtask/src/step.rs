@@ -1,7 +1,7 @@
 //! Runs the external commands (steps) that make up an xtask command. Shows each one's output, its duration, and a hint
 //! if it fails.
 
-use crate::{descendants::Descendants, failures};
+use crate::{descendants::Descendants, failures, test_filters};
 use std::ffi::OsString;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -9,7 +9,7 @@ use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
 /// Makes cargo use a wrapper instead of rustc for workspace crates. One compilation then builds the code and fails on
-/// clippy or rustdoc warnings. A step that used a different compiler would recompile everything.
+/// clippy or rustdoc warnings. A step that used a different compiler would recompile these crates.
 const COMPILER_ENVIRONMENT: [(&str, &str); 2] = [
     ("RUSTC_WORKSPACE_WRAPPER", concat!(env!("CARGO_MANIFEST_DIR"), "/compile")),
     ("CLIPPY_ARGS", "-Dwarnings__CLIPPY_HACKERY__"),
@@ -29,11 +29,15 @@ pub(crate) struct Step {
     /// If true, a missing required tool skips the step with a notice instead of failing it.
     pub(crate) skippable: bool,
     pub(crate) timeout: StepTimeout,
-    /// If true, this command runs at low priority in parallel with the following commands. It must finish before the
-    /// last command starts.
+    /// If true, this command runs at low priority in parallel with the following commands. It is awaited after the
+    /// last command.
     pub(crate) background: bool,
     /// If true, each test binary lists its slowest tests when it finishes.
     pub(crate) timings: bool,
+    /// If true, cargo compiles with [`COMPILER_ENVIRONMENT`]; otherwise with plain rustc.
+    pub(crate) lints: bool,
+    /// For `cargo test`: the step fails unless each of these is part of a test's name.
+    pub(crate) test_filters: Vec<String>,
 }
 
 /// The timeout after which a hung step is terminated.
@@ -85,11 +89,6 @@ pub(crate) fn run_all(steps: &[Step]) -> bool {
         let mut beside: Vec<(&Step, ScopedJoinHandle<'_, StepOutcome>)> = Vec::new();
         for (number, step) in steps.iter().enumerate() {
             if number > 0 && number + 1 == steps.len() {
-                let ended =
-                    |running: ScopedJoinHandle<'_, StepOutcome>| running.join().unwrap_or(StepOutcome::Failed(None));
-                if !beside.drain(..).all(|(step, running)| report_outcome(step, ended(running), &mut times)) {
-                    return false;
-                }
                 print_times(&times);
             }
             let program = step.program.map_or("cargo", Program::name);
@@ -106,7 +105,9 @@ pub(crate) fn run_all(steps: &[Step]) -> bool {
                 return false;
             }
         }
-        true
+        beside.into_iter().all(|(step, running)| {
+            report_outcome(step, running.join().unwrap_or(StepOutcome::Failed(None)), &mut times)
+        })
     })
 }
 
@@ -138,13 +139,8 @@ fn print_times(times: &[(&str, String)]) {
     println!("xtask: step times so far: {}", list.join(", "));
 }
 
-fn run(step: &Step) -> StepOutcome {
-    if let Some(tool) = step.required_tool
-        && !is_installed(tool)
-    {
-        return StepOutcome::MissingTool(tool);
-    }
-    let began = Instant::now();
+/// Returns the step's program with the build environment, without the step's arguments.
+fn base_command(step: &Step) -> Command {
     let program = step.program.map_or_else(cargo_path, Program::path);
     let mut command = if step.background { Command::new("nice") } else { Command::new(&program) };
     if step.background {
@@ -158,9 +154,25 @@ fn run(step: &Step) -> StepOutcome {
     std::env::vars_os().map(|(name, _)| name).filter(of_this).for_each(|name| {
         command.env_remove(name);
     });
-    if step.program.is_none() {
+    if step.program.is_none() && step.lints {
         command.envs(COMPILER_ENVIRONMENT);
     }
+    command
+}
+
+fn run(step: &Step) -> StepOutcome {
+    if let Some(tool) = step.required_tool
+        && !is_installed(tool)
+    {
+        return StepOutcome::MissingTool(tool);
+    }
+    let began = Instant::now();
+    if !step.test_filters.is_empty()
+        && let Err(error) = test_filters::check(base_command(step), &step.arguments, &step.test_filters)
+    {
+        return StepOutcome::Failed(Some(format!("xtask: {error}\n")));
+    }
+    let mut command = base_command(step);
     let mut failures_file = None;
     if let StepTimeout::BetweenTests(silent_at_most) = step.timeout {
         let file = failures_file.insert(sibling_binary(&format!("xtask-failures-{}", std::process::id())));
@@ -251,6 +263,8 @@ mod tests {
             timeout: StepTimeout::None,
             background: false,
             timings: false,
+            lints: true,
+            test_filters: Vec::new(),
         }
     }
 

@@ -47,6 +47,11 @@ pub(crate) fn run(
     if name.starts_with(SCENARIO_THREADS.0) && std::env::var_os(THREADS_VARIABLE).is_none() {
         program.env(THREADS_VARIABLE, SCENARIO_THREADS.1);
     }
+    if name.starts_with(SCENARIO_THREADS.0)
+        && let Ok(filters) = std::env::var(crate::plan::SCENARIO_FILTERS_VARIABLE)
+    {
+        program.args(filters.split_whitespace());
+    }
     if timings {
         timings::enable_report_time(&mut program);
     }
