@@ -1,17 +1,20 @@
-//! Defines the subcommands and their options. Most management options are in `management/arguments.rs`.
+//! Defines the subcommands. The options of the client commands are in `rollcall-commands`.
 
-use crate::context::{ContextCommand, HttpLoginArguments};
-use crate::management::arguments::{
-    BackupArguments, ClientsArguments, DrainArguments, JoinArguments, KickArguments, ListArguments, LogLevelArguments,
-    ManagementArguments, PoliciesCommand, RefusalsArguments, RestoreArguments, SessionsCommand, UsersCommand,
-    WaitArguments, node_name,
+use clap::{Args, Parser, Subcommand};
+use clap_complete::Shell;
+use rollcall_bench::BenchArguments;
+use rollcall_commands::context::ContextCommand;
+use rollcall_commands::management::arguments::{
+    BackupArguments, ClientsArguments, DrainArguments, JoinArguments, KickArguments, LeaveArguments, ListArguments,
+    LogLevelArguments, NodesArguments, PoliciesCommand, RefusalsArguments, RestoreArguments, SessionsCommand,
+    UsersCommand,
 };
-use crate::management::devices::DevicesCommand;
-use crate::management::history::HistoryCommand;
-use crate::management::import::ImportCommand;
-use crate::management::integration::{RulesCommand, SinksCommand, SourcesCommand};
-use crate::management::resources::ResourcesCommand;
-use crate::management::{
+use rollcall_commands::management::devices::DevicesCommand;
+use rollcall_commands::management::history::HistoryCommand;
+use rollcall_commands::management::import::ImportCommand;
+use rollcall_commands::management::integration::{RulesCommand, SinksCommand, SourcesCommand};
+use rollcall_commands::management::resources::ResourcesCommand;
+use rollcall_commands::management::{
     audit::AuditArguments,
     block_rules::BlockRulesCommand,
     rebalance::RebalanceArguments,
@@ -20,10 +23,8 @@ use crate::management::{
     tokens::TokensCommand,
     trace::TraceArguments,
 };
-use crate::mqtt::arguments::{PubArguments, SubArguments};
-use clap::{Args, Parser, Subcommand};
-use clap_complete::Shell;
-use rollcall_bench::BenchArguments;
+use rollcall_commands::mqtt::arguments::{PubArguments, SubArguments};
+use rollcall_commands::{status::StatusArguments, watch::WatchArguments};
 use std::path::PathBuf;
 
 /// An MQTT broker cluster in which any node reports whether a client is online.
@@ -218,51 +219,6 @@ pub(crate) struct DemoArguments {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct StatusArguments {
-    /// Client ids; `-` reads more from standard input, one per line. Long lists are queried in batches.
-    #[arg(value_name = "ID", required = true)]
-    pub(crate) ids: Vec<String>,
-    /// Any node's HTTP address. By default the context's, or http://127.0.0.1:8080.
-    #[arg(long, value_name = "URL", env = "ROLLCALL_URL")]
-    pub(crate) url: Option<String>,
-    #[command(flatten)]
-    pub(crate) login: HttpLoginArguments,
-    /// Print one JSON object per line instead of a table.
-    #[arg(long)]
-    pub(crate) json: bool,
-    /// Maximum queries in flight when clients are queried individually.
-    #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
-    pub(crate) concurrency: u16,
-    /// Maximum retries after 429 or 503; each waits as long as the node requests.
-    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=100))]
-    pub(crate) retries: u8,
-    /// Timeout for one query, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(1..=600_000))]
-    pub(crate) timeout_ms: u64,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct WatchArguments {
-    /// Only this client.
-    #[arg(long, value_name = "ID")]
-    pub(crate) client: Option<String>,
-    /// Only clients whose id has this prefix.
-    #[arg(long, value_name = "PREFIX", conflicts_with = "client")]
-    pub(crate) prefix: Option<String>,
-    /// Resume after this event id, as printed by `--json`. By default only new events are shown.
-    #[arg(long, value_name = "TOKEN")]
-    pub(crate) from: Option<String>,
-    /// HTTP addresses of nodes; if one fails, the next is used. By default the context's, or http://127.0.0.1:8080.
-    #[arg(long, value_name = "URL", env = "ROLLCALL_URL", value_delimiter = ',')]
-    pub(crate) url: Vec<String>,
-    #[command(flatten)]
-    pub(crate) login: HttpLoginArguments,
-    /// Print one JSON object per event, with its id. Includes events that only report the stream's position.
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Args, Debug)]
 pub(crate) struct InspectArguments {
     /// The directory, as in node.data_dir.
     #[arg(value_name = "DATA_DIR")]
@@ -270,26 +226,6 @@ pub(crate) struct InspectArguments {
     /// Only transitions of this client.
     #[arg(long, value_name = "ID")]
     pub(crate) client: Option<String>,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct NodesArguments {
-    #[command(flatten)]
-    pub(crate) api: ManagementArguments,
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct LeaveArguments {
-    /// The node's name.
-    #[arg(value_name = "NAME", value_parser = node_name)]
-    pub(crate) name: String,
-    /// Wait until the node has left the cluster.
-    #[arg(long = "wait")]
-    pub(crate) until_gone: bool,
-    #[command(flatten)]
-    pub(crate) wait: WaitArguments,
-    #[command(flatten)]
-    pub(crate) api: ManagementArguments,
 }
 
 #[derive(Subcommand, Debug)]

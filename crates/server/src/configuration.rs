@@ -1,29 +1,12 @@
-//! Implements `rollcall config` and loads the configuration for other subcommands.
+//! Implements `rollcall config`.
 
 use crate::{
     cli::{CheckArguments, ShowArguments},
     telemetry,
 };
-use rollcall_config::{Config, LoadedConfig};
+use rollcall_commands::config_file::load;
 use rollcall_terminal::{failure::Failure, output};
 use serde_json::json;
-use std::path::Path;
-
-/// Loads the configuration from the file, if one is given, and from environment variables.
-pub(crate) fn load(path: Option<&Path>) -> Result<LoadedConfig, Failure> {
-    let mut variables = Vec::new();
-    for (name, value) in std::env::vars_os() {
-        let Ok(name) = name.into_string() else { continue };
-        match value.into_string() {
-            Ok(value) => variables.push((name, value)),
-            Err(_) if name.starts_with("ROLLCALL_") => {
-                return Err(Failure::new(format!("environment variable {name} is not valid UTF-8")));
-            }
-            Err(_) => {}
-        }
-    }
-    Config::load(path, variables).map_err(|error| Failure::from_messages(error.messages()))
-}
 
 /// Validates the file as a node started on this machine would, including environment variables.
 pub(crate) fn check(arguments: &CheckArguments) -> Result<(), Failure> {

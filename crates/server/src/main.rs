@@ -1,30 +1,21 @@
 //! The `rollcall` executable. It parses the command line, runs one subcommand, and exits with 0 (success), 1 (failure)
-//! or 2 (usage error). The node itself is implemented in `rollcall-node`.
+//! or 2 (usage error). The node is in `rollcall-node`, and the client commands in `rollcall-commands`.
 
 #![forbid(unsafe_code)]
 
 mod cli;
 mod completions;
 mod configuration;
-mod context;
 mod demo;
 mod inspect;
 mod log_directives;
-mod management;
-mod mqtt;
-mod partial_file;
-mod payload;
-mod port;
 mod serve;
 mod signals;
-mod status;
 mod telemetry;
-mod utc;
-mod watch;
-mod web_client;
 
 use clap::Parser;
 use cli::{Cli, Command, ConfigCommand};
+use rollcall_commands::{context, management, mqtt, status, watch};
 use rollcall_terminal::{failure::Failure, output};
 use std::process::ExitCode;
 

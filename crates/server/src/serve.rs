@@ -2,7 +2,8 @@
 
 mod systemd;
 
-use crate::{cli::ServerArguments, configuration, signals::StopRequests, telemetry};
+use crate::{cli::ServerArguments, signals::StopRequests, telemetry};
+use rollcall_commands::config_file;
 use rollcall_config::Config;
 use rollcall_node::{LogHooks, Node, ShutdownOutcome, StartError};
 use rollcall_terminal::{failure::Failure, open_files};
@@ -25,7 +26,7 @@ pub(crate) fn run(arguments: &ServerArguments) -> Result<(), Failure> {
 }
 
 fn run_once(arguments: &ServerArguments) -> Result<ShutdownOutcome, Failure> {
-    let loaded = configuration::load(arguments.config.as_deref())?;
+    let loaded = config_file::load(arguments.config.as_deref())?;
     let logging = telemetry::start(&loaded.config)?;
     for warning in &loaded.warnings {
         tracing::warn!(warning, "configuration");

@@ -1,0 +1,413 @@
+//! The options of the management subcommands.
+
+use crate::context::HttpLoginArguments;
+use clap::{Args, Subcommand, ValueEnum};
+use std::{net::IpAddr, path::PathBuf};
+
+#[derive(Args, Debug)]
+pub(crate) struct ManagementArguments {
+    /// Any node's admin address. By default the context's, or http://127.0.0.1:8081.
+    #[arg(long, value_name = "URL", env = "ROLLCALL_ADMIN_URL")]
+    pub(crate) url: Option<String>,
+    #[command(flatten)]
+    pub(crate) login: HttpLoginArguments,
+    /// Authenticate with the cluster secret from this node configuration file instead of a user. Loopback only.
+    #[arg(long, value_name = "FILE", env = "ROLLCALL_AS_NODE")]
+    pub(crate) as_node: Option<PathBuf>,
+    /// Print JSON, one object per line.
+    #[arg(long, default_value_if("json_lines", "true", "true"))]
+    pub(crate) json: bool,
+    /// Print JSON, with a separate line for each item of a list.
+    #[arg(long)]
+    pub(crate) json_lines: bool,
+}
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum ClientsCommand {
+    /// Show what is wrong with a client, followed by its status, session, subscriptions, queue and rejections.
+    ///
+    /// Exits with 1 if the client's status is unknown. A client with problems is not a failure.
+    Show(Box<SessionArguments>),
+}
+
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct ClientsArguments {
+    #[command(subcommand)]
+    pub(crate) command: Option<ClientsCommand>,
+    /// Only clients whose id has this prefix.
+    #[arg(long, value_name = "PREFIX")]
+    pub(crate) prefix: Option<String>,
+    /// Only clients online on this node.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) node: Option<String>,
+    /// Only clients of this user.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) username: Option<String>,
+    /// Only online clients; with `=false`, only offline clients.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) online: Option<bool>,
+    /// Maximum number of clients to list.
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<u64>,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct KickArguments {
+    /// The client id.
+    #[arg(value_name = "ID")]
+    pub(crate) id: String,
+    /// Also delete the client's session, including its queued messages.
+    #[arg(long)]
+    pub(crate) delete_session: bool,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum SessionsCommand {
+    /// List persistent sessions with their queues.
+    ///
+    /// The state `away` means that the client is offline. The column `account` is the session's user name.
+    List(SessionListArguments),
+    /// Show the persistent session of a client, and its oldest queued messages.
+    Show(SessionShowArguments),
+    /// Delete the session of a client, with its subscriptions, its queue and its connection.
+    Delete(SessionArguments),
+}
+
+#[derive(Args, Debug)]
+pub struct SessionListArguments {
+    /// Maximum number of sessions to list.
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<usize>,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct SessionArguments {
+    /// The client id.
+    #[arg(value_name = "ID")]
+    pub(crate) id: String,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct SessionShowArguments {
+    /// Maximum number of queued messages to show.
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u8).range(0..=100))]
+    pub(crate) messages: u8,
+    #[command(flatten)]
+    pub(crate) session: SessionArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct DrainArguments {
+    /// The node's name.
+    #[arg(value_name = "NODE", value_parser = node_name)]
+    pub(crate) name: String,
+    /// Let the node serve clients again.
+    #[arg(long)]
+    pub(crate) undo: bool,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct RefusalsArguments {
+    /// Only entries whose client id, user, address or topic contains this text.
+    #[arg(value_name = "TEXT")]
+    pub(crate) text: Option<String>,
+    /// Only entries of exactly this client id.
+    #[arg(long, value_name = "ID")]
+    pub(crate) client_id: Option<String>,
+    /// Maximum number of entries, newest first.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub(crate) limit: u32,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct LogLevelArguments {
+    /// New log level until the node exits: error, warn, info, debug, trace, or directives such as
+    /// `info,rollcall_raft=debug`. If omitted, prints the current level.
+    #[arg(value_name = "LEVEL")]
+    pub(crate) directives: Option<String>,
+    /// Selects the node by its admin address.
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct JoinArguments {
+    /// The node's name.
+    #[arg(value_name = "NODE", value_parser = node_name)]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) wait: WaitArguments,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct NodesArguments {
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct LeaveArguments {
+    /// The node's name.
+    #[arg(value_name = "NAME", value_parser = node_name)]
+    pub(crate) name: String,
+    /// Wait until the node has left the cluster.
+    #[arg(long = "wait")]
+    pub(crate) until_gone: bool,
+    #[command(flatten)]
+    pub(crate) wait: WaitArguments,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct WaitArguments {
+    /// Timeout in seconds; exits with 1 when it expires.
+    #[arg(long, value_name = "S", default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    pub(crate) timeout_s: u64,
+}
+
+#[derive(Args, Debug)]
+pub struct BackupArguments {
+    /// The file to write; `-` is standard output.
+    #[arg(long, short, value_name = "FILE", default_value = "rollcall.backup")]
+    pub(crate) output: PathBuf,
+    /// Overwrite the file if it exists.
+    #[arg(long)]
+    pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct RestoreArguments {
+    /// The backup file.
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// Only verify that the file is a complete backup; contacts no node.
+    #[arg(long)]
+    pub(crate) check: bool,
+    /// Restore all sinks and sources as disabled. Use this for a copy that runs next to the original.
+    #[arg(long)]
+    pub(crate) disable_integrations: bool,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Subcommand, Debug)]
+pub enum UsersCommand {
+    /// List users with their roles.
+    List(ListArguments),
+    /// Add a user.
+    Add(UserAddArguments),
+    /// Change a user's role; the password is unchanged.
+    Role(UserRoleArguments),
+    /// Remove a user; its connections are closed on all nodes.
+    Remove(NamedArguments),
+    /// Change a user's password.
+    Password(UserPasswordArguments),
+}
+
+#[derive(Args, Debug)]
+pub struct ListArguments {
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct NamedArguments {
+    /// Name of the user or policy.
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct UserAddArguments {
+    /// The user's name.
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// The user's role.
+    #[arg(long, value_enum, value_name = "ROLE", default_value = "client")]
+    pub(crate) role: UserRole,
+    #[command(flatten)]
+    pub(crate) new: NewPasswordArguments,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct UserRoleArguments {
+    /// The user's name.
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// The new role.
+    #[arg(value_enum, value_name = "ROLE")]
+    pub(crate) role: UserRole,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct UserPasswordArguments {
+    /// The user's name.
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) new: NewPasswordArguments,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct NewPasswordArguments {
+    /// The user's password; without it, the first line of standard input.
+    #[arg(long, value_name = "PASSWORD", env = "ROLLCALL_NEW_PASSWORD", hide_env_values = true)]
+    pub(crate) new_password: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum UserRole {
+    /// Use MQTT and status queries, as policies allow.
+    Client,
+    /// Also read the management API.
+    Viewer,
+    /// Also manage clients and nodes.
+    Operator,
+    /// Full access.
+    Admin,
+}
+
+impl UserRole {
+    /// Returns the role's name in the management API.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            UserRole::Client => "client",
+            UserRole::Viewer => "viewer",
+            UserRole::Operator => "operator",
+            UserRole::Admin => "admin",
+        }
+    }
+}
+
+#[derive(Subcommand, Debug)]
+pub enum PoliciesCommand {
+    /// List policies in evaluation order.
+    List(ListArguments),
+    /// Print one policy as JSON.
+    Show(NamedArguments),
+    /// Load policies from a file.
+    ///
+    /// The policies are stored in one step, in the order of the file. Policies that the file does not name stay. A new
+    /// policy goes before the file's next stored policy, or else at the end, but before `default_policy`.
+    Set(PolicySetArguments),
+    /// Change a policy's position; the first matching policy decides.
+    Place(PolicyPlaceArguments),
+    /// Remove a policy.
+    Remove(PolicyRemoveArguments),
+    /// Show which rule would allow or deny a request.
+    Explain(PolicyExplainArguments),
+}
+
+#[derive(Args, Debug)]
+pub struct PolicySetArguments {
+    /// JSON file with one policy, an array of policies, or the output of `list --json`; `-` is standard input.
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// Put the file's policies together at this position, from 0.
+    #[arg(long, value_name = "PLACE")]
+    pub(crate) place: Option<u32>,
+    /// Change nothing; count the affected clients and list unreachable policies.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct PolicyRemoveArguments {
+    /// The policy's name.
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// Change nothing; count the affected clients and list unreachable policies.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct PolicyPlaceArguments {
+    /// The policy's name.
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// New position, from 0; a position past the end moves the policy to the end.
+    #[arg(value_name = "PLACE")]
+    pub(crate) place: u32,
+    /// Change nothing; count the affected clients and list unreachable policies.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ExplainAction {
+    /// Connect.
+    Connect,
+    /// Publish.
+    Pub,
+    /// Subscribe.
+    Sub,
+}
+
+#[derive(Args, Debug)]
+pub struct PolicyExplainArguments {
+    /// The action to test.
+    #[arg(value_enum, value_name = "ACTION")]
+    pub(crate) action: ExplainAction,
+    /// The topic for `pub`, or the filter for `sub`.
+    #[arg(value_name = "TOPIC", required_if_eq_any = [("action", "pub"), ("action", "sub")])]
+    pub(crate) topic: Option<String>,
+    /// Client id of the request; required for `pub` and `sub`.
+    #[arg(long, value_name = "ID", required_if_eq_any = [("action", "pub"), ("action", "sub")])]
+    pub(crate) client_id: Option<String>,
+    /// User of the request.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) username: Option<String>,
+    /// Source address of the request.
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) ip: Option<IpAddr>,
+    /// QoS of the request.
+    #[arg(long, value_name = "QOS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
+    pub(crate) qos: u8,
+    /// Set the RETAIN flag.
+    #[arg(long)]
+    pub(crate) retain: bool,
+    #[command(flatten)]
+    pub(crate) api: ManagementArguments,
+}
+
+/// Validates a node name. Valid names need no encoding in a URL path.
+pub(crate) fn node_name(text: &str) -> Result<String, String> {
+    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    if text.is_empty() || !text.chars().all(fits) || text.starts_with('.') {
+        return Err("a node name must consist of A-Z a-z 0-9 . _ - and must not start with a dot".to_owned());
+    }
+    Ok(text.to_owned())
+}

@@ -1,0 +1,204 @@
+//! `rollcall backup` and `rollcall restore`. A backup is verified during the download, and again before it is uploaded.
+
+use super::{
+    Api,
+    arguments::{BackupArguments, RestoreArguments},
+};
+use crate::partial_file::PartialFile;
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use rollcall_backup::{BackupHeader, BackupPart, BackupReader};
+use rollcall_terminal::{failure::Failure, output};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::{
+    fs::File,
+    io::{self, Read, Write},
+    path::Path,
+    time::Duration,
+};
+use ureq::SendBody;
+
+/// How long a backup or restore waits without receiving data from the node. It is long enough for an election, the loss
+/// of a node, and a restore's wait for all nodes to stop serving.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const READ_BUFFER_BYTES: usize = 256 * 1024;
+/// The file name that means standard output.
+const STDOUT: &str = "-";
+
+/// Downloads a backup to a file or to standard output.
+pub fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
+    let api = Api::streaming(&arguments.api, IDLE_TIMEOUT)?;
+    let failed =
+        |failure: Failure| Failure::from_messages([failure.messages(), &["no backup was made".to_owned()]].concat());
+    let source =
+        |api: &Api| Ok::<_, Failure>(api.stream("backup").map_err(failed)?.into_with_config().limit(u64::MAX).reader());
+    if arguments.output == Path::new(STDOUT) {
+        let checked = copy_and_verify(&mut source(&api)?, &mut io::stdout().lock())?;
+        // The summary goes to standard error, because standard output carries the backup.
+        match arguments.api.json {
+            true => output::print_stderr(checked.to_json(None)),
+            false => output::print_stderr(checked.summary()),
+        }
+        return Ok(());
+    }
+    let path = &arguments.output;
+    if path.exists() && !arguments.force {
+        return Err(Failure::new(format!("{} already exists; use --force to overwrite it", path.display())));
+    }
+    let checked =
+        PartialFile::create_beside(path)?.write_and_commit(|file| copy_and_verify(&mut source(&api)?, file))?;
+    let sentence = format!("{}: {}", path.display(), checked.summary());
+    output::print_result(arguments.api.json, &checked.to_json(Some(path)), sentence)
+}
+
+/// The header and size of a backup that was read and verified completely.
+struct VerifiedBackup {
+    header: BackupHeader,
+    bytes: u64,
+}
+
+impl VerifiedBackup {
+    fn summary(&self) -> String {
+        let BackupHeader { id, partitions, cluster_name, .. } = &self.header;
+        format!("backup {id} of cluster {cluster_name:?}, {partitions} partitions, {} bytes", self.bytes)
+    }
+
+    fn to_json(&self, file: Option<&Path>) -> Value {
+        json!({
+            "file": file.map(Path::to_string_lossy),
+            "backup": self.header.id.to_string(),
+            "cluster": self.header.cluster_name,
+            "partitions": self.header.partitions,
+            "bytes": self.bytes,
+        })
+    }
+}
+
+/// Copies a backup and verifies all of its content.
+fn copy_and_verify(from: &mut impl Read, to: &mut impl Write) -> Result<VerifiedBackup, Failure> {
+    let progress = progress_bar(0, "{bar:40} {pos}/{len} groups  {msg}");
+    let mut reader = BackupReader::default();
+    let mut header = None;
+    let mut bytes = 0_u64;
+    let mut piece = vec![0; READ_BUFFER_BYTES];
+    loop {
+        let read = match from.read(&mut piece) {
+            Ok(0) => break,
+            Ok(read) => read,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Err(error) => return Err(Failure::io("cannot read the rest of the backup", &error)),
+        };
+        bytes += read as u64;
+        reader.push(&piece[..read]);
+        while let Some(part) = reader.next_part().map_err(|error| Failure::new(error.to_string()))? {
+            match part {
+                BackupPart::Header(decoded) => {
+                    progress.set_length(u64::from(decoded.group_count()));
+                    header = Some(decoded);
+                }
+                BackupPart::Group { .. } => progress.inc(1),
+                BackupPart::Sessions { .. } | BackupPart::End => {}
+            }
+        }
+        progress.set_message(format!("{} KiB", bytes / 1024));
+        to.write_all(&piece[..read]).map_err(|error| Failure::io("cannot write the backup", &error))?;
+    }
+    progress.finish_and_clear();
+    reader.finish().map_err(|error| Failure::new(error.to_string()))?;
+    let header = header.ok_or_else(|| Failure::new("the backup has no header"))?;
+    Ok(VerifiedBackup { header, bytes })
+}
+
+#[derive(Serialize, Deserialize)]
+struct RestoreSummary {
+    backup: String,
+    cluster: String,
+    accounts: u64,
+    clients: u64,
+    messages: u64,
+    /// The number of sessions. Older releases omit this field.
+    #[serde(default)]
+    sessions: u64,
+    #[serde(default)]
+    queued_messages: u64,
+    #[serde(default)]
+    device_identities: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+/// Verifies a backup and restores it into an empty cluster.
+pub fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
+    let path = &arguments.file;
+    let open = || File::open(path).map_err(|error| Failure::io(format!("cannot read {}", path.display()), &error));
+    let checked = copy_and_verify(&mut open()?, &mut io::sink()).map_err(|failure| {
+        Failure::from_messages(failure.messages().iter().map(|why| format!("{}: {why}", path.display())).collect())
+    })?;
+    if arguments.check {
+        let sentence = format!("{}: {}, verified", path.display(), checked.summary());
+        return output::print_result(arguments.api.json, &checked.to_json(Some(path)), sentence);
+    }
+    let api = Api::streaming(&arguments.api, IDLE_TIMEOUT)?;
+    let target = restore_target(&api, arguments.disable_integrations)?;
+    let progress = progress_bar(checked.bytes, "{bar:40} {bytes}/{total_bytes}  restoring");
+    let body = progress.wrap_read(open()?);
+    let answer = api.post_file(target, checked.bytes, SendBody::from_owned_reader(body));
+    progress.finish_and_clear();
+    let restored: RestoreSummary = serde_json::from_slice(&answer?)
+        .map_err(|_| Failure::new("unexpected response; check that --url is a node's admin address"))?;
+    let RestoreSummary {
+        backup,
+        cluster,
+        accounts,
+        clients,
+        messages,
+        sessions,
+        queued_messages,
+        device_identities,
+        warnings,
+    } = &restored;
+    let identities =
+        if *device_identities > 0 { format!(", {device_identities} device identities") } else { String::new() };
+    let disabled = if arguments.disable_integrations { " Its sinks and sources are disabled." } else { "" };
+    let mut sentence = format!(
+        "restored backup {backup} of cluster {cluster:?}: {accounts} users, policies and records, {clients} clients \
+         (all offline), {messages} retained messages, {sessions} sessions with {queued_messages} queued messages{identities}\n\
+         The cluster now has the users from the backup.{disabled}"
+    );
+    sentence.extend(warnings.iter().map(|warning| format!("\nwarning: {warning}")));
+    output::print_result(arguments.api.json, &json!(restored), sentence)
+}
+
+fn restore_target(api: &Api, disable_integrations: bool) -> Result<&'static str, Failure> {
+    if !disable_integrations {
+        return Ok("backup");
+    }
+    // An older release would ignore the parameter and start the sinks.
+    if !String::from_utf8_lossy(&api.get("openapi.json")?).contains("disable_integrations") {
+        return Err(Failure::new("the node does not support --disable-integrations; upgrade it. Nothing was restored"));
+    }
+    Ok("backup?disable_integrations=true")
+}
+
+/// Creates a progress bar that is drawn only if standard error is a terminal.
+fn progress_bar(total: u64, template: &str) -> ProgressBar {
+    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::stderr()).with_style(style)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn what_is_no_whole_backup_is_not_copied_as_one() {
+        let refused = |bytes: &[u8]| match copy_and_verify(&mut &bytes[..], &mut io::sink()) {
+            Ok(_) => panic!("copied"),
+            Err(failure) => failure.messages().join(" "),
+        };
+        assert_eq!(refused(b"{}"), "the file is not a Rollcall backup");
+        assert!(refused(b"rollcall backup\n\x01").contains("is truncated"));
+    }
+}

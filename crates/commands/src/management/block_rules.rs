@@ -1,0 +1,113 @@
+//! Implements `rollcall block-rules`, which lists, adds and removes block rules.
+
+use super::{
+    Api, Method,
+    arguments::{ListArguments, ManagementArguments},
+    history::{parse_duration_ms, time},
+    listing::{self, cells, items},
+};
+use clap::{ArgGroup, Args, Subcommand};
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::{
+    failure::Failure,
+    output::{self, printable},
+};
+use serde_json::{Value, json};
+
+const HEADER: [&str; 6] = ["name", "kind", "include", "excludes", "remark", "expires"];
+
+#[derive(Subcommand, Debug)]
+pub enum BlockRulesCommand {
+    /// List the block rules that have not expired.
+    List(ListArguments),
+    /// Block client ids, users or addresses; matching clients are disconnected.
+    Add(AddArguments),
+    /// Remove a block rule.
+    Remove(RuleArguments),
+}
+
+#[derive(Args, Debug)]
+pub struct RuleArguments {
+    /// The rule's name.
+    #[arg(value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: String,
+    #[command(flatten)]
+    api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("kind").required(true)))]
+pub struct AddArguments {
+    /// Block client ids that match this pattern, with `*` and `?`.
+    #[arg(long, value_name = "PATTERN", group = "kind")]
+    client_id: Option<String>,
+    /// Block users that match this pattern, with `*` and `?`.
+    #[arg(long, value_name = "PATTERN", group = "kind")]
+    username: Option<String>,
+    /// Block this IP address or CIDR block.
+    #[arg(long, value_name = "ADDRESS", group = "kind")]
+    address: Option<String>,
+    /// An exception of the same kind; can be repeated.
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<String>,
+    /// Lifetime of the rule, such as `90s`, `15m`, `6h` or `2d`; unlimited by default.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration_ms)]
+    expires_in: Option<u64>,
+    /// A note for other operators.
+    #[arg(long, value_name = "TEXT")]
+    remark: Option<String>,
+    #[command(flatten)]
+    rule: RuleArguments,
+}
+
+pub fn run(command: &BlockRulesCommand) -> Result<(), Failure> {
+    match command {
+        BlockRulesCommand::List(ListArguments { api }) => {
+            let response: Value = Api::new(api)?.read("block-rules")?;
+            let rules = items(&response["block_rules"]);
+            if api.json {
+                return output::json_list("block_rules", rules, api.json_lines);
+            }
+            let row = |rule: &Value| [cells(rule, &HEADER[..5]), vec![time(&rule["expires_at"])]].concat();
+            output::print(listing::table(&HEADER, rules, row))
+        }
+        BlockRulesCommand::Add(arguments) => add(arguments),
+        BlockRulesCommand::Remove(RuleArguments { name, api }) => {
+            Api::new(api)?.delete(&path(name))?;
+            let sentence = format!("block rule {} is removed", printable(name));
+            output::print_result(api.json, &json!({ "name": name, "removed": true }), sentence)
+        }
+    }
+}
+
+fn path(name: &str) -> String {
+    format!("block-rules/{}", encode_segment(name))
+}
+
+fn add(arguments: &AddArguments) -> Result<(), Failure> {
+    let RuleArguments { name, api } = &arguments.rule;
+    let (kind, include) = match (&arguments.client_id, &arguments.username) {
+        (Some(_), _) => ("client_id", &arguments.client_id),
+        (_, Some(_)) => ("username", &arguments.username),
+        _ => ("address", &arguments.address),
+    };
+    let body = json!({
+        "kind": kind,
+        "include": include,
+        "excludes": arguments.exclude,
+        "expires_in_s": arguments.expires_in.map(|ms| ms / 1000),
+        "remark": arguments.remark.as_deref().unwrap_or_default(),
+    });
+    // Replacing a rule would silently unblock the clients that it matches.
+    let sent = Api::new(api)?.send(Method::Put, &path(name), &[("If-None-Match", "*")], &body.to_string());
+    let rule = sent.map_err(|failure| match failure.messages() {
+        [why] if why.starts_with("412") => {
+            Failure::new(format!("412: block rule {} already exists; remove it first", printable(name)))
+        }
+        _ => failure,
+    })?;
+    match api.json {
+        true => output::json(String::from_utf8_lossy(&rule)),
+        false => output::line(format_args!("block rule {} is added", printable(name))),
+    }
+}

@@ -1,0 +1,201 @@
+//! Implements `rollcall devices`, which manages device identities.
+
+mod file;
+pub(super) mod transfer;
+
+use super::{Api, Method, arguments::ManagementArguments};
+use crate::utc::utc;
+use clap::{Args, Subcommand, ValueEnum};
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::{
+    failure::Failure,
+    output::{self, printable},
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use transfer::{ExportArguments, ImportArguments};
+
+/// The number of identities per request.
+const PAGE_SIZE: usize = 1000;
+const HEADER: [&str; 4] = ["client", "state", "created", "properties"];
+
+#[derive(Subcommand, Debug)]
+pub enum DevicesCommand {
+    /// List device identities, without their keys.
+    List(ListArguments),
+    /// Show one identity, without its keys.
+    Show(DeviceArguments),
+    /// Create an identity with two random keys, and print them.
+    Add(AddArguments),
+    /// Print the keys of an identity. The audit log records this.
+    Keys(DeviceArguments),
+    /// Replace one key with a random one, and print both. The device stays connected.
+    Rotate(RotateArguments),
+    /// Let a disabled device connect again.
+    Enable(DeviceArguments),
+    /// Disconnect a device and reject its logins.
+    Disable(DeviceArguments),
+    /// Delete an identity, and disconnect its device.
+    Remove(DeviceArguments),
+    /// Create or update identities from a CSV or JSON Lines file.
+    ///
+    /// A CSV file needs the column client_id, and may have primary_key, secondary_key, enabled and property.NAME. An empty
+    /// cell keeps the stored value, and a new identity gets random keys. The whole file is checked before the upload.
+    Import(ImportArguments),
+    /// Write all identities with their keys as JSON Lines. The audit log records this.
+    Export(ExportArguments),
+}
+
+#[derive(Args, Debug)]
+pub struct ListArguments {
+    /// Only identities whose client id has this prefix.
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
+    /// Maximum number of identities to list.
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+    #[command(flatten)]
+    api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct DeviceArguments {
+    /// The client id.
+    #[arg(value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    id: String,
+    #[command(flatten)]
+    api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct AddArguments {
+    #[command(flatten)]
+    device: DeviceArguments,
+    /// A user property to add to every message of the device. Can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_property)]
+    property: Vec<Value>,
+}
+
+#[derive(Args, Debug)]
+pub struct RotateArguments {
+    #[command(flatten)]
+    device: DeviceArguments,
+    /// The key to replace.
+    #[arg(value_name = "KEY")]
+    key: Key,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Key {
+    Primary,
+    Secondary,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    device_identities: Vec<Value>,
+    next: Option<String>,
+}
+
+fn parse_property(text: &str) -> Result<Value, &'static str> {
+    text.split_once('=').map(|(name, value)| json!({"name": name, "value": value})).ok_or("expected NAME=VALUE")
+}
+
+pub fn run(command: &DevicesCommand) -> Result<(), Failure> {
+    match command {
+        DevicesCommand::List(arguments) => list(arguments),
+        DevicesCommand::Show(device) => print(device, &Api::new(&device.api)?.read(&device.path())?),
+        DevicesCommand::Keys(device) => {
+            print(device, &Api::new(&device.api)?.read(&format!("device-keys/{}", encode_segment(&device.id)))?)
+        }
+        DevicesCommand::Add(AddArguments { device, property }) => print(
+            device,
+            &put(device, ("If-None-Match", "already has an identity"), &json!({ "properties": property }))?,
+        ),
+        DevicesCommand::Rotate(RotateArguments { device, key }) => {
+            let field = match key {
+                Key::Primary => "primary_key",
+                Key::Secondary => "secondary_key",
+            };
+            print(device, &put(device, MUST_EXIST, &json!({ "regenerate": [field] }))?)
+        }
+        DevicesCommand::Enable(device) => set_enabled(device, true),
+        DevicesCommand::Disable(device) => set_enabled(device, false),
+        DevicesCommand::Remove(device) => {
+            Api::new(&device.api)?.delete(&device.path())?;
+            let removed = json!({"client_id": device.id, "removed": true});
+            output::print_result(device.api.json, &removed, format_args!("{} is removed", printable(&device.id)))
+        }
+        DevicesCommand::Import(arguments) => transfer::import(arguments),
+        DevicesCommand::Export(arguments) => transfer::export(arguments),
+    }
+}
+
+impl DeviceArguments {
+    fn path(&self) -> String {
+        format!("device-identities/{}", encode_segment(&self.id))
+    }
+}
+
+/// A precondition header, and what its failure says about the client id.
+type Precondition = (&'static str, &'static str);
+
+const MUST_EXIST: Precondition = ("If-Match", "has no identity");
+
+fn put(device: &DeviceArguments, (header, problem): Precondition, body: &Value) -> Result<Value, Failure> {
+    let sent = Api::new(&device.api)?.send(Method::Put, &device.path(), &[(header, "*")], &body.to_string());
+    let response = sent.map_err(|failure| match failure.messages() {
+        [why] if why.starts_with("412") => Failure::new(format!("412: {} {problem}", printable(&device.id))),
+        _ => failure,
+    })?;
+    serde_json::from_slice(&response).map_err(|_| Failure::new("the response is not a device identity"))
+}
+
+fn set_enabled(device: &DeviceArguments, enabled: bool) -> Result<(), Failure> {
+    let identity = put(device, MUST_EXIST, &json!({ "enabled": enabled }))?;
+    let changed = json!({"client_id": device.id, "enabled": enabled});
+    output::print_result(device.api.json, &changed, format_args!("{} is {}", printable(&device.id), state(&identity)))
+}
+
+fn state(identity: &Value) -> &'static str {
+    if identity["enabled"] == true { "enabled" } else { "disabled" }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+fn row(identity: &Value) -> Vec<String> {
+    let properties = identity["properties"].as_array().into_iter().flatten();
+    let properties: Vec<_> = properties.map(|one| format!("{}={}", text(&one["name"]), text(&one["value"]))).collect();
+    let created = utc(identity["created_at"].as_u64().unwrap_or_default());
+    vec![text(&identity["client_id"]), state(identity).to_owned(), created, properties.join(", ")]
+}
+
+fn print(device: &DeviceArguments, identity: &Value) -> Result<(), Failure> {
+    if device.api.json {
+        return output::json(identity);
+    }
+    let keys = ["primary_key", "secondary_key"].into_iter().filter_map(|name| Some((name, text(identity.get(name)?))));
+    let mut fields = HEADER.into_iter().zip(row(identity)).chain(keys).filter(|(_, value)| !value.is_empty());
+    fields.try_for_each(|(name, value)| output::line(format_args!("{name:<15}{}", printable(&value))))
+}
+
+/// Prints each page as it arrives. In JSON, each identity is one line.
+fn list(arguments: &ListArguments) -> Result<(), Failure> {
+    let (api, prefix) = (Api::new(&arguments.api)?, encode_segment(arguments.prefix.as_deref().unwrap_or_default()));
+    let (mut left, mut after, mut widths) = (arguments.limit.unwrap_or(usize::MAX), Some(String::new()), Vec::new());
+    while let Some(from) = after.take().filter(|_| left > 0) {
+        let query = format!("limit={}&prefix={prefix}&after={}", left.min(PAGE_SIZE), encode_segment(&from));
+        let Page { device_identities, next } = api.read(&format!("device-identities?{query}"))?;
+        match arguments.api.json {
+            true => device_identities.iter().try_for_each(output::json)?,
+            false => {
+                let rows: Vec<_> = device_identities.iter().map(row).collect();
+                output::print(output::table(&HEADER, &rows, &mut widths, from.is_empty()))?;
+            }
+        }
+        (left, after) = (left.saturating_sub(device_identities.len()), next);
+    }
+    Ok(())
+}

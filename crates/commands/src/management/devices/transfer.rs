@@ -1,0 +1,115 @@
+//! Implements `rollcall devices import` and `rollcall devices export`.
+
+use super::file::Upload;
+use crate::{
+    management::{Api, arguments::ManagementArguments},
+    partial_file::PartialFile,
+};
+use clap::Args;
+use indicatif::ProgressBar;
+use rollcall_terminal::{failure::Failure, output};
+use rollcall_text_files::decode_text;
+use serde_json::{Value, json};
+use std::{
+    fs::File,
+    io::{self, BufRead as _, BufReader, BufWriter, Read, Write},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use ureq::SendBody;
+
+/// How long a transfer waits for the node. It is long enough for an election.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// A file is checked in memory before it is uploaded.
+const FILE_BYTES_MAX: u64 = 2 << 30;
+/// The file name that means standard input or output.
+const STANDARD_STREAM: &str = "-";
+
+#[derive(Args, Debug)]
+pub struct ImportArguments {
+    /// The file, or `-` for standard input.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Only check the file.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct ExportArguments {
+    /// The file, which only its owner can read, or `-` for standard output.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Overwrite the file if it exists.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    api: ManagementArguments,
+}
+
+fn streaming_api(arguments: &ManagementArguments) -> Result<Api, Failure> {
+    Api::streaming(arguments, IDLE_TIMEOUT)
+}
+
+fn read_and_check(path: &Path) -> Result<Upload, Failure> {
+    let (name, mut bytes) = (path.display(), Vec::new());
+    let mut read = |file: &mut dyn Read| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
+    let size = match path == Path::new(STANDARD_STREAM) {
+        true => read(&mut io::stdin()),
+        false => File::open(path).and_then(|mut file| read(&mut file)),
+    };
+    if size.map_err(|error| Failure::io(format_args!("cannot read {name}"), &error))? as u64 > FILE_BYTES_MAX {
+        return Err(Failure::new(format!("{name} is larger than 2 GiB; split it")));
+    }
+    let text = decode_text(&bytes).map_err(|error| Failure::new(format!("{name}: {error}")))?;
+    Upload::from_text(&text).map_err(|errors| {
+        let errors = errors.into_iter().map(|error| format!("{name}: {error}"));
+        Failure::from_messages(errors.chain(["nothing was imported".to_owned()]).collect())
+    })
+}
+
+pub(crate) fn import(arguments: &ImportArguments) -> Result<(), Failure> {
+    let (upload, as_json) = (read_and_check(&arguments.file)?, arguments.api.json);
+    if arguments.dry_run {
+        let count = upload.count();
+        return output::print_result(as_json, &json!({ "valid": count }), format_args!("{count} identities are valid"));
+    }
+    let bytes = upload.body.len() as u64;
+    // The bar is hidden unless standard error is a terminal.
+    let progress = ProgressBar::new(bytes);
+    let mut body = progress.wrap_read(&upload.body[..]);
+    let response =
+        streaming_api(&arguments.api)?.post_file("device-identities", bytes, SendBody::from_reader(&mut body));
+    progress.finish_and_clear();
+    let totals: Value = serde_json::from_slice(&response?).map_err(|_| Failure::new("the response is not JSON"))?;
+    let (created, updated, unchanged) = (&totals["created"], &totals["updated"], &totals["unchanged"]);
+    output::print_result(as_json, &totals, format_args!("{created} created, {updated} updated, {unchanged} unchanged"))
+}
+
+pub(super) fn export(arguments: &ExportArguments) -> Result<(), Failure> {
+    let (api, path) = (streaming_api(&arguments.api)?, &arguments.file);
+    let download = |to: &mut dyn Write| {
+        let lines = api.stream("device-keys")?.into_with_config().limit(u64::MAX).reader();
+        copy_lines(lines, to).map_err(|error| Failure::io("the export is incomplete", &error))
+    };
+    if path == Path::new(STANDARD_STREAM) {
+        return download(&mut io::stdout().lock()).map(drop);
+    }
+    if path.exists() && !arguments.force {
+        return Err(Failure::new(format!("{} already exists; use --force to overwrite it", path.display())));
+    }
+    let count = PartialFile::create_beside(path)?.write_and_commit(|file| download(file))?;
+    let exported = json!({"file": path.to_string_lossy(), "identities": count});
+    output::print_result(arguments.api.json, &exported, format_args!("{}: {count} identities", path.display()))
+}
+
+fn copy_lines(from: impl Read, to: impl Write) -> io::Result<u64> {
+    let (mut to, mut count) = (BufWriter::new(to), 0);
+    for line in BufReader::new(from).lines() {
+        writeln!(to, "{}", line?)?;
+        count += 1;
+    }
+    to.flush().map(|()| count)
+}

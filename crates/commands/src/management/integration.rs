@@ -1,0 +1,351 @@
+//! Implements `rollcall sinks`, `sources` and `rules`. Their settings are managed with `rollcall resources`.
+
+use super::{Api, Method, arguments::ManagementArguments, dead_letters::DeadLetters, history, json_file};
+use crate::web_client;
+use clap::{Args, Subcommand};
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::{
+    failure::Failure,
+    output::{self, printable},
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::{path::PathBuf, time::Duration};
+
+/// Longer than the node's own limit for a connection test.
+const CONNECTION_TEST_TIMEOUT: Duration = Duration::from_secs(25);
+
+#[derive(Subcommand, Debug)]
+pub enum SinksCommand {
+    /// Show the state, lag and counters of all sinks, or of one.
+    Status(StatusArguments),
+    /// Test a sink's connection without saving it or sending a record. Exits with 1 if it fails.
+    Test(ConnectionTestArguments),
+    /// List the records that block a sink, with the target's answer.
+    Blocking(SinkArguments),
+    /// Move a blocking record to the dead letters.
+    Skip(SkipArguments),
+    /// List the records that a sink's target rejected permanently.
+    DeadLetters(DeadLettersArguments),
+    /// Send all dead letters of a sink again.
+    RetryDeadLetters(SinkArguments),
+    /// Delete all dead letters of a sink.
+    DeleteDeadLetters(SinkArguments),
+    /// Export the current status of clients to a sink again.
+    Resync(ResyncArguments),
+}
+
+#[derive(Subcommand, Debug)]
+pub enum SourcesCommand {
+    /// Show the state and counters of all sources, or of one.
+    Status(StatusArguments),
+    /// Test a source's connection without saving it or consuming a record. Exits with 1 if it fails.
+    Test(ConnectionTestArguments),
+    /// List the records that a source could not publish.
+    DeadLetters(SourceDeadLettersArguments),
+    /// Publish all dead letters of a source, with its current settings.
+    RetryDeadLetters(SourceArguments),
+    /// Delete all dead letters of a source.
+    DeleteDeadLetters(SourceArguments),
+}
+
+#[derive(Subcommand, Debug)]
+pub enum RulesCommand {
+    /// Show how many messages each rule, or one, has matched, filtered out and failed on.
+    Status(StatusArguments),
+    /// Run a statement on a sample message, and print what a sink would get.
+    Test(RuleTestArguments),
+}
+
+#[derive(Args, Debug)]
+pub struct StatusArguments {
+    /// Only the one with this name.
+    #[arg(value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: Option<String>,
+    #[command(flatten)]
+    api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct SinkArguments {
+    /// The sink's name.
+    #[arg(value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: String,
+    #[command(flatten)]
+    api: ManagementArguments,
+}
+
+impl SinkArguments {
+    fn dead_letters(&self) -> DeadLetters<'_> {
+        DeadLetters { kind: "sinks", name: &self.name, api: &self.api }
+    }
+}
+
+#[derive(Args, Debug)]
+pub struct SourceArguments {
+    /// The source's name.
+    #[arg(value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: String,
+    #[command(flatten)]
+    api: ManagementArguments,
+}
+
+impl SourceArguments {
+    fn dead_letters(&self) -> DeadLetters<'_> {
+        DeadLetters { kind: "sources", name: &self.name, api: &self.api }
+    }
+}
+
+#[derive(Args, Debug)]
+pub struct ConnectionTestArguments {
+    /// The name under which the settings are or would be saved.
+    #[arg(value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: String,
+    /// A file as for `rollcall resources put`; `-` is standard input. Without it, the saved settings are tested.
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    api: ManagementArguments,
+}
+
+#[derive(Args, Debug)]
+pub struct SkipArguments {
+    #[command(flatten)]
+    sink: SinkArguments,
+    /// The record's position, as listed by `rollcall sinks blocking`.
+    #[arg(value_name = "POSITION", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    position: String,
+}
+
+#[derive(Args, Debug)]
+pub struct ResyncArguments {
+    #[command(flatten)]
+    sink: SinkArguments,
+    /// Up to 1000 clients. Without any, all clients are exported.
+    #[arg(value_name = "CLIENT_ID")]
+    client_ids: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+pub struct DeadLettersArguments {
+    #[command(flatten)]
+    sink: SinkArguments,
+    /// Maximum number of dead letters to list.
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    limit: usize,
+}
+
+#[derive(Args, Debug)]
+pub struct SourceDeadLettersArguments {
+    #[command(flatten)]
+    source: SourceArguments,
+    /// Maximum number of dead letters to list.
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    limit: usize,
+}
+
+#[derive(Args, Debug)]
+pub struct RuleTestArguments {
+    /// The statement.
+    #[arg(value_name = "SQL")]
+    sql: String,
+    /// The sample's topic.
+    #[arg(long)]
+    topic: String,
+    /// The sample's payload.
+    #[arg(long, default_value = "")]
+    payload: String,
+    /// The sample's publisher.
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    #[command(flatten)]
+    api: ManagementArguments,
+}
+
+#[derive(Deserialize)]
+struct Items {
+    items: Vec<Value>,
+}
+
+#[derive(Deserialize)]
+struct BlockingRecords {
+    blocking_records: Vec<Value>,
+}
+
+#[derive(Deserialize)]
+struct RuleCounters {
+    rules: Vec<Value>,
+    unanswered: Vec<String>,
+}
+
+pub fn sinks(command: &SinksCommand) -> Result<(), Failure> {
+    match command {
+        SinksCommand::Status(arguments) => {
+            let header = ["name", "state", "lag", "pending", "delivered", "dead", "dropped", "spool", "error"];
+            status("sinks", arguments, &header, sink_row)
+        }
+        SinksCommand::Test(arguments) => test_connection("sinks", arguments),
+        SinksCommand::Blocking(sink) => blocking(sink),
+        SinksCommand::Skip(arguments) => skip(arguments),
+        SinksCommand::Resync(arguments) => resync(arguments),
+        SinksCommand::DeadLetters(DeadLettersArguments { sink, limit }) => {
+            sink.dead_letters().list(*limit, &[("id", "id"), ("client", "client_id"), ("topic", "topic")])
+        }
+        SinksCommand::RetryDeadLetters(sink) => sink.dead_letters().retry(),
+        SinksCommand::DeleteDeadLetters(sink) => sink.dead_letters().delete(),
+    }
+}
+
+pub fn sources(command: &SourcesCommand) -> Result<(), Failure> {
+    match command {
+        SourcesCommand::Status(arguments) => {
+            let header = ["name", "state", "published", "dropped", "error"];
+            status("sources", arguments, &header, |source| header.map(|field| history::cell(&source[field])).to_vec())
+        }
+        SourcesCommand::Test(arguments) => test_connection("sources", arguments),
+        SourcesCommand::DeadLetters(SourceDeadLettersArguments { source, limit }) => {
+            source.dead_letters().list(*limit, &["topic", "key", "partition", "offset"].map(|field| (field, field)))
+        }
+        SourcesCommand::RetryDeadLetters(source) => source.dead_letters().retry(),
+        SourcesCommand::DeleteDeadLetters(source) => source.dead_letters().delete(),
+    }
+}
+
+fn test_connection(kind: &str, arguments: &ConnectionTestArguments) -> Result<(), Failure> {
+    let api = Api::with_agent(&arguments.api, |url| web_client::agent(url, CONNECTION_TEST_TIMEOUT))?;
+    let path = format!("{kind}/{}", encode_segment(&arguments.name));
+    let body = match &arguments.file {
+        Some(file) => json_file::read_with_text(file)?.1,
+        None => api.read::<Value>(&path)?.to_string(),
+    };
+    let response = api.send(Method::Post, &format!("{path}/test"), &[], &body)?;
+    let result: Value = serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
+    let Some(error) = result["error"].as_str() else {
+        let sentence = format!("connected to {}", printable(&history::cell(&result["endpoint"])));
+        return output::print_result(arguments.api.json, &result, sentence);
+    };
+    if arguments.api.json {
+        output::json(&result)?;
+    }
+    Err(Failure::new(format!("the connection test failed: {}", printable(error))))
+}
+
+fn status(
+    kind: &str,
+    arguments: &StatusArguments,
+    header: &[&str],
+    row: impl Fn(&Value) -> Vec<String>,
+) -> Result<(), Failure> {
+    let api = Api::new(&arguments.api)?;
+    let names = match &arguments.name {
+        Some(name) => vec![name.clone()],
+        None => api.read::<Items>(kind)?.items.iter().map(|item| history::cell(&item["name"])).collect(),
+    };
+    let read = |name: &String| api.read(&format!("{kind}/{}/status", encode_segment(name)));
+    let all: Vec<Value> = names.iter().map(read).collect::<Result<_, _>>()?;
+    if arguments.api.json {
+        return all.iter().try_for_each(output::json);
+    }
+    output::print(output::table(header, &all.iter().map(row).collect::<Vec<_>>(), &mut Vec::new(), true))
+}
+
+fn sink_row(sink: &Value) -> Vec<String> {
+    let (cell, number) = (|field: &str| history::cell(&sink[field]), |value: &Value| value.as_u64().unwrap_or(0));
+    let no_lag = if number(&sink["pending"]) > 0 { "unknown" } else { "-" };
+    let lag =
+        sink["oldest_pending_age_ms"].as_u64().map_or_else(|| no_lag.to_owned(), |ms| format!("{} s", ms / 1_000));
+    let dropped = number(&sink["dropped"]["spool_full"])
+        + number(&sink["dropped"]["deleted"])
+        + number(&sink["dropped"]["expired"]);
+    let spool = match sink["spool_full"] == true {
+        true => "full".to_owned(),
+        false => format!("{} %", 100 * number(&sink["spool_bytes"]) / number(&sink["spool_bytes_max"]).max(1)),
+    };
+    vec![
+        cell("name"),
+        cell("state"),
+        lag,
+        cell("pending"),
+        cell("delivered"),
+        cell("dead"),
+        dropped.to_string(),
+        spool,
+        cell("error"),
+    ]
+}
+
+fn blocking_path(sink: &SinkArguments) -> String {
+    format!("sinks/{}/blocking-records", encode_segment(&sink.name))
+}
+
+fn blocking(sink: &SinkArguments) -> Result<(), Failure> {
+    let BlockingRecords { blocking_records } = Api::new(&sink.api)?.read(&blocking_path(sink))?;
+    if sink.api.json {
+        return output::json_list("blocking_records", &blocking_records, sink.api.json_lines);
+    }
+    if blocking_records.is_empty() {
+        return output::line("no blocking records");
+    }
+    let row = |one: &Value| {
+        let record = &one["record"];
+        let fields = [&one["position"], &record["client_id"], &record["topic"], &one["pending"], &one["error"]];
+        [history::time(&record["at"])].into_iter().chain(fields.map(history::cell)).collect()
+    };
+    let rows: Vec<_> = blocking_records.iter().map(row).collect();
+    let header = ["received", "position", "client", "topic", "pending", "error"];
+    output::print(output::table(&header, &rows, &mut Vec::new(), true))
+}
+
+fn skip(SkipArguments { sink, position }: &SkipArguments) -> Result<(), Failure> {
+    let path = format!("{}/{}/skip", blocking_path(sink), encode_segment(position));
+    Api::new(&sink.api)?.send(Method::Post, &path, &[], "")?;
+    let sentence = format!("record {} of {} is now a dead letter", printable(position), printable(&sink.name));
+    output::print_result(sink.api.json, &json!({"name": sink.name, "position": position}), sentence)
+}
+
+fn resync(ResyncArguments { sink, client_ids }: &ResyncArguments) -> Result<(), Failure> {
+    let (path, body) = (format!("sinks/{}/resync", encode_segment(&sink.name)), json!({"client_ids": client_ids}));
+    Api::new(&sink.api)?.send(Method::Post, &path, &[], &body.to_string())?;
+    let sentence = format!("the resync of {} has started", printable(&sink.name));
+    output::print_result(sink.api.json, &json!({"name": sink.name, "started": true}), sentence)
+}
+
+pub fn rules(command: &RulesCommand) -> Result<(), Failure> {
+    match command {
+        RulesCommand::Status(arguments) => rule_counters(arguments),
+        RulesCommand::Test(arguments) => test_rule(arguments),
+    }
+}
+
+fn rule_counters(StatusArguments { name, api }: &StatusArguments) -> Result<(), Failure> {
+    let RuleCounters { mut rules, unanswered } = Api::new(api)?.read("rule-counters")?;
+    if let Some(name) = name {
+        rules.retain(|rule| rule["name"] == name.as_str());
+        if rules.is_empty() {
+            return Err(Failure::new(format!("there is no rule named {name:?}")));
+        }
+    }
+    for node in &unanswered {
+        output::print_stderr(format_args!("{} did not respond: its counts are missing", printable(node)));
+    }
+    if api.json {
+        return rules.iter().try_for_each(output::json);
+    }
+    let header = ["name", "matched", "filtered", "failed"];
+    let rows: Vec<_> = rules.iter().map(|rule| header.map(|field| history::cell(&rule[field])).to_vec()).collect();
+    output::print(output::table(&header, &rows, &mut Vec::new(), true))
+}
+
+fn test_rule(arguments: &RuleTestArguments) -> Result<(), Failure> {
+    let RuleTestArguments { sql, topic, payload, client_id, api } = arguments;
+    let body = json!({"sql": sql, "message": {"topic": topic, "payload": payload, "qos": 1, "client_id": client_id}});
+    let response = Api::new(api)?.send(Method::Post, "rules/test", &[], &body.to_string())?;
+    let result: Value = serde_json::from_slice(&response).map_err(|error| Failure::new(error.to_string()))?;
+    crate::management::resources::print_warnings(&result);
+    let text = match (result["rejected_by"].as_str(), &result["output"]) {
+        (Some(clause), _) => format!("no match: the message does not pass {}", clause.to_uppercase()),
+        (None, Value::Null) => payload.clone(),
+        (None, output) => output.to_string(),
+    };
+    output::print_result(api.json, &result, printable(&text))
+}

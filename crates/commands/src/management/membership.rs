@@ -1,0 +1,243 @@
+//! Implements `rollcall join` and `rollcall leave`. A node joins automatically by contacting its seed nodes, so `join`
+//! only waits until it has joined. `leave` requests a node's removal and can wait for it.
+
+use super::{Api, Node};
+use crate::management::arguments::{JoinArguments, LeaveArguments, WaitArguments};
+use rollcall_terminal::{failure::Failure, output};
+use serde::Deserialize;
+use serde_json::json;
+use std::{
+    collections::BTreeMap,
+    thread,
+    time::{Duration, Instant},
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Deserialize)]
+struct Cluster {
+    partitions: u16,
+    replicas: u16,
+    members: Vec<Node>,
+    #[serde(default)]
+    missing_quorum: Option<String>,
+    #[serde(default)]
+    missing_redundancy: BTreeMap<u64, String>,
+}
+
+impl Cluster {
+    /// Describes why replicas may be unable to move, if a member that stays in the cluster is down.
+    fn waiting_for_down_members(&self) -> Option<String> {
+        let down = self.members.iter().filter(|member| !member.alive && !member.leaving && !member.draining);
+        let names: Vec<&str> = down.map(|member| member.name.as_str()).collect();
+        (!names.is_empty())
+            .then(|| format!("moves wait for the members that are down ({}); start or remove them", names.join(", ")))
+    }
+}
+
+#[derive(Deserialize)]
+struct Partitions {
+    partitions: Vec<Partition>,
+}
+
+#[derive(Deserialize)]
+struct Partition {
+    replicas: Vec<u64>,
+    moving: bool,
+}
+
+/// Waits until a node is a member, serves clients and has its share of the partitions.
+pub fn join(arguments: &JoinArguments) -> Result<(), Failure> {
+    let api = Api::new(&arguments.api)?;
+    poll_until_done(&arguments.wait, || {
+        let cluster = api.read("cluster")?;
+        let Partitions { partitions } = api.read("partitions")?;
+        Ok(pending_join_step(&arguments.name, &cluster, &partitions))
+    })?;
+    let name = &arguments.name;
+    output::print_result(
+        arguments.api.json,
+        &json!({ "name": name, "state": "joined" }),
+        format_args!("{name} is a member, serves clients and has its share of the partitions"),
+    )
+}
+
+pub fn leave(arguments: &LeaveArguments) -> Result<(), Failure> {
+    let api = Api::new(&arguments.api)?;
+    let name = &arguments.name;
+    super::capacity::warn_of_shortfall(&api, name);
+    api.delete(&format!("nodes/{name}"))?;
+    if let Ok(cluster) = api.read("cluster") {
+        leave_warnings(name, &cluster)
+            .iter()
+            .for_each(|warning| output::print_stderr(format_args!("warning: {warning}")));
+    }
+    if !arguments.until_gone {
+        return output::print_result(
+            arguments.api.json,
+            &json!({ "name": name, "state": "leaving" }),
+            format_args!("{name} is leaving: it disconnects its clients, transfers its replicas and then exits"),
+        );
+    }
+    poll_until_done(&arguments.wait, || Ok(pending_leave_step(name, &api.read("cluster")?)))?;
+    let gone = json!({ "name": name, "state": "left" });
+    output::print_result(arguments.api.json, &gone, format_args!("{name} has left the cluster"))
+}
+
+fn leave_warnings(name: &str, cluster: &Cluster) -> Vec<String> {
+    let staying = cluster.members.iter().filter(|member| !member.leaving && member.name != name).count();
+    let too_few = (staying < usize::from(cluster.replicas)).then(|| {
+        format!(
+            "cluster.replicas is {}, but only {staying} of the nodes will remain; with fewer than three, the cluster \
+             does not survive the loss of a node",
+            cluster.replicas
+        )
+    });
+    let blocked = cluster.members.iter().any(|member| member.leaving).then(|| cluster.waiting_for_down_members());
+    too_few.into_iter().chain(blocked.flatten()).collect()
+}
+
+/// Calls `look` repeatedly until it returns `None`. Until then it returns a description of what is still pending, which
+/// is printed whenever it changes. Errors are retried until the timeout, because an unreachable node may recover.
+fn poll_until_done(
+    arguments: &WaitArguments,
+    look: impl Fn() -> Result<Option<String>, Failure>,
+) -> Result<(), Failure> {
+    let until = Instant::now() + Duration::from_secs(arguments.timeout_s);
+    let mut last_printed = String::new();
+    loop {
+        let waits = match look() {
+            Ok(None) => return Ok(()),
+            Ok(Some(waits)) => waits,
+            Err(failure) => failure.messages().join("; "),
+        };
+        if waits != last_printed {
+            output::print_stderr(&waits);
+            last_printed = waits;
+        }
+        if Instant::now() + POLL_INTERVAL > until {
+            return Err(Failure::new(format!("timed out after {} s: {last_printed}", arguments.timeout_s)));
+        }
+        #[allow(clippy::disallowed_methods, reason = "polls another process, which sends no change notifications")]
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Describes what the join is still waiting for. Returns `None` once the node has joined.
+fn pending_join_step(name: &str, cluster: &Cluster, partitions: &[Partition]) -> Option<String> {
+    if let Some(problem) = &cluster.missing_quorum {
+        return Some(problem.clone());
+    }
+    // A replaced member with the same name may still be leaving.
+    let named = cluster.members.iter().filter(|member| member.name == name);
+    let Some(member) = named.min_by_key(|member| member.leaving) else {
+        return Some(format!(
+            "{name} is not a member yet: start it with this cluster's seeds and an empty data directory"
+        ));
+    };
+    if member.leaving {
+        return Some(format!("{name} is leaving the cluster"));
+    }
+    if member.draining {
+        return Some(format!("{name} is drained: run `rollcall drain {name} --undo` to let it serve clients"));
+    }
+    if !member.alive {
+        return Some(format!("{name} is a member but does not serve clients yet"));
+    }
+    let with_cause = |step: String| match cluster.waiting_for_down_members() {
+        Some(cause) => format!("{step}; {cause}"),
+        None => step,
+    };
+    let coming = partitions.iter().filter(|partition| partition.moving && partition.replicas.contains(&member.id));
+    let coming = coming.count();
+    if coming > 0 {
+        return Some(with_cause(format!("{name} is serving; {coming} partitions are being moved to it")));
+    }
+    if let Some(missing) = cluster.missing_redundancy.get(&member.id) {
+        return Some(with_cause(format!("{name} is serving; {missing}")));
+    }
+    let members = u16::try_from(cluster.members.len()).unwrap_or(u16::MAX).max(1);
+    let share = u32::from(cluster.partitions) * u32::from(cluster.replicas.min(members)) / u32::from(members);
+    // Partitions are not rebalanced evenly while a member is drained or leaving, so there is no share to wait for.
+    let is_balanced = cluster.members.iter().all(|member| !member.leaving && !member.draining);
+    let held = member.partitions;
+    (is_balanced && u32::from(held) < share)
+        .then(|| with_cause(format!("{name} is serving; it holds {held} partitions and should hold about {share}")))
+}
+
+/// Describes what the removal is still waiting for. Returns `None` once the node has left.
+fn pending_leave_step(name: &str, cluster: &Cluster) -> Option<String> {
+    let member = cluster.members.iter().find(|member| member.name == name && member.leaving);
+    let there = cluster.members.iter().any(|member| member.name == name && !member.leaving);
+    match member {
+        Some(_) if cluster.missing_quorum.is_some() => cluster.missing_quorum.clone(),
+        Some(Node { partitions: held @ 1.., .. }) => {
+            let cause = cluster.waiting_for_down_members().map(|cause| format!("; {cause}")).unwrap_or_default();
+            Some(format!("{name} is leaving: {held} partitions must still move to other nodes{cause}"))
+        }
+        Some(_) => Some(format!("{name} is leaving: it hands over its remaining roles and then exits")),
+        None => there.then(|| format!("{name} is not marked as leaving yet")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    fn node(id: u64, partitions: u16) -> Node {
+        let (name, mesh) = (format!("n{id}"), String::new());
+        Node { id, name, zone: None, mesh, alive: true, leaving: false, draining: false, partitions, votes: true }
+    }
+
+    fn cluster(members: Vec<Node>) -> Cluster {
+        Cluster { partitions: 6, replicas: 3, members, missing_quorum: None, missing_redundancy: BTreeMap::new() }
+    }
+
+    #[test]
+    fn a_node_has_joined_when_it_serves_and_has_its_share() {
+        let others = || (1..=3).map(|id| node(id, 5));
+        let with = |fourth: Node| cluster(others().chain([fourth]).collect());
+        let waits = |cluster: &Cluster, moving: bool| {
+            let partitions =
+                [Partition { replicas: vec![1, 2, 4], moving }, Partition { replicas: vec![1], moving: true }];
+            pending_join_step("n4", cluster, &partitions).unwrap_or_default()
+        };
+        assert!(waits(&cluster(others().collect()), false).contains("not a member yet"));
+        assert!(waits(&with(Node { alive: false, ..node(4, 0) }), false).contains("does not serve clients yet"));
+        assert!(waits(&with(node(4, 0)), true).contains("1 partitions are being moved"));
+        assert!(waits(&with(node(4, 3)), false).contains("3 partitions and should hold about 4"));
+        assert_eq!(waits(&with(node(4, 4)), false), "");
+        assert!(waits(&with(Node { draining: true, ..node(4, 4) }), false).contains("--undo"));
+        assert!(waits(&with(Node { leaving: true, ..node(4, 4) }), false).contains("leaving"));
+        // One that is replaced by a node of its name counts no more; and nobody waits for a share that nobody gives.
+        let mut replaced = with(Node { leaving: true, ..node(4, 0) });
+        replaced.members.push(Node { id: 5, ..node(4, 0) });
+        assert_eq!(waits(&replaced, false), "");
+        replaced.missing_redundancy.insert(5, "n4 is being replaced".to_owned());
+        assert!(waits(&replaced, false).contains("being replaced"));
+        let mut blocked = with(node(4, 0));
+        blocked.members[1].alive = false;
+        assert!(waits(&blocked, false).contains("down (n2)"));
+    }
+
+    #[test]
+    fn a_leave_warns_of_too_few_nodes_and_of_members_that_are_down() {
+        let leaving = || Node { leaving: true, ..node(4, 2) };
+        assert_eq!(leave_warnings("n4", &cluster(vec![node(1, 6), node(2, 6), node(3, 6), leaving()])), [""; 0]);
+        let small = cluster(vec![node(1, 6), Node { alive: false, ..node(2, 6) }, leaving()]);
+        let warnings = leave_warnings("n4", &small);
+        assert!(warnings[0].contains("only 2 of the nodes") && warnings[1].contains("down (n2)"), "{warnings:?}");
+        assert!(pending_leave_step("n4", &small).unwrap().contains("down (n2)"));
+    }
+
+    #[test]
+    fn a_node_has_left_when_it_is_listed_no_more() {
+        let waits = |member: Node| pending_leave_step("n4", &cluster(vec![node(1, 6), member])).unwrap_or_default();
+        assert!(waits(node(4, 2)).contains("not marked as leaving"));
+        assert!(waits(Node { leaving: true, ..node(4, 2) }).contains("2 partitions"));
+        assert!(waits(Node { leaving: true, ..node(4, 0) }).contains("hands over"));
+        assert_eq!(pending_leave_step("n4", &cluster(vec![node(1, 6)])), None);
+    }
+}

@@ -1,0 +1,324 @@
+//! The management subcommands, which call the management API of any node. This file has the API client, `nodes` and
+//! `drain`.
+
+pub mod alarms;
+pub mod arguments;
+pub mod audit;
+pub mod backup;
+pub mod block_rules;
+mod capacity;
+mod client_details;
+pub mod clients;
+mod dead_letters;
+pub mod devices;
+pub mod history;
+pub mod import;
+pub mod integration;
+mod json_file;
+mod listing;
+pub mod log_level;
+pub mod membership;
+pub mod policies;
+mod policy_report;
+pub mod rebalance;
+pub mod refusals;
+pub mod resources;
+pub mod retained;
+pub mod sessions;
+pub mod subscriptions;
+pub mod tokens;
+pub mod trace;
+pub mod users;
+
+use crate::{config_file, port::Port, web_client};
+use arguments::{DrainArguments, ManagementArguments, NodesArguments};
+use rollcall_terminal::{failure::Failure, output};
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use std::{path::Path, time::Duration};
+use ureq::{Agent, http::Response};
+
+/// The timeout for a management request. It is longer than the node's own wait for a quorum, so that the node can
+/// report a missing quorum first.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Large enough for the list of a kind of resource that is at its limits.
+const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+
+#[derive(Deserialize)]
+struct Nodes {
+    nodes: Vec<Node>,
+}
+
+#[derive(Deserialize)]
+struct Node {
+    id: u64,
+    name: String,
+    zone: Option<String>,
+    mesh: String,
+    alive: bool,
+    leaving: bool,
+    draining: bool,
+    partitions: u16,
+    votes: bool,
+}
+
+#[derive(Deserialize)]
+struct Readiness {
+    ready: bool,
+    reasons: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Problem {
+    detail: String,
+}
+
+/// Prints the cluster's members as the addressed node knows them.
+pub fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
+    let api = Api::new(&arguments.api)?;
+    let body = api.get("nodes")?;
+    if arguments.api.json_lines {
+        let list: Value =
+            serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;
+        return output::json_list("nodes", list["nodes"].as_array().map_or(&[], Vec::as_slice), true);
+    }
+    if arguments.api.json {
+        return output::json(String::from_utf8_lossy(&body));
+    }
+    let Nodes { nodes } =
+        serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a list of nodes"))?;
+    let readiness = api.agent.get(format!("{}/readyz", api.url)).call();
+    let body = readiness.and_then(|mut response| response.body_mut().read_to_vec()).unwrap_or_default();
+    if let Ok(Readiness { ready: false, reasons }) = serde_json::from_slice(&body) {
+        output::print_stderr(format_args!("this node is not ready: {}", reasons.join("; ")));
+        if reasons.iter().any(|reason| reason.starts_with("no quorum")) {
+            output::print_stderr("without a quorum, the list may be out of date");
+        }
+    }
+    let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
+    let header = ["name", "id", "state", "zone", "partitions", "votes", "mesh"];
+    output::print(output::table(&header, &rows, &mut Vec::new(), true))
+}
+
+fn row(node: &Node) -> Vec<String> {
+    let state = match (node.leaving, node.draining, node.alive) {
+        (true, ..) => "leaving",
+        (false, true, true) => "draining",
+        (false, true, false) => "drained",
+        (false, false, true) => "alive",
+        (false, false, false) => "down",
+    };
+    vec![
+        node.name.clone(),
+        node.id.to_string(),
+        state.to_owned(),
+        node.zone.clone().unwrap_or_else(|| "-".to_owned()),
+        node.partitions.to_string(),
+        if node.votes { "yes" } else { "no" }.to_owned(),
+        node.mesh.clone(),
+    ]
+}
+
+pub fn drain(arguments: &DrainArguments) -> Result<(), Failure> {
+    let name = &arguments.name;
+    let path = format!("nodes/{name}/drain");
+    let api = Api::new(&arguments.api)?;
+    let shortfall = if arguments.undo { None } else { capacity::warn_of_shortfall(&api, name) };
+    if arguments.undo {
+        api.delete(&path)?;
+    } else {
+        api.send(Method::Post, &path, &[], "")?;
+    }
+    let members = api.read::<Nodes>("nodes").map(|list| list.nodes).unwrap_or_default();
+    let is_leaving = members.iter().any(|node| node.name == *name && node.leaving);
+    let mut sentence = drain_result(name, arguments.undo, is_leaving);
+    let mut result = json!({ "name": name, "draining": !arguments.undo });
+    if let Some(clients) = shortfall {
+        sentence = format!("{sentence}\nabout {clients} of its clients will stay offline until a node has capacity");
+        result["clients_without_capacity"] = json!(clients);
+    }
+    output::print_result(arguments.api.json, &result, sentence)
+}
+
+fn drain_result(name: &str, undo: bool, is_leaving: bool) -> String {
+    if is_leaving {
+        format!("{name} is leaving the cluster and will not serve clients again; a drain does not change that")
+    } else if undo {
+        format!("{name} will serve clients again as soon as it is ready")
+    } else {
+        format!(
+            "{name} is drained: it disconnects its clients and accepts none until you run `rollcall drain \
+             {name} --undo`"
+        )
+    }
+}
+
+/// Returns the `Authorization` value for `--as-node`, derived from the cluster secret in this configuration file.
+fn node_authorization(file: &Path, url: &str) -> Result<String, Failure> {
+    let config = config_file::load(Some(file))?.config;
+    let secret = config.cluster.secret.as_ref().ok_or_else(|| {
+        Failure::new(format!("{}: cluster.secret is not set, but --as-node needs it to authenticate", file.display()))
+    })?;
+    // During a rotation, the file can have a new secret that the running node does not know yet.
+    if !config.cluster.accepted_secrets.is_empty() {
+        let (agent, target) =
+            (web_client::agent(url, REQUEST_TIMEOUT)?, format!("{}/api/v1/cluster", url.trim_end_matches('/')));
+        for proof in config.cluster.secrets().map(rollcall_admission::prove_secret) {
+            if !agent.get(&target).header("Authorization", &proof).call().is_ok_and(|response| response.status() == 401)
+            {
+                return Ok(proof);
+            }
+        }
+    }
+    Ok(rollcall_admission::prove_secret(secret.reveal()))
+}
+
+/// The HTTP method of a request with a body.
+#[derive(Clone, Copy)]
+enum Method {
+    Post,
+    Put,
+}
+
+/// A client for one node's management API.
+struct Api {
+    agent: Agent,
+    /// The admin address, without a trailing slash.
+    url: String,
+    base: String,
+    authorization: Option<String>,
+}
+
+impl Api {
+    fn new(arguments: &ManagementArguments) -> Result<Api, Failure> {
+        Api::with_agent(arguments, |url| web_client::agent(url, REQUEST_TIMEOUT))
+    }
+
+    /// Returns a client for transfers that take longer than the normal request timeout.
+    fn streaming(arguments: &ManagementArguments, idle_timeout: Duration) -> Result<Api, Failure> {
+        Api::with_agent(arguments, |url| web_client::streaming(url, idle_timeout))
+    }
+
+    fn with_agent(
+        arguments: &ManagementArguments,
+        agent: impl FnOnce(&str) -> Result<Agent, Failure>,
+    ) -> Result<Api, Failure> {
+        let given = arguments.url.as_deref();
+        let (url, authorization) = match &arguments.as_node {
+            // The context is ignored: it may point to another machine, which must not receive this proof.
+            Some(file) => {
+                let url = given.unwrap_or(Port::Admin.default_url());
+                (url.to_owned(), Some(node_authorization(file, url)?))
+            }
+            None => {
+                let target = arguments.login.target(Port::Admin, given)?;
+                (target.url.clone(), target.authorization())
+            }
+        };
+        let (agent, url) = (agent(&url)?, url.trim_end_matches('/').to_owned());
+        Ok(Api { agent, base: format!("{url}/api/v1"), url, authorization })
+    }
+
+    /// Sends a GET request and returns the response body as a stream, without a size limit.
+    fn stream(&self, path: &str) -> Result<ureq::Body, Failure> {
+        let request = self.agent.get(format!("{}/{path}", self.base));
+        let answer = match &self.authorization {
+            Some(authorization) => request.header("Authorization", authorization).call(),
+            None => request.call(),
+        };
+        match answer {
+            Ok(answer) if answer.status().is_success() => Ok(answer.into_body()),
+            refused => self.read_response(refused).and(Err(Failure::new(format!("{}: no response", self.base)))),
+        }
+    }
+
+    /// Sends a POST request with a file of the given size as its body.
+    fn post_file(&self, path: &str, bytes: u64, body: ureq::SendBody<'_>) -> Result<Vec<u8>, Failure> {
+        let mut request = self.agent.post(format!("{}/{path}", self.base)).header("Content-Length", bytes.to_string());
+        if let Some(authorization) = &self.authorization {
+            request = request.header("Authorization", authorization);
+        }
+        self.read_response(request.header("Content-Type", "application/octet-stream").send(body))
+    }
+
+    fn get(&self, path: &str) -> Result<Vec<u8>, Failure> {
+        let request = self.agent.get(format!("{}/{path}", self.base));
+        self.read_response(match &self.authorization {
+            Some(authorization) => request.header("Authorization", authorization).call(),
+            None => request.call(),
+        })
+    }
+
+    fn delete(&self, path: &str) -> Result<Vec<u8>, Failure> {
+        let request = self.agent.delete(format!("{}/{path}", self.base));
+        self.read_response(match &self.authorization {
+            Some(authorization) => request.header("Authorization", authorization).call(),
+            None => request.call(),
+        })
+    }
+
+    /// Sends a request with a JSON body.
+    fn send(&self, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> Result<Vec<u8>, Failure> {
+        let target = format!("{}/{path}", self.base);
+        let mut request = match method {
+            Method::Post => self.agent.post(target),
+            Method::Put => self.agent.put(target),
+        };
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        if let Some(authorization) = &self.authorization {
+            request = request.header("Authorization", authorization);
+        }
+        self.read_response(request.header("Content-Type", "application/json").send(body))
+    }
+
+    /// Sends a GET request and parses the response as JSON.
+    fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        let body = self.get(path)?;
+        serde_json::from_slice(&body).map_err(|error| Failure::new(format!("{}: {error}", self.base)))
+    }
+
+    fn read_response(&self, answer: Result<Response<ureq::Body>, ureq::Error>) -> Result<Vec<u8>, Failure> {
+        let failed = |error| {
+            Failure::new(format!(
+                "request to {} failed: {}",
+                self.base,
+                web_client::describe_error(&error, Port::Admin)
+            ))
+        };
+        let mut response = answer.map_err(failed)?;
+        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec().map_err(failed)?;
+        if response.status().is_success() {
+            return Ok(body);
+        }
+        let detail = serde_json::from_slice::<Problem>(&body).map(|problem| problem.detail);
+        let status = response.status().as_u16();
+        Err(Failure::new(match detail {
+            Ok(detail) => format!("{status}: {detail}"),
+            Err(_) => format!("{status} from {}: check --url; {}", self.base, Port::Admin.advice()),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_draining_while_it_serves_and_drained_afterwards() {
+        let state = |alive, leaving, draining| {
+            let (name, mesh) = ("n1".to_owned(), "n1:7400".to_owned());
+            row(&Node { id: 1, name, zone: None, mesh, alive, leaving, draining, partitions: 6, votes: true }).remove(2)
+        };
+        assert_eq!([state(true, false, true), state(false, false, true)], ["draining", "drained"]);
+        assert_eq!([state(true, false, false), state(false, false, false)], ["alive", "down"]);
+        assert_eq!([state(true, true, true), state(false, true, false)], ["leaving", "leaving"]);
+    }
+
+    #[test]
+    fn undoing_a_drain_promises_no_clients_to_a_leaving_node() {
+        assert!(drain_result("n1", true, false).contains("will serve clients again"));
+        assert!(drain_result("n1", true, true).contains("will not serve clients again"));
+    }
+}

@@ -1,0 +1,256 @@
+//! Implements `rollcall policies`, which lists and edits access policies and explains their decisions.
+
+use super::{
+    Api, Method,
+    arguments::{
+        ExplainAction, ListArguments, NamedArguments, PoliciesCommand, PolicyExplainArguments, PolicyPlaceArguments,
+        PolicyRemoveArguments, PolicySetArguments,
+    },
+    json_file,
+    policy_report::{self, CHANGES_PATH, Unreachable},
+};
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::{
+    failure::Failure,
+    output::{self, printable},
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::{collections::BTreeMap, path::Path};
+
+const HEADER: [&str; 7] = ["policy", "effect", "actions", "resources", "client", "account", "address"];
+const EFFECTS: &[&str] = &["allow", "deny"];
+const ACTIONS: &[&str] = &["connect", "pub", "sub"];
+
+#[derive(Default, Deserialize)]
+struct Policies {
+    #[serde(default)]
+    unreachable: Vec<Unreachable>,
+    policies: Vec<Value>,
+}
+
+#[derive(Deserialize)]
+struct Explanation {
+    allowed: bool,
+    decided_by: String,
+    rule: Option<String>,
+    /// Older releases omit this field.
+    #[serde(default)]
+    stored_user: Option<bool>,
+}
+
+pub fn run(command: &PoliciesCommand) -> Result<(), Failure> {
+    match command {
+        PoliciesCommand::List(arguments) => list(arguments),
+        PoliciesCommand::Show(arguments) => show(arguments),
+        PoliciesCommand::Set(arguments) => set(arguments),
+        PoliciesCommand::Place(arguments) => set_position(arguments),
+        PoliciesCommand::Remove(arguments) => remove(arguments),
+        PoliciesCommand::Explain(arguments) => explain(arguments),
+    }
+}
+
+fn path(name: &str) -> String {
+    format!("policies/{}", encode_segment(name))
+}
+
+/// Prints the policy as JSON, the format that `set` accepts. The JSON is indented unless `--json` is given.
+fn show(arguments: &NamedArguments) -> Result<(), Failure> {
+    let policy: Value = Api::new(&arguments.api)?.read(&path(&arguments.name))?;
+    match arguments.api.json {
+        true => output::json(policy),
+        false => output::json(format_args!("{policy:#}")),
+    }
+}
+
+fn set_position(arguments: &PolicyPlaceArguments) -> Result<(), Failure> {
+    let PolicyPlaceArguments { name, place, dry_run, api } = arguments;
+    if *dry_run {
+        return policy_report::dry_run(api, json!({ "move": name, "place": place }));
+    }
+    let body = json!({ "place": place }).to_string();
+    let node = Api::new(api)?;
+    node.send(Method::Put, &format!("{}/place", path(name)), &[], &body)?;
+    // A position past the end means last, so report where the policy is now.
+    let Policies { policies, unreachable } = node.read("policies").unwrap_or_default();
+    policy_report::warn(&unreachable);
+    let sentence = match policies.iter().position(|policy| policy["name"] == name.as_str()) {
+        Some(at) => format!("{} is now at position {at} (0 is first, {} is last)", printable(name), policies.len() - 1),
+        None => format!("{} is moved", printable(name)),
+    };
+    output::print_result(api.json, &json!({ "name": name, "place": place }), sentence)
+}
+
+fn remove(arguments: &PolicyRemoveArguments) -> Result<(), Failure> {
+    let name = &arguments.name;
+    if arguments.dry_run {
+        return policy_report::dry_run(&arguments.api, json!({ "delete": name }));
+    }
+    Api::new(&arguments.api)?.delete(&path(name))?;
+    let removed = json!({ "name": name, "removed": true });
+    output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))?;
+    if name == "default_policy" && !arguments.api.json {
+        output::print_stderr(
+            "note: connecting, publishing and subscribing now depend on the other policies and \
+             auth.policy_default_effect, for administrators too; check a user's access with `rollcall \
+             policies explain`",
+        );
+    }
+    Ok(())
+}
+
+fn list(arguments: &ListArguments) -> Result<(), Failure> {
+    let Policies { policies, unreachable } = Api::new(&arguments.api)?.read("policies")?;
+    if arguments.api.json {
+        return output::json_list("policies", &policies, arguments.api.json_lines);
+    }
+    policy_report::warn(&unreachable);
+    let rows: Vec<Vec<String>> = policies.iter().map(row).collect();
+    output::print(output::table(&HEADER, &rows, &mut Vec::new(), true))
+}
+
+fn row(policy: &Value) -> Vec<String> {
+    let cell = |name: &str| match &policy[name] {
+        Value::String(text) => text.clone(),
+        Value::Array(texts) if !texts.is_empty() => {
+            texts.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")
+        }
+        _ => "any".to_owned(),
+    };
+    ["name", "effect", "actions", "resources", "client_id", "username", "ip"].map(cell).to_vec()
+}
+
+fn set(arguments: &PolicySetArguments) -> Result<(), Failure> {
+    let api = Api::new(&arguments.api)?;
+    let (names, policies): (Vec<_>, Vec<_>) = by_name(read_policies(&arguments.file)?)?.into_iter().unzip();
+    let change = json!({ "set": policies, "place": arguments.place });
+    if arguments.dry_run {
+        return policy_report::dry_run(&arguments.api, change);
+    }
+    let is_stored = match api.send(Method::Post, CHANGES_PATH, &[], &change.to_string()) {
+        Ok(_) => true,
+        Err(failure) if arguments.place.is_none() && needs_separate_requests(&failure) => false,
+        Err(failure) => return Err(failure),
+    };
+    for (name, policy) in names.iter().zip(&policies) {
+        if !is_stored {
+            api.send(Method::Put, &path(name), &[], &policy.to_string()).map_err(|failure| {
+                Failure::from_messages(failure.messages().iter().map(|why| format!("{name}: {why}")).collect())
+            })?;
+        }
+        output::print_result(
+            arguments.api.json,
+            &json!({ "name": name, "set": true }),
+            format_args!("{} is set", printable(name)),
+        )?;
+    }
+    let stored: Policies = api.read("policies").unwrap_or_default();
+    if let Some((first, second)) = first_out_of_order(&names, &stored.policies) {
+        output::print_stderr(format_args!(
+            "warning: the order differs from the file: {} is evaluated after {}; change that with `rollcall policies place`",
+            printable(first),
+            printable(second)
+        ));
+    }
+    policy_report::warn(&stored.unreachable);
+    Ok(())
+}
+
+/// Returns true if the node has an older release, the cluster has not adopted format 8, or the file is too large.
+fn needs_separate_requests(failure: &Failure) -> bool {
+    let has_status =
+        |why: &str| ["404", "409: a node runs an older release", "413"].iter().any(|one| why.starts_with(one));
+    failure.messages().iter().any(|why| has_status(why))
+}
+
+/// Pairs each policy with its name. A repeated name replaces the earlier policy in its position.
+fn by_name(policies: Vec<Value>) -> Result<Vec<(String, Value)>, Failure> {
+    let (mut named, mut positions) = (Vec::<(String, Value)>::new(), BTreeMap::new());
+    for policy in policies {
+        let name = policy["name"].as_str().ok_or_else(|| Failure::new("a policy in the file has no name"))?.to_owned();
+        check_keywords(&name, &policy)?;
+        let mut resources = policy["resources"].as_array().into_iter().flatten().filter_map(|topic| topic.as_str());
+        if resources.any(|topic| topic.starts_with("$share/")) {
+            output::print_stderr(format_args!(
+                "warning: {} has a resource that never matches; remove its prefix $share/GROUP/",
+                printable(&name)
+            ));
+        }
+        let position = *positions.entry(name.clone()).or_insert(named.len());
+        if let Some((_, earlier)) = named.get_mut(position) {
+            output::print_stderr(format_args!("warning: the file repeats {}; the last one applies", printable(&name)));
+            *earlier = policy;
+        } else {
+            named.push((name, policy));
+        }
+    }
+    Ok(named)
+}
+
+/// Returns the first two neighbors in the file that are stored in the opposite order.
+fn first_out_of_order<'a>(names: &'a [String], stored: &[Value]) -> Option<(&'a String, &'a String)> {
+    let positions: BTreeMap<_, _> = stored.iter().filter_map(|policy| policy["name"].as_str()).zip(0..).collect();
+    names
+        .iter()
+        .zip(names.iter().skip(1))
+        .find(|(one, next)| positions.get(one.as_str()) > positions.get(next.as_str()))
+}
+
+/// Names an unknown effect or action. The node rejects it too, but its errors about policies never repeat request data.
+fn check_keywords(name: &str, policy: &Value) -> Result<(), Failure> {
+    let effect = policy.get("effect").map(|effect| ("effect", effect, EFFECTS));
+    let actions = policy["actions"].as_array().into_iter().flatten().map(|action| ("action", action, ACTIONS));
+    match effect.into_iter().chain(actions).find(|(_, value, known)| !known.iter().any(|word| *value == word)) {
+        Some((field, value, known)) => {
+            Err(Failure::new(format!("{}: unknown {field} {value}; use one of: {}", printable(name), known.join(", "))))
+        }
+        None => Ok(()),
+    }
+}
+
+fn read_policies(file: &Path) -> Result<Vec<Value>, Failure> {
+    let name = file.display();
+    match json_file::read(file)? {
+        Value::Array(policies) => Ok(policies),
+        Value::Object(mut fields) => match fields.remove("policies") {
+            Some(Value::Array(policies)) => Ok(policies),
+            Some(_) => Err(Failure::new(format!("{name}: `policies` is not an array"))),
+            None => Ok(vec![Value::Object(fields)]),
+        },
+        _ => Err(Failure::new(format!("{name} must contain a policy object or an array of policies"))),
+    }
+}
+
+fn explain(arguments: &PolicyExplainArguments) -> Result<(), Failure> {
+    let action = match arguments.action {
+        ExplainAction::Connect => "connect",
+        ExplainAction::Pub => "pub",
+        ExplainAction::Sub => "sub",
+    };
+    let mut query = json!({"action": action, "qos": arguments.qos, "retain": arguments.retain});
+    let texts = [
+        ("topic", arguments.topic.clone()),
+        ("client_id", arguments.client_id.clone()),
+        ("username", arguments.username.clone()),
+        ("ip", arguments.ip.map(|ip| ip.to_string())),
+    ];
+    for (name, text) in texts {
+        if let Some(text) = text {
+            query[name] = Value::String(text);
+        }
+    }
+    let body = Api::new(&arguments.api)?.send(Method::Post, "policies/explain", &[], &query.to_string())?;
+    if arguments.api.json {
+        return output::json(String::from_utf8_lossy(&body));
+    }
+    let explained: Explanation =
+        serde_json::from_slice(&body).map_err(|_| Failure::new("the response is not a policy explanation"))?;
+    let rule = explained.rule.map(|rule| format!(" {}", printable(&rule))).unwrap_or_default();
+    let verdict = if explained.allowed { "allowed" } else { "denied" };
+    if let (Some(username), Some(false)) = (&arguments.username, explained.stored_user) {
+        output::print_stderr(format_args!(
+            "no stored user is named {username}: it can connect only if another authenticator accepts it"
+        ));
+    }
+    output::print(format!("{verdict} by {}{rule}\n", explained.decided_by.replace('_', " ")))
+}

@@ -1,0 +1,122 @@
+//! Implements `rollcall users`, which lists, adds and removes users and changes their roles and passwords.
+
+use super::{
+    Api, Method,
+    arguments::{
+        ListArguments, NamedArguments, NewPasswordArguments, UserAddArguments, UserPasswordArguments,
+        UserRoleArguments, UsersCommand,
+    },
+};
+use rollcall_client::http::encode_segment;
+use rollcall_terminal::{
+    failure::Failure,
+    output::{self, printable},
+};
+use serde::Deserialize;
+use serde_json::json;
+use std::io;
+
+/// The number of users per request.
+const PAGE_SIZE: u64 = 1000;
+
+#[derive(Deserialize)]
+struct Page {
+    users: Vec<User>,
+    next: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct User {
+    username: String,
+    role: String,
+}
+
+pub fn run(command: &UsersCommand) -> Result<(), Failure> {
+    match command {
+        UsersCommand::List(arguments) => list(arguments),
+        UsersCommand::Add(arguments) => add(arguments),
+        UsersCommand::Role(arguments) => change_role(arguments),
+        UsersCommand::Remove(arguments) => remove(arguments),
+        UsersCommand::Password(arguments) => change_password(arguments),
+    }
+}
+
+fn path(name: &str) -> String {
+    format!("users/{}", encode_segment(name))
+}
+
+fn list(arguments: &ListArguments) -> Result<(), Failure> {
+    let api = Api::new(&arguments.api)?;
+    let (mut users, mut after) = (Vec::new(), String::new());
+    loop {
+        let page: Page = api.read(&format!("users?limit={PAGE_SIZE}{after}"))?;
+        users.extend(page.users);
+        match page.next {
+            Some(next) => after = format!("&after={}", encode_segment(&next)),
+            None => break,
+        }
+    }
+    if arguments.api.json {
+        let users: Vec<_> = users.iter().map(|user| json!({"username": user.username, "role": user.role})).collect();
+        return output::json_list("users", &users, arguments.api.json_lines);
+    }
+    let rows: Vec<Vec<String>> = users.into_iter().map(|user| vec![user.username, user.role]).collect();
+    output::print(output::table(&["user", "role"], &rows, &mut Vec::new(), true))
+}
+
+fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
+    let (name, role) = (&arguments.name, arguments.role.name());
+    let body = json!({"role": role, "password": password(&arguments.new)?});
+    // `If-None-Match` prevents overwriting an existing user's password.
+    let sent = Api::new(&arguments.api)?.send(Method::Put, &path(name), &[("If-None-Match", "*")], &body.to_string());
+    sent.map_err(|failure| match failure.messages() {
+        [why] if why.starts_with("412") => Failure::new(format!(
+            "412: {} already exists; change it with `rollcall users role` or `rollcall users password`",
+            printable(name)
+        )),
+        _ => failure,
+    })?;
+    let added = json!({ "username": name, "role": role });
+    output::print_result(arguments.api.json, &added, format_args!("{} is added with role {role}", printable(name)))
+}
+
+fn change_role(arguments: &UserRoleArguments) -> Result<(), Failure> {
+    let (name, role) = (&arguments.name, arguments.role.name());
+    let (api, path) = (Api::new(&arguments.api)?, path(name));
+    // Fail if the user does not exist: creating one would require a password.
+    api.get(&path)?;
+    api.send(Method::Put, &path, &[("If-Match", "*")], &json!({ "role": role }).to_string())?;
+    let changed = json!({ "username": name, "role": role });
+    output::print_result(arguments.api.json, &changed, format_args!("{} has role {role}", printable(name)))
+}
+
+fn remove(arguments: &NamedArguments) -> Result<(), Failure> {
+    let name = &arguments.name;
+    Api::new(&arguments.api)?.delete(&path(name))?;
+    let removed = json!({ "username": name, "removed": true });
+    output::print_result(arguments.api.json, &removed, format_args!("{} is removed", printable(name)))
+}
+
+fn change_password(arguments: &UserPasswordArguments) -> Result<(), Failure> {
+    let body = json!({"password": password(&arguments.new)?});
+    let name = &arguments.name;
+    Api::new(&arguments.api)?.send(Method::Put, &format!("{}/password", path(name)), &[], &body.to_string())?;
+    let changed = json!({ "username": name, "password_changed": true });
+    output::print_result(arguments.api.json, &changed, format_args!("changed the password of {}", printable(name)))
+}
+
+fn password(arguments: &NewPasswordArguments) -> Result<String, Failure> {
+    if let Some(password) = &arguments.new_password {
+        return Ok(password.clone());
+    }
+    let mut line = String::new();
+    io::stdin().read_line(&mut line).map_err(|error| Failure::io("cannot read standard input", &error))?;
+    // PowerShell and some editors prepend a byte-order mark.
+    let password = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned();
+    match password.is_empty() {
+        true => Err(Failure::new(
+            "no password given; use --new-password, ROLLCALL_NEW_PASSWORD or a line on standard input",
+        )),
+        false => Ok(password),
+    }
+}
