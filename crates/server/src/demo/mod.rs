@@ -21,6 +21,9 @@ use tempfile::TempDir;
 
 const USERNAME: &str = "user0";
 const PASSWORD: &str = "secret0";
+/// An administrator, so that every view and form of the console can be tried.
+const ADMIN_USERNAME: &str = "admin";
+const ADMIN_PASSWORD: &str = "demo-admin";
 const NODE_COUNT: usize = 3;
 /// The lease duration of the demo's nodes, which equals Rollcall's default.
 const LEASE_MS: u64 = 5_000;

@@ -1,6 +1,6 @@
 //! Runs one demo node as a child process: the current executable, started as `rollcall server`.
 
-use super::{LEASE_MS, PASSWORD, USERNAME, ports::NodePorts};
+use super::{ADMIN_PASSWORD, ADMIN_USERNAME, LEASE_MS, PASSWORD, USERNAME, ports::NodePorts};
 use rollcall_terminal::failure::Failure;
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
@@ -156,7 +156,8 @@ fn configuration(name: &str, data: &Path, ports: NodePorts, all: &[NodePorts]) -
          [cluster]\nname = \"demo\"\nseeds = [{seeds}]\nexpect_nodes = {nodes}\nlease_ms = {LEASE_MS}\nsecret = \"demo\"\n\
          [listeners]\nmqtt = \"127.0.0.1:{mqtt}\"\nhttp = \"127.0.0.1:{http}\"\nadmin = \"127.0.0.1:{admin}\"\n\
          mesh = \"127.0.0.1:{mesh}\"\n\
-         [[auth.bootstrap_users]]\nusername = \"{USERNAME}\"\npassword = \"{PASSWORD}\"\nrole = \"viewer\"\n"
+         [[auth.bootstrap_users]]\nusername = \"{USERNAME}\"\npassword = \"{PASSWORD}\"\nrole = \"viewer\"\n\
+         [[auth.bootstrap_users]]\nusername = \"{ADMIN_USERNAME}\"\npassword = \"{ADMIN_PASSWORD}\"\nrole = \"admin\"\n"
     )
 }
 
@@ -178,6 +179,7 @@ mod tests {
             assert_eq!(loaded.config.node.name, node.name());
             assert_eq!(loaded.config.listeners.http.unwrap().port(), of_node.http);
             assert_eq!(loaded.config.cluster.seeds.len(), 3);
+            assert_eq!(loaded.config.auth.bootstrap_users.len(), 2);
         }
     }
 }

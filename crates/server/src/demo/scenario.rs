@@ -1,7 +1,7 @@
 //! The demo's steps, and the client statuses that every node must report after each step.
 
 use super::{
-    LEASE_MS, PASSWORD, USERNAME,
+    ADMIN_PASSWORD, ADMIN_USERNAME, LEASE_MS, PASSWORD, USERNAME,
     checker::{ClientLocation, ReportedStatus, StatusChecker},
     devices::Devices,
     node_process::NodeProcess,
@@ -102,7 +102,9 @@ impl Scenario {
             ))?;
         }
         let admin = self.nodes[0].ports().admin;
-        output::line(format_args!("\nConsole: http://127.0.0.1:{admin}/ (user {USERNAME}, password {PASSWORD})\n"))
+        output::line(format_args!(
+            "\nConsole: http://127.0.0.1:{admin}/ (user {ADMIN_USERNAME}, password {ADMIN_PASSWORD})\n"
+        ))
     }
 
     /// Keeps the cluster running. Returns only with an error, when a node exits.

@@ -115,7 +115,7 @@ fn the_demo_shows_what_it_promises_although_its_favourite_port_is_taken() {
     assert!(text.contains("Authorization: Basic dXNlcjA6c2VjcmV0MA=="), "{text}");
     let admin =
         text.rsplit("n1: mqtt").next().and_then(|rest| rest.split(", admin ").nth(1)?.split(',').next()).unwrap();
-    assert!(text.contains(&format!("Console: http://127.0.0.1:{admin}/")), "{text}");
+    assert!(text.contains(&format!("Console: http://127.0.0.1:{admin}/ (user admin, password demo-admin)")), "{text}");
     assert!(!text.contains("127.0.0.1:8080/"), "{text}");
     let rows: Vec<Vec<&str>> = lines
         .iter()
